@@ -74,7 +74,7 @@ pub trait NamespaceGuard: Send + Sync {
     /// Removes the objects left by a deleted namespace of the same name, before the write can conflict with or update them.
     ///
     /// # Errors
-    /// The host or the store cannot be read, or the store cannot be written.
+    /// A call to kube-apiserver fails, or the store cannot be read or written.
     fn before_write<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>>;
 }
 

@@ -68,7 +68,7 @@ pub(super) struct PodInterceptors {
 /// The order of the pod's interceptors; `None` if the controller has to decide.
 ///
 /// # Errors
-/// The rules cannot be read, or the host cannot be asked.
+/// The rules cannot be read, or a call to kube-apiserver fails.
 pub(super) async fn order(
     host: &dyn Host,
     rules: &dyn InterceptorRules,

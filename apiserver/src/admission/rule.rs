@@ -116,7 +116,7 @@ impl Access {
     /// Whether the user who writes has the right.
     ///
     /// # Errors
-    /// 500 if the host cannot be asked, 429 if too many reviews are waiting.
+    /// 500 if the call to kube-apiserver fails, 429 if too many reviews are waiting.
     pub(super) async fn decide(
         &self,
         write: &WriteAttributes<'_>,

@@ -33,7 +33,7 @@ impl TargetLookup {
     /// the controller has to determine the interceptors.
     ///
     /// # Errors
-    /// 404 if there is no such pod, 422 if it has another UID, 500 if the host cannot be asked.
+    /// 404 if there is no such pod, 422 if it has another UID, 500 if a call to kube-apiserver fails.
     pub(super) async fn complete(&self, write: &WriteAttributes<'_>) -> Result<Option<Value>, ApiError> {
         let applies = write.operation == Operation::Create
             && write.resource.group == GROUP

@@ -53,7 +53,7 @@ const USER_AGENT: &str = "kube-apiserver-admission";
 /// The largest answer, in bytes: a patch may replace an object of 3 MiB, and is encoded in base64.
 const MAX_ANSWER_BYTES: usize = 8 * 1024 * 1024;
 
-/// The webhooks of one kind.
+/// All mutating webhooks, or all validating webhooks.
 struct Webhooks {
     name: PluginName,
     step: &'static str,

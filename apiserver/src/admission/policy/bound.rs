@@ -154,7 +154,7 @@ impl FailedOpen {
 pub(super) type Found<P> = Result<Invocation<P>, Fault<P>>;
 
 impl<P: 'static> BoundPolicies<P> {
-    /// Starts watching policies and bindings; `None` if the host has no policies, as in standalone mode.
+    /// Starts watching policies and bindings; `None` in standalone mode, which has no policies.
     pub(super) fn new(
         context: &Arc<PolicyContext>,
         name: PluginName,

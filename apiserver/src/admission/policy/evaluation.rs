@@ -89,7 +89,7 @@ fn failed(error: String) -> Decision {
     }
 }
 
-/// Asks the host whether a user may do something.
+/// Answers an expression's `authorizer` check, for the requesting user or for the service account that the check names.
 async fn decide(context: &PolicyContext, user: &Arc<UserInfo>, check: &AccessCheck) -> Decision {
     let user = match &check.service_account {
         None => Arc::clone(user),

@@ -1,4 +1,4 @@
-//! `ValidatingAdmissionPolicy` and `MutatingAdmissionPolicy` of the host, and `matchConditions` of webhooks.
+//! Runs the cluster's `ValidatingAdmissionPolicy` and `MutatingAdmissionPolicy` objects, and the `matchConditions` of webhooks.
 //!
 //! ```text
 //! policy ──► definition ─┐

@@ -22,7 +22,7 @@ use crate::admission::plugin::{MutatingPlugin, Mutation, Plugin};
 use crate::error::{ApiError, PolicyReason};
 use crate::host::FollowedKind;
 
-/// The versions in the order of preference; hosts before 1.36 have only the older ones.
+/// The versions in order of preference. Kubernetes before 1.36 serves only the older ones.
 const VERSIONS: &[&str] = &["v1", "v1beta1", "v1alpha1"];
 const POLICIES: FollowedKind =
     FollowedKind::of_admission("mutatingadmissionpolicies", "MutatingAdmissionPolicy", VERSIONS);
@@ -36,7 +36,7 @@ const BINDINGS: FollowedKind = FollowedKind::of_admission(
 pub struct MutatingPolicies(BoundPolicies<MutatingPrograms>);
 
 impl MutatingPolicies {
-    /// Starts watching policies and bindings; `None` if the host has no policies, as in standalone mode.
+    /// Starts watching policies and bindings; `None` in standalone mode, which has no policies.
     #[must_use]
     pub fn new(context: &Arc<PolicyContext>) -> Option<Self> {
         let (policies, bindings) = (
@@ -282,7 +282,7 @@ impl Job {
                 Err(error) => errors.push(error),
                 Ok(changed) => {
                     object = changed;
-                    // The next mutation sees what this one made.
+                    // The next mutation must see this mutation's result, with defaults applied.
                     self.schema.default(&mut object);
                     input.set("object", Cel::from_json(&object));
                 }

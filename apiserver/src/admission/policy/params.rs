@@ -37,7 +37,7 @@ struct Kind {
     objects: Arc<Followed>,
 }
 
-/// The `paramKind` of a policy, which the host serves.
+/// A policy's `paramKind`, resolved to a resource that kube-apiserver serves.
 pub(super) struct Resolved<'a> {
     declared: &'a ParamKind,
     kind: Kind,
@@ -55,7 +55,8 @@ impl Params {
     /// The `paramKind` of a policy; `None` if the policy has none.
     ///
     /// # Errors
-    /// The host does not serve the kind, or cannot be asked: a fault of the policy, whatever its bindings refer to.
+    /// kube-apiserver does not serve the kind, or discovery fails. Either counts as an error of the policy, whatever its bindings
+    /// refer to.
     pub(super) async fn resolve<'a>(
         &self,
         declared: Option<&'a ParamKind>,
@@ -222,7 +223,7 @@ impl Params {
     /// A namespace; `None` if it does not exist.
     ///
     /// # Errors
-    /// The host cannot be asked.
+    /// A call to kube-apiserver fails.
     pub(super) async fn namespace(&self, name: &str) -> Result<Option<Arc<Value>>, String> {
         let kind = ParamKind {
             api_version: Some("v1".to_owned()),

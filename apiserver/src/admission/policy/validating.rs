@@ -37,7 +37,7 @@ const MAX_AUDITED: usize = 50;
 pub struct ValidatingPolicies(BoundPolicies<ValidatingPrograms>);
 
 impl ValidatingPolicies {
-    /// Starts watching policies and bindings; `None` if the host has no policies, as in standalone mode.
+    /// Starts watching policies and bindings; `None` in standalone mode, which has no policies.
     #[must_use]
     pub fn new(context: &Arc<PolicyContext>) -> Option<Self> {
         let (policies, bindings) = (

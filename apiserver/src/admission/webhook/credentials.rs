@@ -69,7 +69,7 @@ pub enum KubeconfigProblem {
 /// Why a user of a kubeconfig cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum UserProblem {
-    /// It has a member that this server does not support.
+    /// The user has a field that this server does not support.
     #[error("{0} is not supported")]
     Unsupported(&'static str),
     /// Its credential is not usable.
