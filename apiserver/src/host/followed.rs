@@ -28,7 +28,7 @@ impl Versions {
     }
 }
 
-/// A kind of object of the host.
+/// Identifies a kind to watch or read in kube-apiserver.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FollowedKind {
     /// API group; empty for core.
@@ -131,7 +131,7 @@ impl Followed {
         self.synced.send_replace(true);
     }
 
-    /// Whether the first list is complete, or the host does not serve the kind.
+    /// Whether the first list is complete, or kube-apiserver is known not to serve the kind.
     #[must_use]
     pub fn is_synced(&self) -> bool {
         *self.synced.borrow()

@@ -316,8 +316,8 @@ pub trait Host: Send + Sync + 'static {
         std::future::ready(Ok(None)).boxed()
     }
 
-    /// Reads an object of a kind, in its first version; `None` if there is none. The namespace is empty for cluster-scoped
-    /// kinds.
+    /// Reads an object without a cache, in the kind's preferred version; `None` if it does not exist. The namespace is empty for
+    /// cluster-scoped kinds.
     fn read<'a>(
         &'a self,
         _kind: &'a FollowedKind,

@@ -1,4 +1,4 @@
-//! The authentication settings that the host publishes.
+//! Parses the authentication settings that kube-apiserver publishes for aggregated API servers.
 //!
 //! The `ConfigMap` `kube-system/extension-apiserver-authentication` holds the CA bundles and the front proxy's header names. An
 //! error in it never widens trust. A missing header list becomes empty. A missing or invalid CA bundle keeps its old value. So

@@ -14,14 +14,14 @@ use crate::request::{UserInfo, query::escapes_are_valid};
 /// How the front proxy is recognised, and its headers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestHeaderConfig {
-    /// Authorities of the front-proxy certificate; without them the headers never count.
+    /// The CAs that sign the front proxy's certificate. Without them, the identity headers are never trusted.
     pub ca: Option<Arc<TrustBundle>>,
     /// The common names that the certificate may have, compared exactly. An empty list allows any certificate signed by `ca`;
     /// `None` allows no certificate.
     pub allowed_names: Option<Vec<String>>,
     /// Headers with the user name; the first non-empty one counts.
     pub username_headers: Vec<HeaderName>,
-    /// Headers with the uid. Empty unless the host publishes that it removes them from client requests.
+    /// Headers with the UID. Empty unless kube-apiserver publishes them, which shows that it strips them from client requests.
     pub uid_headers: Vec<HeaderName>,
     /// Headers with groups, one per line.
     pub group_headers: Vec<HeaderName>,

@@ -63,11 +63,11 @@ impl Default for ReviewTtls {
 pub enum Source {
     /// The cache.
     Cache,
-    /// The host.
+    /// A call to kube-apiserver.
     Host,
 }
 
-/// The host's reviews behind caches.
+/// Token and access reviews by kube-apiserver, with their results cached.
 pub struct Reviews {
     host: Arc<dyn Host>,
     ttls: ReviewTtls,
@@ -124,7 +124,7 @@ impl Reviews {
     /// The user of a bearer token. Only valid tokens are cached.
     ///
     /// # Errors
-    /// The call to the host failed.
+    /// The call to kube-apiserver failed.
     pub async fn token(&self, token: &str) -> (Result<TokenVerdict, Arc<HostError>>, Source) {
         let key = digest(&hmac::sign(&self.key, token.as_bytes()));
         let ttl = self.ttls.token;
@@ -144,10 +144,10 @@ impl Reviews {
             .await
     }
 
-    /// Whether the host allows a user to do something.
+    /// Whether kube-apiserver's authorizers allow a user to do something.
     ///
     /// # Errors
-    /// The call to the host failed; the request must fail then.
+    /// The call to kube-apiserver failed. The caller must then fail the request.
     pub async fn access(&self, review: &AccessReview) -> (Result<AccessVerdict, Arc<HostError>>, Source) {
         self.access_of(review, self.bulk_users.contains(&review.user.name))
             .await
@@ -309,7 +309,7 @@ struct Cache<K, V> {
 
 struct State<K, V> {
     entries: HashMap<K, Entry<V>>,
-    /// Cached reviews in the order of their expiry.
+    /// The expiry and key of each cached review, in insertion order. That is the order of expiry if all TTLs are equal.
     by_expiry: VecDeque<(Instant, K)>,
 }
 

@@ -1,4 +1,4 @@
-//! Errors of connecting to the host, and the time limit of a single call.
+//! Errors of connecting to kube-apiserver, and the timeout of a single call.
 
 use std::{future::Future, path::PathBuf, sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use crate::host::{HostError, published, published::PublishedError, trust::TrustE
 /// Time limit of a call that is not a review.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why the server cannot use the host.
+/// Why the server cannot connect to kube-apiserver or load its authentication settings.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The kubeconfig cannot be used.
@@ -47,7 +47,7 @@ pub enum StartError {
         #[source]
         source: std::io::Error,
     },
-    /// A file given by a flag holds no authorities.
+    /// A file given by a flag is not a usable CA bundle.
     #[error("cannot use the CA certificates in {path}")]
     Authorities {
         /// The file.

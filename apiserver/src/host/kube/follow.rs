@@ -104,7 +104,7 @@ async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Option<
     }
 }
 
-/// The first version of the kind that the host serves, if any.
+/// The first of the kind's versions that kube-apiserver serves, if any.
 async fn served_version(client: &Client, kind: &FollowedKind) -> Result<Option<String>, HostError> {
     for version in kind.versions.iter() {
         let list: Option<ResourceList> = get(client, &path(&kind.group, version)).await?;
@@ -254,7 +254,7 @@ fn report(followed: &Followed, resource: &ApiResource, error: &watcher::Error) {
     }
 }
 
-/// The HTTP status that the host responded with.
+/// The HTTP status that kube-apiserver responded with.
 fn status_code(error: &watcher::Error) -> Option<u16> {
     let source = match error {
         watcher::Error::InitialListFailed(source)

@@ -1,4 +1,4 @@
-//! Which resources a kind of the host has, from the host's discovery.
+//! Maps a kind to its resources through kube-apiserver's discovery, like a `RESTMapper`.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -41,7 +41,7 @@ struct Known {
 pub(super) struct Mapping(Mutex<HashMap<String, Known>>);
 
 impl Mapping {
-    /// The resources of a kind; none if the host does not serve the group-version, or not the kind.
+    /// The resources of a kind; empty if kube-apiserver does not serve the kind in that group-version.
     pub(super) async fn resources_of(
         &self,
         client: &Client,

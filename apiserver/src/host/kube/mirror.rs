@@ -1,4 +1,4 @@
-//! Mirrors: copies of the host's namespaces and nodes, metadata only, kept current by watches.
+//! Watch caches ("mirrors") of the cluster's namespaces and nodes, with metadata only.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -26,7 +26,7 @@ use crate::{
 /// dead.
 pub(super) const WATCH_SECONDS: u32 = 290;
 
-/// A copy of some objects of the host, by name.
+/// A watch cache of cluster-scoped objects, by name.
 pub(super) struct Mirror<T> {
     objects: Mutex<HashMap<String, Arc<T>>>,
     synced: Mark,

@@ -1,8 +1,8 @@
-//! How the host is reached, and which of its authentication settings are replaced.
+//! Options for connecting to kube-apiserver, and flags that override the authentication settings that it publishes.
 
 use std::path::PathBuf;
 
-/// How the host is reached; absent files mean the service account of the pod.
+/// How to connect to kube-apiserver. Without a kubeconfig, the pod's service account is used.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostConfig {
     /// For namespaces, pods, nodes and events.
@@ -11,25 +11,25 @@ pub struct HostConfig {
     pub authentication_kubeconfig: Option<PathBuf>,
     /// For access reviews; else as `kubeconfig`.
     pub authorization_kubeconfig: Option<PathBuf>,
-    /// Do not read the authentication settings from the host.
+    /// Do not read the authentication settings from kube-apiserver.
     pub skip_lookup: bool,
     /// Start though the authentication settings cannot be read.
     pub tolerate_lookup_failure: bool,
 }
 
-/// Authentication settings from flags instead of the host's.
+/// Authentication settings from flags, which override those that kube-apiserver publishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthenticationOverrides {
-    /// Authorities of users' certificates.
+    /// The CAs that sign users' client certificates.
     pub client_ca_file: Option<PathBuf>,
-    /// Settings of the front proxy, when its authority is given by a flag.
+    /// The front proxy's settings, if a flag names its CA.
     pub request_header: Option<RequestHeaderOverrides>,
 }
 
 /// Settings of the front proxy from flags.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeaderOverrides {
-    /// Authorities of the front-proxy certificate.
+    /// The CAs that sign the front proxy's certificate.
     pub ca_file: PathBuf,
     /// Allowed common names; empty = any.
     pub allowed_names: Vec<String>,

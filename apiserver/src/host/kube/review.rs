@@ -1,4 +1,4 @@
-//! Token and access reviews as the host's API has them: requests with retries, and what their status means.
+//! Sends a `TokenReview` or `SubjectAccessReview` to kube-apiserver, with retries, and interprets the returned status.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -1,7 +1,7 @@
 //! Keeps the authentication settings up to date: those that kube-apiserver publishes, overridden by flags.
 //!
-//! The settings are read once before the server listens, since until the authorities are known no certificate can be
-//! verified. Afterwards a watch follows the host's `ConfigMap`, and files named by flags are read every minute.
+//! The settings are read once before the server listens, because no client certificate can be verified until the CAs are known.
+//! Afterwards, kube-apiserver's `ConfigMap` is watched, and the files named by flags are reread every minute.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
@@ -25,7 +25,7 @@ use crate::host::{
     AuthenticationConfig, HostError, published, request_header::RequestHeaderConfig, trust::TrustBundle,
 };
 
-/// How often authority files named by flags are read again.
+/// How often the CA files named by flags are reread.
 const FILE_POLL_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The settings in force, and where they come from.
@@ -66,7 +66,7 @@ impl Settings {
         })
     }
 
-    /// Follows the settings in force.
+    /// A receiver of the active settings and their changes.
     pub(super) fn subscribe(&self) -> watch::Receiver<Arc<AuthenticationConfig>> {
         self.current.subscribe()
     }
@@ -145,7 +145,7 @@ async fn look_up(client: &Client) -> Result<AuthenticationConfig, StartError> {
         .map_err(StartError::Published)
 }
 
-/// Settings from flags, which replace those of the host.
+/// Settings from flags, which override those that kube-apiserver publishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Forced {
     client_ca: Option<Arc<TrustBundle>>,

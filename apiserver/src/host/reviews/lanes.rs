@@ -23,7 +23,7 @@ const MAX_WAIT: Duration = Duration::from_secs(5);
 /// The limits of one pool of reviews.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LaneLimits {
-    /// Reviews that the host works on at a time.
+    /// How many reviews may be in flight to kube-apiserver at once.
     in_flight: usize,
     /// How many of those may be of one user.
     in_flight_per_user: usize,
