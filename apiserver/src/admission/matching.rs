@@ -219,7 +219,7 @@ impl Matcher {
     /// The version in which a write matches; `None` if it does not match.
     ///
     /// # Errors
-    /// 404 for a missing namespace, 500 if it cannot be looked up or a selector is invalid.
+    /// 404 for a missing namespace, 500 or 503 if the namespace cannot be looked up, 500 if a selector is invalid.
     pub async fn find(&self, attributes: &Attributes<'_>) -> Result<Option<Endpoint>, ApiError> {
         // Check the rules first, because that needs no lookup. The order changes only one result: a write that matches no rule
         // cannot fail on the lookup of its namespace.
