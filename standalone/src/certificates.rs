@@ -147,7 +147,7 @@ impl Certificates {
             .push(DnType::CommonName, "drydock-standalone-ca");
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let authority = params.self_signed(&key)?.pem();
         let issuer = Issuer::new(params, key);
 
@@ -168,7 +168,7 @@ impl Certificates {
 
         let sign = |mut params: CertificateParams| {
             params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-            let key = KeyPair::generate()?;
+            let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
             let certificate = params.signed_by(&key, &issuer)?.pem();
             Ok::<_, CertificateError>(Identity {
                 certificate,

@@ -126,7 +126,7 @@ impl Credential {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         set_validity(&mut params, now, lifetime);
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         Self::issued(&params.self_signed(&key)?, &key)
     }
 
@@ -148,7 +148,7 @@ impl Credential {
             lifetime.min(self.certificate.not_after.duration_since(now)),
         );
         let issuer = Issuer::new(named(&self.certificate.issuer), KeyPair::from_pem(&self.key)?);
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         Self::issued(&params.signed_by(&key, &issuer)?, &key)
     }
 
@@ -156,6 +156,11 @@ impl Credential {
         Self::parse(certificate.pem().as_bytes(), key.serialize_pem().as_bytes())
             .ok_or(rcgen::Error::CouldNotParseCertificate)
     }
+}
+
+/// [`Certificate::is_signed_by`] verifies only this algorithm, and rcgen's default is another.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 fn named(common_name: &str) -> CertificateParams {
