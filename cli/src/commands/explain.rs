@@ -584,7 +584,7 @@ mod tests {
                 found.explanations[0].blocked.as_ref().unwrap().reason,
                 "EmptyDirPod"
             );
-            assert!(render(&found, &clock).contains("missing"));
+            assert!(render(&found, &clock).contains("no permission to read nodes"));
         }
         assert!(matches!(
             explained(Subject::Node("typo".to_owned())).await,

@@ -338,7 +338,7 @@ fn missing_parts_are_found() {
     check(Warning, "--eviction-bridge", |facts| {
         facts.webhook = Ok(typed(json!({})));
     });
-    check(Failed, "bypass interceptors", |facts| {
+    check(Failed, "without surges and hooks", |facts| {
         let spec = json!({"containers": [{"args": ["--eviction-bridge", "--other"]}]});
         facts.workloads.as_mut().unwrap()[1].spec.template.spec = typed(spec);
     });

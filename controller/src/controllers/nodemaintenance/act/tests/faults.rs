@@ -269,7 +269,7 @@ fn fight_names_who_wrote_the_node_last() {
     );
     let text = announcements::fight(&Node::default(), "m").note;
     assert!(
-        text.contains("maintenance m does") && text.ends_with("meanwhile."),
+        text.contains("maintenance m puts") && text.ends_with("meanwhile."),
         "{text}"
     );
 }
