@@ -318,9 +318,10 @@ pub struct DrainFlags {
     /// Wait until the nodes are drained.
     #[arg(long, optional_switch())]
     pub wait: Option<bool>,
-    /// How long to wait, such as 90s or 1h; 0 waits forever. With --wait, the drain continues after a timeout. Without
-    /// --wait, this flag implies --kubectl-compatible: each node gets this much time, and a timeout stops the node's
-    /// drain. With a timeout, jobs that are marked do-not-disrupt are evicted at once, unless you add --busy-pod-timeout.
+    /// How long to wait, such as 90s or 1h; 0 waits forever. Without --wait, this flag implies --kubectl-compatible. In a
+    /// kubectl-compatible drain, each node gets this much time, and a timeout stops the node's drain. Any other drain
+    /// continues after a timeout. With a timeout, jobs that are marked do-not-disrupt are evicted at once, unless you add
+    /// --busy-pod-timeout.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, overrides_with = "timeout")]
     pub timeout: Option<Duration>,
     /// `--dry-run`.
