@@ -414,7 +414,7 @@ pub struct ReleaseFlags {
 /// `doctor`.
 #[derive(Debug, Clone, Args)]
 pub struct DoctorFlags {
-    /// The output format. wide does not wrap long lines.
+    /// The output format. With wide, long lines are not wrapped.
     #[arg(short, long, value_parser = self::flags::report_format(), value_name = "FORMAT")]
     pub output: Option<Format>,
     /// Do not rehearse a surge. The rehearsal sends dry runs as Drydock's controller and as Kubernetes' ReplicaSet controller,

@@ -159,8 +159,8 @@ bridge:
   # Annotations of the ValidatingWebhookConfiguration.
   annotations: {}
 
-# Installs a webhook that adds a scheduling gate to DaemonSet pods. A drain can then evict DaemonSets step by step, including those that tolerate
-# every taint if they opt in. See docs/guides/drain-a-node.md.
+# Installs a webhook that adds a scheduling gate to DaemonSet pods. A drain can then evict DaemonSets step by step. A DaemonSet that tolerates
+# every taint is evicted only if it opts in. See docs/guides/drain-a-node.md.
 daemonSetGate:
   enabled: false
 

@@ -145,7 +145,7 @@ pub struct ServerFlags {
         action = clap::ArgAction::Set
     )]
     encryption_provider_config_automatic_reload: bool,
-    /// Directory, on any volume, for scheduled backups and those of `POST /storage/backups?incremental=true`.
+    /// Directory, on any volume, for scheduled backups and for backups requested with `POST /storage/backups?incremental=true`.
     #[arg(long, env = "DRYDOCK_INCREMENTAL_BACKUP_DIR", value_name = "DIR")]
     incremental_backup_dir: Option<PathBuf>,
     /// Time between scheduled backups into --incremental-backup-dir; 0 = none.

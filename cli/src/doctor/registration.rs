@@ -170,7 +170,7 @@ fn availability(facts: &Facts, name: &str, service: &APIService) -> Finding {
     };
     let why = available.message.unwrap_or_default();
     CHECK.failed(
-        format!("{name} is unavailable, so no namespace can be deleted: {why}"),
+        format!("{name} is unavailable, so no namespace can be deleted. Kubernetes reports: {why}"),
         fix,
     )
 }

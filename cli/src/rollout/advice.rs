@@ -301,7 +301,7 @@ impl Adviser<'_> {
         let node = self.skippable.next.as_ref()?;
         Some(does(
             format!(
-                "Or continue without {node}, which then misses the action{}:",
+                "Or continue without {node}, and skip that node's action{}:",
                 self.how_long()
             ),
             self.on_node("skip", node),

@@ -107,7 +107,7 @@ impl<'a> Round<'a> {
             self.wait(
                 member,
                 None,
-                "Waiting for the hook to end the action that it began for an earlier eviction request."
+                "The hook began an action for an earlier eviction request. Waiting for that action to end."
                     .to_owned(),
                 None,
             );
