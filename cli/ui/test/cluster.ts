@@ -103,6 +103,21 @@ const postgres = {
     template: { metadata: { labels }, spec: { containers, nodeSelector: { disk: "ssd" } } },
   },
 };
+/** Its replacement takes an hour to become available, so its surge lasts. */
+const checkout = {
+  apiVersion: "apps/v1",
+  kind: "Deployment",
+  metadata: { name: "checkout", annotations: { "evictionrequest.coordination.k8s.io/surge": "true" } },
+  spec: {
+    minReadySeconds: 3600,
+    progressDeadlineSeconds: 7200,
+    selector: { matchLabels: { app: "checkout" } },
+    template: {
+      metadata: { labels: { app: "checkout" } },
+      spec: { containers, nodeSelector: { tier: "web" } },
+    },
+  },
+};
 
 /** Three zones of twelve nodes, a shop on the pool `old`, the example interceptor, and two users. */
 export async function populate() {
@@ -113,17 +128,20 @@ export async function populate() {
     kubectl wait -n shop --timeout=2m --for=create serviceaccount/default`);
   const items = [
     ...[..."abc"].flatMap((zone) => Array.from({ length: 12 }, (_, index) => node(zone, index + 1))),
-    interceptor("backup.example.com", ["postgres", "ledger"]),
+    interceptor("backup.example.com", ["postgres"]),
     interceptor("rebalance.example.com", ["kafka"]),
     postgres,
     pod("web-0", "worker-a01"),
-    pod("ledger-0", "worker-b03"),
+    checkout,
     pod("kafka-2", "worker-c02"),
     pod("redis-0", "worker-c03"),
   ];
   await sh("kubectl create -n shop -f -", JSON.stringify({ apiVersion: "v1", kind: "List", items }));
   await sh(`set -e
     kubectl label node worker-a03 disk=ssd
+    kubectl label node worker-b03 tier=web
+    kubectl wait -n shop --timeout=2m --for='jsonpath={.status.readyReplicas}=1' deployment/checkout
+    kubectl label node worker-b04 tier=web
     kubectl create -n shop pdb postgres --selector=app=postgres --min-available=1
     kubectl create -n shop pdb redis --selector=app=redis --min-available=1
     kubectl wait -n shop --timeout=2m --for='jsonpath={.status.currentHealthy}=1' pdb --all

@@ -77,7 +77,10 @@ async function aDrainAppearsLive() {
   await shows(region("Nodes"), "eu-west-1c 12 nodes");
   await screenshot("idle");
   await region("Next upgrade").getByRole("button", { name: "Check" }).click();
-  await shows(region("Next upgrade"), /workloads that block a drain.*Workloads that block the upgrade.*\(PDB postgres\)/);
+  await shows(
+    region("Next upgrade"),
+    /workloads that block a drain.*Workloads that block the upgrade.*\(PDB postgres\)/,
+  );
   await screenshot("check");
   await page.reload();
   await sh("kubectl drydock drain worker-a11 worker-a12 --name rack-7 --reason 'Replace a switch' --wait");
@@ -87,6 +90,7 @@ async function aDrainAppearsLive() {
   await shows(region("Evictions"), "rebalance.example.com");
   await report("Moving partition leaders: 41 of 64.");
   await shows(region("Evictions"), "41 of 64");
+  await shows(region("Evictions"), /shop\/checkout.*replacement/);
   await link("shop/postgres-0").click();
   await shows(details, /backup.example.com\s*active for.*Waiting for the backup/);
   await sh("kubectl annotate -n shop pod postgres-0 example.com/backup=done");
@@ -152,7 +156,7 @@ async function itCatchesUpAfterAnOutage() {
   await shows(alert, /Disconnected.*the cluster cannot be reached/);
   await link("worker-c03: Blocked").waitFor();
   await screenshot("disconnected");
-  await sh("kubectl delete -n shop pod kafka-2 ledger-0 redis-0");
+  await sh("kubectl delete -n shop deployment/checkout pod/kafka-2 pod/redis-0");
   relay.setUp(true);
   await shows(header, "Live");
   await shows(region("Maintenances"), "9 of 9 nodes drained");
