@@ -366,6 +366,7 @@ async fn every_pod_gets_the_users_metadata_digest_and_affinity_and_keeps_its_own
             "drydock-apiserver" | "drydock-etcd" => (vec!["pool"; 2], vec!["kubernetes.io/hostname", "zone"]),
             "drydock-installer" => (vec!["pool"; 2], vec!["zone"]),
             "drydock-uninstall" => (vec!["pool"; 2], vec![]),
+            "drydock-node-agent" => (vec!["eks.amazonaws.com/compute-type type"], vec![]),
             _ => (vec![], vec![]),
         };
         ensure!(

@@ -1,6 +1,7 @@
 //! The commands that `explain` prints are run in a shell, end the drain, and can be undone.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::eventually;
@@ -13,13 +14,16 @@ use crate::plugin::Plugin;
 use crate::plugin::workloads::{app, budget, settled_pods, start};
 
 /// The case, words of its explanation, and words of the command that helps.
-const CASES: [(&str, &str, &str); 7] = [
+const CASES: [(&str, &str, &str); 5] = [
     ("deadlock", "deadlock", "entryTimeoutSeconds"),
     ("every-replica", "all of its 2 pods", "scale deployment/a"),
-    ("no-room", "cannot be scheduled", "patch pdb"),
     ("sync-failed", "BudgetNotComputable", "patch pdb"),
     ("two-pdbs", "MultipleBudgets", "patch pdb"),
     ("unmanaged", "UnmanagedPod", "unmanagedPods"),
+];
+/// These have a pod that cannot be scheduled. For its first five minutes, the advice is to wait for an autoscaler.
+const LATE_CASES: [(&str, &str, &str); 2] = [
+    ("no-room", "cannot be scheduled", "patch pdb"),
     ("surge", "replacement a-", "skipInterceptorsAfterSeconds"),
 ];
 
@@ -87,6 +91,17 @@ pub(crate) async fn run(plugin: &Plugin, command: &str) -> Result<()> {
     Ok(())
 }
 
+async fn advice(plugin: &Plugin, node: &str, words: &str, cure: &str) -> Result<String> {
+    let explain = format!("explain node/{node}");
+    if LATE_CASES.iter().any(|case| case.1 == words) {
+        eventually(cure, TIMEOUT + Duration::from_mins(5), async || {
+            Ok(plugin.ok(&explain).await?.contains(cure).then_some(()))
+        })
+        .await?;
+    }
+    shows(plugin, &explain, &[words, cure]).await
+}
+
 async fn check(cluster: &Cluster, plugin: &Plugin, (case, words, cure): (&str, &str, &str)) -> Result<()> {
     let name = &format!("advice-{case}");
     let scope = start(cluster, name, &objects(case, name)).await?;
@@ -94,7 +109,7 @@ async fn check(cluster: &Cluster, plugin: &Plugin, (case, words, cure): (&str, &
     plugin
         .ok(&format!("drain {name} --name {name} --unmanaged-pods=block"))
         .await?;
-    let text = shows(plugin, &format!("explain node/{name}"), &[words, cure]).await?;
+    let text = advice(plugin, name, words, cure).await?;
     if case == "surge" {
         shows(
             plugin,
@@ -177,6 +192,18 @@ async fn the_advice_of_explain_works_as_printed() -> Result<()> {
     stream::iter(CASES)
         .map(async |case| check(&cluster, &plugin, case).await.context(case.0))
         .buffer_unordered(4)
+        .try_collect()
+        .await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn the_advice_for_a_pod_without_a_node_works_after_five_minutes() -> Result<()> {
+    let cluster = Cluster::shared().await?;
+    let plugin = Plugin::new(&cluster).await?;
+    stream::iter(LATE_CASES)
+        .map(async |case| check(&cluster, &plugin, case).await.context(case.0))
+        .buffer_unordered(2)
         .try_collect()
         .await
 }

@@ -81,7 +81,7 @@ async fn a_plain_drain_is_reported_to_operators_and_owners() -> Result<()> {
     says(
         &plugin,
         &format!("explain bare -n {own}"),
-        &[&format!("Pod bare left {a}")],
+        &[&format!("Pod bare was removed from {a}")],
     )
     .await?;
 
