@@ -532,7 +532,60 @@ mod tests {
     use drydock_machinery::clock::SystemClock;
 
     use super::*;
+    use crate::api::typed;
+    use crate::components::NAME_LABEL;
     use crate::mock;
+
+    /// An installation whose API works, with the bridge's webhook and two ready controllers.
+    async fn with_two_controllers() -> Facts {
+        let controller = |name: &str| {
+            json!({
+                "metadata": {"name": name, "labels": {NAME_LABEL: CONTROLLER}},
+                "spec": {"containers": [{"name": "main", "ports": [{"name": "https", "containerPort": 10258}]}]},
+                "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+            })
+        };
+        let session = mock::session(|_| (403, json!({"code": 403})));
+        let mut facts = Box::pin(gather(&session, None, &SystemClock)).await.unwrap();
+        facts.api = Ok(());
+        facts.webhook = Ok(Some(ValidatingWebhookConfiguration::default()));
+        facts.pods = typed(["a", "b"].map(controller));
+        facts
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_bridge_is_unreached_only_after_three_probes() {
+        let facts = Box::pin(with_two_controllers()).await;
+        for (misses, is_reached) in [(2, true), (3, false)] {
+            let probes = AtomicUsize::new(0);
+            let session = mock::session(move |_| {
+                let details = if probes.fetch_add(1, Ordering::Relaxed) < misses {
+                    json!({"name": BRIDGE_PROBE_POD})
+                } else {
+                    json!({"causes": [{"reason": BRIDGE_PROBE_CAUSE}]})
+                };
+                (404, json!({"code": 404, "details": details}))
+            });
+            let found = Box::pin(probe_bridge(&session, &facts)).await.unwrap();
+            assert_eq!(found, Some(is_reached), "{misses}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_controller_is_probed_also_without_a_network_policy() {
+        let facts = Box::pin(with_two_controllers()).await;
+        let connections = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&connections);
+        let session = mock::session(move |path| {
+            if path.ends_with(":10258/proxy/livez") {
+                counted.fetch_add(1, Ordering::Relaxed);
+            }
+            (200, json!({"metadata": {}, "items": []}))
+        });
+        let network = Box::pin(probe_network(&session, &facts)).await.unwrap();
+        assert_eq!(network.map(|network| network.probes.len()), Some(2));
+        assert_eq!(connections.load(Ordering::Relaxed), 2);
+    }
 
     #[tokio::test]
     async fn a_rejected_login_ends_the_checks_at_the_first_401() {
