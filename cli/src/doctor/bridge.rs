@@ -82,8 +82,13 @@ fn is_enabled(facts: &Facts) -> bool {
     controller.is_some_and(|one| components::flag(&one.spec.template, "--eviction-bridge") == Some("true"))
 }
 
-pub(super) fn is_off(facts: &Facts) -> bool {
-    matches!(facts.webhook, Ok(None)) && !is_enabled(facts)
+/// If the bridge is set to see no eviction at all, a clause that says why.
+pub(super) fn why_idle(facts: &Facts) -> Option<&'static str> {
+    match (&facts.webhook, &facts.is_bridge_reached, &facts.namespaces) {
+        (Ok(None), ..) if !is_enabled(facts) => Some("The bridge is off"),
+        (Ok(Some(_)), Ok(None), Ok(_)) => Some("The bridge's namespaceSelector matches no namespace"),
+        _ => None,
+    }
 }
 
 fn reachability(facts: &Facts) -> Finding {

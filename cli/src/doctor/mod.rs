@@ -460,8 +460,9 @@ pub(crate) struct Report {
     /// The worst status of a prerequisite, if Drydock is not installed.
     #[serde(skip_serializing_if = "Option::is_none")]
     prerequisites: Option<Status>,
+    /// Why the bridge sees no eviction at all, as a clause for the last line.
     #[serde(skip)]
-    is_bridge_off: bool,
+    idle_bridge: Option<&'static str>,
 }
 
 /// The whole report for a user whom the cluster does not accept. Every further call would only run the login again.
@@ -479,7 +480,7 @@ pub(crate) fn rejected_login(namespace: &str, error: &Error) -> Report {
         status: Status::NotChecked,
         findings: vec![finding],
         prerequisites: None,
-        is_bridge_off: false,
+        idle_bridge: None,
     }
 }
 
@@ -544,7 +545,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
         status: worst(&findings),
         findings,
         prerequisites,
-        is_bridge_off: bridge::is_off(facts),
+        idle_bridge: bridge::why_idle(facts),
     }
 }
 

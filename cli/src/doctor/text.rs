@@ -84,14 +84,16 @@ fn summary(report: &Report) -> String {
             "No check failed, but not everything was checked. A cluster administrator can run the remaining checks."
         }
         _ if is_unprotected => "Drydock runs, but does not protect every drain: see the warnings.",
-        (_, Status::Warning) if report.is_bridge_off => "Drydock runs, with warnings.",
+        (_, Status::Warning) if report.idle_bridge.is_some() => "Drydock runs, with warnings.",
         (_, Status::Warning) => "Drydock is healthy, with warnings.",
-        _ if report.is_bridge_off => "Drydock runs.",
+        _ if report.idle_bridge.is_some() => "Drydock runs.",
         _ => "Drydock is healthy.",
     };
-    if report.is_bridge_off && report.prerequisites.is_none() {
+    if let Some(cause) = report.idle_bridge
+        && report.prerequisites.is_none()
+    {
         return format!(
-            "{verdict} The bridge is off, so drains by other programs, such as kubectl drain, are not protected."
+            "{verdict} {cause}, so drains by other programs, such as kubectl drain, are not protected."
         );
     }
     verdict.to_owned()

@@ -125,6 +125,25 @@ fn the_probe_goes_to_a_namespace_whose_real_labels_match() {
 }
 
 #[test]
+fn a_bridge_that_selects_no_namespace_is_not_healthy_and_does_not_fail() {
+    let mut facts = protected();
+    enable(
+        &mut facts,
+        &json!({"namespaceSelector": {"matchLabels": {"team": "nobody"}}}),
+    );
+    facts.is_bridge_reached = Ok(None);
+    assert_eq!(diagnose(&facts).status, Status::Ok);
+    let line = last_line(&facts);
+    assert!(
+        !line.contains("healthy") && line.contains("no namespace"),
+        "{line}"
+    );
+    // Without the namespaces' labels, nothing is known against the bridge.
+    facts.namespaces = forbidden();
+    assert!(!last_line(&facts).contains("no namespace"));
+}
+
+#[test]
 fn excluded_namespaces_are_listed_without_a_warning() {
     let report = diagnose(&protected());
     assert_eq!(report.status, Status::Ok, "{report:#?}");
