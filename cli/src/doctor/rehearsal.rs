@@ -119,7 +119,6 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
             .iter()
             .any(|name| !bridge::excludes(facts, name))
     };
-    findings.push(summary(rehearsal));
     let (shown, rest) = denials.split_at(denials.len().min(MAX_CAUSES));
     findings.extend(
         shown
@@ -143,6 +142,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
                 .leaves_unprotected(rest.iter().any(is_bridged)),
         );
     }
+    findings.push(summary(rehearsal));
     findings
 }
 
@@ -168,7 +168,7 @@ fn full_store(attempt: &Attempt) -> Option<Finding> {
     ))
 }
 
-/// The finding that says how many namespaces were tried, and how many dry runs were inconclusive.
+/// The finding that says how many namespaces were tried, and how many dry runs were rejected or inconclusive.
 fn summary(rehearsal: &Rehearsal) -> Finding {
     let count = |is_counted: &dyn Fn(&Attempt) -> bool| {
         rehearsal.attempts.iter().filter(|one| is_counted(one)).count()
@@ -181,6 +181,15 @@ fn summary(rehearsal: &Rehearsal) -> Finding {
         counted(tried, "namespace"),
         tried.saturating_sub(surges)
     )];
+    let rejected = count(&|one| matches!(one.outcome, Outcome::Denied(_) | Outcome::StoreFull { .. }));
+    if rejected > 0 {
+        let allowed = count(&|one| one.outcome == Outcome::Allowed);
+        sentences.push(format!(
+            "Apart from the {} above, {} passed.",
+            counted(rejected, "rejection"),
+            counted(allowed, "dry run")
+        ));
+    }
     if rehearsal.untried > 0 {
         sentences.push(format!(
             "Not tried: {}.",

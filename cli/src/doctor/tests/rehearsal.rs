@@ -127,6 +127,15 @@ fn a_cause_is_quoted_once_for_all_its_namespaces() {
 }
 
 #[test]
+fn the_summary_follows_the_denials_and_counts_them() {
+    let facts = rehearsed(vec![denied("shop", Step::Request, "no")]);
+    let found = crate::doctor::rehearsal::check(&facts);
+    let statuses: Vec<_> = found.iter().map(|one| one.status).collect();
+    assert_eq!(statuses, [Warning, Status::Ok]);
+    assert!(found[1].message.contains("1 rejection"), "{found:#?}");
+}
+
+#[test]
 fn a_denial_in_an_excluded_namespace_does_not_count_for_the_last_line() {
     let facts = rehearsed(vec![denied("legacy", Step::Detach, "no")]);
     assert_eq!(last_line(&facts), "Drydock is healthy, with warnings.");
