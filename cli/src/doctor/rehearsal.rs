@@ -79,7 +79,12 @@ impl Outcome {
         // Quota admission gives no cause:
         // https://github.com/kubernetes/apiserver/blob/v0.34.3/pkg/admission/plugin/resourcequota/controller.go
         let is_quota = text.starts_with("exceeded quota: ") || text.starts_with("status unknown for quota: ");
-        if matches!(status.code, 401 | 404 | 409 | 429) || is_quota || cause("NamespaceTerminating").is_some()
+        // A webhook may choose 401 for its denial. Any other 401 means that the user's login has expired.
+        let is_login = status.code == 401 && !text.starts_with("admission webhook ");
+        if matches!(status.code, 404 | 409 | 429)
+            || is_login
+            || is_quota
+            || cause("NamespaceTerminating").is_some()
         {
             return Self::Inconclusive;
         }

@@ -84,9 +84,19 @@ fn a_denial_is_a_warning_with_its_cause_and_its_remedy() {
 }
 
 #[test]
+fn a_webhook_that_denies_with_401_is_a_denial() {
+    let status =
+        json!({"code": 401, "message": "admission webhook \"w.example.com\" denied the request: no"});
+    assert!(matches!(
+        rejected("shop", Step::Detach, status).outcome,
+        Outcome::Denied(_)
+    ));
+}
+
+#[test]
 fn races_rate_limits_and_a_full_quota_are_no_findings() {
     let terminating = json!({"code": 403, "details": {"causes": [{"reason": "NamespaceTerminating"}]}});
-    let statuses = [404, 409, 429]
+    let statuses = [401, 404, 409, 429]
         .map(|code| json!({"code": code}))
         .into_iter()
         .chain([terminating]);
