@@ -24,7 +24,7 @@ use crate::temporary_requests::{Asked, Target};
 use crate::workloads::Workloads;
 use crate::{budgets, pod_fields, pods};
 
-/// Stands for the UID of an object that a dry run does not store.
+/// A UID that no object has, for dry runs.
 pub const NO_UID: &str = "00000000-0000-0000-0000-000000000000";
 
 /// A Deployment or an Argo Rollout whose pods may be surged.

@@ -12,7 +12,6 @@ use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::own_pods::{API_SERVICE, PART_OF};
 use futures_util::future::join_all;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
 };
@@ -32,6 +31,7 @@ use super::rehearsal::{self, SurgeSettings};
 use super::{installation, report};
 use crate::api::{Kind, Session, is_served, optional};
 use crate::args::{DoctorFlags, Format};
+use crate::concurrent::try_flat;
 use crate::controller::{CONTROLLER, Liveness};
 use crate::doctor::network::{self, Network, Probe};
 use crate::doctor::permissions::{FOR_ARGO, FOR_SURGE, OF_COMPONENTS, OF_USER, OPTIONAL, reviews};
@@ -50,8 +50,6 @@ use crate::terminal::Terminal;
 const PROBE_DEADLINE: Duration = Duration::from_secs(10);
 /// The pauses before the three probes of the bridge. A new endpoint or caBundle takes a moment to reach kube-apiserver.
 const BRIDGE_PROBE_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(2), Duration::from_secs(4)];
-/// How many access reviews of one account are sent at a time.
-const CONCURRENT_REVIEWS: usize = 12;
 
 /// Reads the history of drains. Standalone mode stores the history outside Drydock's default namespace.
 async fn history(session: &Session, namespace: &str) -> Result<History, Error> {
@@ -498,9 +496,9 @@ async fn denied(
     account: Option<(&str, &str)>,
     reviews: Vec<(String, Value)>,
 ) -> Read<Vec<String>> {
-    let all = reviews
-        .into_iter()
-        .map(async |(words, attributes)| -> Read<Option<String>> {
+    try_flat(
+        reviews,
+        async |(words, attributes): (String, Value)| -> Read<Option<String>> {
             let review = match account {
                 None => {
                     let review = json!({"spec": {"resourceAttributes": attributes}});
@@ -512,12 +510,9 @@ async fn denied(
                 }
             };
             Ok((review.pointer("/status/allowed") != Some(&Value::Bool(true))).then_some(words))
-        });
-    let results: Vec<_> = stream::iter(all)
-        .buffered(CONCURRENT_REVIEWS)
-        .try_collect()
-        .await?;
-    Ok(results.into_iter().flatten().collect())
+        },
+    )
+    .await
 }
 
 fn text_at(object: &Value, pointer: &str) -> Option<String> {

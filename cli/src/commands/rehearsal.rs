@@ -25,14 +25,15 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::api::Session;
+use crate::concurrent::MOST_CALLS;
 use crate::connection::CLIENT;
 use crate::controller::CONTROLLER;
 use crate::doctor::rehearsal::{Attempt, Outcome, Rehearsal, Step};
 use crate::doctor::{Facts, Workload as Component, bridge};
 
 const MAX_NAMESPACES: usize = 100;
-/// How many namespaces are tried at a time.
-const CONCURRENCY: usize = 5;
+/// How many namespaces are tried at a time. Each has its three dry runs in flight at once.
+const CONCURRENCY: usize = MOST_CALLS / 3;
 /// How many workloads of a namespace are searched for a ready pod.
 const MAX_WORKLOADS: usize = 3;
 /// How many pods of a workload are read.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drydock_drain::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY, DOCTOR};
+use drydock_drain::rehearsal::NO_UID;
 use drydock_drain::self_test::{BridgeFailure, FAILURE_ANNOTATION};
 use http::header::WARNING;
 use http::{HeaderMap, StatusCode};
@@ -33,8 +34,6 @@ const MAX_FAILURES: u8 = 3;
 const RETRIES_PER_INTERVAL: u32 = 10;
 /// How many times per interval the leader checks its own readiness: by default every 2 s.
 const POLLS_PER_INTERVAL: u32 = 150;
-/// No pod has this UID, so the probe could not evict a pod even if it were not a dry run.
-const NO_UID: &str = "00000000-0000-0000-0000-000000000000";
 
 /// What the response to a probe shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -209,6 +208,7 @@ impl SelfTest {
 
 async fn probe(host: &Client, namespace: &str) -> Probed {
     let pods = Api::<Pod>::namespaced(host.clone(), namespace);
+    // No pod has this UID, so the probe could not evict a pod even if it were not a dry run.
     let eviction = json!({
         "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": BRIDGE_PROBE_POD},
         "deleteOptions": {"preconditions": {"uid": NO_UID}},
