@@ -35,14 +35,46 @@ pub(crate) fn started(pod: &Pod) -> Option<Timestamp> {
     Some(state.running.as_ref()?.started_at.as_ref()?.0)
 }
 
-/// The value of a flag of the main container; `true` for a flag without one.
+/// The value of a flag of the main container; `true` for a flag without one. The last occurrence counts, as in the
+/// controller, where the chart's `extraArgs` override the flags before them.
 pub(crate) fn flag<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
     let container = main_container(pod)?;
-    let mut words = container.command.iter().chain(&container.args).flatten();
-    let word = words.find(|word| word.split('=').next() == Some(name))?;
-    let next = words
-        .next()
-        .filter(|next| !next.starts_with('-'))
-        .map_or("true", String::as_str);
-    Some(word.split_once('=').map_or(next, |(_, value)| value))
+    let words = container.command.iter().chain(&container.args).flatten();
+    let mut next = "true";
+    for word in words.rev() {
+        let (key, value) = word.split_once('=').unwrap_or((word.as_str(), next));
+        if key == name {
+            return Some(value);
+        }
+        next = if word.starts_with('-') {
+            "true"
+        } else {
+            word.as_str()
+        };
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn the_last_of_repeated_flags_counts() {
+        for (args, expected) in [
+            ("--a --b", Some("true")),
+            ("--b x --a", Some("true")),
+            ("--a x --b y", Some("x")),
+            ("--a --b --a=false", Some("false")),
+            ("--a=x --a y=z", Some("y=z")),
+            ("--ab=x", None),
+        ] {
+            let words: Vec<_> = args.split(' ').collect();
+            let pod: Pod =
+                from_value(json!({"spec": {"containers": [{"name": "c", "args": words}]}})).unwrap();
+            assert_eq!(flag(&pod, "--a"), expected, "{args}");
+        }
+    }
 }
