@@ -111,6 +111,13 @@ impl Session {
         &self.same_cluster
     }
 
+    /// This session as if `--context` had chosen its cluster.
+    #[cfg(test)]
+    pub(crate) fn in_context(mut self, name: &str) -> Self {
+        self.same_cluster.context = Some(name.to_owned());
+        self
+    }
+
     /// The time of the last response by the cluster's clock, or else the local time.
     pub(crate) fn cluster_time(&self, clock: &dyn Clock) -> Timestamp {
         self.transport.received().date.unwrap_or_else(|| clock.now())

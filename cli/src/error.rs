@@ -5,6 +5,8 @@ use std::fmt;
 use drydock_drain::stand_in;
 use kube::core::Status;
 
+use crate::controller::DOCTOR;
+use crate::same_cluster::SameCluster;
 use crate::terminal::printable;
 
 /// The exit codes. `docs/reference/plugin.md` documents them; a test compares the two.
@@ -74,8 +76,14 @@ impl ExitStatus {
 }
 
 /// The advice during an outage: the commands that still work without Drydock's server.
-const RECOVERY: &str = "Find the cause: kubectl drydock doctor\nIf Drydock stays unavailable, you can return a node to service once nobody is \
-    working on it (undo: kubectl cordon): kubectl drydock release NODE --force";
+fn recovery(same_cluster: &SameCluster) -> String {
+    format!(
+        "Find the cause: {}\nIf Drydock stays unavailable, you can return a node to service once nobody is working on it \
+         (undo: kubectl cordon): {}",
+        same_cluster.command(DOCTOR),
+        same_cluster.command("kubectl drydock release NODE --force")
+    )
+}
 
 /// Why a command failed. `Display` omits the advice on outages, so that other messages can quote the error.
 #[derive(Debug, thiserror::Error)]
@@ -257,22 +265,23 @@ impl Error {
     }
 
     /// The message, and what to do about an outage. For the final report of a failure, in the terminal or on the web page.
-    pub(crate) fn with_advice(&self) -> String {
+    pub(crate) fn with_advice(&self, same_cluster: &SameCluster) -> String {
+        let recovery = recovery(same_cluster);
         match self {
             Self::NotInstalled => {
-                format!("{self}. See deploy/README.md, or choose another cluster with --context\n{RECOVERY}")
+                format!("{self}. See deploy/README.md, or choose another cluster with --context\n{recovery}")
             }
-            Self::NoResponse(_) | Self::NotAvailable(_) => format!("{self}\n{RECOVERY}"),
+            Self::NoResponse(_) | Self::NotAvailable(_) => format!("{self}\n{recovery}"),
             _ => self.to_string(),
         }
     }
 
     /// Like `with_advice`, for `check` and `preflight`. They get no advice after a timeout, which says nothing about Drydock or any
     /// node.
-    pub(crate) fn with_advice_for_reader(&self) -> String {
+    pub(crate) fn with_advice_for_reader(&self, same_cluster: &SameCluster) -> String {
         match self {
             Self::NoResponse(_) => self.to_string(),
-            _ => self.with_advice(),
+            _ => self.with_advice(same_cluster),
         }
     }
 
@@ -394,6 +403,10 @@ mod tests {
             let status = serde_json::json!({"code": code, "message": message});
             Error::of_status(&serde_json::from_value::<Status>(status).unwrap(), true)
         };
+        let prod = SameCluster {
+            kubeconfig: None,
+            context: Some("prod".to_owned()),
+        };
         for error in [
             response(503, stand_in::MESSAGE),
             response(503, "service unavailable"),
@@ -401,12 +414,21 @@ mod tests {
             Error::NoResponse(30),
         ] {
             assert!(!error.to_string().contains("kubectl"), "{error}");
-            let text = error.with_advice();
-            assert_eq!(text.matches("kubectl drydock doctor").count(), 1, "{text}");
+            let text = error.with_advice(&prod);
+            assert!(text.ends_with("release NODE --force --context=prod"), "{text}");
+            assert_eq!(
+                text.matches("kubectl drydock doctor --context=prod").count(),
+                1,
+                "{text}"
+            );
             assert!(!text.contains("apiservice"), "{text}");
         }
-        assert_eq!(response(403, "no").with_advice(), "no");
-        assert!(!Error::NoResponse(30).with_advice_for_reader().contains("kubectl"));
+        assert_eq!(response(403, "no").with_advice(&prod), "no");
+        assert!(
+            !Error::NoResponse(30)
+                .with_advice_for_reader(&prod)
+                .contains("kubectl")
+        );
     }
 
     #[test]

@@ -92,20 +92,24 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
     if let (Err(Error::Interrupted), Some(continues)) = (&result, commands::what_continues(&program)) {
         terminal::note(&format!("\n{continues}"));
     }
-    exit_code(result, Some(&program.command))
+    exit_code(result, Some(&program))
 }
 
-fn exit_code(result: Result<(), Error>, command: Option<&Command>) -> ExitCode {
+fn exit_code(result: Result<(), Error>, program: Option<&Program>) -> ExitCode {
     let Err(error) = result else {
         return ExitCode::SUCCESS;
     };
+    let command = program.map(|program| &program.command);
     if !matches!(
         error,
         Error::OutputClosed | Error::Blocked | Error::Unhealthy | Error::NotChecked | Error::NotDrained
     ) {
+        let same_cluster = program
+            .map(|program| program.connection.same_cluster())
+            .unwrap_or_default();
         let text = match command {
-            Some(Command::Check(_) | Command::Preflight(_)) => error.with_advice_for_reader(),
-            _ => error.with_advice(),
+            Some(Command::Check(_) | Command::Preflight(_)) => error.with_advice_for_reader(&same_cluster),
+            _ => error.with_advice(&same_cluster),
         };
         terminal::note(&format!("error: {text}"));
     }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use drydock_drain::shell::{quoted, words};
 
 /// The flags that chose the cluster.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SameCluster {
     pub(crate) kubeconfig: Option<PathBuf>,
     pub(crate) context: Option<String>,

@@ -230,7 +230,11 @@ async fn outlook(session: &Session, maintenance: &NodeMaintenance, clock: &dyn C
         &controller,
         session.cluster_time(clock),
     );
-    let mut lines = snapshot.hints(usize::MAX);
+    let mut lines = Snapshot {
+        same_cluster: session.same_cluster().clone(),
+        ..snapshot.clone()
+    }
+    .hints(usize::MAX);
     let status = session.for_same_cluster(&format!(
         "kubectl drydock status {} --watch",
         snapshot.maintenance

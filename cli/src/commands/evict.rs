@@ -71,8 +71,9 @@ pub(super) async fn run(session: &Session, flags: &EvictFlags, clock: &dyn Clock
     {
         Some(result) => result,
         None => Err(Error::TimedOut(format!(
-            "some pods are not evicted after {} s; their evictions continue. See: kubectl drydock explain POD -n {namespace}",
-            flags.wait.timeout.as_secs()
+            "some pods are not evicted after {} s; their evictions continue. See: {}",
+            flags.wait.timeout.as_secs(),
+            session.for_same_cluster(&format!("kubectl drydock explain POD -n {namespace}"))
         ))),
     }
 }

@@ -327,6 +327,7 @@ pub(super) async fn observe_permitted(
     };
     let mut snapshot = snapshot.with_controller(&maintenance, &controller, session.cluster_time(clock));
     (snapshot.intercepted, snapshot.hook_hints) = (intercepted, hints);
+    snapshot.same_cluster.clone_from(session.same_cluster());
     Ok(Some(Observed {
         maintenance,
         snapshot,
@@ -421,6 +422,30 @@ mod tests {
             )
             .await;
             assert_eq!(wait.unwrap_err().is_forbidden(), drained == "True");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_commands_for_blockers_reach_the_same_cluster() {
+        let blockers = vec![json!({"reason": drydock_client::nodemaintenance::RESTORED}); 30];
+        let maintenance =
+            json!({"metadata": {"name": "m"}, "spec": {"stage": "Drain"}, "status": {"blockers": blockers}});
+        let session = mock::session(move |path| match path.rsplit('/').next() {
+            Some("m") => (200, maintenance.clone()),
+            _ => (403, json!({"code": 403})),
+        })
+        .in_context("prod");
+        let seen = observe_permitted(&session, "m", &SystemClock)
+            .await
+            .unwrap()
+            .unwrap();
+        let (now, colour) = (SystemClock.now(), crate::terminal::Colour::Off);
+        let text = screen::render(&seen.snapshot, &History::default(), now, (80, 100), colour).join("\n");
+        for command in [
+            "kubectl --context=prod annotate",
+            "kubectl drydock explain m --context=prod",
+        ] {
+            assert!(text.contains(command), "{text}");
         }
     }
 }

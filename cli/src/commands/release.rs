@@ -79,7 +79,7 @@ async fn reattach_pods(session: &Session, node: &str) -> Result<bool, Error> {
                 if let Ok(patch) = reattachment(session, pod).await {
                     note(&format!(
                         "Anyone who may patch pods in that namespace (for example, with the role edit) can reattach the pod:\n  {}",
-                        patch_command(pod, patch)
+                        session.for_same_cluster(&patch_command(pod, patch))
                     ));
                 }
             }
@@ -124,6 +124,7 @@ fn patch_command(pod: &Pod, mut patch: Value) -> String {
 
 async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), Error> {
     let node = read::node(session, name).await?;
+    let uncordon = session.for_same_cluster(&format!("kubectl uncordon {name}"));
     let Some(release) = node_release::release(&node, if is_forced { Mark::Set } else { Mark::Keep }) else {
         if is_forced && let Some(patch) = rollout_mark_removal(&node) {
             session.patch::<Node>(name, &patch).await?;
@@ -137,7 +138,7 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
         }
         return Err(Error::NotFound(format!(
             "no maintenance is recorded on node {name}, so there is nothing to release. If it was cordoned by hand: \
-             kubectl uncordon {name}"
+             {uncordon}"
         )));
     };
     let mut patch = with_removal(&node, release.patch, scale_down::removal)?;
@@ -160,7 +161,7 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
     let is_cordoned = node_state::is_cordoned(&node);
     let outcome = match (release.uncordons, is_cordoned) {
         (true, _) => " and uncordoned".to_owned(),
-        (false, true) => format!("; it stays cordoned. To change that: kubectl uncordon {name}"),
+        (false, true) => format!("; it stays cordoned. To change that: {uncordon}"),
         (false, false) => String::new(),
     };
     if release.maintenances.is_empty() {
@@ -175,9 +176,10 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
     ))?;
     if is_forced {
         let names: Vec<String> = release.maintenances.iter().map(|name| quoted(name)).collect();
+        let complete = printable(&format!("kubectl drydock complete {}", names.join(" ")));
         note(&format!(
-            "The maintenance continues for its other nodes. To end it once Drydock is available:\n  kubectl drydock complete {}",
-            printable(&names.join(" "))
+            "The maintenance continues for its other nodes. To end it once Drydock is available:\n  {}",
+            session.for_same_cluster(&complete)
         ));
     }
     Ok(())
@@ -237,13 +239,15 @@ fn with_removal(node: &Node, mut patch: Value, removal: fn(&Node) -> Option<Valu
 /// maintenance again.
 async fn ensure_vanished(session: &Session, node: &Node, holders: &[String]) -> Result<(), Error> {
     let name = node.metadata.name.as_deref().unwrap_or_default();
-    let force = format!("If Drydock is down: kubectl drydock release {name} --force\n{BEFORE_RELEASE}");
+    let force = session.for_same_cluster(&format!("kubectl drydock release {name} --force"));
+    let force = format!("If Drydock is down: {force}\n{BEFORE_RELEASE}");
     let active = read::maintenances_of(session, node).await?;
     let holds = |one: &&NodeMaintenance| !node_state::is_released_from(node, one);
     if let Some(maintenance) = active.iter().find(holds) {
         let holder = maintenance.metadata.name.as_deref().unwrap_or_default();
+        let complete = session.for_same_cluster(&format!("kubectl drydock complete {holder}"));
         return Err(Error::Refused(format!(
-            "node {name} is under the maintenance {holder}. When the work on all its nodes is done, end it: kubectl drydock complete {holder}\n{force}"
+            "node {name} is under the maintenance {holder}. When the work on all its nodes is done, end it: {complete}\n{force}"
         )));
     }
     for holder in holders {
@@ -312,6 +316,26 @@ mod tests {
             assert!(!keys.any(|(key, _)| scale_down::is_read(key)));
             let taints = released.spec.unwrap().taints.unwrap_or_default();
             assert_eq!(taints.iter().map(|taint| &taint.key).collect::<Vec<_>>(), after);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_commands_of_a_rejected_release_reach_the_same_cluster() {
+        let spec = json!({"stage": "Drain", "nodeSelector": crate::selectors::nodes_by_name(vec!["a"])});
+        let session = crate::mock::session(move |path| match path {
+            "/api/v1/nodes/a" => (200, json!({"metadata": {"name": "a"}})),
+            _ => (200, json!({"items": [{"metadata": {"name": "m"}, "spec": spec}]})),
+        })
+        .in_context("prod");
+        let error = release(&session, "a", false).await.unwrap_err().to_string();
+        assert!(error.ends_with("kubectl --context=prod uncordon a"), "{error}");
+        let node = read::node(&session, "a").await.unwrap();
+        let error = ensure_vanished(&session, &node, &[])
+            .await
+            .unwrap_err()
+            .to_string();
+        for command in ["complete m --context=prod", "release a --force --context=prod"] {
+            assert!(error.contains(command), "{error}");
         }
     }
 }

@@ -73,7 +73,7 @@ async fn one(session: &Session, name: &str, output: Option<Format>, clock: &dyn 
         found => found?,
     };
     if print_as(output, &object)? {
-        warn_if_stale(&installation::controller(session, clock).await);
+        warn_if_stale(session, &installation::controller(session, clock).await);
         return Ok(());
     }
     let Some(Observed {
@@ -113,7 +113,7 @@ async fn all(session: &Session, output: Option<Format>, clock: &dyn Clock) -> Re
         }
     }
     let controller = installation::controller(session, clock).await;
-    warn_if_stale(&controller);
+    warn_if_stale(session, &controller);
     if print_as(output, &as_list(&objects))? {
         warn_if_lost(session).await;
         return Ok(());
@@ -148,7 +148,10 @@ async fn listing(
     let others = Box::pin(other_drains(session, nodes, clock)).await;
     let table = match (maintenances.is_empty(), warnings.is_empty()) {
         (true, _) if !others.is_empty() => return warnings + &others,
-        (true, true) => "No maintenances. Start one: kubectl drydock drain NODE\n".to_owned(),
+        (true, true) => format!(
+            "No maintenances. Start one: {}\n",
+            session.for_same_cluster("kubectl drydock drain NODE")
+        ),
         (true, false) => "No maintenances.\n".to_owned(),
         (false, _) => overview(
             &rows(session, maintenances).await,
@@ -263,9 +266,10 @@ fn explain_command(session: &Session, node: &str) -> String {
     session.for_same_cluster(&format!("kubectl drydock explain node/{}", printable(node)))
 }
 
-pub(super) fn warn_if_stale(controller: &Liveness) {
+pub(super) fn warn_if_stale(session: &Session, controller: &Liveness) {
     if let Liveness::Down(why) = controller {
-        note(&format!("Warning: {why} The status is stale. See: {DOCTOR}"));
+        let doctor = session.for_same_cluster(DOCTOR);
+        note(&format!("Warning: {why} The status is stale. See: {doctor}"));
     }
 }
 

@@ -91,10 +91,26 @@ pub(super) async fn run(
         Query::Pod(namespace, name) => details(session, cache, &Subject::Pod(namespace, name), clock).await,
     };
     tokio::join!(
-        watch(Api::all(session.client()), cache, |cache| &mut cache.nodes),
-        watch(Api::all(session.client()), cache, |cache| &mut cache.maintenances),
-        watch(Api::all(session.client()), cache, |cache| &mut cache.rollouts),
-        watch(requests, cache, |cache| &mut cache.requests),
+        watch(
+            Api::all(session.client()),
+            session.same_cluster(),
+            cache,
+            |cache| &mut cache.nodes
+        ),
+        watch(
+            Api::all(session.client()),
+            session.same_cluster(),
+            cache,
+            |cache| &mut cache.maintenances
+        ),
+        watch(
+            Api::all(session.client()),
+            session.same_cluster(),
+            cache,
+            |cache| &mut cache.rollouts
+        ),
+        watch(requests, session.same_cluster(), cache, |cache| &mut cache
+            .requests),
         Box::pin(check_health(session, cache, clock)),
         Box::pin(count_pods(session, cache)),
         server.serve(respond),
@@ -168,7 +184,9 @@ async fn check_health(session: &Session, cache: &RefCell<Cache>, clock: &dyn Clo
     loop {
         let mut health = Health::default();
         match session.discovery().await {
-            Err(error) if !error.is_forbidden() => health.unreachable = Some(error.with_advice()),
+            Err(error) if !error.is_forbidden() => {
+                health.unreachable = Some(error.with_advice(session.same_cluster()))
+            }
             discovery => {
                 health.lacks_rollouts = discovery.is_ok_and(|found| !is_served::<NodeRollout>(&found));
                 let controller = installation::controller(session, clock).await;

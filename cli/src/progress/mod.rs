@@ -30,6 +30,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use serde::Serialize;
 
 use crate::controller::{CONTROLLER_DOWN, Liveness, WAITS_FOR_LEADER};
+use crate::same_cluster::SameCluster;
 use crate::terminal::{printable, wrap};
 
 /// The state of a drain at one moment.
@@ -77,6 +78,9 @@ pub struct Snapshot {
     /// How long after the start of the drain it bypasses PDBs.
     #[serde(skip)]
     pub ignore_budgets_after_seconds: Option<u64>,
+    /// The flags that suggested commands carry.
+    #[serde(skip)]
+    pub(crate) same_cluster: SameCluster,
 }
 
 /// An interceptor at work.
@@ -322,6 +326,7 @@ impl Snapshot {
             .filter(|held| seen.insert(&held.reason));
         let hints = distinct.filter_map(|held| hint(&held.reason, &self.maintenance));
         let hints = hints.chain(self.missing_nodes.clone().map(MissingNodes::into_hint));
+        let hints = hints.map(|(text, command)| (text, command.map(|one| self.same_cluster.command(&one))));
         for (text, command) in hints.chain(self.hook_hints.iter().cloned()) {
             lines.extend(wrap(&text, columns));
             lines.extend(command.map(|command| format!("  {}", printable(&command))));
@@ -421,6 +426,7 @@ impl Snapshot {
             staying,
             intercepted: Vec::new(),
             hook_hints: Vec::new(),
+            same_cluster: SameCluster::default(),
             missing_nodes: MissingNodes::of(maintenance),
             is_leader_changing: false,
             ignore_budgets_after_seconds: maintenance

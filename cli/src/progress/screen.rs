@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use super::history::{History, Pace};
 use super::{Held, NodeProgress, Snapshot, is_routine};
 use crate::output::counted;
-use crate::terminal::{Colour, Meaning, cut, cut_middle};
+use crate::terminal::{Colour, Meaning, cut, cut_middle, printable};
 
 /// The widest a bar gets.
 const WIDEST_BAR: usize = 30;
@@ -60,12 +60,10 @@ pub fn render(
         }
         let more = snapshot.blockers.len() - blockers;
         if more > 0 {
-            lines.push(cut(
-                &format!(
-                    "  and {more} more: kubectl drydock explain {}",
-                    snapshot.maintenance
-                ),
-                columns,
+            let explain = printable(&format!("kubectl drydock explain {}", snapshot.maintenance));
+            lines.push(format!(
+                "  and {more} more: {}",
+                snapshot.same_cluster.command(&explain)
             ));
         }
     }

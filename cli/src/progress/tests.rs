@@ -50,6 +50,7 @@ fn snapshot(left: &[usize]) -> Snapshot {
         staying: Vec::new(),
         intercepted: Vec::new(),
         hook_hints: Vec::new(),
+        same_cluster: SameCluster::default(),
         missing_nodes: None,
         is_leader_changing: false,
         ignore_budgets_after_seconds: None,

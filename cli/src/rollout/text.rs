@@ -213,9 +213,6 @@ pub(crate) fn explanation(
 
 /// A row for each rollout.
 pub(crate) fn overview(all: &[Progress], now: Timestamp, is_wide: bool) -> String {
-    if all.is_empty() {
-        return "No rollouts. Start one: kubectl drydock rollout start -l SELECTOR --reboot\n".to_owned();
-    }
     let header = [
         "NAME",
         "STATE",

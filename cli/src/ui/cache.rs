@@ -23,6 +23,7 @@ use crate::api::Kind;
 use crate::error::Error;
 use crate::other_drains::PodsLeft;
 use crate::progress::Held;
+use crate::same_cluster::SameCluster;
 
 /// Everything that the page's state is computed from.
 #[derive(Default)]
@@ -117,12 +118,12 @@ impl<K: Cached> Store<K> {
     }
 
     /// Records a failed watch. The cached objects are kept during an outage, but dropped if the user may no longer read them.
-    pub(crate) fn fail(&mut self, error: &Error) {
+    pub(crate) fn fail(&mut self, error: &Error, same_cluster: &SameCluster) {
         self.source = if error.is_forbidden() {
             self.objects.clear();
             Source::Forbidden(error.to_string())
         } else {
-            Source::Failed(error.with_advice())
+            Source::Failed(error.with_advice(same_cluster))
         };
     }
 }

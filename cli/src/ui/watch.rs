@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::cache::{Cache, Cached, Store};
 use crate::api::DRYDOCK;
 use crate::error::Error;
+use crate::same_cluster::SameCluster;
 
 /// A watch is renewed this often, which limits how long one can hang behind a proxy.
 const WATCH_SECONDS: u32 = 60;
@@ -19,8 +20,12 @@ const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// Never returns. It lists again after a failure, because a watch that resumes gives no sign of having caught up.
-pub(crate) async fn watch<K>(api: Api<K>, cache: &RefCell<Cache>, store: fn(&mut Cache) -> &mut Store<K>)
-where
+pub(crate) async fn watch<K>(
+    api: Api<K>,
+    same_cluster: &SameCluster,
+    cache: &RefCell<Cache>,
+    store: fn(&mut Cache) -> &mut Store<K>,
+) where
     K: Cached + Clone + Debug + Send + 'static,
 {
     let mut backoff = MIN_BACKOFF;
@@ -32,7 +37,10 @@ where
             match event {
                 Ok(event) => cache.revision += u64::from(store(cache).apply(event)),
                 Err(error) => {
-                    store(cache).fail(&cause(error, api.resource_url().starts_with(DRYDOCK)));
+                    store(cache).fail(
+                        &cause(error, api.resource_url().starts_with(DRYDOCK)),
+                        same_cluster,
+                    );
                     cache.revision += 1;
                     break;
                 }

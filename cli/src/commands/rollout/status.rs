@@ -43,7 +43,7 @@ pub(super) async fn run(
         None if is_text => print(&all(session, is_wide, clock).await?),
         name => {
             print_as(flags.output, &objects(session, name).await?)?;
-            warn_if_stale(&installation::controller(session, clock).await);
+            warn_if_stale(session, &installation::controller(session, clock).await);
             Ok(())
         }
     }
@@ -67,6 +67,10 @@ async fn one(session: &Session, name: &str, is_wide: bool, clock: &dyn Clock) ->
 
 async fn all(session: &Session, is_wide: bool, clock: &dyn Clock) -> Result<String, Error> {
     let rollouts: Vec<NodeRollout> = session.all(None).await?;
+    if rollouts.is_empty() {
+        let start = session.for_same_cluster("kubectl drydock rollout start -l SELECTOR --reboot");
+        return Ok(format!("No rollouts. Start one: {start}\n"));
+    }
     let controller = installation::controller(session, clock).await;
     let now = session.cluster_time(clock);
     let rows: Vec<Progress> = rollouts

@@ -162,7 +162,7 @@ fn objects_outlast_an_outage_until_the_next_list_but_not_a_lost_permission() {
     };
     let mut cache = Cache::default();
     put(&mut cache.requests, &request("old", &[]));
-    cache.requests.fail(&Error::NotInstalled);
+    cache.requests.fail(&Error::NotInstalled, &SameCluster::default());
     for pod in ["of-an-aborted-list", "new"] {
         cache.requests.apply(Event::Init);
         cache
@@ -172,7 +172,9 @@ fn objects_outlast_an_outage_until_the_next_list_but_not_a_lost_permission() {
     assert_eq!(shown(&cache), json!(["Failed", ["shop/old"]]));
     cache.requests.apply(Event::InitDone);
     assert_eq!(shown(&cache), json!(["Live", ["shop/new"]]));
-    cache.requests.fail(&Error::Forbidden(String::new()));
+    cache
+        .requests
+        .fail(&Error::Forbidden(String::new()), &SameCluster::default());
     assert_eq!(shown(&cache), json!(["Forbidden", []]));
 }
 
@@ -207,7 +209,7 @@ fn a_tile_has_the_phases_of_its_node_in_unfinished_rollouts() {
 #[test]
 fn a_server_without_rollouts_is_no_outage() {
     let mut cache = Cache::default();
-    cache.rollouts.fail(&Error::NotInstalled);
+    cache.rollouts.fail(&Error::NotInstalled, &SameCluster::default());
     let source = |cache: &Cache| {
         json!(state(cache, &SameCluster::default(), Timestamp::UNIX_EPOCH))["sources"]["noderollouts"]["status"].clone()
     };
