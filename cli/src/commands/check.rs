@@ -281,15 +281,17 @@ async fn read_facts(
     clock: &dyn Clock,
 ) -> Result<(Facts, Installation, Option<Bridge>), Error> {
     read.default_surge = RECOMMENDED.0;
-    let mut facts = Box::pin(read_pods(session, read, scope)).await?;
+    // A dump has no round trips to save.
+    read.covers_cluster = scope.nodes.is_empty() && scope.namespace.is_none() && scope.pods.is_none();
+    let everything = ListParams::default();
+    let (mut facts, all, discovery) = tokio::try_join!(
+        Box::pin(read_pods(session, read, scope)),
+        Box::pin(session.list_trimmed(None, &everything, Some).map(Ok)),
+        Box::pin(session.discovery().map(Ok)),
+    )?;
     let mut owned = namespaces_of(&facts);
     owned.extend(scope.namespace.map(str::to_owned));
     let namespaces: BTreeSet<&str> = owned.iter().map(String::as_str).collect();
-    let everything = ListParams::default();
-    let (all, ()) = tokio::try_join!(
-        session.list_trimmed(None, &everything, Some).map(Ok),
-        Box::pin(read_workloads(read, &mut facts, &namespaces)),
-    )?;
     let all: Vec<Namespace> = match (all, scope.namespace) {
         (Err(error), Some(name)) if error.is_forbidden() => {
             let own = session.get(None, name).await.map(|own| vec![own]);
@@ -301,8 +303,19 @@ async fn read_facts(
     if let Some(name) = scope.namespace {
         require_namespace(&facts, name)?;
     }
-    let (installation, bridge) =
-        Box::pin(read_installation(session, read, &mut facts, &namespaces, clock)).await?;
+    let has_operated_pods = facts.has_operated_pods();
+    let (add_workloads, (installation, bridge)) = tokio::try_join!(
+        Box::pin(read_workloads(read, has_operated_pods, &namespaces)),
+        Box::pin(read_installation(
+            session,
+            read,
+            discovery.map(drop),
+            &mut facts,
+            &namespaces,
+            clock
+        )),
+    )?;
+    add_workloads(&mut facts);
     Ok((facts, installation, bridge))
 }
 
@@ -324,13 +337,14 @@ fn require_namespace(facts: &Facts, name: &str) -> Result<(), Error> {
 async fn read_installation(
     session: &Session,
     read: &Partial<'_>,
+    discovery: Result<(), Error>,
     facts: &mut Facts,
     namespaces: &BTreeSet<&str>,
     clock: &dyn Clock,
 ) -> Result<(Installation, Option<Bridge>), Error> {
     let deadline;
     (facts.surge, facts.surges_rollouts, deadline) = RECOMMENDED;
-    match session.discovery().await {
+    match discovery {
         Err(Error::NotInstalled) => {
             let bridge = Bridge {
                 deadline: Some(deadline),
@@ -348,10 +362,11 @@ async fn read_installation(
         Err(error) if !error.is_forbidden() => return Err(error),
         _ => {}
     }
-    let (requests, (), bridge) = tokio::try_join!(
+    let (requests, (), bridge, published_deadline) = tokio::try_join!(
         read.within("eviction requests", namespaces),
         Box::pin(read_drydock(session, read, facts, namespaces, clock)),
         Box::pin(installation::bridge(session).map(Ok)),
+        Box::pin(installation::bridge_deadline(session).map(Ok)),
     )?;
     facts.requests = requests;
     Ok(match bridge {
@@ -360,7 +375,7 @@ async fn read_installation(
             let left_out = names.filter(|name| !selector.matches(|key| facts.namespace_label(name, key)));
             let bridge = Bridge {
                 left_out: left_out.map(str::to_owned).collect(),
-                deadline: installation::bridge_deadline(session).await,
+                deadline: published_deadline,
                 failure: None,
             };
             (Installation::Bridged, Some(bridge))
@@ -379,11 +394,7 @@ async fn read_installation(
 
 /// Reads the nodes and the pods. Pods of other namespaces matter only for the node capacity that they use.
 async fn read_pods(session: &Session, read: &Partial<'_>, scope: &mut Scope<'_>) -> Result<Facts, Error> {
-    let mut facts = Facts {
-        spec: scope.spec.clone(),
-        all_nodes: read.all_as(Subject::Nodes, |node| Some(trim::node(node))).await?,
-        ..Facts::default()
-    };
+    let list_all_nodes = Box::pin(read.all_as(Subject::Nodes, |node| Some(trim::node(node))));
     let list = async |namespace| {
         let mut packer = PodPacker::default();
         let pack = |json: &str| Ok(Some(packer.pack(&FoundPod::parse(json)?)));
@@ -391,17 +402,27 @@ async fn read_pods(session: &Session, read: &Partial<'_>, scope: &mut Scope<'_>)
             .list_with::<Pod, _>(namespace, &ListParams::default(), pack)
             .await
     };
-    let within = scope.namespace.filter(|_| facts.all_nodes.is_empty());
-    let mut pods = match scope.pods.take() {
-        Some(pods) => pods,
-        None => match list(within).await {
-            Err(Error::Forbidden(_)) if within != scope.namespace => {
-                read.unread()
-                    .add("the room that other namespaces use", Why::Forbidden);
-                list(scope.namespace).await?
-            }
-            pods => pods?,
-        },
+    let (all_nodes, mut pods) = match scope.pods.take() {
+        Some(pods) => (list_all_nodes.await?, pods),
+        None if scope.namespace.is_none() => tokio::try_join!(list_all_nodes, Box::pin(list(None)))?,
+        None => {
+            let all_nodes = list_all_nodes.await?;
+            let within = scope.namespace.filter(|_| all_nodes.is_empty());
+            let pods = match list(within).await {
+                Err(Error::Forbidden(_)) if within != scope.namespace => {
+                    read.unread()
+                        .add("the room that other namespaces use", Why::Forbidden);
+                    list(scope.namespace).await?
+                }
+                pods => pods?,
+            };
+            (all_nodes, pods)
+        }
+    };
+    let mut facts = Facts {
+        spec: scope.spec.clone(),
+        all_nodes,
+        ..Facts::default()
     };
     let chosen: BTreeSet<&str> = scope.nodes.iter().map(String::as_str).collect();
     let is_chosen = |node: &str| !node.is_empty() && (chosen.is_empty() || chosen.contains(node));

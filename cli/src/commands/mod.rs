@@ -222,7 +222,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn commands_wait_for_few_round_trips_in_ten_namespaces() {
         use serde_json::json;
-        for line in ["d check", "d preflight a", "d drain a", "d explain node/a"] {
+        // Of a budget of 30 round trips, 25 leave five for TCP, TLS and a proxy. `check` competes with one list of kubectl.
+        for (line, most) in [
+            ("d check", 7),
+            ("d preflight a", 25),
+            ("d drain a", 25),
+            ("d explain node/a", 25),
+        ] {
             let session = crate::mock::distant_session(std::time::Duration::from_secs(1), |uri, body| {
                 let node = json!({"metadata": {"name": "a"}});
                 let pod = |number: usize| {
@@ -248,8 +254,7 @@ mod tests {
                 matches!(result, Ok(()) | Err(Error::Blocked)),
                 "{line}: {result:?}"
             );
-            // Of a budget of 30 round trips, this leaves five for TCP, TLS and a proxy.
-            assert!(began.elapsed().as_secs() <= 25, "{line}: {:?}", began.elapsed());
+            assert!(began.elapsed().as_secs() <= most, "{line}: {:?}", began.elapsed());
         }
     }
 }

@@ -28,7 +28,7 @@ use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::error::Error;
 use crate::unread::{Subject, Unread, Why};
 
-/// Up to this many namespaces are always listed one by one.
+/// A report about a part of the cluster lists up to this many namespaces one by one.
 const FEW_NAMESPACES: usize = 10;
 /// A call takes about as long as the transfer of this many objects.
 const OBJECTS_PER_CALL: usize = 100;
@@ -44,6 +44,8 @@ pub(super) struct Partial<'a> {
     unread: RefCell<Unread>,
     /// What is assumed if the controller's `--surge` cannot be read.
     pub(super) default_surge: Mode,
+    /// Whether the report is about all pods, so that a cluster-wide list has little that the report does not need.
+    pub(super) covers_cluster: bool,
     /// Whether `--surge` could not be read, so that `default_surge` was assumed.
     pub(super) is_surge_assumed: Cell<bool>,
     /// The leader's `--surge-timeout`, once its settings are read.
@@ -56,6 +58,7 @@ impl<'a> Partial<'a> {
             session,
             unread: RefCell::default(),
             default_surge: Mode::Annotated,
+            covers_cluster: false,
             is_surge_assumed: Cell::new(false),
             surge_timeout: Cell::new(None),
         }
@@ -121,11 +124,14 @@ impl<'a> Partial<'a> {
         mut keep: impl FnMut(K) -> Option<T>,
     ) -> Result<Vec<T>, Error> {
         let (session, everything) = (self.session, ListParams::default());
-        if namespaces.len() > FEW_NAMESPACES
-            && let Ok(count) = Box::pin(session.count::<K>()).await
-            && count.is_none_or(|count| count <= namespaces.len() * OBJECTS_PER_CALL)
-            && let Ok(all) = Box::pin(session.list_trimmed(None, &everything, &mut keep)).await
-        {
+        let is_small =
+            |count: Option<usize>| count.is_none_or(|count| count <= namespaces.len() * OBJECTS_PER_CALL);
+        let is_cheaper = if self.covers_cluster {
+            namespaces.len() > 1
+        } else {
+            namespaces.len() > FEW_NAMESPACES && Box::pin(session.count::<K>()).await.is_ok_and(is_small)
+        };
+        if is_cheaper && let Ok(all) = Box::pin(session.list_trimmed(None, &everything, &mut keep)).await {
             return Ok(all);
         }
         let (what, keep) = (what.into(), RefCell::new(keep));

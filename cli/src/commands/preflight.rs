@@ -166,14 +166,16 @@ async fn check(
             Vec::new(),
         ))
     };
-    let (others, all, ()) = tokio::try_join!(
+    let has_operated_pods = facts.has_operated_pods();
+    let (others, all, add_workloads, ()) = tokio::try_join!(
         Box::pin(others),
         read.all::<Namespace>("namespaces"),
-        Box::pin(read_workloads(&read, &mut facts, &namespaces)),
+        Box::pin(read_workloads(&read, has_operated_pods, &namespaces)),
+        Box::pin(read_drydock(session, &read, &mut facts, &namespaces, clock)),
     )?;
+    add_workloads(&mut facts);
     (facts.all_pods, facts.requests) = others;
     facts.namespaces = all.into_iter().map(|one| (one.name_any(), one)).collect();
-    Box::pin(read_drydock(session, &read, &mut facts, &namespaces, clock)).await?;
     let mut prediction = predict(&facts, session.cluster_time(clock));
     for command in prediction.findings.iter_mut().flat_map(|one| &mut one.command) {
         *command = session.for_same_cluster(command);
@@ -188,21 +190,22 @@ pub(super) fn namespaces_of(facts: &Facts) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Reads the workloads of these namespaces, and what limits or serves them.
+/// Reads the workloads of these namespaces, and what limits or serves them. It returns a function that adds them to the facts, so
+/// that a concurrent read can borrow the facts meanwhile.
 pub(super) async fn read_workloads(
     read: &Partial<'_>,
-    facts: &mut Facts,
+    has_operated_pods: bool,
     namespaces: &BTreeSet<&str>,
-) -> Result<(), Error> {
-    let has_operated_pods = facts.has_operated_pods();
+) -> Result<impl FnOnce(&mut Facts), Error> {
+    let mut found = Facts::default();
     (
-        facts.budgets,
-        facts.quotas,
-        facts.limit_ranges,
-        facts.services,
-        facts.workloads,
-        facts.webhooks,
-        facts.claims,
+        found.budgets,
+        found.quotas,
+        found.limit_ranges,
+        found.services,
+        found.workloads,
+        found.webhooks,
+        found.claims,
     ) = tokio::try_join!(
         read.within(Subject::Budgets, namespaces),
         read.within("quotas", namespaces),
@@ -212,13 +215,22 @@ pub(super) async fn read_workloads(
         Box::pin(read.webhooks(has_operated_pods).map(Ok)),
         read.within_as("volumes", namespaces, |one| Some(trim::claim(one))),
     )?;
-    if !facts.claims.is_empty() {
-        let specs = facts.claims.iter().flat_map(|claim| &claim.spec);
+    if !found.claims.is_empty() {
+        let specs = found.claims.iter().flat_map(|claim| &claim.spec);
         let bound: BTreeSet<_> = specs.map(|spec| &spec.volume_name).collect();
         let keep = |one: PersistentVolume| bound.contains(&one.metadata.name).then(|| trim::volume(one));
-        facts.volumes = read.all_as("volumes", keep).await?;
+        found.volumes = read.all_as("volumes", keep).await?;
     }
-    Ok(())
+    Ok(move |facts: &mut Facts| {
+        facts.budgets = found.budgets;
+        facts.quotas = found.quotas;
+        facts.limit_ranges = found.limit_ranges;
+        facts.services = found.services;
+        facts.workloads = found.workloads;
+        facts.webhooks = found.webhooks;
+        facts.claims = found.claims;
+        facts.volumes = found.volumes;
+    })
 }
 
 /// Reads Drydock's objects, and the state of its controller.

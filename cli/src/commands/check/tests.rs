@@ -596,7 +596,7 @@ async fn a_read_that_fails_once_is_repeated_and_an_expired_credential_is_no_miss
     ] {
         let calls = AtomicUsize::new(0);
         let session = mock::session(move |path| match path {
-            _ if calls.fetch_add(1, Ordering::Relaxed) < failures => {
+            "/api/v1/nodes" if calls.fetch_add(1, Ordering::Relaxed) < failures => {
                 (code, json!({"code": code, "message": "no"}))
             }
             DRYDOCK => (404, json!({"code": 404})),
