@@ -15,7 +15,7 @@ use super::maintenance::{self, is_active};
 use super::read;
 use crate::api::Session;
 use crate::args::{EndFlags, node_name};
-use crate::concurrent::{try_each, try_flat};
+use crate::concurrent::{each, try_each, try_flat};
 use crate::error::Error;
 use crate::node_state;
 use crate::output::{abridged, list, print, print_as};
@@ -81,25 +81,12 @@ pub(super) async fn run(
 
 /// The maintenances that the words name, directly or by their nodes, up to the first error.
 async fn named(session: &Session, words: &[String]) -> (Vec<NodeMaintenance>, Option<Error>) {
-    let (mut found, mut nodes) = (Vec::<NodeMaintenance>::new(), Vec::new());
+    let (mut found, mut nodes) = (Vec::<NodeMaintenance>::new(), Vec::<Node>::new());
     let all = async {
-        for word in words {
-            if node_name(word) != word {
-                match read::node(session, node_name(word)).await {
-                    Ok(node) => nodes.push(node),
-                    Err(error) => return Err(name_its_maintenance(session, node_name(word), error).await),
-                }
-                continue;
-            }
-            match session.get(None, bare(word)).await {
-                Err(error) if error.is_not_found() && bare(word) == word => {
-                    match read::node(session, word).await {
-                        Ok(node) => nodes.push(node),
-                        Err(_) => return Err(name_its_maintenance(session, word, error).await),
-                    }
-                }
-                one => found.push(one?),
-            }
+        for one in each(words, |word| Box::pin(look_up(session, word))).await {
+            let (maintenance, node) = one?;
+            found.extend(maintenance);
+            nodes.extend(node);
         }
         if !nodes.is_empty() {
             found.extend(of_nodes(session, &nodes).await?);
@@ -110,6 +97,22 @@ async fn named(session: &Session, words: &[String]) -> (Vec<NodeMaintenance>, Op
     let mut seen = BTreeSet::new();
     found.retain(|one| seen.insert(one.uid()));
     (found, error)
+}
+
+/// The maintenance that a word names, or else the node.
+async fn look_up(session: &Session, word: &str) -> Result<(Option<NodeMaintenance>, Option<Node>), Error> {
+    let name = node_name(word);
+    let mut missing = None;
+    if name == word {
+        match session.get::<NodeMaintenance>(None, bare(word)).await {
+            Err(error) if error.is_not_found() && bare(word) == word => missing = Some(error),
+            one => return Ok((Some(one?), None)),
+        }
+    }
+    match read::node(session, name).await {
+        Ok(node) => Ok((None, Some(node))),
+        Err(error) => Err(name_its_maintenance(session, name, missing.unwrap_or(error)).await),
+    }
 }
 
 /// If a maintenance still names the deleted node, replaces "not found" with a message about that maintenance. A bare "not found"
@@ -214,4 +217,29 @@ pub(super) fn bare(name: &str) -> &str {
     .iter()
     .find_map(|prefix| name.strip_prefix(prefix))
     .unwrap_or(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn names_are_read_together_and_count_up_to_the_first_error() {
+        let session = crate::mock::distant_session(Duration::from_secs(1), |uri, _| {
+            match uri.path().rsplit('/').next().unwrap() {
+                "typo" => (404, json!({"code": 404, "details": {"name": "typo"}})),
+                name => (200, json!({"metadata": {"name": name, "uid": name}, "spec": {}})),
+            }
+        });
+        let began = tokio::time::Instant::now();
+        let (found, error) = named(&session, &["b", "a", "nm/typo", "c"].map(str::to_owned)).await;
+        assert_eq!(
+            found.iter().map(NodeMaintenance::name_any).collect::<Vec<_>>(),
+            ["b", "a"]
+        );
+        assert!(error.unwrap().is_not_found());
+        assert_eq!(began.elapsed().as_secs(), 1);
+    }
 }

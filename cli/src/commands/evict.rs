@@ -19,7 +19,7 @@ use super::pause::Pause;
 use super::wait::Wait;
 use crate::api::Session;
 use crate::args::{EvictFlags, Format};
-use crate::concurrent::try_flat;
+use crate::concurrent::{each, try_flat};
 use crate::error::Error;
 use crate::explain::render;
 use crate::output::{list, print, print_as};
@@ -40,9 +40,11 @@ pub(super) async fn run(session: &Session, flags: &EvictFlags, clock: &dyn Clock
     let namespace = session.namespace();
     let mut asked = Vec::new();
     let mut objects = Vec::new();
-    for name in &flags.pods {
-        let name = bare(name);
-        let pod: Pod = session.get(Some(namespace), name).await?;
+    let names = || flags.pods.iter().map(|name| bare(name));
+    let pods = each(names(), |name| session.get::<Pod>(Some(namespace), name)).await;
+    // The writes stay in sequence, so that no pod is evicted after the first failure.
+    for (name, pod) in names().zip(pods) {
+        let pod = pod?;
         let uid = pod_fields::uid(&pod).to_owned();
         objects.push(Box::pin(change_request(session, &pod, flags.withdraw)).await?);
         asked.push(Asked {

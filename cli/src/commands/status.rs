@@ -139,12 +139,11 @@ async fn listing(
     is_wide: bool,
     clock: &dyn Clock,
 ) -> String {
-    let nodes = marked_nodes(session).await;
-    let mut missing = Vec::new();
-    for maintenance in &maintenances {
-        missing.extend(Box::pin(missing_nodes(session, maintenance)).await);
-    }
-    let warnings = warnings(session, loss, &nodes, missing);
+    let (nodes, missing) = tokio::join!(
+        Box::pin(marked_nodes(session)),
+        Box::pin(each(&maintenances, |one| missing_nodes(session, one))),
+    );
+    let warnings = warnings(session, loss, &nodes, missing.into_iter().flatten().collect());
     let others = Box::pin(other_drains(session, nodes, clock)).await;
     let table = match (maintenances.is_empty(), warnings.is_empty()) {
         (true, _) if !others.is_empty() => return warnings + &others,
@@ -166,10 +165,9 @@ async fn listing(
 
 /// The warning about a maintenance that has lost nodes. It says less to a user who may not read nodes.
 async fn missing_nodes(session: &Session, maintenance: &NodeMaintenance) -> Option<MissingNodes> {
-    let mut nodes = Vec::new();
-    for name in MissingNodes::nodes_to_read(maintenance) {
-        nodes.extend(session.get::<Node>(None, name).await.ok());
-    }
+    let names = MissingNodes::nodes_to_read(maintenance);
+    let read = each(names, |name| session.get::<Node>(None, name)).await;
+    let nodes: Vec<Node> = read.into_iter().flatten().collect();
     MissingNodes::among(maintenance, &nodes)
 }
 

@@ -16,6 +16,7 @@ use super::read::bare;
 use crate::api::{Session, typed};
 use crate::args::{Target, WaitFlags, node_name};
 use crate::commands::read;
+use crate::concurrent::try_each;
 use crate::error::Error;
 use crate::node_state;
 use crate::output::{abridged, print, print_as};
@@ -161,9 +162,7 @@ pub(super) async fn skip(session: &Session, target: &Target, words: &[String]) -
     let old: NodeRollout = session.get(None, name).await?;
     let before = Progress::of(&old);
     let changes = async |rollout: &NodeRollout| {
-        for node in names() {
-            check_skippable(session, rollout, node).await?;
-        }
+        try_each(names(), |node| check_skippable(session, rollout, node)).await?;
         let mut all = BTreeSet::from_iter(rollout.spec.skipped_nodes.clone());
         all.extend(names().map(str::to_owned));
         Ok(json!({"skippedNodes": all}))
