@@ -230,10 +230,12 @@ async fn probe(session: &Session, mut facts: Facts, flags: &DoctorFlags) -> Fact
             Box::pin(rehearse(session, &facts, flags, settings)),
         )
     };
+    let lease_namespace =
+        installation::lease_namespace(facts.pods.as_deref().unwrap_or_default(), &facts.namespace);
     let (cordon_denial, is_bridge_reached, self_test, network, (denied, rehearsal)) = tokio::join!(
         Box::pin(probe_cordon(session, &facts)),
         Box::pin(probe_bridge(session, &facts)),
-        Box::pin(installation::bridge_failure(session, &facts.namespace)),
+        Box::pin(installation::bridge_failure(session, lease_namespace)),
         Box::pin(probe_network(session, &facts)),
         Box::pin(for_surges),
     );

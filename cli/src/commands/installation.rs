@@ -77,7 +77,8 @@ pub(super) async fn controller_in(session: &Session, namespace: &str, clock: &dy
     judge(lease_namespace(&pods, namespace), &pods).await
 }
 
-fn lease_namespace<'a>(controllers: &'a [Pod], own: &'a str) -> &'a str {
+/// The namespace of the Lease of the controller that is installed in `own`.
+pub(super) fn lease_namespace<'a>(controllers: &'a [Pod], own: &'a str) -> &'a str {
     let moved = |pod| components::flag(pod, "--leader-elect-resource-namespace");
     controllers.iter().find_map(moved).unwrap_or(own)
 }
@@ -157,8 +158,23 @@ pub(super) async fn other_drains(session: &Session, nodes: &[Node], now: Timesta
 pub(super) async fn bridge_deadline(session: &Session) -> Option<DeadlineSetting> {
     let own = service(session).await.ok().flatten();
     let namespace = own.as_ref().map_or(DEFAULT_NAMESPACE, |(namespace, _)| namespace);
-    let annotations = lease(session, namespace).await.ok()??.metadata.annotations?;
+    let annotations = controller_lease(session, namespace).await?.metadata.annotations?;
     annotations.get(DEADLINE_ANNOTATION)?.parse().ok()
+}
+
+/// The Lease of the controller that is installed in this namespace, wherever its flags put it. `None` if it cannot be read.
+pub(super) async fn controller_lease(session: &Session, own: &str) -> Option<Lease> {
+    // Few installations move the Lease, so read the usual one without waiting for the pods.
+    let (pods, usual) = tokio::join!(
+        Box::pin(controller_pods(session, own)),
+        Box::pin(lease(session, own))
+    );
+    let pods = pods.unwrap_or_default();
+    let namespace = lease_namespace(&pods, own);
+    if namespace == own {
+        return usual.ok()?;
+    }
+    Box::pin(lease(session, namespace)).await.ok()?
 }
 
 async fn lease(session: &Session, namespace: &str) -> Result<Option<Lease>, Error> {
@@ -192,4 +208,39 @@ pub(super) async fn own_pods(session: &Session) -> Result<Vec<Pod>, Error> {
     }
     own.retain(|pod| !pod_fields::is_terminal(pod));
     Ok(own)
+}
+
+#[cfg(test)]
+mod tests {
+    use drydock_drain::surge::{MODE_ANNOTATION, Mode};
+
+    use super::*;
+    use crate::commands::partial::Partial;
+    use crate::mock;
+
+    #[tokio::test]
+    async fn settings_come_from_a_moved_lease_and_not_from_the_one_left_behind() {
+        let session = mock::session(|path| {
+            let published = |mode: &str, deadline: &str| {
+                let annotations = json!({MODE_ANNOTATION: mode, DEADLINE_ANNOTATION: deadline});
+                (200, json!({"metadata": {"annotations": annotations}}))
+            };
+            if path.ends_with("/pods") {
+                let container = json!({"name": "c", "args": ["--leader-elect-resource-namespace=moved"]});
+                (200, json!({"items": [{"spec": {"containers": [container]}}]}))
+            } else if path.contains("/moved/leases/") {
+                published("off", "auto")
+            } else if path.contains("/leases/") {
+                published("all", "1m")
+            } else {
+                (404, json!({"code": 404, "message": "not found"}))
+            }
+        });
+        assert_eq!(
+            Box::pin(bridge_deadline(&session)).await,
+            Some(DeadlineSetting::Auto)
+        );
+        let read = Partial::new(&session);
+        assert_eq!(Box::pin(read.controller_settings()).await.0, Mode::Off);
+    }
 }

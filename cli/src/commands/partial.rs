@@ -15,7 +15,6 @@ use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
 };
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
-use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::ListParams;
 use serde::Deserialize;
@@ -23,7 +22,6 @@ use serde::Deserialize;
 use super::installation;
 use crate::api::{DRYDOCK, Kind, Session, is_served};
 use crate::concurrent::try_flat;
-use crate::controller::CONTROLLER;
 use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::error::Error;
 use crate::unread::{Subject, Unread, Why};
@@ -225,8 +223,7 @@ impl<'a> Partial<'a> {
                 vec![namespace.as_str()]
             });
         for namespace in guesses {
-            let lease = self.session.get::<Lease>(Some(namespace), CONTROLLER).await;
-            if let Ok(lease) = lease
+            if let Some(lease) = installation::controller_lease(self.session, namespace).await
                 && let Some(mode) = Mode::published(&lease.metadata)
             {
                 self.surge_timeout
@@ -247,6 +244,7 @@ impl<'a> Partial<'a> {
 
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::api::coordination::v1::Lease;
     use serde_json::json;
 
     use super::*;
