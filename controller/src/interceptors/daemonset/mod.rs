@@ -45,6 +45,8 @@ const FENCE_TIMEOUT: Duration = Duration::from_secs(15);
 struct Interceptor {
     context: Arc<Context>,
     last_checks: Arc<LastChecks>,
+    /// All turns share one writer, because the writer remembers the pods that it has deleted while the cache still shows them.
+    writer: Arc<RequestWriter>,
     queue: Arc<WorkQueue<ObjectKey>>,
     active: Arc<Mutex<HashMap<ObjectKey, Arc<Active>>>>,
 }
@@ -71,9 +73,11 @@ impl Drop for Removal<'_> {
 impl Interceptor {
     fn new(context: Arc<Context>, last_checks: Arc<LastChecks>, queue: Arc<WorkQueue<ObjectKey>>) -> Self {
         let active = Arc::default();
+        let writer = Arc::new(RequestWriter::new(Arc::clone(&context)));
         Self {
             context,
             last_checks,
+            writer,
             queue,
             active,
         }
@@ -144,8 +148,7 @@ impl Interceptor {
             budgets: &budgets,
             unwatched: unwatched.as_deref(),
         };
-        let writer = RequestWriter::new(Arc::clone(&self.context));
-        let rejection = match writer.evict(&fenced, &pod, known).await {
+        let rejection = match self.writer.evict(&fenced, &pod, known).await {
             EvictionOutcome::Refused(rejection) => {
                 turn.blocked(rejection.reason, &rejection.message);
                 // Setting a time in the past removes the expected finish time from the status.

@@ -1,5 +1,5 @@
 use drydock_client::evictionhook::interceptor_name;
-use drydock_client::evictionrequest::DAEMON_SET_INTERCEPTOR;
+use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, TAINT_REQUESTER};
 use drydock_client::nodemaintenance::{PodType, STATUS_ANNOTATION};
 use drydock_drain::ending::Ending;
 use drydock_machinery::clock::ManualClock;
@@ -13,6 +13,16 @@ use crate::interceptors::turns::Turns;
 
 const NONE: [&str; 0] = [];
 const FENCED_EVICTION: [&str; 2] = ["PATCH status", "POST eviction"];
+
+fn pdb(status: &Value) -> Value {
+    let mut budget = json!({
+        "metadata": {"name": "agents", "namespace": "shop", "generation": 1},
+        "spec": {"selector": {}, "minAvailable": 2},
+        "status": {"observedGeneration": 1, "disruptionsAllowed": 0, "currentHealthy": 2, "desiredHealthy": 2, "expectedPods": 3},
+    });
+    merge(&mut budget["status"], status);
+    budget
+}
 
 /// The request of a DaemonSet pod with priority 2000, activated at second 1000, which is now.
 struct Scene {
@@ -55,6 +65,10 @@ impl Scene {
                     if call.last_segment() == "web" && !current["status"]["targetInterceptors"].is_null() =>
                 {
                     return (200, json!({"metadata": {"uid": "uid-1"}}));
+                }
+                "GET" if call.last_segment() == "poddisruptionbudgets" => {
+                    let budget = pdb(&json!({"currentHealthy": 0, "desiredHealthy": 1}));
+                    return (200, json!({"metadata": {}, "items": [budget]}));
                 }
                 "DELETE" => return (200, json!({"kind": "Status", "status": "Success"})),
                 "PATCH"
@@ -151,13 +165,7 @@ impl Scene {
     }
 
     fn budget(&mut self, status: &Value) {
-        let mut budget = json!({
-            "metadata": {"name": "agents", "namespace": "shop", "generation": 1},
-            "spec": {"selector": {}, "minAvailable": 2},
-            "status": {"observedGeneration": 1, "disruptionsAllowed": 0, "currentHealthy": 2, "desiredHealthy": 2, "expectedPods": 3},
-        });
-        merge(&mut budget["status"], status);
-        self.informers.budgets.deliver(Event::Apply(typed(budget)));
+        self.informers.budgets.deliver(Event::Apply(typed(pdb(status))));
     }
 
     /// Works off the queue, and returns the calls since the last time. Sleeping in paused time lets other tasks finish.
@@ -408,5 +416,46 @@ async fn every_last_check_can_keep_a_pod() {
         scene.update(&json!({"status": status}));
         scene.reach(2000, &json!({}));
         assert_eq!(scene.evicts().await, expected, "{obstacle:?}");
+    }
+}
+
+/// Both pods have a shutdown notice, and their hook has made them unready. Their PDB requires one pod.
+#[tokio::test(start_paused = true)]
+async fn two_unready_pods_do_not_each_rely_on_the_other_to_satisfy_their_pdb() {
+    for is_peer_deleted in [false, true] {
+        let mut scene = Scene::new(&json!({"status": {"conditions": []}}));
+        let requesters = json!([
+            {"name": "nodemaintenance.k8s.io"},
+            {"name": TAINT_REQUESTER, "deadline": "1970-01-01T01:00:00Z"},
+        ]);
+        scene.update(&json!({"spec": {"requesters": requesters}}));
+        scene.reach(2000, &json!({}));
+        scene.budget(&json!({"currentHealthy": 0, "desiredHealthy": 1}));
+        let details = json!({"causes": [{"reason": "DisruptionBudget"}]});
+        *lock(&scene.eviction) = failure(429, "TooManyRequests", "Cannot evict", details);
+        let stores = &scene.interceptor.context.stores;
+        let slots = [("web", "uid-1"), ("peer", "uid-2")].map(|(name, uid)| {
+            json!({"pod": name, "uid": uid, "phase": "Evicting", "handOverTime": "1970-01-01T00:16:00Z"})
+        });
+        stores.hooks.put(typed(json!({
+            "metadata": {"name": "db", "namespace": "shop", "uid": "db"},
+            "spec": {"podSelector": {}, "http": {"port": "80"}},
+            "status": {"slots": slots},
+        })));
+        let peer = pod(&json!({"metadata": {"name": "peer", "uid": "uid-2"}}));
+        stores.pods.put(peer.clone());
+        stores.requests.put(typed(json!({
+            "metadata": {"name": "uid-2", "namespace": "shop"},
+            "spec": {"target": {"pod": {"name": "peer", "uid": "uid-2"}}, "requesters": requesters},
+        })));
+        if is_peer_deleted {
+            let request = stores.request_of(&peer).unwrap();
+            let evicted = scene.interceptor.writer.evict(&request, &peer, Known::default());
+            assert_eq!(evicted.await, EvictionOutcome::Accepted);
+        }
+        let calls = scene.calls().await;
+        let has = |call: &str| calls.iter().any(|one| one == call);
+        assert!(has("POST eviction"), "{calls:?}");
+        assert_eq!(has("DELETE web"), !is_peer_deleted, "{calls:?}");
     }
 }
