@@ -240,7 +240,12 @@ impl Client {
         let (head, mut body) = response.into_parts();
         let mut read = BytesMut::new();
         while let Some(frame) = body.frame().await {
-            let Ok(data) = frame.map_err(CallError::Broken)?.into_data() else {
+            let frame = match frame {
+                Ok(frame) => frame,
+                Err(error) if is_end_of_body(&head.headers, &error) => break,
+                Err(error) => return Err(CallError::Broken(error).into()),
+            };
+            let Ok(data) = frame.into_data() else {
                 continue;
             };
             if read.len() + data.len() > max_bytes {
@@ -304,6 +309,16 @@ impl Client {
         }
         Err(failed.unwrap_or_else(|| resolve(LookupError::NotFound)))
     }
+}
+
+/// Whether the error only means that the server has closed the connection without the TLS alert `close_notify`, after a body that
+/// ends with the connection. Python's `http.server` responds like that, and the Go client accepts it. A body that was cut off is
+/// still rejected later, because it is not valid JSON.
+fn is_end_of_body(headers: &HeaderMap, error: &hyper::Error) -> bool {
+    let source = std::error::Error::source(error).and_then(|source| source.downcast_ref::<io::Error>());
+    !headers.contains_key(header::CONTENT_LENGTH)
+        && !headers.contains_key(header::TRANSFER_ENCODING)
+        && source.is_some_and(|source| source.kind() == io::ErrorKind::UnexpectedEof)
 }
 
 async fn secure(target: &Target, stream: TcpStream) -> Result<Sender, CallError> {

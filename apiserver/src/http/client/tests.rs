@@ -12,6 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{RootCertStore, ServerConfig};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
@@ -37,11 +38,7 @@ async fn serve(identity: &Identity) -> (SocketAddr, Arc<AtomicUsize>) {
     serve_to(identity, WebPkiClientVerifier::no_client_auth()).await
 }
 
-/// Such a server that verifies its clients.
-async fn serve_to(
-    identity: &Identity,
-    clients: Arc<dyn ClientCertVerifier>,
-) -> (SocketAddr, Arc<AtomicUsize>) {
+fn acceptor(identity: &Identity, clients: Arc<dyn ClientCertVerifier>) -> TlsAcceptor {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -52,7 +49,15 @@ async fn serve_to(
             PrivateKeyDer::from_pem_slice(identity.key_pem.as_bytes()).unwrap(),
         )
         .unwrap();
-    let acceptor = TlsAcceptor::from(Arc::new(config));
+    TlsAcceptor::from(Arc::new(config))
+}
+
+/// A server like that of [`serve`] that verifies its clients.
+async fn serve_to(
+    identity: &Identity,
+    clients: Arc<dyn ClientCertVerifier>,
+) -> (SocketAddr, Arc<AtomicUsize>) {
+    let acceptor = acceptor(identity, clients);
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
     let connections = Arc::new(AtomicUsize::new(0));
@@ -156,6 +161,42 @@ async fn connections_are_kept_and_replaced_when_the_server_closes_them() {
         post(&client, &target, "/large").await.unwrap_err(),
         "the response has more than 1000 bytes"
     );
+}
+
+#[tokio::test]
+async fn a_close_without_close_notify_ends_only_a_body_that_has_no_length() {
+    let authority = Authority::new("webhooks");
+    let identity = authority.issue(&Subject::server());
+    let acceptor = acceptor(&identity, WebPkiClientVerifier::no_client_auth());
+    let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+    let client = Client::new(Loopback(listener.local_addr().unwrap()));
+    let target = target("drydock.test", &authority.pem());
+    for (response, is_complete) in [
+        ("HTTP/1.0 200 OK\r\n\r\n{}", true),
+        ("HTTP/1.1 200 OK\r\n\r\n{}", true),
+        ("HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n{}", false),
+        (
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n",
+            false,
+        ),
+    ] {
+        let server = async {
+            let (stream, _) = listener.accept().await.unwrap();
+            let mut stream = acceptor.accept(stream).await.unwrap();
+            // Read the request up to the end of its body: closing with unread data would reset the connection.
+            while stream.read_u8().await.unwrap() != b'}' {}
+            stream.write_all(response.as_bytes()).await.unwrap();
+            // Dropping the stream without a shutdown sends no `close_notify`.
+            stream.flush().await.unwrap();
+        };
+        let (answer, ()) = tokio::join!(Box::pin(post(&client, &target, "/")), Box::pin(server));
+        let expected = if is_complete {
+            Ok((200, Bytes::from_static(b"{}")))
+        } else {
+            Err("EOF".to_owned())
+        };
+        assert_eq!(answer, expected, "{response:?}");
+    }
 }
 
 #[tokio::test]
