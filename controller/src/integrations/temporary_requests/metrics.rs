@@ -21,7 +21,7 @@ impl MetricSet for PartyMetrics {
             withdrawals: registered(
                 to,
                 "drydock_controller_withdrawn_requests",
-                "Eviction requests from which a requester was withdrawn because its TTL expired",
+                "Eviction requests from which a requester was withdrawn because its TTL expired, its drain ended, or its drainer stopped retrying while another pod waited",
                 Family::default(),
             ),
             evacuations: registered(
@@ -41,7 +41,7 @@ impl PartyMetrics {
         expose(&self.evacuations, "requester", &[requester]);
     }
 
-    /// Counts that a requester was withdrawn, because its time ran out or because the bridge found that the drain had ended.
+    /// Counts that a requester was withdrawn, because its TTL expired or because the bridge found the drain ended or abandoned.
     pub fn count_withdrawal(&self, requester: &'static str) {
         self.withdrawals
             .get_or_create(&[("requester", requester.to_owned())])
