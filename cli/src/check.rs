@@ -5,7 +5,9 @@ mod bridge;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::preflight::check::{Drainer, Effect, NEVER_BEGUN, Outcome, Upgrade, Workload};
+use drydock_drain::preflight::check::{
+    DrainerKind, NEVER_BEGUN, UpgradeEffect, UpgradeOutcome, UpgradePrediction, WorkloadPrediction,
+};
 use drydock_drain::preflight::{Check, Severity};
 use drydock_drain::self_test::BridgeFailure;
 use serde::Serialize;
@@ -25,19 +27,23 @@ const MARK: &str = "... ";
 /// The prefix of a wrapped line of the plugin's own text.
 const HANGING: &str = "  ";
 /// Each outcome with its label in the table and the title of its section.
-const OUTCOMES: [(Outcome, &str, &str); 4] = [
+const OUTCOMES: [(UpgradeOutcome, &str, &str); 4] = [
     (
-        Outcome::Blocks,
+        UpgradeOutcome::Blocks,
         "block a drain",
         "Workloads that block the upgrade",
     ),
     (
-        Outcome::MayBlock,
+        UpgradeOutcome::MayBlock,
         "may block a drain",
         "Workloads that may block the upgrade",
     ),
-    (Outcome::Down, "go down", "Workloads that go down"),
-    (Outcome::MayGoDown, "may go down", "Workloads that may go down"),
+    (UpgradeOutcome::Down, "go down", "Workloads that go down"),
+    (
+        UpgradeOutcome::MayGoDown,
+        "may go down",
+        "Workloads that may go down",
+    ),
 ];
 
 /// Whether a workload has an outcome without Drydock, and whether with it.
@@ -57,7 +63,7 @@ pub(crate) struct Forecast {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) bridge_failure: Option<BridgeFailure>,
     #[serde(flatten)]
-    pub(crate) upgrade: Upgrade,
+    pub(crate) upgrade: UpgradePrediction,
     /// What could not be read.
     pub(crate) not_checked: Unread,
     /// For a dump, the kinds of which it has no object.
@@ -88,7 +94,7 @@ pub(crate) struct Summary {
 #[derive(Debug, Serialize)]
 struct Section {
     title: String,
-    outcome: Outcome,
+    outcome: UpgradeOutcome,
     groups: Vec<Group>,
     advice: Vec<String>,
 }
@@ -104,35 +110,39 @@ struct Group {
     details: Vec<(String, Option<String>)>,
 }
 
-type Member<'a> = (&'a Workload, &'a Effect);
+type Member<'a> = (&'a WorkloadPrediction, &'a UpgradeEffect);
 
 impl Forecast {
     /// Whether `is_failure` holds for any finding that is not accepted, when another program drains the nodes. `is_failure` gets
     /// the finding's outcome, and whether the finding is a warning.
-    pub(crate) fn fails(&self, is_failure: impl Fn(Outcome, bool) -> bool) -> bool {
+    pub(crate) fn fails(&self, is_failure: impl Fn(UpgradeOutcome, bool) -> bool) -> bool {
         let with = match self.installation {
-            Installation::Bridged => Drainer::Drydock,
+            Installation::Bridged => DrainerKind::Drydock,
             Installation::NotInstalled | Installation::Installed | Installation::Unknown => {
-                Drainer::KubectlDrain
+                DrainerKind::KubectlDrain
             }
         };
         let mut effects = self.upgrade.workloads.iter().flat_map(|one| &one.findings);
         effects.any(|effect| {
             // The summary's warnings are those of Drydock's column.
-            let column = if effect.is_warning { Drainer::Drydock } else { with };
+            let column = if effect.is_warning {
+                DrainerKind::Drydock
+            } else {
+                with
+            };
             effect.with == column && !effect.is_accepted && is_failure(effect.outcome, effect.is_warning)
         })
     }
 
     /// The section of the workloads that have this outcome in one of `cases`: without Drydock, with it, or either way.
-    fn suffering(&self, title: String, outcome: Outcome, cases: &[Case], detail: Detail) -> Section {
+    fn suffering(&self, title: String, outcome: UpgradeOutcome, cases: &[Case], detail: Detail) -> Section {
         let all = self.upgrade.workloads.iter();
         let all = all.filter(|one| cases.contains(&(one.kubectl_drain == outcome, one.drydock == outcome)));
         let members = members(all, |workload, one| {
             let with = if workload.drydock == outcome {
-                Drainer::Drydock
+                DrainerKind::Drydock
             } else {
-                Drainer::KubectlDrain
+                DrainerKind::KubectlDrain
             };
             one.with == with && one.outcome == outcome && !one.is_accepted && !is_own_outage(one)
         });
@@ -146,10 +156,10 @@ impl Forecast {
     }
 
     /// The section of the workloads that have this outcome only without Drydock. They need neither an alarming colour nor a remedy.
-    fn prevented(&self, title: &str, outcome: Outcome, detail: Detail) -> Section {
+    fn prevented(&self, title: &str, outcome: UpgradeOutcome, detail: Detail) -> Section {
         let title = format!("{title} only without Drydock");
         let mut section = self.suffering(title, outcome, &[ONLY_WITHOUT], detail);
-        section.outcome = Outcome::Unharmed;
+        section.outcome = UpgradeOutcome::Unharmed;
         for group in &mut section.groups {
             group.remedy = None;
         }
@@ -161,9 +171,9 @@ impl Forecast {
     fn own_outages(&self, detail: Detail) -> Section {
         let members = members(self.upgrade.workloads.iter(), |workload, one| {
             let worst = if is_outage(workload.drydock) {
-                (Drainer::Drydock, workload.drydock)
+                (DrainerKind::Drydock, workload.drydock)
             } else {
-                (Drainer::KubectlDrain, workload.kubectl_drain)
+                (DrainerKind::KubectlDrain, workload.kubectl_drain)
             };
             (one.with, one.outcome) == worst && !one.is_accepted && is_own_outage(one)
         });
@@ -172,7 +182,7 @@ impl Forecast {
             advice: vec![
                 "Applications keep running meanwhile. To keep Drydock's API up, see docs/install/high-availability.md.".to_owned(),
             ],
-            ..section(title, Outcome::Unharmed, members, detail)
+            ..section(title, UpgradeOutcome::Unharmed, members, detail)
         }
     }
 
@@ -193,16 +203,16 @@ impl Forecast {
                 sections.push(self.suffering(format!("{title}{when}"), outcome, cases, detail));
             }
         }
-        let others = |title: &str, is_member: fn(&Workload, &Effect) -> bool| {
+        let others = |title: &str, is_member: fn(&WorkloadPrediction, &UpgradeEffect) -> bool| {
             let members = members(self.upgrade.workloads.iter(), is_member);
-            section(title.to_owned(), Outcome::Unharmed, members, detail)
+            section(title.to_owned(), UpgradeOutcome::Unharmed, members, detail)
         };
         let warnings = members(self.upgrade.workloads.iter(), |workload, one| {
             warns(one) && (detail == Detail::Wide || !repeats_hook(workload, one))
         });
         sections.push(section(
             "Warnings".to_owned(),
-            Outcome::Unharmed,
+            UpgradeOutcome::Unharmed,
             warnings,
             detail,
         ));
@@ -215,12 +225,12 @@ impl Forecast {
                 "Other findings of workloads that have a worse outcome above",
                 |workload, one| {
                     let is_worst = [workload.kubectl_drain, workload.drydock].contains(&one.outcome);
-                    !(is_worst || one.outcome == Outcome::Unharmed || one.is_accepted)
+                    !(is_worst || one.outcome == UpgradeOutcome::Unharmed || one.is_accepted)
                 },
             ));
             sections.push(others("Accepted findings", |_, one| one.is_accepted));
             sections.push(others("Notes on drains by Drydock", |_, one| {
-                one.with == Drainer::Drydock && one.outcome == Outcome::Unharmed && !one.is_warning
+                one.with == DrainerKind::Drydock && one.outcome == UpgradeOutcome::Unharmed && !one.is_warning
             }));
         }
         sections.retain(|section| !section.groups.is_empty());
@@ -276,7 +286,7 @@ impl Forecast {
     fn rows(&self) -> Vec<Vec<String>> {
         let mut rows = Vec::new();
         for (outcome, label, _) in OUTCOMES {
-            let count = |of: fn(&Workload) -> Outcome| {
+            let count = |of: fn(&WorkloadPrediction) -> UpgradeOutcome| {
                 self.upgrade
                     .workloads
                     .iter()
@@ -284,8 +294,9 @@ impl Forecast {
                     .count()
             };
             let counts = [count(|one| one.kubectl_drain), count(|one| one.drydock)];
-            if counts != [0, 0] || matches!(outcome, Outcome::Blocks | Outcome::Down) {
-                let is_unknown = (outcome == Outcome::Blocks && self.not_checked.has(Subject::Budgets))
+            if counts != [0, 0] || matches!(outcome, UpgradeOutcome::Blocks | UpgradeOutcome::Down) {
+                let is_unknown = (outcome == UpgradeOutcome::Blocks
+                    && self.not_checked.has(Subject::Budgets))
                     || self.not_checked.has(Subject::Pods);
                 let [plain, ours] = counts.map(|count| {
                     if is_unknown {
@@ -304,17 +315,17 @@ impl Forecast {
     /// that blocks everybody's upgrade.
     fn accepted(&self) -> Option<String> {
         let accepted = members(self.upgrade.workloads.iter(), |_, one| one.is_accepted);
-        let count = |worst: Outcome| {
+        let count = |worst: UpgradeOutcome| {
             let counted = accepted.iter().filter(|(_, effect)| effect.outcome <= worst);
             let distinct =
                 counted.map(|(workload, effect)| (&workload.namespace, &workload.name, effect.check));
             distinct.collect::<BTreeSet<_>>().len()
         };
-        let blocking = match count(Outcome::Blocks) {
+        let blocking = match count(UpgradeOutcome::Blocks) {
             0 => String::new(),
             count => format!(", {count} of them blocking"),
         };
-        let all = counted(count(Outcome::Unharmed), "finding");
+        let all = counted(count(UpgradeOutcome::Unharmed), "finding");
         (!accepted.is_empty()).then(|| format!("Accepted: {all}{blocking}; -o wide lists them."))
     }
 
@@ -356,21 +367,21 @@ impl Forecast {
     }
 }
 
-const fn is_outage(outcome: Outcome) -> bool {
-    matches!(outcome, Outcome::Down | Outcome::MayGoDown)
+const fn is_outage(outcome: UpgradeOutcome) -> bool {
+    matches!(outcome, UpgradeOutcome::Down | UpgradeOutcome::MayGoDown)
 }
 
-const fn is_own_outage(effect: &Effect) -> bool {
+const fn is_own_outage(effect: &UpgradeEffect) -> bool {
     effect.is_of_drydock && is_outage(effect.outcome)
 }
 
-fn warns(effect: &Effect) -> bool {
-    effect.with == Drainer::Drydock && effect.is_warning && !effect.is_accepted
+fn warns(effect: &UpgradeEffect) -> bool {
+    effect.with == DrainerKind::Drydock && effect.is_warning && !effect.is_accepted
 }
 
 /// Whether this finding about a Job or running work is redundant: the warning about the workload's hook already says when the
 /// eviction continues.
-fn repeats_hook(workload: &Workload, effect: &Effect) -> bool {
+fn repeats_hook(workload: &WorkloadPrediction, effect: &UpgradeEffect) -> bool {
     matches!(effect.check, Check::Job | Check::RunningWork)
         && workload
             .findings
@@ -379,8 +390,8 @@ fn repeats_hook(workload: &Workload, effect: &Effect) -> bool {
 }
 
 fn members<'a>(
-    workloads: impl Iterator<Item = &'a Workload>,
-    is_member: impl Fn(&Workload, &Effect) -> bool,
+    workloads: impl Iterator<Item = &'a WorkloadPrediction>,
+    is_member: impl Fn(&WorkloadPrediction, &UpgradeEffect) -> bool,
 ) -> Vec<Member<'a>> {
     let all = workloads.flat_map(|workload| workload.findings.iter().map(move |effect| (workload, effect)));
     all.filter(|(workload, effect)| is_member(workload, effect))
@@ -389,11 +400,11 @@ fn members<'a>(
 
 fn advice(members: &[Member<'_>], detail: Detail) -> Vec<&'static str> {
     let is_surged = |(workload, effect): &Member<'_>| {
-        effect.with == Drainer::KubectlDrain
-            && workload.drydock == Outcome::Unharmed
+        effect.with == DrainerKind::KubectlDrain
+            && workload.drydock == UpgradeOutcome::Unharmed
             && workload.findings.iter().any(|one| one.check == Check::Surged)
     };
-    let is_closed = |(_, effect): &Member<'_>| detail != Detail::Rollout && effect.check.is_closed_budget();
+    let is_closed = |(_, effect): &Member<'_>| detail != Detail::Rollout && effect.check.is_blocking_budget();
     let surge = members
         .iter()
         .all(is_surged)
@@ -406,14 +417,14 @@ fn advice(members: &[Member<'_>], detail: Detail) -> Vec<&'static str> {
 
 /// The finding's remedy, unless it advises a hook that the workload already has. The prediction without Drydock ignores hooks.
 fn remedy((workload, effect): Member<'_>) -> Option<&'static str> {
-    let has_advised_hook = effect.with == Drainer::KubectlDrain
+    let has_advised_hook = effect.with == DrainerKind::KubectlDrain
         && matches!(effect.check, Check::Job | Check::RunningWork | Check::Unmanaged)
         && workload.findings.iter().any(|one| one.check == Check::Hook);
     effect.remedy.filter(|_| !has_advised_hook)
 }
 
 /// Groups the findings by cause and remedy, the largest group first.
-fn section(title: String, outcome: Outcome, members: Vec<Member<'_>>, detail: Detail) -> Section {
+fn section(title: String, outcome: UpgradeOutcome, members: Vec<Member<'_>>, detail: Detail) -> Section {
     let mut causes: BTreeMap<_, Vec<Member<'_>>> = BTreeMap::new();
     for member in members {
         causes
@@ -428,7 +439,7 @@ fn section(title: String, outcome: Outcome, members: Vec<Member<'_>>, detail: De
     groups.sort_by_key(|(count, _)| Reverse(*count));
     let mut groups: Vec<Group> = groups.into_iter().map(|(_, group)| group).collect();
     // No cause of a blocked upgrade is left out.
-    if detail != Detail::Wide && outcome != Outcome::Blocks && groups.len() > MOST_CAUSES {
+    if detail != Detail::Wide && outcome != UpgradeOutcome::Blocks && groups.len() > MOST_CAUSES {
         let rest = groups.split_off(MOST_CAUSES).len();
         groups.push(Group {
             cause: counted(rest, "more cause"),
@@ -474,7 +485,9 @@ fn group(cause: &str, members: &[Member<'_>], detail: Detail) -> (usize, Group) 
     // An operator can have a PDB for each node, and there is nothing to do about any of them.
     let is_routine = has_pdbs
         && names.len() > MOST_ROUTINE
-        && members.iter().all(|(_, one)| one.outcome == Outcome::MayBlock);
+        && members
+            .iter()
+            .all(|(_, one)| one.outcome == UpgradeOutcome::MayBlock);
     let group = Group {
         cause: match names.len() {
             1 => cause.to_owned(),
@@ -535,9 +548,9 @@ impl Summary {
         lines.push(format!("\n{}", counts.trim_end()));
         for section in &self.sections {
             let meaning = match section.outcome {
-                Outcome::Blocks | Outcome::Down => Meaning::Bad,
-                Outcome::MayBlock | Outcome::MayGoDown => Meaning::Warning,
-                Outcome::Unharmed => Meaning::Heading,
+                UpgradeOutcome::Blocks | UpgradeOutcome::Down => Meaning::Bad,
+                UpgradeOutcome::MayBlock | UpgradeOutcome::MayGoDown => Meaning::Warning,
+                UpgradeOutcome::Unharmed => Meaning::Heading,
             };
             lines.push(format!("\n{}", colour.paint(meaning, &section.title)));
             for group in &section.groups {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::{DaemonSetPods, NodeMaintenanceSpec, PodPolicy, PodType};
 use drydock_drain::pod_fields;
-use drydock_drain::pods::Profile;
+use drydock_drain::pods::PodProfile;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
@@ -66,7 +66,7 @@ pub(crate) fn exceeded_limit(pod: &Pod, spec: &NodeMaintenanceSpec, now: Timesta
 }
 
 fn verdict(pod: &Pod, spec: &NodeMaintenanceSpec, allows_daemon_sets: bool, now: Timestamp) -> Verdict {
-    let profile = Profile::of(pod);
+    let profile = PodProfile::of(pod);
     if exceeded_limit(pod, spec, now).is_some() || profile.is(&PodType::Static) {
         return Verdict::Keep(None);
     }

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::node_drain::{self, Attempts, DeadlineSetting, Evidence, NodeDrain, Notice, Window};
+use drydock_drain::node_drain::{
+    self, Attempts, DeadlineSetting, DrainEvidence, NodeDrain, ShutdownNotice, TimeSpan,
+};
 use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
 use drydock_drain::times::until;
 use jiff::Timestamp;
@@ -40,18 +42,20 @@ pub(crate) fn describe(node: &Node, deadline: Option<DeadlineSetting>, now: Time
         return None;
     }
     let first_attempt = Attempts::all(node, now).values().map(|one| one.since).min();
-    let evidence = Evidence {
+    let evidence = DrainEvidence {
         deadline,
         first_attempt,
-        ..Evidence::default()
+        ..DrainEvidence::default()
     };
     let drain = NodeDrain::of(node, &evidence, now)?;
-    let ends = |what: &str, window: Window| match until(window.end(), now) {
+    let ends = |what: &str, window: TimeSpan| match until(window.end(), now) {
         Some(left) => format!(" {what} ends in {left}."),
         None => format!(" {what} has ended."),
     };
     let end = match (drain.notice, drain.limit) {
-        (Some(Notice::Announced(window)), _) => ends("The termination notice for its machine", window),
+        (Some(ShutdownNotice::Announced(window)), _) => {
+            ends("The termination notice for its machine", window)
+        }
         // The drainer's time limit starts only with its first eviction attempt.
         (_, Some(limit)) if first_attempt.is_some() => ends("The drainer's time limit", limit),
         _ => String::new(),

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::preflight::{Check, Counts, Finding, Prediction, Severity, UNKNOWN};
-use drydock_drain::surge::COSTS;
+use drydock_drain::preflight::{Check, DrainPodCounts, Finding, Prediction, Severity, UNKNOWN};
+use drydock_drain::surge::SIDE_EFFECTS_NOTICE;
 
 use crate::output::{abridged, by_namespace, counted};
 use crate::terminal::{Colour, Meaning, printable, wrap};
@@ -104,7 +104,7 @@ impl Checked {
             .iter()
             .any(|one| one.check == Check::Surged)
         {
-            lines.extend(wrap(COSTS, columns));
+            lines.extend(wrap(SIDE_EFFECTS_NOTICE, columns));
         }
         lines.extend(self.unread.iter().map(|unread| format!("not checked: {unread}")));
         lines.extend(wrap(&format!("preflight cannot predict: {UNKNOWN}"), columns));
@@ -183,7 +183,7 @@ impl Checked {
     }
 }
 
-fn node_line(node: &str, counts: Counts, colour: Colour) -> String {
+fn node_line(node: &str, counts: DrainPodCounts, colour: Colour) -> String {
     format!(
         "{}: {} to evict, {} {}",
         colour.paint(Meaning::Heading, &printable(node)),
@@ -284,7 +284,7 @@ mod tests {
             .map(|name| {
                 (
                     name.to_owned(),
-                    Counts {
+                    DrainPodCounts {
                         leaving: 2,
                         staying: 1,
                     },

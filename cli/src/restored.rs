@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::{Blocker, NodeMaintenance, RESTORED, RESTORED_ANNOTATION, Stage};
-use drydock_drain::rollout::Selection;
+use drydock_drain::rollout::NodeSelection;
 use drydock_machinery::node_release::{Mark, release};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
@@ -20,7 +20,7 @@ pub(crate) fn mark<'a>(maintenance: &mut NodeMaintenance, nodes: impl IntoIterat
         return;
     }
     let name = maintenance.name_any();
-    let selection = Selection::of(maintenance.spec.node_selector.as_ref());
+    let selection = NodeSelection::of(maintenance.spec.node_selector.as_ref());
     let mut skipped: BTreeSet<String> = nodes
         .into_iter()
         .filter(|node| selection.contains(node))

@@ -59,7 +59,7 @@ impl Agent {
 /// Whether the agent will never become the active interceptor of this request: the request began without the agent's interceptor,
 /// or has already moved on to the eviction.
 #[must_use]
-pub fn has_missed(request: &EvictionRequest) -> bool {
+pub fn has_missed_request(request: &EvictionRequest) -> bool {
     let status = request.status.as_ref();
     status
         .filter(|status| !status.interceptors.is_empty())

@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Map, Value, json};
 
 use crate::surge::deletion_cost::{self, COST, FORMER_COST};
-use crate::surge::{InvalidAnnotation, annotation, switch};
+use crate::surge::{InvalidAnnotation, annotation, boolean_annotation};
 
 /// `"true"` or `"false"`, on a Deployment, or on a ReplicaSet that has no Deployment.
 pub const BALANCE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/balance";
@@ -20,7 +20,7 @@ pub const DEFAULT_TOPOLOGY_KEY: &str = "topology.kubernetes.io/zone";
 ///
 /// If [`BALANCE_ANNOTATION`] is neither true nor false.
 pub fn has_opted_in(workload: &ObjectMeta) -> Result<bool, InvalidAnnotation> {
-    Ok(switch(workload, BALANCE_ANNOTATION)? == Some(true))
+    Ok(boolean_annotation(workload, BALANCE_ANNOTATION)? == Some(true))
 }
 
 /// The node label of the first spread constraint with `DoNotSchedule`, or else of the first one.
@@ -35,7 +35,7 @@ pub fn topology_key(template: &PodSpec) -> Option<&str> {
 
 /// Whether Drydock has set a deletion cost on the pod, even if that cost has been changed since.
 #[must_use]
-pub fn is_marked(pod: &ObjectMeta) -> bool {
+pub fn has_cost_record(pod: &ObjectMeta) -> bool {
     annotation(pod, OWN_COST).is_some()
 }
 
@@ -62,7 +62,7 @@ pub fn set_cost(pod: &ObjectMeta, cost: i32) -> Value {
 /// The merge patch that removes Drydock's cost, unless the pod has changed. Somebody else's cost stays.
 #[must_use]
 pub fn remove_cost(pod: &ObjectMeta) -> Value {
-    let is_own = |key| is_marked(pod) && annotation(pod, key) == annotation(pod, OWN_COST);
+    let is_own = |key| has_cost_record(pod) && annotation(pod, key) == annotation(pod, OWN_COST);
     let mut annotations = Map::from_iter([(OWN_COST.to_owned(), Value::Null)]);
     if is_own(FORMER_COST) {
         // The ReplicaSet interceptor has lowered the cost, and would restore ours after a cancellation.

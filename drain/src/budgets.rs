@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::names::shown;
+use crate::names::truncated;
 
 /// How to repair a PDB that Kubernetes cannot compute, unless it is [an operator's](crate::operators::of_budget).
 pub(crate) const NOT_COMPUTABLE_REMEDY: &str = "Give it an integer minAvailable, or a selector that matches only pods whose controller has a scale subresource.";
@@ -34,7 +34,7 @@ pub fn is_shortfall_message(message: &str) -> bool {
 
 /// What a budget means for an eviction now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum PdbVerdict {
     /// It allows some disruptions.
     Allows(i32),
     /// It allows none now, and may allow one later.
@@ -91,7 +91,7 @@ pub fn selects(budget: &PodDisruptionBudget, namespace: &str, labels: &BTreeMap<
 
 /// The state of a pod, as far as the eviction API reads it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Health {
+pub enum EvictionHealth {
     /// Pending, ended or terminating: no PDB applies.
     NotRunning,
     /// Running and not ready.
@@ -100,7 +100,7 @@ pub enum Health {
     Ready,
 }
 
-impl Health {
+impl EvictionHealth {
     /// The health of a pod in this state.
     #[must_use]
     pub fn new(phase: Option<&str>, is_terminating: bool, is_ready: bool) -> Self {
@@ -130,7 +130,7 @@ impl Health {
 
 /// Whether a pod with this health, and with no other PDB, can be evicted without using one of the PDB's allowed disruptions.
 #[must_use]
-pub fn exempts(budget: &PodDisruptionBudget, health: Health) -> bool {
+pub fn exempts(budget: &PodDisruptionBudget, health: EvictionHealth) -> bool {
     let policy = budget
         .spec
         .as_ref()
@@ -139,9 +139,9 @@ pub fn exempts(budget: &PodDisruptionBudget, health: Health) -> bool {
         status.desired_healthy > Some(0) && status.current_healthy >= status.desired_healthy
     });
     match health {
-        Health::NotRunning => true,
-        Health::Unready => policy == Some("AlwaysAllow") || is_met,
-        Health::Ready => false,
+        EvictionHealth::NotRunning => true,
+        EvictionHealth::Unready => policy == Some("AlwaysAllow") || is_met,
+        EvictionHealth::Ready => false,
     }
 }
 
@@ -155,7 +155,10 @@ pub fn requires_no_pod(budget: &PodDisruptionBudget) -> bool {
 /// Whether the PDB's status is current, and requires no more than `healthy` healthy pods.
 #[must_use]
 pub fn requires_at_most(budget: &PodDisruptionBudget, healthy: i32) -> bool {
-    let is_computed = !matches!(verdict(budget), Verdict::NotObserved | Verdict::NotComputable(_));
+    let is_computed = !matches!(
+        verdict(budget),
+        PdbVerdict::NotObserved | PdbVerdict::NotComputable(_)
+    );
     is_computed
         && budget.status.as_ref().is_some_and(|status| {
             status.expected_pods > Some(0) && status.desired_healthy.unwrap_or_default() <= healthy
@@ -164,25 +167,25 @@ pub fn requires_at_most(budget: &PodDisruptionBudget, healthy: i32) -> bool {
 
 /// Why the eviction API would now reject a pod that these PDBs select.
 #[must_use]
-pub fn rejection(health: Health, selecting: &[&PodDisruptionBudget]) -> Option<Reason> {
+pub fn rejection(health: EvictionHealth, selecting: &[&PodDisruptionBudget]) -> Option<Reason> {
     match selecting {
         [] => None,
         [budget] if exempts(budget, health) => None,
         [budget] => match verdict(budget) {
-            Verdict::Allows(_) => None,
-            Verdict::Exhausted { .. } | Verdict::Never { .. } => Some(Reason::Budget),
-            Verdict::NotObserved => Some(Reason::BudgetNotObserved),
-            Verdict::NotComputable(_) => Some(Reason::BudgetNotComputable),
+            PdbVerdict::Allows(_) => None,
+            PdbVerdict::Exhausted { .. } | PdbVerdict::Never { .. } => Some(Reason::Budget),
+            PdbVerdict::NotObserved => Some(Reason::BudgetNotObserved),
+            PdbVerdict::NotComputable(_) => Some(Reason::BudgetNotComputable),
         },
-        _ => (health != Health::NotRunning).then_some(Reason::MultipleBudgets),
+        _ => (health != EvictionHealth::NotRunning).then_some(Reason::MultipleBudgets),
     }
 }
 
 /// What the budget means for an eviction now.
 #[must_use]
-pub fn verdict(budget: &PodDisruptionBudget) -> Verdict {
+pub fn verdict(budget: &PodDisruptionBudget) -> PdbVerdict {
     let Some(status) = &budget.status else {
-        return Verdict::NotObserved;
+        return PdbVerdict::NotObserved;
     };
     // A failed sync does not advance observedGeneration, so it is checked first.
     let failed = status
@@ -191,30 +194,30 @@ pub fn verdict(budget: &PodDisruptionBudget) -> Verdict {
         .flatten()
         .find(|condition| condition.reason == "SyncFailed" && condition.status == "False");
     if let Some(condition) = failed {
-        return Verdict::NotComputable(condition.message.clone());
+        return PdbVerdict::NotComputable(condition.message.clone());
     }
     if status.observed_generation.unwrap_or_default() < budget.metadata.generation.unwrap_or_default() {
-        return Verdict::NotObserved;
+        return PdbVerdict::NotObserved;
     }
     let allowed = status.disruptions_allowed.unwrap_or_default();
     let expected = status.expected_pods.unwrap_or_default();
     let wanted = status.desired_healthy.unwrap_or_default();
     if allowed > 0 {
-        return Verdict::Allows(allowed);
+        return PdbVerdict::Allows(allowed);
     }
     let healthy = status.current_healthy.unwrap_or_default();
     let counts_none = expected == 0 && healthy > 0;
     if counts_none || (expected > 0 && wanted >= expected) {
-        return Verdict::Never { expected };
+        return PdbVerdict::Never { expected };
     }
-    Verdict::Exhausted { healthy, wanted }
+    PdbVerdict::Exhausted { healthy, wanted }
 }
 
 /// How many replicas would let the PDB allow one disruption. `None` if more replicas do not help, as with `maxUnavailable` or a
 /// `minAvailable` of 100%.
 #[must_use]
 pub fn replicas_for_one_disruption(budget: &PodDisruptionBudget) -> Option<i32> {
-    let (Verdict::Never { expected: 1.. } | Verdict::Exhausted { .. }) = verdict(budget) else {
+    let (PdbVerdict::Never { expected: 1.. } | PdbVerdict::Exhausted { .. }) = verdict(budget) else {
         return None;
     };
     match budget.spec.as_ref()?.min_available.as_ref()? {
@@ -233,42 +236,42 @@ pub fn replicas_for_one_disruption(budget: &PodDisruptionBudget) -> Option<i32> 
 /// The verdict as a sentence.
 #[must_use]
 pub fn describe(budget: &PodDisruptionBudget) -> String {
-    let name = shown(name(budget));
+    let name = truncated(name(budget));
     match verdict(budget) {
-        Verdict::Allows(1) => format!("The PDB {name} allows 1 disruption."),
-        Verdict::Allows(count) => format!("The PDB {name} allows {count} disruptions."),
-        Verdict::Exhausted { healthy, wanted } => {
+        PdbVerdict::Allows(1) => format!("The PDB {name} allows 1 disruption."),
+        PdbVerdict::Allows(count) => format!("The PDB {name} allows {count} disruptions."),
+        PdbVerdict::Exhausted { healthy, wanted } => {
             let pods_are = if healthy == 1 { "pod is" } else { "pods are" };
             format!(
                 "The PDB {name} allows no disruption now: {healthy} {pods_are} healthy, {wanted} must be."
             )
         }
-        Verdict::Never { expected: 0 } => {
+        PdbVerdict::Never { expected: 0 } => {
             format!(
                 "The PDB {name} can never allow a disruption: it counts only pods that have a controller, \
                  and none of its pods has one."
             )
         }
-        Verdict::Never { expected: 1 } => {
+        PdbVerdict::Never { expected: 1 } => {
             format!("The PDB {name} can never allow a disruption: its only pod must be healthy.")
         }
-        Verdict::Never { expected } => {
+        PdbVerdict::Never { expected } => {
             format!(
                 "The PDB {name} can never allow a disruption: all of its {expected} pods must be healthy."
             )
         }
-        Verdict::NotObserved => {
+        PdbVerdict::NotObserved => {
             format!(
                 "The PDB {name} is not computed yet: the disruption controller has not seen its current version."
             )
         }
-        Verdict::NotComputable(why) => format!("The PDB {name} cannot be computed: {why}."),
+        PdbVerdict::NotComputable(why) => format!("The PDB {name} cannot be computed: {why}."),
     }
 }
 
 /// Since when the PDB has allowed a disruption, if it does.
 #[must_use]
-pub fn open_since(budget: &PodDisruptionBudget) -> Option<Timestamp> {
+pub fn allows_disruption_since(budget: &PodDisruptionBudget) -> Option<Timestamp> {
     let mut conditions = budget.status.as_ref()?.conditions.iter().flatten();
     let allowed = conditions.find(|one| one.type_ == "DisruptionAllowed" && one.status == "True")?;
     Some(allowed.last_transition_time.0)
@@ -300,20 +303,20 @@ pub(crate) mod tests {
     fn verdict_tells_now_from_never() {
         let everything = json!({});
         for (status, expected) in [
-            (counts(3, 2, 3, 1), Verdict::Allows(1)),
+            (counts(3, 2, 3, 1), PdbVerdict::Allows(1)),
             (
                 counts(2, 2, 3, 0),
-                Verdict::Exhausted {
+                PdbVerdict::Exhausted {
                     healthy: 2,
                     wanted: 2,
                 },
             ),
-            (counts(3, 3, 3, 0), Verdict::Never { expected: 3 }),
+            (counts(3, 3, 3, 0), PdbVerdict::Never { expected: 3 }),
             // Pods without a controller, under maxUnavailable.
-            (counts(1, 0, 0, 0), Verdict::Never { expected: 0 }),
+            (counts(1, 0, 0, 0), PdbVerdict::Never { expected: 0 }),
             (
                 counts(0, 1, 0, 0),
-                Verdict::Exhausted {
+                PdbVerdict::Exhausted {
                     healthy: 0,
                     wanted: 1,
                 },
@@ -323,14 +326,17 @@ pub(crate) mod tests {
         }
         let mut stale = counts(3, 2, 3, 1);
         stale["observedGeneration"] = json!(0);
-        assert_eq!(verdict(&budget("b", &everything, &stale)), Verdict::NotObserved);
+        assert_eq!(
+            verdict(&budget("b", &everything, &stale)),
+            PdbVerdict::NotObserved
+        );
         let mut failed = counts(0, 0, 0, 0);
         failed["conditions"] = json!([{
             "type": "DisruptionAllowed", "status": "False", "reason": "SyncFailed", "message": "no scale",
             "lastTransitionTime": "2026-01-01T00:00:00Z",
         }]);
         let failed = budget("b", &everything, &failed);
-        assert_eq!(verdict(&failed), Verdict::NotComputable("no scale".to_owned()));
+        assert_eq!(verdict(&failed), PdbVerdict::NotComputable("no scale".to_owned()));
         assert_eq!(describe(&failed), "The PDB b cannot be computed: no scale.");
     }
 
@@ -359,12 +365,12 @@ pub(crate) mod tests {
             (vec![&failed], Some(Reason::BudgetNotComputable), true),
             (vec![&open, &lenient], Some(Reason::MultipleBudgets), true),
         ] {
-            assert_eq!(rejection(Health::Ready, &selecting), reason);
+            assert_eq!(rejection(EvictionHealth::Ready, &selecting), reason);
             assert_eq!(
-                rejection(Health::Unready, &selecting),
+                rejection(EvictionHealth::Unready, &selecting),
                 reason.filter(|_| holds_unready)
             );
-            assert_eq!(rejection(Health::NotRunning, &selecting), None);
+            assert_eq!(rejection(EvictionHealth::NotRunning, &selecting), None);
         }
     }
 

@@ -18,9 +18,9 @@ pub const NOT_WAITING: &str = "Busy pods are evicted before they finish. --busy-
 
 /// The annotation or label by which a busy pod asks not to be evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Busy {
+pub struct DoNotEvict {
     /// The key of the annotation or label.
-    pub mark: &'static str,
+    pub key: &'static str,
     /// When the protection expires.
     pub until: Option<Timestamp>,
 }
@@ -36,14 +36,14 @@ fn is_never_disrupted(pod: &ObjectMeta) -> bool {
     value.is_some_and(|value| value == "true")
 }
 
-impl Busy {
+impl DoNotEvict {
     /// The longest-lasting do-not-evict annotation or label of a pod that [can finish](can_finish). `started` is the pod's
     /// `status.startTime`.
     #[must_use]
     pub fn of(pod: &ObjectMeta, started: Option<Timestamp>) -> Option<Self> {
         let annotation = pod.annotations.as_ref().and_then(|all| all.get(SAFE_TO_EVICT));
         let label = pod.labels.as_ref().and_then(|labels| labels.get(DRAIN_LABEL));
-        let lasting = |mark| Some(Self { mark, until: None });
+        let lasting = |key| Some(Self { key, until: None });
         if pod.deletion_timestamp.is_some() {
             None
         } else if is_never_disrupted(pod) {
@@ -68,7 +68,7 @@ impl Busy {
             started.and_then(|started| started.checked_add(length).ok())
         };
         pod.deletion_timestamp.is_none().then_some(Self {
-            mark: DO_NOT_DISRUPT,
+            key: DO_NOT_DISRUPT,
             until,
         })
     }
@@ -87,8 +87,8 @@ mod tests {
     use super::*;
 
     fn mark(metadata: Value, started: Option<Timestamp>) -> Option<(&'static str, Option<i64>)> {
-        let busy = Busy::of(&from_value(metadata).unwrap(), started)?;
-        Some((busy.mark, busy.until.map(Timestamp::as_second)))
+        let busy = DoNotEvict::of(&from_value(metadata).unwrap(), started)?;
+        Some((busy.key, busy.until.map(Timestamp::as_second)))
     }
 
     #[test]
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn the_mark_of_a_surge_does_not_make_a_pod_busy() {
         let start = Some(Timestamp::UNIX_EPOCH);
-        let annotations = karpenter::mark(&ObjectMeta::default(), start, Timestamp::UNIX_EPOCH);
+        let annotations = karpenter::set_do_not_disrupt(&ObjectMeta::default(), start, Timestamp::UNIX_EPOCH);
         assert_eq!(annotations[DO_NOT_DISRUPT], "300s");
         assert_eq!(mark(json!({"annotations": annotations}), start), None);
     }

@@ -75,7 +75,7 @@ impl Check {
 
     /// Whether it is about a PDB that allows no disruption before the drain begins.
     #[must_use]
-    pub const fn is_closed_budget(self) -> bool {
+    pub const fn is_blocking_budget(self) -> bool {
         matches!(self, Self::BudgetNever | Self::BudgetExhausted)
     }
 }
@@ -100,6 +100,6 @@ impl FromStr for Check {
             .find(|check| check.as_str().eq_ignore_ascii_case(name));
         found
             .copied()
-            .ok_or_else(|| UnknownCheck(crate::names::shown(name).into_owned()))
+            .ok_or_else(|| UnknownCheck(crate::names::truncated(name).into_owned()))
     }
 }

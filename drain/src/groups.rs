@@ -7,7 +7,7 @@ pub const VERSIONS: [&str; 4] = ["v1", "v1beta1", "v1alpha3", "v1alpha2"];
 
 /// Whether the pods of a `PodGroup` with this spec may only be disrupted together. An unknown mode counts as that.
 #[must_use]
-pub fn goes_together(spec: &Value) -> bool {
+pub fn is_disrupted_together(spec: &Value) -> bool {
     match spec.get("disruptionMode") {
         None | Some(Value::Null) => false,
         // v1alpha2 has a string, later versions a union.
@@ -24,10 +24,10 @@ mod tests {
     #[test]
     fn the_mode_is_read_in_every_version() {
         for mode in [Value::Null, json!("Pod"), json!({"single": {}})] {
-            assert!(!goes_together(&json!({"disruptionMode": mode})), "{mode}");
+            assert!(!is_disrupted_together(&json!({"disruptionMode": mode})), "{mode}");
         }
         for mode in [json!("PodGroup"), json!({"all": {}}), json!({"future": {}})] {
-            assert!(goes_together(&json!({"disruptionMode": mode})), "{mode}");
+            assert!(is_disrupted_together(&json!({"disruptionMode": mode})), "{mode}");
         }
     }
 }

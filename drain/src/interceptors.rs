@@ -15,7 +15,7 @@ use serde_json::Value;
 
 /// The interceptors of a pod that has no request yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Declared {
+pub struct DeclaredInterceptors {
     /// In the order of their activation.
     pub interceptors: Vec<Interceptor>,
     /// Problems that do not block the request.
@@ -38,7 +38,7 @@ pub fn of_pod(
     namespace: Option<&Namespace>,
     built_in: &[RuleSource<'_>],
     allowed: &AllowedNames,
-) -> Declared {
+) -> DeclaredInterceptors {
     let labels = pod.pointer("/metadata/labels");
     let labels = labels
         .and_then(|labels| BTreeMap::deserialize(labels).ok())
@@ -52,7 +52,12 @@ pub fn of_pod(
     let selections: Vec<(Selection, bool)> = hooks
         .iter()
         .filter(|hook| hook.metadata.namespace.as_deref() == its_namespace)
-        .filter_map(|hook| Some((Selection::of_pod(hook, &labels)?, crate::hooks::acts(&hook.spec))))
+        .filter_map(|hook| {
+            Some((
+                Selection::of_pod(hook, &labels)?,
+                crate::hooks::calls_or_runs_job(&hook.spec),
+            ))
+        })
         .collect();
     let acting = selections.iter().filter(|(_, acts)| *acts);
     let acting: Vec<_> = acting.map(|(selection, _)| selection.source().name).collect();
@@ -79,7 +84,7 @@ pub fn of_pod(
     let mut allowed = allowed.clone();
     allowed.extend(declarations.rules.iter().map(|rule| rule.name.to_owned()));
     let resolved = resolve_with_hooks(&declarations, &acting, &allowed);
-    Declared {
+    DeclaredInterceptors {
         interceptors: resolved.interceptors,
         warnings: resolved.warnings,
         unreadable: resolved.unreadable,

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 /// Karpenter's annotation: `true`, or a duration from the start of the pod.
 pub const DO_NOT_DISRUPT: &str = "karpenter.sh/do-not-disrupt";
 /// The annotation that records which value Drydock has given [`DO_NOT_DISRUPT`], and what it was before.
-pub const MARK_RECORD: &str = "evictionrequest.coordination.k8s.io/do-not-disrupt";
+pub const RECORD_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/do-not-disrupt";
 
 /// How long the annotation protects the pod after it is set or renewed.
 const LIFETIME: SignedDuration = SignedDuration::from_mins(5);
@@ -21,14 +21,14 @@ const LIFETIME: SignedDuration = SignedDuration::from_mins(5);
 const RENEW_AT: SignedDuration = SignedDuration::from_mins(3);
 
 #[derive(Serialize, Deserialize)]
-struct Record {
+struct DoNotDisruptRecord {
     value: String,
     former: Option<String>,
 }
 
-impl Record {
+impl DoNotDisruptRecord {
     fn of(pod: &ObjectMeta) -> Option<Self> {
-        serde_json::from_str(annotation(pod, MARK_RECORD)?).ok()
+        serde_json::from_str(annotation(pod, RECORD_ANNOTATION)?).ok()
     }
 
     /// The record, unless somebody has changed `do-not-disrupt` since Drydock set it.
@@ -57,14 +57,14 @@ pub fn duration(value: &str) -> Option<SignedDuration> {
 
 /// Whether the pod's [`DO_NOT_DISRUPT`] is Drydock's.
 #[must_use]
-pub fn is_marked(pod: &ObjectMeta) -> bool {
-    Record::in_effect(pod).is_some()
+pub fn has_own_do_not_disrupt(pod: &ObjectMeta) -> bool {
+    DoNotDisruptRecord::in_effect(pod).is_some()
 }
 
 /// The value that [`DO_NOT_DISRUPT`] would have if Drydock had not set it.
 #[must_use]
 pub fn owners_value(pod: &ObjectMeta) -> Option<String> {
-    match Record::in_effect(pod) {
+    match DoNotDisruptRecord::in_effect(pod) {
         Some(record) => record.former,
         None => annotation(pod, DO_NOT_DISRUPT).map(str::to_owned),
     }
@@ -73,7 +73,11 @@ pub fn owners_value(pod: &ObjectMeta) -> Option<String> {
 /// The annotations that set or renew `do-not-disrupt`; empty if the pod is protected for long enough. `started` is the pod's
 /// `status.startTime`.
 #[must_use]
-pub fn mark(pod: &ObjectMeta, started: Option<Timestamp>, now: Timestamp) -> Map<String, Value> {
+pub fn set_do_not_disrupt(
+    pod: &ObjectMeta,
+    started: Option<Timestamp>,
+    now: Timestamp,
+) -> Map<String, Value> {
     // Without a start time, a duration would never end.
     let Some(age) = started.map(|started| now.duration_since(started)) else {
         return Map::new();
@@ -83,7 +87,7 @@ pub fn mark(pod: &ObjectMeta, started: Option<Timestamp>, now: Timestamp) -> Map
     let former = owners_value(pod);
     // Check the record and not the annotation. Otherwise an admission webhook that removes the annotation would cause a write in
     // every reconcile.
-    let is_fresh = Record::of(pod).is_some_and(|record| lasts(&record.value));
+    let is_fresh = DoNotDisruptRecord::of(pod).is_some_and(|record| lasts(&record.value));
     if is_fresh || former.as_deref().is_some_and(lasts) {
         return Map::new();
     }
@@ -91,27 +95,27 @@ pub fn mark(pod: &ObjectMeta, started: Option<Timestamp>, now: Timestamp) -> Map
     Map::from_iter([
         (DO_NOT_DISRUPT.to_owned(), json!(value)),
         (
-            MARK_RECORD.to_owned(),
-            json!(json!(Record { value, former }).to_string()),
+            RECORD_ANNOTATION.to_owned(),
+            json!(json!(DoNotDisruptRecord { value, former }).to_string()),
         ),
     ])
 }
 
 /// The annotations for a merge patch that restores the owner's `do-not-disrupt`. A value that somebody has set since stays.
 #[must_use]
-pub fn unmark(pod: &ObjectMeta) -> Map<String, Value> {
-    if annotation(pod, MARK_RECORD).is_none() {
+pub fn restore_do_not_disrupt(pod: &ObjectMeta) -> Map<String, Value> {
+    if annotation(pod, RECORD_ANNOTATION).is_none() {
         return Map::new();
     }
     Map::from_iter([
         (DO_NOT_DISRUPT.to_owned(), json!(owners_value(pod))),
-        (MARK_RECORD.to_owned(), Value::Null),
+        (RECORD_ANNOTATION.to_owned(), Value::Null),
     ])
 }
 
 /// Removes the `do-not-disrupt` annotation from a patch that the cluster has rejected with this HTTP status, and returns whether
 /// to send the patch again. Some clusters have a policy against that annotation, which must stop neither a surge nor its undo.
-pub fn retry_unmarked(patch: &mut Value, status: u16) -> bool {
+pub fn retry_without_do_not_disrupt(patch: &mut Value, status: u16) -> bool {
     let annotations = patch
         .pointer_mut("/metadata/annotations")
         .and_then(Value::as_object_mut);
@@ -120,7 +124,7 @@ pub fn retry_unmarked(patch: &mut Value, status: u16) -> bool {
 
 /// Adds annotations to a patch that has the member `metadata.annotations`.
 #[must_use]
-pub fn annotating(mut patch: Value, annotations: Map<String, Value>) -> Value {
+pub fn with_annotations(mut patch: Value, annotations: Map<String, Value>) -> Value {
     if let Some(Value::Object(all)) = patch.pointer_mut("/metadata/annotations") {
         all.extend(annotations);
     }
@@ -160,12 +164,12 @@ mod tests {
     }
 
     fn renew(pod: &mut ObjectMeta, second: i64) -> bool {
-        let annotations = mark(pod, STARTED, at(second));
+        let annotations = set_do_not_disrupt(pod, STARTED, at(second));
         apply(pod, annotations)
     }
 
     fn undone(mut pod: ObjectMeta) -> ObjectMeta {
-        let annotations = unmark(&pod);
+        let annotations = restore_do_not_disrupt(&pod);
         apply(&mut pod, annotations);
         pod
     }
@@ -184,7 +188,7 @@ mod tests {
                 assert_eq!(owners_value(&marked).as_deref(), former);
             }
             assert_eq!(writes, 10);
-            assert!(is_marked(&marked));
+            assert!(has_own_do_not_disrupt(&marked));
             assert_eq!(undone(marked), pod(former));
         }
     }
@@ -193,8 +197,8 @@ mod tests {
     fn the_owners_value_stays_while_it_protects_the_pod() {
         assert!(!renew(&mut pod(Some("true")), 100));
         let mut timed = pod(Some("1h"));
-        assert!(!renew(&mut timed, 3419) && !is_marked(&timed));
-        assert!(renew(&mut timed, 3420) && is_marked(&timed));
+        assert!(!renew(&mut timed, 3419) && !has_own_do_not_disrupt(&timed));
+        assert!(renew(&mut timed, 3420) && has_own_do_not_disrupt(&timed));
         assert_eq!(undone(timed), pod(Some("1h")));
     }
 
@@ -204,7 +208,7 @@ mod tests {
             let mut marked = pod(Some("false"));
             renew(&mut marked, 0);
             set(&mut marked, changed);
-            assert!(!is_marked(&marked) && !renew(&mut marked, 1));
+            assert!(!has_own_do_not_disrupt(&marked) && !renew(&mut marked, 1));
             assert_eq!(undone(marked.clone()), pod(changed));
             assert_eq!(renew(&mut marked, 120), changed != Some("true"));
             assert_eq!(undone(marked), pod(changed));
@@ -213,11 +217,11 @@ mod tests {
 
     #[test]
     fn a_pod_without_a_start_time_is_not_marked_and_a_corrupt_record_is_only_removed() {
-        assert!(mark(&pod(None), None, at(0)).is_empty());
+        assert!(set_do_not_disrupt(&pod(None), None, at(0)).is_empty());
         let mut corrupt = pod(Some("true"));
         apply(
             &mut corrupt,
-            Map::from_iter([(MARK_RECORD.to_owned(), json!("{"))]),
+            Map::from_iter([(RECORD_ANNOTATION.to_owned(), json!("{"))]),
         );
         assert_eq!(undone(corrupt), pod(Some("true")));
     }

@@ -2,7 +2,7 @@
 //! its node returns. Any surge or hook that runs after that eviction lengthens the outage, and may even need that workload in
 //! order to finish.
 //!
-//! A last replica with a [`Pin`] cannot run on another node, so it waits for the surges and hooks of other pods. A last replica
+//! A last replica with a [`NodePin`] cannot run on another node, so it waits for the surges and hooks of other pods. A last replica
 //! without a pin may still find no capacity, no quota or no node that it tolerates, so it waits for their surges only.
 
 use std::{fmt, slice};
@@ -16,13 +16,13 @@ use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, PodAffini
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::karpenter::node_pool;
-use crate::names::shown;
+use crate::names::truncated;
 use crate::node_criteria::NodeCriteria;
-use crate::node_drain::terms::Terms;
+use crate::node_drain::deadlines::DrainDeadlines;
 use crate::surge::selects_one_node;
 
 /// The start of the message of a pod that waits to leave last. Stored requests contain these words.
-pub const WORDS: &str = "The pod leaves last";
+pub const MESSAGE_PREFIX: &str = "The pod leaves last";
 /// Why an unpinned pod leaves last, as a clause. Stored requests contain these words.
 const MAY_BE_NEEDED: &str = "it is a last replica, and other pods may need it in order to start";
 /// Why a pod is not surged if its pod affinity ties it to a pinned pod, as a clause.
@@ -31,18 +31,18 @@ pub const TIED: &str = "pod affinity ties the replacement to a pod that cannot m
 /// Why a pod's successor can run on no other node. Displays as a clause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant's message describes it")]
-pub enum Pin {
+pub enum NodePin {
     #[error("its template names its node")]
     Template,
-    #[error("no other node can use its claim {}", shown(.0))]
+    #[error("no other node can use its claim {}", truncated(.0))]
     Volume(String),
     #[error("no other schedulable node has the labels that it needs")]
     Labels,
-    #[error("the volume of its claim {} cannot be read, and may be local", shown(.0))]
+    #[error("the volume of its claim {} cannot be read, and may be local", truncated(.0))]
     Unread(String),
 }
 
-impl Pin {
+impl NodePin {
     /// Why the pod is pinned to its node, if it is. `volumes` lists the pod's PVCs, each with the nodes that can use its volume.
     /// `others` are all nodes but the pod's own.
     pub fn of<'a>(
@@ -89,7 +89,7 @@ impl Pin {
     /// Whether the pin can be expected to last for the whole drain of this node. A pin by labels does not on Karpenter's nodes,
     /// since Karpenter adds a node with the labels that a pod needs.
     #[must_use]
-    pub fn is_firm(&self, node: &Node) -> bool {
+    pub fn lasts_for_drain(&self, node: &Node) -> bool {
         match self {
             Self::Template | Self::Volume(_) => true,
             Self::Labels => node_pool(node).is_none(),
@@ -107,42 +107,42 @@ impl Pin {
 
 /// Why Drydock delays a pod's eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Held {
+pub enum DelayReason {
     /// The pod waits only for its replacement.
-    ForSurge,
+    Surge,
     /// The pod waits for a hook, for another interceptor of its application, or to finish its work.
-    ForMore,
+    HookOrWork,
     /// Its interceptors or its readiness cannot be read.
     Unknown,
 }
 
 /// A pod of another workload on the same node, whose eviction Drydock delays.
 #[derive(Debug, Clone)]
-pub struct Neighbor {
+pub struct DelayedNeighbor {
     /// Why its eviction is delayed.
-    pub held: Held,
+    pub delay: DelayReason,
     /// Its pin, if it is a last replica too.
-    pub pin: Option<Pin>,
+    pub pin: Option<NodePin>,
     /// Whether it has a surge, and no [required affinity](has_required_affinity).
     pub has_independent_surge: bool,
     /// Whether its replacement can run only beside a pinned pod of this node.
     pub is_tied: bool,
 }
 
-/// Whether a last replica with this pin waits for the pod `other`. `is_held` says whether the last replica may have a surge or a
+/// Whether a last replica with this pin waits for the pod `other`. `is_delayed` says whether the last replica may have a surge or a
 /// hook of its own. Without a pin, call this only for a pod that would otherwise be evicted at once.
 #[must_use]
-pub fn stays_for(pin: Option<&Pin>, is_held: bool, other: &Neighbor) -> bool {
+pub fn stays_for(pin: Option<&NodePin>, is_delayed: bool, other: &DelayedNeighbor) -> bool {
     match pin {
         // The other pod's surge cannot finish while this pinned pod is on the node, so waiting would deadlock.
-        Some(_) if other.held == Held::ForSurge && other.is_tied => false,
+        Some(_) if other.delay == DelayReason::Surge && other.is_tied => false,
         // No pod waits for a pod without a surge or hook, so only pods that have one need an order to avoid a cycle.
-        Some(pin) => !is_held || pin.stays_for(other.pin.as_ref()),
+        Some(pin) => !is_delayed || pin.stays_for(other.pin.as_ref()),
         // An unpinned pod waits only for surges. A hook can take hours, and so can a pinned pod, which waits for hooks.
         None => {
             other.has_independent_surge
-                && other.held != Held::ForMore
-                && !other.pin.as_ref().is_some_and(Pin::is_known)
+                && other.delay != DelayReason::HookOrWork
+                && !other.pin.as_ref().is_some_and(NodePin::is_known)
         }
     }
 }
@@ -170,7 +170,7 @@ pub fn nodes_of(volume: &PersistentVolume) -> Option<&NodeSelector> {
     volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()
 }
 
-/// What [`Pin::of`] and [`confining_terms`] read of the other nodes.
+/// What [`NodePin::of`] and [`confining_terms`] read of the other nodes.
 #[must_use]
 pub fn node_criteria<'a>(template: &'a PodSpec, volumes: &[(&str, &'a NodeSelector)]) -> NodeCriteria<'a> {
     let affinity = template
@@ -224,7 +224,7 @@ pub fn is_met_by(term: &PodAffinityTerm, pod: &ObjectMeta, other: &ObjectMeta, n
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeavesLast {
     /// Why the pod cannot move. Without a pin, it waits only for surges.
-    pub pin: Option<Pin>,
+    pub pin: Option<NodePin>,
     /// The name of a pod that is evicted first. `None` if that pod is in another namespace, whose names the message must not
     /// reveal.
     pub after: Option<String>,
@@ -234,7 +234,9 @@ impl LeavesLast {
     /// Why it does not go first, as a clause.
     #[must_use]
     pub fn cause(&self) -> String {
-        self.pin.as_ref().map_or(MAY_BE_NEEDED.to_owned(), Pin::to_string)
+        self.pin
+            .as_ref()
+            .map_or(MAY_BE_NEEDED.to_owned(), NodePin::to_string)
     }
 }
 
@@ -243,20 +245,20 @@ impl fmt::Display for LeavesLast {
         let after = self.after.as_deref().unwrap_or("a pod of another namespace");
         write!(
             f,
-            "{WORDS}, since {}. Waiting for {after} to leave the node.",
+            "{MESSAGE_PREFIX}, since {}. Waiting for {after} to leave the node.",
             self.cause()
         )
     }
 }
 
 /// A sentence for the report, if the request shows that its pod waited to leave last.
-pub(crate) fn past_stay(request: &EvictionRequest) -> Option<&'static str> {
+pub(crate) fn describe_past_wait(request: &EvictionRequest) -> Option<&'static str> {
     let mut entries = request.status.iter().flat_map(|status| &status.interceptors);
-    let is_unpinned = match entries.find(|entry| entry.message.starts_with(WORDS)) {
+    let is_unpinned = match entries.find(|entry| entry.message.starts_with(MESSAGE_PREFIX)) {
         Some(entry) => entry.message.contains(MAY_BE_NEEDED),
         None => {
-            Terms::of(request)
-                .filter(|terms| terms.leaves_last_since.is_some())?
+            DrainDeadlines::of(request)
+                .filter(|deadlines| deadlines.leaves_last_since.is_some())?
                 .is_unpinned
         }
     };
@@ -283,14 +285,14 @@ mod tests {
         let nodes = |key, value| json!({"nodeSelectorTerms": [{"matchExpressions": [{"key": key, "operator": "In", "values": [value]}]}]});
         let selector = |key: &str, value| json!({"nodeSelector": {key: value}});
         let affinity = |key, value| json!({"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": nodes(key, value)}}});
-        let (host, local) = ("kubernetes.io/hostname", Some(Pin::Volume("data".to_owned())));
+        let (host, local) = ("kubernetes.io/hostname", Some(NodePin::Volume("data".to_owned())));
         for (template, volume, expected) in [
             (json!({}), None, None),
-            (selector(host, "own"), None, Some(Pin::Template)),
-            (affinity(host, "own"), None, Some(Pin::Template)),
+            (selector(host, "own"), None, Some(NodePin::Template)),
+            (affinity(host, "own"), None, Some(NodePin::Template)),
             (selector("disk", "ssd"), None, None),
-            (selector("disk", "nvme"), None, Some(Pin::Labels)),
-            (affinity("disk", "nvme"), None, Some(Pin::Labels)),
+            (selector("disk", "nvme"), None, Some(NodePin::Labels)),
+            (affinity("disk", "nvme"), None, Some(NodePin::Labels)),
             (json!({}), Some(nodes(host, "own")), local.clone()),
             (
                 json!({}),
@@ -299,17 +301,17 @@ mod tests {
             ),
             (json!({}), Some(nodes("zone", "c")), local),
             (json!({}), Some(nodes("zone", "a")), None),
-            (json!({}), Some(nodes("zone", "down")), Some(Pin::Labels)),
+            (json!({}), Some(nodes("zone", "down")), Some(NodePin::Labels)),
             (selector("zone", "down"), None, None),
             (
                 selector("disk", "ssd"),
                 Some(nodes("zone", "a")),
-                Some(Pin::Labels),
+                Some(NodePin::Labels),
             ),
         ] {
             let volume: Option<NodeSelector> = from_value(json!(volume)).unwrap();
             let volumes: Vec<_> = volume.iter().map(|nodes| ("data", nodes)).collect();
-            let found = Pin::of(&from_value(template.clone()).unwrap(), &volumes, others.iter());
+            let found = NodePin::of(&from_value(template.clone()).unwrap(), &volumes, others.iter());
             assert_eq!(found, expected, "{template} {volume:?}");
         }
     }
@@ -318,17 +320,21 @@ mod tests {
     fn a_lack_of_labels_lasts_except_under_karpenter() {
         let nodes = [json!({}), json!({"karpenter.sh/nodepool": "default"})];
         let nodes = nodes.map(|labels| from_value(json!({"metadata": {"labels": labels}})).unwrap());
-        assert_eq!(nodes.map(|node| Pin::Labels.is_firm(&node)), [true, false]);
+        assert_eq!(
+            nodes.map(|node| NodePin::Labels.lasts_for_drain(&node)),
+            [true, false]
+        );
     }
 
     #[test]
     fn a_pod_without_a_pin_stays_for_a_surge_whose_volume_cannot_be_read() {
-        let surges = [None, Some(Pin::Unread(String::new())), Some(Pin::Labels)].map(|pin| Neighbor {
-            held: Held::ForSurge,
-            pin,
-            has_independent_surge: true,
-            is_tied: false,
-        });
+        let surges =
+            [None, Some(NodePin::Unread(String::new())), Some(NodePin::Labels)].map(|pin| DelayedNeighbor {
+                delay: DelayReason::Surge,
+                pin,
+                has_independent_surge: true,
+                is_tied: false,
+            });
         assert_eq!(
             surges.map(|other| stays_for(None, false, &other)),
             [true, true, false]
@@ -338,10 +344,10 @@ mod tests {
     #[test]
     fn no_two_pods_stay_for_each_other() {
         let pins = [
-            Pin::Template,
-            Pin::Volume(String::new()),
-            Pin::Labels,
-            Pin::Unread(String::new()),
+            NodePin::Template,
+            NodePin::Volume(String::new()),
+            NodePin::Labels,
+            NodePin::Unread(String::new()),
         ];
         for one in &pins {
             assert!(one.stays_for(None));

@@ -13,7 +13,7 @@
 //!
 //! # EvictionRequests
 //!
-//! - [`interceptors`], [`ending`]: the order of a pod's interceptors, and how each one ended.
+//! - [`interceptors`], [`interceptor_outcome`]: the order of a pod's interceptors, and how each one ended.
 //! - [`hooks`]: the rules of EvictionHooks, such as their slots and the addresses that they may call.
 //! - [`leaves_last`]: last replicas that are evicted after the other pods on their node.
 //! - [`temporary_requests`], [`request_labels`]: the requests that Drydock writes for other programs, and a request's labels.
@@ -61,12 +61,12 @@ pub mod budgets;
 pub mod busy;
 pub mod checks;
 pub mod cordoned_label;
-pub mod ending;
 pub mod explain;
 pub mod groups;
 pub mod hints;
 pub mod history;
 pub mod hooks;
+pub mod interceptor_outcome;
 pub mod interceptors;
 pub mod karpenter;
 pub mod leaves_last;

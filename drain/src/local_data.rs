@@ -8,16 +8,16 @@ use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, Volume};
 
 /// Words in a volume's name or path that rule out user data. `config`, `home`, `certs` and `logs` are not listed, because
 /// applications keep settings, keys and transaction logs there.
-const DISPOSABLE: [&str; 14] = [
+const DISPOSABLE_WORDS: [&str; 14] = [
     "cache", "caches", "dshm", "pid", "scratch", "shm", "sock", "socket", "sockets", "temp", "tempdir",
     "tmp", "tmpdir", "tmpfs",
 ];
 /// The standard directories for runtime files and diagnostic logs.
 const DISPOSABLE_DIRECTORIES: [&str; 3] = ["/run", "/var/log", "/var/run"];
 /// How the names of the volumes of service meshes begin. The proxy fills them at each start.
-const MESHES: [&str; 3] = ["envoy-", "istio-", "linkerd-"];
+const MESH_VOLUME_PREFIXES: [&str; 3] = ["envoy-", "istio-", "linkerd-"];
 /// Words in the name or path of a volume with data.
-const DATA: [&str; 26] = [
+const DATA_WORDS: [&str; 26] = [
     "appdata",
     "backup",
     "backups",
@@ -47,7 +47,7 @@ const DATA: [&str; 26] = [
 ];
 
 /// The node's system directories, in which a pod does not keep its data.
-const OF_THE_NODE: [&str; 17] = [
+const NODE_DIRECTORIES: [&str; 17] = [
     "/boot",
     "/dev",
     "/etc",
@@ -69,7 +69,7 @@ const OF_THE_NODE: [&str; 17] = [
 
 /// What the emptyDir volumes of a pod contain, from the least to the most valuable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Content {
+pub enum VolumeContent {
     /// No data: memory, an obvious cache, or a volume that the running containers only read.
     Disposable,
     /// The volume's name and path give no hint, or conflicting hints, so it may contain data.
@@ -80,32 +80,37 @@ pub enum Content {
 
 /// The most valuable content among the pod's emptyDir volumes; `None` if it has none.
 #[must_use]
-pub fn empty_dir_content(pod: &Pod) -> Option<Content> {
+pub fn empty_dir_content(pod: &Pod) -> Option<VolumeContent> {
     let mut volumes = pod.spec.as_ref()?.volumes.iter().flatten();
     volumes.find(|volume| volume.empty_dir.is_some())?;
-    let written = written(pod).filter_map(|(volume, path)| content(volume, path));
-    Some(written.max().unwrap_or(Content::Disposable))
+    let written = writable_mounts(pod).filter_map(|(volume, path)| content(volume, path));
+    Some(written.max().unwrap_or(VolumeContent::Disposable))
 }
 
 /// The likely content of a volume that is mounted writable at this path. `None` unless it is an emptyDir.
-fn content(volume: &Volume, path: &str) -> Option<Content> {
+fn content(volume: &Volume, path: &str) -> Option<VolumeContent> {
     let medium = volume.empty_dir.as_ref()?.medium.as_deref();
     let is_memory = medium.is_some_and(|medium| medium == "Memory" || medium.starts_with("HugePages"));
-    if is_memory || MESHES.iter().any(|mesh| volume.name.starts_with(mesh)) {
-        return Some(Content::Disposable);
+    if is_memory
+        || MESH_VOLUME_PREFIXES
+            .iter()
+            .any(|mesh| volume.name.starts_with(mesh))
+    {
+        return Some(VolumeContent::Disposable);
     }
-    let (is_cache_by_name, is_cache_by_path) = (has_word(&volume.name, &DISPOSABLE), is_disposable(path));
-    let is_data_by_name = has_word(&volume.name, &DATA);
-    let is_data_by_path = has_word(path, &DATA) || (path.starts_with("/var/lib/") && !is_cache_by_path);
+    let (is_cache_by_name, is_cache_by_path) =
+        (has_word(&volume.name, &DISPOSABLE_WORDS), is_disposable(path));
+    let is_data_by_name = has_word(&volume.name, &DATA_WORDS);
+    let is_data_by_path = has_word(path, &DATA_WORDS) || (path.starts_with("/var/lib/") && !is_cache_by_path);
     Some(
         match (
             is_data_by_name || is_data_by_path,
             is_cache_by_name || is_cache_by_path,
         ) {
-            (false, true) => Content::Disposable,
-            (true, false) => Content::Data,
-            _ if is_data_by_name && !is_cache_by_name => Content::Data,
-            _ => Content::Unknown,
+            (false, true) => VolumeContent::Disposable,
+            (true, false) => VolumeContent::Data,
+            _ if is_data_by_name && !is_cache_by_name => VolumeContent::Data,
+            _ => VolumeContent::Unknown,
         },
     )
 }
@@ -116,7 +121,7 @@ fn is_disposable(path: &str) -> bool {
     let below_tmp = path
         .strip_prefix("/tmp/")
         .or_else(|| path.strip_prefix("/var/tmp/"));
-    has_word(below_tmp.unwrap_or(path), &DISPOSABLE)
+    has_word(below_tmp.unwrap_or(path), &DISPOSABLE_WORDS)
         || DISPOSABLE_DIRECTORIES
             .iter()
             .any(|directory| Path::new(path).starts_with(directory))
@@ -135,12 +140,12 @@ pub(crate) fn can_have_data(source: &HostPathVolumeSource) -> bool {
     !(is_socket
         || is_special
         || path.parent().is_none()
-        || OF_THE_NODE.iter().any(|own| path.starts_with(own)))
+        || NODE_DIRECTORIES.iter().any(|own| path.starts_with(own)))
 }
 
 /// A directory or file of its node in which the pod can keep data.
 pub(crate) fn written_host_path(pod: &Pod) -> Option<&str> {
-    let mut sources = written(pod).filter_map(|(volume, _)| volume.host_path.as_ref());
+    let mut sources = writable_mounts(pod).filter_map(|(volume, _)| volume.host_path.as_ref());
     sources
         .find(|source| can_have_data(source))
         .map(|source| source.path.as_str())
@@ -148,7 +153,7 @@ pub(crate) fn written_host_path(pod: &Pod) -> Option<&str> {
 
 /// The PVCs that the pod can write to.
 pub(crate) fn written_claims(pod: &Pod) -> impl Iterator<Item = &str> {
-    let sources = written(pod).filter_map(|(volume, _)| volume.persistent_volume_claim.as_ref());
+    let sources = writable_mounts(pod).filter_map(|(volume, _)| volume.persistent_volume_claim.as_ref());
     sources
         .filter(|source| source.read_only != Some(true))
         .map(|source| source.claim_name.as_str())
@@ -161,7 +166,7 @@ fn has_word(text: &str, words: &[&str]) -> bool {
 
 /// The volumes that the pod's containers and sidecars can write to, each with its mount path. Other init containers are ignored,
 /// since they write their files again in the replacement.
-fn written(pod: &Pod) -> impl Iterator<Item = (&Volume, &str)> {
+fn writable_mounts(pod: &Pod) -> impl Iterator<Item = (&Volume, &str)> {
     pod.spec.iter().flat_map(|spec| {
         let volumes = spec.volumes.iter().flatten();
         let volumes: HashMap<_, _> = volumes.map(|volume| (&volume.name, volume)).collect();
@@ -209,7 +214,7 @@ mod tests {
 
     #[test]
     fn memory_and_obvious_caches_are_no_data() {
-        use Content::{Data, Disposable, Unknown};
+        use VolumeContent::{Data, Disposable, Unknown};
         for (name, path, medium, expected) in [
             ("data", "/data", "", Data),
             ("redis", "/data", "", Data),

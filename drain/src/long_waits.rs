@@ -6,25 +6,27 @@ use std::time::Duration;
 
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
-use crate::plan::{Rules, Treatment};
-use crate::pods::Profile;
-use crate::preflight::{Facts, FoundPod, by_namespace};
-use crate::surge::{self, DEPLOYMENT_INTERCEPTOR, PodFacts, STATEFUL_SET_INTERCEPTOR, Startup, Timeout};
+use crate::plan::{DrainRules, PodTreatment};
+use crate::pods::PodProfile;
+use crate::preflight::{ClusterFacts, ParsedPod, by_namespace};
+use crate::surge::{
+    self, DEPLOYMENT_INTERCEPTOR, PodFacts, STATEFUL_SET_INTERCEPTOR, StartupTimes, SurgeTimeout,
+};
 use crate::{budgets, hooks, pod_fields, times};
 
 /// How many workloads are named.
 const MAX_WARNINGS: usize = 5;
 
 /// What one pod can wait for.
-struct Wait<'a> {
-    surge: Option<Timeout>,
+struct PodWaits<'a> {
+    surge: Option<SurgeTimeout>,
     /// How many pods of its workload are replaced at a time.
     at_once: usize,
     /// The timeouts of its hooks, by name.
     hooks: Vec<(&'a str, Duration)>,
 }
 
-impl Wait<'_> {
+impl PodWaits<'_> {
     fn total(&self) -> Duration {
         let hooks = self.hooks.iter().map(|(_, timeout)| *timeout);
         hooks.fold(
@@ -36,24 +38,25 @@ impl Wait<'_> {
 
 /// A sentence for each workload whose pods on one node can wait for `drain_timeout` or longer, the longest first.
 #[must_use]
-pub fn warnings(facts: &Facts, drain_timeout: Duration) -> Vec<String> {
+pub fn warnings(facts: &ClusterFacts, drain_timeout: Duration) -> Vec<String> {
     let escalation = facts.spec.escalation.as_ref();
     let skips_after = escalation.and_then(|steps| steps.skip_interceptors_after_seconds);
     if skips_after.is_some_and(|after| seconds(after) < drain_timeout) {
         return Vec::new();
     }
-    let rules = Rules::of(&facts.spec);
+    let rules = DrainRules::of(&facts.spec);
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let budgets = by_namespace(&facts.budgets, |budget| &budget.metadata);
     for packed in &facts.pods {
         let found = &packed.unpack();
         let pod = &found.pod;
-        if pod_fields::is_terminal(pod) || matches!(rules.treat(&Profile::of(pod)), Treatment::Stay(_)) {
+        if pod_fields::is_terminal(pod) || matches!(rules.treat(&PodProfile::of(pod)), PodTreatment::Stay(_))
+        {
             continue;
         }
         let name = pod_fields::workload(pod).unwrap_or_else(|| format!("pod/{}", pod_fields::name(pod)));
         let subject = format!("{name} in {}", pod_fields::namespace(pod));
-        let group = groups.entry((subject, &*packed.resident.node)).or_default();
+        let group = groups.entry((subject, &*packed.summary.node)).or_default();
         let budgets = budgets.get(pod_fields::namespace(pod)).map(Vec::as_slice);
         group.push(wait(facts, found, budgets.unwrap_or_default()));
     }
@@ -77,7 +80,7 @@ pub fn warnings(facts: &Facts, drain_timeout: Duration) -> Vec<String> {
     sentences.chain(rest).collect()
 }
 
-fn wait<'a>(facts: &'a Facts, found: &FoundPod, budgets: &[&PodDisruptionBudget]) -> Wait<'a> {
+fn wait<'a>(facts: &'a ClusterFacts, found: &ParsedPod, budgets: &[&PodDisruptionBudget]) -> PodWaits<'a> {
     let (pod, interceptors) = (&found.pod, facts.interceptors(found).interceptors);
     let has = |name: &str| interceptors.iter().any(|one| one.name == name);
     let workload = facts.workloads.of(pod).filter(|_| pod_fields::is_ready(pod));
@@ -94,13 +97,13 @@ fn wait<'a>(facts: &'a Facts, found: &FoundPod, budgets: &[&PodDisruptionBudget]
         .iter()
         .filter_map(|one| hooks::find(&facts.hooks, pod_fields::namespace(pod), &one.name))
         .filter(|hook| hook.spec.action_name().is_some());
-    Wait {
+    PodWaits {
         surge: workload.map(|workload| {
             let own = surge::timeout(&workload.metadata).ok().flatten();
-            Timeout::of(
+            SurgeTimeout::of(
                 own,
                 facts.surge_timeout.unwrap_or(surge::DEFAULT_TIMEOUT),
-                Some(Startup::of(pod, None)),
+                Some(StartupTimes::of(pod, None)),
             )
         }),
         at_once: deployment.map_or(1, |one| one.with_defaults(namespace, None).max_surge.max(1)),
@@ -111,7 +114,7 @@ fn wait<'a>(facts: &'a Facts, found: &FoundPod, budgets: &[&PodDisruptionBudget]
 }
 
 /// Whether the pod will be surged when its node is drained. Only lasting obstacles count, and not the cluster's present state.
-fn awaits_replacement(facts: &Facts, found: &FoundPod, budgets: &[&PodDisruptionBudget]) -> bool {
+fn awaits_replacement(facts: &ClusterFacts, found: &ParsedPod, budgets: &[&PodDisruptionBudget]) -> bool {
     let surging = facts
         .workloads
         .of(&found.pod)
@@ -119,13 +122,16 @@ fn awaits_replacement(facts: &Facts, found: &FoundPod, budgets: &[&PodDisruption
     let Some((workload, (deployment, consent))) = surging else {
         return false;
     };
-    let (namespace, labels) = (pod_fields::namespace(&found.pod), Profile::of(&found.pod).labels);
+    let (namespace, labels) = (
+        pod_fields::namespace(&found.pod),
+        PodProfile::of(&found.pod).labels,
+    );
     let selecting = budgets
         .iter()
         .copied()
         .filter(|budget| budgets::selects(budget, namespace, labels));
     let lasting = PodFacts {
-        closed_budget: surge::closed_budget(selecting),
+        never_allowing_budget: surge::never_allowing_budget(selecting),
         ..workload.lasting_facts(&deployment.template, found.names_surge(), &facts.claims)
     };
     surge::method(consent, &deployment, &lasting).is_ok()
@@ -133,7 +139,7 @@ fn awaits_replacement(facts: &Facts, found: &FoundPod, budgets: &[&PodDisruption
 
 /// The longest wait of a workload's pods on one node, and its causes. Only timeouts that were extended for a slow start add up
 /// over several pods, since pods rarely use up other timeouts one after another.
-fn longest(waits: &[Wait<'_>]) -> Option<(Duration, String)> {
+fn longest(waits: &[PodWaits<'_>]) -> Option<(Duration, String)> {
     let slowest = waits.iter().max_by_key(|wait| wait.total())?;
     let surges = waits.iter().filter_map(|wait| wait.surge);
     let mut starts: Vec<_> = surges
@@ -170,11 +176,11 @@ mod tests {
 
     use super::*;
     use crate::preflight::PodPacker;
-    use crate::surge::{MAX_SURGE_ANNOTATION, Mode, SURGE_ANNOTATION, TIMEOUT_ANNOTATION};
+    use crate::surge::{MAX_SURGE_ANNOTATION, SURGE_ANNOTATION, SurgeMode, TIMEOUT_ANNOTATION};
     use crate::workloads::Workloads;
 
     /// The Deployment `web` with a pod on each of these nodes, which took so many minutes to start.
-    fn facts(nodes: &str, minutes: u8, annotations: &Value) -> Facts {
+    fn facts(nodes: &str, minutes: u8, annotations: &Value) -> ClusterFacts {
         let pods = nodes.chars().map(|node| {
             let ready = format!("2026-01-01T00:{minutes:02}:00Z");
             let object = json!({
@@ -192,15 +198,15 @@ mod tests {
         });
         let metadata = json!({"name": "web", "namespace": "shop", "annotations": annotations});
         let web = from_value(json!({"metadata": metadata, "spec": {"replicas": nodes.len()}})).unwrap();
-        Facts {
+        ClusterFacts {
             pods: pods.collect(),
             workloads: Workloads::new(&[web], &[], &[], &[]),
-            surge: Mode::All,
-            ..Facts::default()
+            surge: SurgeMode::All,
+            ..ClusterFacts::default()
         }
     }
 
-    fn warned(facts: &Facts, minutes: u64) -> String {
+    fn warned(facts: &ClusterFacts, minutes: u64) -> String {
         warnings(facts, Duration::from_mins(minutes)).join("\n")
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector, Stage};
 use k8s_openapi::api::core::v1::Node;
 
-use crate::names::shown;
+use crate::names::truncated;
 
 /// How many nodes a warning names.
 const MAX_NAMED: usize = 5;
@@ -35,8 +35,11 @@ impl MissingNodes {
     /// differs.
     #[must_use]
     pub fn among(maintenance: &NodeMaintenance, nodes: &[Node]) -> Option<Self> {
-        let (name, missing) = (maintenance.metadata.name.as_ref()?, Missing::of(maintenance)?);
-        let Missing {
+        let (name, missing) = (
+            maintenance.metadata.name.as_ref()?,
+            UnmatchedEntries::of(maintenance)?,
+        );
+        let UnmatchedEntries {
             count,
             selected,
             verb,
@@ -83,7 +86,7 @@ impl MissingNodes {
     /// The names of the few nodes that are worth reading for [`Self::among`].
     #[must_use]
     pub fn nodes_to_read(maintenance: &NodeMaintenance) -> Vec<&str> {
-        Missing::of(maintenance)
+        UnmatchedEntries::of(maintenance)
             .map_or_else(Vec::new, |missing| missing.hostnames().take(MAX_NAMED).collect())
     }
 
@@ -102,7 +105,7 @@ impl MissingNodes {
 }
 
 /// The entries of an active maintenance's selector that match no node.
-struct Missing<'a> {
+struct UnmatchedEntries<'a> {
     /// The entries that are not the name of a node in the status, as [`named_nodes`] returns them.
     candidates: BTreeMap<&'a str, &'static str>,
     count: usize,
@@ -111,7 +114,7 @@ struct Missing<'a> {
     verb: &'static str,
 }
 
-impl<'a> Missing<'a> {
+impl<'a> UnmatchedEntries<'a> {
     fn of(maintenance: &'a NodeMaintenance) -> Option<Self> {
         let status = maintenance.status.as_ref()?;
         let verb = match maintenance.spec.stage {
@@ -155,7 +158,7 @@ fn other_hostname(name: &str, nodes: &[Node]) -> Option<String> {
         .and_then(|labels| labels.get(HOSTNAME))
     {
         Some(value) if value == name => None,
-        Some(value) => Some(format!(" The node {name} has {HOSTNAME}={}.", shown(value))),
+        Some(value) => Some(format!(" The node {name} has {HOSTNAME}={}.", truncated(value))),
         None => Some(format!(" The node {name} lacks that label.")),
     }
 }

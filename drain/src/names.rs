@@ -10,13 +10,13 @@ pub const MAX_NAME_BYTES: usize = 253;
 
 /// The name, cut to a length that a report can repeat.
 #[must_use]
-pub fn shown(name: &str) -> Cow<'_, str> {
+pub fn truncated(name: &str) -> Cow<'_, str> {
     cut(name, MAX_NAME_BYTES)
 }
 
 /// The name with `?` for spaces and special characters, so that a crafted name cannot pose as a sentence of Drydock's advice.
-pub(crate) fn word(name: &str) -> String {
-    shown(name).replace(
+pub(crate) fn sanitized(name: &str) -> String {
+    truncated(name).replace(
         |one: char| !one.is_ascii_alphanumeric() && !"-.".contains(one),
         "?",
     )

@@ -20,7 +20,7 @@ use crate::plan::{DRAINED_MESSAGE, PlanPosition};
 pub struct NodeRecord {
     /// The active maintenances that select the node, the oldest first.
     #[serde(default)]
-    pub maintenances: Vec<HoldingMaintenance>,
+    pub maintenances: Vec<RecordedMaintenance>,
     /// The drain plan entries that select the pods to evict. The set of targeted pods only grows.
     #[serde(default)]
     pub targets: Vec<DrainPlanEntry>,
@@ -91,14 +91,14 @@ impl NodeRecord {
     }
 
     /// The maintenances that drain the node and have not vanished, the oldest first.
-    pub fn drainers(&self) -> impl Iterator<Item = &HoldingMaintenance> {
+    pub fn drainers(&self) -> impl Iterator<Item = &RecordedMaintenance> {
         let named = self.maintenances.iter();
         named.filter(|one| one.stage == Stage::Drain && !self.vanished.contains(&one.name))
     }
 
     /// The oldest maintenance that drains the node and has not vanished.
     #[must_use]
-    pub fn draining(&self) -> Option<&HoldingMaintenance> {
+    pub fn draining(&self) -> Option<&RecordedMaintenance> {
         self.drainers().next()
     }
 
@@ -117,7 +117,7 @@ impl NodeRecord {
 
 /// An active maintenance of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HoldingMaintenance {
+pub struct RecordedMaintenance {
     /// Its name.
     pub name: String,
     /// Its UID; empty in records of earlier releases.
@@ -127,7 +127,7 @@ pub struct HoldingMaintenance {
     pub stage: Stage,
 }
 
-impl HoldingMaintenance {
+impl RecordedMaintenance {
     /// Whether this is the maintenance with that name and UID.
     #[must_use]
     pub fn is(&self, name: &str, uid: &str) -> bool {
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn maintenance_that_vanished_drains_nothing() {
-        let holding = |name: &str, stage| HoldingMaintenance {
+        let holding = |name: &str, stage| RecordedMaintenance {
             name: name.to_owned(),
             uid: String::new(),
             stage,
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn a_release_reads_what_the_controller_has_recorded() {
         let record = NodeRecord {
-            maintenances: vec![HoldingMaintenance {
+            maintenances: vec![RecordedMaintenance {
                 name: "kernel".to_owned(),
                 uid: "kernel-uid".to_owned(),
                 stage: Stage::Drain,

@@ -17,9 +17,9 @@ pub const CORDONED_LABEL: &str = "evictionrequest.coordination.k8s.io/cordoned";
 pub fn bridge_removal(node: &Node) -> Option<Value> {
     let mut annotations = node.metadata.annotations.iter();
     let mut labels = node.metadata.labels.iter();
-    let is_marked = annotations.any(|all| all.contains_key(BRIDGED_DRAIN_ANNOTATION))
+    let has_bridge_metadata = annotations.any(|all| all.contains_key(BRIDGED_DRAIN_ANNOTATION))
         || labels.any(|all| all.contains_key(CORDONED_LABEL));
-    is_marked.then(|| json!({"metadata": {"annotations": {BRIDGED_DRAIN_ANNOTATION: null}, "labels": {CORDONED_LABEL: null}}}))
+    has_bridge_metadata.then(|| json!({"metadata": {"annotations": {BRIDGED_DRAIN_ANNOTATION: null}, "labels": {CORDONED_LABEL: null}}}))
 }
 
 /// The value of a label as the node selectors of maintenances and rollouts see it. The labels that Drydock sets are hidden: a

@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
-use crate::names::word;
-use crate::owner::Owner;
+use crate::names::sanitized;
+use crate::owner::ReplicaSetOwner;
 use crate::pods;
 use crate::workloads::Workloads;
 
@@ -17,7 +17,7 @@ use crate::workloads::Workloads;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Operator<'a> {
     /// The operator of this custom kind, which owns the PDB or controls its pods.
-    Of(&'a str),
+    OfKind(&'a str),
     /// Whoever sets the label that the PDB selects, such as the role of a leader.
     Labeller,
 }
@@ -25,7 +25,7 @@ pub(crate) enum Operator<'a> {
 impl fmt::Display for Operator<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Of(kind) => write!(f, "the operator of {}", word(kind)),
+            Self::OfKind(kind) => write!(f, "the operator of {}", sanitized(kind)),
             Self::Labeller => f.write_str("the operator that labels the pods"),
         }
     }
@@ -47,13 +47,16 @@ pub(crate) fn custom_owner(object: &ObjectMeta) -> Option<&OwnerReference> {
 /// The custom resource that directly owns the pod. An Argo Rollout does not count, since it only takes the place of a Deployment.
 pub(crate) fn of_pod(pod: &ObjectMeta) -> Option<&OwnerReference> {
     match pods::controller(pod) {
-        Some(owner) => (is_custom(owner) && Owner::of(owner).is_none()).then_some(owner),
+        Some(owner) => (is_custom(owner) && ReplicaSetOwner::of(owner).is_none()).then_some(owner),
         None => custom_owner(pod),
     }
 }
 
 /// The custom resource that has created the pod, or its workload.
-pub(crate) fn above<'a>(pod: &'a ObjectMeta, workloads: &'a Workloads) -> Option<&'a OwnerReference> {
+pub(crate) fn custom_ancestor<'a>(
+    pod: &'a ObjectMeta,
+    workloads: &'a Workloads,
+) -> Option<&'a OwnerReference> {
     of_pod(pod).or_else(|| custom_owner(&workloads.of_metadata(pod)?.metadata))
 }
 
@@ -78,7 +81,7 @@ pub(crate) fn of_budget<'a>(
     workloads: &'a Workloads,
 ) -> Option<Operator<'a>> {
     if let Some(owner) = owner_of_budget(budget, pod, workloads).or_else(|| of_pod(&pod.metadata)) {
-        return Some(Operator::Of(&owner.kind));
+        return Some(Operator::OfKind(&owner.kind));
     }
     let template = workloads.of(pod)?.template_labels.as_ref()?;
     let mut at_creation = pod.metadata.labels.clone().unwrap_or_default();

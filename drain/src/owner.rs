@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 /// The kind of a ReplicaSet's controller, which also owns a detached pod. Displays as in an owner reference.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Owner {
+pub enum ReplicaSetOwner {
     /// A Deployment.
     #[default]
     Deployment,
@@ -14,7 +14,7 @@ pub enum Owner {
     Rollout,
 }
 
-impl Owner {
+impl ReplicaSetOwner {
     const ALL: [Self; 2] = [Self::Deployment, Self::Rollout];
 
     /// The kind of this name, whatever its API group.
@@ -61,7 +61,7 @@ impl Owner {
     }
 }
 
-impl fmt::Display for Owner {
+impl fmt::Display for ReplicaSetOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.kind())
     }

@@ -10,15 +10,15 @@ const MAX_CHAIN: usize = 32;
 
 /// A text that takes little memory, and is cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Packed(Arc<Block>);
+pub struct PackedText(Arc<CompressedBlock>);
 
 #[derive(Debug)]
-struct Block {
-    base: Option<Packed>,
+struct CompressedBlock {
+    base: Option<PackedText>,
     compressed: Box<[u8]>,
 }
 
-impl Packed {
+impl PackedText {
     /// The text as it was packed.
     #[must_use]
     pub fn text(&self) -> String {
@@ -34,20 +34,20 @@ impl Packed {
 
 /// Packs texts one after another.
 #[derive(Debug, Default)]
-pub struct Packer {
-    last: Option<Packed>,
+pub struct TextPacker {
+    last: Option<PackedText>,
     last_text: String,
     count: usize,
 }
 
-impl Packer {
+impl TextPacker {
     /// Packs the next text.
-    pub fn pack(&mut self, text: &str) -> Packed {
+    pub fn pack(&mut self, text: &str) -> PackedText {
         if self.count.is_multiple_of(MAX_CHAIN) {
             *self = Self::default();
         }
         let compressed = compress_prepend_size_with_dict(text.as_bytes(), self.last_text.as_bytes());
-        let packed = Packed(Arc::new(Block {
+        let packed = PackedText(Arc::new(CompressedBlock {
             base: self.last.take(),
             // Copy the bytes to free the buffer, which was allocated for the uncompressed size.
             compressed: compressed.as_slice().into(),
@@ -88,7 +88,7 @@ mod tests {
         let pairs = texts
             .iter()
             .flat_map(|first| texts.iter().flat_map(move |second| [first, second]));
-        let mut packer = Packer::default();
+        let mut packer = TextPacker::default();
         for (packed, text) in pairs.map(|text| (packer.pack(text), text)).collect::<Vec<_>>() {
             assert_eq!(packed.text(), *text);
         }
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn replicas_take_a_quarter_of_their_size_and_chains_end() {
-        let (mut packer, mut size) = (Packer::default(), 0);
+        let (mut packer, mut size) = (TextPacker::default(), 0);
         for number in 0..100 {
             let text = packer.pack(&replica(number));
             size += text.0.compressed.len();

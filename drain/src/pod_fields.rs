@@ -4,11 +4,11 @@ use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::busy::{DO_NOT_DISRUPT, SAFE_TO_EVICT};
-use crate::names::shown;
-use crate::pods::{self, ComesBack};
+use crate::names::truncated;
+use crate::pods::{self, CordonBypass};
 
 /// Annotations by which other programs are told to leave a pod alone, with the value that says so.
-const HABITS: [(&str, &str); 3] = [
+const DO_NOT_EVICT_ANNOTATIONS: [(&str, &str); 3] = [
     (SAFE_TO_EVICT, "false"),
     (DO_NOT_DISRUPT, "true"),
     ("karpenter.sh/do-not-evict", "true"),
@@ -103,11 +103,11 @@ pub fn workload(pod: &Pod) -> Option<String> {
 }
 
 pub(crate) fn workload_of(pod: &ObjectMeta) -> Option<String> {
-    pods::workload(pod).map(|(kind, name)| format!("{}/{}", shown(kind).to_lowercase(), shown(name)))
+    pods::workload(pod).map(|(kind, name)| format!("{}/{}", truncated(kind).to_lowercase(), truncated(name)))
 }
 
 /// Why the pod's replacement can land on a cordoned node, if it can.
-pub(crate) fn comes_back(pod: &Pod) -> Option<ComesBack> {
+pub(crate) fn cordon_bypass(pod: &Pod) -> Option<CordonBypass> {
     // The scheduler's binding records no field manager for `nodeName`. So if kube-controller-manager owns the field, it came from
     // the pod template.
     let names_node = pod.metadata.managed_fields.iter().flatten().any(|entry| {
@@ -118,13 +118,13 @@ pub(crate) fn comes_back(pod: &Pod) -> Option<ComesBack> {
                 .any(|fields| fields.0.pointer("/f:spec/f:nodeName").is_some())
     });
     let tolerations = pod.spec.as_ref()?.tolerations.as_deref().unwrap_or_default();
-    pods::comes_back(&pod.metadata, tolerations, names_node)
+    pods::cordon_bypass(&pod.metadata, tolerations, names_node)
 }
 
 /// The annotations that tell other programs to leave the pod alone, as `KEY=VALUE`.
 #[must_use]
-pub fn habits(pod: &Pod) -> Vec<String> {
-    HABITS
+pub fn do_not_evict_annotations(pod: &Pod) -> Vec<String> {
+    DO_NOT_EVICT_ANNOTATIONS
         .iter()
         .filter(|(key, value)| annotation(pod, key) == Some(value))
         .map(|(key, value)| format!("{key}={value}"))
@@ -162,9 +162,9 @@ mod tests {
 
     #[test]
     fn habits_are_shown_only_with_the_value_that_protects() {
-        let key = HABITS[0].0;
+        let key = DO_NOT_EVICT_ANNOTATIONS[0].0;
         let with = |value: &str| pod(&json!({"metadata": {"annotations": {key: value}}}));
-        assert_eq!(habits(&with("false")), [format!("{key}=false")]);
-        assert!(habits(&with("true")).is_empty());
+        assert_eq!(do_not_evict_annotations(&with("false")), [format!("{key}=false")]);
+        assert!(do_not_evict_annotations(&with("true")).is_empty());
     }
 }

@@ -15,10 +15,10 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod, Taint, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
-use crate::busy::{Busy, can_finish};
-use crate::owner::Owner;
+use crate::busy::{DoNotEvict, can_finish};
+use crate::owner::ReplicaSetOwner;
 use crate::scheduling_gate::has_opted_in;
-use crate::work::Work;
+use crate::work::ContainerActivity;
 
 /// The labels in which Kubernetes and Argo name the revision of a pod's template.
 pub const REVISION_LABELS: [&str; 3] = [
@@ -45,7 +45,7 @@ pub(crate) static NO_LABELS: BTreeMap<String, String> = BTreeMap::new();
 /// What the [rules](crate::plan::Rules) of a maintenance read of a pod.
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub struct Profile<'a> {
+pub struct PodProfile<'a> {
     /// The rank of its type.
     pub pod_type: usize,
     /// Its priority.
@@ -68,11 +68,11 @@ pub struct Profile<'a> {
     pub has_application_interceptor: bool,
     /// Whether a Job controls it.
     pub is_of_job: bool,
-    /// The pod's do-not-evict annotation or label, if the pod can finish and is [at work](Work).
-    pub busy: Option<Busy>,
+    /// The pod's do-not-evict annotation or label, if the pod can finish and is [at work](ContainerActivity).
+    pub busy: Option<DoNotEvict>,
 }
 
-impl<'a> Profile<'a> {
+impl<'a> PodProfile<'a> {
     /// The profile of a pod. The caller sets `has_application_interceptor`, which depends on other objects.
     #[must_use]
     pub fn of(pod: &'a Pod) -> Self {
@@ -116,7 +116,7 @@ impl<'a> Profile<'a> {
     }
 }
 
-fn busy(pod: &Pod) -> Option<Busy> {
+fn busy(pod: &Pod) -> Option<DoNotEvict> {
     fn states(statuses: Option<&Vec<ContainerStatus>>) -> Vec<&ContainerState> {
         statuses
             .into_iter()
@@ -129,16 +129,16 @@ fn busy(pod: &Pod) -> Option<Busy> {
     }
     let status = pod.status.as_ref();
     let started = status.and_then(|status| Some(status.start_time.as_ref()?.0));
-    let mark = Busy::of(&pod.metadata, started)?;
-    let work = status.map_or(Work::Running, |status| {
+    let do_not_evict = DoNotEvict::of(&pod.metadata, started)?;
+    let work = status.map_or(ContainerActivity::Running, |status| {
         let (init, main) = (
             status.init_container_statuses.as_ref(),
             status.container_statuses.as_ref(),
         );
-        Work::of(status.phase.as_deref(), &states(init), &states(main))
+        ContainerActivity::of(status.phase.as_deref(), &states(init), &states(main))
     });
     work.limit(
-        mark,
+        do_not_evict,
         started.or(pod.metadata.creation_timestamp.as_ref().map(|time| time.0)),
     )
 }
@@ -179,7 +179,7 @@ pub fn workload(pod: &ObjectMeta) -> Option<(&str, &str)> {
     if owner.kind != "ReplicaSet" {
         return Some(own);
     }
-    let mut hashes = Owner::by_hash(|key| Some(pod.labels.as_ref()?.get(key)?.as_str()));
+    let mut hashes = ReplicaSetOwner::by_hash(|key| Some(pod.labels.as_ref()?.get(key)?.as_str()));
     let above =
         hashes.find_map(|(kind, hash)| Some((kind.kind(), own.1.strip_suffix(hash)?.strip_suffix('-')?)));
     Some(above.unwrap_or(own))
@@ -223,7 +223,7 @@ pub fn is_tolerant_daemon_set_pod(pod: &ObjectMeta, tolerations: &[Toleration]) 
 
 /// Why a cordon does not keep the pods of a controller away.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ComesBack {
+pub enum CordonBypass {
     /// The pods set `spec.nodeName`, and so bypass the scheduler.
     NamesNode,
     /// They have a toleration without a key.
@@ -232,7 +232,7 @@ pub enum ComesBack {
     ToleratesCordon,
 }
 
-impl fmt::Display for ComesBack {
+impl fmt::Display for CordonBypass {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NamesNode => f.write_str("its pods set spec.nodeName"),
@@ -247,17 +247,17 @@ impl fmt::Display for ComesBack {
 /// Why the pod's controller may recreate it on the same node, although the node is cordoned. `names_node` says whether the pod's
 /// creator set `spec.nodeName`. `None` for DaemonSet pods, which the drain taint keeps away.
 #[must_use]
-pub fn comes_back(pod: &ObjectMeta, tolerations: &[Toleration], names_node: bool) -> Option<ComesBack> {
+pub fn cordon_bypass(pod: &ObjectMeta, tolerations: &[Toleration], names_node: bool) -> Option<CordonBypass> {
     if controller(pod).is_none() || pod_type(pod) != PodType::Default {
         return None;
     }
     if names_node {
-        return Some(ComesBack::NamesNode);
+        return Some(CordonBypass::NamesNode);
     }
     let toleration = tolerations.iter().find(|one| tolerates_cordon(one))?;
     Some(match toleration.key.as_deref() {
-        None | Some("") => ComesBack::ToleratesEverything,
-        Some(_) => ComesBack::ToleratesCordon,
+        None | Some("") => CordonBypass::ToleratesEverything,
+        Some(_) => CordonBypass::ToleratesCordon,
     })
 }
 
@@ -304,7 +304,7 @@ mod tests {
             "status": {"phase": phase, "startTime": "1970-01-01T00:00:00Z",
                 "initContainerStatuses": statuses(init), "containerStatuses": statuses(main)},
         }));
-        match Profile::of(&pod.unwrap()).busy.map(|busy| busy.until) {
+        match PodProfile::of(&pod.unwrap()).busy.map(|busy| busy.until) {
             None => "never".to_owned(),
             Some(None) => "always".to_owned(),
             Some(Some(until)) => (until.as_second() / 60).to_string(),

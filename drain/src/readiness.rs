@@ -5,26 +5,26 @@ use std::fmt;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod};
 
-use crate::names::word;
-use crate::surge::{Startup, is_start_failure};
+use crate::names::sanitized;
+use crate::surge::{StartupTimes, is_start_failure};
 use crate::{pod_fields, shell, work};
 
 /// A pod that is unready for longer is not expected to recover by itself, unless its startup probe allows more.
-const STARTUP: SignedDuration = SignedDuration::from_mins(10);
+const STARTUP_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 /// How long an autoscaler may need to add a node for a new pod that cannot be scheduled.
-const NEW_NODE: SignedDuration = SignedDuration::from_mins(5);
+const NEW_NODE_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 const CRASH_LOOP: &str = "CrashLoopBackOff";
 
 /// A container that keeps crashing, or cannot start. Displays as a clause.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Failure<'a> {
+pub(crate) struct ContainerFailure<'a> {
     pub(crate) container: &'a str,
     reason: &'a str,
     /// Whether it runs again, and so may yet succeed.
     pub(crate) is_running: bool,
 }
 
-impl<'a> Failure<'a> {
+impl<'a> ContainerFailure<'a> {
     /// The container's failure, if any. A crash loop cycles through waiting, running and terminated, and only the waiting state
     /// says `CrashLoopBackOff`.
     fn of(status: &'a ContainerStatus) -> Option<Self> {
@@ -58,26 +58,30 @@ impl<'a> Failure<'a> {
     }
 }
 
-impl fmt::Display for Failure<'_> {
+impl fmt::Display for ContainerFailure<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let container = word(self.container);
+        let container = sanitized(self.container);
         match self.reason {
             CRASH_LOOP if self.is_running => {
                 write!(f, "the container {container} has crashed, and is not ready")
             }
             CRASH_LOOP => write!(f, "the container {container} keeps crashing"),
-            reason => write!(f, "the container {container} cannot start ({})", word(reason)),
+            reason => write!(
+                f,
+                "the container {container} cannot start ({})",
+                sanitized(reason)
+            ),
         }
     }
 }
 
 /// The pod's failing containers, init containers first.
-pub(crate) fn failures(pod: &Pod) -> impl Iterator<Item = Failure<'_>> {
+pub(crate) fn failures(pod: &Pod) -> impl Iterator<Item = ContainerFailure<'_>> {
     let lists = pod
         .status
         .iter()
         .flat_map(|status| [&status.init_container_statuses, &status.container_statuses]);
-    lists.flatten().flatten().filter_map(Failure::of)
+    lists.flatten().flatten().filter_map(ContainerFailure::of)
 }
 
 /// After which time the pod is not expected to become ready by itself.
@@ -87,7 +91,9 @@ pub(crate) fn stuck_after(pod: &Pod) -> Timestamp {
     }
     let unready = pod_fields::condition(pod, "Ready").filter(|one| one.status != "True");
     let end = unready.and_then(|one| {
-        let allowed = Startup::of(pod, None).probe.max(STARTUP.unsigned_abs());
+        let allowed = StartupTimes::of(pod, None)
+            .probe
+            .max(STARTUP_TIMEOUT.unsigned_abs());
         one.last_transition_time.as_ref()?.0.checked_add(allowed).ok()
     });
     end.unwrap_or(Timestamp::MAX)
@@ -109,9 +115,9 @@ pub(crate) fn is_starting(pod: &Pod, now: Timestamp) -> bool {
         .iter()
         .any(|status| status.nominated_node_name.is_some());
     let allowed = if is_nominated || now <= stuck_after(pod) {
-        STARTUP
+        STARTUP_TIMEOUT
     } else if pod_fields::unschedulable(pod).is_some() {
-        NEW_NODE
+        NEW_NODE_TIMEOUT
     } else {
         return false;
     };

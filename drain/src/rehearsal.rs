@@ -17,10 +17,10 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::interceptors::{self, RuleSource};
-use crate::owner::Owner;
+use crate::owner::ReplicaSetOwner;
 use crate::request_labels::RequestLabels;
-use crate::surge::{self, ArgoRollout, DEPLOYMENT_INTERCEPTOR, Detachment, Method, Mode};
-use crate::temporary_requests::{Asked, Target};
+use crate::surge::{self, ArgoRollout, DEPLOYMENT_INTERCEPTOR, Detachment, SurgeMethod, SurgeMode};
+use crate::temporary_requests::{EvictionAttempt, PodToRequest};
 use crate::workloads::Workloads;
 use crate::{budgets, pod_fields, pods};
 
@@ -29,8 +29,8 @@ pub const NO_UID: &str = "00000000-0000-0000-0000-000000000000";
 
 /// A Deployment or an Argo Rollout whose pods may be surged.
 #[derive(Debug, Clone)]
-pub struct Candidate {
-    kind: Owner,
+pub struct SurgeCandidate {
+    kind: ReplicaSetOwner,
     /// Its name, namespace and UID.
     metadata: ObjectMeta,
     /// The label selector of its pods.
@@ -41,14 +41,14 @@ pub struct Candidate {
     template: ObjectMeta,
 }
 
-impl Candidate {
+impl SurgeCandidate {
     /// `None` if its selector is invalid.
     #[must_use]
     pub fn of_deployment(deployment: &Deployment) -> Option<Self> {
         let spec = &deployment.spec;
         let template = spec.template.metadata.clone();
         Self::new(
-            Owner::Deployment,
+            ReplicaSetOwner::Deployment,
             &deployment.metadata,
             &spec.selector,
             spec.replicas,
@@ -61,7 +61,7 @@ impl Candidate {
     pub fn of_rollout(rollout: &ArgoRollout) -> Option<Self> {
         let (selector, template) = (rollout.spec("/selector")?, rollout.spec("/template/metadata"));
         Self::new(
-            Owner::Rollout,
+            ReplicaSetOwner::Rollout,
             &rollout.metadata,
             &selector,
             rollout.spec("/replicas"),
@@ -70,7 +70,7 @@ impl Candidate {
     }
 
     fn new(
-        kind: Owner,
+        kind: ReplicaSetOwner,
         metadata: &ObjectMeta,
         selector: &LabelSelector,
         replicas: Option<i32>,
@@ -108,17 +108,17 @@ impl Candidate {
         let is_replica = pod_fields::workload(pod) == Some(self.name())
             && pod_fields::is_ready(pod)
             && pod.metadata.deletion_timestamp.is_none()
-            && !surge::is_marked(&pod.metadata);
+            && !surge::has_detachment_metadata(&pod.metadata);
         let owner = pods::controller(&pod.metadata).filter(|owner| owner.kind == "ReplicaSet")?;
         is_replica.then_some(owner.name.as_str())
     }
 }
 
-/// What decides whether the pods of a [`Candidate`] are surged, apart from the state of the nodes.
+/// What decides whether the pods of a [`SurgeCandidate`] are surged, apart from the state of the nodes.
 #[derive(Debug)]
 pub struct SurgeRules {
     /// The controller's `--surge`.
-    pub mode: Mode,
+    pub mode: SurgeMode,
     /// The workloads of the candidates.
     pub workloads: Workloads,
     /// The PVCs. Only those that are [exclusive](surge::is_exclusive) have to be included.
@@ -130,11 +130,11 @@ pub struct SurgeRules {
 impl SurgeRules {
     /// Whether a ready pod of this workload would be surged, if the cluster has capacity for it.
     #[must_use]
-    pub fn surges(&self, candidate: &Candidate, namespace: &Namespace) -> bool {
-        self.method(candidate, namespace) == Some(Method::Surge)
+    pub fn surges(&self, candidate: &SurgeCandidate, namespace: &Namespace) -> bool {
+        self.method(candidate, namespace) == Some(SurgeMethod::Surge)
     }
 
-    fn method(&self, candidate: &Candidate, namespace: &Namespace) -> Option<Method> {
+    fn method(&self, candidate: &SurgeCandidate, namespace: &Namespace) -> Option<SurgeMethod> {
         let workload = self.workloads.get(candidate.namespace(), &candidate.name())?;
         let defaults = Some(&namespace.metadata);
         let deployment = workload.deployment.as_ref()?.with_defaults(defaults, None);
@@ -157,7 +157,7 @@ impl SurgeRules {
         let all = self.budgets.iter();
         let own = all.filter(|budget| budgets::selects(budget, candidate.namespace(), labels));
         let mut facts = workload.lasting_facts(&deployment.template, is_named, &self.claims);
-        facts.closed_budget = surge::closed_budget(own);
+        facts.never_allowing_budget = surge::never_allowing_budget(own);
         surge::method(consent, &deployment, &facts).ok()
     }
 }
@@ -181,8 +181,8 @@ struct ReplicaSetSpec {
 #[must_use]
 pub fn request(pod: &ObjectMeta, user: &str, now: Timestamp) -> Value {
     let (target, asked) = (
-        Target::of(pod, &RequestLabels::default()),
-        Asked::now(user, now, Duration::ZERO),
+        PodToRequest::of(pod, &RequestLabels::default()),
+        EvictionAttempt::now(user, now, Duration::ZERO),
     );
     let (entry, annotation) = (asked.entry(EVICTION_BRIDGE_REQUESTER), json!(asked).to_string());
     target.labeled(target.manifest(
@@ -194,7 +194,7 @@ pub fn request(pod: &ObjectMeta, user: &str, now: Timestamp) -> Value {
 
 /// The strategic merge patch with which the controller detaches the pod from its ReplicaSet.
 #[must_use]
-pub fn detach(pod: &Pod, set: &ReplicaSet, owner: &Candidate, now: Timestamp) -> Value {
+pub fn detach(pod: &Pod, set: &ReplicaSet, owner: &SurgeCandidate, now: Timestamp) -> Value {
     let detachment = Detachment {
         replica_set: set.metadata.name.clone().unwrap_or_default(),
         replica_set_uid: set.metadata.uid.clone().unwrap_or_default(),
@@ -269,37 +269,37 @@ mod tests {
         let in_template = |part: Value| json!({"spec": {"template": part}});
         let other_controller = json!({"interceptor.evictionrequest.coordination.k8s.io/priority_db.example.com": "10000/controller"});
         for (mode, patch, expected) in [
-            (Mode::All, json!({}), true),
-            (Mode::Off, json!({}), false),
-            (Mode::Annotated, json!({}), false),
+            (SurgeMode::All, json!({}), true),
+            (SurgeMode::Off, json!({}), false),
+            (SurgeMode::Annotated, json!({}), false),
             (
-                Mode::Annotated,
+                SurgeMode::Annotated,
                 json!({"metadata": {"annotations": {SURGE_ANNOTATION: "true"}}}),
                 true,
             ),
             (
-                Mode::All,
+                SurgeMode::All,
                 json!({"metadata": {"annotations": {SURGE_ANNOTATION: "false"}}}),
                 false,
             ),
-            (Mode::All, json!({"spec": {"replicas": 0}}), false),
+            (SurgeMode::All, json!({"spec": {"replicas": 0}}), false),
             (
-                Mode::All,
+                SurgeMode::All,
                 json!({"spec": {"strategy": {"type": "Recreate"}}}),
                 false,
             ),
             (
-                Mode::All,
+                SurgeMode::All,
                 in_template(json!({"metadata": {"labels": {"frozen": "true"}}})),
                 false,
             ),
             (
-                Mode::All,
+                SurgeMode::All,
                 in_template(json!({"metadata": {"annotations": other_controller}})),
                 false,
             ),
             (
-                Mode::All,
+                SurgeMode::All,
                 in_template(
                     json!({"spec": {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}}),
                 ),
@@ -317,7 +317,7 @@ mod tests {
                     json!([{"metadata": {"namespace": "shop", "name": "p"}, "spec": {"maxUnavailable": 0, "selector": {"matchLabels": {"frozen": "true"}}}}]),
                 ),
             };
-            let candidate = Candidate::of_deployment(&deployment).unwrap();
+            let candidate = SurgeCandidate::of_deployment(&deployment).unwrap();
             assert_eq!(
                 rules.surges(&candidate, &Namespace::default()),
                 expected,
@@ -328,7 +328,7 @@ mod tests {
 
     #[test]
     fn only_a_ready_replica_of_the_workload_is_chosen() {
-        let candidate = Candidate::of_deployment(&web(&json!({}))).unwrap();
+        let candidate = SurgeCandidate::of_deployment(&web(&json!({}))).unwrap();
         for (set, ready, expected) in [
             ("web-1", "True", true),
             ("web-1", "False", false),

@@ -2,14 +2,14 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::owner::Owner;
+use crate::owner::ReplicaSetOwner;
 use crate::pods::controller;
-use crate::surge::is_marked;
+use crate::surge::has_detachment_metadata;
 
 /// Whether a Deployment or a Rollout directly controls a pod that is not one of its replicas, such as a worker that a coordinator
 /// starts. Replicas are owned by a ReplicaSet, unless a surge has detached them.
 pub(crate) fn is_dependant(pod: &ObjectMeta) -> bool {
-    controller(pod).is_some_and(|owner| Owner::of(owner).is_some()) && !is_marked(pod)
+    controller(pod).is_some_and(|owner| ReplicaSetOwner::of(owner).is_some()) && !has_detachment_metadata(pod)
 }
 
 /// Whether the pod is a task, whose work an eviction interrupts, and not a replica of a service. Some operators give servers a

@@ -14,14 +14,14 @@ const ANNOTATIONS: [&str; 2] = [
 
 /// Who protects a node from scale-down. The first protector sets the annotations, and the last one to finish restores them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Protector {
+pub enum ScaleDownProtector {
     /// A maintenance, until the node is drained.
     Maintenance,
     /// A rollout, while the node is out of service.
     Rollout,
 }
 
-impl Protector {
+impl ScaleDownProtector {
     /// The key of the annotation in which this protector saves the former values of the annotations that were changed, as a JSON
     /// object. The value of an annotation that did not exist is null.
     #[must_use]
@@ -62,13 +62,13 @@ impl Protector {
     }
 }
 
-/// Whether a [`Protector`] reads this annotation.
+/// Whether a [`ScaleDownProtector`] reads this annotation.
 #[must_use]
 pub fn is_read(key: &str) -> bool {
     ANNOTATIONS.contains(&key)
         || [
-            Protector::Maintenance.record_key(),
-            Protector::Rollout.record_key(),
+            ScaleDownProtector::Maintenance.record_key(),
+            ScaleDownProtector::Rollout.record_key(),
         ]
         .contains(&key)
 }
@@ -76,7 +76,7 @@ pub fn is_read(key: &str) -> bool {
 /// The merge patch that ends the protection by maintenances, with the node's resource version; `None` if there is none.
 #[must_use]
 pub fn removal(node: &Node) -> Option<Value> {
-    let annotations = Protector::Maintenance.changes(node, false);
+    let annotations = ScaleDownProtector::Maintenance.changes(node, false);
     (!annotations.is_empty())
         .then(|| json!({"metadata": {"resourceVersion": node.metadata.resource_version, "annotations": annotations}}))
 }
@@ -110,10 +110,10 @@ fn annotation<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use super::Protector::{Maintenance, Rollout};
+    use super::ScaleDownProtector::{Maintenance, Rollout};
     use super::*;
 
-    fn apply(node: &mut Node, protector: Protector, is_wanted: bool) {
+    fn apply(node: &mut Node, protector: ScaleDownProtector, is_wanted: bool) {
         for (key, value) in protector.changes(node, is_wanted) {
             let all = node.metadata.annotations.get_or_insert_default();
             match value {

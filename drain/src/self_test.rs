@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use serde::{Deserialize, Serialize};
 
-use crate::names::word;
+use crate::names::sanitized;
 
 /// The annotation of the controllers' Lease. Its value is a [`BridgeFailure`] in JSON.
 pub const FAILURE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/bridge-unreachable";
@@ -47,7 +47,7 @@ impl fmt::Display for BridgeFailure {
             "The controller's self-test has failed since {:.0}: kube-apiserver does not reach the eviction bridge for \
              evictions in the namespace {}.",
             self.since,
-            word(&self.namespace)
+            sanitized(&self.namespace)
         )
     }
 }

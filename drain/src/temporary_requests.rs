@@ -11,7 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::node_drain::terms::Terms;
+use crate::node_drain::deadlines::DrainDeadlines;
 use crate::request_labels::{self, RequestLabels};
 
 /// The longest name of a user that is recorded, in bytes.
@@ -19,7 +19,7 @@ const MAX_USER_BYTES: usize = 253;
 
 /// The pod that is asked to leave.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Target {
+pub struct PodToRequest {
     /// Its namespace.
     pub namespace: String,
     /// Its name.
@@ -30,7 +30,7 @@ pub struct Target {
     pub labels: BTreeMap<String, String>,
 }
 
-impl Target {
+impl PodToRequest {
     /// The pod with this metadata.
     #[must_use]
     pub fn of(pod: &ObjectMeta, rules: &RequestLabels) -> Self {
@@ -87,7 +87,7 @@ impl Target {
 
 /// Who last asked for the eviction, and when the requester's entry expires.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Asked {
+pub struct EvictionAttempt {
     /// The user.
     #[serde(rename = "by")]
     pub user: String,
@@ -98,7 +98,7 @@ pub struct Asked {
     pub by_name: Vec<String>,
     /// The drain deadlines and retry behavior of the program whose eviction the bridge has rejected.
     #[serde(flatten)]
-    pub terms: Terms,
+    pub deadlines: DrainDeadlines,
     /// The grace period of the eviction. It is stored in `spec.requesters`, and not in the annotation.
     #[serde(skip)]
     pub grace_period_seconds: Option<i64>,
@@ -110,7 +110,7 @@ pub struct Asked {
     pub ignore_budgets_after: Option<Timestamp>,
 }
 
-impl Asked {
+impl EvictionAttempt {
     /// The record of a user's attempt at `now`, which expires after `lifetime`.
     #[must_use]
     pub fn now(user: &str, now: Timestamp, lifetime: Duration) -> Self {
@@ -125,7 +125,7 @@ impl Asked {
             // Whole seconds are enough, and short.
             until: Timestamp::from_second(until.as_second()).unwrap_or(until),
             by_name: Vec::new(),
-            terms: Terms::default(),
+            deadlines: DrainDeadlines::default(),
             grace_period_seconds: None,
             deadline: None,
             ignore_budgets_after: None,

@@ -13,9 +13,9 @@ use crate::surge::controller_of;
 pub const MIN_MARGIN: SignedDuration = SignedDuration::from_secs(5);
 const MAX_MARGIN: SignedDuration = SignedDuration::from_secs(60);
 /// The startup time that is assumed if no pod's status shows one.
-pub const USUAL_START: SignedDuration = SignedDuration::from_secs(60);
+pub const DEFAULT_STARTUP_TIME: SignedDuration = SignedDuration::from_secs(60);
 /// How long a request may take to pass an interceptor that has nothing to do.
-pub const TRANSIT: SignedDuration = SignedDuration::from_secs(5);
+pub const IDLE_INTERCEPTOR_TIME: SignedDuration = SignedDuration::from_secs(5);
 /// Kubernetes' default.
 const DEFAULT_GRACE_SECONDS: i64 = 30;
 
@@ -43,7 +43,7 @@ pub fn grace_period(seconds: Option<i64>) -> SignedDuration {
 /// How long the last of a PDB's drained pods waits for the replacements of the pods that are evicted before it. `starts` has an
 /// entry for each drained pod that serves: its startup time, if known. Each round of evictions also takes `overhead`.
 #[must_use]
-pub fn budget_turns(
+pub fn wait_behind_pdb(
     pod: &ObjectMeta,
     grace: SignedDuration,
     overhead: SignedDuration,
@@ -58,7 +58,10 @@ pub fn budget_turns(
     let waits = starts.len().div_ceil(at_once).saturating_sub(1);
     let mut known: Vec<_> = starts.iter().flatten().copied().collect();
     known.sort_unstable();
-    let start = known.get(known.len() / 2).copied().unwrap_or(USUAL_START);
+    let start = known
+        .get(known.len() / 2)
+        .copied()
+        .unwrap_or(DEFAULT_STARTUP_TIME);
     // Only a ReplicaSet replaces a pod that is still terminating.
     let is_overlapping = controller_of(pod).is_some_and(|owner| owner.kind == "ReplicaSet");
     let turn = if is_overlapping {
@@ -79,10 +82,10 @@ pub fn for_hooks<'a>(
     specs: impl Iterator<Item = &'a EvictionHookSpec>,
 ) -> Option<SignedDuration> {
     let needs = specs
-        .filter(|spec| hooks::acts(spec))
+        .filter(|spec| hooks::calls_or_runs_job(spec))
         .map(|spec| match spec.group {
             Some(_) => SignedDuration::MAX,
-            None => hooks::timeout(spec).saturating_add(TRANSIT),
+            None => hooks::timeout(spec).saturating_add(IDLE_INTERCEPTOR_TIME),
         });
     Some(
         needs

@@ -6,8 +6,8 @@ use drydock_machinery::interceptors::hook::{Conditions, InvalidHook, Selection};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use crate::hooks::{self, Allowance};
-use crate::pods::Profile;
+use crate::hooks::{self, ExpressionBudget};
+use crate::pods::PodProfile;
 
 /// Whether the hook has the action `wait`, and its condition `Accepted` is not False.
 #[must_use]
@@ -26,8 +26,12 @@ pub fn applies(conditions: &Result<Conditions, InvalidHook>, pod: &Value) -> boo
 
 /// The profile of a pod. The pod does not count as busy if one of these hooks waits for it.
 #[must_use]
-pub fn profile<'a>(pod: &'a Pod, hooks: &[EvictionHook], allowance: &Allowance) -> Profile<'a> {
-    profile_with(pod, || json!(pod), hooks, allowance)
+pub fn profile<'a>(
+    pod: &'a Pod,
+    hooks: &[EvictionHook],
+    expression_budget: &ExpressionBudget,
+) -> PodProfile<'a> {
+    profile_with(pod, || json!(pod), hooks, expression_budget)
 }
 
 /// Like `profile`, for a pod whose fields were trimmed. `object` returns the full pod.
@@ -35,15 +39,15 @@ pub(crate) fn profile_with<'a>(
     pod: &'a Pod,
     object: impl Fn() -> Value,
     hooks: &[EvictionHook],
-    allowance: &Allowance,
-) -> Profile<'a> {
-    let mut profile = Profile::of(pod);
+    expression_budget: &ExpressionBudget,
+) -> PodProfile<'a> {
+    let mut profile = PodProfile::of(pod);
     let decides = |hook: &EvictionHook| {
         hook.metadata.namespace == pod.metadata.namespace
             && waits(hook)
             && Selection::of_pod(hook, profile.labels).is_some()
             && (hook.spec.when.is_empty()
-                || allowance.spend(hook, |conditions| applies(conditions, &object())) == Some(true))
+                || expression_budget.spend(hook, |conditions| applies(conditions, &object())) == Some(true))
     };
     if profile.busy.is_some() && hooks.iter().any(decides) {
         profile.busy = None;
@@ -80,7 +84,9 @@ mod tests {
                 .extend(changes.as_object().unwrap().clone());
             let hook = from_value(json!({"metadata": {"namespace": namespace}, "spec": spec})).unwrap();
             assert_eq!(
-                profile(&pod, &[hook], &Allowance::default()).busy.is_some(),
+                profile(&pod, &[hook], &ExpressionBudget::default())
+                    .busy
+                    .is_some(),
                 is_busy,
                 "{namespace} {changes}"
             );

@@ -3,14 +3,14 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ContainerState;
 
-use crate::busy::Busy;
+use crate::busy::DoNotEvict;
 
 /// How long a pod may take to start its next container. An image can be large, and init containers may have done work.
 const START_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 
 /// What the containers of a pod do.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Work {
+pub enum ContainerActivity {
     /// A container runs, or the status does not say otherwise.
     #[default]
     Running,
@@ -23,7 +23,7 @@ pub enum Work {
     Stuck,
 }
 
-impl Work {
+impl ContainerActivity {
     /// Derives the state from a pod's phase, and from the states of its init containers and its other containers, each in order.
     #[must_use]
     pub fn of(phase: Option<&str>, init: &[&ContainerState], main: &[&ContainerState]) -> Self {
@@ -51,15 +51,18 @@ impl Work {
     /// Limits a pod's do-not-evict protection: a starting pod keeps it until a timeout, and a stuck pod loses it. `started` is
     /// when the kubelet accepted the pod, or else when the pod was created.
     #[must_use]
-    pub fn limit(self, mark: Busy, started: Option<Timestamp>) -> Option<Busy> {
+    pub fn limit(self, do_not_evict: DoNotEvict, started: Option<Timestamp>) -> Option<DoNotEvict> {
         match self {
-            Self::Running => Some(mark),
+            Self::Running => Some(do_not_evict),
             Self::Starting { since } => {
                 let timeout = since
                     .or(started)
                     .and_then(|since| since.checked_add(START_TIMEOUT).ok());
-                let until = mark.until.into_iter().chain(timeout).min();
-                Some(Busy { until, ..mark })
+                let until = do_not_evict.until.into_iter().chain(timeout).min();
+                Some(DoNotEvict {
+                    until,
+                    ..do_not_evict
+                })
             }
             Self::Stuck => None,
         }

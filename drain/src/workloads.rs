@@ -10,8 +10,8 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
-use crate::names::word;
-use crate::surge::{ArgoRollout, PodFacts, Template};
+use crate::names::sanitized;
+use crate::surge::{ArgoRollout, PodFacts, TemplateFacts};
 use crate::{budgets, pod_fields, pods, shell, surge, trim};
 
 /// What the keys of Drydock's annotations have in common.
@@ -58,7 +58,7 @@ fn is_data_store(template: &PodTemplateSpec) -> bool {
 /// Who would revert a change of the object.
 pub(crate) fn owner(object: &ObjectMeta) -> Option<String> {
     if let Some(owner) = pods::controller(object).or_else(|| object.owner_references.as_ref()?.first()) {
-        return Some(format!("{} {}", word(&owner.kind), word(&owner.name)));
+        return Some(format!("{} {}", sanitized(&owner.kind), sanitized(&owner.name)));
     }
     let has = |key: &str| {
         object
@@ -75,7 +75,7 @@ pub(crate) fn owner(object: &ObjectMeta) -> Option<String> {
 
 /// What reports need of a Deployment, an Argo Rollout or a `StatefulSet`.
 #[derive(Debug, Clone)]
-pub struct Workload {
+pub struct WorkloadSummary {
     /// As kubectl names it: `deployment/web`.
     pub(crate) name: String,
     /// Its name, its owners, and only the labels and annotations of Drydock and of [`TOOLS`].
@@ -93,14 +93,14 @@ struct Autoscaler {
     name: String,
     has_opted_in: bool,
     /// Why it must not be raised.
-    obstacle: Option<surge::Skip>,
+    obstacle: Option<surge::NoSurgeReason>,
     max_replicas: i32,
     is_meant_to_scale_out: bool,
     /// Who would revert a change of it.
     owner: Option<String>,
 }
 
-impl From<&Deployment> for Workload {
+impl From<&Deployment> for WorkloadSummary {
     fn from(deployment: &Deployment) -> Self {
         let spec = &deployment.spec;
         Self {
@@ -110,7 +110,7 @@ impl From<&Deployment> for Workload {
     }
 }
 
-impl From<&StatefulSet> for Workload {
+impl From<&StatefulSet> for WorkloadSummary {
     fn from(set: &StatefulSet) -> Self {
         Self::new(
             "statefulset",
@@ -121,9 +121,11 @@ impl From<&StatefulSet> for Workload {
     }
 }
 
-impl Workload {
+impl WorkloadSummary {
     fn new(kind: &str, metadata: &ObjectMeta, replicas: Option<i32>, template: &PodTemplateSpec) -> Self {
-        let is_read = |key: &str| key.contains(OWN_DOMAIN) || TOOLS.iter().any(|(mark, _)| *mark == key);
+        let is_read = |key: &str| {
+            key.contains(OWN_DOMAIN) || TOOLS.iter().any(|(tracking_key, _)| *tracking_key == key)
+        };
         let metadata = ObjectMeta {
             name: metadata.name.clone(),
             namespace: metadata.namespace.clone(),
@@ -164,7 +166,7 @@ impl Workload {
     }
 
     /// Why Drydock never raises the HPA's `minReplicas`, although the HPA or the pod has opted in.
-    pub(crate) fn ignored_raise(&self, is_named: bool) -> Option<&surge::Skip> {
+    pub(crate) fn ignored_raise(&self, is_named: bool) -> Option<&surge::NoSurgeReason> {
         let autoscaler = self.autoscaler.as_ref()?;
         autoscaler
             .obstacle
@@ -208,7 +210,7 @@ impl Workload {
     /// The surge facts that follow from the workload's spec alone. They assume a healthy pod, free capacity and no PDB.
     pub(crate) fn lasting_facts<'a>(
         &self,
-        template: &'a Template,
+        template: &'a TemplateFacts,
         is_named_on_pod: bool,
         claims: &[PersistentVolumeClaim],
     ) -> PodFacts<'a> {
@@ -227,17 +229,17 @@ impl Workload {
             is_in_pool: false,
             template,
             is_routed_canary: false,
-            doubled_budget: None,
+            double_counting_budget: None,
             exclusive_claim: template.claims.iter().find(is_exclusive).map(String::as_str),
             allows_second_writer: self.allows_second_writer(is_named_on_pod),
-            closed_budget: None,
+            never_allowing_budget: None,
             is_needed_by_budget: false,
             obstacle: None,
         }
     }
 
     /// How many replicas would let the PDB allow a disruption, if adding pods to this workload is safe.
-    pub(crate) fn replicas_to_open(&self, budget: &PodDisruptionBudget) -> Option<i32> {
+    pub(crate) fn replicas_to_unblock(&self, budget: &PodDisruptionBudget) -> Option<i32> {
         // The PDB may count the pods of other workloads too.
         let more = budgets::replicas_for_one_disruption(budget)?
             .checked_sub(budget.status.as_ref()?.expected_pods?)?;
@@ -276,7 +278,7 @@ impl Workload {
 
 /// The workloads that could be read, by namespace and name.
 #[derive(Debug, Clone, Default)]
-pub struct Workloads(BTreeMap<(String, String), Workload>);
+pub struct Workloads(BTreeMap<(String, String), WorkloadSummary>);
 
 impl Workloads {
     /// Keeps what reports need of these objects.
@@ -289,25 +291,25 @@ impl Workloads {
     ) -> Self {
         let own = deployments
             .iter()
-            .map(Workload::from)
-            .chain(sets.iter().map(Workload::from));
+            .map(WorkloadSummary::from)
+            .chain(sets.iter().map(WorkloadSummary::from));
         Self::join(own, rollouts, autoscalers)
     }
 
     /// The same from Deployments and `StatefulSets` that were reduced one by one, as they were read.
     #[must_use]
     pub fn join(
-        workloads: impl IntoIterator<Item = Workload>,
+        workloads: impl IntoIterator<Item = WorkloadSummary>,
         rollouts: &[ArgoRollout],
         autoscalers: &[HorizontalPodAutoscaler],
     ) -> Self {
         let key = |object: &ObjectMeta, name: String| (object.namespace.clone().unwrap_or_default(), name);
-        let keyed = |workload: Workload| (key(&workload.metadata, workload.name.clone()), workload);
+        let keyed = |workload: WorkloadSummary| (key(&workload.metadata, workload.name.clone()), workload);
         let mut all: BTreeMap<_, _> = workloads.into_iter().map(keyed).collect();
         for rollout in rollouts {
             let template = rollout.spec("/template").unwrap_or_default();
             let mut workload =
-                Workload::new("rollout", &rollout.metadata, rollout.spec("/replicas"), &template);
+                WorkloadSummary::new("rollout", &rollout.metadata, rollout.spec("/replicas"), &template);
             let mut facts = surge::Deployment::from(rollout);
             let referenced = rollout
                 .referenced_deployment()
@@ -342,11 +344,11 @@ impl Workloads {
         Self(all)
     }
 
-    pub(crate) fn of(&self, pod: &Pod) -> Option<&Workload> {
+    pub(crate) fn of(&self, pod: &Pod) -> Option<&WorkloadSummary> {
         self.of_metadata(&pod.metadata)
     }
 
-    pub(crate) fn of_metadata(&self, pod: &ObjectMeta) -> Option<&Workload> {
+    pub(crate) fn of_metadata(&self, pod: &ObjectMeta) -> Option<&WorkloadSummary> {
         self.get(
             pod.namespace.as_deref().unwrap_or_default(),
             &pod_fields::workload_of(pod)?,
@@ -354,7 +356,7 @@ impl Workloads {
     }
 
     /// `name` is as kubectl has it: `deployment/web`.
-    pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<&Workload> {
+    pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<&WorkloadSummary> {
         self.0.get(&(namespace.to_owned(), name.to_owned()))
     }
 }

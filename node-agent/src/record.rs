@@ -1,10 +1,10 @@
 //! What the controller's annotation on a Node says about its maintenances. Pure.
 
 use drydock_client::nodemaintenance::{NodeMaintenanceSpec, PodType, Stage};
-pub(crate) use drydock_drain::node_record::HoldingMaintenance as Holder;
+pub(crate) use drydock_drain::node_record::RecordedMaintenance as Holder;
 use drydock_drain::node_record::{NodeRecord, is_under_maintenance, record};
-use drydock_drain::plan::Rules;
-use drydock_drain::pods::{Profile, is_static};
+use drydock_drain::plan::DrainRules;
+use drydock_drain::pods::{PodProfile, is_static};
 use k8s_openapi::api::core::v1::{Node, Pod};
 
 #[derive(Debug, Default)]
@@ -45,10 +45,10 @@ impl Record {
 
     /// Whether this is a mirror pod within the drain targets.
     pub(crate) fn targets(&self, pod: &Pod) -> bool {
-        let rules = Rules::of_stored(NodeMaintenanceSpec {
+        let rules = DrainRules::of_stored(NodeMaintenanceSpec {
             drain_plan: self.0.targets.clone(),
             ..NodeMaintenanceSpec::default()
         });
-        self.drains_static_pods() && is_static(&pod.metadata) && rules.takes(&Profile::of(pod))
+        self.drains_static_pods() && is_static(&pod.metadata) && rules.must_remove(&PodProfile::of(pod))
     }
 }

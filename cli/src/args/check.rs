@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use drydock_drain::preflight::check::{Ignore, Outcome};
+use drydock_drain::preflight::check::{Ignore, UpgradeOutcome};
 
 use super::flags::{Format, report_format};
 use crate::switch::Switch as _;
@@ -65,13 +65,13 @@ pub enum FailOn {
 
 impl FailOn {
     /// Whether a finding with this outcome fails the check. `down` excludes "may block", which is normal for a healthy operator.
-    pub(crate) fn includes(self, outcome: Outcome, is_warning: bool) -> bool {
+    pub(crate) fn includes(self, outcome: UpgradeOutcome, is_warning: bool) -> bool {
         match self {
-            Self::Blocks => outcome == Outcome::Blocks,
-            Self::MayBlock => outcome <= Outcome::MayBlock,
-            Self::Down => matches!(outcome, Outcome::Blocks | Outcome::Down),
-            Self::MayGoDown => outcome != Outcome::Unharmed,
-            Self::Warning => outcome != Outcome::Unharmed || is_warning,
+            Self::Blocks => outcome == UpgradeOutcome::Blocks,
+            Self::MayBlock => outcome <= UpgradeOutcome::MayBlock,
+            Self::Down => matches!(outcome, UpgradeOutcome::Blocks | UpgradeOutcome::Down),
+            Self::MayGoDown => outcome != UpgradeOutcome::Unharmed,
+            Self::Warning => outcome != UpgradeOutcome::Unharmed || is_warning,
             Self::Never => false,
         }
     }

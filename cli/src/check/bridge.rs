@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use drydock_drain::hints::DOCTOR;
-use drydock_drain::preflight::check::{Effect, Workload};
+use drydock_drain::preflight::check::{UpgradeEffect, WorkloadPrediction};
 use drydock_drain::self_test::BridgeFailure;
 use serde::Serialize;
 
@@ -50,7 +50,10 @@ impl Installation {
 }
 
 /// Why Drydock does not help these workloads, if the bridge excludes some of their namespaces.
-pub(super) fn exclusion(excluded: &BTreeSet<String>, members: &[(&Workload, &Effect)]) -> Option<String> {
+pub(super) fn exclusion(
+    excluded: &BTreeSet<String>,
+    members: &[(&WorkloadPrediction, &UpgradeEffect)],
+) -> Option<String> {
     // The bridge must exclude Drydock's own namespace.
     let of_others = members.iter().filter(|(_, effect)| !effect.is_of_drydock);
     let namespaces: BTreeSet<String> = of_others.map(|(one, _)| one.namespace.clone()).collect();

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use drydock_client::nodemaintenance::NodeMaintenanceSpec;
 use drydock_client::noderollout::{MaintenanceTemplate, NodeRolloutSpec};
 use drydock_drain::node_drain::DeadlineSetting;
-use drydock_drain::preflight::check::{Bridge, Scenario, predict};
-use drydock_drain::preflight::{Facts, FoundPod, PackedPod, PodPacker};
-use drydock_drain::surge::Mode;
+use drydock_drain::preflight::check::{BridgeSettings, UpgradeScenario, predict};
+use drydock_drain::preflight::{ClusterFacts, PackedPod, ParsedPod, PodPacker};
+use drydock_drain::surge::SurgeMode;
 use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::rollout::{child_spec, max_unavailable};
@@ -32,7 +32,7 @@ use crate::unread::{Subject, Why};
 
 /// What `deploy/chart/recommended.yaml` installs: the chart's `surge.mode`, `surge.argoRollouts` and `bridge.deadline`. Its
 /// bridge leaves out no namespace.
-const RECOMMENDED: (Mode, bool, DeadlineSetting) = (Mode::All, true, DeadlineSetting::Auto);
+const RECOMMENDED: (SurgeMode, bool, DeadlineSetting) = (SurgeMode::All, true, DeadlineSetting::Auto);
 
 /// What is checked.
 struct Scope<'a> {
@@ -40,7 +40,7 @@ struct Scope<'a> {
     nodes: Vec<String>,
     namespace: Option<&'a str>,
     spec: NodeMaintenanceSpec,
-    scenario: Scenario,
+    scenario: UpgradeScenario,
     /// All pods, if they are not to be listed.
     pods: Option<Vec<PackedPod>>,
 }
@@ -83,7 +83,7 @@ fn report(forecast: &Forecast, flags: &CheckFlags) -> Result<(), Error> {
     for ignore in flags
         .ignore
         .iter()
-        .filter(|ignore| !forecast.upgrade.needs(ignore))
+        .filter(|ignore| !forecast.upgrade.uses_ignore(ignore))
     {
         note(&format!(
             "Warning: --ignore {ignore} matches no finding. Name a workload as NAMESPACE/NAME; -o wide lists all findings."
@@ -177,10 +177,10 @@ async fn scope<'a>(
         nodes,
         namespace: namespace.filter(|name| !name.is_empty()),
         spec: default_drain(),
-        scenario: Scenario {
+        scenario: UpgradeScenario {
             spare_nodes: flags.spare_nodes.into(),
             ignored: flags.ignore.clone(),
-            ..Scenario::default()
+            ..UpgradeScenario::default()
         },
         pods: None,
     })
@@ -192,16 +192,16 @@ fn rollout_scope(nodes: Vec<String>, spec: NodeMaintenanceSpec) -> Scope<'static
         nodes,
         namespace: None,
         spec,
-        scenario: Scenario {
+        scenario: UpgradeScenario {
             is_rollout: true,
-            ..Scenario::default()
+            ..UpgradeScenario::default()
         },
         pods: None,
     }
 }
 
 /// Reads the facts that predict a rollout of all nodes with the default options.
-pub(super) async fn facts_of_cluster(session: &Session, clock: &dyn Clock) -> Result<Facts, Error> {
+pub(super) async fn facts_of_cluster(session: &Session, clock: &dyn Clock) -> Result<ClusterFacts, Error> {
     let mut scope = rollout_scope(Vec::new(), default_drain());
     Ok(
         Box::pin(read_facts(session, &mut Partial::new(session), &mut scope, clock))
@@ -217,7 +217,7 @@ pub(super) async fn before_rollout(
     rollout: &NodeRolloutSpec,
     flags: &StartFlags,
     clock: &dyn Clock,
-) -> Option<Facts> {
+) -> Option<ClusterFacts> {
     let mut names: Vec<String> = nodes.iter().map(ResourceExt::name_any).collect();
     names.retain(|name| !rollout.skipped_nodes.contains(name));
     if names.is_empty() {
@@ -251,10 +251,13 @@ async fn forecast(
     session: &Session,
     mut scope: Scope<'_>,
     clock: &dyn Clock,
-) -> Result<(Forecast, Facts), Error> {
+) -> Result<(Forecast, ClusterFacts), Error> {
     let mut read = Partial::new(session);
     let (facts, installation, bridge) = Box::pin(read_facts(session, &mut read, &mut scope, clock)).await?;
-    let unbridged_namespaces = bridge.iter().flat_map(|bridge| bridge.left_out.clone()).collect();
+    let unbridged_namespaces = bridge
+        .iter()
+        .flat_map(|bridge| bridge.excluded_namespaces.clone())
+        .collect();
     let bridge_failure = bridge.as_ref().and_then(|bridge| bridge.failure.clone());
     scope.scenario.bridge = bridge.filter(|_| !scope.scenario.is_rollout);
     let mut upgrade = predict(&facts, &scope.scenario, session.cluster_time(clock));
@@ -279,7 +282,7 @@ async fn read_facts(
     read: &mut Partial<'_>,
     scope: &mut Scope<'_>,
     clock: &dyn Clock,
-) -> Result<(Facts, Installation, Option<Bridge>), Error> {
+) -> Result<(ClusterFacts, Installation, Option<BridgeSettings>), Error> {
     read.default_surge = RECOMMENDED.0;
     // A dump has no round trips to save.
     read.covers_cluster = scope.nodes.is_empty() && scope.namespace.is_none() && scope.pods.is_none();
@@ -321,8 +324,8 @@ async fn read_facts(
 
 /// Fails if the namespace is not known to exist, so that a typo is not reported as safe. For a user who may not read Namespaces,
 /// only a pod proves that the namespace exists.
-fn require_namespace(facts: &Facts, name: &str) -> Result<(), Error> {
-    if facts.namespaces.contains_key(name) || facts.residents().any(|pod| pod.namespace() == name) {
+fn require_namespace(facts: &ClusterFacts, name: &str) -> Result<(), Error> {
+    if facts.namespaces.contains_key(name) || facts.pod_summaries().any(|pod| pod.namespace() == name) {
         return Ok(());
     }
     let what = if facts.namespaces.is_empty() {
@@ -338,17 +341,17 @@ async fn read_installation(
     session: &Session,
     read: &Partial<'_>,
     discovery: Result<(), Error>,
-    facts: &mut Facts,
+    facts: &mut ClusterFacts,
     namespaces: &BTreeSet<&str>,
     clock: &dyn Clock,
-) -> Result<(Installation, Option<Bridge>), Error> {
+) -> Result<(Installation, Option<BridgeSettings>), Error> {
     let deadline;
     (facts.surge, facts.surges_rollouts, deadline) = RECOMMENDED;
     match discovery {
         Err(Error::NotInstalled) => {
-            let bridge = Bridge {
+            let bridge = BridgeSettings {
                 deadline: Some(deadline),
-                ..Bridge::default()
+                ..BridgeSettings::default()
             };
             return Ok((Installation::NotInstalled, Some(bridge)));
         }
@@ -373,17 +376,17 @@ async fn read_installation(
         installation::Bridge::On(selector) if facts.controller_down.is_none() => {
             let names = namespaces.iter().copied();
             let left_out = names.filter(|name| !selector.matches(|key| facts.namespace_label(name, key)));
-            let bridge = Bridge {
-                left_out: left_out.map(str::to_owned).collect(),
+            let bridge = BridgeSettings {
+                excluded_namespaces: left_out.map(str::to_owned).collect(),
                 deadline: published_deadline,
                 failure: None,
             };
             (Installation::Bridged, Some(bridge))
         }
         installation::Bridge::Unreachable(failure) => {
-            let bridge = Bridge {
+            let bridge = BridgeSettings {
                 failure: Some(failure),
-                ..Bridge::default()
+                ..BridgeSettings::default()
             };
             (Installation::Installed, Some(bridge))
         }
@@ -393,11 +396,15 @@ async fn read_installation(
 }
 
 /// Reads the nodes and the pods. Pods of other namespaces matter only for the node capacity that they use.
-async fn read_pods(session: &Session, read: &Partial<'_>, scope: &mut Scope<'_>) -> Result<Facts, Error> {
+async fn read_pods(
+    session: &Session,
+    read: &Partial<'_>,
+    scope: &mut Scope<'_>,
+) -> Result<ClusterFacts, Error> {
     let list_all_nodes = Box::pin(read.all_as(Subject::Nodes, |node| Some(trim::node(node))));
     let list = async |namespace| {
         let mut packer = PodPacker::default();
-        let pack = |json: &str| Ok(Some(packer.pack(&FoundPod::parse(json)?)));
+        let pack = |json: &str| Ok(Some(packer.pack(&ParsedPod::parse(json)?)));
         session
             .list_with::<Pod, _>(namespace, &ListParams::default(), pack)
             .await
@@ -419,10 +426,10 @@ async fn read_pods(session: &Session, read: &Partial<'_>, scope: &mut Scope<'_>)
             (all_nodes, pods)
         }
     };
-    let mut facts = Facts {
+    let mut facts = ClusterFacts {
         spec: scope.spec.clone(),
         all_nodes,
-        ..Facts::default()
+        ..ClusterFacts::default()
     };
     let chosen: BTreeSet<&str> = scope.nodes.iter().map(String::as_str).collect();
     let is_chosen = |node: &str| !node.is_empty() && (chosen.is_empty() || chosen.contains(node));
@@ -431,11 +438,11 @@ async fn read_pods(session: &Session, read: &Partial<'_>, scope: &mut Scope<'_>)
     let stays = |pod: &mut PackedPod| {
         let is_elsewhere = scope
             .namespace
-            .is_some_and(|name| name != pod.resident.namespace());
-        is_elsewhere || !is_chosen(&pod.resident.node)
+            .is_some_and(|name| name != pod.summary.namespace());
+        is_elsewhere || !is_chosen(&pod.summary.node)
     };
-    facts.all_pods = pods.extract_if(.., stays).map(|pod| pod.resident).collect();
-    nodes.extend(pods.iter().map(|pod| pod.resident.node.to_string()));
+    facts.all_pods = pods.extract_if(.., stays).map(|pod| pod.summary).collect();
+    nodes.extend(pods.iter().map(|pod| pod.summary.node.to_string()));
     facts.pods = pods;
     if let Some(name) = chosen.iter().find(|name| !nodes.contains(**name)) {
         let what = if facts.all_nodes.is_empty() {

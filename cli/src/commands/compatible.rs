@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec};
 use drydock_client::reason::Reason;
-use drydock_drain::budgets::{self, Health};
+use drydock_drain::budgets::{self, EvictionHealth};
 use drydock_drain::busy::NOT_WAITING;
 use drydock_drain::pod_fields;
 use drydock_machinery::clock::Clock;
@@ -313,7 +313,8 @@ impl Drain<'_> {
         });
         for (of_namespace, all) in groups().zip(lists.await?) {
             for pod in of_namespace {
-                if let Some(reason) = budgets::rejection(Health::of(pod), &budgets::of_pod(pod, &all)) {
+                if let Some(reason) = budgets::rejection(EvictionHealth::of(pod), &budgets::of_pod(pod, &all))
+                {
                     errors.push(format!(
                         "{}: a PDB rejects the eviction ({reason})",
                         evicting(&pod_fields::full_name(pod))

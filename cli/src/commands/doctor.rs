@@ -7,7 +7,7 @@ use drydock_client::evictionhook::EvictionHook;
 use drydock_drain::explain::HookFailure;
 use drydock_drain::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY};
 use drydock_drain::history::History;
-use drydock_drain::surge::{DETACHED_MARK, Mode};
+use drydock_drain::surge::{DETACHED_KEY, SurgeMode};
 use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::own_pods::{API_SERVICE, PART_OF};
@@ -106,7 +106,7 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
     let found = namespace(session, given).await?;
     let namespace = found.as_deref().unwrap_or(DEFAULT_NAMESPACE);
     let (all, nobody) = (ListParams::default(), json!({}));
-    let with_mark = all.clone().labels(DETACHED_MARK);
+    let with_mark = all.clone().labels(DETACHED_KEY);
     // The calls of each group run concurrently. Calls to Drydock's API share a group, since each runs into its deadline while the
     // node of Drydock's server is off.
     let ((api, hooks, hook_failures), maintenances, rollouts, api_services, workloads, controller, history) = tokio::join!(
@@ -355,7 +355,7 @@ async fn review_components(
         if component == CONTROLLER {
             wanted.extend(OPTIONAL.iter().flat_map(|(_, rules)| reviews(rules, namespace)));
             let for_surges = match settings {
-                (Mode::Off, _) => Vec::new(),
+                (SurgeMode::Off, _) => Vec::new(),
                 (_, false) => FOR_SURGE.to_vec(),
                 (_, true) => [FOR_SURGE, FOR_ARGO].concat(),
             };

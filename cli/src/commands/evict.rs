@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::requester::Requester;
-use drydock_drain::explain::{Explanation, State, why_not_cancelable};
+use drydock_drain::explain::{Explanation, PodEvictionState, why_not_cancelable};
 use drydock_drain::pod_fields;
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Pod;
@@ -164,13 +164,19 @@ async fn wait(session: &Session, asked: &[Asked], is_quiet: bool, clock: &dyn Cl
             }
             before = lines;
         }
-        if let Some(canceled) = explanations.iter().find(|one| one.state == State::Canceled) {
+        if let Some(canceled) = explanations
+            .iter()
+            .find(|one| one.state == PodEvictionState::Canceled)
+        {
             return Err(Error::Ended(format!(
                 "the eviction was canceled: {}",
                 one_line(canceled)
             )));
         }
-        let Some(awaited) = explanations.iter().find(|one| one.state != State::Evicted) else {
+        let Some(awaited) = explanations
+            .iter()
+            .find(|one| one.state != PodEvictionState::Evicted)
+        else {
             return Ok(());
         };
         let is_finished = |one: &EvictionRequest| one.status.iter().any(EvictionRequestStatus::is_finished);

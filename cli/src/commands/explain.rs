@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_drain::explain::{
-    Blocked, Explanation, Facts, State, Surroundings, TurnState, explain, explain_blocker,
+    Blocked, Explanation, Facts, InterceptorPhase, PodEvictionState, RelatedObjects, explain, explain_blocker,
 };
 use drydock_drain::hints::BEFORE_RELEASE;
-use drydock_drain::history::Workload;
+use drydock_drain::history::WorkloadRef;
 use drydock_drain::plain_names;
 use drydock_drain::pod_fields;
 use drydock_machinery::clock::Clock;
@@ -47,7 +47,7 @@ pub(super) enum Subject {
     Node(String),
     Maintenance(String),
     Request(String),
-    Workload(Workload),
+    Workload(WorkloadRef),
 }
 
 /// What is explained.
@@ -392,7 +392,7 @@ async fn explain_pods(
         pods.clone_from(&on_nodes);
     }
     let (requests, budgets) = tokio::try_join!(requests_of(session, &pods), budgets_of(session, &pods))?;
-    let unread = Surroundings::default();
+    let unread = RelatedObjects::default();
     let each = pods.iter().map(|pod| {
         let (request, node) = (
             requests.get(pod_fields::uid(pod)),
@@ -414,7 +414,7 @@ async fn explain_pods(
         let one = explain(facts);
         let since = one.blocked.map(|blocked| blocked.since);
         (
-            one.state == State::LeftAlone,
+            one.state == PodEvictionState::LeftAlone,
             since.is_none(),
             since,
             one.request.is_none(),
@@ -486,8 +486,8 @@ pub(super) fn one_line(explanation: &Explanation) -> String {
                 let active = explanation
                     .turns
                     .iter()
-                    .find(|turn| turn.state == TurnState::Active)?;
-                (explanation.state == State::Intercepted)
+                    .find(|turn| turn.state == InterceptorPhase::Active)?;
+                (explanation.state == PodEvictionState::Intercepted)
                     .then(|| format!("waiting for {}", plain_names::interceptor(&active.name)))
             })
             .unwrap_or_else(|| format!("{:?}", explanation.state)),
@@ -521,7 +521,7 @@ pub(super) async fn explain_one(
             node: nodes.first(),
             budgets: &budgets,
             maintenances: &[],
-            surroundings: &Surroundings::default(),
+            surroundings: &RelatedObjects::default(),
             controller_down: controller_down(controller, request.as_ref(), clock.now()),
             now: clock.now(),
         }),

@@ -212,7 +212,7 @@ pub(super) async fn own_pods(session: &Session) -> Result<Vec<Pod>, Error> {
 
 #[cfg(test)]
 mod tests {
-    use drydock_drain::surge::{MODE_ANNOTATION, Mode};
+    use drydock_drain::surge::{MODE_ANNOTATION, SurgeMode};
 
     use super::*;
     use crate::commands::partial::Partial;
@@ -241,6 +241,6 @@ mod tests {
             Some(DeadlineSetting::Auto)
         );
         let read = Partial::new(&session);
-        assert_eq!(Box::pin(read.controller_settings()).await.0, Mode::Off);
+        assert_eq!(Box::pin(read.controller_settings()).await.0, SurgeMode::Off);
     }
 }

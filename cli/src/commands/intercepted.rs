@@ -6,8 +6,8 @@ use drydock_client::evictionhook::EvictionHook;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::reason::Reason;
 use drydock_drain::explain::HookFailure;
-use drydock_drain::plan::{Rules, Treatment};
-use drydock_drain::pods::Profile;
+use drydock_drain::plan::{DrainRules, PodTreatment};
+use drydock_drain::pods::PodProfile;
 use drydock_drain::{hooks, pod_fields};
 use k8s_openapi::api::core::v1::Pod;
 
@@ -43,10 +43,10 @@ pub(super) async fn intercepted(session: &Session, maintenance: &NodeMaintenance
                 .iter()
                 .any(|one| one.request == pod_fields::uid(pod))
     });
-    let rules = Rules::of(&maintenance.spec);
-    pods.sort_by_cached_key(|pod| match rules.treat(&Profile::of(pod)) {
-        Treatment::Evict(entry) | Treatment::Block(entry, _) => entry,
-        Treatment::Stay(_) => usize::MAX,
+    let rules = DrainRules::of(&maintenance.spec);
+    pods.sort_by_cached_key(|pod| match rules.treat(&PodProfile::of(pod)) {
+        PodTreatment::Evict(entry) | PodTreatment::Block(entry, _) => entry,
+        PodTreatment::Stay(_) => usize::MAX,
     });
     let found = each(pods.iter().take(MOST_PODS), async |pod| {
         let request = session
@@ -85,7 +85,10 @@ pub(super) async fn hook_hints(
         .filter_map(|request| HookFailure::of(request, &found));
     let failures = failures.map(|failure| failure.describe(None));
     let is_awaited = |hook: &&EvictionHook| hook.status.iter().any(|status| status.waiting_pods > Some(0));
-    let holders = found.iter().filter(is_awaited).filter_map(hooks::holders);
+    let holders = found
+        .iter()
+        .filter(is_awaited)
+        .filter_map(hooks::describe_slot_holders);
     let failed = found.iter().flat_map(hooks::failed_jobs).take(MOST_HOOKS);
     let failed = failed.map(|(text, command)| (text, Some(session.for_same_cluster(&command))));
     holders

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::interceptors::Interceptor;
-use drydock_drain::preflight::{Facts, FoundPod, Heard, heard};
+use drydock_drain::preflight::{ClusterFacts, InterceptorActivity, ParsedPod, interceptor_activity};
 use drydock_drain::times::ago;
 use drydock_drain::{hooks, pod_fields};
 use drydock_machinery::clock::Clock;
@@ -26,7 +26,7 @@ use crate::terminal::{note, printable};
 
 /// What is found about a pod.
 struct Found {
-    rows: Vec<(Interceptor, Heard)>,
+    rows: Vec<(Interceptor, InterceptorActivity)>,
     /// What each hook does and waits for, by the name of its interceptor.
     hooks: BTreeMap<String, Vec<String>>,
     /// Faulty declarations, and what could not be read.
@@ -71,7 +71,7 @@ pub(super) async fn run(session: &Session, flags: &PodFlags, clock: &dyn Clock) 
 async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<Found, Error> {
     let namespace = session.namespace();
     let whole = session
-        .get_as::<Pod, FoundPod>(Some(namespace), bare(&flags.pod))
+        .get_as::<Pod, ParsedPod>(Some(namespace), bare(&flags.pod))
         .await?;
     let pod = &whole.pod;
     let (read, namespaces) = (Partial::new(session), [namespace].into());
@@ -80,14 +80,14 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
         read.all("EvictionInterceptors"),
         Box::pin(read.hooks(&namespaces)),
     )?;
-    let mut facts = Facts {
+    let mut facts = ClusterFacts {
         rules,
         hooks,
         namespaces: its_namespace
             .map(|one| (namespace.to_owned(), one))
             .into_iter()
             .collect(),
-        ..Facts::default()
+        ..ClusterFacts::default()
     };
     if pod_fields::workload(pod).is_some() {
         let (workloads, settings) = tokio::join!(
@@ -142,7 +142,7 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
     let rows = interceptors
         .into_iter()
         .map(|interceptor| {
-            let heard = heard(&interceptor.name, &requests, now);
+            let heard = interceptor_activity(&interceptor.name, &requests, now);
             (interceptor, heard)
         })
         .collect();
@@ -151,7 +151,11 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
 
 fn hook_lines(session: &Session, hook: &EvictionHook) -> Vec<String> {
     let mut lines = vec![hooks::describe(hook)];
-    lines.extend(hooks::fault(hook).into_iter().chain(hooks::holders(hook)));
+    lines.extend(
+        hooks::fault(hook)
+            .into_iter()
+            .chain(hooks::describe_slot_holders(hook)),
+    );
     for (text, command) in hooks::failed_jobs(hook) {
         lines.extend([text, format!("  {}", session.for_same_cluster(&command))]);
     }
@@ -180,18 +184,18 @@ fn as_requested(declared: Vec<Interceptor>, request: Option<&EvictionRequest>) -
         .collect()
 }
 
-fn describe(heard: &Heard, now: Timestamp) -> String {
+fn describe(heard: &InterceptorActivity, now: Timestamp) -> String {
     match heard {
-        Heard::BuiltIn => "built in".to_owned(),
-        Heard::Last(at) => format!("{} ago", ago(Some(*at), now)),
-        Heard::Silent(since, requests) => {
+        InterceptorActivity::BuiltIn => "built in".to_owned(),
+        InterceptorActivity::LastReported(at) => format!("{} ago", ago(Some(*at), now)),
+        InterceptorActivity::Silent(since, requests) => {
             format!(
                 "no heartbeat for {} in {}",
                 ago(Some(*since), now),
                 counted(*requests, "request")
             )
         }
-        Heard::NeverAsked => "never activated".to_owned(),
+        InterceptorActivity::NeverActivated => "never activated".to_owned(),
     }
 }
 

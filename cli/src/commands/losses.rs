@@ -6,10 +6,10 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use drydock_client::nodemaintenance::{NodeMaintenanceSpec, PodType};
-use drydock_drain::local_data::{Content, empty_dir_content};
-use drydock_drain::plan::{Rules, Treatment};
+use drydock_drain::local_data::{VolumeContent, empty_dir_content};
+use drydock_drain::plan::{DrainRules, PodTreatment};
 use drydock_drain::pod_fields;
-use drydock_drain::pods::Profile;
+use drydock_drain::pods::PodProfile;
 use drydock_drain::preflight::Check;
 use k8s_openapi::api::core::v1::Pod;
 
@@ -42,7 +42,7 @@ pub(super) async fn pause(
     if warned_checks(session, given).is_empty() {
         return Ok(());
     }
-    let rules = Rules::of(spec);
+    let rules = DrainRules::of(spec);
     let lines = match read::pods_on_as(session, nodes, |pod| Evicted::of(&pod, &rules)).await {
         Ok(pods) => losses(&pods, given),
         Err(error) => vec![format!(
@@ -74,13 +74,13 @@ struct Evicted {
 }
 
 impl Evicted {
-    fn of(pod: &Pod, rules: &Rules) -> Option<Self> {
-        let profile = Profile::of(pod);
-        let is_evicted = matches!(rules.treat(&profile), Treatment::Evict(_));
+    fn of(pod: &Pod, rules: &DrainRules) -> Option<Self> {
+        let profile = PodProfile::of(pod);
+        let is_evicted = matches!(rules.treat(&profile), PodTreatment::Evict(_));
         (is_evicted && profile.deleted.is_none() && !profile.is(&PodType::Static)).then(|| Self {
             name: pod_fields::full_name(pod),
             has_controller: profile.has_controller,
-            has_data: empty_dir_content(pod) > Some(Content::Disposable),
+            has_data: empty_dir_content(pod) > Some(VolumeContent::Disposable),
         })
     }
 }
@@ -161,7 +161,9 @@ mod tests {
             (json!({"podSelector": {"matchLabels": {"app": "cached"}}}), vec![]),
         ] {
             let spec = typed(&given).unwrap();
-            let evicted = pods.iter().filter_map(|pod| Evicted::of(pod, &Rules::of(&spec)));
+            let evicted = pods
+                .iter()
+                .filter_map(|pod| Evicted::of(pod, &DrainRules::of(&spec)));
             let text = losses(&evicted.collect::<Vec<_>>(), &spec).join("\n");
             let mut named: Vec<&str> = pods.iter().map(pod_fields::name).collect();
             named.retain(|name| text.contains(&format!("shop/{name}")));

@@ -7,9 +7,9 @@ use std::time::Duration;
 use drydock_client::evictionhook::EvictionHook;
 use drydock_drain::preflight::Webhook;
 use drydock_drain::scheduling_gate::LEASE_ANNOTATION;
-use drydock_drain::surge::{self, ARGO_ROLLOUTS_ANNOTATION, ArgoRollout, Mode};
+use drydock_drain::surge::{self, ARGO_ROLLOUTS_ANNOTATION, ArgoRollout, SurgeMode};
 use drydock_drain::trim;
-use drydock_drain::workloads::{Workload, Workloads};
+use drydock_drain::workloads::{WorkloadSummary, Workloads};
 use k8s_openapi::Resource as _;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
@@ -41,7 +41,7 @@ pub(super) struct Partial<'a> {
     session: &'a Session,
     unread: RefCell<Unread>,
     /// What is assumed if the controller's `--surge` cannot be read.
-    pub(super) default_surge: Mode,
+    pub(super) default_surge: SurgeMode,
     /// Whether the report is about all pods, so that a cluster-wide list has little that the report does not need.
     pub(super) covers_cluster: bool,
     /// Whether `--surge` could not be read, so that `default_surge` was assumed.
@@ -55,7 +55,7 @@ impl<'a> Partial<'a> {
         Self {
             session,
             unread: RefCell::default(),
-            default_surge: Mode::Annotated,
+            default_surge: SurgeMode::Annotated,
             covers_cluster: false,
             is_surge_assumed: Cell::new(false),
             surge_timeout: Cell::new(None),
@@ -150,11 +150,11 @@ impl<'a> Partial<'a> {
 
     pub(super) async fn workloads(&self, namespaces: &BTreeSet<&str>) -> Result<Workloads, Error> {
         let (deployments, sets, rollouts, autoscalers) = tokio::try_join!(
-            self.within_as("deployments", namespaces, |one: Deployment| Some(Workload::from(
-                &one
-            ))),
+            self.within_as("deployments", namespaces, |one: Deployment| Some(
+                WorkloadSummary::from(&one)
+            )),
             self.within_as("statefulsets", namespaces, |one: StatefulSet| Some(
-                Workload::from(&one)
+                WorkloadSummary::from(&one)
             )),
             Box::pin(self.argo_rollouts(namespaces)),
             self.within_as("autoscalers", namespaces, |one| Some(trim::autoscaler(one))),
@@ -214,7 +214,7 @@ impl<'a> Partial<'a> {
     }
 
     /// The leader's `--surge`, `--daemonset-gate` and `--surge-argo-rollouts`.
-    pub(super) async fn controller_settings(&self) -> (Mode, bool, bool) {
+    pub(super) async fn controller_settings(&self) -> (SurgeMode, bool, bool) {
         let service = installation::service(self.session).await.ok().flatten();
         // Standalone mode has its Lease in `default`.
         let guesses = service
@@ -224,7 +224,7 @@ impl<'a> Partial<'a> {
             });
         for namespace in guesses {
             if let Some(lease) = installation::controller_lease(self.session, namespace).await
-                && let Some(mode) = Mode::published(&lease.metadata)
+                && let Some(mode) = SurgeMode::published(&lease.metadata)
             {
                 self.surge_timeout
                     .set(surge::timeout(&lease.metadata).ok().flatten());

@@ -1,8 +1,8 @@
 //! What `explain` reads about workloads, and about pods that are gone. The history is omitted for a user who may not read it.
 
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::explain::{Explanation, Facts, State, Surroundings, explain};
-use drydock_drain::history::{RETENTION, Workload};
+use drydock_drain::explain::{Explanation, Facts, PodEvictionState, RelatedObjects, explain};
+use drydock_drain::history::{RETENTION, WorkloadRef};
 use drydock_drain::{pod_fields, trim};
 use drydock_machinery::clock::Clock;
 use jiff::Timestamp;
@@ -21,13 +21,13 @@ use crate::report::Report;
 const LATEST: usize = 3;
 
 /// The workload that `KIND/NAME` stands for.
-pub(super) fn workload(namespace: &str, kind: &str, name: &str) -> Option<Workload> {
+pub(super) fn workload(namespace: &str, kind: &str, name: &str) -> Option<WorkloadRef> {
     let kind = match kind.strip_suffix(".apps").unwrap_or(kind) {
         "deploy" | "deployment" | "deployments" => "Deployment",
         "sts" | "statefulset" | "statefulsets" => "StatefulSet",
         _ => return None,
     };
-    Some(Workload {
+    Some(WorkloadRef {
         namespace: namespace.to_owned(),
         kind: kind.to_owned(),
         name: name.to_owned(),
@@ -35,10 +35,11 @@ pub(super) fn workload(namespace: &str, kind: &str, name: &str) -> Option<Worklo
 }
 
 /// The workload's unfinished pods; an error if the workload does not exist.
-pub(super) async fn pods_of(session: &Session, workload: &Workload) -> Result<Vec<Pod>, Error> {
+pub(super) async fn pods_of(session: &Session, workload: &WorkloadRef) -> Result<Vec<Pod>, Error> {
     let namespace = Some(workload.namespace.as_str());
     let keep = |pod: Pod| {
-        (!pod_fields::is_terminal(&pod) && Workload::of(&pod.metadata) == *workload).then(|| trim::pod(&pod))
+        (!pod_fields::is_terminal(&pod) && WorkloadRef::of(&pod.metadata) == *workload)
+            .then(|| trim::pod(&pod))
     };
     let pods = session
         .list_trimmed(namespace, &ListParams::default(), keep)
@@ -66,7 +67,7 @@ async fn of_pod(session: &Session, namespace: &str, pod: &str, clock: &dyn Clock
 }
 
 /// Sentences on the latest disruptions of a workload.
-pub(super) async fn of_workload(session: &Session, workload: &Workload, clock: &dyn Clock) -> Vec<String> {
+pub(super) async fn of_workload(session: &Session, workload: &WorkloadRef, clock: &dyn Clock) -> Vec<String> {
     let report = match report(session, &workload.namespace, clock).await {
         Ok(report) => report,
         Err(Error::History(why)) => return vec![format!("Past drains are not shown: {why}")],
@@ -105,11 +106,11 @@ pub(super) async fn left(
     let mut one = gone(request.as_ref(), clock.now());
     if let Some(sentence) = harm {
         one.outcome = Some(match &one.outcome {
-            Some(outcome) if one.state == State::Evicted => format!("{outcome} {sentence}"),
+            Some(outcome) if one.state == PodEvictionState::Evicted => format!("{outcome} {sentence}"),
             _ => sentence,
         });
         (one.namespace, one.pod) = (namespace.to_owned(), pod.to_owned());
-        (one.state, one.advice) = (State::Evicted, Vec::new());
+        (one.state, one.advice) = (PodEvictionState::Evicted, Vec::new());
     }
     Ok(Some(one))
 }
@@ -137,7 +138,7 @@ pub(super) fn gone(request: Option<&EvictionRequest>, now: Timestamp) -> Explana
         node: None,
         budgets: &[],
         maintenances: &[],
-        surroundings: &Surroundings::default(),
+        surroundings: &RelatedObjects::default(),
         controller_down: None,
         now,
     };

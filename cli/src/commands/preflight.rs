@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::NodeMaintenanceSpec;
-use drydock_drain::plan::{Exemption, Rules, Treatment};
-use drydock_drain::pods::Profile;
-use drydock_drain::preflight::{Check, Facts, Finding, PodPacker, Severity, predict};
+use drydock_drain::plan::{DrainRules, Exemption, PodTreatment};
+use drydock_drain::pods::PodProfile;
+use drydock_drain::preflight::{Check, ClusterFacts, Finding, PodPacker, Severity, predict};
 use drydock_drain::{pod_fields, trim};
 use drydock_machinery::clock::Clock;
 use futures_util::FutureExt as _;
@@ -98,13 +98,13 @@ pub(super) async fn losses(
 }
 
 /// A kubectl-compatible drain rejects some nodes at once, and does not wait for pods that come back.
-fn as_kubectl(facts: &Facts, allows_daemon_sets: bool, now: Timestamp, findings: &mut Vec<Finding>) {
+fn as_kubectl(facts: &ClusterFacts, allows_daemon_sets: bool, now: Timestamp, findings: &mut Vec<Finding>) {
     for finding in findings.iter_mut().filter(|one| one.check == Check::ComesBack) {
         finding.severity = Severity::Warns;
     }
-    let rules = Rules::of(&facts.spec);
+    let rules = DrainRules::of(&facts.spec);
     let mut pods: Vec<_> = facts.pods.iter().map(|pod| pod.unpack().pod).collect();
-    pods.retain(|pod| rules.treat(&Profile::of(pod)) != Treatment::Stay(Exemption::NotSelected));
+    pods.retain(|pod| rules.treat(&PodProfile::of(pod)) != PodTreatment::Stay(Exemption::NotSelected));
     let mut by_node: BTreeMap<&str, Vec<_>> = BTreeMap::new();
     for pod in &pods {
         by_node.entry(pod_fields::node(pod)).or_default().push(pod);
@@ -138,11 +138,11 @@ async fn check(
     spec: &NodeMaintenanceSpec,
     most_nodes: usize,
     clock: &dyn Clock,
-) -> Result<(Facts, Checked), Error> {
-    let mut facts = Facts {
+) -> Result<(ClusterFacts, Checked), Error> {
+    let mut facts = ClusterFacts {
         spec: spec.clone(),
         nodes: nodes.to_vec(),
-        ..Facts::default()
+        ..ClusterFacts::default()
     };
     let mut packer = PodPacker::default();
     let read = Partial::new(session);
@@ -156,7 +156,7 @@ async fn check(
     let namespaces = owned.iter().map(String::as_str).collect();
     let is_small = facts.all_nodes.len() <= most_nodes;
     let others = async {
-        let resident = |pod| Some(packer.resident(&pod));
+        let resident = |pod| Some(packer.summarize(&pod));
         if is_small {
             return tokio::try_join!(read.all_as("other pods", resident), read.all("eviction requests"));
         }
@@ -185,8 +185,8 @@ async fn check(
 }
 
 /// The namespaces of the pods to drain.
-pub(super) fn namespaces_of(facts: &Facts) -> BTreeSet<String> {
-    let names = facts.pods.iter().map(|pod| pod.resident.namespace());
+pub(super) fn namespaces_of(facts: &ClusterFacts) -> BTreeSet<String> {
+    let names = facts.pods.iter().map(|pod| pod.summary.namespace());
     names.map(str::to_owned).collect()
 }
 
@@ -196,8 +196,8 @@ pub(super) async fn read_workloads(
     read: &Partial<'_>,
     has_operated_pods: bool,
     namespaces: &BTreeSet<&str>,
-) -> Result<impl FnOnce(&mut Facts), Error> {
-    let mut found = Facts::default();
+) -> Result<impl FnOnce(&mut ClusterFacts), Error> {
+    let mut found = ClusterFacts::default();
     (
         found.budgets,
         found.quotas,
@@ -221,7 +221,7 @@ pub(super) async fn read_workloads(
         let keep = |one: PersistentVolume| bound.contains(&one.metadata.name).then(|| trim::volume(one));
         found.volumes = read.all_as("volumes", keep).await?;
     }
-    Ok(move |facts: &mut Facts| {
+    Ok(move |facts: &mut ClusterFacts| {
         facts.budgets = found.budgets;
         facts.quotas = found.quotas;
         facts.limit_ranges = found.limit_ranges;
@@ -237,7 +237,7 @@ pub(super) async fn read_workloads(
 pub(super) async fn read_drydock(
     session: &Session,
     read: &Partial<'_>,
-    facts: &mut Facts,
+    facts: &mut ClusterFacts,
     namespaces: &BTreeSet<&str>,
     clock: &dyn Clock,
 ) -> Result<(), Error> {
@@ -249,7 +249,7 @@ pub(super) async fn read_drydock(
     };
     let (settings, controller);
     (
-        facts.own,
+        facts.own_pods,
         settings,
         controller,
         facts.rules,
@@ -287,9 +287,9 @@ mod tests {
     fn a_compatible_drain_needs_the_flag_for_daemon_set_pods() {
         let object =
             serde_json::json!({"metadata": {"ownerReferences": [{"kind": "DaemonSet", "controller": true}]}});
-        let facts = Facts {
+        let facts = ClusterFacts {
             pods: vec![PodPacker::default().pack(&serde_json::from_value(object).unwrap())],
-            ..Facts::default()
+            ..ClusterFacts::default()
         };
         for is_allowed in [true, false] {
             let mut findings = Vec::new();

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector, PodType};
-use drydock_drain::hooks::Allowance;
-use drydock_drain::pods::Profile;
+use drydock_drain::hooks::ExpressionBudget;
+use drydock_drain::pods::PodProfile;
 use drydock_drain::{pod_fields, trim, wait_hooks};
 use drydock_machinery::selector::NodeMatcher;
 use jiff::Timestamp;
@@ -93,7 +93,7 @@ pub(super) async fn pods_on(session: &Session, nodes: &[String]) -> Result<Vec<P
 /// never lists all pods.
 pub(super) async fn left_by_others(session: &Session, nodes: Vec<String>) -> PodsLeft {
     let counts = |pod: Pod| {
-        let has_to_leave = Profile::of(&pod).is(&PodType::Default) && !pod_fields::is_terminal(&pod);
+        let has_to_leave = PodProfile::of(&pod).is(&PodType::Default) && !pod_fields::is_terminal(&pod);
         has_to_leave.then(|| pod_fields::full_name(&pod))
     };
     let read = each(nodes.into_iter().take(FEW_NODES), async |node| {
@@ -181,12 +181,12 @@ pub(super) async fn only_marked<'a>(
 ) -> Vec<&'a Pod> {
     let mut busy: Vec<&Pod> = pods
         .into_iter()
-        .filter(|pod| Profile::of(pod).is_busy(now))
+        .filter(|pod| PodProfile::of(pod).is_busy(now))
         .collect();
     let namespaces: BTreeSet<&str> = busy.iter().map(|pod| pod_fields::namespace(pod)).collect();
     let hooks = each(namespaces, |namespace| session.all(Some(namespace))).await;
     let hooks: Vec<_> = hooks.into_iter().flatten().flatten().collect();
-    let allowance = Allowance::default();
+    let allowance = ExpressionBudget::default();
     busy.retain(|pod| wait_hooks::profile(pod, &hooks, &allowance).is_busy(now));
     busy
 }

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::karpenter::retry_unmarked;
-use drydock_drain::rehearsal::{self, Candidate, NO_UID, SurgeRules};
+use drydock_drain::karpenter::retry_without_do_not_disrupt;
+use drydock_drain::rehearsal::{self, NO_UID, SurgeCandidate, SurgeRules};
 use drydock_drain::request_labels::{BRIDGE_MANAGER, MANAGER};
-use drydock_drain::surge::{self, ArgoRollout, Mode};
-use drydock_drain::workloads::{Workload, Workloads};
+use drydock_drain::surge::{self, ArgoRollout, SurgeMode};
+use drydock_drain::workloads::{WorkloadSummary, Workloads};
 use drydock_drain::{pod_fields, trim};
 use futures_util::{StreamExt as _, stream};
 use http::Method;
@@ -44,7 +44,7 @@ const CALL_DEADLINE: Duration = Duration::from_secs(35);
 const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// The leader's `--surge` and `--surge-argo-rollouts`.
-pub(super) type SurgeSettings = (Mode, bool);
+pub(super) type SurgeSettings = (SurgeMode, bool);
 
 /// What the dry runs need.
 struct Rehearser<'a> {
@@ -127,14 +127,18 @@ async fn impersonate(session: &Session, namespace: &str, name: &str) -> Option<C
 }
 
 /// The namespaces in the order in which to try them, each with its workloads that would be surged, the smallest first.
-async fn plan(session: &Session, facts: &Facts, settings: SurgeSettings) -> Vec<(String, Vec<Candidate>)> {
+async fn plan(
+    session: &Session,
+    facts: &Facts,
+    settings: SurgeSettings,
+) -> Vec<(String, Vec<SurgeCandidate>)> {
     let (rules, candidates) = Box::pin(candidates(session, settings)).await;
     let live = facts
         .namespaces
         .iter()
         .flatten()
         .filter(|one| one.metadata.deletion_timestamp.is_none());
-    let mut by_name: BTreeMap<String, (&Namespace, Vec<Candidate>)> =
+    let mut by_name: BTreeMap<String, (&Namespace, Vec<SurgeCandidate>)> =
         live.map(|one| (one.name_any(), (one, Vec::new()))).collect();
     for candidate in candidates {
         if let Some((namespace, surged)) = by_name.get_mut(candidate.namespace())
@@ -158,7 +162,7 @@ async fn plan(session: &Session, facts: &Facts, settings: SurgeSettings) -> Vec<
 async fn candidates(
     session: &Session,
     (mode, surges_rollouts): SurgeSettings,
-) -> (SurgeRules, Vec<Candidate>) {
+) -> (SurgeRules, Vec<SurgeCandidate>) {
     let all = ListParams::default();
     let rollouts = async {
         if surges_rollouts {
@@ -169,8 +173,8 @@ async fn candidates(
     };
     let (deployments, rollouts, claims, budgets) = tokio::join!(
         session.list_trimmed(None, &all, |one: Deployment| Some((
-            Workload::from(&one),
-            Candidate::of_deployment(&one)?
+            WorkloadSummary::from(&one),
+            SurgeCandidate::of_deployment(&one)?
         ))),
         rollouts,
         session.list_trimmed(None, &all, |one| surge::is_exclusive(&one)
@@ -179,7 +183,7 @@ async fn candidates(
     );
     let is_complete = claims.is_ok() && budgets.is_ok();
     let (workloads, mut candidates): (Vec<_>, Vec<_>) = deployments.into_iter().flatten().unzip();
-    candidates.extend(rollouts.iter().filter_map(Candidate::of_rollout));
+    candidates.extend(rollouts.iter().filter_map(SurgeCandidate::of_rollout));
     candidates.retain(|_| is_complete);
     let rules = SurgeRules {
         mode,
@@ -193,7 +197,7 @@ async fn candidates(
 impl Rehearser<'_> {
     /// Rehearses a surge in this namespace. If no pod would be surged, it only tries an EvictionRequest for another pod, since
     /// hooks need a request too.
-    async fn namespace(&self, namespace: &str, candidates: &[Candidate]) -> Vec<Attempt> {
+    async fn namespace(&self, namespace: &str, candidates: &[SurgeCandidate]) -> Vec<Attempt> {
         for candidate in candidates.iter().take(MAX_WORKLOADS) {
             let pods = self.running_pods(namespace, &candidate.selector, MAX_PODS).await;
             if let Some((pod, set)) = pods
@@ -227,7 +231,7 @@ impl Rehearser<'_> {
             .unwrap_or_default()
     }
 
-    async fn surge(&self, pod: &Pod, set: &rehearsal::ReplicaSet, owner: &Candidate) -> Vec<Attempt> {
+    async fn surge(&self, pod: &Pod, set: &rehearsal::ReplicaSet, owner: &SurgeCandidate) -> Vec<Attempt> {
         let pods = Pod::url_path(&(), Some(pod_fields::namespace(pod)));
         let detach = async {
             let path = format!(
@@ -236,7 +240,7 @@ impl Rehearser<'_> {
             );
             let mut body = rehearsal::detach(pod, set, owner, self.facts.now);
             let response = send(&self.controller, Method::PATCH, &path, &body).await;
-            if matches!(&response, Some(Err(kube::Error::Api(status))) if retry_unmarked(&mut body, status.code))
+            if matches!(&response, Some(Err(kube::Error::Api(status))) if retry_without_do_not_disrupt(&mut body, status.code))
             {
                 return send(&self.controller, Method::PATCH, &path, &body).await;
             }

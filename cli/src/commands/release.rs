@@ -2,8 +2,8 @@
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_drain::hints::BEFORE_RELEASE;
-use drydock_drain::rollout::Marks;
-use drydock_drain::surge::{self, DETACHED_MARK, Detachment};
+use drydock_drain::rollout::RolloutNodeMetadata;
+use drydock_drain::surge::{self, DETACHED_KEY, Detachment};
 use drydock_drain::{node_record, pod_fields, scale_down, scheduling_gate};
 use drydock_machinery::node_conditions;
 use drydock_machinery::node_release::{self, Mark, released_from};
@@ -54,7 +54,7 @@ async fn repeated<T>(step: impl AsyncFn() -> Result<T, Error>) -> Result<T, Erro
 /// `drydock-node-admin` may not patch pods: that would let it change any pod's image, and so act as any service account.
 async fn reattach_pods(session: &Session, node: &str) -> Result<bool, Error> {
     let query = ListParams::default()
-        .labels(DETACHED_MARK)
+        .labels(DETACHED_KEY)
         .fields(&format!("spec.nodeName={node}"));
     let warn = |error: Error| {
         note(&printable(&format!(
@@ -62,7 +62,9 @@ async fn reattach_pods(session: &Session, node: &str) -> Result<bool, Error> {
         )));
     };
     let mut pods: Vec<Pod> = session.list(None, &query).await.map_err(warn).unwrap_or_default();
-    pods.retain(|pod| surge::is_marked(&pod.metadata) && pod.metadata.deletion_timestamp.is_none());
+    pods.retain(|pod| {
+        surge::has_detachment_metadata(&pod.metadata) && pod.metadata.deletion_timestamp.is_none()
+    });
     let mut has_reattached = false;
     for pod in &pods {
         let name = printable(&pod_fields::full_name(pod));
@@ -212,10 +214,10 @@ async fn remove_gates(session: &Session, node: &str) {
 /// The patch that removes a rollout's pending taint and its protection from autoscalers. The annotations of finished rollouts stay,
 /// or a rollout would run its action on the node twice.
 fn rollout_mark_removal(node: &Node) -> Option<Value> {
-    let marks = Marks {
+    let marks = RolloutNodeMetadata {
         is_pending: false,
         is_protected: false,
-        ..Marks::of(node)
+        ..RolloutNodeMetadata::of(node)
     };
     marks.patch(node)
 }
@@ -299,19 +301,19 @@ mod tests {
                 "spec": {"unschedulable": true, "taints": taints.collect::<Value>()},
             });
             let unprotected: Node = typed(&object).unwrap();
-            let protected = Marks {
+            let protected = RolloutNodeMetadata {
                 is_protected: true,
-                ..Marks::of(&unprotected)
+                ..RolloutNodeMetadata::of(&unprotected)
             };
             let object = merged(&object, &protected.patch(&unprotected).unwrap()).unwrap();
-            let drained = scale_down::Protector::Maintenance.changes(&typed(&object).unwrap(), true);
+            let drained = scale_down::ScaleDownProtector::Maintenance.changes(&typed(&object).unwrap(), true);
             let object = merged(&object, &json!({"metadata": {"annotations": drained}})).unwrap();
             let node: Node = typed(&object).unwrap();
             let release = node_release::release(&node, Mark::Set).unwrap();
             let patch = with_removal(&node, release.patch, scale_down::removal).unwrap();
             let patch = with_removal(&node, patch, rollout_mark_removal).unwrap();
             let released: Node = typed(merged(&object, &patch).unwrap()).unwrap();
-            assert!(!node_state::is_cordoned(&released) && Marks::is_done(&released, "u1"));
+            assert!(!node_state::is_cordoned(&released) && RolloutNodeMetadata::is_done(&released, "u1"));
             let mut keys = released.metadata.annotations.iter().flatten();
             assert!(!keys.any(|(key, _)| scale_down::is_read(key)));
             let taints = released.spec.unwrap().taints.unwrap_or_default();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::NodeRollout;
 use drydock_drain::history::{
-    CONFIG_MAP, DEFAULT_PERIOD, HEARTBEAT, History, LEASE, RETENTION, StoreLoss, Unreadable,
+    CONFIG_MAP, DEFAULT_PERIOD, HEARTBEAT, History, LEASE, RETENTION, StoreLoss, UnreadableHistory,
     WATERMARK_ANNOTATION, Watermark,
 };
 use drydock_drain::shell;
@@ -264,12 +264,12 @@ async fn stored_in(session: &Session, namespace: &str) -> Result<(History, Optio
     };
     let history = History::from_data(found.data.as_ref()).map_err(|why| {
         let advice = match why {
-            Unreadable::Empty => format!(
+            UnreadableHistory::Empty => format!(
                 "No controller has written it, or somebody has just emptied it. See: {}",
                 session.for_same_cluster(DOCTOR)
             ),
-            Unreadable::Later(_) => "Upgrade this plugin.".to_owned(),
-            Unreadable::Corrupted(_) => "The controller replaces it within a minute.".to_owned(),
+            UnreadableHistory::NewerVersion(_) => "Upgrade this plugin.".to_owned(),
+            UnreadableHistory::Corrupted(_) => "The controller replaces it within a minute.".to_owned(),
         };
         Error::History(format!("{place} cannot be read, since {why}. {advice}"))
     })?;

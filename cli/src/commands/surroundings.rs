@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::explain::{Facts, Surroundings, awaited_pod, explain, neighbour_filter};
-use drydock_drain::pods::Profile;
+use drydock_drain::explain::{Facts, RelatedObjects, awaited_pod, explain, neighbour_filter};
+use drydock_drain::pods::PodProfile;
 use drydock_drain::preemption::nominated_node;
-use drydock_drain::surge::{Mode, shared_volume};
+use drydock_drain::surge::{SurgeMode, shared_volume};
 use drydock_drain::{pod_fields, trim};
 use k8s_openapi::api::core::v1::{Event, Node, Pod};
 use kube::api::ListParams;
@@ -18,8 +18,9 @@ use crate::error::Error;
 
 /// Whether a hook is among the pod's interceptors, may override the pod's do-not-evict mark, or may have created the pod's Job.
 fn depends_on_hooks(facts: &Facts<'_>) -> bool {
-    let is_awaited = |pod: Profile<'_>| pod.busy.is_some() || pod.is_hook_job();
-    facts.pod.map(Profile::of).is_some_and(is_awaited) || explain(facts).turns.iter().any(|turn| turn.is_hook)
+    let is_awaited = |pod: PodProfile<'_>| pod.busy.is_some() || pod.is_hook_job();
+    facts.pod.map(PodProfile::of).is_some_and(is_awaited)
+        || explain(facts).turns.iter().any(|turn| turn.is_hook)
 }
 
 fn leaves_last(facts: &Facts<'_>) -> bool {
@@ -32,7 +33,7 @@ pub(super) async fn surroundings(
     shown: &[Facts<'_>],
     on_nodes: Vec<Pod>,
     cached_nodes: Vec<Node>,
-) -> Result<Surroundings, Error> {
+) -> Result<RelatedObjects, Error> {
     // A pod that no longer has to leave last may turn out to be blocked.
     let blocked = shown
         .iter()
@@ -58,7 +59,8 @@ pub(super) async fn surroundings(
         }
         read.all_as("nodes", |node| Some(trim::node(node))).await
     };
-    let is_surge_off = async { Ok(!writing.is_empty() && read.controller_settings().await.0 == Mode::Off) };
+    let is_surge_off =
+        async { Ok(!writing.is_empty() && read.controller_settings().await.0 == SurgeMode::Off) };
     let of_workloads = &namespaces | &writing;
     let (neighbours, (requests, has_all_requests), hooks, nodes, workloads, claims, is_surge_off) = tokio::try_join!(
         read.within_as("pods", &namespaces, |pod| matters(&pod).then(|| trim::pod(&pod))),
@@ -69,7 +71,7 @@ pub(super) async fn surroundings(
         read.within_as("volumes", &writing, |one| Some(trim::claim(one))),
         Box::pin(is_surge_off),
     )?;
-    Ok(Surroundings {
+    Ok(RelatedObjects {
         hooks,
         events: Box::pin(warnings(session, shown, &neighbours)).await,
         neighbours,

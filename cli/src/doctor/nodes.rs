@@ -142,7 +142,7 @@ pub(super) fn held(facts: &Facts) -> Vec<Finding> {
 }
 
 fn left_detached(pod: &Pod) -> Option<Finding> {
-    (surge::is_marked(&pod.metadata) && pod.metadata.deletion_timestamp.is_none()).then(|| {
+    (surge::has_detachment_metadata(&pod.metadata) && pod.metadata.deletion_timestamp.is_none()).then(|| {
         CHECK.warning(
             format!(
                 "A surge has detached the pod {} from its ReplicaSet. While Drydock is down, no update of the \

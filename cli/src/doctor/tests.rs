@@ -756,7 +756,7 @@ fn a_broken_scheduling_webhook_is_found() {
 #[test]
 fn a_detached_pod_is_named_while_drydock_is_gone() {
     let mut facts = installed(issue(HOST, 2036));
-    let metadata = json!({"name": "web-0", "namespace": "shop", "uid": "u", "labels": {drydock_drain::surge::DETACHED_MARK: "u"}});
+    let metadata = json!({"name": "web-0", "namespace": "shop", "uid": "u", "labels": {drydock_drain::surge::DETACHED_KEY: "u"}});
     facts.detached = typed(json!([{"metadata": metadata, "spec": {"nodeName": "a"}}]));
     let is_named = |facts: &Facts| format!("{:?}", diagnose(facts)).contains("detached the pod shop/web-0");
     assert!(!is_named(&facts));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use drydock_drain::packed::Packed;
+use drydock_drain::packed::PackedText;
 use drydock_machinery::own_pods::API_SERVICE;
 use drydock_machinery::selector::Selector;
 use http::{Request, Response, Uri};
@@ -19,7 +19,7 @@ use crate::same_cluster::SameCluster;
 use crate::transport::{Settings, Transport};
 
 /// The JSON of objects: by resource, then by namespace and name.
-pub(super) type Objects = BTreeMap<&'static str, BTreeMap<(String, String), Packed>>;
+pub(super) type Objects = BTreeMap<&'static str, BTreeMap<(String, String), PackedText>>;
 
 /// A session whose cluster has these objects, and whose clock stands at this time.
 pub(super) fn session(objects: Objects, time: Timestamp, same_cluster: SameCluster) -> Session {
@@ -58,7 +58,7 @@ fn respond(objects: &Objects, uri: &Uri) -> Option<String> {
     let all = objects.get(plural);
     if let Some(name) = name {
         let key = (namespace.unwrap_or_default().to_owned(), (*name).to_owned());
-        return all?.get(&key).map(Packed::text);
+        return all?.get(&key).map(PackedText::text);
     }
     let query: BTreeMap<_, _> = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).collect();
     let selector = query

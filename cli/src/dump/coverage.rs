@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_drain::budgets;
-use drydock_drain::names::shown;
-use drydock_drain::preflight::{PackedPod, Selecting};
+use drydock_drain::names::truncated;
+use drydock_drain::preflight::{PackedPod, SelectorIndex};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde::Deserialize;
 
@@ -92,7 +92,7 @@ fn missing_namespaces(objects: &Objects, namespace: Option<&str>) -> Option<Stri
 /// The nodes that pods run on and the dump lacks, and on how many nodes pods run. `None` if it has no nodes.
 fn unknown_nodes<'a>(objects: &Objects, pods: &'a [PackedPod]) -> Option<(BTreeSet<&'a str>, usize)> {
     let nodes = objects.get("nodes")?;
-    let mut named: BTreeSet<_> = pods.iter().map(|pod| &*pod.resident.node).collect();
+    let mut named: BTreeSet<_> = pods.iter().map(|pod| &*pod.summary.node).collect();
     named.remove("");
     let all = named.len();
     for (_, name) in nodes.keys() {
@@ -113,7 +113,7 @@ fn missing_nodes(objects: &Objects, pods: &[PackedPod]) -> Option<String> {
 /// its absence can change the result.
 pub(super) fn few_missing_nodes(objects: &Objects, pods: &[PackedPod]) -> Option<String> {
     let (unknown, all) = unknown_nodes(objects, pods)?;
-    let (first, missing) = (shown(unknown.first()?), unknown.len());
+    let (first, missing) = (truncated(unknown.first()?), unknown.len());
     (missing * 2 <= all).then(|| {
         format!("the dump lacks {missing} of the {all} nodes on which its pods run, such as {first}. check does not count the free resources of the missing nodes.")
     })
@@ -138,8 +138,8 @@ fn missing_pods(objects: &Objects, pods: &[PackedPod], namespace: Option<&str>) 
     for (name, status) in counts("poddisruptionbudgets") {
         namespaces.entry(name).or_default().of_budgets += u64::from(status.current_healthy);
     }
-    for pod in pods.iter().filter(|pod| !pod.resident.is_terminal) {
-        namespaces.entry(pod.resident.namespace()).or_default().present += 1;
+    for pod in pods.iter().filter(|pod| !pod.summary.is_terminal) {
+        namespaces.entry(pod.summary.namespace()).or_default().present += 1;
     }
     namespaces.retain(|name, _| namespace.is_none_or(|own| own == *name));
     let (mut all, mut missing) = (0, 0);
@@ -158,7 +158,7 @@ fn missing_pods(objects: &Objects, pods: &[PackedPod], namespace: Option<&str>) 
         .find(|(_, own)| own.present == 0 && own.ready.max(own.of_budgets) > FEW)?;
     Some(format!(
         "the dump lacks all pods of the namespace {}",
-        shown(name)
+        truncated(name)
     ))
 }
 
@@ -177,9 +177,9 @@ fn missing_blockers(objects: &Objects, pods: &[PackedPod], namespace: Option<&st
     let required = closed
         .iter()
         .map(|(within, .., labels)| (within.as_str(), labels.as_ref()));
-    let index = Selecting::new(&required.collect::<Vec<_>>());
+    let index = SelectorIndex::new(&required.collect::<Vec<_>>());
     let mut missed: BTreeMap<_, _> = closed.iter().enumerate().collect();
-    for pod in pods.iter().map(|pod| &pod.resident) {
+    for pod in pods.iter().map(|pod| &pod.summary) {
         for position in index.candidates(&pod.metadata) {
             if let Some((_, _, selector, _)) = missed.get(&position)
                 && selector.matches(|key| pod.labels().get(key).map(String::as_str))
@@ -191,8 +191,8 @@ fn missing_blockers(objects: &Objects, pods: &[PackedPod], namespace: Option<&st
     let (within, name, ..) = missed.into_values().next()?;
     Some(format!(
         "the dump lacks the pods of the PDB {}/{}",
-        shown(within),
-        shown(name)
+        truncated(within),
+        truncated(name)
     ))
 }
 

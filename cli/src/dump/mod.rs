@@ -19,9 +19,9 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use drydock_drain::names::shown;
-use drydock_drain::packed::{Packed, Packer};
-use drydock_drain::preflight::{FoundPod, PackedPod, PodPacker};
+use drydock_drain::names::truncated;
+use drydock_drain::packed::{PackedText, TextPacker};
+use drydock_drain::preflight::{PackedPod, ParsedPod, PodPacker};
 use drydock_drain::{pod_fields, trim};
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -78,8 +78,8 @@ pub(crate) struct Dump {
     manifests: Vec<(Key, usize)>,
     /// List items without a `kind`, each with its line. They get the kind from their list, whose `kind` may follow them in the
     /// file.
-    unnamed: Vec<(Packed, usize)>,
-    packer: Packer,
+    unnamed: Vec<(PackedText, usize)>,
+    packer: TextPacker,
     pod_packer: PodPacker,
     /// Whether a pod has a resourceVersion.
     has_stored_pods: bool,
@@ -164,7 +164,7 @@ impl Dump {
             file.and_then(|file| self.read_stream(&file, file.metadata()?.len()))
         };
         for (key, line) in self.manifests.drain(..) {
-            let error = failed(Fault::NoStatus(line, shown(&key.1).into_owned()));
+            let error = failed(Fault::NoStatus(line, truncated(&key.1).into_owned()));
             manifests.push((key, error));
         }
         if read.is_ok() && self.bytes == before && !is_diagnostic(path) {
@@ -221,7 +221,7 @@ impl Dump {
             Value::from(object).to_string().into()
         };
         let (key, json, pod) = if kind == "Pod" {
-            let found = FoundPod::parse(&json).map_err(invalid)?;
+            let found = ParsedPod::parse(&json).map_err(invalid)?;
             let key = pod_key(&found);
             if found
                 .pod
@@ -252,7 +252,7 @@ impl Dump {
         {
             Some(Choice::Earlier) => return Ok(()),
             Some(Choice::Ambiguous) => {
-                let name = format!("{}/{}", shown(&key.0), shown(&key.1));
+                let name = format!("{}/{}", truncated(&key.0), truncated(&key.1));
                 return Err(Fault::Ambiguous(
                     line,
                     format!("{kind} {}", name.trim_start_matches('/')),
@@ -266,7 +266,7 @@ impl Dump {
         Ok(())
     }
 
-    fn add_pod(&mut self, found: &FoundPod, packed: PackedPod) {
+    fn add_pod(&mut self, found: &ParsedPod, packed: PackedPod) {
         let pod = &found.pod;
         self.has_stored_pods |= pod.metadata.resource_version.is_some();
         let conditions = pod
@@ -410,7 +410,7 @@ impl Dated {
     }
 }
 
-fn pod_key(found: &FoundPod) -> Key {
+fn pod_key(found: &ParsedPod) -> Key {
     let pod = &found.pod;
     (
         pod_fields::namespace(pod).to_owned(),

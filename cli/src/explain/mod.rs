@@ -3,7 +3,7 @@
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
 use drydock_client::reason::Reason;
 use drydock_drain::budgets::is_shortfall_message;
-use drydock_drain::explain::{Advice, Explanation, State, Turn, TurnState};
+use drydock_drain::explain::{Advice, Explanation, InterceptorPhase, InterceptorProgress, PodEvictionState};
 use drydock_drain::times::{ago, until};
 use drydock_drain::{leaves_last, plain_names};
 use jiff::Timestamp;
@@ -31,7 +31,7 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
             .since
             .map(|since| format!(", for {}", ago(Some(since), now)));
         let reason = format!("{}{}", blocked.reason, since.unwrap_or_default());
-        if explanation.state == State::LeftAlone || is_routine(&blocked.reason) {
+        if explanation.state == PodEvictionState::LeftAlone || is_routine(&blocked.reason) {
             text.field("Why", &printable(&reason));
         } else {
             text.field("Blocked", &colour.paint(Meaning::Bad, &printable(&reason)));
@@ -71,7 +71,12 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
     if let Some(note) = explanation.cancellation_note {
         text.wrapped("Note", note);
     }
-    if explanation.failed_attempts > 0 && !matches!(explanation.state, State::Evicted | State::Canceled) {
+    if explanation.failed_attempts > 0
+        && !matches!(
+            explanation.state,
+            PodEvictionState::Evicted | PodEvictionState::Canceled
+        )
+    {
         let next = explanation.next_attempt.map(|next| match until(next, now) {
             Some(until) => format!(", the next one in {until}"),
             None => ", the next one now".to_owned(),
@@ -95,27 +100,28 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
 
 /// Whether the pod waits until the node's other pods have left. In a maintenance, only the eviction step's message says so.
 fn is_staying(explanation: &Explanation) -> bool {
-    let says_so =
-        |turn: &Turn| turn.name == IMPERATIVE_EVICTION && turn.message.starts_with(leaves_last::WORDS);
+    let says_so = |turn: &InterceptorProgress| {
+        turn.name == IMPERATIVE_EVICTION && turn.message.starts_with(leaves_last::MESSAGE_PREFIX)
+    };
     explanation.stays_because.is_some()
-        || (explanation.state == State::Evicting && explanation.turns.iter().any(says_so))
+        || (explanation.state == PodEvictionState::Evicting && explanation.turns.iter().any(says_so))
 }
 
-fn describe_turn(turn: &Turn, is_final: bool, now: Timestamp) -> String {
+fn describe_turn(turn: &InterceptorProgress, is_final: bool, now: Timestamp) -> String {
     match turn.state {
-        TurnState::Waiting if is_final => "was not needed".to_owned(),
-        TurnState::Waiting => "later".to_owned(),
-        TurnState::Done => format!("done {} ago", ago(turn.ended, now)),
-        TurnState::Failed => format!("failed {} ago", ago(turn.ended, now)),
-        TurnState::PassedOver => "skipped".to_owned(),
-        TurnState::Canceled => "stopped by the cancellation".to_owned(),
-        TurnState::Active if is_final => "was the last active step".to_owned(),
-        TurnState::Active => format!("active for {}", ago(turn.since, now)),
+        InterceptorPhase::Waiting if is_final => "was not needed".to_owned(),
+        InterceptorPhase::Waiting => "later".to_owned(),
+        InterceptorPhase::Done => format!("done {} ago", ago(turn.ended, now)),
+        InterceptorPhase::Failed => format!("failed {} ago", ago(turn.ended, now)),
+        InterceptorPhase::PassedOver => "skipped".to_owned(),
+        InterceptorPhase::Canceled => "stopped by the cancellation".to_owned(),
+        InterceptorPhase::Active if is_final => "was the last active step".to_owned(),
+        InterceptorPhase::Active => format!("active for {}", ago(turn.since, now)),
     }
 }
 
 /// What the active interceptor has reported.
-fn details(turn: &Turn, has_failed: bool, now: Timestamp) -> Option<String> {
+fn details(turn: &InterceptorProgress, has_failed: bool, now: Timestamp) -> Option<String> {
     let heartbeat = turn
         .heartbeat
         .map(|at| format!("heartbeat {} ago", ago(Some(at), now)));
@@ -127,7 +133,7 @@ fn details(turn: &Turn, has_failed: bool, now: Timestamp) -> Option<String> {
         None => "expected to be done by now".to_owned(),
     });
     let parts: Vec<String> = heartbeat.into_iter().chain(finish).collect();
-    (turn.state == TurnState::Active && !parts.is_empty()).then(|| parts.join(", "))
+    (turn.state == InterceptorPhase::Active && !parts.is_empty()).then(|| parts.join(", "))
 }
 
 /// Labelled fields below a heading.
@@ -171,20 +177,22 @@ impl Text {
             line = format!("{line}, of {workload}");
         }
         let (meaning, state) = match (explanation.state, &explanation.blocked) {
-            (State::LeftAlone, _) => (Meaning::Faint, "stays on the node"),
+            (PodEvictionState::LeftAlone, _) => (Meaning::Faint, "stays on the node"),
             (_, Some(blocked)) if is_routine(&blocked.reason) => (Meaning::Warning, "waiting"),
             (_, Some(_)) => (Meaning::Bad, "blocked"),
             _ if is_staying(explanation) => (Meaning::Warning, "leaves last"),
             _ if explanation.awaits_caller => (Meaning::Warning, "waits for another eviction attempt"),
-            (State::NotRequested, _) => (Meaning::Faint, "eviction not requested"),
-            (State::Pending, _) => (Meaning::Faint, "eviction requested"),
-            (State::Intercepted, _) => (Meaning::Warning, "waiting"),
-            (State::Evicting, _) => (Meaning::Warning, "being evicted"),
-            (State::Terminating, _) => (Meaning::Warning, "terminating"),
+            (PodEvictionState::NotRequested, _) => (Meaning::Faint, "eviction not requested"),
+            (PodEvictionState::Pending, _) => (Meaning::Faint, "eviction requested"),
+            (PodEvictionState::Intercepted, _) => (Meaning::Warning, "waiting"),
+            (PodEvictionState::Evicting, _) => (Meaning::Warning, "being evicted"),
+            (PodEvictionState::Terminating, _) => (Meaning::Warning, "terminating"),
             // Only a pod that exists has a node.
-            (State::Evicted, _) if !explanation.node.is_empty() => (Meaning::Good, "ended, but still exists"),
-            (State::Evicted, _) => (Meaning::Good, "gone"),
-            (State::Canceled, _) => (Meaning::Warning, "eviction canceled"),
+            (PodEvictionState::Evicted, _) if !explanation.node.is_empty() => {
+                (Meaning::Good, "ended, but still exists")
+            }
+            (PodEvictionState::Evicted, _) => (Meaning::Good, "gone"),
+            (PodEvictionState::Canceled, _) => (Meaning::Warning, "eviction canceled"),
         };
         let heading = self.colour.paint(Meaning::Heading, &printable(&line));
         let state = self.colour.paint(meaning, state);
@@ -201,7 +209,10 @@ impl Text {
         let widest = names.max().unwrap_or_default();
         for (index, turn) in explanation.turns.iter().enumerate() {
             let label = if index == 0 { "Order" } else { "" };
-            let is_final = matches!(explanation.state, State::Evicted | State::Canceled);
+            let is_final = matches!(
+                explanation.state,
+                PodEvictionState::Evicted | PodEvictionState::Canceled
+            );
             let state = describe_turn(turn, is_final, now);
             self.wrapped(
                 label,

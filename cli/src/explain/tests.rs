@@ -3,7 +3,7 @@ use drydock_client::evictionrequest::{
 };
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::reason::Reason;
-use drydock_drain::explain::{Facts, Surroundings, explain};
+use drydock_drain::explain::{Facts, RelatedObjects, explain};
 use drydock_drain::workloads::Workloads;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -133,7 +133,7 @@ struct Scene {
     budgets: Vec<PodDisruptionBudget>,
     maintenances: Vec<NodeMaintenance>,
     node: Node,
-    surroundings: Surroundings,
+    surroundings: RelatedObjects,
     controller_down: Option<&'static str>,
 }
 
@@ -145,9 +145,9 @@ impl Scene {
             budgets: Vec::new(),
             maintenances: vec![maintenance(&json!([]))],
             node: node("True"),
-            surroundings: Surroundings {
+            surroundings: RelatedObjects {
                 workloads: database(&json!({})),
-                ..Surroundings::default()
+                ..RelatedObjects::default()
             },
             controller_down: None,
         }
@@ -302,7 +302,7 @@ fn pods_without_a_request_are_explained() {
     Scene::new(Some(pod(&json!({}))), None).check("waits-for-its-turn");
     let mut nobody = Scene::new(Some(pod(&json!({}))), None);
     nobody.maintenances.clear();
-    assert_eq!(nobody.explain().state, State::NotRequested);
+    assert_eq!(nobody.explain().state, PodEvictionState::NotRequested);
     let tolerant = json!({
         "/metadata/ownerReferences": [{"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "agent", "uid": "d", "controller": true}],
         "/spec/tolerations": [{"operator": "Exists"}],
@@ -396,7 +396,7 @@ fn the_user_behind_the_eviction_bridge_is_named() {
         node: None,
         budgets: &[],
         maintenances: &[],
-        surroundings: &Surroundings::default(),
+        surroundings: &RelatedObjects::default(),
         controller_down: None,
         now: now(),
     };
@@ -431,7 +431,11 @@ fn an_own_pod_and_the_daemon_set_pods_of_its_node_stay() {
         let mut scene = Scene::new(Some(pod(&overlay)), None);
         scene.maintenances = vec![maintenance(&blockers)];
         let explanation = scene.explain();
-        assert_eq!(explanation.state == State::LeftAlone, stays, "{overlay}");
+        assert_eq!(
+            explanation.state == PodEvictionState::LeftAlone,
+            stays,
+            "{overlay}"
+        );
         assert_eq!(explanation.advice[0].text.contains("reboot"), stays, "{overlay}");
     }
 }
@@ -739,7 +743,7 @@ fn a_pod_that_is_left_to_the_bridges_caller_is_said_to_wait_for_it() {
             serde_json::from_value(json!([{"name": EVICTION_BRIDGE_REQUESTER}])).unwrap();
         let mut annotations = json!({EVICTION_BRIDGE_ANNOTATION: "{}"});
         if let Some(name) = gave_up {
-            annotations[drydock_drain::node_drain::terms::GAVE_UP_ANNOTATION] = json!(name);
+            annotations[drydock_drain::node_drain::deadlines::GAVE_UP_ANNOTATION] = json!(name);
         }
         request.metadata.annotations = serde_json::from_value(annotations).unwrap();
         let facts = Facts {
@@ -748,7 +752,7 @@ fn a_pod_that_is_left_to_the_bridges_caller_is_said_to_wait_for_it() {
             node: None,
             budgets: &[],
             maintenances: &[],
-            surroundings: &Surroundings::default(),
+            surroundings: &RelatedObjects::default(),
             controller_down: None,
             now: now(),
         };
@@ -795,7 +799,7 @@ fn a_pdb_that_cannot_be_computed_is_to_be_edited_unless_it_is_an_operators() {
 fn the_command_shows_the_replacement_that_the_message_names() {
     let record = json!({"replicaSet": "web-h", "replicaSetUid": "h", "requestUid": "r", "time": now()});
     let detached = pod(&json!({
-        "/metadata/annotations": {drydock_drain::surge::DETACHED_MARK: record.to_string()},
+        "/metadata/annotations": {drydock_drain::surge::DETACHED_KEY: record.to_string()},
         "/metadata/ownerReferences": [{"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "controller": true}],
     }));
     let replacement = |name| {

@@ -21,9 +21,9 @@ use drydock_drain::agent;
 use drydock_drain::hints::hint;
 use drydock_drain::missing_nodes::MissingNodes;
 use drydock_drain::node_record;
-use drydock_drain::plan::Rules;
+use drydock_drain::plan::DrainRules;
 use drydock_drain::pod_fields;
-use drydock_drain::pods::{Profile, is_daemon_set_pod};
+use drydock_drain::pods::{PodProfile, is_daemon_set_pod};
 use drydock_drain::times::timestamp;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -204,7 +204,7 @@ impl Snapshot {
         let reported = Self::with_nodes(maintenance, Vec::new());
         // The list of blockers is at its limit, so it may not name every pod that stays.
         let is_cut = reported.is_drained && status.blockers.len() >= MAX_BLOCKERS;
-        let rules = Rules::of(&maintenance.spec).with_gate(nodes.iter().any(node_record::uses_gate));
+        let rules = DrainRules::of(&maintenance.spec).with_gate(nodes.iter().any(node_record::uses_gate));
         // By the controller's clock, which decided when to stop waiting for terminating pods.
         let condition = status.conditions.iter().find(|one| one.type_ == DRAINED);
         let judged_at = condition.map_or(Timestamp::MIN, |one| one.last_transition_time.0);
@@ -216,7 +216,7 @@ impl Snapshot {
                     && held.reason == Reason::BudgetNotComputable.as_str()
                     && (is_cut || held.pod == name)
             };
-            rules.has_to_leave(&Profile::of(pod), judged_at)
+            rules.has_to_leave(&PodProfile::of(pod), judged_at)
                 && !reported.staying.iter().any(is_own)
                 && !reported.blockers.iter().any(is_given_up)
         };
@@ -238,7 +238,7 @@ impl Snapshot {
                 let is_stopping = |pod: &Pod| {
                     !is_drained
                         && agent::stops(pod, Some(node), on_node().copied())
-                        && rules.takes(&Profile::of(pod))
+                        && rules.must_remove(&PodProfile::of(pod))
                 };
                 let leaving = || on_node().filter(|pod| !is_trusted && (leaves(pod) || is_stopping(pod)));
                 let left = leaving().count();

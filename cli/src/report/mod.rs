@@ -8,7 +8,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use drydock_drain::history::{
-    Drain, Effect, Gap, HEARTBEAT, Harm, History, Hook, Outcome, Stop, StoreLoss, Workload,
+    DrainRecord, DrainerStop, HEARTBEAT, Harm, History, HookResult, Outcome, RecordingGap, StoreLoss,
+    WorkloadEffect, WorkloadRef,
 };
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
@@ -33,7 +34,7 @@ impl Subject {
         }
     }
 
-    fn has(&self, drain: &Drain) -> bool {
+    fn has(&self, drain: &DrainRecord) -> bool {
         let name = self.name();
         let (is_node, is_maintenance) = (drain.node == name, drain.maintenances.contains(name));
         let is_rollout = drain.rollout.as_deref() == Some(name);
@@ -96,13 +97,13 @@ pub(crate) struct Report {
     /// The drains, which are not filtered by namespace.
     pub(crate) drains: Vec<NodeRow>,
     /// How many workloads had each effect as their worst. For one namespace, only the harmed ones.
-    workloads: BTreeMap<Effect, usize>,
+    workloads: BTreeMap<WorkloadEffect, usize>,
     pub(crate) down: Vec<Row>,
     pub(crate) interrupted: Vec<Row>,
     pub(crate) degraded: Vec<Row>,
     /// Workloads without a pod, which their owners may have removed.
-    unconfirmed: Vec<Workload>,
-    not_observed: Vec<Gap>,
+    unconfirmed: Vec<WorkloadRef>,
+    not_observed: Vec<RecordingGap>,
     /// When recording began, if that was later than `since`.
     #[serde(skip_serializing_if = "Option::is_none")]
     history_begins: Option<Timestamp>,
@@ -146,14 +147,14 @@ pub(crate) struct NodeRow {
     /// Whether the node was emptied.
     is_drained: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    stop: Option<Stop>,
+    stop: Option<DrainerStop>,
 }
 
 /// One disruption of a workload.
 #[derive(Debug, Serialize)]
 pub(crate) struct Row {
     #[serde(flatten)]
-    pub(crate) workload: Workload,
+    pub(crate) workload: WorkloadRef,
     pub(crate) pod: String,
     pub(crate) node: String,
     drainer: String,
@@ -165,7 +166,7 @@ pub(crate) struct Row {
     #[serde(skip_serializing_if = "Option::is_none")]
     seconds: Option<u64>,
     outcome: Outcome,
-    hook: Hook,
+    hook: HookResult,
     cause: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     message: String,
@@ -177,7 +178,7 @@ fn seconds(from: Timestamp, until: Timestamp) -> u64 {
 }
 
 impl Row {
-    fn new(drain: &Drain, harm: &Harm, now: Timestamp) -> Self {
+    fn new(drain: &DrainRecord, harm: &Harm, now: Timestamp) -> Self {
         Self {
             workload: harm.workload.clone(),
             pod: harm.pod.clone(),
@@ -185,11 +186,12 @@ impl Row {
             drainer: drain.drainer.clone(),
             since: harm.since,
             until: harm.until,
-            seconds: (harm.effect == Effect::Down).then(|| seconds(harm.since, harm.until.unwrap_or(now))),
-            outcome: harm.account.outcome,
-            hook: harm.account.hook,
+            seconds: (harm.effect == WorkloadEffect::Down)
+                .then(|| seconds(harm.since, harm.until.unwrap_or(now))),
+            outcome: harm.pod_outcome.outcome,
+            hook: harm.pod_outcome.hook,
             cause: harm.cause(),
-            message: harm.account.message.clone(),
+            message: harm.pod_outcome.message.clone(),
         }
     }
 
@@ -205,10 +207,10 @@ impl Reading {
     }
 
     /// The time since the recorder has stopped.
-    fn open_gap(&self) -> Option<Gap> {
+    fn open_gap(&self) -> Option<RecordingGap> {
         let (from, until) = (self.history.observed_until, self.now);
         let has_stopped = self.is_abandoned || until.duration_since(from) > HEARTBEAT + GRACE;
-        (has_stopped && from < until).then_some(Gap { from, until })
+        (has_stopped && from < until).then_some(RecordingGap { from, until })
     }
 }
 
@@ -216,10 +218,10 @@ impl Report {
     pub(crate) fn new(reading: &Reading, scope: &Scope) -> Self {
         let (history, now, open_gap) = (&reading.history, reading.now, reading.open_gap());
         let known_until = open_gap.map_or(now, |gap| gap.from);
-        let is_meant = |drain: &&Drain| {
+        let is_meant = |drain: &&DrainRecord| {
             drain.active_until(now) >= scope.since && scope.subject.as_ref().is_none_or(|one| one.has(drain))
         };
-        let drains: Vec<&Drain> = history.drains.iter().filter(is_meant).collect();
+        let drains: Vec<&DrainRecord> = history.drains.iter().filter(is_meant).collect();
         let harms = drains
             .iter()
             .flat_map(|drain| drain.harms.iter().map(move |harm| (*drain, harm)));
@@ -260,9 +262,9 @@ impl Report {
             subject: scope.subject.clone(),
             namespace: scope.namespace.clone(),
             workloads: count(counted, &harms),
-            down: rows(Effect::Down),
-            interrupted: rows(Effect::Interrupted),
-            degraded: rows(Effect::Degraded),
+            down: rows(WorkloadEffect::Down),
+            interrupted: rows(WorkloadEffect::Interrupted),
+            degraded: rows(WorkloadEffect::Degraded),
             unconfirmed: unconfirmed
                 .iter()
                 .map(|(_, harm)| harm.workload.clone())
@@ -294,7 +296,7 @@ impl Report {
     }
 }
 
-fn operated(drains: &[&Drain], namespace: Option<&str>) -> Option<Vec<String>> {
+fn operated(drains: &[&DrainRecord], namespace: Option<&str>) -> Option<Vec<String>> {
     let is_meant = |name: &&String| namespace.is_none() || name.split('/').next() == namespace;
     let names: BTreeSet<_> = drains
         .iter()
@@ -306,7 +308,7 @@ fn operated(drains: &[&Drain], namespace: Option<&str>) -> Option<Vec<String>> {
 }
 
 /// Counts each workload once, under its worst effect.
-fn count(drains: &[&Drain], harms: &[(&Drain, &Harm)]) -> BTreeMap<Effect, usize> {
+fn count(drains: &[&DrainRecord], harms: &[(&DrainRecord, &Harm)]) -> BTreeMap<WorkloadEffect, usize> {
     let tallies = || drains.iter().flat_map(|drain| drain.all_tallies());
     let unnamed = tallies().flat_map(|(effect, tally)| tally.ids.iter().map(move |id| (effect, *id)));
     let named = harms.iter().map(|(_, harm)| (harm.effect, harm.workload.id()));
@@ -322,7 +324,7 @@ fn count(drains: &[&Drain], harms: &[(&Drain, &Harm)]) -> BTreeMap<Effect, usize
 }
 
 impl Cut {
-    fn of(history: &History, drains: &[&Drain], since: Timestamp) -> Self {
+    fn of(history: &History, drains: &[&DrainRecord], since: Timestamp) -> Self {
         let tallies = || drains.iter().flat_map(|drain| drain.all_tallies());
         let harms = tallies()
             .filter(|(effect, _)| effect.is_harm())
@@ -343,7 +345,7 @@ impl Cut {
 }
 
 impl NodeRow {
-    fn new(drain: &Drain) -> Self {
+    fn new(drain: &DrainRecord) -> Self {
         Self {
             node: drain.node.clone(),
             drainer: drain.drainer.clone(),

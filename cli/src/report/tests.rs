@@ -1,4 +1,4 @@
-use drydock_drain::history::{Account, Departure, Impact, Site, Tally};
+use drydock_drain::history::{DrainedNode, PodDeparture, PodOutcome, WorkloadImpact, WorkloadTally};
 use serde_json::json;
 
 use super::*;
@@ -10,37 +10,37 @@ fn at(minute: i64) -> Timestamp {
 }
 
 /// A pod of `KIND NAMESPACE/NAME` leaves, and other replicas serve.
-fn left(node: &str, workload: &str, account: impl Into<Account>, minute: i64) -> Departure {
+fn left(node: &str, workload: &str, account: impl Into<PodOutcome>, minute: i64) -> PodDeparture {
     let [kind, namespace, name] = workload.splitn(3, [' ', '/']).collect::<Vec<_>>()[..] else {
         panic!("{workload}");
     };
     let is_kubectl = node == "node-3";
-    Departure {
+    PodDeparture {
         at: at(minute),
-        site: Site {
+        drained_node: DrainedNode {
             node: node.to_owned(),
             drainer: if is_kubectl { "kubectl" } else { "karpenter" }.to_owned(),
-            ..Site::default()
+            ..DrainedNode::default()
         },
         is_task: kind == "Job",
         pod: format!("{name}-0"),
-        workload: Workload {
+        workload: WorkloadRef {
             namespace: namespace.to_owned(),
             kind: kind.to_owned(),
             name: name.to_owned(),
         },
         was_running: true,
-        impact: Impact {
+        impact: WorkloadImpact {
             is_served: true,
-            ..Impact::default()
+            ..WorkloadImpact::default()
         },
-        account: account.into(),
-        ..Departure::default()
+        outcome: account.into(),
+        ..PodDeparture::default()
     }
 }
 
-fn down(history: &mut History, mut departure: Departure, seconds: Option<i64>) {
-    let (since, node) = (departure.at, departure.site.node.clone());
+fn down(history: &mut History, mut departure: PodDeparture, seconds: Option<i64>) {
+    let (since, node) = (departure.at, departure.drained_node.node.clone());
     departure.impact.down_since = Some(since);
     history.add_all([departure]);
     let drain = history
@@ -57,7 +57,7 @@ fn down(history: &mut History, mut departure: Departure, seconds: Option<i64>) {
 
 fn upgrade() -> Reading {
     let mut history = History::beginning(at(-5000));
-    let with = |hook, outcome: Outcome| Account {
+    let with = |hook, outcome: Outcome| PodOutcome {
         hook,
         ..outcome.into()
     };
@@ -71,15 +71,15 @@ fn upgrade() -> Reading {
         left("node-3", "Deployment shop/api", Outcome::ServerUnavailable, 14),
         Some(26),
     );
-    let skipped = with(Hook::NotRun, Outcome::ServerUnavailable);
+    let skipped = with(HookResult::NotRun, Outcome::ServerUnavailable);
     down(
         &mut history,
         left("node-3", "StatefulSet shop/db", skipped, 14),
         Some(41),
     );
-    let timed_out = Account {
+    let timed_out = PodOutcome {
         message: "Timed out after 30m.".to_owned(),
-        ..with(Hook::Failed, Outcome::HookFailed)
+        ..with(HookResult::Failed, Outcome::HookFailed)
     };
     history.add_all([left("node-5", "Job ci/build-17", timed_out, 40)]);
     for node in ["node-5", "node-7"] {
@@ -90,7 +90,7 @@ fn upgrade() -> Reading {
     history.add_all([left(
         "node-7",
         "StatefulSet shop/leader",
-        with(Hook::Completed, Outcome::HandedOver),
+        with(HookResult::Completed, Outcome::HandedOver),
         50,
     )]);
     history.add_all([left("node-7", "Deployment ml/batch", Outcome::SurgeAborted, 55)]);
@@ -178,7 +178,7 @@ fn it_never_says_that_nothing_was_down_in_a_time_that_it_did_not_see() {
     assert!(brief(&quiet(), &last_day()).contains("no workload was down"));
     let changes: [fn(&mut Reading); 3] = [
         |reading| {
-            reading.history.gaps.push(Gap {
+            reading.history.gaps.push(RecordingGap {
                 from: at(10),
                 until: at(12),
             });
@@ -273,19 +273,19 @@ fn a_node_is_drained_only_once_it_is_empty() {
 #[test]
 fn it_names_a_stopped_drainer_a_finished_job_and_the_victim_of_a_replacement() {
     let mut reading = quiet();
-    let finished = Departure {
+    let finished = PodDeparture {
         has_finished: true,
         ..left("node-3", "Job ci/test", Outcome::Unknown, 15)
     };
     reading.history.add_all([finished]);
-    let stop = Stop {
+    let stop = DrainerStop {
         since: at(14),
         seconds: 300,
         held_seconds: None,
     };
     reading.history.drains[1].stop = Some(stop);
     let mut victim = upgrade().history.drains[1].harms[0].clone();
-    (victim.workload.name, victim.account) = ("low".to_owned(), Outcome::Preempted.into());
+    (victim.workload.name, victim.pod_outcome) = ("low".to_owned(), Outcome::Preempted.into());
     reading.history.drains[1].harms.push(victim);
     let text = brief(&reading, &last_day()).replace('\n', " ");
     for words in [
@@ -314,14 +314,14 @@ fn another_drain_is_advised_only_until_the_node_is_drained() {
         let mut reading = quiet();
         let drains = &mut reading.history.drains;
         let same = drains[1].clone();
-        drains.extend(later.map(|is_unfinished| Drain {
+        drains.extend(later.map(|is_unfinished| DrainRecord {
             is_unfinished,
             started: at(50),
             ended: at(51),
             ..same
         }));
         drains[1].is_unfinished = own;
-        drains[1].stop = Some(Stop {
+        drains[1].stop = Some(DrainerStop {
             since: at(14),
             seconds: 30,
             held_seconds: None,
@@ -350,7 +350,7 @@ fn repeated_drains_count_no_node_twice_and_hide_no_workload() {
     let mut reading = upgrade();
     for minute in 63..70 {
         let mut again = left("node-3", "StatefulSet shop/db", Outcome::NoInterceptors, minute);
-        again.site.drainer = "drydock".to_owned();
+        again.drained_node.drainer = "drydock".to_owned();
         down(&mut reading.history, again, Some(50));
     }
     reading.history.drains[4].is_unfinished = false;
@@ -370,14 +370,16 @@ fn a_flood_fits_on_a_screen_hides_nobody_and_stays_text() {
             Outcome::Deadline,
             65,
         );
-        (departure.site.drainer, departure.account.message) = (evil.to_owned(), evil.to_owned());
+        (departure.drained_node.drainer, departure.outcome.message) = (evil.to_owned(), evil.to_owned());
         down(&mut reading.history, departure, None);
     }
-    let cut = Tally {
+    let cut = WorkloadTally {
         others: 700,
-        ..Tally::default()
+        ..WorkloadTally::default()
     };
-    reading.history.drains[4].tallies.insert(Effect::Down, cut);
+    reading.history.drains[4]
+        .tallies
+        .insert(WorkloadEffect::Down, cut);
     reading
         .history
         .cuts
@@ -425,7 +427,7 @@ fn a_cut_whose_namespaces_are_not_known_lists_none() {
     let mut reading = quiet();
     reading.history.drains[1]
         .tallies
-        .entry(Effect::Down)
+        .entry(WorkloadEffect::Down)
         .or_default()
         .others = 4;
     let text = brief(&reading, &last_day());
@@ -435,7 +437,7 @@ fn a_cut_whose_namespaces_are_not_known_lists_none() {
 #[test]
 fn it_says_that_it_cannot_see_the_leader_of_an_operators_workload() {
     let mut reading = quiet();
-    reading.history.add_all([Departure {
+    reading.history.add_all([PodDeparture {
         has_operator: true,
         ..left("node-3", "Cluster shop/pg", Outcome::NoInterceptors, 15)
     }]);

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::history::{Effect, Gap};
+use drydock_drain::history::{RecordingGap, WorkloadEffect};
 use drydock_drain::times;
 use jiff::Timestamp;
 use serde::Serialize;
@@ -148,7 +148,7 @@ impl Report {
 
     /// `131 pods of 104 workloads removed; 3 workloads were down.`
     fn pods(&self, is_partial: bool) -> String {
-        let down = match self.workloads.get(&Effect::Down) {
+        let down = match self.workloads.get(&WorkloadEffect::Down) {
             None if is_partial => "no workload is known to have been down".to_owned(),
             None => "no workload was down".to_owned(),
             Some(1) => "1 workload was down".to_owned(),
@@ -249,10 +249,10 @@ impl Report {
 
     fn totals(&self) -> Vec<String> {
         let labels = [
-            (Effect::Replaced, "Replaced before eviction"),
-            (Effect::HandedOver, "Removed after a hook"),
-            (Effect::Finished, "Allowed to finish"),
-            (Effect::Served, "Other replicas kept serving"),
+            (WorkloadEffect::Replaced, "Replaced before eviction"),
+            (WorkloadEffect::HandedOver, "Removed after a hook"),
+            (WorkloadEffect::Finished, "Allowed to finish"),
+            (WorkloadEffect::Served, "Other replicas kept serving"),
         ];
         let counts = labels
             .iter()
@@ -284,7 +284,7 @@ impl Report {
         let more = gaps.len().saturating_sub(limit);
         gaps.truncate(limit);
         gaps.sort_by_key(|gap| gap.from);
-        let describe = |gap: &Gap| {
+        let describe = |gap: &RecordingGap| {
             let (from, length) = (
                 self.time(gap.from, "%H:%M:%SZ"),
                 seconds(gap.from, gap.until).max(1),

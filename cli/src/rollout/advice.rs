@@ -8,9 +8,11 @@ use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{
     BlockedReason, Cause, Gate, GateTime, NodeReason, NodeRollout, Phase, RolloutNode, TRIGGER_GUARD, Until,
 };
-use drydock_drain::explain::{Advice, does, says};
+use drydock_drain::explain::{Advice, text_only, with_command};
 use drydock_drain::hints::{CONTROLLER_DOWN, DOCTOR, hint};
-use drydock_drain::rollout::{Activity, OwnNodes, Pool, Postponed, Unavailable, is_retried, phrases};
+use drydock_drain::rollout::{
+    NodeActivity, OwnNodes, PostponedNodes, RolloutPool, UnavailableReason, is_retried, legacy_messages,
+};
 use drydock_drain::shell::job_log;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -51,13 +53,19 @@ pub(crate) struct Skippable {
 }
 
 impl Skippable {
-    pub(crate) fn of(rollout: &NodeRollout, nodes: &[&Node], own: &OwnNodes, postponed: &Postponed) -> Self {
-        let pool = Pool::of(rollout, nodes);
-        let mut unavailable = pool.unavailable(&Activity::default());
+    pub(crate) fn of(
+        rollout: &NodeRollout,
+        nodes: &[&Node],
+        own: &OwnNodes,
+        postponed: &PostponedNodes,
+    ) -> Self {
+        let pool = RolloutPool::of(rollout, nodes);
+        let mut unavailable = pool.unavailable(&NodeActivity::default());
         if unavailable.len() < pool.limit() {
             unavailable.clear();
         }
-        unavailable.retain(|_, cause| !matches!(cause, Unavailable::Active(_) | Unavailable::Failed(_)));
+        unavailable
+            .retain(|_, cause| !matches!(cause, UnavailableReason::Active(_) | UnavailableReason::Failed(_)));
         Self {
             next: pool
                 .order(own, postponed)
@@ -150,14 +158,14 @@ fn look_at(node: &RolloutNode) -> Option<Advice> {
         }
         _ => return None,
     };
-    Some(does(
+    Some(with_command(
         format!("{text} {}:", node.name),
         format!("{command}{}", quoted(&node.name)),
     ))
 }
 
 fn still_triggered(name: &str) -> Advice {
-    does(
+    with_command(
         format!(
             "{name} is back in service, but still matches the trigger. The rollout does not process the node again until \
              the trigger has been false. Find out why the action did not fix the node:"
@@ -167,7 +175,7 @@ fn still_triggered(name: &str) -> Advice {
 }
 
 fn control_plane() -> Advice {
-    does(
+    with_command(
         "Another control-plane node must be healthy first, or the cluster could lose its quorum. Repair the node or the pod that the message names:",
         "kubectl get pods -n kube-system -o wide",
     )
@@ -175,20 +183,20 @@ fn control_plane() -> Advice {
 
 fn own_store(cause: Option<&Cause>) -> Advice {
     match cause {
-        None | Some(Cause::OnlyStoreCopy) => says(
+        None | Some(Cause::OnlyStoreCopy) => text_only(
             "Move Drydock's store to another node by a backup and a restore: see docs/operations/backup-restore.md.",
         ),
-        Some(Cause::StoreQuorum) => does(
+        Some(Cause::StoreQuorum) => with_command(
             "Repair the member of Drydock's etcd that is down, or its node. Neither skipping a node nor raising \
              --max-unavailable helps. Find the cause:",
             DOCTOR,
         ),
-        Some(_) => does("Check the controller and its permissions:", DOCTOR),
+        Some(_) => with_command("Check the controller and its permissions:", DOCTOR),
     }
 }
 
 fn inhibited() -> Advice {
-    says(
+    text_only(
         "A program on the node inhibits shutdown, often a package upgrade. Wait for it to finish. To see which program, \
          run systemd-inhibit --list on the node. See docs/guides/node-agent.md#inhibitors.",
     )
@@ -205,9 +213,9 @@ impl<'a> Details<'a> {
     /// Takes the cause and the gate from the status fields. Parses the message only if the controller is too old to set them.
     fn of(cause: Option<&Cause>, gate: &'a str, message: &'a str) -> Self {
         Self {
-            cause: cause.cloned().or_else(|| phrases::cause(message)),
+            cause: cause.cloned().or_else(|| legacy_messages::cause(message)),
             gate: if gate.is_empty() {
-                phrases::gate(message)
+                legacy_messages::gate(message)
             } else {
                 Some(gate)
             },
@@ -229,7 +237,9 @@ struct Adviser<'a> {
 impl Adviser<'_> {
     fn blocked(&self, reason: &BlockedReason) -> Vec<Advice> {
         let mut advice = match reason {
-            BlockedReason::Paused => return vec![does("Resume the rollout:", self.command("resume"))],
+            BlockedReason::Paused => {
+                return vec![with_command("Resume the rollout:", self.command("resume"))];
+            }
             BlockedReason::Window => return self.window(),
             BlockedReason::Limit => return self.limit(),
             BlockedReason::NodeFailed => return Vec::new(),
@@ -237,7 +247,7 @@ impl Adviser<'_> {
             BlockedReason::Restored => return self.restored(),
             BlockedReason::Breaker => return self.breaker(),
             BlockedReason::Trigger => {
-                return vec![says(
+                return vec![text_only(
                     "The rollout starts a node once the node has matched the trigger for --when-for. A node that was \
                      processed recently also waits for a backoff. If the trigger cannot be evaluated, repeat rollout \
                      start with a corrected --when.",
@@ -247,31 +257,31 @@ impl Adviser<'_> {
             BlockedReason::RebootBlocked => vec![inhibited()],
             BlockedReason::NoNodeSelected => {
                 return vec![
-                    does(
+                    with_command(
                         "Compare the rollout's selector with the labels of the nodes:",
                         "kubectl get nodes --show-labels",
                     ),
-                    does(
+                    with_command(
                         "The selector cannot be changed. To use a different selector, cancel this rollout and start a new one:",
                         self.command("cancel"),
                     ),
                 ];
             }
             BlockedReason::Other(word) if word == NodeReason::MaintenanceRejected.as_str() => {
-                return vec![says(
+                return vec![text_only(
                     "Change the admission policy, webhook or permission that the message names. The controller tries again.",
                 )];
             }
             BlockedReason::ReadFailed => {
-                return vec![does("Check the controller and its permissions:", DOCTOR)];
+                return vec![with_command("Check the controller and its permissions:", DOCTOR)];
             }
             BlockedReason::Other(_) => return self.draining(),
             BlockedReason::Gate => return self.before_gates(),
-            BlockedReason::OtherMaintenance => vec![does(
+            BlockedReason::OtherMaintenance => vec![with_command(
                 "The rollout does not start a node until the node's other maintenance has ended. See the maintenances:",
                 "kubectl drydock status",
             )],
-            BlockedReason::NoAgent => vec![does(
+            BlockedReason::NoAgent => vec![with_command(
                 "Install the node agent with the chart values nodeAgent.enabled and nodeAgent.reboot.enabled. See where it runs:",
                 "kubectl get pods -A -l app.kubernetes.io/name=drydock-node-agent -o wide",
             )],
@@ -299,7 +309,7 @@ impl Adviser<'_> {
 
     fn skip_next(&self) -> Option<Advice> {
         let node = self.skippable.next.as_ref()?;
-        Some(does(
+        Some(with_command(
             format!(
                 "Or continue without {node}, and skip that node's action{}:",
                 self.how_long()
@@ -310,11 +320,11 @@ impl Adviser<'_> {
 
     fn restored(&self) -> Vec<Advice> {
         vec![
-            does(
+            with_command(
                 "The rollout was restored from a backup. If you no longer want it, cancel it:",
                 self.command("cancel"),
             ),
-            does(
+            with_command(
                 "Or confirm the rollout. It then drains its nodes again and runs its action, which cannot be undone:",
                 format!(
                     "kubectl annotate {RESOURCE} {} {RESTORED_ANNOTATION}-",
@@ -344,7 +354,7 @@ impl Adviser<'_> {
     fn before_gates(&self) -> Vec<Advice> {
         let spec = &self.rollout.spec;
         if spec.trigger.is_none() && spec.gates.iter().any(|gate| gate.name == TRIGGER_GUARD) {
-            return vec![says(
+            return vec![text_only(
                 "An older release of Drydock has dropped the rollout's trigger. The rollout is blocked, since it would \
                  otherwise drain every selected node. Upgrade Drydock, and repeat rollout start with --when.",
             )];
@@ -364,19 +374,19 @@ impl Adviser<'_> {
     fn gate(&self, gate: &Gate) -> Advice {
         let name = &gate.name;
         match (&gate.objects, &gate.prometheus) {
-            (Some(objects), _) => does(
+            (Some(objects), _) => with_command(
                 format!(
                     "The gate {name} passes when its objects exist, the controller may list them (chart value \
                      rollouts.gateRules), and the gate's expression is true for all of them. See the objects:"
                 ),
                 format!("kubectl get {} -o yaml", kubectl_arguments(objects)),
             ),
-            (_, Some(_)) => says(format!(
+            (_, Some(_)) => text_only(format!(
                 "The gate {name} passes when its query returns nothing. Its Prometheus must be listed in the chart value \
                  rollouts.prometheus.sources, and must have had data for a few minutes. Pending alerts count too, and \
                  silences in Alertmanager have no effect."
             )),
-            _ => does(
+            _ => with_command(
                 format!("The gate {name} passes when its expression is true for the node. See the gates:"),
                 format!(
                     "kubectl get {RESOURCE} {} -o 'jsonpath={{.spec.gates}}'",
@@ -408,12 +418,12 @@ impl Adviser<'_> {
         let namespace = quoted(&job.namespace);
         if self.details().cause == Some(Cause::PodRejected) {
             return vec![
-                does(
+                with_command(
                     "Pod Security, a quota or a missing ServiceAccount rejects the Job's pod. Fix what the message \
                      names; a privileged pod needs a namespace that allows it. See the namespace's labels:",
                     format!("kubectl get namespace {namespace} --show-labels"),
                 ),
-                does(
+                with_command(
                     "To change the job template, cancel this rollout and start a new one. The new rollout also repeats \
                      the nodes that are already done:",
                     self.command("cancel"),
@@ -421,12 +431,12 @@ impl Adviser<'_> {
             ];
         }
         vec![
-            does(
+            with_command(
                 "The CronJob must exist and be suspended, and its namespace must be in the chart value \
                  rollouts.jobNamespaces. See the CronJob:",
                 format!("kubectl get {cron_job}"),
             ),
-            does(
+            with_command(
                 "If the CronJob's job template has changed, change it back. Or cancel this rollout and start a new one, \
                  which also repeats the nodes that are already done:",
                 self.command("cancel"),
@@ -438,13 +448,13 @@ impl Adviser<'_> {
         let mut nodes: Vec<&RolloutNode> = self.progress.in_phase(Phase::Draining).collect();
         nodes.retain(|node| !node.reason.is_empty());
         if nodes.is_empty() {
-            return vec![does(
+            return vec![with_command(
                 "No node's drain reports a cause. Check the controller:",
                 DOCTOR,
             )];
         }
         let explain = |node: &RolloutNode| {
-            does(
+            with_command(
                 format!("See what the drain of {} waits for:", node.name),
                 format!("kubectl drydock explain node/{}", quoted(&node.name)),
             )
@@ -463,13 +473,13 @@ impl Adviser<'_> {
             // The controller clears the maintenance of a failed node when its Node is deleted.
             if node.maintenance.is_empty() {
                 advice.extend(self.logs(node));
-                advice.push(does(
+                advice.push(with_command(
                     format!("Node {name} was deleted. Once you know why the node failed, retry: the rollout checks the node's \
                         workloads again, and continues. A node that has joined since may then count as the replacement, and \
                         miss the action:"),
                     self.on_node("retry", name),
                 ));
-                advice.push(does(
+                advice.push(with_command(
                     format!(
                         "Or continue without that check, and skip the name {name}{}:",
                         self.how_long()
@@ -479,11 +489,11 @@ impl Adviser<'_> {
                 continue;
             }
             advice.extend(self.logs(node).or_else(|| look_at(node)));
-            advice.push(does(
+            advice.push(with_command(
                 format!("Fix the cause, then drain {name} again and repeat its action:"),
                 self.on_node("retry", name),
             ));
-            advice.push(does(
+            advice.push(with_command(
                 format!("Or leave {name} as it is{}, and continue:", self.how_long()),
                 self.on_node("skip", name),
             ));
@@ -505,7 +515,7 @@ impl Adviser<'_> {
             return self.logs(node);
         };
         match external.until {
-            Until::Completed => Some(does(
+            Until::Completed => Some(with_command(
                 if uses_exec(self.rollout) {
                     format!(
                         "{name} is drained, and waits for rollout start --exec. If you have done the work yourself:"
@@ -515,13 +525,13 @@ impl Adviser<'_> {
                 },
                 format!("kubectl drydock complete nm/{}", quoted(&node.maintenance)),
             )),
-            Until::Rebooted => Some(says(format!(
+            Until::Rebooted => Some(text_only(format!(
                 "{name} is drained, and waits for you or another program to reboot it."
             ))),
-            Until::Deleted => Some(says(format!(
+            Until::Deleted => Some(text_only(format!(
                 "{name} is drained, and waits for you or another program to delete its Node object."
             ))),
-            Until::Recovered => Some(says(format!(
+            Until::Recovered => Some(text_only(format!(
                 "{name} is drained, and returns to service when it no longer matches the trigger. Repair the node."
             ))),
             Until::Drained | Until::Other(_) => None,
@@ -531,7 +541,7 @@ impl Adviser<'_> {
     /// The output of the node's Job, or why there is none.
     fn logs(&self, node: &RolloutNode) -> Option<Advice> {
         if let Some(rule) = self.skippable.unmatched.get(&node.name) {
-            return Some(does(
+            return Some(with_command(
                 format!(
                     "The Job's pod has the {}, which {} does not match, so the pod cannot start. Label the node, or skip \
                      it. See the node's labels:",
@@ -548,7 +558,7 @@ impl Adviser<'_> {
             .job
             .as_ref()
             .filter(|_| !node.job.is_empty())?;
-        Some(does(
+        Some(with_command(
             format!(
                 "See the output of the Job on {} (you need get on jobs and pods/log in the Job's namespace, which the role view grants):",
                 node.name

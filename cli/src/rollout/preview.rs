@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, Duty, REBOOT_REQUIRED_LABEL};
 use drydock_client::noderollout::{GateTime, NodeRollout, Phase};
 use drydock_drain::reboots;
-use drydock_drain::rollout::{Activity, OwnNodes, Pool, Postponed, is_control_plane};
+use drydock_drain::rollout::{NodeActivity, OwnNodes, PostponedNodes, RolloutPool, is_control_plane};
 use drydock_machinery::expression::EvaluateError;
 use drydock_machinery::rollout::{CompiledTrigger, Gates, Windows, max_unavailable};
 use jiff::Timestamp;
@@ -48,15 +48,15 @@ impl<'a> Preview<'a> {
         }
     }
 
-    fn pool(&self) -> Pool<'_> {
-        Pool::of(&self.untriggered, &self.nodes)
+    fn pool(&self) -> RolloutPool<'_> {
+        RolloutPool::of(&self.untriggered, &self.nodes)
     }
 
     /// What `--dry-run` prints.
-    pub(crate) fn render(&self, own: &OwnNodes, postponed: &Postponed, now: Timestamp) -> String {
+    pub(crate) fn render(&self, own: &OwnNodes, postponed: &PostponedNodes, now: Timestamp) -> String {
         let (spec, pool) = (&self.rollout.spec, self.pool());
         let gates = Gates::of(spec).unwrap_or_default();
-        let unavailable = pool.unavailable(&Activity::default());
+        let unavailable = pool.unavailable(&NodeActivity::default());
         let has_zones = !spec.topology_key.is_empty();
         let mut order = pool.order(own, postponed);
         order.retain(|member| {

@@ -1,7 +1,7 @@
 use drydock_client::nodeagent::REBOOT_REQUIRED_LABEL;
 use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{BlockedReason, NodeRollout, TRIGGER_GUARD};
-use drydock_drain::rollout::{OwnNodes, Postponed};
+use drydock_drain::rollout::{OwnNodes, PostponedNodes};
 use drydock_machinery::rollout::set_guards;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -341,7 +341,7 @@ fn a_dry_run_has_the_order_and_the_next_window() {
     };
     golden::check(
         "rollout/dry-run.txt",
-        &preview.render(&own, &Postponed::default(), now()),
+        &preview.render(&own, &PostponedNodes::default(), now()),
     );
     assert!(preview.warnings()[0].ends_with(": a2"));
 }
@@ -396,8 +396,8 @@ fn a_dry_run_lists_the_triggered_nodes_and_counts_the_whole_pool() {
     ];
     let rollout = triggered(&json!({"status": null}));
     let preview = Preview::new(&rollout, &nodes);
-    let text =
-        preview.render(&OwnNodes::default(), &Postponed::default(), now()) + &preview.warnings().join("\n");
+    let text = preview.render(&OwnNodes::default(), &PostponedNodes::default(), now())
+        + &preview.warnings().join("\n");
     golden::check("rollout/dry-run-trigger.txt", &(text + "\n"));
     let typo = triggered(&json!({"spec": {"trigger": {"expression": "node.spec.typo"}}}));
     assert!(Preview::new(&typo, &nodes).warnings()[0].contains("no such key: typo"));
@@ -539,7 +539,7 @@ fn the_nodes_that_use_up_the_limit_can_be_skipped() {
             &rollout,
             &Vec::from_iter(&nodes),
             &OwnNodes::default(),
-            &Postponed::default(),
+            &PostponedNodes::default(),
         );
         assert_eq!(skippable.unavailable, expected);
     }

@@ -7,9 +7,9 @@ use drydock_client::metadata::Lean;
 use drydock_client::nodemaintenance::{NodeMaintenance, STATUS_ANNOTATION};
 use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, NodeRollout, TRIGGER_ANNOTATION_PREFIX};
 use drydock_drain::explain::{Blocked, blocked_since};
-use drydock_drain::history::{Drain, StoreLoss};
+use drydock_drain::history::{DrainRecord, StoreLoss};
 use drydock_drain::node_drain::cordon_fields;
-use drydock_drain::node_drain::terms::Terms;
+use drydock_drain::node_drain::deadlines::DrainDeadlines;
 use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
 use drydock_drain::{leaves_last, plain_names};
 use jiff::Timestamp;
@@ -36,7 +36,7 @@ pub(crate) struct Cache {
     pub(crate) requests: Store<Lean<EvictionRequest>>,
     pub(crate) health: Health,
     /// The drains in the history, the only source of how many pods were removed before the page was opened.
-    pub(crate) drains: Vec<Drain>,
+    pub(crate) drains: Vec<DrainRecord>,
     pub(crate) left_by_others: PodsLeft,
 }
 
@@ -219,11 +219,11 @@ impl Cached for Lean<EvictionRequest> {
     fn keep(self) -> Option<Eviction> {
         // A message can have 32 KiB. The pod's details show all of it.
         let short = |message: &str| crate::terminal::cut(message, 300);
-        let cause = Terms::of(&self.0).and_then(|terms| terms.stays_because);
+        let cause = DrainDeadlines::of(&self.0).and_then(|terms| terms.stays_because);
         let stay = cause.map(|cause| {
             format!(
                 "{}, since {cause}. If the drain has stopped, start it again.",
-                leaves_last::WORDS
+                leaves_last::MESSAGE_PREFIX
             )
         });
         let EvictionRequest {

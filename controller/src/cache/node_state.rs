@@ -4,9 +4,9 @@
 use drydock_client::nodemaintenance::{
     DRAIN_TAINT, DRAIN_TAINT_EFFECT, HELD_LABEL, RELEASED_ANNOTATION, STATUS_ANNOTATION,
 };
-pub use drydock_drain::node_record::{HoldingMaintenance, NodeRecord, is_under_maintenance, record};
+pub use drydock_drain::node_record::{NodeRecord, RecordedMaintenance, is_under_maintenance, record};
 pub(crate) use drydock_drain::plan::DRAINED_MESSAGE;
-use drydock_drain::scale_down::Protector;
+use drydock_drain::scale_down::ScaleDownProtector;
 use drydock_machinery::node_release::{exclusion_changes, is_excluded};
 use k8s_openapi::api::core::v1::{Node, Taint};
 use serde_json::{Map, Value, json};
@@ -88,7 +88,7 @@ pub fn repaired_record<'a>(node: &Node, action: &'a NodeAction) -> Option<&'a No
 /// The annotations that keep autoscalers off a node for as long as this record shows a drain; none if the node has them.
 #[must_use]
 pub fn protection_changes(node: &Node, record: Option<&NodeRecord>) -> Map<String, Value> {
-    Protector::Maintenance.changes(node, record.is_some_and(NodeRecord::is_draining))
+    ScaleDownProtector::Maintenance.changes(node, record.is_some_and(NodeRecord::is_draining))
 }
 
 /// The merge patch for the action, with the resource version of the node as a precondition.
@@ -242,7 +242,7 @@ mod tests {
         const DISABLED: &str = "cluster-autoscaler.kubernetes.io/scale-down-disabled";
         let hold = |stage, message: &str| NodeAction::Hold {
             record: NodeRecord {
-                maintenances: vec![HoldingMaintenance {
+                maintenances: vec![RecordedMaintenance {
                     name: "m".to_owned(),
                     uid: String::new(),
                     stage,

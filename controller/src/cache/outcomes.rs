@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::history::{Account, Outcome};
-use drydock_drain::surge::is_marked;
+use drydock_drain::history::{Outcome, PodOutcome};
+use drydock_drain::surge::has_detachment_metadata;
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt as _;
 
@@ -22,7 +22,7 @@ const MAX_PASSES: usize = 4096;
 struct Requested {
     surge: Option<Outcome>,
     is_detached: bool,
-    account: Option<Account>,
+    account: Option<PodOutcome>,
 }
 
 /// The outcomes of pods.
@@ -43,11 +43,11 @@ impl Outcomes {
 
     /// The outcome of a pod that leaves under this request. The first call's result is kept, because once the pod is terminating,
     /// interceptors complete without having done anything.
-    pub fn of_request(&self, request: &EvictionRequest, pod: Option<&Pod>, now: Timestamp) -> Account {
+    pub fn of_request(&self, request: &EvictionRequest, pod: Option<&Pod>, now: Timestamp) -> PodOutcome {
         let mut requested = lock(&self.requested);
         let own = requested.entry(request.name_any()).or_default();
-        own.is_detached |= pod.is_some_and(|pod| is_marked(&pod.metadata));
-        let account = || Account::of(request, own.surge, own.is_detached, now);
+        own.is_detached |= pod.is_some_and(|pod| has_detachment_metadata(&pod.metadata));
+        let account = || PodOutcome::of(request, own.surge, own.is_detached, now);
         own.account.get_or_insert_with(account).clone()
     }
 
@@ -60,7 +60,7 @@ impl Outcomes {
                 .as_ref()
                 .is_some_and(|one| one.outcome == Outcome::Bypassed)
         {
-            own.account = Some(Account::of(request, own.surge, own.is_detached, now));
+            own.account = Some(PodOutcome::of(request, own.surge, own.is_detached, now));
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use drydock_drain::node_criteria::NodeCriteria;
-use drydock_drain::surge::{Constraints, Layout, TEMPLATE_LABEL, Topology};
+use drydock_drain::surge::{ClusterLayout, Constraints, TEMPLATE_LABEL, Topology};
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::core::v1::{Node, PodAffinityTerm};
 
@@ -77,13 +77,13 @@ impl Stores {
         let running = pods
             .iter()
             .filter(|pod| !pod.is_terminating() && !pod.is_terminal());
-        let layout = Layout {
+        let layout = ClusterLayout {
             nodes: nodes.iter().map(|node| (&**node, is_schedulable(node))).collect(),
             pods: running
                 .filter_map(|pod| Some((&pod.metadata, *by_name.get(&pod.spec.node_name)?)))
                 .collect(),
             namespaces: namespaces.iter().map(|(name, one)| (*name, &**one)).collect(),
-            ..Layout::default()
+            ..ClusterLayout::default()
         };
         Topology::new(constraints, &pod.metadata, &layout)
     }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use drydock_drain::busy::{self, Busy};
-use drydock_drain::pods::{self, ComesBack, MIRROR_ANNOTATION};
+use drydock_drain::busy::{self, DoNotEvict};
+use drydock_drain::pods::{self, CordonBypass, MIRROR_ANNOTATION};
 use drydock_drain::scheduling_gate::DRAIN_ANNOTATION;
-use drydock_drain::surge::{DETACHED_MARK, WORKLOAD_ANNOTATIONS, deletion_cost, is_start_failure};
-use drydock_drain::work::{Work, is_lost, stuck_reason};
+use drydock_drain::surge::{DETACHED_KEY, WORKLOAD_ANNOTATIONS, deletion_cost, is_start_failure};
+use drydock_drain::work::{ContainerActivity, is_lost, stuck_reason};
 use drydock_drain::{balance, karpenter, taints};
 use drydock_machinery::excerpt;
 use drydock_machinery::interceptors::{declares_interceptors, is_misspelled_key};
@@ -317,7 +317,7 @@ pub struct PodStatus {
     /// Why a container cannot start, such as `ImagePullBackOff`.
     pub stuck_reason: Option<Box<str>>,
     /// What its containers do.
-    pub work: Work,
+    pub work: ContainerActivity,
 }
 
 #[derive(Default, Deserialize)]
@@ -355,7 +355,7 @@ impl From<SentStatus> for PodStatus {
                 .chain(&main)
                 .find_map(|state| stuck_reason(state))
                 .map(|reason| excerpt::cut(reason, MAX_NAME_BYTES).into()),
-            work: Work::of(sent.phase.as_deref(), &init, &main),
+            work: ContainerActivity::of(sent.phase.as_deref(), &init, &main),
             phase: sent.phase,
             start_time: sent.start_time,
             conditions: sent.conditions,
@@ -517,25 +517,28 @@ impl Pod {
 
     /// Why its controller may create it again on its node, although that is unschedulable.
     #[must_use]
-    pub fn comes_back(&self) -> Option<ComesBack> {
-        pods::comes_back(&self.metadata, &self.spec.tolerations, self.is_placed_by_creator)
+    pub fn comes_back(&self) -> Option<CordonBypass> {
+        pods::cordon_bypass(&self.metadata, &self.spec.tolerations, self.is_placed_by_creator)
     }
 
     /// The pod's do-not-evict annotation, if the pod is at work and its `restartPolicy` lets it finish.
     #[must_use]
-    pub fn busy(&self) -> Option<Busy> {
+    pub fn busy(&self) -> Option<DoNotEvict> {
         if self.spec.can_finish { self.mark() } else { None }
     }
 
     /// The pod's do-not-evict annotation, if the pod is at work, whatever its `restartPolicy` is.
     #[must_use]
-    pub fn mark(&self) -> Option<Busy> {
-        self.mark_by(Busy::of)
+    pub fn mark(&self) -> Option<DoNotEvict> {
+        self.mark_by(DoNotEvict::of)
     }
 
     /// As [`Self::mark`], but only for the annotations that `read` recognizes.
     #[must_use]
-    pub fn mark_by(&self, read: fn(&ObjectMeta, Option<jiff::Timestamp>) -> Option<Busy>) -> Option<Busy> {
+    pub fn mark_by(
+        &self,
+        read: fn(&ObjectMeta, Option<jiff::Timestamp>) -> Option<DoNotEvict>,
+    ) -> Option<DoNotEvict> {
         if self.is_terminal() {
             return None;
         }
@@ -579,13 +582,18 @@ impl Pod {
 fn is_read(key: &str) -> bool {
     [MIRROR_ANNOTATION, REQUEST_EVICT_ONLY, EVICTION_IN_PROGRESS].contains(&key)
         || [
-            DETACHED_MARK,
+            DETACHED_KEY,
             deletion_cost::COST,
             deletion_cost::FORMER_COST,
             deletion_cost::SURPLUS_UNTIL,
         ]
         .contains(&key)
-        || [busy::DO_NOT_DISRUPT, busy::SAFE_TO_EVICT, karpenter::MARK_RECORD].contains(&key)
+        || [
+            busy::DO_NOT_DISRUPT,
+            busy::SAFE_TO_EVICT,
+            karpenter::RECORD_ANNOTATION,
+        ]
+        .contains(&key)
         || WORKLOAD_ANNOTATIONS.contains(&key)
         || key == balance::OWN_COST
         || [

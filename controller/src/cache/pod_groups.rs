@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::sync::Mutex;
 
-use drydock_drain::groups::{VERSIONS, goes_together};
+use drydock_drain::groups::{VERSIONS, is_disrupted_together};
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::{Api, Client};
 
@@ -109,7 +109,7 @@ async fn get(host: &Client, (namespace, name): &ObjectKey) -> Result<Disruption,
             ApiResource::from_gvk(&GroupVersionKind::gvk("scheduling.k8s.io", version, "PodGroup"));
         let groups: Api<DynamicObject> = Api::namespaced_with(host.clone(), namespace, &resource);
         match call(groups.get(name)).await {
-            Ok(group) if group.data.get("spec").is_some_and(goes_together) => {
+            Ok(group) if group.data.get("spec").is_some_and(is_disrupted_together) => {
                 return Ok(Disruption::Together);
             }
             Ok(_) => break,

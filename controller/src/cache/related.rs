@@ -8,7 +8,7 @@ use std::sync::Arc;
 use drydock_client::evictionhook::{EvictionHook, NAME_LABEL};
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::DRAIN_TAINT;
-use drydock_drain::hooks::{self, Ranking, slots, target};
+use drydock_drain::hooks::{self, EvictionRanking, slots, target};
 use drydock_drain::node_drain::is_being_drained;
 use drydock_drain::surge::controller_of;
 use drydock_machinery::node_conditions::{self, DRAINED};
@@ -138,10 +138,10 @@ impl Indexed for EvictionHook {
             add(Term::Pod(&slot.uid));
             add(Term::Owner(&slot.owner_uid));
         }
-        if Ranking::includes(self) {
+        if EvictionRanking::includes(self) {
             add(RANKS);
         }
-        if hooks::acts(&self.spec) && !slots(self).is_empty() {
+        if hooks::calls_or_runs_job(&self.spec) && !slots(self).is_empty() {
             add(HANDS_OVER);
         }
     }

@@ -11,7 +11,7 @@ use drydock_client::evictionrequest::{
     EvictionRequestSpec, EvictionRequestStatus, INSTIGATORS_FINALIZER, NODE_MAINTENANCE_REQUESTER,
     PREEMPTION_REQUESTER, RESTORED_ANNOTATION, Requester, TAINT_REQUESTER,
 };
-use drydock_drain::node_drain::terms::GAVE_UP_ANNOTATION;
+use drydock_drain::node_drain::deadlines::GAVE_UP_ANNOTATION;
 use drydock_drain::preemption::PREEMPTION_ANNOTATION;
 use drydock_drain::request_labels;
 use drydock_drain::taints::TAINT_ANNOTATION;

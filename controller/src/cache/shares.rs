@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::evictionhook::EvictionHook;
-use drydock_drain::hooks::Evaluation;
+use drydock_drain::hooks::HookEvaluation;
 use drydock_drain::wait_hooks;
 use drydock_machinery::interceptors::hook::{Conditions, InvalidHook};
 use kube::ResourceExt as _;
@@ -126,14 +126,14 @@ impl Shares {
         namespace: &str,
         expressions: Option<Expressions>,
         pod: Value,
-    ) -> Option<Evaluation> {
+    ) -> Option<HookEvaluation> {
         let payer = namespace.to_owned();
         let evaluate = move |shares: &Self| {
             let expressions = expressions?;
-            Some(shares.charged(&payer, &expressions, || Evaluation::of(&expressions, &pod)))
+            Some(shares.charged(&payer, &expressions, || HookEvaluation::of(&expressions, &pod)))
         };
         let evaluated = self.on_thread(namespace, evaluate).await.flatten();
-        evaluated.unwrap_or_else(|| Some(Evaluation::Error("it panicked".to_owned())))
+        evaluated.unwrap_or_else(|| Some(HookEvaluation::Error("it panicked".to_owned())))
     }
 
     /// Whether `spec.when` is true for a complete pod. `None` if the namespace is throttled, or the evaluation panicked.
@@ -297,13 +297,13 @@ mod tests {
         let thread = shares.with("greedy", |share| Arc::clone(&share.thread));
         let held = thread.lock().await;
         let other = shares.evaluate("other", cheap.clone(), pod.clone()).await;
-        assert_eq!(other, Some(Evaluation::Applies));
+        assert_eq!(other, Some(HookEvaluation::Applies));
         drop(held);
 
         let reconcile = async {
             assert_eq!(
                 shares.evaluate("greedy", cheap, pod).await,
-                Some(Evaluation::Applies)
+                Some(HookEvaluation::Applies)
             );
             Outcome::Retry
         };

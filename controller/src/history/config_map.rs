@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drydock_drain::history::{CONFIG_MAP, History, Unreadable};
+use drydock_drain::history::{CONFIG_MAP, History, UnreadableHistory};
 use k8s_openapi::api::core::v1::{ConfigMap, ObjectReference};
 use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
 use kube::{Api, Client};
@@ -21,7 +21,7 @@ pub(super) enum Error {
     )]
     Missing,
     #[error("the ConfigMap is left as it is, since {0}")]
-    Later(Unreadable),
+    Later(UnreadableHistory),
 }
 
 pub(super) struct Stored {
@@ -62,13 +62,13 @@ impl Stored {
     }
 
     /// Reads the history. The inner error means that the content is empty or corrupt, which the next write may repair.
-    pub(super) async fn read(&mut self) -> Result<Result<History, Unreadable>, Error> {
+    pub(super) async fn read(&mut self) -> Result<Result<History, UnreadableHistory>, Error> {
         let found = match call(self.api.get_opt(CONFIG_MAP)).await? {
             Some(found) => found,
             None => self.create().await?,
         };
         match History::from_data(found.data.as_ref()) {
-            Err(later @ Unreadable::Later(_)) => Err(Error::Later(later)),
+            Err(later @ UnreadableHistory::NewerVersion(_)) => Err(Error::Later(later)),
             read => {
                 self.reference = Some(object_reference(&found));
                 self.version = found.metadata.resource_version;

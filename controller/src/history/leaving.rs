@@ -6,7 +6,9 @@ use std::time::Duration;
 use drydock_client::evictionhook::{self, EvictionHook};
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest};
 use drydock_client::noderollout::NAME_LABEL;
-use drydock_drain::history::{self, Account, Departure, Hook, Impact, Outcome, Site, Workload};
+use drydock_drain::history::{
+    self, DrainedNode, HookResult, Outcome, PodDeparture, PodOutcome, WorkloadImpact, WorkloadRef,
+};
 use drydock_drain::node_drain::drainers::UNKNOWN;
 use drydock_drain::node_drain::{drainer_of, is_being_drained};
 use drydock_drain::pods::is_application_interceptor;
@@ -50,7 +52,7 @@ pub(super) fn serves_only_its_node(pod: &Pod) -> bool {
 }
 
 /// Describes the node's drain; `None` if the node is not being drained.
-pub(super) fn site(stores: &Stores, node: &Node) -> Option<Site> {
+pub(super) fn site(stores: &Stores, node: &Node) -> Option<DrainedNode> {
     let rollout_of = |name: &str| {
         stores
             .maintenances
@@ -59,7 +61,7 @@ pub(super) fn site(stores: &Stores, node: &Node) -> Option<Site> {
             .get(NAME_LABEL)
             .cloned()
     };
-    Site::of(node, rollout_of)
+    DrainedNode::of(node, rollout_of)
 }
 
 /// The pod's request, unless it was canceled.
@@ -106,7 +108,7 @@ pub(super) struct Leaving {
     pub(super) is_listed: bool,
     pub(super) is_preempted: bool,
     pub(super) was_server_unavailable: bool,
-    pub(super) impact: Impact,
+    pub(super) impact: WorkloadImpact,
 }
 
 impl Leaving {
@@ -125,7 +127,7 @@ impl Leaving {
         replicas: &Replicas,
         marked: Option<&Arc<Node>>,
         is_alone: bool,
-    ) -> Option<Departure> {
+    ) -> Option<PodDeparture> {
         let node = self.node.as_ref().filter(|node| is_being_drained(node));
         let node = node.or(marked).filter(|_| !self.stays)?;
         let site = site(stores, node)?;
@@ -138,17 +140,17 @@ impl Leaving {
         }
         let has_wait = || self.hooks(stores).any(|hook| hook.spec.wait.is_some());
         let is_task = !is_replica(&self.pod);
-        Some(Departure {
+        Some(PodDeparture {
             at: self.at,
             revision: self.revision,
-            site,
+            drained_node: site,
             requested: self
                 .request
                 .as_ref()
                 .and_then(|one| Some(one.creation_timestamp()?.0)),
             pod: self.pod.name().to_owned(),
-            workload: Workload::of(&self.pod.metadata),
-            regarding: Workload::reference(&self.pod.metadata),
+            workload: WorkloadRef::of(&self.pod.metadata),
+            regarding: WorkloadRef::reference(&self.pod.metadata),
             is_task,
             has_operator: replicas.has_operator(&self.pod),
             has_finished: self.has_finished,
@@ -160,8 +162,8 @@ impl Leaving {
             was_running: !self.pod.is_pending()
                 && (!self.is_listed || !is_task || self.is_evicted || self.was_stopped),
             impact: self.impact,
-            account: if self.has_finished {
-                Account::default()
+            outcome: if self.has_finished {
+                PodOutcome::default()
             } else if self.is_listed {
                 // The request shows its present state, not what had been done when the pod left.
                 self.pass.unwrap_or_default().into()
@@ -181,14 +183,18 @@ impl Leaving {
         })
     }
 
-    fn account(&self, stores: &Stores, replicas: &Replicas) -> Account {
+    fn account(&self, stores: &Stores, replicas: &Replicas) -> PodOutcome {
         let requested = self.request.as_ref();
         let requested = requested.map(|one| stores.outcomes.of_request(one, Some(&self.pod), self.at));
         let has_hook = || self.hooks(stores).next().is_some();
         let Some(mut account) = requested else {
             let has_hook = has_hook();
-            return Account {
-                hook: if has_hook { Hook::NotRun } else { Hook::None },
+            return PodOutcome {
+                hook: if has_hook {
+                    HookResult::NotRun
+                } else {
+                    HookResult::None
+                },
                 ..self.unrequested(stores, replicas, has_hook).into()
             };
         };
@@ -203,8 +209,8 @@ impl Leaving {
                 .unwrap_or(Outcome::Unknown);
         }
         // A request that has hit its deadline may have ended before it listed any interceptor.
-        if account.outcome == Outcome::Deadline && account.hook == Hook::None && has_hook() {
-            account.hook = Hook::NotRun;
+        if account.outcome == Outcome::Deadline && account.hook == HookResult::None && has_hook() {
+            account.hook = HookResult::NotRun;
         }
         account
     }

@@ -4,7 +4,9 @@ use std::cell::OnceCell;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use drydock_drain::history::{Census, Loss, Outcome, Site, Suspect, Workload};
+use drydock_drain::history::{
+    AffectedWorkload, AvailabilityTracker, DrainedNode, IndirectLoss, Outcome, WorkloadRef,
+};
 use jiff::{SignedDuration, Timestamp};
 
 use super::leaving::{Leaving, has_begun_hand_over, is_own, is_replica, site};
@@ -33,16 +35,16 @@ struct Placement {
 /// The state of the cluster for the losses of one tick.
 pub(super) struct Surroundings<'a> {
     pub(super) stores: &'a Stores,
-    pub(super) census: &'a Census,
+    pub(super) census: &'a AvailabilityTracker,
     pub(super) marks: &'a Marks,
     /// Drydock's namespace, and the drained node that one of its pods has left last.
-    pub(super) own: (&'a str, Option<&'a (Site, Timestamp)>),
+    pub(super) own: (&'a str, Option<&'a (DrainedNode, Timestamp)>),
     pub(super) now: Timestamp,
 }
 
 impl Surroundings<'_> {
     /// Returns a function that describes a pod's loss. It scans all pods lazily and at most once, since most ticks need no scan.
-    pub(super) fn losses(&self) -> impl Fn(&Leaving) -> Option<Loss> {
+    pub(super) fn losses(&self) -> impl Fn(&Leaving) -> Option<IndirectLoss> {
         let placement = OnceCell::new();
         move |leaving| self.loss(leaving, || placement.get_or_init(|| self.placement()))
     }
@@ -52,7 +54,7 @@ impl Surroundings<'_> {
         for pod in self.stores.pods.all() {
             let node = pod.spec.node_name.as_ref();
             if let Some(node) = node.filter(|name| self.marks.contains(name) && !pod.is_terminal()) {
-                let id = Workload::of(&pod.metadata).id();
+                let id = WorkloadRef::of(&pod.metadata).id();
                 placement.drained.entry(id).or_default().insert(node.clone());
             }
             let is_new = pod
@@ -71,7 +73,7 @@ impl Surroundings<'_> {
         placement
     }
 
-    fn loss<'p>(&self, leaving: &Leaving, placement: impl Fn() -> &'p Placement) -> Option<Loss> {
+    fn loss<'p>(&self, leaving: &Leaving, placement: impl Fn() -> &'p Placement) -> Option<IndirectLoss> {
         let (pod, impact) = (&leaving.pod, leaving.impact);
         let is_preempted = leaving.is_preempted && !leaving.stays && !pod.is_pending();
         if leaving.has_finished || leaving.is_listed || (impact.down_since.is_none() && !is_preempted) {
@@ -79,7 +81,7 @@ impl Surroundings<'_> {
         }
         let name = pod.spec.node_name.clone()?;
         let suspect = |pod: &Pod| {
-            let workload = Workload::of(&pod.metadata);
+            let workload = WorkloadRef::of(&pod.metadata);
             let nodes = (!self.marks.is_empty()).then(|| placement().drained.get(&workload.id()));
             // The pod itself may be gone by now.
             let mut nodes = pod
@@ -92,8 +94,8 @@ impl Surroundings<'_> {
             let left =
                 left.filter(|(_, at)| is_own(pod, namespace) && self.now.duration_since(*at) < OWN_MOVE);
             let site = node.and_then(|node| site(self.stores, node));
-            Suspect {
-                site: site.or_else(|| Some(left?.0.clone())),
+            AffectedWorkload {
+                drained_node: site.or_else(|| Some(left?.0.clone())),
                 unstable_since: if is_replica(pod) && !is_own(pod, namespace) {
                     self.census.of(&workload).unstable_since
                 } else {
@@ -119,11 +121,11 @@ impl Surroundings<'_> {
             .nodes
             .get("", &name)
             .is_none_or(|node| !is_ready(&node));
-        Some(Loss {
+        Some(IndirectLoss {
             at: leaving.at,
             revision: leaving.revision,
             pod: pod.name().to_owned(),
-            victim: Suspect {
+            victim: AffectedWorkload {
                 unstable_since: if is_replica(pod) {
                     impact.unstable_since
                 } else {
@@ -131,7 +133,7 @@ impl Surroundings<'_> {
                 },
                 ..suspect(pod)
             },
-            regarding: Workload::reference(&pod.metadata),
+            regarding: WorkloadRef::reference(&pod.metadata),
             is_task: !is_replica(pod),
             impact,
             outcome: match () {

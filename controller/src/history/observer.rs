@@ -5,7 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::history::{Census, Member, Observation, Occupancy, Occupant, Progress, Site, Workload};
+use drydock_drain::history::{
+    AvailabilityTracker, DrainedNode, LivePod, NodeDrainProgress, NodeOccupancy, PodObservation, PodOnNode,
+    WorkloadRef,
+};
 use drydock_drain::node_drain::is_being_drained;
 use drydock_drain::preemption::Preemption;
 use jiff::{SignedDuration, Timestamp};
@@ -41,15 +44,15 @@ pub(super) const CAPACITY: usize = 8192;
 /// What a replica has seen.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
-    pub(super) census: Census,
-    pub(super) occupancy: Occupancy,
+    pub(super) census: AvailabilityTracker,
+    pub(super) occupancy: NodeOccupancy,
     marks: Marks,
     /// The last drained node that one of Drydock's own pods has left.
-    own_departure: Option<(Site, Timestamp)>,
+    own_departure: Option<(DrainedNode, Timestamp)>,
     /// The pods that have left or stopped serving, on any node. Each waits here for [`LAG`] before it becomes an observation.
     leaving: VecDeque<Leaving>,
     /// The observations that the recorder has not taken yet.
-    pub(super) observations: VecDeque<Observation>,
+    pub(super) observations: VecDeque<PodObservation>,
     /// Since when the observations are complete; `None` while pods or nodes are not watched.
     pub(super) complete_since: Option<Timestamp>,
     /// Until when the observations are complete.
@@ -92,9 +95,9 @@ impl Seen {
         pods.retain(|pod| {
             !pod.is_terminating() && pod.ready_since().is_some_and(|at| at <= self.complete_until)
         });
-        let served: HashSet<_> = pods.iter().map(|pod| Workload::of(&pod.metadata)).collect();
+        let served: HashSet<_> = pods.iter().map(|pod| WorkloadRef::of(&pod.metadata)).collect();
         for Leaving { pod, impact, .. } in self.leaving.iter_mut().filter(|one| one.is_listed) {
-            let workload = Workload::of(&pod.metadata);
+            let workload = WorkloadRef::of(&pod.metadata);
             impact.down_since.take_if(|_| self.census.of(&workload).ready > 0);
             impact.is_served = served.contains(&workload);
         }
@@ -271,30 +274,35 @@ impl Observer {
         }
     }
 
-    fn member<'a>(&self, pod: Option<&'a Arc<Pod>>) -> Option<Member<'a>> {
+    fn member<'a>(&self, pod: Option<&'a Arc<Pod>>) -> Option<LivePod<'a>> {
         let pod = pod.filter(|pod| !pod.is_terminating() && !pod.is_terminal())?;
-        (is_recorded(pod, &self.namespace) && !serves_only_its_node(pod)).then(|| Member {
+        (is_recorded(pod, &self.namespace) && !serves_only_its_node(pod)).then(|| LivePod {
             metadata: &pod.metadata,
             is_replica: is_replica(pod),
             ready_since: pod.ready_since(),
         })
     }
 
-    fn occupant<'a>(&self, pod: Option<&'a Arc<Pod>>) -> Option<Occupant<'a>> {
+    fn occupant<'a>(&self, pod: Option<&'a Arc<Pod>>) -> Option<PodOnNode<'a>> {
         let pod = pod.filter(|pod| !pod.is_terminal() && is_recorded(pod, &self.namespace))?;
-        Some(Occupant {
+        Some(PodOnNode {
             node: pod.spec.node_name.as_deref()?,
             is_terminating: pod.is_terminating(),
         })
     }
 
     /// The state of the nodes that are being drained.
-    pub(super) fn progress(&self, now: Timestamp) -> Vec<Progress> {
+    pub(super) fn progress(&self, now: Timestamp) -> Vec<NodeDrainProgress> {
         let stores = &self.context.stores;
         let marked: Vec<_> = self.seen().marks.current().cloned().collect();
-        let of = |node: &Arc<Node>| Some((node.name_any(), Progress::new(site(stores, node)?, node, now)));
+        let of = |node: &Arc<Node>| {
+            Some((
+                node.name_any(),
+                NodeDrainProgress::new(site(stores, node)?, node, now),
+            ))
+        };
         let mut nodes: BTreeMap<_, _> = marked.iter().filter_map(of).collect();
-        if !nodes.values().any(Progress::needs_requests) {
+        if !nodes.values().any(NodeDrainProgress::needs_requests) {
             return nodes.into_values().collect();
         }
         for request in stores.requests.all().iter().filter(|one| !one.is_finished()) {
@@ -406,9 +414,9 @@ impl Observer {
             }
             let is_alone = removals.get(&leaving.pod.spec.node_name) == Some(&1);
             let departure = leaving.departure(stores, &self.replicas, marked, is_alone);
-            let departure = departure.map(Observation::Departure);
+            let departure = departure.map(PodObservation::Departure);
             seen.observations
-                .extend(departure.or_else(|| loss(&leaving).map(Observation::Loss)));
+                .extend(departure.or_else(|| loss(&leaving).map(PodObservation::Loss)));
         }
         drop(loss);
         seen.marks.dismiss(dismissed);
@@ -439,7 +447,7 @@ impl Observer {
         seen.marks.expire(now);
         seen.occupancy.expire(now);
         self.interpret(&mut seen, until, now);
-        while let Some(oldest) = seen.observations.front().map(Observation::at)
+        while let Some(oldest) = seen.observations.front().map(PodObservation::at)
             && (seen.observations.len() > CAPACITY
                 || now.duration_since(oldest.max(seen.troubled_at)) > MEMORY)
         {

@@ -1,6 +1,6 @@
 //! Reads a workload's scale from kube-apiserver. The reads may fail: pods and nodes are enough for the history.
 
-use drydock_drain::history::{Wanted, Workload};
+use drydock_drain::history::{WantsReplicas, WorkloadRef};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::autoscaling::v1::Scale;
 use kube::{Api, Client};
@@ -9,10 +9,10 @@ use crate::cache::stores::Stores;
 use crate::runtime::api::{Error, call};
 
 /// `None` for a kind whose scale the controller may not read.
-async fn scale(host: &Client, workload: &Workload) -> Option<Result<Scale, Error>> {
+async fn scale(host: &Client, workload: &WorkloadRef) -> Option<Result<Scale, Error>> {
     let (
         host,
-        Workload {
+        WorkloadRef {
             namespace,
             kind,
             name,
@@ -31,21 +31,21 @@ async fn scale(host: &Client, workload: &Workload) -> Option<Result<Scale, Error
 }
 
 /// Whether the workload should still have pods, judged by its namespace and its desired replicas.
-pub(super) async fn wanted(host: &Client, stores: &Stores, workload: &Workload) -> Wanted {
+pub(super) async fn wanted(host: &Client, stores: &Stores, workload: &WorkloadRef) -> WantsReplicas {
     let namespace = stores.namespaces.get("", &workload.namespace);
     let is_deleted = namespace.is_none_or(|one| one.metadata.deletion_timestamp.is_some());
     if is_deleted && stores.namespaces.is_synced() {
-        return Wanted::No;
+        return WantsReplicas::No;
     }
     match scale(host, workload).await {
-        Some(Ok(scale)) if scale.spec.as_ref().and_then(|spec| spec.replicas) > Some(0) => Wanted::Yes,
-        Some(Ok(_)) => Wanted::No,
-        Some(Err(error)) if error.is_not_found() => Wanted::No,
-        Some(Err(_)) | None => Wanted::Unknown,
+        Some(Ok(scale)) if scale.spec.as_ref().and_then(|spec| spec.replicas) > Some(0) => WantsReplicas::Yes,
+        Some(Ok(_)) => WantsReplicas::No,
+        Some(Err(error)) if error.is_not_found() => WantsReplicas::No,
+        Some(Err(_)) | None => WantsReplicas::Unknown,
     }
 }
 
 /// The workload's UID, without which `kubectl describe` does not show an Event.
-pub(super) async fn uid(host: &Client, workload: &Workload) -> Option<String> {
+pub(super) async fn uid(host: &Client, workload: &WorkloadRef) -> Option<String> {
     scale(host, workload).await?.ok()?.metadata.uid
 }

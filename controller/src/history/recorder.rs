@@ -3,7 +3,8 @@
 use std::collections::{HashMap, HashSet};
 
 use drydock_drain::history::{
-    HEARTBEAT, History, Holds, Notice, Observation, Unreadable, WATERMARK_ANNOTATION, Watermark, Workload,
+    DrainerStopDetector, HEARTBEAT, HarmEvent, History, PodObservation, UnreadableHistory,
+    WATERMARK_ANNOTATION, Watermark, WorkloadRef,
 };
 use futures_util::future::join_all;
 use jiff::{SignedDuration, Timestamp};
@@ -47,15 +48,15 @@ pub(super) struct Recorder<'a> {
     is_continued: bool,
     has_changed: bool,
     /// The observations that were taken from the observer and are not written yet. They go back to the observer when the term ends.
-    unsaved: Vec<Observation>,
+    unsaved: Vec<PodObservation>,
     /// Since when `unsaved` is complete.
     unsaved_since: Timestamp,
     /// When the last write was tried, and how long the next must wait.
     written: (Timestamp, SignedDuration),
     /// When the `ConfigMap` was last checked for the changes of others.
     checked: Timestamp,
-    asked: HashMap<Workload, Timestamp>,
-    holds: Holds,
+    asked: HashMap<WorkloadRef, Timestamp>,
+    holds: DrainerStopDetector,
     /// This replica's identity in the Lease, and the Lease's annotations.
     lease: (String, watch::Sender<Annotations>),
     /// The last error, which is logged once.
@@ -82,7 +83,7 @@ impl<'a> Recorder<'a> {
             written: Default::default(),
             checked: Timestamp::default(),
             asked: HashMap::new(),
-            holds: Holds::default(),
+            holds: DrainerStopDetector::default(),
             lease: Default::default(),
             failure: None,
         }
@@ -144,7 +145,7 @@ impl<'a> Recorder<'a> {
                         .observations
                         .retain(|one| !self.history.contains(one));
                 }
-                Err(Unreadable::Empty) => {}
+                Err(UnreadableHistory::Empty) => {}
                 Err(error) => {
                     tracing::warn!(%error, "the history begins anew");
                     self.history.replaces_corrupted = true;
@@ -179,7 +180,7 @@ impl<'a> Recorder<'a> {
     }
 
     /// Records what the observer has seen. Returns the workloads that are down and have no pod.
-    fn collect(&mut self) -> Vec<Workload> {
+    fn collect(&mut self) -> Vec<WorkloadRef> {
         let now = self.now();
         let nodes = self.observer.progress(now);
         let mut seen = self.observer.seen();
@@ -203,7 +204,7 @@ impl<'a> Recorder<'a> {
             .history
             .revision
             .max(seen.take_listed_revision().unwrap_or_default());
-        self.has_changed |= self.history.survey(&nodes, &seen.occupancy, now);
+        self.has_changed |= self.history.update_drains(&nodes, &seen.occupancy, now);
         for (site, stop) in self.holds.observe(&nodes, &seen.occupancy, now) {
             if self.history.add_stop(&site, &stop, now) {
                 let warning = EventContent::warning(
@@ -218,13 +219,13 @@ impl<'a> Recorder<'a> {
                 (self.has_changed, self.unsaved_since) = (true, now);
             }
         }
-        let (has_changed, empty) = self.history.settle(&seen.census);
+        let (has_changed, empty) = self.history.end_recovered_outages(&seen.census);
         self.has_changed |= has_changed;
         empty
     }
 
     /// Checks whether workloads without pods should still have any, beginning with those that were checked least recently.
-    async fn inquire(&mut self, mut empty: Vec<Workload>) {
+    async fn inquire(&mut self, mut empty: Vec<WorkloadRef>) {
         let (now, stores, host) = (self.now(), &self.observer.context.stores, self.host);
         let current: HashSet<_> = empty.iter().collect();
         self.asked.retain(|workload, _| current.contains(workload));
@@ -242,16 +243,16 @@ impl<'a> Recorder<'a> {
         )
         .await;
         for (workload, wanted) in empty.into_iter().zip(answers) {
-            self.has_changed |= self.history.resolve(&workload, wanted, now);
+            self.has_changed |= self.history.record_wants_replicas(&workload, wanted, now);
             self.asked.insert(workload, now);
         }
     }
 
     async fn announce(&mut self) {
-        let notices = self.history.notices(CALLS_PER_TICK);
+        let notices = self.history.take_due_events(CALLS_PER_TICK);
         self.has_changed |= !notices.is_empty();
         let (host, events) = (self.host, &self.observer.context.events);
-        let publish = |mut notice: Notice| async move {
+        let publish = |mut notice: HarmEvent| async move {
             if notice.regarding.uid.is_none() {
                 notice.regarding.uid = owners::uid(host, &notice.workload).await;
             }
@@ -268,11 +269,11 @@ impl<'a> Recorder<'a> {
         let (now, context) = (self.now(), &self.observer.context);
         let (stores, inventory) = (&context.stores, &mut self.history.inventory);
         if stores.hooks.failure().is_some() || stores.interceptors.failure().is_some() {
-            self.has_changed |= inventory.suspend();
+            self.has_changed |= inventory.record_outage();
             return;
         }
         let mut seen = self.observer.seen();
-        let is_due = inventory.is_suspended() || seen.have_hooks_changed;
+        let is_due = inventory.is_comparison_due() || seen.have_hooks_changed;
         let Some(present) = is_due.then(|| self.observer.hook_names()).flatten() else {
             return;
         };
@@ -282,7 +283,7 @@ impl<'a> Recorder<'a> {
             let is_gone = |(namespace, _)| stores.namespaces.get("", namespace).is_none();
             deleted.contains(name) || name.split_once('/').is_some_and(is_gone)
         };
-        let (was_suspended, before) = (inventory.is_suspended(), inventory.loss.clone());
+        let (was_suspended, before) = (inventory.is_comparison_due(), inventory.loss.clone());
         let is_lost = inventory.compare(&present, is_deleted, now);
         self.has_changed |= was_suspended || before != inventory.loss;
         if let Some(loss) = inventory.loss.as_ref().filter(|_| is_lost) {

@@ -6,7 +6,7 @@ mod skipped_surge;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drydock_drain::history::{Effect, History, Outcome, Watermark};
+use drydock_drain::history::{History, Outcome, Watermark, WorkloadEffect};
 use drydock_machinery::clock::ManualClock;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use kube::runtime::watcher::Event;
@@ -140,7 +140,13 @@ impl World {
         let seconds =
             |harm: &drydock_drain::history::Harm| Some(harm.until?.duration_since(harm.since).as_secs());
         harms
-            .map(|harm| (harm.workload.name.clone(), seconds(&harm), harm.account.outcome))
+            .map(|harm| {
+                (
+                    harm.workload.name.clone(),
+                    seconds(&harm),
+                    harm.pod_outcome.outcome,
+                )
+            })
             .collect()
     }
 }
@@ -626,8 +632,8 @@ async fn a_pod_that_fails_counts_only_while_its_node_is_drained() {
 #[tokio::test]
 async fn a_pod_that_can_finish_is_a_task_unless_it_is_probed() {
     for (containers, expected) in [
-        (json!([{}, {"readinessProbe": {}}]), Effect::Interrupted),
-        (json!([{"readinessProbe": {}}]), Effect::Down),
+        (json!([{}, {"readinessProbe": {}}]), WorkloadEffect::Interrupted),
+        (json!([{"readinessProbe": {}}]), WorkloadEffect::Down),
     ] {
         let mut world = World::new(&Value::Null);
         let (observer, clients) = (world.start(&[]), world.clients.clone());

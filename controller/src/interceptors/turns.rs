@@ -7,7 +7,7 @@ use std::time::Duration;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::interceptor::{BoxError, Clock, Feed, Turn};
 use drydock_client::reason::Reason;
-use drydock_drain::node_drain::terms::{self, GAVE_UP_ANNOTATION};
+use drydock_drain::node_drain::deadlines::{self, GAVE_UP_ANNOTATION};
 use jiff::{SignedDuration, Timestamp};
 use kube::{Api, ResourceExt};
 use serde_json::json;
@@ -108,7 +108,7 @@ pub fn pod_of(stores: &Stores, turn: &Turn) -> Option<Arc<Pod>> {
 /// the bridge's caller retries.
 pub async fn give_up(context: &Context, turn: &Turn) {
     let request = turn.request();
-    let names = terms::with_give_up(terms::gave_up(&request), &turn.interceptor());
+    let names = deadlines::with_give_up(deadlines::gave_up(&request), &turn.interceptor());
     let patch =
         json!({"metadata": {"uid": request.metadata.uid, "annotations": {GAVE_UP_ANNOTATION: names}}});
     let requests = Api::<EvictionRequest>::namespaced(context.clients.drydock.clone(), turn.namespace());

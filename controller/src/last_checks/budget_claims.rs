@@ -9,7 +9,7 @@ use std::collections::{HashMap, HashSet};
 use drydock_client::evictionhook::Phase;
 use drydock_drain::budgets;
 use drydock_drain::hooks::slots;
-use drydock_drain::node_drain::terms::delays_eviction;
+use drydock_drain::node_drain::deadlines::delays_eviction;
 use jiff::Timestamp;
 
 use super::caller::is_abandoned;

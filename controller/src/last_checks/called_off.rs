@@ -2,9 +2,9 @@
 
 use drydock_client::evictionhook::{Phase, hook_name};
 use drydock_client::evictionrequest::{EvictionRequest, HPA_INTERCEPTOR};
-use drydock_drain::hooks::{acts, slots};
+use drydock_drain::hooks::{calls_or_runs_job, slots};
 use drydock_drain::node_drain::drainers::CLUSTER_AUTOSCALER;
-use drydock_drain::node_drain::{self, terms};
+use drydock_drain::node_drain::{self, deadlines};
 use drydock_drain::pods::is_application_interceptor;
 use drydock_drain::surge::Detachment;
 use jiff::Timestamp;
@@ -37,7 +37,7 @@ pub fn is_called_off(
     let is_lost = || has_lost_replacement(stores, request, pod, Timestamp::MAX);
     let goes_on = || {
         drainer == CLUSTER_AUTOSCALER.name
-            && terms::gave_up(request).is_none()
+            && deadlines::gave_up(request).is_none()
             && has_begun(stores, request, pod)
             && (hand_over.has_taken_effect() || !is_lost())
     };
@@ -48,7 +48,7 @@ fn has_begun(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
     let hooks = stores.hooks_holding(pod);
     let mut slots = hooks
         .iter()
-        .filter(|hook| acts(&hook.spec))
+        .filter(|hook| calls_or_runs_job(&hook.spec))
         .flat_map(|hook| slots(hook));
     let mut reports = request.status.iter().flat_map(|status| &status.interceptors);
     // For these interceptors, only a heartbeat shows that they have begun.

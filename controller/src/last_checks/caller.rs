@@ -10,7 +10,7 @@
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{BLOCKED, DEPLOYMENT_INTERCEPTOR, EvictionRequest, InterceptorStatus};
 use drydock_client::reason::Reason;
-use drydock_drain::node_drain::terms::{self, Terms};
+use drydock_drain::node_drain::deadlines::{self, DrainDeadlines};
 use drydock_drain::node_drain::{self, Attempts, PAUSE};
 use drydock_drain::pods::is_application_interceptor;
 use drydock_drain::surge::Detachment;
@@ -23,14 +23,14 @@ use crate::cache::stores::Stores;
 /// Whether only the caller's next attempt may evict the pod, so that the controller must not.
 #[must_use]
 pub fn is_left_to_caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
-    terms::is_left_to_caller(request, Detachment::of(&pod.metadata).is_some())
+    deadlines::is_left_to_caller(request, Detachment::of(&pod.metadata).is_some())
         && !is_out_of_service(stores, request, pod)
 }
 
 /// Whether the pod's next interceptor starts only after the caller's next attempt.
 #[must_use]
 pub fn awaits_caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
-    terms::awaits_caller(request) && !is_out_of_service(stores, request, pod)
+    deadlines::awaits_caller(request) && !is_out_of_service(stores, request, pod)
 }
 
 /// Whether a hook may have made the pod unready, so that its eviction must not wait for the caller. The pod would stay down, and
@@ -38,7 +38,7 @@ pub fn awaits_caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> b
 /// to resume instead.
 fn is_out_of_service(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
     let is_called_off = || {
-        let drainer = Terms::of(request)?.drainer?;
+        let drainer = DrainDeadlines::of(request)?.drainer?;
         let node = stores.node_of(pod)?;
         Some(node_drain::is_called_off(&node, &drainer))
     };
@@ -50,7 +50,7 @@ fn is_out_of_service(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> b
 #[must_use]
 pub fn idle_since(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
     let entry = active_entry(request)?;
-    if terms::delays_eviction(&entry.name) {
+    if deadlines::delays_eviction(&entry.name) {
         let completed = entry.completion_time.as_ref()?.0;
         awaits_caller(stores, request, pod).then_some(completed)
     } else {
@@ -76,8 +76,8 @@ fn has_recent_attempt(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
 /// Whether somebody still waits for the pod's eviction. False if the only requester is a drainer that has paused or stopped.
 #[must_use]
 pub fn is_wanted(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> bool {
-    !terms::has_retrying_caller(request)
-        || !terms::is_for_drain(request)
+    !deadlines::has_retrying_caller(request)
+        || !deadlines::is_for_drain(request)
         || has_recent_attempt(stores, pod, now)
 }
 
@@ -97,7 +97,7 @@ pub fn is_in_the_way(stores: &Stores, request: &EvictionRequest, pod: &Pod, now:
     let is_freed = |name: &str| name == DEPLOYMENT_INTERCEPTOR && Detachment::of(&pod.metadata).is_none();
     let order: Vec<_> = order
         .map(|one| one.name.as_str())
-        .filter(|name| terms::delays_eviction(name) && !is_freed(name))
+        .filter(|name| deadlines::delays_eviction(name) && !is_freed(name))
         .collect();
     let hooks = order
         .iter()

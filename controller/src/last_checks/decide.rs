@@ -20,7 +20,7 @@
 use std::fmt;
 
 use drydock_client::reason::Reason;
-use drydock_drain::busy::Busy;
+use drydock_drain::busy::DoNotEvict;
 use drydock_drain::leaves_last::LeavesLast;
 use jiff::{SignedDuration, Timestamp};
 
@@ -78,7 +78,7 @@ pub struct Facts {
     /// A `wait` hook that had completed for the pod but applies again, as when an idle worker takes a new task.
     pub resumed_wait: Option<ResumedWait>,
     /// A do-not-evict annotation or label that was added while the pod was waiting.
-    pub new_mark: Option<Busy>,
+    pub new_mark: Option<DoNotEvict>,
     /// If the pod was surged but is now the last ready replica again: until when it waits for another replacement.
     pub unreplaced_until: Option<Timestamp>,
     /// The interceptor whose resumed wait has timed out. Set only if the bridge's caller must confirm a failure by retrying its
@@ -163,7 +163,7 @@ pub enum Cause {
     /// The pod has taken on new work, so a `wait` hook applies again.
     ResumedWait(ResumedWait),
     /// The pod has a new do-not-evict annotation or label.
-    NewMark(Busy),
+    NewMark(DoNotEvict),
     /// The pod is the last ready replica again, and waits for another replacement until this time.
     LostReplacement(Timestamp),
     /// The resumed wait of this interceptor has timed out. Once the request records that failure, only the next attempt of the
@@ -223,11 +223,11 @@ impl fmt::Display for Cause {
             Self::ResumedWait(ResumedWait { hook, state, .. }) => {
                 write!(f, "The wait of EvictionHook {hook} has begun again. {state}")
             }
-            Self::NewMark(Busy { mark, until, .. }) => {
+            Self::NewMark(DoNotEvict { key, until, .. }) => {
                 let until = until.map(|at| format!(", or until {at:.0}")).unwrap_or_default();
                 write!(
                     f,
-                    "The pod was marked with {mark} while its eviction was in progress. Waiting for the \
+                    "The pod was marked with {key} while its eviction was in progress. Waiting for the \
                      mark's removal{until}."
                 )
             }

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use drydock_client::evictionhook::{Phase, Slot, SlotCause, hook_name};
 use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus, TAINT_REQUESTER};
 use drydock_client::nodeagent::SHUTDOWN_ANNOTATION;
-use drydock_drain::hooks::{self, Ranking, slots};
-use drydock_drain::node_drain::terms::{self, Terms};
+use drydock_drain::hooks::{self, EvictionRanking, slots};
+use drydock_drain::node_drain::deadlines::{self, DrainDeadlines};
 use drydock_drain::taints::{is_limited, noticed_key};
-use drydock_drain::time_limit::{self, TRANSIT};
-use drydock_drain::work::Work;
+use drydock_drain::time_limit::{self, IDLE_INTERCEPTOR_TIME};
+use drydock_drain::work::ContainerActivity;
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 
@@ -45,7 +45,7 @@ pub fn has_unstarted_job(stores: &Stores, pod: &Pod) -> bool {
                     // The Job is deleted, but its pod can be scheduled until the garbage collector has removed it.
                     live.any(|one| one.spec.node_name.is_none())
                 } else {
-                    !live.any(|one| one.status.work == Work::Running)
+                    !live.any(|one| one.status.work == ContainerActivity::Running)
                 }
             })
     })
@@ -64,7 +64,7 @@ pub(super) fn unstarted_job_until(
         .as_ref()
         .filter(|_| has_unstarted_job(stores, pod))?;
     let evictor = status.interceptors.iter().find(|entry| {
-        !terms::delays_eviction(&entry.name) && status.active_interceptors.contains(&entry.name)
+        !deadlines::delays_eviction(&entry.name) && status.active_interceptors.contains(&entry.name)
     });
     let due = match evictor {
         Some(entry) => entry.activation_time.as_ref()?.0,
@@ -104,7 +104,9 @@ impl<'a> HandOver<'a> {
                 progress = progress.max(match slot.hand_over_time {
                     Some(_) if slot.phase == Phase::Evicting => Progress::Done,
                     Some(_) => Progress::Begun,
-                    None if hooks::acts(&hook.spec) && slot.attempt.is_some() => Progress::BegunUnready,
+                    None if hooks::calls_or_runs_job(&hook.spec) && slot.attempt.is_some() => {
+                        Progress::BegunUnready
+                    }
                     None => Progress::NotBegun,
                 });
                 if hook.spec.job.is_some() && slot.hand_over_time.is_some() {
@@ -159,9 +161,9 @@ impl<'a> HandOver<'a> {
 
 /// Which pods of the namespace must be evicted last, according to the namespace's hooks.
 #[must_use]
-pub fn ranking(stores: &Stores, namespace: &str) -> Ranking {
+pub fn ranking(stores: &Stores, namespace: &str) -> EvictionRanking {
     let hooks = stores.ranking_hooks(namespace);
-    Ranking::new(hooks.iter().map(Arc::as_ref), |hook| {
+    EvictionRanking::new(hooks.iter().map(Arc::as_ref), |hook| {
         stores.selectors.of_hook(hook).ok()
     })
 }
@@ -193,15 +195,15 @@ pub fn moves_until(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Tim
         .as_ref()
         .map(|time| time.0)
         .unwrap_or_default();
-    since.checked_add(TRANSIT).unwrap_or(since)
+    since.checked_add(IDLE_INTERCEPTOR_TIME).unwrap_or(since)
 }
 
 /// For a pod that will be killed whatever Drydock does, because its node has a shutdown notice or is shutting down: when half of
 /// the time until the request's deadline has passed. The second half is reserved for the pod's hooks.
 #[must_use]
 pub fn half_time(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
-    let deadline = terms::deadline(request)?;
-    let of_drainer = Terms::of(request).and_then(|terms| terms.notice);
+    let deadline = deadlines::deadline(request)?;
+    let of_drainer = DrainDeadlines::of(request).and_then(|terms| terms.notice);
     let announcements = [
         notice_start(request, pod),
         shutdown_start(stores, pod),
@@ -229,7 +231,7 @@ pub fn hook_time(stores: &Stores, request: &EvictionRequest, deadline: Timestamp
 /// When a surge stops waiting at the latest: at its deadline, or earlier to leave time for the hooks that follow it.
 #[must_use]
 pub fn surge_end(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
-    let deadline = terms::surge_deadline(request)?;
+    let deadline = deadlines::surge_deadline(request)?;
     let mut pending = request
         .status
         .iter()

@@ -7,7 +7,7 @@ use drydock_client::evictionhook::{Phase, hook_name};
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
 use drydock_client::reason::Reason;
 use drydock_drain::hooks::slots;
-use drydock_drain::node_drain::{Attempts, is_being_drained, is_marked_after};
+use drydock_drain::node_drain::{Attempts, is_being_drained, is_cordoned_or_tainted_after};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 
@@ -115,7 +115,7 @@ pub(super) fn is_replacing(peers: &[Arc<Pod>], pod: &Pod, now: Timestamp) -> boo
 pub(crate) fn has_returned(pod: &Pod, node: &Node) -> bool {
     let created = pod.metadata.creation_timestamp.as_ref();
     let created = created.and_then(|time| time.0.checked_add(CORDON_DOUBT).ok());
-    pod.comes_back().is_some() && is_unschedulable(node) && !is_marked_after(node, created)
+    pod.comes_back().is_some() && is_unschedulable(node) && !is_cordoned_or_tainted_after(node, created)
 }
 
 /// Whether somebody is emptying the pod's node. A cordon alone does not say so: an upgrade may cordon a whole pool first.

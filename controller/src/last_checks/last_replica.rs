@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest, HPA_INTERCEPTOR};
-use drydock_drain::ending::Ending;
-use drydock_drain::node_drain::{PAUSE, is_being_drained, terms};
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::node_drain::{PAUSE, deadlines, is_being_drained};
 use drydock_drain::surge::Detachment;
 use jiff::Timestamp;
 
@@ -83,16 +83,18 @@ impl Scope {
 fn is_let_go(stores: &Stores, pod: &Pod) -> bool {
     stores
         .open_request_of(pod)
-        .is_some_and(|request| Ending::of_completed(&request, DEPLOYMENT_INTERCEPTOR).is_some())
+        .is_some_and(|request| InterceptorOutcome::of_completed(&request, DEPLOYMENT_INTERCEPTOR).is_some())
 }
 
 /// The interceptor that has released the pod for eviction because the pod has a replacement, if any.
 pub(crate) fn replaced_by(request: &EvictionRequest, pod: &Pod) -> Option<&'static str> {
-    let ending = |name| Some(Ending::of_completed(request, name)?.0);
-    if ending(DEPLOYMENT_INTERCEPTOR) == Some(Ending::Replaced) && Detachment::of(&pod.metadata).is_some() {
+    let ending = |name| Some(InterceptorOutcome::of_completed(request, name)?.0);
+    if ending(DEPLOYMENT_INTERCEPTOR) == Some(InterceptorOutcome::Replaced)
+        && Detachment::of(&pod.metadata).is_some()
+    {
         return Some(DEPLOYMENT_INTERCEPTOR);
     }
-    (ending(HPA_INTERCEPTOR) == Some(Ending::ExtraPodIsReady)).then_some(HPA_INTERCEPTOR)
+    (ending(HPA_INTERCEPTOR) == Some(InterceptorOutcome::ExtraPodIsReady)).then_some(HPA_INTERCEPTOR)
 }
 
 /// Whether the pod was replaced, but at the time `at` its owner has no other available pod that has not been replaced too.
@@ -116,7 +118,7 @@ pub fn has_become_last(
     replicas: impl FnOnce() -> Option<Vec<Arc<Pod>>>,
     now: Timestamp,
 ) -> bool {
-    let Some((ending, ended)) = Ending::of_completed(request, DEPLOYMENT_INTERCEPTOR) else {
+    let Some((ending, ended)) = InterceptorOutcome::of_completed(request, DEPLOYMENT_INTERCEPTOR) else {
         return false;
     };
     let is_untouched =
@@ -132,13 +134,13 @@ pub fn has_become_last(
     // never leave.
     let has_changed = match ending {
         // A surge never ends this way for the last replica, so the pod was not the last replica then.
-        Ending::NotReplaced => true,
+        InterceptorOutcome::NotReplaced => true,
         // The surge may have been skipped because the pod was unready. It counts as a change if the pod has become ready since.
-        Ending::Skipped => {
-            pod.ready_since() >= Some(ended) && !terms::has_given_up(request, DEPLOYMENT_INTERCEPTOR)
+        InterceptorOutcome::Skipped => {
+            pod.ready_since() >= Some(ended) && !deadlines::has_given_up(request, DEPLOYMENT_INTERCEPTOR)
         }
         // A timeout releases all pods. The pause keeps pods that the drainer evicts together from waiting for each other.
-        Ending::TimedOut | Ending::Stopped => {
+        InterceptorOutcome::TimedOut | InterceptorOutcome::Stopped => {
             now.duration_since(ended) >= PAUSE && others.iter().any(|other| is_lost_since(other, ended))
         }
         _ => false,

@@ -13,8 +13,10 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::history::is_replica;
-use drydock_drain::leaves_last::{Held, LeavesLast, Neighbor, Pin, has_required_affinity, stays_for};
-use drydock_drain::node_drain::terms;
+use drydock_drain::leaves_last::{
+    DelayReason, DelayedNeighbor, LeavesLast, NodePin, has_required_affinity, stays_for,
+};
+use drydock_drain::node_drain::deadlines;
 use drydock_drain::pods::workload;
 use drydock_machinery::own_pods::PART_OF;
 use jiff::Timestamp;
@@ -124,7 +126,11 @@ impl LastChecks {
         pod: &Pod,
     ) -> bool {
         let until = Instant::now() + READ_TIME;
-        terms::is_for_drain(request) && self.pins.is_tied(context, pod, Pin::is_firm, until).await
+        deadlines::is_for_drain(request)
+            && self
+                .pins
+                .is_tied(context, pod, NodePin::lasts_for_drain, until)
+                .await
     }
 
     /// As [`Self::leaves_last`], in the drain that has made the request.
@@ -172,7 +178,7 @@ impl LastChecks {
         );
         let own = would_hold(lookup, pod, request, until).await;
         let stays_for_surges = !drain.may_be_spot
-            && own != Some(Held::ForMore)
+            && own != Some(DelayReason::HookOrWork)
             && may_stay_for_surges(context, lookup, pod, request);
         let is_early = now.duration_since(drain.since) < STAY_UNASKED;
         let mut pin = self.pins.known(stores, pod, node);
@@ -188,15 +194,15 @@ impl LastChecks {
             // A request whose cancellation is forbidden counts even if it is not for a drain, since the drain cannot join it.
             let theirs = stores
                 .open_request_of(&other)
-                .filter(|one| terms::is_for_drain(one) || one.is_cancellation_forbidden());
+                .filter(|one| deadlines::is_for_drain(one) || one.is_cancellation_forbidden());
             let progress = match &theirs {
                 Some(theirs) => Progress::of_request(stores, &self.rechecks, theirs, &other, pod, now),
                 None => Progress::without_request(stores, &other, drain, now),
             };
             let held = match progress {
                 _ if !progress.is_worth_waiting(drain.since, now) => None,
-                Progress::Busy => Some(Held::ForMore),
-                _ if is_early && may_have_recovered(stores, lookup, &other) => Some(Held::Unknown),
+                Progress::Busy => Some(DelayReason::HookOrWork),
+                _ if is_early && may_have_recovered(stores, lookup, &other) => Some(DelayReason::Unknown),
                 _ => would_hold(lookup, &other, theirs.as_deref(), until).await,
             };
             let Some(held) = held else { continue };
@@ -206,12 +212,12 @@ impl LastChecks {
             } else {
                 None
             };
-            let neighbor = Neighbor {
-                held,
+            let neighbor = DelayedNeighbor {
+                delay: held,
                 pin: their_pin,
                 has_independent_surge: is_awaited_surge,
                 is_tied: pin.is_some()
-                    && held == Held::ForSurge
+                    && held == DelayReason::Surge
                     && self.pins.is_tied(context, &other, |_, _| true, until).await,
             };
             if stays_for(pin.as_ref(), own.is_some(), &neighbor) {

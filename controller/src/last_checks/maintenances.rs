@@ -7,9 +7,9 @@ use drydock_client::evictionrequest::{EvictionRequest, NODE_MAINTENANCE_REQUESTE
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, Stage};
 use drydock_client::noderollout::UID_LABEL;
 use drydock_drain::history::is_replica;
-use drydock_drain::plan::{self, Rules, Treatment};
-use drydock_drain::pods::{self, Profile};
-use drydock_drain::rollout::Selection;
+use drydock_drain::plan::{self, DrainRules, PodTreatment};
+use drydock_drain::pods::{self, PodProfile};
+use drydock_drain::rollout::NodeSelection;
 use drydock_drain::times::timestamp;
 use jiff::Timestamp;
 use kube::ResourceExt;
@@ -63,9 +63,9 @@ pub(super) fn is_for_ended_maintenance(
     }
     // The node's annotation stops listing the maintenance before the requests are withdrawn, so only the maintenance's node
     // selector still links the two.
-    stores
-        .node_of(pod)
-        .is_some_and(|node| ending.any(|one| Selection::of(one.spec.node_selector.as_ref()).contains(&node)))
+    stores.node_of(pod).is_some_and(|node| {
+        ending.any(|one| NodeSelection::of(one.spec.node_selector.as_ref()).contains(&node))
+    })
 }
 
 /// The maintenances that drain the pod's node, each with its start.
@@ -88,14 +88,14 @@ fn drains(stores: &Stores, pod: &Pod, now: Timestamp) -> Vec<(Arc<NodeMaintenanc
 
 /// The drain plans of one node.
 #[derive(Debug)]
-pub struct Plans(Vec<(Rules, Timestamp)>);
+pub struct Plans(Vec<(DrainRules, Timestamp)>);
 
 impl Plans {
     /// `None` if no maintenance drains the pod's node.
     pub(super) fn of(stores: &Stores, pod: &Pod, now: Timestamp) -> Option<Self> {
         let drains = drains(stores, pod, now).into_iter();
         let plans: Vec<_> = drains
-            .map(|(one, start)| (Rules::of_stored(one.spec.clone()), start))
+            .map(|(one, start)| (DrainRules::of_stored(one.spec.clone()), start))
             .collect();
         (!plans.is_empty()).then_some(Self(plans))
     }
@@ -104,8 +104,8 @@ impl Plans {
     pub(super) fn reach(&self, other: &Pod, pod: &Pod) -> bool {
         self.0.iter().any(|(rules, _)| {
             let entry = |pod| match rules.treat(&profile(pod)) {
-                Treatment::Evict(entry) | Treatment::Block(entry, _) => Some(entry),
-                Treatment::Stay(_) => None,
+                PodTreatment::Evict(entry) | PodTreatment::Block(entry, _) => Some(entry),
+                PodTreatment::Stay(_) => None,
             };
             entry(other)
                 .zip(entry(pod))
@@ -121,8 +121,8 @@ impl Plans {
 }
 
 /// The pod as a drain plan sees it. Only the fields that affect a plan's order and waits are accurate.
-fn profile(pod: &Pod) -> Profile<'_> {
-    Profile {
+fn profile(pod: &Pod) -> PodProfile<'_> {
+    PodProfile {
         pod_type: pods::pod_type(&pod.metadata).rank().unwrap_or_default(),
         priority: pod.spec.priority.unwrap_or_default(),
         labels: pod.labels(),

@@ -40,7 +40,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::leaves_last::LeavesLast;
-use drydock_drain::node_drain::terms;
+use drydock_drain::node_drain::deadlines;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
 use self::admitted::Admitted;
@@ -128,7 +128,7 @@ impl LastChecks {
             is_catching_up: request.is_some() && stores.servers.drydock.catching_up().is_some(),
             is_maintenance_over: request.is_some_and(|one| is_for_ended_maintenance(stores, one, pod, now)),
             is_out_of_time: pod.is_terminating()
-                || request.and_then(terms::deadline).is_some_and(|at| at <= now),
+                || request.and_then(deadlines::deadline).is_some_and(|at| at <= now),
             ignores_budgets: request
                 .and_then(|one| one.spec.ignore_budgets_after())
                 .is_some_and(|at| at <= now),

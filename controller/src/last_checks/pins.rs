@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use drydock_drain::leaves_last::{Pin, confining_terms, is_met_by, node_criteria, nodes_of};
+use drydock_drain::leaves_last::{NodePin, confining_terms, is_met_by, node_criteria, nodes_of};
 use drydock_drain::pods::workload;
 use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, PersistentVolumeClaim};
 use kube::{Api, ResourceExt};
@@ -43,7 +43,7 @@ impl Pins {
     }
 
     /// Why the pod can run on no other node than `node`, as far as that is known without an API call.
-    pub(super) fn known(&self, stores: &Stores, pod: &Pod, node: &str) -> Option<Pin> {
+    pub(super) fn known(&self, stores: &Stores, pod: &Pod, node: &str) -> Option<NodePin> {
         let (claims, template) = (self.claims(pod), pod.spec.placement());
         if claims.is_empty() && template.is_none() {
             return None;
@@ -61,18 +61,24 @@ impl Pins {
             .iter()
             .find(|claim| !known.contains_key(&claim.metadata.uid));
         match (
-            Pin::of(&template, &volumes, others.iter().map(Arc::as_ref)),
+            NodePin::of(&template, &volumes, others.iter().map(Arc::as_ref)),
             unread,
         ) {
-            (None | Some(Pin::Labels), Some(claim)) => Some(Pin::Unread(claim.name_any())),
+            (None | Some(NodePin::Labels), Some(claim)) => Some(NodePin::Unread(claim.name_any())),
             (pin, _) => pin,
         }
     }
 
     /// As [`Self::known`], but first reads the volumes that are not cached.
-    pub(super) async fn read(&self, context: &Context, pod: &Pod, node: &str, until: Instant) -> Option<Pin> {
+    pub(super) async fn read(
+        &self,
+        context: &Context,
+        pod: &Pod,
+        node: &str,
+        until: Instant,
+    ) -> Option<NodePin> {
         let known = self.known(&context.stores, pod, node);
-        if !matches!(known, Some(Pin::Unread(_))) {
+        if !matches!(known, Some(NodePin::Unread(_))) {
             return known;
         }
         let volumes: Api<PersistentVolume> = Api::all(context.clients.host.clone());
@@ -98,7 +104,7 @@ impl Pins {
         &self,
         context: &Context,
         pod: &Pod,
-        counts: fn(&Pin, &Node) -> bool,
+        counts: fn(&NodePin, &Node) -> bool,
         until: Instant,
     ) -> bool {
         let (stores, name) = (&context.stores, pod.spec.node_name.as_deref().unwrap_or_default());

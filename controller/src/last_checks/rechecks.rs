@@ -10,11 +10,11 @@ use std::sync::Arc;
 use drydock_client::evictionhook::{EvictionHook, hook_name, interceptor_name};
 use drydock_client::evictionrequest::{EvictionRequest, NODE_MAINTENANCE_REQUESTER};
 use drydock_client::nodemaintenance::Stage;
-use drydock_drain::busy::Busy;
-use drydock_drain::ending::Ending;
-use drydock_drain::hooks::{self, Evaluation, WaitState, slots};
-use drydock_drain::node_drain::{self, terms};
-use drydock_drain::surge::{DEFAULT_TIMEOUT, Detachment, ROOM_WAIT};
+use drydock_drain::busy::DoNotEvict;
+use drydock_drain::hooks::{self, HookEvaluation, WaitState, slots};
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::node_drain::{self, deadlines};
+use drydock_drain::surge::{CAPACITY_WAIT, DEFAULT_TIMEOUT, Detachment};
 use drydock_drain::{plan, pods};
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
@@ -70,7 +70,7 @@ impl Rechecks {
 
 /// Records a timeout during a recheck as a failure of that interceptor, like a timeout while the interceptor is active.
 fn note_expiry(request: &EvictionRequest, interceptor: String, facts: &mut Facts) {
-    if terms::has_retrying_caller(request) && !terms::has_given_up(request, &interceptor) {
+    if deadlines::has_retrying_caller(request) && !deadlines::has_given_up(request, &interceptor) {
         facts.unconfirmed_failure = Some(interceptor);
     }
 }
@@ -114,11 +114,15 @@ impl Passed {
                 None => pods::is_application_interceptor(&entry.name),
                 Some(None) => false,
                 Some(Some(hook)) if hook.spec.wait.is_some() => {
-                    let ending = Ending::of(entry);
-                    passed.heeds_marks &= ending == Some(Ending::NotApplicable);
+                    let ending = InterceptorOutcome::of(entry);
+                    passed.heeds_marks &= ending == Some(InterceptorOutcome::NotApplicable);
                     if matches!(
                         ending,
-                        Some(Ending::WaitIsOver | Ending::NotApplicable | Ending::NotSelected)
+                        Some(
+                            InterceptorOutcome::WaitIsOver
+                                | InterceptorOutcome::NotApplicable
+                                | InterceptorOutcome::NotSelected
+                        )
                     ) && hook.metadata.deletion_timestamp.is_none()
                     {
                         passed.waits.push(hook);
@@ -162,7 +166,7 @@ async fn recheck(
             Seen {
                 since: before.map_or_else(|| context.clock.now(), |before| before.since),
                 versions: versions.filter(|_| evaluated.is_ok()),
-                evaluation: evaluated.unwrap_or_else(Evaluation::Error),
+                evaluation: evaluated.unwrap_or_else(HookEvaluation::Error),
             }
         }
     };
@@ -189,7 +193,7 @@ async fn recheck(
 }
 
 /// Evaluates the hook on a consistent read of the pod. An error is a clause that says why that is not possible at the moment.
-async fn evaluate(context: &Context, pod: &Pod, hook: &Arc<EvictionHook>) -> Result<Evaluation, String> {
+async fn evaluate(context: &Context, pod: &Pod, hook: &Arc<EvictionHook>) -> Result<HookEvaluation, String> {
     let (stores, pods) = (
         &context.stores,
         complete_pods(&context.clients.host, Some(pod.namespace())),
@@ -197,7 +201,7 @@ async fn evaluate(context: &Context, pod: &Pod, hook: &Arc<EvictionHook>) -> Res
     let read = find(&pods, pod.name()).await;
     let read = read.map_err(|error| format!("the pod cannot be read: {error}"))?;
     let Some(complete) = read.filter(|read| read.metadata.uid == pod.metadata.uid) else {
-        return Ok(Evaluation::NotApplicable);
+        return Ok(HookEvaluation::NotApplicable);
     };
     let complete = serde_json::to_value(complete).map_err(|error| error.to_string())?;
     let expressions = stores.shares.compile(&stores.selectors, Arc::clone(hook)).await;
@@ -217,7 +221,7 @@ fn new_mark(
     request: &EvictionRequest,
     pod: &Pod,
     now: Timestamp,
-) -> Option<Busy> {
+) -> Option<DoNotEvict> {
     let mark = pod.mark()?;
     let is_since_surge = Detachment::of(&pod.metadata).is_some_and(|detachment| detachment.was_unmarked)
         || memory.has_new_mark(&request.uid().unwrap_or_default());
@@ -230,9 +234,9 @@ fn new_mark(
         // Karpenter never tries to evict an annotated pod, so any annotation is new. But Karpenter does not cordon. A cordon
         // shows a second drainer, which would wait for ever.
         let drains_alone = request.spec.requesters.len() == 1 && !node_state::is_unschedulable(&node);
-        let counts = is_karpenters && (is_since_surge || drains_alone) && terms::is_for_drain(request);
+        let counts = is_karpenters && (is_since_surge || drains_alone) && deadlines::is_for_drain(request);
         return pod
-            .mark_by(Busy::for_karpenter)
+            .mark_by(DoNotEvict::for_karpenter)
             .filter(|mark| counts && mark.lasts(now));
     }
     let record = node_state::record(&node).filter(|_| is_since_surge)?;
@@ -248,7 +252,9 @@ fn new_mark(
     // The maintenance with the shortest wait decides. A maintenance that does not wait for busy pods gives `None`, which sorts
     // first.
     let until = ends.min().flatten();
-    until.filter(|until| now < *until).map(|_| Busy { until, ..mark })
+    until
+        .filter(|until| now < *until)
+        .map(|_| DoNotEvict { until, ..mark })
 }
 
 /// If a replaced pod is the only available pod of its ReplicaSet again: until when it waits for another replacement.
@@ -272,10 +278,10 @@ fn unreplaced_until(
     let lacks_room = coming.peek().is_some()
         && coming.all(|other| other.unschedulable().is_some() && other.status.nominated_node.is_none());
     let is_short =
-        lacks_room && (terms::has_impatient_caller(request) || prolongs_outage(stores, request, pod, now));
+        lacks_room && (deadlines::caller_may_time_out(request) || prolongs_outage(stores, request, pod, now));
     let timeout = since
         .checked_add(if is_short {
-            ROOM_WAIT.unsigned_abs()
+            CAPACITY_WAIT.unsigned_abs()
         } else {
             DEFAULT_TIMEOUT
         })
@@ -341,23 +347,48 @@ mod tests {
         let (waits, blocked) = (Some(None), Some(Some(Reason::HookFailed)));
         let slot = |attempt: Option<i32>| json!([{"pod": "web", "uid": "uid-1", "phase": "Evicting", "attempt": attempt}]);
         for (message, on_failure, slots, expected) in [
-            (Ending::WaitIsOver.words(), "Continue", json!([]), [waits, None]),
             (
-                Ending::NotApplicable.words(),
+                InterceptorOutcome::WaitIsOver.message_prefix(),
                 "Continue",
                 json!([]),
                 [waits, None],
             ),
-            (Ending::NotSelected.words(), "Continue", json!([]), [waits, None]),
-            (Ending::WaitIsOver.words(), "Block", json!([]), [waits, blocked]),
+            (
+                InterceptorOutcome::NotApplicable.message_prefix(),
+                "Continue",
+                json!([]),
+                [waits, None],
+            ),
+            (
+                InterceptorOutcome::NotSelected.message_prefix(),
+                "Continue",
+                json!([]),
+                [waits, None],
+            ),
+            (
+                InterceptorOutcome::WaitIsOver.message_prefix(),
+                "Block",
+                json!([]),
+                [waits, blocked],
+            ),
             (
                 "Continuing, since onFailure is Continue.",
                 "Continue",
                 json!([]),
                 [None, None],
             ),
-            (Ending::WaitIsOver.words(), "Block", slot(None), [waits, blocked]),
-            (Ending::WaitIsOver.words(), "Block", slot(Some(1)), [None, None]),
+            (
+                InterceptorOutcome::WaitIsOver.message_prefix(),
+                "Block",
+                slot(None),
+                [waits, blocked],
+            ),
+            (
+                InterceptorOutcome::WaitIsOver.message_prefix(),
+                "Block",
+                slot(Some(1)),
+                [None, None],
+            ),
         ] {
             let case = format!("{message} {on_failure} {slots}");
             assert_eq!(
@@ -376,7 +407,8 @@ mod tests {
             (EVICTION_BRIDGE_REQUESTER, "other,idle", None),
             (NODE_MAINTENANCE_REQUESTER, "other", None),
         ] {
-            let annotations = json!({EVICTION_BRIDGE_ANNOTATION: "{}", terms::GAVE_UP_ANNOTATION: gave_up});
+            let annotations =
+                json!({EVICTION_BRIDGE_ANNOTATION: "{}", deadlines::GAVE_UP_ANNOTATION: gave_up});
             let request = json!({"metadata": {"annotations": annotations}, "spec": {"requesters": [{"name": requester}]}});
             let mut facts = Facts::default();
             note_expiry(&typed(request), "idle".to_owned(), &mut facts);
@@ -392,7 +424,7 @@ mod tests {
     fn a_pod_that_has_lost_its_extra_pod_waits_a_minute_for_room_if_its_caller_may_give_up() {
         use drydock_client::evictionrequest::{EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER};
         for (requester, expected) in [(EVICTION_BRIDGE_REQUESTER, 60), (NODE_MAINTENANCE_REQUESTER, 600)] {
-            let message = Ending::ExtraPodIsReady.words();
+            let message = InterceptorOutcome::ExtraPodIsReady.message_prefix();
             let request = typed(json!({
                 "metadata": {"annotations": {EVICTION_BRIDGE_ANNOTATION: "{}"}}, "spec": {"requesters": [{"name": requester}]},
                 "status": {"interceptors": [{"name": HPA_INTERCEPTOR, "message": message, "completionTime": Timestamp::UNIX_EPOCH}]},
@@ -416,7 +448,7 @@ mod tests {
     #[test]
     fn a_replacement_stands_in_only_after_its_min_ready_seconds() {
         let at = |second| Timestamp::from_second(second).unwrap();
-        let entry = json!({"name": HPA_INTERCEPTOR, "message": Ending::ExtraPodIsReady.words(), "completionTime": at(0)});
+        let entry = json!({"name": HPA_INTERCEPTOR, "message": InterceptorOutcome::ExtraPodIsReady.message_prefix(), "completionTime": at(0)});
         let request = typed(json!({"metadata": {}, "status": {"interceptors": [entry]}}));
         let (stores, old) = (empty_stores(), replica("old", true, &json!({})));
         stores.pods.put(replica("new", true, &json!({})));
@@ -499,29 +531,29 @@ mod tests {
         let at = |second| Timestamp::from_second(second).unwrap();
         let record = json!({"replicaSet": "web-a", "replicaSetUid": "rs", "requestUid": "r", "time": at(0)});
         let owner = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": "d", "controller": true});
-        let detached = json!({"annotations": {drydock_drain::surge::DETACHED_MARK: record.to_string()}, "ownerReferences": [owner]});
+        let detached = json!({"annotations": {drydock_drain::surge::DETACHED_KEY: record.to_string()}, "ownerReferences": [owner]});
         let terminating = json!({"deletionTimestamp": at(50)});
         for (message, is_ready, new, waits) in [
             (
-                Ending::Replaced.words(),
+                InterceptorOutcome::Replaced.message_prefix(),
                 true,
                 replica("new", false, &json!({})),
                 true,
             ),
             (
-                Ending::Replaced.words(),
+                InterceptorOutcome::Replaced.message_prefix(),
                 true,
                 replica("new", true, &terminating),
                 true,
             ),
             (
-                Ending::Replaced.words(),
+                InterceptorOutcome::Replaced.message_prefix(),
                 true,
                 replica("new", true, &json!({})),
                 false,
             ),
             (
-                Ending::Replaced.words(),
+                InterceptorOutcome::Replaced.message_prefix(),
                 false,
                 replica("new", false, &json!({})),
                 false,

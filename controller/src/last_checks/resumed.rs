@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::hooks::Evaluation;
+use drydock_drain::hooks::HookEvaluation;
 use jiff::Timestamp;
 use kube::ResourceExt;
 
@@ -32,7 +32,7 @@ pub(super) struct Seen {
     pub(super) since: Timestamp,
     /// The cached pod's resource version and the hook's generation, for which the evaluation is valid.
     pub(super) versions: Option<(Option<String>, Option<i64>)>,
-    pub(super) evaluation: Evaluation,
+    pub(super) evaluation: HookEvaluation,
 }
 
 impl Rechecks {

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Mutex;
 
-use drydock_drain::budgets::open_since;
+use drydock_drain::budgets::allows_disruption_since;
 use drydock_drain::pods::REVISION_LABELS;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -33,15 +33,17 @@ impl RollingUpdates {
     pub(super) fn compete_with(&self, stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
         let is_recent = |opened: &Timestamp| now.duration_since(*opened).abs() < RECENT;
         let is_contested = |budget: &PodDisruptionBudget| {
-            let seen = open_since(budget).filter(is_recent).and_then(|opened| {
-                let mut known = lock(&self.0);
-                if known.len() == known.capacity() {
-                    known.retain(|(_, opened), _| is_recent(opened));
-                }
-                *known
-                    .entry((key_of(budget), opened))
-                    .or_insert_with(|| has_several_revisions(stores, budget).then_some(now))
-            });
+            let seen = allows_disruption_since(budget)
+                .filter(is_recent)
+                .and_then(|opened| {
+                    let mut known = lock(&self.0);
+                    if known.len() == known.capacity() {
+                        known.retain(|(_, opened), _| is_recent(opened));
+                    }
+                    *known
+                        .entry((key_of(budget), opened))
+                        .or_insert_with(|| has_several_revisions(stores, budget).then_some(now))
+                });
             seen.is_some_and(|at| now.duration_since(at) < HEAD_START)
         };
         pod.is_ready() && stores.budgets_of(pod).iter().any(|budget| is_contested(budget))

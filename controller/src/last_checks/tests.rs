@@ -5,7 +5,7 @@ use std::sync::Arc;
 use drydock_client::evictionrequest::{IMPERATIVE_EVICTION, NODE_MAINTENANCE_REQUESTER};
 use drydock_client::nodemaintenance::STATUS_ANNOTATION;
 use drydock_drain::busy::SAFE_TO_EVICT;
-use drydock_drain::surge::DETACHED_MARK;
+use drydock_drain::surge::DETACHED_KEY;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -152,7 +152,7 @@ async fn a_mark_that_is_set_during_a_surge_holds_until_the_timeout_for_busy_pods
             "replicaSet": "web-a", "replicaSetUid": "rs", "requestUid": "request", "time": at(began), "wasUnmarked": was_unmarked,
         });
         scene.pod = ready_pod(&json!({"metadata": {
-            "annotations": {DETACHED_MARK: surge.to_string(), SAFE_TO_EVICT: "false"},
+            "annotations": {DETACHED_KEY: surge.to_string(), SAFE_TO_EVICT: "false"},
             "ownerReferences": [{"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": "d", "controller": true}],
         }}));
         let cause = scene.cause(&json!({"name": NODE_MAINTENANCE_REQUESTER})).await;

@@ -10,14 +10,15 @@ use drydock_client::reason::Reason;
 use serde_json::{Value, json};
 
 use super::replacement::{awaited_pod, retry_now};
-use super::steps::{Advice, LONG_WAIT, does, patch, says, with_undo};
+use super::steps::{Advice, LONG_WAIT, patch, text_only, with_command, with_undo};
 use super::{
-    Explanation, Facts, State, blocker, budget, hooks, last_stay, limit, order, sentences as text, victims,
+    Explanation, Facts, PodEvictionState, blocker, budget, hooks, last_reason_to_leave_last, limit, order,
+    sentences as text, victims,
 };
 use crate::hints::hint;
 use crate::hooks::group::NOT_READY;
 use crate::missing_nodes::MissingNodes;
-use crate::pods::{self, ComesBack};
+use crate::pods::{self, CordonBypass};
 use crate::surge::Detachment;
 use crate::times::until;
 use crate::workloads::owner;
@@ -31,18 +32,20 @@ const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service=nodeshutdown:NoE
 
 /// What a person can do about the pod.
 pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice> {
-    if matches!(explanation.state, State::NotRequested | State::LeftAlone)
-        && let Some(steps) = victims::advice(facts)
+    if matches!(
+        explanation.state,
+        PodEvictionState::NotRequested | PodEvictionState::LeftAlone
+    ) && let Some(steps) = victims::advice(facts)
     {
         return steps;
     }
-    let case = Case { facts, explanation };
+    let case = PodAdviser { facts, explanation };
     let Some(blocked) = &explanation.blocked else {
         return case.left_to_caller().unwrap_or_else(|| case.unblocked());
     };
     match Reason::parse(&blocked.reason) {
-        _ if explanation.state == State::LeftAlone && blocker(facts).is_none() => {
-            vec![says("Nothing to do: drains do not wait for this pod.")]
+        _ if explanation.state == PodEvictionState::LeftAlone && blocker(facts).is_none() => {
+            vec![text_only("Nothing to do: drains do not wait for this pod.")]
         }
         Some(reason) => case.for_reason(reason),
         None => case.about_drydock(&blocked.reason),
@@ -50,13 +53,13 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
 }
 
 pub(super) fn see_node(node: &str) -> Advice {
-    does(
+    with_command(
         "See the other pods on the same node:",
         format!("kubectl drydock explain node/{node}"),
     )
 }
 
-struct Case<'a> {
+struct PodAdviser<'a> {
     facts: &'a Facts<'a>,
     explanation: &'a Explanation,
 }
@@ -72,7 +75,7 @@ fn set_option(maintenance: &NodeMaintenance, text: &str, spec: &Value) -> Vec<Ad
     )
 }
 
-impl Case<'_> {
+impl PodAdviser<'_> {
     fn pod(&self) -> String {
         shell::object("pod", &self.explanation.pod, &self.explanation.namespace)
     }
@@ -133,72 +136,72 @@ impl Case<'_> {
                 .chain(self.awaited_surge())
                 .chain(budget::advice(self.facts, reason))
                 .collect(),
-            Reason::Webhook => vec![does(text::ASK_ABOUT_WEBHOOK, GET_ADMISSION)],
-            Reason::RequestRefused => vec![does(text::REQUEST_IS_REJECTED, GET_ADMISSION)],
+            Reason::Webhook => vec![with_command(text::ASK_ABOUT_WEBHOOK, GET_ADMISSION)],
+            Reason::RequestRefused => vec![with_command(text::REQUEST_IS_REJECTED, GET_ADMISSION)],
             Reason::Throttled | Reason::EvictionFailed => {
-                vec![does(text::EVICTION_IS_RETRIED, GET_READINESS)]
+                vec![with_command(text::EVICTION_IS_RETRIED, GET_READINESS)]
             }
-            Reason::NamespaceTerminating => vec![does(
+            Reason::NamespaceTerminating => vec![with_command(
                 text::NAMESPACE_IS_DELETED,
                 format!("kubectl get namespace {namespace} -o jsonpath='{{.status.conditions}}'"),
             )],
-            Reason::Finalizers => self.or_stop_waiting(does(
+            Reason::Finalizers => self.or_stop_waiting(with_command(
                 text::SEE_FINALIZERS,
                 format!(
                     "kubectl get {} -o jsonpath='{{.metadata.finalizers}}'",
                     self.pod()
                 ),
             )),
-            Reason::StuckTerminating => self.or_stop_waiting(self.describe(text::KUBELET_IS_STUCK)),
+            Reason::StuckTerminating => self.or_stop_waiting(self.describe_pod(text::KUBELET_IS_STUCK)),
             Reason::NotDeleting => self
-                .interrupted()
-                .unwrap_or_else(|| vec![self.describe(text::NOT_DELETED)]),
+                .interrupted_eviction()
+                .unwrap_or_else(|| vec![self.describe_pod(text::NOT_DELETED)]),
             Reason::NodeUnreachable => self.unreachable_node(),
-            Reason::InterceptorSilent => self.intercepted(self.sources(text::REPAIR_INTERCEPTOR)),
-            Reason::InterceptorAnnotation => vec![self.sources(text::CORRECT_ANNOTATION)],
-            Reason::InterceptorRule => vec![does(text::REPAIR_RULE, GET_RULES)],
+            Reason::InterceptorSilent => self.intercepted(self.list_interceptors(text::REPAIR_INTERCEPTOR)),
+            Reason::InterceptorAnnotation => vec![self.list_interceptors(text::CORRECT_ANNOTATION)],
+            Reason::InterceptorRule => vec![with_command(text::REPAIR_RULE, GET_RULES)],
             Reason::ReplacementUnschedulable => {
-                let mut advice = self.replacement(text::MAKE_ROOM);
+                let mut advice = self.replacement(text::ADD_CAPACITY);
                 advice.splice(1..1, retry_now(self.facts));
                 advice
             }
             Reason::ReplacementNotReady => self.replacement("Find out why the replacement is not ready."),
-            Reason::StaticPod => vec![says(format!(
+            Reason::StaticPod => vec![text_only(format!(
                 "To stop this static pod, move its manifest out of the kubelet's directory on {node}, often \
                  /etc/kubernetes/manifests. The pod may be part of the control plane, and nothing replaces it until \
                  you move the file back."
             ))],
-            Reason::DaemonSetPod => vec![says(text::ONLY_BY_DRAIN), see_node(node)],
-            Reason::ClockSkew => vec![says(text::COMPARE_CLOCKS)],
+            Reason::DaemonSetPod => vec![text_only(text::ONLY_BY_DRAIN), see_node(node)],
+            Reason::ClockSkew => vec![text_only(text::COMPARE_CLOCKS)],
             Reason::Restored if self.explanation.request.is_some() => self.restored(),
             Reason::Restored | Reason::Released | Reason::OwnPod | Reason::OwnPodWaiting => {
                 self.about_drydock(reason.as_str())
             }
             Reason::RequestObstructed => self.obstructed(),
             Reason::ComesBack => self
-                .comes_back()
-                .unwrap_or_else(|| vec![says(text::CORRECT_TEMPLATE)]),
+                .for_returning_pod()
+                .unwrap_or_else(|| vec![text_only(text::CORRECT_TEMPLATE)]),
             Reason::NoNodeSelected => self.no_node_selected(),
             Reason::VolumeAttached => self.attached_volumes(),
             Reason::UnmanagedPod | Reason::EmptyDirPod => {
                 let evict = self.evict(
                     "An eviction deletes this pod's local data for good. Save the data, then evict the pod:",
                 );
-                std::iter::once(evict).chain(self.consent()).collect()
+                std::iter::once(evict).chain(self.for_protected_pod()).collect()
             }
-            Reason::LoadBalancer => vec![says(text::AWAIT_LOAD_BALANCERS)],
-            Reason::HookSlot | Reason::HookFailed => self.hooked(),
-            Reason::HookJobPending => self.intercepted(does(
-                text::MAKE_ROOM_FOR_JOB,
+            Reason::LoadBalancer => vec![text_only(text::AWAIT_LOAD_BALANCERS)],
+            Reason::HookSlot | Reason::HookFailed => self.for_hooks(),
+            Reason::HookJobPending => self.intercepted(with_command(
+                text::ADD_CAPACITY_FOR_JOB,
                 format!("kubectl describe jobs -n {namespace} -l {NAME_LABEL}"),
             )),
             Reason::HookJob => self.hook_job(),
             Reason::BusyPod => self.busy(),
-            Reason::PodGroup => vec![does(
+            Reason::PodGroup => vec![with_command(
                 "If another pod of the same PodGroup cannot be evicted, unblock that pod first. See the pods:",
                 format!("kubectl get pods -n {namespace} -o wide"),
             )],
-            Reason::CancellationForbidden => vec![self.sources(text::AWAIT_CANCELLATION)],
+            Reason::CancellationForbidden => vec![self.list_interceptors(text::AWAIT_CANCELLATION)],
         }
     }
 
@@ -208,25 +211,31 @@ impl Case<'_> {
             if self.explanation.stays_because.is_some() {
                 // Do not offer an eviction: the pod has to leave last, and another requester would end that wait and take the
                 // workload down early.
-                return vec![says(text::AWAIT_OTHER_PODS), see_node(&self.explanation.node)];
+                return vec![
+                    text_only(text::AWAIT_OTHER_PODS),
+                    see_node(&self.explanation.node),
+                ];
             }
-            if last_stay(self.facts).is_some() {
-                return vec![says(text::DRAIN_AGAIN)];
+            if last_reason_to_leave_last(self.facts).is_some() {
+                return vec![text_only(text::DRAIN_AGAIN)];
             }
             vec![
-                says(text::AWAIT_CALLER),
+                text_only(text::AWAIT_CALLER),
                 self.evict(text::EVICT_UNPREPARED).risky(),
             ]
         })
     }
 
-    fn describe(&self, text: &str) -> Advice {
-        does(text, format!("kubectl describe {}", self.pod()))
+    fn describe_pod(&self, text: &str) -> Advice {
+        with_command(text, format!("kubectl describe {}", self.pod()))
     }
 
     fn unreachable_node(&self) -> Vec<Advice> {
         let node = &self.explanation.node;
-        let mut advice = self.or_stop_waiting(does("See the node:", format!("kubectl describe node {node}")));
+        let mut advice = self.or_stop_waiting(with_command(
+            "See the node:",
+            format!("kubectl describe node {node}"),
+        ));
         advice.extend(with_undo(
             text::TAINT_DEAD_NODE,
             format!("kubectl taint node {node} {OUT_OF_SERVICE} --overwrite"),
@@ -238,11 +247,11 @@ impl Case<'_> {
     fn restored(&self) -> Vec<Advice> {
         let request = self.request();
         vec![
-            does(
+            with_command(
                 "To keep the pod, delete its EvictionRequest:",
                 format!("kubectl delete {request}"),
             ),
-            does(
+            with_command(
                 "Or confirm that the pod is still to be evicted, which cannot be undone:",
                 format!("kubectl annotate {request} {RESTORED_ANNOTATION}-"),
             )
@@ -253,14 +262,14 @@ impl Case<'_> {
     fn obstructed(&self) -> Vec<Advice> {
         let Some(request) = self.facts.request else {
             let command = format!("kubectl get evictionrequests -n {}", self.explanation.namespace);
-            return vec![does(text::REMOVE_OBSTRUCTION, command)];
+            return vec![with_command(text::REMOVE_OBSTRUCTION, command)];
         };
-        let look = does(
+        let look = with_command(
             "See the EvictionRequest that is in the way:",
             format!("kubectl get {} -o yaml", self.request()),
         );
         // A drain that skips interceptors replaces a canceled request, such as that of a pod with too many of them.
-        let is_replaceable = self.explanation.state == State::Canceled
+        let is_replaceable = self.explanation.state == PodEvictionState::Canceled
             && request.metadata.deletion_timestamp.is_none()
             && !request.is_cancellation_forbidden();
         if is_replaceable
@@ -279,11 +288,11 @@ impl Case<'_> {
             return vec![missing.into_hint().into()];
         }
         vec![
-            does(
+            with_command(
                 "Compare the maintenance's node selector with the nodes' labels:",
                 "kubectl get nodes --show-labels",
             ),
-            does(
+            with_command(
                 "The maintenance will drain any node that matches later. If you do not want that, cancel the maintenance:",
                 format!("kubectl drydock cancel {}", self.maintenance()),
             ),
@@ -296,7 +305,7 @@ impl Case<'_> {
             "The CSI driver has not detached the volumes of node {node} yet. See which volumes are attached:"
         );
         self.or_option(
-            does(text, "kubectl get volumeattachments"),
+            with_command(text, "kubectl get volumeattachments"),
             "Or stop waiting for the volumes. If the node is shut down before they are detached, the pods that use \
              them may be unable to start on another node for minutes:",
             &json!({"volumeDetachTimeoutSeconds": 0}),
@@ -307,9 +316,9 @@ impl Case<'_> {
         let Explanation { pod, namespace, .. } = self.explanation;
         let log = format!("kubectl logs {pod} -n {namespace}");
         if hooks::runs_job_of_pod(self.facts) {
-            return self.or_skip(does(text::AWAIT_HOOK_JOB, log));
+            return self.or_skip(with_command(text::AWAIT_HOOK_JOB, log));
         }
-        let mut advice = self.or_skip(does(text::JOB_WITHOUT_HOOK, log));
+        let mut advice = self.or_skip(with_command(text::JOB_WITHOUT_HOOK, log));
         advice.insert(1, self.evict(text::EVICT_BUSY).risky());
         advice
     }
@@ -324,26 +333,29 @@ impl Case<'_> {
             "Or stop waiting for all busy pods of the drain, and lose their work for good:",
             &json!({"busyPodTimeoutSeconds": 0}),
         );
-        advice.insert(0, says(format!("Wait for the pod to finish its work.{left}")));
+        advice.insert(
+            0,
+            text_only(format!("Wait for the pod to finish its work.{left}")),
+        );
         advice
     }
 
-    fn hooked(&self) -> Vec<Advice> {
+    fn for_hooks(&self) -> Vec<Advice> {
         let all = || {
-            does(
+            with_command(
                 "See the hooks:",
                 format!("kubectl get evictionhooks -n {}", self.explanation.namespace),
             )
         };
-        self.at_hook(
+        self.for_active_hook(
             self.unready_member()
-                .or_else(|| hooks::look(self.facts))
+                .or_else(|| hooks::first_diagnostic_step(self.facts))
                 .unwrap_or_else(all),
         )
     }
 
     /// The advice for a pod that waits for a hook. Advice about a broken pod comes first, since that pod is the likely cause.
-    fn at_hook(&self, look: Advice) -> Vec<Advice> {
+    fn for_active_hook(&self, look: Advice) -> Vec<Advice> {
         let mut advice = hooks::broken_pod(self.facts).unwrap_or_default();
         advice.extend(self.intercepted(look));
         advice
@@ -355,44 +367,44 @@ impl Case<'_> {
         let pod = awaited_pod(self.facts.pod?, blocked, &self.facts.surroundings.neighbours)?;
         let name = pod_fields::name(pod);
         blocked.message.contains(&format!("{name} {NOT_READY}")).then(|| {
-            does(
+            with_command(
                 format!("The hook waits for {name} to be ready. See that pod:"),
                 format!("kubectl describe pod {name} -n {}", self.explanation.namespace),
             )
         })
     }
 
-    fn interrupted(&self) -> Option<Vec<Advice>> {
+    fn interrupted_eviction(&self) -> Option<Vec<Advice>> {
         let selecting = budgets::of_pod(self.facts.pod?, self.facts.budgets);
-        budget::interrupted(self.facts, selecting.first()?)
+        budget::interrupted_eviction(self.facts, selecting.first()?)
     }
 
     /// The advice for a pod without a known blocker.
     fn unblocked(&self) -> Vec<Advice> {
         match self.explanation.state {
-            State::NotRequested | State::Canceled if self.awaits_drain() => {
-                let first = does(
+            PodEvictionState::NotRequested | PodEvictionState::Canceled if self.awaits_drain() => {
+                let first = with_command(
                     "The drain has not requested this pod's eviction yet. See what the drain is waiting for:",
                     format!("kubectl drydock explain nm/{}", self.maintenance()),
                 );
                 std::iter::once(first)
                     .chain(self.deadlock())
-                    .chain(self.consent())
+                    .chain(self.for_protected_pod())
                     .collect()
             }
-            State::Canceled => vec![self.evict("If the pod still has to be evicted, request its eviction again:")],
-            State::Intercepted => {
-                self.at_hook(hooks::look(self.facts).unwrap_or_else(|| says("Wait for the active step of the eviction.")))
+            PodEvictionState::Canceled => vec![self.evict("If the pod still has to be evicted, request its eviction again:")],
+            PodEvictionState::Intercepted => {
+                self.for_active_hook(hooks::first_diagnostic_step(self.facts).unwrap_or_else(|| text_only("Wait for the active step of the eviction.")))
             }
-            State::Evicting if self.is_postponed() => self.or_skip(says(
+            PodEvictionState::Evicting if self.is_postponed() => self.or_skip(text_only(
                 "Wait: Drydock has postponed the eviction. The message of the eviction step says what Drydock is \
                  waiting for.",
             )),
-            State::Pending | State::Evicting => {
-                vec![says("Wait: the controller is about to act on the request.")]
+            PodEvictionState::Pending | PodEvictionState::Evicting => {
+                vec![text_only("Wait: the controller is about to act on the request.")]
             }
-            State::Terminating => self.terminating(),
-            State::NotRequested | State::Evicted | State::LeftAlone => Vec::new(),
+            PodEvictionState::Terminating => self.terminating(),
+            PodEvictionState::NotRequested | PodEvictionState::Evicted | PodEvictionState::LeftAlone => Vec::new(),
         }
     }
 
@@ -403,8 +415,10 @@ impl Case<'_> {
         }
         let end = pod.and_then(|pod| pod.metadata.deletion_timestamp.as_ref());
         vec![match end.and_then(|end| until(end.0, now)) {
-            Some(left) => says(format!("Wait: the pod's grace period ends in {left}.")),
-            None => says("Wait: the pod's grace period has just ended, and the kubelet is removing the pod."),
+            Some(left) => text_only(format!("Wait: the pod's grace period ends in {left}.")),
+            None => {
+                text_only("Wait: the pod's grace period has just ended, and the kubelet is removing the pod.")
+            }
         }]
     }
 
@@ -426,12 +440,13 @@ impl Case<'_> {
     }
 
     fn about_drydock(&self, reason: &str) -> Vec<Advice> {
-        let unknown = || says("This version of the plugin does not know that reason. Update the plugin.");
+        let unknown =
+            || text_only("This version of the plugin does not know that reason. Update the plugin.");
         vec![hint(reason, self.maintenance()).map_or_else(unknown, Advice::from)]
     }
 
     fn evict(&self, text: &str) -> Advice {
-        does(
+        with_command(
             text,
             format!(
                 "kubectl drydock evict {} -n {}",
@@ -440,8 +455,8 @@ impl Case<'_> {
         )
     }
 
-    fn sources(&self, text: &str) -> Advice {
-        does(
+    fn list_interceptors(&self, text: &str) -> Advice {
+        with_command(
             text,
             format!(
                 "kubectl drydock interceptors {} -n {} -o wide",
@@ -450,7 +465,7 @@ impl Case<'_> {
         )
     }
 
-    fn consent(&self) -> impl Iterator<Item = Advice> {
+    fn for_protected_pod(&self) -> impl Iterator<Item = Advice> {
         order::protections(self.facts).flat_map(|(maintenance, protection)| {
             let text = format!(
                 "The drain does not evict this pod, because the maintenance's {} is Block. To evict all such pods and \
@@ -481,10 +496,10 @@ impl Case<'_> {
 
     /// The advice for a pod whose surge is still active while a PDB blocks the eviction.
     fn awaited_surge(&self) -> Vec<Advice> {
-        if self.explanation.state != State::Intercepted || !budget::has_tried_surge(self.facts) {
+        if self.explanation.state != PodEvictionState::Intercepted || !budget::has_tried_surge(self.facts) {
             return Vec::new();
         }
-        let look = self.describe(
+        let look = self.describe_pod(
             "The PDB will allow the eviction once an extra pod is ready (a surge). Remove the obstacle that the \
              blocker's message names. See the pod's events:",
         );
@@ -497,7 +512,7 @@ impl Case<'_> {
     }
 
     fn replacement(&self, text: &str) -> Vec<Advice> {
-        self.intercepted(does(
+        self.intercepted(with_command(
             format!(
                 "{text} Drydock waits for the replacement only for a limited time. After that, only a PDB \
                 protects this pod. See the details:"
@@ -524,20 +539,20 @@ impl Case<'_> {
         }
     }
 
-    fn comes_back(&self) -> Option<Vec<Advice>> {
+    fn for_returning_pod(&self) -> Option<Vec<Advice>> {
         let pod = self.facts.pod?;
         let (workload, why) = (
             self.facts.surroundings.workloads.of(pod)?,
-            pod_fields::comes_back(pod)?,
+            pod_fields::cordon_bypass(pod)?,
         );
         let text = format!("{} recreates the pod on this node: {why}.", workload.name);
         if let Some(owner) = owner(&workload.metadata) {
-            return Some(vec![says(format!(
+            return Some(vec![text_only(format!(
                 "{text} {owner} manages it, so remove that setting there."
             ))]);
         }
         let mut steps = Vec::new();
-        if why == ComesBack::NamesNode {
+        if why == CordonBypass::NamesNode {
             steps.push(json!({"op": "remove", "path": "/spec/template/spec/nodeName"}));
         }
         let tolerations = pod

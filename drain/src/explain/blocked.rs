@@ -11,8 +11,8 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use super::hook_failure::blocked_since;
-use super::{Facts, State, blocker, order};
-use crate::budgets::{self, Health};
+use super::{Facts, PodEvictionState, blocker, order};
+use crate::budgets::{self, EvictionHealth};
 use crate::hints::CONTROLLER_DOWN;
 use crate::pod_fields;
 use crate::times::timestamp;
@@ -31,9 +31,9 @@ pub struct Blocked {
 }
 
 /// What blocks the pod; `None` when nothing is known to.
-pub(super) fn blocked(facts: &Facts<'_>, state: State) -> Option<Blocked> {
-    let reported = reported(facts);
-    if matches!(state, State::Evicted | State::Canceled) {
+pub(super) fn blocked(facts: &Facts<'_>, state: PodEvictionState) -> Option<Blocked> {
+    let reported = reported_by_maintenance(facts);
+    if matches!(state, PodEvictionState::Evicted | PodEvictionState::Canceled) {
         // If the request has finished and the pod still runs, the pod can block a drain.
         return reported.filter(|_| facts.pod.is_some_and(|pod| !pod_fields::is_terminal(pod)));
     }
@@ -41,7 +41,7 @@ pub(super) fn blocked(facts: &Facts<'_>, state: State) -> Option<Blocked> {
     let is_wanted = facts.request.is_some() || facts.draining().next().is_some();
     // What the controller reported last may no longer be true.
     if is_wanted
-        && !matches!(state, State::Terminating | State::LeftAlone)
+        && !matches!(state, PodEvictionState::Terminating | PodEvictionState::LeftAlone)
         && let Some(why) = facts.controller_down
     {
         return Some(found(CONTROLLER_DOWN, None, why));
@@ -68,13 +68,15 @@ pub(super) fn blocked(facts: &Facts<'_>, state: State) -> Option<Blocked> {
         });
     }
     reported.or_else(|| match state {
-        State::LeftAlone => order::stays(facts).map(|(reason, message)| found(reason, None, message)),
+        PodEvictionState::LeftAlone => {
+            order::stays(facts).map(|(reason, message)| found(reason, None, message))
+        }
         // A maintenance lists only its oldest blockers, so compute the wait from the pod.
-        State::NotRequested => {
+        PodEvictionState::NotRequested => {
             order::wait(facts).map(|wait| found(wait.reason().as_str(), None, &wait.describe()))
         }
-        State::Terminating => terminating(facts),
-        State::Evicting => refused(facts, status?),
+        PodEvictionState::Terminating => terminating(facts),
+        PodEvictionState::Evicting => eviction_rejection(facts, status?),
         _ => None,
     })
 }
@@ -92,7 +94,7 @@ fn is_restored(facts: &Facts<'_>) -> bool {
 }
 
 /// What a maintenance says about the pod.
-fn reported(facts: &Facts<'_>) -> Option<Blocked> {
+fn reported_by_maintenance(facts: &Facts<'_>) -> Option<Blocked> {
     let (_, blocker) = blocker(facts)?;
     if !blocker.pod.is_empty() && blocker.pod != pod_fields::name(facts.pod?) {
         let message = format!(
@@ -143,7 +145,7 @@ fn terminating(facts: &Facts<'_>) -> Option<Blocked> {
 }
 
 /// Why the eviction API rejects the pod's eviction; `None` if no attempt has failed.
-fn refused(facts: &Facts<'_>, status: &EvictionRequestStatus) -> Option<Blocked> {
+fn eviction_rejection(facts: &Facts<'_>, status: &EvictionRequestStatus) -> Option<Blocked> {
     let attempts = status.pod_eviction_status.as_ref()?.failed_api_eviction_counter;
     if attempts == 0 {
         return None;
@@ -162,7 +164,7 @@ pub(super) fn by_budgets(facts: &Facts<'_>, since: Option<Timestamp>) -> Option<
     Some(match budgets.as_slice() {
         [] => return None,
         [one] => {
-            let reason = budgets::rejection(Health::Ready, &budgets)
+            let reason = budgets::rejection(EvictionHealth::Ready, &budgets)
                 .unwrap_or(Reason::Budget)
                 .as_str();
             found(reason, since, &budgets::describe(one))

@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 
 use super::Facts;
 use super::order::is_drydock;
-use super::steps::{Advice, LONG_WAIT, does, patch, says};
-use crate::budgets::{self, Health, Verdict};
+use super::steps::{Advice, LONG_WAIT, patch, text_only, with_command};
+use crate::budgets::{self, EvictionHealth, PdbVerdict};
 use crate::hints::DOCTOR;
 use crate::workloads::owner;
 use crate::{operators, pod_fields, pods, readiness, shell};
 
-fn object(budget: &PodDisruptionBudget) -> String {
+fn pdb_arguments(budget: &PodDisruptionBudget) -> String {
     shell::object(
         "pdb",
         budgets::name(budget),
@@ -23,13 +23,13 @@ fn object(budget: &PodDisruptionBudget) -> String {
     )
 }
 
-fn change(budget: &PodDisruptionBudget, text: &str, spec: &Value) -> Vec<Advice> {
-    patch(text, &object(budget), &budget.metadata, &budget.spec, spec)
+fn patch_pdb(budget: &PodDisruptionBudget, text: &str, spec: &Value) -> Vec<Advice> {
+    patch(text, &pdb_arguments(budget), &budget.metadata, &budget.spec, spec)
 }
 
 pub(super) fn advice(facts: &Facts<'_>, reason: Reason) -> Vec<Advice> {
     let Some(pod) = facts.pod else { return Vec::new() };
-    let list = does(
+    let list = with_command(
         "See the PDBs:",
         format!("kubectl get pdb -n {}", pod_fields::namespace(pod)),
     );
@@ -37,9 +37,9 @@ pub(super) fn advice(facts: &Facts<'_>, reason: Reason) -> Vec<Advice> {
         [] => vec![list],
         all if !all.iter().all(|one| shell::can_print(budgets::name(one))) => {
             let text = "The name of a PDB cannot be printed in a command. Ask its owner to correct or delete that PDB.";
-            vec![list, says(text)]
+            vec![list, text_only(text)]
         }
-        [budget] => one(facts, pod, budget, reason),
+        [budget] => advice_for_single_pdb(facts, pod, budget, reason),
         several => std::iter::once(list)
             .chain(overlapping(facts, pod, several))
             .collect(),
@@ -77,12 +77,12 @@ fn overlapping(facts: &Facts<'_>, pod: &Pod, all: &mut [&PodDisruptionBudget]) -
         budgets::name(kept),
     );
     let each = others.iter().flat_map(|one| match (owner(&one.metadata), budgets::name(one)) {
-        _ if operators::of_budget(one, pod, &facts.surroundings.workloads).is_some() => vec![says(format!(
+        _ if operators::of_budget(one, pod, &facts.surroundings.workloads).is_some() => vec![text_only(format!(
             "{text} Leave an operator's PDB as it is, and change your own PDB so that it does not select these pods."
         ))],
-        (Some(owner), name) => vec![says(format!("{text} {owner} manages the PDB {name}: narrow the PDB's selector there."))],
+        (Some(owner), name) => vec![text_only(format!("{text} {owner} manages the PDB {name}: narrow the PDB's selector there."))],
         // A PDB without a selector selects no pod. Unlike a deletion, that can be undone.
-        (None, name) => change(
+        (None, name) => patch_pdb(
             one,
             &format!(
                 "{text} Keep the PDB {kept}, which {rest}, and narrow the selector of the PDB {name}. Or remove that \
@@ -95,7 +95,7 @@ fn overlapping(facts: &Facts<'_>, pod: &Pod, all: &mut [&PodDisruptionBudget]) -
 }
 
 /// The pods of the PDB that have not ended, as far as they could be read.
-fn selected<'a>(facts: &Facts<'a>, budget: &PodDisruptionBudget) -> Vec<&'a Pod> {
+fn selected_pods<'a>(facts: &Facts<'a>, budget: &PodDisruptionBudget) -> Vec<&'a Pod> {
     let selector = budgets::selector_of(budget);
     let selected = facts.surroundings.neighbours.iter().filter(|one| {
         one.metadata.namespace == budget.metadata.namespace
@@ -112,15 +112,17 @@ pub(super) fn is_recovering(facts: &Facts<'_>) -> bool {
     facts
         .pod
         .is_some_and(|pod| match budgets::of_pod(pod, facts.budgets).as_slice() {
-            [budget] => interrupted(facts, budget).is_some() || recovery(facts, pod, budget).is_some(),
+            [budget] => {
+                interrupted_eviction(facts, budget).is_some() || recovery(facts, pod, budget).is_some()
+            }
             _ => false,
         })
 }
 
 /// The advice to wait, if the PDB is about to regain a healthy pod. Lowering the PDB meanwhile would take down a further pod.
 fn recovery(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget) -> Option<Advice> {
-    let (selected, now) = (selected(facts, budget), facts.now);
-    let wait = |cause: &str| Some(says(format!("Wait, and do not lower the PDB: {cause}.")));
+    let (selected, now) = (selected_pods(facts, budget), facts.now);
+    let wait = |cause: &str| Some(text_only(format!("Wait, and do not lower the PDB: {cause}.")));
     if let Some(starting) = selected
         .iter()
         .copied()
@@ -138,7 +140,7 @@ fn recovery(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget) -> Optio
         ));
     }
     // A DaemonSet's pods are not replaced during a drain.
-    if !matches!(budgets::verdict(budget), Verdict::Exhausted { .. })
+    if !matches!(budgets::verdict(budget), PdbVerdict::Exhausted { .. })
         || pods::is_daemon_set_pod(&pod.metadata)
     {
         return None;
@@ -160,14 +162,19 @@ fn recovery(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget) -> Optio
         .filter(|_| is_new && selected.iter().all(|one| pod_fields::is_ready(one)))
 }
 
-fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reason) -> Vec<Advice> {
-    let (ready, mut unready): (Vec<&Pod>, Vec<&Pod>) = selected(facts, budget)
+fn advice_for_single_pdb(
+    facts: &Facts<'_>,
+    pod: &Pod,
+    budget: &PodDisruptionBudget,
+    reason: Reason,
+) -> Vec<Advice> {
+    let (ready, mut unready): (Vec<&Pod>, Vec<&Pod>) = selected_pods(facts, budget)
         .into_iter()
         .partition(|one| pod_fields::is_ready(one));
     unready.retain(|one| {
         one.metadata.deletion_timestamp.is_none() || pods::is_stuck_terminating(one, facts.now)
     });
-    let lower = |healthy: usize| lowering(pod, budget, healthy, healthy + unready.len());
+    let lower = |healthy: usize| advice_to_lower_pdb(pod, budget, healthy, healthy + unready.len());
     let counted = budget
         .status
         .as_ref()
@@ -181,17 +188,23 @@ fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reaso
     } else {
         counted
     };
-    let mut advice = vec![does("See the PDB:", format!("kubectl get {}", object(budget)))];
-    if let Some(waiting) = interrupted(facts, budget).or_else(|| for_own_pod(pod, budget, &unready)) {
+    let mut advice = vec![with_command(
+        "See the PDB:",
+        format!("kubectl get {}", pdb_arguments(budget)),
+    )];
+    if let Some(waiting) = interrupted_eviction(facts, budget).or_else(|| for_own_pod(pod, budget, &unready))
+    {
         advice.extend(waiting);
         return advice;
     }
     let operator = operators::of_budget(budget, pod, &facts.surroundings.workloads);
-    if let (Some(operator), Verdict::Never { .. } | Verdict::Exhausted { .. } | Verdict::NotComputable(_)) =
-        (operator, budgets::verdict(budget))
+    if let (
+        Some(operator),
+        PdbVerdict::Never { .. } | PdbVerdict::Exhausted { .. } | PdbVerdict::NotComputable(_),
+    ) = (operator, budgets::verdict(budget))
     {
-        advice.extend(awaited(&unready));
-        advice.push(says(format!(
+        advice.extend(unhealthy_pod_advice(&unready));
+        advice.push(text_only(format!(
             "Do not edit the PDB: {operator} may relax the PDB once the pod is safe to evict. If the pod stays \
              blocked, read that operator's log, and what its manual says about node maintenance. If this is the only \
              instance, the operator has no other instance to fail over to."
@@ -199,30 +212,30 @@ fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reaso
         return advice;
     }
     let verdict = budgets::verdict(budget);
-    if !matches!(verdict, Verdict::Allows(_) | Verdict::NotObserved) {
+    if !matches!(verdict, PdbVerdict::Allows(_) | PdbVerdict::NotObserved) {
         advice.splice(0..0, recovery(facts, pod, budget));
     }
     match verdict {
-        Verdict::Allows(_) if reason != Reason::BudgetNotObserved => advice.push(says(
+        PdbVerdict::Allows(_) if reason != Reason::BudgetNotObserved => advice.push(text_only(
             "The PDB allows a disruption \
             now, so the next eviction attempt should succeed.",
         )),
-        Verdict::Allows(_) | Verdict::NotObserved => advice.push(says(
+        PdbVerdict::Allows(_) | PdbVerdict::NotObserved => advice.push(text_only(
             "The PDB's status may be out of date. If the pod stays blocked, check kube-controller-manager's \
              disruption controller, and drydock-controller's permission to watch PDBs.",
         )),
-        _ if Health::of(pod) == Health::Unready => {
-            advice.extend(awaited(&[pod]));
+        _ if EvictionHealth::of(pod) == EvictionHealth::Unready => {
+            advice.extend(unhealthy_pod_advice(&[pod]));
             let text = "Or let the PDB allow the eviction of every pod that is not ready, even one that is about to \
                 recover:";
-            advice.extend(change(
+            advice.extend(patch_pdb(
                 budget,
                 text,
                 &json!({"unhealthyPodEvictionPolicy": "AlwaysAllow"}),
             ));
         }
-        Verdict::NotComputable(_) | Verdict::Never { expected: 0 } => {
-            advice.push(says(
+        PdbVerdict::NotComputable(_) | PdbVerdict::Never { expected: 0 } => {
+            advice.push(text_only(
                 "Give the PDB a whole number in minAvailable, and remove any maxUnavailable. Kubernetes can evaluate \
                  maxUnavailable or a percentage only if every selected pod has a controller with a scale \
                  subresource.",
@@ -231,11 +244,12 @@ fn one(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget, reason: Reaso
                 advice.extend(lower(ready.len()));
             }
         }
-        verdict @ (Verdict::Never { .. } | Verdict::Exhausted { .. }) => {
-            advice.extend(missing(facts, pod, &unready));
+        verdict @ (PdbVerdict::Never { .. } | PdbVerdict::Exhausted { .. }) => {
+            advice.extend(shortfall_advice(facts, pod, &unready));
             // Do not advise scaling up after a failed surge: a further replica would fail like the replacement, as under a full
             // quota.
-            if let (Verdict::Never { .. }, [], false) = (verdict, unready.as_slice(), has_tried_surge(facts))
+            if let (PdbVerdict::Never { .. }, [], false) =
+                (verdict, unready.as_slice(), has_tried_surge(facts))
             {
                 advice.extend(scale(facts, pod, budget));
             }
@@ -256,7 +270,7 @@ pub(super) fn has_tried_surge(facts: &Facts<'_>) -> bool {
 }
 
 /// Lowers the PDB so that one of its `healthy` pods can be evicted, and says what is left. `seen` includes the unready pods.
-fn lowering(pod: &Pod, budget: &PodDisruptionBudget, healthy: usize, seen: usize) -> Vec<Advice> {
+fn advice_to_lower_pdb(pod: &Pod, budget: &PodDisruptionBudget, healthy: usize, seen: usize) -> Vec<Advice> {
     let expected = budget
         .status
         .as_ref()
@@ -277,7 +291,7 @@ fn lowering(pod: &Pod, budget: &PodDisruptionBudget, healthy: usize, seen: usize
          pod is evicted:"
     );
     // Only an integer `minAvailable` works for pods whose controller has no scale subresource.
-    change(
+    patch_pdb(
         budget,
         &text,
         &json!({"maxUnavailable": null, "minAvailable": left}),
@@ -286,7 +300,7 @@ fn lowering(pod: &Pod, budget: &PodDisruptionBudget, healthy: usize, seen: usize
 
 /// The advice to wait if the PDB's `disruptedPods` lists a pod that still runs. The eviction API writes that entry before it
 /// deletes the pod, so an interrupted eviction leaves the entry behind.
-pub(super) fn interrupted(facts: &Facts<'_>, budget: &PodDisruptionBudget) -> Option<Vec<Advice>> {
+pub(super) fn interrupted_eviction(facts: &Facts<'_>, budget: &PodDisruptionBudget) -> Option<Vec<Advice>> {
     let disrupted = budget.status.as_ref()?.disrupted_pods.as_ref()?;
     let mut pods = facts.pod.into_iter().chain(&facts.surroundings.neighbours);
     let pod = pods.find(|one| {
@@ -294,7 +308,7 @@ pub(super) fn interrupted(facts: &Facts<'_>, budget: &PodDisruptionBudget) -> Op
             && one.metadata.deletion_timestamp.is_none()
             && disrupted.contains_key(pod_fields::name(one))
     })?;
-    Some(vec![says(format!(
+    Some(vec![text_only(format!(
         "Wait: an earlier eviction of {} was interrupted, so the PDB lists that pod in disruptedPods and does not count \
          it as healthy. Kubernetes clears this within 2 minutes.",
         pod_fields::name(pod)
@@ -305,19 +319,19 @@ pub(super) fn interrupted(facts: &Facts<'_>, budget: &PodDisruptionBudget) -> Op
 fn for_own_pod(pod: &Pod, budget: &PodDisruptionBudget, unready: &[&Pod]) -> Option<Vec<Advice>> {
     let is_closed = matches!(
         budgets::verdict(budget),
-        Verdict::Never { .. } | Verdict::Exhausted { .. }
+        PdbVerdict::Never { .. } | PdbVerdict::Exhausted { .. }
     );
     (is_closed && is_drydock(pod)).then(|| {
-        let repair = does(
+        let repair = with_command(
             "This PDB keeps Drydock available: do not lower it. Wait until all replicas are ready, or repair them:",
             DOCTOR,
         );
-        awaited(unready).into_iter().chain([repair]).collect()
+        unhealthy_pod_advice(unready).into_iter().chain([repair]).collect()
     })
 }
 
 /// Names a pod that the PDB does not count as healthy.
-fn awaited(unready: &[&Pod]) -> Option<Advice> {
+fn unhealthy_pod_advice(unready: &[&Pod]) -> Option<Advice> {
     let pod = unready.iter().min_by_key(|one| {
         (
             pod_fields::unschedulable(one).is_none(),
@@ -332,22 +346,22 @@ fn awaited(unready: &[&Pod]) -> Option<Advice> {
         "is not ready"
     };
     let name = pod_fields::name(pod);
-    Some(does(
+    Some(with_command(
         format!("The PDB waits for {name}, which {state}. See why:"),
         format!("kubectl describe pod {name} -n {}", pod_fields::namespace(pod)),
     ))
 }
 
 /// Why the PDB has, or will get, no healthy pod to spare.
-fn missing(facts: &Facts<'_>, pod: &Pod, unready: &[&Pod]) -> Vec<Advice> {
+fn shortfall_advice(facts: &Facts<'_>, pod: &Pod, unready: &[&Pod]) -> Vec<Advice> {
     if pods::is_daemon_set_pod(&pod.metadata) {
-        return vec![says(
+        return vec![text_only(
             "An evicted DaemonSet pod runs again only when its node returns to service. Drain fewer nodes at a time.",
         )];
     }
-    let mut advice = Vec::from_iter(awaited(unready));
+    let mut advice = Vec::from_iter(unhealthy_pod_advice(unready));
     if lacks_node(facts, pod) {
-        advice.push(does(
+        advice.push(with_command(
             "No schedulable node can run a replacement. First add a node, or complete a maintenance whose work is done:",
             "kubectl drydock status",
         ));
@@ -366,9 +380,9 @@ fn scale(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget) -> Option<A
         .workloads
         .of(pod)
         .filter(|_| !lacks_node(facts, pod))?;
-    let replicas = workload.replicas_to_open(budget)?;
+    let replicas = workload.replicas_to_unblock(budget)?;
     if let Some(command) = workload.scale(replicas) {
-        return Some(does(
+        return Some(with_command(
             "Run more replicas, so that the PDB allows an eviction:",
             command,
         ));
@@ -384,7 +398,7 @@ fn scale(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget) -> Option<A
             workload.name
         )
     });
-    Some(says(format!(
+    Some(text_only(format!(
         "{condition} {replicas} replicas, the PDB allows an eviction.{}",
         setter.unwrap_or_default()
     )))

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use crate::hooks;
-use crate::node_drain::terms;
+use crate::node_drain::deadlines;
 use crate::times::{ago, timestamp};
 
 /// The wait of a pod for a hook that has failed.
@@ -69,7 +69,7 @@ impl HookFailure {
             None if is_retried => timestamp(report?.activation_time.as_ref())?,
             None => return None,
         };
-        let ends = [terms::deadline(request), request.spec.ignore_budgets_after()];
+        let ends = [deadlines::deadline(request), request.spec.ignore_budgets_after()];
         Some(Self {
             namespace: namespace.clone(),
             hook: report

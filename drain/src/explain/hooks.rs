@@ -6,7 +6,7 @@ use drydock_client::evictionhook::{EvictionHook, NAME_LABEL, Phase, hook_name};
 
 use super::Facts;
 use super::hook_failure::HookFailure;
-use super::steps::{Advice, does, says};
+use super::steps::{Advice, text_only, with_command};
 use crate::{hooks, pod_fields, pods, readiness, shell};
 
 /// The name of the active interceptor, if that is a hook.
@@ -27,7 +27,7 @@ pub(super) fn sentences(facts: &Facts<'_>) -> Vec<String> {
         [
             Some(hooks::describe(hook)),
             hooks::fault(hook),
-            hooks::holders(hook),
+            hooks::describe_slot_holders(hook),
         ]
     });
     let failure = facts
@@ -71,11 +71,11 @@ pub(super) fn broken_pod(facts: &Facts<'_>) -> Option<Vec<Advice>> {
     };
     let name = pod_fields::name(pod);
     let mut advice = vec![
-        does(
+        with_command(
             format!("The hook fails for {name}, in which {failure}. See why:"),
             failure.command(pod),
         ),
-        says(format!(
+        text_only(format!(
             "Repair {name}, or roll back the deploy that broke it. The hook is retried until it succeeds or that pod is gone."
         )),
     ];
@@ -86,13 +86,13 @@ pub(super) fn broken_pod(facts: &Facts<'_>) -> Option<Vec<Advice>> {
              handed over are lost for good:"
         );
         let object = shell::object("pod", name, pod_fields::namespace(pod));
-        advice.push(does(text, format!("kubectl delete {object}")).risky());
+        advice.push(with_command(text, format!("kubectl delete {object}")).risky());
     }
     Some(advice)
 }
 
 /// Where to look first: at the pod's Job, at a pod that holds a slot, or at the hook. `None` unless a hook is active.
-pub(super) fn look(facts: &Facts<'_>) -> Option<Advice> {
+pub(super) fn first_diagnostic_step(facts: &Facts<'_>) -> Option<Advice> {
     let (pod, name) = (facts.pod?, hook_name(interceptor(facts)?)?);
     let namespace = pod_fields::namespace(pod);
     let by_slots = active(facts).and_then(|hook| {
@@ -104,10 +104,10 @@ pub(super) fn look(facts: &Facts<'_>) -> Option<Advice> {
                 let text =
                     "The hook starts for the next pod once the workload has as many ready pods as before the last \
                      eviction. See the pods:";
-                does(text, format!("kubectl get pods -n {namespace} -o wide"))
+                with_command(text, format!("kubectl get pods -n {namespace} -o wide"))
             } else {
                 let command = format!("kubectl drydock explain pod/{name} -n {namespace}");
-                does("This pod waits while another pod uses the hook's slot. See what that pod is waiting for:", command)
+                with_command("This pod waits while another pod uses the hook's slot. See what that pod is waiting for:", command)
             });
         };
         let text = match own.phase {
@@ -116,10 +116,10 @@ pub(super) fn look(facts: &Facts<'_>) -> Option<Advice> {
             Phase::Running => "Wait for the hook. See the log of its Job:",
             _ => return None,
         };
-        Some(does(text, hooks::log_command(hook, own)?))
+        Some(with_command(text, hooks::log_command(hook, own)?))
     });
     let fallback = || {
-        does(
+        with_command(
             "See the hook's status and events:",
             hooks::describe_command(namespace, name),
         )

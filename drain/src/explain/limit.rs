@@ -4,15 +4,15 @@ use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR};
 use drydock_client::reason::Reason;
 use jiff::Timestamp;
 
-use super::steps::{Advice, says};
-use super::{Explanation, Facts, TurnState, hooks};
-use crate::node_drain::terms;
+use super::steps::{Advice, text_only};
+use super::{Explanation, Facts, InterceptorPhase, hooks};
+use crate::node_drain::deadlines;
 use crate::plain_names;
 use crate::surge::{TIMEOUT_ANNOTATION, announced_end};
 use crate::times::until;
 
 pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Option<Advice> {
-    limit(facts, explanation).map(|(_, text)| says(text))
+    limit(facts, explanation).map(|(_, text)| text_only(text))
 }
 
 pub(super) fn end(facts: &Facts<'_>, explanation: &Explanation) -> Option<Timestamp> {
@@ -25,12 +25,12 @@ fn limit(facts: &Facts<'_>, explanation: &Explanation) -> Option<(Option<Timesta
     let turn = explanation
         .turns
         .iter()
-        .find(|turn| turn.state == TurnState::Active)?;
+        .find(|turn| turn.state == InterceptorPhase::Active)?;
     let reason = explanation
         .blocked
         .as_ref()
         .and_then(|one| Reason::parse(&one.reason));
-    let (deadline, left) = (terms::deadline(request), |at| until(at, facts.now));
+    let (deadline, left) = (deadlines::deadline(request), |at| until(at, facts.now));
     // A built-in interceptor that is not reported as silent sends heartbeats until its own timeout.
     let is_built_in =
         plain_names::built_in(&turn.name).is_some() && reason != Some(Reason::InterceptorSilent);
@@ -53,7 +53,7 @@ fn limit(facts: &Facts<'_>, explanation: &Explanation) -> Option<(Option<Timesta
     }
     let is_surge = [DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR].contains(&turn.name.as_str());
     let deadline = if is_surge {
-        terms::surge_deadline(request)
+        deadlines::surge_deadline(request)
     } else {
         deadline
     };

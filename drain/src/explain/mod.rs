@@ -7,6 +7,7 @@ mod budget;
 mod cancellation;
 mod hook_failure;
 mod hooks;
+mod interceptor_progress;
 mod limit;
 mod neighbours;
 mod no_surge;
@@ -16,7 +17,6 @@ mod replacement;
 mod sentences;
 mod steps;
 mod transient;
-mod turns;
 mod victims;
 
 use std::collections::HashMap;
@@ -39,12 +39,12 @@ use serde_json::Value;
 pub use self::blocked::Blocked;
 pub use self::cancellation::why_not_cancelable;
 pub use self::hook_failure::{HookFailure, blocked_since};
+pub use self::interceptor_progress::{InterceptorPhase, InterceptorProgress, is_postponed};
 pub use self::neighbours::neighbour_filter;
 pub(crate) use self::order::{is_drydock, why_it_stays};
 pub use self::replacement::awaited_pod;
-pub use self::steps::{Advice, LONG_WAIT, does, patch, says};
-pub use self::turns::{Turn, TurnState, is_postponed};
-use crate::node_drain::terms;
+pub use self::steps::{Advice, LONG_WAIT, patch, text_only, with_command};
+use crate::node_drain::deadlines;
 use crate::returned_pods::was_evicted_long_ago;
 use crate::surge::Detachment;
 use crate::times::timestamp;
@@ -65,7 +65,7 @@ pub struct Facts<'a> {
     /// The maintenances that select its node.
     pub maintenances: &'a [&'a NodeMaintenance],
     /// The related objects, which mainly the advice needs.
-    pub surroundings: &'a Surroundings,
+    pub surroundings: &'a RelatedObjects,
     /// Why no Drydock controller is active, if none is.
     pub controller_down: Option<&'a str>,
     /// The current time.
@@ -98,7 +98,7 @@ impl Facts<'_> {
 
 /// The objects around a pod, as far as they could be read.
 #[derive(Debug, Clone, Default)]
-pub struct Surroundings {
+pub struct RelatedObjects {
     /// The pods of its namespace, or at least those that pass [`neighbour_filter`].
     pub neighbours: Vec<Pod>,
     /// The pods on its node, or on all nodes of the drain.
@@ -123,7 +123,7 @@ pub struct Surroundings {
 
 /// Where a pod is on its way out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub enum State {
+pub enum PodEvictionState {
     /// Nobody has asked for its eviction.
     NotRequested,
     /// The eviction is requested, and no interceptor is active yet.
@@ -145,7 +145,7 @@ pub enum State {
 /// A requester of the eviction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Asker {
+pub struct RequesterSummary {
     /// The name of the requester.
     pub name: String,
     /// For node maintenances: their names and reasons.
@@ -177,7 +177,7 @@ pub struct Explanation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workload: Option<String>,
     /// Where it is on its way out.
-    pub state: State,
+    pub state: PodEvictionState,
     /// The name of its request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
@@ -185,9 +185,9 @@ pub struct Explanation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requested_at: Option<Timestamp>,
     /// Who asked.
-    pub asked_by: Vec<Asker>,
+    pub asked_by: Vec<RequesterSummary>,
     /// The progress of each of the pod's interceptors, in order.
-    pub turns: Vec<Turn>,
+    pub turns: Vec<InterceptorProgress>,
     /// What blocks it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked: Option<Blocked>,
@@ -255,7 +255,7 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
         .request
         .and_then(|request| request.status.as_ref())
         .unwrap_or(&empty);
-    let is_final = matches!(state, State::Evicted | State::Canceled);
+    let is_final = matches!(state, PodEvictionState::Evicted | PodEvictionState::Canceled);
     let eviction = status.pod_eviction_status.clone().unwrap_or_default();
     let budgets = facts
         .pod
@@ -272,13 +272,13 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
             .and_then(|request| timestamp(request.metadata.creation_timestamp.as_ref())),
         asked_by: facts
             .request
-            .map_or_else(Vec::new, |request| askers(request, facts)),
-        turns: facts
-            .request
-            .map_or_else(Vec::new, |request| turns::turns(request, status)),
+            .map_or_else(Vec::new, |request| requester_summaries(request, facts)),
+        turns: facts.request.map_or_else(Vec::new, |request| {
+            interceptor_progress::interceptor_progress(request, status)
+        }),
         blocked: blocked::blocked(facts, state),
         awaits_caller: awaits_caller(facts, state),
-        stays_because: last_stay(facts).filter(|_| has_pod_ahead(facts)),
+        stays_because: last_reason_to_leave_last(facts).filter(|_| has_pod_ahead(facts)),
         cancellation_forbidden: !is_final && status.is_cancellation_forbidden(),
         cancellation_note: why_not_cancelable(status).filter(|_| !is_final),
         ignore_budgets_after: facts
@@ -294,7 +294,9 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
         } else {
             hooks::sentences(facts)
         },
-        habits: facts.pod.map_or_else(Vec::new, pod_fields::habits),
+        habits: facts
+            .pod
+            .map_or_else(Vec::new, pod_fields::do_not_evict_annotations),
         advice: Vec::new(),
     };
     if explanation.blocked.is_none() {
@@ -306,7 +308,10 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
     explanation.blocked = explanation
         .blocked
         .map(|blocked| replacement::with_warning(facts, blocked));
-    if !matches!(state, State::Terminating | State::Evicted | State::LeftAlone) {
+    if !matches!(
+        state,
+        PodEvictionState::Terminating | PodEvictionState::Evicted | PodEvictionState::LeftAlone
+    ) {
         let (of_drainer, of_workload) = (
             other_drainer::advice(facts, &explanation),
             no_surge::advice(facts, &explanation),
@@ -341,13 +346,13 @@ pub fn explain_blocker(
         node: None,
         budgets: &[],
         maintenances: &[maintenance],
-        surroundings: &Surroundings::default(),
+        surroundings: &RelatedObjects::default(),
         controller_down: None,
         now,
     };
     let mut explanation = Explanation {
         node: node.to_owned(),
-        state: State::NotRequested,
+        state: PodEvictionState::NotRequested,
         blocked: Some(blocked),
         ..explain(&facts)
     };
@@ -378,49 +383,55 @@ fn blocker<'a>(facts: &Facts<'a>) -> Option<(&'a str, &'a Blocker)> {
     of_pod.or(of_node.filter(|_| facts.request.is_none()))
 }
 
-fn state(facts: &Facts<'_>) -> State {
+fn state(facts: &Facts<'_>) -> PodEvictionState {
     let status = facts.request.and_then(|request| request.status.as_ref());
     let is = |type_: &str| status.is_some_and(|status| status.is_condition_true(type_));
     if is(EVICTED) || facts.pod.is_none_or(pod_fields::is_terminal) {
-        return State::Evicted;
+        return PodEvictionState::Evicted;
     }
     if is(CANCELED) {
-        return State::Canceled;
+        return PodEvictionState::Canceled;
     }
     if facts
         .pod
         .is_some_and(|pod| pod.metadata.deletion_timestamp.is_some())
     {
-        return State::Terminating;
+        return PodEvictionState::Terminating;
     }
     let active = status.and_then(|status| status.active_interceptors.first());
     match (facts.request, active) {
-        (None, _) if order::stays(facts).is_some() => State::LeftAlone,
-        (None, _) if blocker(facts).is_some_and(|(_, blocker)| blocker.reason == OWN_POD) => State::LeftAlone,
-        (None, _) => State::NotRequested,
-        (Some(_), None) => State::Pending,
-        (Some(_), Some(active)) if active == IMPERATIVE_EVICTION => State::Evicting,
-        (Some(_), Some(_)) => State::Intercepted,
+        (None, _) if order::stays(facts).is_some() => PodEvictionState::LeftAlone,
+        (None, _) if blocker(facts).is_some_and(|(_, blocker)| blocker.reason == OWN_POD) => {
+            PodEvictionState::LeftAlone
+        }
+        (None, _) => PodEvictionState::NotRequested,
+        (Some(_), None) => PodEvictionState::Pending,
+        (Some(_), Some(active)) if active == IMPERATIVE_EVICTION => PodEvictionState::Evicting,
+        (Some(_), Some(_)) => PodEvictionState::Intercepted,
     }
 }
 
-fn awaits_caller(facts: &Facts<'_>, state: State) -> bool {
+fn awaits_caller(facts: &Facts<'_>, state: PodEvictionState) -> bool {
     facts
         .request
         .zip(facts.pod)
         .is_some_and(|(request, pod)| match state {
-            State::Evicting => terms::is_left_to_caller(request, Detachment::of(&pod.metadata).is_some()),
+            PodEvictionState::Evicting => {
+                deadlines::is_left_to_caller(request, Detachment::of(&pod.metadata).is_some())
+            }
             // An interceptor that is still working does not wait for the drainer's retry, as when an earlier hook has made the pod
             // unready.
-            State::Pending | State::Intercepted => terms::awaits_caller(request) && !is_at_work(request),
+            PodEvictionState::Pending | PodEvictionState::Intercepted => {
+                deadlines::awaits_caller(request) && !is_interceptor_running(request)
+            }
             _ => false,
         })
 }
 
 /// Why the pod had to leave its node last, as of the drainer's last eviction attempt. Only the next attempt updates this reason.
-fn last_stay(facts: &Facts<'_>) -> Option<String> {
+fn last_reason_to_leave_last(facts: &Facts<'_>) -> Option<String> {
     let request = facts.request.filter(|_| awaits_caller(facts, state(facts)))?;
-    terms::Terms::of(request)?.stays_because
+    deadlines::DrainDeadlines::of(request)?.stays_because
 }
 
 /// Whether Drydock may still be moving a pod of another application off the node. True if the pods or requests could not be read.
@@ -441,9 +452,14 @@ fn has_pod_ahead(facts: &Facts<'_>) -> bool {
             ..*facts
         };
         match state(&theirs) {
-            open @ (State::Pending | State::Intercepted | State::Evicting) => !awaits_caller(&theirs, open),
-            State::NotRequested => !around.has_all_requests,
-            State::Terminating | State::Evicted | State::Canceled | State::LeftAlone => false,
+            open @ (PodEvictionState::Pending
+            | PodEvictionState::Intercepted
+            | PodEvictionState::Evicting) => !awaits_caller(&theirs, open),
+            PodEvictionState::NotRequested => !around.has_all_requests,
+            PodEvictionState::Terminating
+            | PodEvictionState::Evicted
+            | PodEvictionState::Canceled
+            | PodEvictionState::LeftAlone => false,
         }
     };
     let mut on_node = around
@@ -454,21 +470,21 @@ fn has_pod_ahead(facts: &Facts<'_>) -> bool {
 }
 
 /// Whether the active interceptor has neither completed nor given up.
-fn is_at_work(request: &EvictionRequest) -> bool {
+fn is_interceptor_running(request: &EvictionRequest) -> bool {
     request.status.iter().any(|status| {
         let mut entries = status.interceptors.iter();
         entries.any(|entry| {
             status.active_interceptors.contains(&entry.name)
                 && entry.completion_time.is_none()
-                && !terms::has_given_up(request, &entry.name)
+                && !deadlines::has_given_up(request, &entry.name)
         })
     })
 }
 
-fn askers(request: &EvictionRequest, facts: &Facts<'_>) -> Vec<Asker> {
+fn requester_summaries(request: &EvictionRequest, facts: &Facts<'_>) -> Vec<RequesterSummary> {
     // The cancellation policy `Forbid` can keep the preemptor out of `spec.requesters`, but the preemptor's deadline still applies.
     let preemption = crate::preemption::Preemption::of(request).filter(|one| !one.is_withdrawn);
-    let preemptor = preemption.map(|one| Asker {
+    let preemptor = preemption.map(|one| RequesterSummary {
         name: PREEMPTION_REQUESTER.to_owned(),
         maintenances: Vec::new(),
         user: None,
@@ -495,7 +511,7 @@ fn askers(request: &EvictionRequest, facts: &Facts<'_>) -> Vec<Asker> {
             let is_bridge = requester.name == EVICTION_BRIDGE_REQUESTER;
             let is_taint = requester.name == TAINT_REQUESTER;
             let taint = is_taint.then(|| taints::noticed_key(request)).flatten();
-            Asker {
+            RequesterSummary {
                 cause: taint.map(|key| format!("the node's taint {key}")),
                 deadline: timestamp(requester.deadline.as_ref()).filter(|_| is_taint),
                 name: requester.name.clone(),

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use super::Facts;
-use crate::pods::Profile;
+use crate::pods::PodProfile;
 use crate::surge::controller_of;
 use crate::{budgets, pod_fields};
 
@@ -28,7 +28,7 @@ pub fn neighbour_filter(shown: &[Facts<'_>]) -> impl Fn(&Pod) -> bool {
         let namespace = pod_fields::namespace(other);
         let counts = |budget: &&PodDisruptionBudget| {
             let mut disrupted = budget.status.iter().flat_map(|status| &status.disrupted_pods);
-            budgets::selects(budget, namespace, Profile::of(other).labels)
+            budgets::selects(budget, namespace, PodProfile::of(other).labels)
                 || disrupted.any(|pods| pods.contains_key(pod_fields::name(other)))
         };
         by_namespace.get(namespace).is_some_and(|selecting| {

@@ -4,35 +4,37 @@ use drydock_client::reason::Reason;
 use drydock_machinery::interceptors::Declarations;
 use serde_json::json;
 
-use super::steps::{Advice, says, with_undo};
+use super::steps::{Advice, text_only, with_undo};
 use super::{Explanation, Facts};
-use crate::surge::{self, Consent, DEPLOYMENT_INTERCEPTOR, Method, SURGE_ANNOTATION, Skip};
+use crate::surge::{self, DEPLOYMENT_INTERCEPTOR, NoSurgeReason, SURGE_ANNOTATION, SurgeMethod, SurgeOptIn};
 use crate::workloads::owner;
 use crate::{budgets, pod_fields, shell};
 
 /// What the pod's Deployment or Rollout allows. `None` if it has none, or if no surge is wanted.
-fn method(facts: &Facts<'_>) -> Option<Result<Method, Skip>> {
+fn method(facts: &Facts<'_>) -> Option<Result<SurgeMethod, NoSurgeReason>> {
     if facts.surroundings.is_surge_off {
         return None;
     }
-    let pod = facts.pod.filter(|pod| !surge::is_marked(&pod.metadata))?;
+    let pod = facts
+        .pod
+        .filter(|pod| !surge::has_detachment_metadata(&pod.metadata))?;
     let workload = facts.surroundings.workloads.of(pod);
     let workload = workload.filter(|one| surge::opt_in(&one.metadata) != Ok(Some(false)))?;
     let deployment = workload.deployment.as_ref()?;
     let is_named = Declarations::of_pod(&json!({"metadata": pod.metadata})).names(DEPLOYMENT_INTERCEPTOR);
     let mut lasting = workload.lasting_facts(&deployment.template, is_named, &facts.surroundings.claims);
-    lasting.closed_budget = surge::closed_budget(budgets::of_pod(pod, facts.budgets));
+    lasting.never_allowing_budget = surge::never_allowing_budget(budgets::of_pod(pod, facts.budgets));
     let has_opted_in = is_named || surge::opt_in(&workload.metadata) == Ok(Some(true));
     let consent = if has_opted_in {
-        Consent::Explicit
+        SurgeOptIn::Explicit
     } else {
-        Consent::Implied
+        SurgeOptIn::Implied
     };
     Some(surge::method(consent, deployment, &lasting))
 }
 
 pub(super) fn allows_surge(facts: &Facts<'_>) -> bool {
-    facts.pod.is_some_and(pod_fields::is_ready) && matches!(method(facts), Some(Ok(Method::Surge)))
+    facts.pod.is_some_and(pod_fields::is_ready) && matches!(method(facts), Some(Ok(SurgeMethod::Surge)))
 }
 
 pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice> {
@@ -46,32 +48,34 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
         .any(|turn| turn.name == DEPLOYMENT_INTERCEPTOR);
     let is_unexplained = !has_message && blocked.any(|one| one.reason == Reason::Budget.as_str());
     match skip {
-        Skip::SecondWriter(..) => opt_in(facts, &skip).unwrap_or_default(),
+        NoSurgeReason::SecondWriter(..) => opt_in(facts, &skip).unwrap_or_default(),
         // The blocker's message already explains the PDB.
-        Skip::ClosedBudget(_) => Vec::new(),
+        NoSurgeReason::BudgetNeverAllows(_) => Vec::new(),
         _ if !is_unexplained => Vec::new(),
         // With a volume, another strategy would not suffice.
-        Skip::Recreate if pod.spec.as_ref().and_then(surge::shared_volume).is_none() => vec![says(format!(
-            "Drydock does not start a replacement before the eviction: {skip}. If two instances may run at once, \
+        NoSurgeReason::Recreate if pod.spec.as_ref().and_then(surge::shared_volume).is_none() => {
+            vec![text_only(format!(
+                "Drydock does not start a replacement before the eviction: {skip}. If two instances may run at once, \
              change the strategy to RollingUpdate."
-        ))],
-        _ => vec![says(format!(
+            ))]
+        }
+        _ => vec![text_only(format!(
             "Drydock does not start a replacement before the eviction: {skip}."
         ))],
     }
 }
 
-fn opt_in(facts: &Facts<'_>, skip: &Skip) -> Option<Vec<Advice>> {
+fn opt_in(facts: &Facts<'_>, skip: &NoSurgeReason) -> Option<Vec<Advice>> {
     let pod = facts.pod?;
     let workload = facts.surroundings.workloads.of(pod)?;
     let text = "A second writer can corrupt the data. Only if two instances may write to the volume at once, opt in to surges";
     let [name, namespace] = [workload.name.as_str(), pod_fields::namespace(pod)].map(shell::quoted);
     let annotate = format!("kubectl annotate {name} -n {namespace}");
-    let mut advice = vec![says(format!(
+    let mut advice = vec![text_only(format!(
         "Drydock does not start a replacement before the eviction (a surge): {skip}."
     ))];
     advice.extend(match owner(&workload.metadata) {
-        Some(owner) => vec![says(format!("{text} through {owner}.")).risky()],
+        Some(owner) => vec![text_only(format!("{text} through {owner}.")).risky()],
         None => with_undo(
             format!("{text}:"),
             format!("{annotate} --overwrite {SURGE_ANNOTATION}=true"),

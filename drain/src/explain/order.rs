@@ -8,15 +8,15 @@ use k8s_openapi::api::core::v1::Pod;
 use super::Facts;
 use super::steps::LONG_WAIT;
 use crate::checks::Check;
-use crate::hooks::Allowance;
-use crate::plan::{self, Exemption, Protection, Rules, Treatment, Wait};
-use crate::pods::{self, Profile};
+use crate::hooks::ExpressionBudget;
+use crate::plan::{self, CompletionWait, DrainRules, Exemption, PodTreatment, Protection};
+use crate::pods::{self, PodProfile};
 use crate::{agent, pod_fields, wait_hooks};
 
 /// The check and a sentence for a pod that a drain does not wait for. `has_agent` tells whether the node agent stops it.
 pub(crate) fn why_it_stays(
     pod: &Pod,
-    treatment: Treatment,
+    treatment: PodTreatment,
     has_agent: bool,
 ) -> Option<(Check, &'static str)> {
     if pods::is_static(&pod.metadata) && !has_agent {
@@ -25,7 +25,7 @@ pub(crate) fn why_it_stays(
             "Static pods stay on the node: only the node's kubelet can stop them.",
         ));
     }
-    let Treatment::Stay(exemption) = treatment else {
+    let PodTreatment::Stay(exemption) = treatment else {
         return None;
     };
     Some(match exemption {
@@ -54,11 +54,11 @@ pub(crate) fn why_it_stays(
 pub(super) fn stays(facts: &Facts<'_>) -> Option<(&'static str, &'static str)> {
     let pod = facts.pod?;
     let has_agent = agent::stops(pod, facts.node, &facts.surroundings.on_nodes)
-        && !facts.request.is_some_and(agent::has_missed);
+        && !facts.request.is_some_and(agent::has_missed_request);
     let has_gate = facts.node.is_some_and(crate::node_record::uses_gate);
     let under = |spec: &NodeMaintenanceSpec| {
-        let rules = Rules::of(spec).with_gate(has_gate);
-        let (check, message) = why_it_stays(pod, rules.treat(&Profile::of(pod)), has_agent)?;
+        let rules = DrainRules::of(spec).with_gate(has_gate);
+        let (check, message) = why_it_stays(pod, rules.treat(&PodProfile::of(pod)), has_agent)?;
         Some((check.as_str(), message))
     };
     let each = facts.draining().map(|one| under(&one.spec));
@@ -70,27 +70,31 @@ pub(super) fn stays(facts: &Facts<'_>) -> Option<(&'static str, &'static str)> {
 pub(super) fn protections<'a>(
     facts: &'a Facts<'_>,
 ) -> impl Iterator<Item = (&'a NodeMaintenance, Protection)> {
-    facts
-        .draining()
-        .filter_map(|one| match Rules::of(&one.spec).treat(&Profile::of(facts.pod?)) {
-            Treatment::Block(_, protection) => Some((one, protection)),
-            Treatment::Evict(_) | Treatment::Stay(_) => None,
-        })
+    facts.draining().filter_map(
+        |one| match DrainRules::of(&one.spec).treat(&PodProfile::of(facts.pod?)) {
+            PodTreatment::Block(_, protection) => Some((one, protection)),
+            PodTreatment::Evict(_) | PodTreatment::Stay(_) => None,
+        },
+    )
 }
 
 /// The drains' current wait for the pod to finish its work; `None` if there is no such wait, or it has expired.
-pub(super) fn wait(facts: &Facts<'_>) -> Option<Wait> {
+pub(super) fn wait(facts: &Facts<'_>) -> Option<CompletionWait> {
     let started = |one: &NodeMaintenance| {
         let mut stages = one.status.as_ref()?.stage_statuses.iter();
         let start = stages
             .find(|stage| stage.name == Stage::Drain)?
             .start_timestamp
             .as_ref()?;
-        Some((Rules::of(&one.spec), start.0))
+        Some((DrainRules::of(&one.spec), start.0))
     };
     let drains: Vec<_> = facts.draining().filter_map(started).collect();
     let wait = plan::wait(
-        &wait_hooks::profile(facts.pod?, &facts.surroundings.hooks, &Allowance::default()),
+        &wait_hooks::profile(
+            facts.pod?,
+            &facts.surroundings.hooks,
+            &ExpressionBudget::default(),
+        ),
         drains.iter().map(|(rules, start)| (rules, *start)),
     );
     wait.filter(|wait| wait.until().is_none_or(|until| facts.now < until))
@@ -109,9 +113,9 @@ pub(super) fn waits_behind_budgets<'a>(facts: &Facts<'a>, maintenance: &NodeMain
     {
         return None;
     }
-    let rules = Rules::of(&maintenance.spec);
-    let entry = |pod: &Pod| match rules.treat(&Profile::of(pod)) {
-        Treatment::Evict(entry) if pods::pod_type(&pod.metadata) == PodType::Default => Some(entry),
+    let rules = DrainRules::of(&maintenance.spec);
+    let entry = |pod: &Pod| match rules.treat(&PodProfile::of(pod)) {
+        PodTreatment::Evict(entry) if pods::pod_type(&pod.metadata) == PodType::Default => Some(entry),
         _ => None,
     };
     let own = entry(facts.pod?)?;
@@ -128,11 +132,9 @@ pub(super) fn waits_behind_budgets<'a>(facts: &Facts<'a>, maintenance: &NodeMain
         });
         return facts.pod.filter(|_| own > 0 && !is_new);
     }
-    facts
-        .surroundings
-        .on_nodes
-        .iter()
-        .find(|other| entry(other) > Some(own) && !is_drydock(other) && !stays_as_own(maintenance, other))
+    facts.surroundings.on_nodes.iter().find(|other| {
+        entry(other) > Some(own) && !is_drydock(other) && !stays_as_drydock_pod(maintenance, other)
+    })
 }
 
 /// Whether the pod has the label of Drydock's components.
@@ -140,7 +142,7 @@ pub(crate) fn is_drydock(pod: &Pod) -> bool {
     pod_fields::label(pod, PART_OF.0) == Some(PART_OF.1)
 }
 
-fn stays_as_own(maintenance: &NodeMaintenance, pod: &Pod) -> bool {
+fn stays_as_drydock_pod(maintenance: &NodeMaintenance, pod: &Pod) -> bool {
     let mut blockers = maintenance.status.iter().flat_map(|status| &status.blockers);
     blockers.any(|one| {
         one.reason == Reason::OwnPod.as_str()

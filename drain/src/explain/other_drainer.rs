@@ -3,9 +3,9 @@
 
 use drydock_client::reason::Reason;
 
-use super::steps::{Advice, does};
-use super::{Blocked, Explanation, Facts, State, blocked, no_surge};
-use crate::budgets::{self, Health};
+use super::steps::{Advice, with_command};
+use super::{Blocked, Explanation, Facts, PodEvictionState, blocked, no_surge};
+use crate::budgets::{self, EvictionHealth};
 use crate::node_drain::is_drained_by_other;
 use crate::pods::is_daemon_set_pod;
 
@@ -13,25 +13,28 @@ use crate::pods::is_daemon_set_pod;
 fn rejection(facts: &Facts<'_>, explanation: &Explanation) -> Option<Reason> {
     let pod = facts.pod?;
     let is_up_to_drainer = match explanation.state {
-        State::NotRequested | State::Canceled => {
+        PodEvictionState::NotRequested | PodEvictionState::Canceled => {
             facts.node.is_some_and(is_drained_by_other)
                 && facts.draining().next().is_none()
                 && !is_daemon_set_pod(&pod.metadata)
         }
-        State::Evicting => explanation.awaits_caller && explanation.stays_because.is_none(),
+        PodEvictionState::Evicting => explanation.awaits_caller && explanation.stays_because.is_none(),
         _ => false,
     };
-    is_up_to_drainer.then(|| budgets::rejection(Health::of(pod), &budgets::of_pod(pod, facts.budgets)))?
+    is_up_to_drainer
+        .then(|| budgets::rejection(EvictionHealth::of(pod), &budgets::of_pod(pod, facts.budgets)))?
 }
 
 /// Whether a surge may still make the PDB allow the eviction. The node may only be cordoned so far, and such a PDB will then block
 /// nothing.
-fn may_be_opened(facts: &Facts<'_>, explanation: &Explanation, reason: Reason) -> bool {
-    reason == Reason::Budget && explanation.state != State::Evicting && no_surge::allows_surge(facts)
+fn surge_may_satisfy_pdb(facts: &Facts<'_>, explanation: &Explanation, reason: Reason) -> bool {
+    reason == Reason::Budget
+        && explanation.state != PodEvictionState::Evicting
+        && no_surge::allows_surge(facts)
 }
 
 pub(super) fn blocked(facts: &Facts<'_>, explanation: &Explanation) -> Option<Blocked> {
-    rejection(facts, explanation).filter(|reason| !may_be_opened(facts, explanation, *reason))?;
+    rejection(facts, explanation).filter(|reason| !surge_may_satisfy_pdb(facts, explanation, *reason))?;
     blocked::by_budgets(facts, None)
 }
 
@@ -40,7 +43,7 @@ pub(super) fn blocked(facts: &Facts<'_>, explanation: &Explanation) -> Option<Bl
 pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Option<Advice> {
     let Explanation { node, namespace, .. } = explanation;
     (explanation.blocked.is_none() && rejection(facts, explanation).is_some()).then(|| {
-        does(
+        with_command(
             "The pod's PDB rejects an eviction until another pod is ready. See whether Drydock would start a \
              replacement first:",
             format!("kubectl drydock check {node} -n {namespace}"),

@@ -5,8 +5,8 @@ use drydock_machinery::excerpt::cut;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, Pod};
 
-use super::steps::{Advice, does, says};
-use super::{Blocked, Explanation, Facts, State};
+use super::steps::{Advice, text_only, with_command};
+use super::{Blocked, Explanation, Facts, PodEvictionState};
 use crate::surge::{Detachment, SURGE_ANNOTATION, controller_of};
 use crate::{pod_fields, shell};
 
@@ -83,7 +83,7 @@ pub(super) fn retry_now(facts: &Facts<'_>) -> Option<Advice> {
         return None;
     }
     let set = shell::object("replicaset", &detachment.replica_set, pod_fields::namespace(pod));
-    Some(does(
+    Some(with_command(
         "After you change a quota or policy, the ReplicaSet can take minutes to retry creating the pod. Make it try now:",
         format!("kubectl annotate {set} --overwrite retried-at={:.0}", facts.now),
     ))
@@ -93,8 +93,11 @@ pub(super) fn retry_now(facts: &Facts<'_>) -> Option<Advice> {
 pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Option<Advice> {
     let (pod, neighbours) = (facts.pod?, &facts.surroundings.neighbours);
     let detachment = Detachment::of(&pod.metadata)?;
-    if matches!(explanation.state, State::Canceled | State::NotRequested) {
-        return Some(says(
+    if matches!(
+        explanation.state,
+        PodEvictionState::Canceled | PodEvictionState::NotRequested
+    ) {
+        return Some(text_only(
             "The pod is still detached from its ReplicaSet after a surge. Drydock does not reattach the pod yet, \
              because the ReplicaSet would then delete an older replica that is not ready. If that is still so when \
              the surge times out, Drydock evicts this pod.",
@@ -112,7 +115,7 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Option<Adv
     };
     let is_last = awaited_pod(pod, blocked, neighbours).is_some() && !neighbours.iter().any(stands_in);
     is_last.then(|| {
-        says(format!(
+        text_only(format!(
             "This is the last ready replica. If the replacement needs a lock that this pod holds, opt the workload \
              out with the annotation {SURGE_ANNOTATION}=false; the workload is then down during each eviction. If \
              the replacement is broken, as by a bad image, a PDB with minAvailable: 1 keeps this pod running after \

@@ -21,7 +21,7 @@ pub(super) const CORRECT_ANNOTATION: &str = "Correct the annotation on the pod, 
 pub(super) const REPAIR_RULE: &str = "Repair the EvictionInterceptor rule. Drydock cannot tell whether the rule \
     applies to this pod, and so does not evict the pod. If you delete the rule, all pods that it selects can be \
     evicted without that interceptor. See the rules:";
-pub(super) const MAKE_ROOM: &str = "Make room for the replacement pod: add a node, return one to service, or raise \
+pub(super) const ADD_CAPACITY: &str = "Make room for the replacement pod: add a node, return one to service, or raise \
     the quota. If the blocker's message quotes a policy, change that policy.";
 pub(super) const ONLY_BY_DRAIN: &str = "Drydock evicts a DaemonSet's pod only in a drain of its node, after the other pods. A pod that tolerates the \
      drain taint is not evicted.";
@@ -35,7 +35,7 @@ pub(super) const CORRECT_TEMPLATE: &str = "The workload recreates its pod on thi
      workload's pod template.";
 pub(super) const AWAIT_LOAD_BALANCERS: &str =
     "Wait: the node counts as drained when spec.loadBalancers.delaySeconds has passed.";
-pub(super) const MAKE_ROOM_FOR_JOB: &str = "The pod of the hook's Job has not started. Make room for that pod, or correct the hook's CronJob. See the hooks' Jobs:";
+pub(super) const ADD_CAPACITY_FOR_JOB: &str = "The pod of the hook's Job has not started. Make room for that pod, or correct the hook's CronJob. See the hooks' Jobs:";
 pub(super) const AWAIT_HOOK_JOB: &str =
     "Wait: this pod runs a hook's Job, which ends at the latest when the hook times out. See the pod's log:";
 pub(super) const JOB_WITHOUT_HOOK: &str = "The pod is labeled as the Job of a hook, but no hook that you can read \

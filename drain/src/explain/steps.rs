@@ -47,20 +47,20 @@ impl From<(String, Option<String>)> for Advice {
 }
 
 /// A sentence and its command.
-pub fn does(text: impl Into<String>, command: impl Into<String>) -> Advice {
+pub fn with_command(text: impl Into<String>, command: impl Into<String>) -> Advice {
     Advice::from((text.into(), Some(command.into())))
 }
 
 /// A sentence without a command.
-pub fn says(text: impl Into<String>) -> Advice {
+pub fn text_only(text: impl Into<String>) -> Advice {
     Advice::from((text.into(), None))
 }
 
 /// A command that removes a protection, and the command that restores the protection.
 pub(super) fn with_undo(text: impl Into<String>, command: String, undo: String) -> Vec<Advice> {
     vec![
-        does(text, command).risky(),
-        does("To undo that change:", undo).risky(),
+        with_command(text, command).risky(),
+        with_command("To undo that change:", undo).risky(),
     ]
 }
 
@@ -74,21 +74,21 @@ pub fn patch(
     spec: &impl Serialize,
     change: &Value,
 ) -> Vec<Advice> {
-    let undo = inverse(change, &serde_json::to_value(spec).unwrap_or_default());
+    let undo = inverse_patch(change, &serde_json::to_value(spec).unwrap_or_default());
     let [change, undo] = [change, &undo].map(|spec| json!({"spec": spec}).to_string());
     if let Some(owner) = owner(metadata) {
         let text = format!(
             "{text} set {change} through {owner}, which manages the object and would revert a direct change. To undo \
              the change, restore the former value there."
         );
-        return vec![says(text).risky()];
+        return vec![text_only(text).risky()];
     }
     let command = |patch: &str| format!("kubectl patch {object} --type=merge -p {}", quoted(patch));
     with_undo(text, command(&change), command(&undo))
 }
 
 /// The merge patch that restores what `change` replaces in `current`.
-fn inverse(change: &Value, current: &Value) -> Value {
+fn inverse_patch(change: &Value, current: &Value) -> Value {
     let Value::Object(fields) = change else {
         return current.clone();
     };
@@ -97,7 +97,7 @@ fn inverse(change: &Value, current: &Value) -> Value {
         .map(|(key, value)| {
             (
                 key.clone(),
-                inverse(value, current.get(key).unwrap_or(&Value::Null)),
+                inverse_patch(value, current.get(key).unwrap_or(&Value::Null)),
             )
         })
         .collect()

@@ -4,8 +4,8 @@ use drydock_client::reason::Reason;
 use jiff::{SignedDuration, Timestamp};
 
 use super::replacement::awaited_pod;
-use super::{Explanation, Facts, State, budget, limit, order};
-use crate::plan::Wait;
+use super::{Explanation, Facts, PodEvictionState, budget, limit, order};
+use crate::plan::CompletionWait;
 use crate::readiness;
 
 /// A limit that is this close is worth waiting for.
@@ -15,8 +15,10 @@ const USUAL_DELAY: SignedDuration = SignedDuration::from_mins(2);
 
 pub(super) fn is_about_to_end(facts: &Facts<'_>, explanation: &Explanation) -> bool {
     let is_soon = |end: Timestamp| end > facts.now && end.duration_since(facts.now) <= SOON;
-    let step_ends =
-        || explanation.state == State::Intercepted && limit::end(facts, explanation).is_some_and(is_soon);
+    let step_ends = || {
+        explanation.state == PodEvictionState::Intercepted
+            && limit::end(facts, explanation).is_some_and(is_soon)
+    };
     let Some(blocked) = &explanation.blocked else {
         return step_ends();
     };
@@ -32,7 +34,9 @@ pub(super) fn is_about_to_end(facts: &Facts<'_>, explanation: &Explanation) -> b
             budget::is_recovering(facts) || explanation.ignore_budgets_after.is_some_and(is_soon)
         }
         Some(Reason::Restored | Reason::ComesBack) => false,
-        Some(Reason::BusyPod) => order::wait(facts).and_then(Wait::until).is_some_and(is_soon),
+        Some(Reason::BusyPod) => order::wait(facts)
+            .and_then(CompletionWait::until)
+            .is_some_and(is_soon),
         Some(Reason::VolumeAttached | Reason::HookJobPending) if is_new => true,
         // The replacement is yet to be created, or waits for `minReadySeconds`.
         Some(Reason::ReplacementNotReady) if is_new && awaited.is_none() => true,

@@ -3,7 +3,7 @@
 use drydock_client::evictionrequest::EvictionRequest;
 
 use super::Facts;
-use super::steps::{Advice, does, says};
+use super::steps::{Advice, text_only, with_command};
 use crate::preemption::{Preemption, nominated_node};
 use crate::{pod_fields, shell};
 
@@ -19,7 +19,7 @@ pub(super) fn advice(facts: &Facts<'_>) -> Option<Vec<Advice>> {
             Preemption::of(request).filter(|one| one.uid == pod_fields::uid(pod) && !one.is_withdrawn)?;
         let namespace = shell::quoted(request.metadata.namespace.as_deref()?);
         let name = shell::quoted(&request.spec.target.pod.as_ref()?.name);
-        Some(does(
+        Some(with_command(
             format!(
                 "The pod waits on node {node} for its preemption victim {namespace}/{name}, which is deleted by \
                  {:.0}. See what the victim is waiting for:",
@@ -37,14 +37,14 @@ pub(super) fn advice(facts: &Facts<'_>) -> Option<Vec<Advice>> {
     let count = steps.len();
     if count == 0 {
         let object = shell::object("pod", pod_fields::name(pod), pod_fields::namespace(pod));
-        steps.push(does(
+        steps.push(with_command(
             format!("The pod is nominated to node {node}. None of the EvictionRequests that you may read is for a pod \
                 that it preempts. See the pod's events:"),
             format!("kubectl describe {object}"),
         ));
     } else if count > MAX_VICTIMS {
         steps.truncate(MAX_VICTIMS);
-        steps.push(says(format!("The pod waits for {count} victims in all.")));
+        steps.push(text_only(format!("The pod waits for {count} victims in all.")));
     }
     Some(steps)
 }

@@ -6,17 +6,17 @@ use drydock_machinery::excerpt;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ObjectReference;
 
-use super::census::{Census, Impact};
-use super::loss::Loss;
-use super::outcome::{Account, Hook, Outcome};
-use super::record::{Drain, Effect, Gap, Harm, History};
-use super::site::Site;
-use super::workload::{JOB, Workload};
+use super::availability::{AvailabilityTracker, WorkloadImpact};
+use super::drained_node::DrainedNode;
+use super::loss::IndirectLoss;
+use super::outcome::{HookResult, Outcome, PodOutcome};
+use super::record::{DrainRecord, Harm, History, RecordingGap, WorkloadEffect};
+use super::workload::{JOB, WorkloadRef};
 
 /// The largest difference between the times at which two replicas of the controller see the same departure.
-const SKEW: SignedDuration = SignedDuration::from_mins(1);
+const MAX_REPLICA_SKEW: SignedDuration = SignedDuration::from_mins(1);
 /// The most bytes stored of the name of the last workload to leave a node. A tenant chooses that name.
-const MAX_LAST_BYTES: usize = 80;
+const MAX_LAST_WORKLOAD_BYTES: usize = 80;
 /// How long a workload may have no pods before it counts as removed, if the workload's object cannot be read.
 const UNCONFIRMED_FOR: SignedDuration = SignedDuration::from_mins(10);
 /// How long a workload that is deleted in the foreground may outlast the deletion of its pods.
@@ -24,24 +24,24 @@ const FOREGROUND_DELETION: SignedDuration = SignedDuration::from_mins(1);
 /// How many gaps are kept. Beyond that, the oldest are merged.
 const MAX_GAPS: usize = 50;
 /// How soon after its cordon `kubectl drain` removes the first pod.
-const FIRST_REMOVAL: SignedDuration = SignedDuration::from_secs(5);
+const FIRST_REMOVAL_DELAY: SignedDuration = SignedDuration::from_secs(5);
 
 /// A pod that has left a node that is being drained.
 #[derive(Debug, Clone, Default, PartialEq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub struct Departure {
+pub struct PodDeparture {
     /// When its deletion began, or it finished.
     pub at: Timestamp,
     /// The resource version of that change.
     pub revision: u64,
     /// Its node.
-    pub site: Site,
+    pub drained_node: DrainedNode,
     /// When the pod's request was created.
     pub requested: Option<Timestamp>,
     /// The pod.
     pub pod: String,
     /// Its workload.
-    pub workload: Workload,
+    pub workload: WorkloadRef,
     /// A reference to the workload, for an Event.
     pub regarding: ObjectReference,
     /// Whether the pod is a task, and not a replica of a service.
@@ -62,88 +62,90 @@ pub struct Departure {
     /// Whether it had started.
     pub was_running: bool,
     /// What its workload has lost.
-    pub impact: Impact,
+    pub impact: WorkloadImpact,
     /// How it left.
-    pub account: Account,
+    pub outcome: PodOutcome,
 }
 
-impl Departure {
+impl PodDeparture {
     /// Whether the pod's owner may have deleted it because its work was done. A CI runner does that, whereas a Job deletes its
     /// pods only to abort them.
     fn may_be_done(&self) -> bool {
-        self.account.outcome == Outcome::Deleted && !self.was_stopped && self.workload.kind != JOB
+        self.outcome.outcome == Outcome::Deleted && !self.was_stopped && self.workload.kind != JOB
     }
 
     /// What the departure did to the workload. `None` if nothing was lost: the pod had not started, its workload was already
     /// down, or its owner deleted it.
-    fn effect(&self) -> Option<Effect> {
-        let Account { outcome, hook, .. } = self.account;
+    fn effect(&self) -> Option<WorkloadEffect> {
+        let PodOutcome { outcome, hook, .. } = self.outcome;
         if self.has_finished {
-            return Some(Effect::Finished);
+            return Some(WorkloadEffect::Finished);
         }
         if self.impact.down_since.is_some() {
-            return Some(Effect::Down);
+            return Some(WorkloadEffect::Down);
         }
         if self.is_task {
             let may_be_done = self.may_be_done();
             // The drainer was still waiting, so the owner has deleted the pod.
-            if may_be_done && self.has_wait && hook == Hook::Unfinished {
-                return Some(Effect::Finished);
+            if may_be_done && self.has_wait && hook == HookResult::Unfinished {
+                return Some(WorkloadEffect::Finished);
             }
             // In a drain by kubectl, the deletion may be the drainer's (--disable-eviction) and not the owner's.
             // then.
-            let is_by_owner = may_be_done && self.site.drainer != "kubectl";
-            let effect = if hook == Hook::Completed {
-                Effect::HandedOver
+            let is_by_owner = may_be_done && self.drained_node.drainer != "kubectl";
+            let effect = if hook == HookResult::Completed {
+                WorkloadEffect::HandedOver
             } else {
-                Effect::Interrupted
+                WorkloadEffect::Interrupted
             };
             return (self.was_running && !is_by_owner).then_some(effect);
         }
         match (outcome, hook) {
-            (_, Hook::Failed) => Some(Effect::Interrupted),
+            (_, HookResult::Failed) => Some(WorkloadEffect::Interrupted),
             _ if !self.impact.is_served || !self.was_running => None,
-            _ if hook.is_lost() => Some(Effect::Interrupted),
-            _ if outcome.is_lost_surge() => Some(Effect::Degraded),
-            (Outcome::Surged, _) => Some(Effect::Replaced),
-            (_, Hook::Completed) => Some(Effect::HandedOver),
-            _ => Some(Effect::Served),
+            _ if hook.was_not_honored() => Some(WorkloadEffect::Interrupted),
+            _ if outcome.is_failed_surge() => Some(WorkloadEffect::Degraded),
+            (Outcome::Surged, _) => Some(WorkloadEffect::Replaced),
+            (_, HookResult::Completed) => Some(WorkloadEffect::HandedOver),
+            _ => Some(WorkloadEffect::Served),
         }
     }
 }
 
 /// What a replica of the controller has seen of a pod.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Observation {
+pub enum PodObservation {
     /// It has left a drained node.
-    Departure(Departure),
+    Departure(PodDeparture),
     /// It has stopped serving in another way.
-    Loss(Loss),
+    Loss(IndirectLoss),
 }
 
-impl From<Departure> for Observation {
-    fn from(departure: Departure) -> Self {
+impl From<PodDeparture> for PodObservation {
+    fn from(departure: PodDeparture) -> Self {
         Self::Departure(departure)
     }
 }
 
-impl Observation {
+impl PodObservation {
     /// When it was seen.
     #[must_use]
     pub const fn at(&self) -> Timestamp {
         match self {
-            Self::Departure(Departure { at, .. }) | Self::Loss(Loss { at, .. }) => *at,
+            Self::Departure(PodDeparture { at, .. }) | Self::Loss(IndirectLoss { at, .. }) => *at,
         }
     }
 
     const fn revision(&self) -> u64 {
         match self {
-            Self::Departure(Departure { revision, .. }) | Self::Loss(Loss { revision, .. }) => *revision,
+            Self::Departure(PodDeparture { revision, .. }) | Self::Loss(IndirectLoss { revision, .. }) => {
+                *revision
+            }
         }
     }
 
     /// The workload and the impact, if this observation begins an outage.
-    fn outage(&self) -> Option<(Workload, Impact)> {
+    fn outage(&self) -> Option<(WorkloadRef, WorkloadImpact)> {
         let (workload, impact) = match self {
             Self::Departure(one) => (&one.workload, one.impact),
             Self::Loss(one) => (&one.victim.workload, one.impact),
@@ -154,7 +156,7 @@ impl Observation {
 
 /// Whether a workload that has no pods should have some, according to its spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wanted {
+pub enum WantsReplicas {
     /// It has replicas.
     Yes,
     /// It was deleted, or scaled to zero.
@@ -177,10 +179,10 @@ impl History {
     /// Whether this history already includes an observation of another replica, because the replica that wrote it saw the same
     /// change.
     #[must_use]
-    pub fn contains(&self, observation: &Observation) -> bool {
+    pub fn contains(&self, observation: &PodObservation) -> bool {
         // The time is compared too, because resource versions go back when a cluster is restored.
         observation.revision() <= self.revision
-            && observation.at().duration_since(self.observed_until) <= SKEW
+            && observation.at().duration_since(self.observed_until) <= MAX_REPLICA_SKEW
     }
 
     /// Records that a controller watched from `from` to `until`. Returns whether that leaves a gap after the previous
@@ -192,7 +194,7 @@ impl History {
                 Some(last) if last.until >= self.observed_until => {
                     (last.from, last.until) = (last.from.min(self.observed_until), from);
                 }
-                _ => self.gaps.push(Gap {
+                _ => self.gaps.push(RecordingGap {
                     from: self.observed_until,
                     until: from,
                 }),
@@ -209,19 +211,19 @@ impl History {
     }
 
     /// Records observations, in their order. Returns whether anything has changed.
-    pub fn add_all(&mut self, observations: impl IntoIterator<Item = impl Into<Observation>>) -> bool {
-        let mut outages: HashMap<Workload, Vec<Impact>> = HashMap::new();
+    pub fn add_all(&mut self, observations: impl IntoIterator<Item = impl Into<PodObservation>>) -> bool {
+        let mut outages: HashMap<WorkloadRef, Vec<WorkloadImpact>> = HashMap::new();
         let mut has_changed = false;
-        for observation in observations.into_iter().map(Into::<Observation>::into) {
+        for observation in observations.into_iter().map(Into::<PodObservation>::into) {
             self.revision = observation.revision();
             let outage = observation.outage();
             let is_added = match observation {
-                Observation::Departure(departure) if self.is_without_drain(&departure) => false,
-                Observation::Departure(departure) => {
+                PodObservation::Departure(departure) if self.is_without_drain(&departure) => false,
+                PodObservation::Departure(departure) => {
                     self.add(departure);
                     true
                 }
-                Observation::Loss(loss) => self.add_loss(loss),
+                PodObservation::Loss(loss) => self.add_loss(loss),
             };
             has_changed |= is_added;
             if let Some((workload, impact)) = outage.filter(|_| is_added) {
@@ -232,7 +234,8 @@ impl History {
         for harm in self.ongoing() {
             let mut own = outages.get(&harm.workload).into_iter().flatten();
             // A later `down_since` alone proves nothing: each replica of the controller has its own time for the same outage.
-            let is_next = |next: &&Impact| next.down_since > Some(harm.since) && next.up_since >= harm.since;
+            let is_next =
+                |next: &&WorkloadImpact| next.down_since > Some(harm.since) && next.up_since >= harm.since;
             if let Some(next) = own.find(is_next) {
                 harm.end(next.up_since);
             }
@@ -242,43 +245,47 @@ impl History {
 
     /// Whether the pod's owner deleted it on a node that is only cordoned. The node looks the same after `kubectl cordon` as
     /// during `kubectl drain --disable-eviction`, so any other sign of a drain makes this false.
-    fn is_without_drain(&self, departure: &Departure) -> bool {
-        let site = &departure.site;
-        let Some(marked) = site.marked else { return false };
-        let follows_cordon = |at: Timestamp| at.duration_since(marked).abs() <= FIRST_REMOVAL;
-        let is_sign = |drain: &Drain| {
+    fn is_without_drain(&self, departure: &PodDeparture) -> bool {
+        let drained_node = &departure.drained_node;
+        let Some(signaled_at) = drained_node.signaled_at else {
+            return false;
+        };
+        let follows_cordon = |at: Timestamp| at.duration_since(signaled_at).abs() <= FIRST_REMOVAL_DELAY;
+        let is_sign = |drain: &DrainRecord| {
             // kubectl cordons all its nodes, and then drains one after another.
-            let is_same_command = drain.drainer == site.drainer && follows_cordon(drain.started);
-            is_same_command || (drain.node == site.node && site.continues(drain))
+            let is_same_command = drain.drainer == drained_node.drainer && follows_cordon(drain.started);
+            is_same_command || (drain.node == drained_node.node && drained_node.continues(drain))
         };
         departure.is_isolated
             && departure.may_be_done()
-            && (departure.is_task || !departure.effect().is_some_and(Effect::is_harm))
+            && (departure.is_task || !departure.effect().is_some_and(WorkloadEffect::is_harm))
             && departure.requested.is_none()
             && !follows_cordon(departure.at)
             && !self.drains.iter().any(is_sign)
     }
 
-    fn add(&mut self, departure: Departure) {
+    fn add(&mut self, departure: PodDeparture) {
         let effect = departure.effect();
-        let Some(drain) = self.drain_at(&departure.site, departure.at) else {
+        let Some(drain) = self.drain_entry(&departure.drained_node, departure.at) else {
             return;
         };
         drain.is_unfinished = true;
         drain.pods += 1;
         drain.ended = drain.ended.max(departure.at);
-        drain.last = excerpt::cut(&departure.workload.to_string(), MAX_LAST_BYTES).into_owned();
-        let requested = departure.requested.map(|at| departure.site.start_by(at));
+        drain.last = excerpt::cut(&departure.workload.to_string(), MAX_LAST_WORKLOAD_BYTES).into_owned();
+        let requested = departure
+            .requested
+            .map(|at| departure.drained_node.drain_start(at));
         drain.started = requested.map_or(drain.started, |at| at.min(drain.started));
         let Some(effect) = effect else { return };
-        if departure.has_operator && !departure.is_task && effect != Effect::Down {
+        if departure.has_operator && !departure.is_task && effect != WorkloadEffect::Down {
             drain.operated.insert(departure.workload.to_string());
         }
         if !effect.is_harm() {
             drain.tally(effect).ids.insert(departure.workload.id());
             return;
         }
-        let is_down = effect == Effect::Down;
+        let is_down = effect == WorkloadEffect::Down;
         // The outage was recorded when the pod stopped being ready. Its departure tells the cause.
         let is_same = |harm: &Harm| {
             harm.is_indirect()
@@ -288,27 +295,29 @@ impl History {
         if let Some(since) = departure.impact.down_since
             && let Some(harm) = drain.harms.iter_mut().find(|harm| is_same(harm))
         {
-            (harm.since, harm.account, harm.is_evicted) = (since, departure.account, departure.is_evicted);
+            (harm.since, harm.pod_outcome, harm.is_evicted) =
+                (since, departure.outcome, departure.is_evicted);
             return;
         }
         let mut earlier = drain
             .harms
             .iter()
             .filter(|harm| harm.workload == departure.workload && !harm.is_indirect());
-        let has_lost_hook = departure.account.hook.is_lost();
-        let is_as_bad =
-            |harm: &Harm| harm.effect == effect && (harm.account.hook.is_lost() || !has_lost_hook);
+        let has_lost_hook = departure.outcome.hook.was_not_honored();
+        let is_as_bad = |harm: &Harm| {
+            harm.effect == effect && (harm.pod_outcome.hook.was_not_honored() || !has_lost_hook)
+        };
         if !is_down && earlier.any(is_as_bad) {
             return;
         }
-        let has_event = effect != Effect::Interrupted || has_lost_hook;
+        let has_event = effect != WorkloadEffect::Interrupted || has_lost_hook;
         drain.harms.push(Harm {
             workload: departure.workload,
             pod: departure.pod,
             effect,
             since: departure.impact.down_since.unwrap_or(departure.at),
             until: None,
-            account: departure.account,
+            pod_outcome: departure.outcome,
             is_task: departure.is_task,
             is_evicted: departure.is_evicted,
             is_unconfirmed: is_down,
@@ -322,11 +331,11 @@ impl History {
     }
 
     /// Ends the outages of the workloads that are up again. Returns whether anything has changed, and the workloads that have
-    /// no pod at all, for [`Self::resolve`].
-    pub fn settle(&mut self, census: &Census) -> (bool, Vec<Workload>) {
+    /// no pod at all, for [`Self::record_wants_replicas`].
+    pub fn end_recovered_outages(&mut self, tracker: &AvailabilityTracker) -> (bool, Vec<WorkloadRef>) {
         let (mut has_changed, mut empty) = (false, Vec::new());
         for harm in self.ongoing() {
-            let found = census.of(&harm.workload);
+            let found = tracker.of(&harm.workload);
             if found.ready > 0 || found.up_since > harm.since {
                 harm.end(found.up_since);
                 has_changed = true;
@@ -340,27 +349,32 @@ impl History {
     }
 
     /// Notes whether a workload that is down, and has no pod, is still wanted. Returns whether anything has changed.
-    pub fn resolve(&mut self, workload: &Workload, wanted: Wanted, now: Timestamp) -> bool {
+    pub fn record_wants_replicas(
+        &mut self,
+        workload: &WorkloadRef,
+        wanted: WantsReplicas,
+        now: Timestamp,
+    ) -> bool {
         let mut has_changed = false;
         for drain in &mut self.drains {
             drain.harms.retain_mut(|harm| {
                 if !harm.is_ongoing() || harm.workload != *workload {
                     return true;
                 }
-                let may_be_by_owner = !harm.is_evicted && harm.account.outcome != Outcome::Preempted;
+                let may_be_by_owner = !harm.is_evicted && harm.pod_outcome.outcome != Outcome::Preempted;
                 let is_removed = match wanted {
-                    Wanted::No => true,
-                    Wanted::Unknown if may_be_by_owner => {
+                    WantsReplicas::No => true,
+                    WantsReplicas::Unknown if may_be_by_owner => {
                         harm.is_unconfirmed && now.duration_since(harm.since) > UNCONFIRMED_FOR
                     }
-                    Wanted::Yes
+                    WantsReplicas::Yes
                         if may_be_by_owner && now.duration_since(harm.since) < FOREGROUND_DELETION =>
                     {
                         false
                     }
                     // The outage is confirmed. For an evicted pod that needs no wait, since an owner would have deleted it
                     // instead.
-                    Wanted::Yes | Wanted::Unknown => {
+                    WantsReplicas::Yes | WantsReplicas::Unknown => {
                         has_changed |= std::mem::take(&mut harm.is_unconfirmed);
                         false
                     }

@@ -25,7 +25,7 @@ const HARM_BYTES: usize = 1024;
 /// How many namespaces are named as cut.
 const MAX_CUT_NAMESPACES: usize = 20;
 /// Room for the counts that replace what is cut.
-const SLACK: usize = 8 * 1024;
+const RESERVED_BYTES: usize = 8 * 1024;
 
 fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
@@ -33,9 +33,9 @@ fn json(value: &impl Serialize) -> String {
 
 impl History {
     /// Removes what is too old or too much, and returns the text of the rest.
-    pub(super) fn fit(&mut self, limit: usize, now: Timestamp) -> String {
+    pub(super) fn trim_to_limits(&mut self, limit: usize, now: Timestamp) -> String {
         let is_recent = |at: Timestamp| now.duration_since(at) < RETENTION;
-        self.drains.retain(|drain| is_recent(drain.over()));
+        self.drains.retain(|drain| is_recent(drain.ended_at()));
         self.gaps.retain(|gap| is_recent(gap.until));
         self.cuts.namespaces.retain(|_, at| is_recent(*at));
         self.cuts.drains_until.take_if(|at| !is_recent(*at));
@@ -47,7 +47,7 @@ impl History {
             if text.len() <= limit {
                 return text;
             }
-            let excess = text.len() - limit + SLACK.min(limit / 16);
+            let excess = text.len() - limit + RESERVED_BYTES.min(limit / 16);
             // Only very long names of nodes and maintenances lead to the last step.
             let has_cut = self.cut_ids(excess)
                 || self.cut_operated(excess)

@@ -1,34 +1,34 @@
 //! Records the indirect harm of a drain: what happens to a workload other than its pods leaving the drained node.
 //!
 //! A drain affects the workloads that have a pod on its node, and those whose pods a replacement preempts. Their outages are
-//! recorded, whatever the cause, until the drain is over and they have been [stable](STABLE).
+//! recorded, whatever the cause, until the drain is over and they have been [stable](STABLE_AFTER).
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
 
-use super::census::{Impact, STABLE};
-use super::outcome::{Account, Outcome};
-use super::record::{Drain, Effect, Harm, History};
-use super::site::Site;
-use super::workload::Workload;
+use super::availability::{STABLE_AFTER, WorkloadImpact};
+use super::drained_node::DrainedNode;
+use super::outcome::{Outcome, PodOutcome};
+use super::record::{DrainRecord, Harm, History, WorkloadEffect};
+use super::workload::WorkloadRef;
 
 /// How many indirect outages of one workload a drain records separately. In a crash loop, the oldest are merged.
-const MAX_RELAPSES: usize = 3;
+const MAX_INDIRECT_OUTAGES: usize = 3;
 
 /// A workload that a drain may have touched.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Suspect {
+pub struct AffectedWorkload {
     /// The workload.
-    pub workload: Workload,
+    pub workload: WorkloadRef,
     /// A node that is being drained, on which it has a pod.
-    pub site: Option<Site>,
+    pub drained_node: Option<DrainedNode>,
     /// Since when it has not been stable.
     pub unstable_since: Timestamp,
 }
 
 /// A pod was preempted, or its workload's last ready pod has stopped serving without leaving a drained node.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Loss {
+pub struct IndirectLoss {
     /// When the pod was lost.
     pub at: Timestamp,
     /// The resource version of that change.
@@ -38,22 +38,22 @@ pub struct Loss {
     /// Its node.
     pub node: String,
     /// Its workload.
-    pub victim: Suspect,
+    pub victim: AffectedWorkload,
     /// A reference to the workload, for an Event.
     pub regarding: ObjectReference,
     /// Whether the pod is a task, and not a replica of a service.
     pub is_task: bool,
     /// What its workload has lost.
-    pub impact: Impact,
+    pub impact: WorkloadImpact,
     /// Why the pod was lost.
     pub outcome: Outcome,
     /// The workloads for whose pods it may have been preempted.
-    pub preemptors: Vec<Suspect>,
+    pub preemptors: Vec<AffectedWorkload>,
 }
 
-impl Suspect {
+impl AffectedWorkload {
     /// Whether this drain affected the workload, and the workload has not been stable since.
-    fn is_followed_by(&self, drain: &Drain, id: u32) -> bool {
+    fn is_affected_by(&self, drain: &DrainRecord, id: u32) -> bool {
         let harms = drain.harms.iter().filter(|harm| harm.workload == self.workload);
         let troubled = harms.map(|harm| match harm.until {
             None if harm.is_ongoing() => Timestamp::MAX,
@@ -61,41 +61,41 @@ impl Suspect {
         });
         let is_counted = drain.tallies.values().any(|tally| tally.ids.contains(&id));
         let mut ends = troubled.chain(is_counted.then_some(drain.ended));
-        ends.any(|end| self.unstable_since.duration_since(end.max(drain.over())) <= STABLE)
+        ends.any(|end| self.unstable_since.duration_since(end.max(drain.ended_at())) <= STABLE_AFTER)
     }
 }
 
 impl History {
     /// Records the loss if a drain has affected the pod's workload or its preemptor. Returns whether the loss was recorded.
-    pub(super) fn add_loss(&mut self, loss: Loss) -> bool {
-        let mut suspects = loss.preemptors.iter().chain([&loss.victim]);
-        let found = suspects.find_map(|suspect| {
-            let id = suspect.workload.id();
+    pub(super) fn add_loss(&mut self, loss: IndirectLoss) -> bool {
+        let mut candidates = loss.preemptors.iter().chain([&loss.victim]);
+        let found = candidates.find_map(|affected| {
+            let id = affected.workload.id();
             let mut drains = self.drains.iter();
-            let index = drains.rposition(|drain| suspect.is_followed_by(drain, id));
-            (index.is_some() || suspect.site.is_some()).then_some((suspect, index))
+            let index = drains.rposition(|drain| affected.is_affected_by(drain, id));
+            (index.is_some() || affected.drained_node.is_some()).then_some((affected, index))
         });
-        let Some((suspect, index)) = found else {
+        let Some((affected, index)) = found else {
             return false;
         };
-        let is_by_replacement = suspect.workload != loss.victim.workload;
+        let is_by_replacement = affected.workload != loss.victim.workload;
         let effect = match loss.impact.down_since {
-            Some(_) => Effect::Down,
+            Some(_) => WorkloadEffect::Down,
             None if !is_by_replacement => return false,
-            None if loss.is_task => Effect::Interrupted,
-            None if loss.impact.is_served => Effect::Degraded,
+            None if loss.is_task => WorkloadEffect::Interrupted,
+            None if loss.impact.is_served => WorkloadEffect::Degraded,
             None => return false,
         };
         let message = if is_by_replacement {
             format!(
                 "The pod ran on {}, where a pod of {} needed room.",
-                loss.node, suspect.workload
+                loss.node, affected.workload
             )
         } else {
             format!("The pod ran on {}.", loss.node)
         };
-        let drain = match &suspect.site {
-            Some(site) => self.drain_at(site, loss.at),
+        let drain = match &affected.drained_node {
+            Some(site) => self.drain_entry(site, loss.at),
             None => index.and_then(|index| self.drains.get_mut(index)),
         };
         let Some(drain) = drain else { return false };
@@ -105,23 +105,24 @@ impl History {
             effect,
             since: loss.impact.down_since.unwrap_or(loss.at),
             until: None,
-            account: Account {
+            pod_outcome: PodOutcome {
                 message,
                 ..loss.outcome.into()
             },
             is_task: loss.is_task,
             is_evicted: false,
-            is_unconfirmed: effect == Effect::Down,
-            regarding: (effect == Effect::Down).then(|| Box::new(loss.regarding)),
+            is_unconfirmed: effect == WorkloadEffect::Down,
+            regarding: (effect == WorkloadEffect::Down).then(|| Box::new(loss.regarding)),
         };
         drain.add_indirect(harm, loss.impact)
     }
 }
 
-impl Drain {
-    fn add_indirect(&mut self, mut harm: Harm, impact: Impact) -> bool {
+impl DrainRecord {
+    fn add_indirect(&mut self, mut harm: Harm, impact: WorkloadImpact) -> bool {
         let is_alike = |other: &Harm| other.workload == harm.workload && other.effect == harm.effect;
-        let is_known = |other: &Harm| other.effect != Effect::Down || other.is_outage_of(&harm.pod, impact);
+        let is_known =
+            |other: &Harm| other.effect != WorkloadEffect::Down || other.is_outage_of(&harm.pod, impact);
         if self.harms.iter().any(|other| is_alike(other) && is_known(other)) {
             return false;
         }
@@ -130,7 +131,7 @@ impl Drain {
         let relapses = relapses.filter(|(_, other)| is_alike(other) && other.is_indirect());
         let relapses: Vec<_> = relapses.map(|(index, _)| index).collect();
         if let [first, second, ..] = relapses[..]
-            && relapses.len() >= MAX_RELAPSES
+            && relapses.len() >= MAX_INDIRECT_OUTAGES
         {
             let until = self.harms.remove(second).until;
             if let Some(first) = self.harms.get_mut(first) {

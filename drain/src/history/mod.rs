@@ -5,38 +5,40 @@
 //! drained nodes and their requests ──▶ Progress, Holds ──┘
 //! ```
 //!
-//! The history has one [`Drain`] for each drain of a node, with counts and with a [`Harm`] for each workload that suffered.
+//! The history has one [`DrainRecord`] for each drain of a node, with counts and with a [`Harm`] for each workload that suffered.
 
-mod census;
+mod availability;
 mod departure;
-mod holds;
+mod drained_node;
+mod events;
 mod limits;
 mod loss;
-mod notice;
 mod occupancy;
 mod outcome;
 mod progress;
 mod record;
-mod site;
 mod stop;
+mod stop_detector;
 mod store_loss;
 mod stored;
 #[cfg(test)]
 mod tests;
 mod workload;
 
-pub use self::census::{Availability, Census, Impact, Member};
-pub use self::departure::{Departure, Observation, Wanted};
-pub use self::holds::Holds;
+pub use self::availability::{AvailabilityTracker, LivePod, WorkloadAvailability, WorkloadImpact};
+pub use self::departure::{PodDeparture, PodObservation, WantsReplicas};
+pub use self::drained_node::DrainedNode;
+pub use self::events::HarmEvent;
 pub use self::limits::{DEFAULT_PERIOD, MAX_BYTES, RETENTION};
-pub use self::loss::{Loss, Suspect};
-pub use self::notice::Notice;
-pub use self::occupancy::{Occupancy, Occupant};
-pub use self::outcome::{Account, Hook, Outcome};
-pub use self::progress::Progress;
-pub use self::record::{Cuts, Drain, Effect, Gap, Harm, History, Tally};
-pub use self::site::Site;
-pub use self::stop::Stop;
-pub use self::store_loss::{Inventory, StoreLoss};
-pub use self::stored::{CONFIG_MAP, HEARTBEAT, LEASE, Unreadable, WATERMARK_ANNOTATION, Watermark};
-pub use self::workload::{Workload, has_operator, is_replica, serves_only_its_node};
+pub use self::loss::{AffectedWorkload, IndirectLoss};
+pub use self::occupancy::{NodeOccupancy, PodOnNode};
+pub use self::outcome::{HookResult, Outcome, PodOutcome};
+pub use self::progress::NodeDrainProgress;
+pub use self::record::{
+    DrainRecord, Harm, History, RecordingGap, SizeLimitCuts, WorkloadEffect, WorkloadTally,
+};
+pub use self::stop::DrainerStop;
+pub use self::stop_detector::DrainerStopDetector;
+pub use self::store_loss::{HookInventory, StoreLoss};
+pub use self::stored::{CONFIG_MAP, HEARTBEAT, LEASE, UnreadableHistory, WATERMARK_ANNOTATION, Watermark};
+pub use self::workload::{WorkloadRef, has_operator, is_replica, serves_only_its_node};

@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use jiff::{SignedDuration, Timestamp};
 
 /// How long an empty node is remembered, in case pods return to it.
-const MEMORY: SignedDuration = SignedDuration::from_mins(5);
+const EMPTY_NODE_RETENTION: SignedDuration = SignedDuration::from_mins(5);
 
 /// An unfinished pod that a drain of its node would wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Occupant<'a> {
+pub struct PodOnNode<'a> {
     /// Its node.
     pub node: &'a str,
     /// Whether its deletion has begun.
@@ -17,7 +17,7 @@ pub struct Occupant<'a> {
 }
 
 #[derive(Debug, Default)]
-struct Load {
+struct NodePodCount {
     pods: u32,
     terminating: u32,
     /// When the node last became empty.
@@ -26,11 +26,11 @@ struct Load {
 
 /// The pods of all nodes.
 #[derive(Debug, Default)]
-pub struct Occupancy(HashMap<String, Load>);
+pub struct NodeOccupancy(HashMap<String, NodePodCount>);
 
-impl Occupancy {
+impl NodeOccupancy {
     /// Counts the change of a pod from `old` to `new`, which share a name.
-    pub fn observe(&mut self, old: Option<Occupant<'_>>, new: Option<Occupant<'_>>, now: Timestamp) {
+    pub fn observe(&mut self, old: Option<PodOnNode<'_>>, new: Option<PodOnNode<'_>>, now: Timestamp) {
         if old == new {
             return;
         }
@@ -53,7 +53,7 @@ impl Occupancy {
     /// Forgets the nodes that have been empty for long.
     pub fn expire(&mut self, now: Timestamp) {
         self.0
-            .retain(|_, load| load.pods > 0 || now.duration_since(load.emptied) < MEMORY);
+            .retain(|_, load| load.pods > 0 || now.duration_since(load.emptied) < EMPTY_NODE_RETENTION);
     }
 
     /// Whether the node is empty, or was empty at any time after `since`. Pods may be back already, since an uncordon can follow

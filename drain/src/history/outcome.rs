@@ -6,9 +6,9 @@ use drydock_machinery::excerpt;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::ending::Ending;
-use crate::leaves_last::past_stay;
-use crate::node_drain::terms;
+use crate::interceptor_outcome::InterceptorOutcome;
+use crate::leaves_last::describe_past_wait;
+use crate::node_drain::deadlines;
 use crate::pods::is_application_interceptor;
 
 /// How much of an interceptor's message is kept.
@@ -96,14 +96,14 @@ impl Outcome {
 
     /// Whether a surge was tried, and did not succeed.
     #[must_use]
-    pub const fn is_lost_surge(self) -> bool {
+    pub const fn is_failed_surge(self) -> bool {
         matches!(self, Self::SurgeAborted | Self::SurgeTimedOut | Self::SurgeFailed)
     }
 }
 
 /// What became of a pod's hooks, and of the interceptors of its application. The worst comes last.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Hook {
+pub enum HookResult {
     /// The pod has no hooks, or its hooks had nothing to do.
     #[default]
     None,
@@ -117,10 +117,10 @@ pub enum Hook {
     Failed,
 }
 
-impl Hook {
+impl HookResult {
     /// Whether the pod left although a hook had failed, was still running, or had not begun.
     #[must_use]
-    pub fn is_lost(self) -> bool {
+    pub fn was_not_honored(self) -> bool {
         self > Self::Completed
     }
 
@@ -142,10 +142,10 @@ impl Hook {
             return (Self::NotRun, "");
         };
         let is_active = status.active_interceptors.iter().any(|active| active == name);
-        let ending = Ending::of(report);
+        let ending = InterceptorOutcome::of(report);
         let hook = match report.completion_time {
-            _ if gave_up || ending == Some(Ending::NoHeartbeat) => Self::Failed,
-            Some(_) if ending.is_some_and(Ending::is_skip) => Self::None,
+            _ if gave_up || ending == Some(InterceptorOutcome::NoHeartbeat) => Self::Failed,
+            Some(_) if ending.is_some_and(InterceptorOutcome::is_skip) => Self::None,
             Some(_) => Self::Completed,
             None if is_late => Self::Unfinished,
             None if !is_active => Self::Failed,
@@ -160,12 +160,12 @@ impl Hook {
 /// The outcome of a pod, with its details.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Account {
+pub struct PodOutcome {
     /// How it left.
     pub outcome: Outcome,
     /// What became of its hooks.
     #[serde(skip_serializing_if = "Hook::is_none")]
-    pub hook: Hook,
+    pub hook: HookResult,
     /// Whether `hook` describes another program's interceptor, and not an EvictionHook.
     #[serde(rename = "isInterceptor", skip_serializing_if = "std::ops::Not::not")]
     pub is_interceptor: bool,
@@ -174,7 +174,7 @@ pub struct Account {
     pub message: String,
 }
 
-impl From<Outcome> for Account {
+impl From<Outcome> for PodOutcome {
     fn from(outcome: Outcome) -> Self {
         Self {
             outcome,
@@ -183,12 +183,12 @@ impl From<Outcome> for Account {
     }
 }
 
-impl Account {
+impl PodOutcome {
     /// The outcome of a pod that leaves now under this request. `surge` is how its surge ended, which only the controller that
     /// ended the surge knows exactly.
     #[must_use]
     pub fn of(request: &EvictionRequest, surge: Option<Outcome>, is_detached: bool, now: Timestamp) -> Self {
-        let is_late = terms::deadline(request).is_some_and(|deadline| deadline <= now);
+        let is_late = deadlines::deadline(request).is_some_and(|deadline| deadline <= now);
         let cut_short = if is_late {
             Outcome::Deadline
         } else {
@@ -198,7 +198,7 @@ impl Account {
         let Some(status) = status.filter(|status| !status.target_interceptors.is_empty()) else {
             return cut_short.into();
         };
-        let gave_up = |name: &str| terms::has_given_up(request, name);
+        let gave_up = |name: &str| deadlines::has_given_up(request, name);
         let completed = |name: &str| {
             let mut reports = status.interceptors.iter();
             reports.find(|report| report.name == name && report.completion_time.is_some())
@@ -207,11 +207,11 @@ impl Account {
             .target_interceptors
             .iter()
             .map(|target| target.name.as_str());
-        let names: Vec<_> = names.filter(|name| terms::delays_eviction(name)).collect();
+        let names: Vec<_> = names.filter(|name| deadlines::delays_eviction(name)).collect();
         let hooks = names.iter().filter(|name| is_application_interceptor(name));
         let hooks = hooks.map(|name| {
             (
-                Hook::of(status, name, gave_up(name), is_late),
+                HookResult::of(status, name, gave_up(name), is_late),
                 hook_name(name).is_none(),
             )
         });
@@ -221,12 +221,16 @@ impl Account {
             names.is_empty() || names.iter().any(|name| completed(name).is_none())
         } else {
             let mut pending = status.pending_interceptors();
-            pending.any(|name| terms::delays_eviction(name) && completed(name).is_none())
+            pending.any(|name| deadlines::delays_eviction(name) && completed(name).is_none())
         };
         let surged = completed(DEPLOYMENT_INTERCEPTOR);
         let surge = surged.map(|report| match surge {
             // The surge ended because the replacement waits for the old pod's Lease, which does not count as a failure.
-            Some(Outcome::NotSurged) if Ending::of(report) == Some(Ending::NotReplaced) => Outcome::NotSurged,
+            Some(Outcome::NotSurged)
+                if InterceptorOutcome::of(report) == Some(InterceptorOutcome::NotReplaced) =>
+            {
+                Outcome::NotSurged
+            }
             None | Some(Outcome::NotSurged) if gave_up(DEPLOYMENT_INTERCEPTOR) => Outcome::SurgeFailed,
             Some(known) => known,
             None if is_detached => Outcome::Surged,
@@ -234,22 +238,22 @@ impl Account {
         });
         let outcome = match (surge, hook) {
             _ if is_cut_short => cut_short,
-            (Some(surge), _) if surge.is_lost_surge() => surge,
-            (_, Hook::Failed) => Outcome::HookFailed,
+            (Some(surge), _) if surge.is_failed_surge() => surge,
+            (_, HookResult::Failed) => Outcome::HookFailed,
             (Some(surge), _) => surge,
-            (None, Hook::Completed) => Outcome::HandedOver,
+            (None, HookResult::Completed) => Outcome::HandedOver,
             (None, _) if names.is_empty() => Outcome::NoInterceptors,
             (None, _) => Outcome::NotEligible,
         };
         let message = match surged {
-            _ if hook == Hook::Failed => failure,
+            _ if hook == HookResult::Failed => failure,
             Some(report) if surge != Some(Outcome::Surged) => &report.message,
-            _ => past_stay(request).unwrap_or_default(),
+            _ => describe_past_wait(request).unwrap_or_default(),
         };
         Self {
             outcome,
             hook,
-            is_interceptor: is_interceptor && hook != Hook::None,
+            is_interceptor: is_interceptor && hook != HookResult::None,
             message: excerpt::cut(message, MAX_MESSAGE_BYTES).into_owned(),
         }
     }
@@ -265,10 +269,10 @@ impl Account {
             (None, outcome) => outcome.phrase(),
         };
         let hook = match self.hook {
-            Hook::Failed if self.outcome != HookFailed => HookFailed.phrase(),
-            Hook::NotRun => "its hook was not run",
-            Hook::Unfinished => "its hook did not finish",
-            Hook::None | Hook::Completed | Hook::Failed => return self.reworded(main),
+            HookResult::Failed if self.outcome != HookFailed => HookFailed.phrase(),
+            HookResult::NotRun => "its hook was not run",
+            HookResult::Unfinished => "its hook did not finish",
+            HookResult::None | HookResult::Completed | HookResult::Failed => return self.reworded(main),
         };
         self.reworded(&format!("{main}; {hook}"))
     }
@@ -285,7 +289,7 @@ impl Account {
     /// The outcome's name and its cause, for a request.
     #[must_use]
     pub fn sentence(&self) -> String {
-        if (self.outcome, self.hook) == (Outcome::Bypassed, Hook::Unfinished) {
+        if (self.outcome, self.hook) == (Outcome::Bypassed, HookResult::Unfinished) {
             return self.reworded(
                 "Bypassed: the pod was removed during its hook, as when a CI runner deletes its finished pod.",
             );

@@ -7,42 +7,42 @@ use drydock_client::reason::Reason;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 
-use super::census::STABLE;
-use super::occupancy::Occupancy;
+use super::availability::STABLE_AFTER;
+use super::drained_node::DrainedNode;
+use super::occupancy::NodeOccupancy;
 use super::record::History;
-use super::site::Site;
 use crate::node_drain::drainers::{Drainer, UNKNOWN};
-use crate::node_drain::{Attempts, drainer_of, terms};
+use crate::node_drain::{Attempts, deadlines, drainer_of};
 use crate::times::timestamp;
 
 /// How long a drain counts as under way after its last activity. Without the bridge, rejected evictions leave no trace.
-const IDLE: SignedDuration = SignedDuration::from_mins(5);
+const IDLE_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 
 /// The present state of a node that is being drained.
 #[derive(Debug)]
-pub struct Progress {
-    pub(super) site: Site,
+pub struct NodeDrainProgress {
+    pub(super) drained_node: DrainedNode,
     pub(super) drainer: &'static Drainer,
     /// The eviction attempts of the user who tried most recently.
     pub(super) attempts: Option<Attempts>,
     /// When the oldest of its unfinished requests was created.
     requested: Option<Timestamp>,
     /// When the oldest request was created for whose interceptors the bridge rejects the drainer's evictions.
-    pub(super) held_since: Option<Timestamp>,
-    /// Whether any request that counts for `held_since` has a deadline.
+    pub(super) delayed_since: Option<Timestamp>,
+    /// Whether any request that counts for `delayed_since` has a deadline.
     pub(super) has_deadline: bool,
 }
 
-impl Progress {
+impl NodeDrainProgress {
     /// The state of a node without requests.
     #[must_use]
-    pub fn new(site: Site, node: &Node, now: Timestamp) -> Self {
+    pub fn new(drained_node: DrainedNode, node: &Node, now: Timestamp) -> Self {
         Self {
-            site,
+            drained_node,
             drainer: drainer_of(node).unwrap_or(&UNKNOWN),
             attempts: Attempts::all(node, now).into_values().max_by_key(|one| one.last),
             requested: None,
-            held_since: None,
+            delayed_since: None,
             has_deadline: false,
         }
     }
@@ -51,18 +51,19 @@ impl Progress {
     /// the node.
     #[must_use]
     pub fn needs_requests(&self) -> bool {
-        self.site.maintenances.is_empty()
+        self.drained_node.maintenances.is_empty()
     }
 
     /// Counts the unfinished request of a pod on the node that is not terminating.
     pub fn add(&mut self, request: &EvictionRequest) {
-        if !self.needs_requests() || !terms::is_for_drain(request) {
+        if !self.needs_requests() || !deadlines::is_for_drain(request) {
             return;
         }
         let created = timestamp(request.metadata.creation_timestamp.as_ref());
         self.requested = self.requested.into_iter().chain(created).min();
         let is_waiting = request.status.as_ref().is_none_or(|status| {
-            status.target_interceptors.is_empty() || status.pending_interceptors().any(terms::delays_eviction)
+            status.target_interceptors.is_empty()
+                || status.pending_interceptors().any(deadlines::delays_eviction)
         });
         // A surge or a hook can wait for a PDB, which would reject the eviction without the bridge too.
         let mut conditions = request.status.iter().flat_map(|status| &status.conditions);
@@ -71,10 +72,10 @@ impl Progress {
         if is_waiting
             && !is_behind_budget
             && !self.drainer.is_autoscaler()
-            && terms::has_retrying_caller(request)
+            && deadlines::has_retrying_caller(request)
         {
-            self.held_since = self.held_since.into_iter().chain(created).min();
-            self.has_deadline |= terms::deadline(request).is_some();
+            self.delayed_since = self.delayed_since.into_iter().chain(created).min();
+            self.has_deadline |= deadlines::deadline(request).is_some();
         }
     }
 
@@ -86,46 +87,53 @@ impl Progress {
     /// Whether the drainer has just tried to evict a pod. If a PDB rejects that, there is no other sign of the drain.
     fn is_attempted(&self, now: Timestamp) -> bool {
         let mut recent = self.attempts.iter().filter(|one| !one.has_paused(now));
-        recent.any(|one| one.last.is_some() && one.last >= self.site.marked)
+        recent.any(|one| one.last.is_some() && one.last >= self.drained_node.signaled_at)
     }
 }
 
 impl History {
     /// Notes which drains have begun, go on, or are done. Returns whether that has to be written before the next heartbeat.
-    pub fn survey(&mut self, nodes: &[Progress], occupancy: &Occupancy, now: Timestamp) -> bool {
+    pub fn update_drains(
+        &mut self,
+        nodes: &[NodeDrainProgress],
+        occupancy: &NodeOccupancy,
+        now: Timestamp,
+    ) -> bool {
         let mut has_changed = false;
         let latest = self.drains.iter().enumerate();
         let latest = latest.filter(|_| !nodes.is_empty());
         let latest: HashMap<_, _> = latest.map(|(index, one)| (one.node.clone(), index)).collect();
         for progress in nodes {
-            let site = &progress.site;
+            let drained_node = &progress.drained_node;
             let known = latest
-                .get(&site.node)
+                .get(&drained_node.node)
                 .and_then(|index| self.drains.get_mut(*index));
-            let mut drain = known.filter(|drain| site.continues(drain));
+            let mut drain = known.filter(|drain| drained_node.continues(drain));
             let has_begun = progress.is_waiting() || progress.is_attempted(now);
-            if drain.is_none() && has_begun && !occupancy.was_empty(&site.node, now) {
-                (drain, has_changed) = (self.drain_at(site, now), true);
+            if drain.is_none() && has_begun && !occupancy.was_empty(&drained_node.node, now) {
+                (drain, has_changed) = (self.drain_entry(drained_node, now), true);
             }
             let Some(drain) = drain.filter(|drain| drain.is_unfinished) else {
                 continue;
             };
             if let Some(requested) = progress.requested {
-                drain.started = drain.started.min(site.start_by(requested));
+                drain.started = drain.started.min(drained_node.drain_start(requested));
             }
             let attempted = progress.attempts.as_ref().and_then(|one| one.last);
             let last_sign = attempted.map_or(drain.ended, |at| at.max(drain.ended));
             if progress.is_waiting()
-                || now.duration_since(last_sign) < IDLE
-                || occupancy.has_terminating(&site.node)
-                || occupancy.was_empty(&site.node, drain.ended)
+                || now.duration_since(last_sign) < IDLE_TIMEOUT
+                || occupancy.has_terminating(&drained_node.node)
+                || occupancy.was_empty(&drained_node.node, drain.ended)
             {
                 drain.under_way = Some(now);
             }
         }
         for drain in self.drains.iter_mut().filter(|drain| drain.is_unfinished) {
             // A drain that was given up stays unfinished when a later one empties the node.
-            if now.duration_since(drain.over()) <= STABLE && occupancy.was_empty(&drain.node, drain.ended) {
+            if now.duration_since(drain.ended_at()) <= STABLE_AFTER
+                && occupancy.was_empty(&drain.node, drain.ended)
+            {
                 (drain.is_unfinished, has_changed) = (false, true);
             }
         }

@@ -6,11 +6,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
 use serde::{Deserialize, Serialize};
 
-use super::census::Impact;
-use super::outcome::Account;
-use super::stop::Stop;
-use super::store_loss::Inventory;
-use super::workload::Workload;
+use super::availability::WorkloadImpact;
+use super::outcome::PodOutcome;
+use super::stop::DrainerStop;
+use super::store_loss::HookInventory;
+use super::workload::WorkloadRef;
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
@@ -32,21 +32,21 @@ pub struct History {
     pub revision: u64,
     /// When no controller watched, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub gaps: Vec<Gap>,
+    pub gaps: Vec<RecordingGap>,
     /// The drains, in the order in which they began.
     #[serde(default)]
-    pub drains: Vec<Drain>,
+    pub drains: Vec<DrainRecord>,
     /// What was removed for the size limit.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub cuts: Cuts,
+    pub cuts: SizeLimitCuts,
     /// The hooks and interceptors that the server should have.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub inventory: Inventory,
+    pub inventory: HookInventory,
 }
 
 /// A time in which no controller watched.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Gap {
+pub struct RecordingGap {
     /// Its start.
     pub from: Timestamp,
     /// Its end.
@@ -56,7 +56,7 @@ pub struct Gap {
 /// What was removed for the size limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Cuts {
+pub struct SizeLimitCuts {
     /// The last namespaces whose harms were removed, each with the time of the latest.
     pub namespaces: BTreeMap<String, Timestamp>,
     /// The end of the latest drain that was removed.
@@ -66,7 +66,7 @@ pub struct Cuts {
 /// The drain of one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Drain {
+pub struct DrainRecord {
     /// The node.
     pub node: String,
     /// Who drained it.
@@ -88,13 +88,13 @@ pub struct Drain {
     pub pods: usize,
     /// The workloads that are counted but not listed in `harms`, by effect.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub tallies: BTreeMap<Effect, Tally>,
+    pub tallies: BTreeMap<WorkloadEffect, WorkloadTally>,
     /// The workloads that suffered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub harms: Vec<Harm>,
-    /// The workloads with [`Effect::Finished`]. Release 0.4 could not read that as a key of `tallies`.
+    /// The workloads with [`WorkloadEffect::Finished`]. Release 0.4 could not read that as a key of `tallies`.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub finished: Tally,
+    pub finished: WorkloadTally,
     /// The workloads of operators that lost a pod and kept a ready one, as `NAMESPACE/NAME`. Their leader may have changed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub operated: BTreeSet<String>,
@@ -109,13 +109,13 @@ pub struct Drain {
     pub under_way: Option<Timestamp>,
     /// The last time that the drainer stopped, or may have, because the bridge delayed its evictions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stop: Option<Stop>,
+    pub stop: Option<DrainerStop>,
 }
 
 /// What the loss of a pod did to its workload. The worst comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Effect {
+pub enum WorkloadEffect {
     /// It had no ready pod.
     Down,
     /// The pod's hook did not complete, or the pod was a task or had no controller.
@@ -132,7 +132,7 @@ pub enum Effect {
     Served,
 }
 
-impl Effect {
+impl WorkloadEffect {
     /// Whether this effect is a harm, for which the history names the workload instead of only counting it.
     #[must_use]
     pub fn is_harm(self) -> bool {
@@ -143,8 +143,8 @@ impl Effect {
 /// Workloads without their names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Tally {
-    /// Each [`Workload::id`].
+pub struct WorkloadTally {
+    /// Each [`WorkloadRef::id`].
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub ids: BTreeSet<u32>,
     /// How many more there are, whose IDs were cut.
@@ -158,11 +158,11 @@ pub struct Tally {
 pub struct Harm {
     /// The workload.
     #[serde(flatten)]
-    pub workload: Workload,
+    pub workload: WorkloadRef,
     /// The pod that left.
     pub pod: String,
     /// What the pod's loss did to the workload.
-    pub effect: Effect,
+    pub effect: WorkloadEffect,
     /// When the harm began.
     pub since: Timestamp,
     /// When a workload that was down had a ready pod again, or was removed.
@@ -170,7 +170,7 @@ pub struct Harm {
     pub until: Option<Timestamp>,
     /// How the pod left.
     #[serde(flatten)]
-    pub account: Account,
+    pub pod_outcome: PodOutcome,
     /// Whether the pod was a task, and not a replica of a service. Release 0.4 decided that by the workload's kind alone.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_task: bool,
@@ -190,7 +190,7 @@ impl Harm {
     /// Whether the workload still has no ready pod.
     #[must_use]
     pub fn is_ongoing(&self) -> bool {
-        self.effect == Effect::Down && self.until.is_none()
+        self.effect == WorkloadEffect::Down && self.until.is_none()
     }
 
     /// When it ended, or `now` while the workload is still down.
@@ -204,18 +204,18 @@ impl Harm {
     pub fn cause(&self) -> String {
         let limitation = self
             .workload
-            .limitation(self.is_task, self.effect == Effect::Down);
-        self.account.cause(limitation.filter(|_| !self.is_indirect()))
+            .limitation(self.is_task, self.effect == WorkloadEffect::Down);
+        self.pod_outcome.cause(limitation.filter(|_| !self.is_indirect()))
     }
 
     /// Whether the pod was lost in another way than by leaving the drained node.
     #[must_use]
     pub const fn is_indirect(&self) -> bool {
-        self.account.outcome.is_indirect()
+        self.pod_outcome.outcome.is_indirect()
     }
 
     /// Whether this harm is the outage that `pod` began, and the workload has not been up since.
-    pub(super) fn is_outage_of(&self, pod: &str, impact: Impact) -> bool {
+    pub(super) fn is_outage_of(&self, pod: &str, impact: WorkloadImpact) -> bool {
         self.is_ongoing() && self.pod == pod && impact.up_since <= self.since
     }
 
@@ -224,22 +224,22 @@ impl Harm {
     }
 }
 
-impl Drain {
+impl DrainRecord {
     /// The workloads without names, by effect.
-    pub fn all_tallies(&self) -> impl Iterator<Item = (Effect, &Tally)> {
+    pub fn all_tallies(&self) -> impl Iterator<Item = (WorkloadEffect, &WorkloadTally)> {
         let tallies = self.tallies.iter().map(|(effect, tally)| (*effect, tally));
-        tallies.chain((!is_default(&self.finished)).then_some((Effect::Finished, &self.finished)))
+        tallies.chain((!is_default(&self.finished)).then_some((WorkloadEffect::Finished, &self.finished)))
     }
 
-    pub(super) fn tally(&mut self, effect: Effect) -> &mut Tally {
+    pub(super) fn tally(&mut self, effect: WorkloadEffect) -> &mut WorkloadTally {
         match effect {
-            Effect::Finished => &mut self.finished,
+            WorkloadEffect::Finished => &mut self.finished,
             _ => self.tallies.entry(effect).or_default(),
         }
     }
 
     /// When the drain ended. While it is under way, this is the last time that it was seen.
-    pub(super) fn over(&self) -> Timestamp {
+    pub(super) fn ended_at(&self) -> Timestamp {
         self.under_way.map_or(self.ended, |at| at.max(self.ended))
     }
 
@@ -248,6 +248,6 @@ impl Drain {
     pub fn active_until(&self, now: Timestamp) -> Timestamp {
         let harms = self.harms.iter().filter(|harm| !harm.is_unconfirmed);
         let ends = harms.map(|harm| harm.active_until(now));
-        ends.fold(self.over(), Timestamp::max)
+        ends.fold(self.ended_at(), Timestamp::max)
     }
 }

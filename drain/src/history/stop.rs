@@ -8,7 +8,7 @@ use crate::times;
 /// A drainer has stopped, or may have, because the bridge delayed its evictions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Stop {
+pub struct DrainerStop {
     /// Its first attempt.
     pub since: Timestamp,
     /// How many seconds after its first attempt the drainer stopped.
@@ -19,7 +19,7 @@ pub struct Stop {
     pub held_seconds: Option<u64>,
 }
 
-impl Stop {
+impl DrainerStop {
     /// The reason of its Event.
     #[must_use]
     pub const fn reason(&self) -> &'static str {
@@ -44,9 +44,9 @@ impl Stop {
                  its evictions. {state} If that program reached its time limit, raise the limit, or set the chart value \
                  bridge.deadline to that limit."
             ),
-            Some(held) => format!(
+            Some(delayed) => format!(
                 "The drain of {node} by {drainer} was not done after {after}, because the eviction bridge delayed its \
-                 evictions for {held}. Many programs give up on a drain after that long. If this program has a time \
+                 evictions for {delayed}. Many programs give up on a drain after that long. If this program has a time \
                  limit, set the chart value bridge.deadline to that limit."
             ),
         }

@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 /// How many bytes of names are remembered.
 const MAX_NAME_BYTES: usize = 4 * 1024;
 /// How many names a message lists.
-const LISTED: usize = 5;
+const MAX_LISTED_NAMES: usize = 5;
 
 /// The hooks and interceptors that the server should have.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Inventory {
+pub struct HookInventory {
     /// The names that the server had at the last comparison. If there are too many, a sample from each namespace.
     names: BTreeSet<String>,
     /// Whether the server has been unavailable since the last comparison.
@@ -42,10 +42,15 @@ impl StoreLoss {
         let loss = format!(
             "Drydock's server came back without some of its EvictionHooks or EvictionInterceptors ({at})."
         );
-        let names: Vec<_> = self.missing.iter().take(LISTED).map(String::as_str).collect();
+        let names: Vec<_> = self
+            .missing
+            .iter()
+            .take(MAX_LISTED_NAMES)
+            .map(String::as_str)
+            .collect();
         match self.missing.len() {
             0 => format!("{loss} Those objects exist again."),
-            1..=LISTED => format!("{loss} Missing: {}.", names.join(", ")),
+            1..=MAX_LISTED_NAMES => format!("{loss} Missing: {}.", names.join(", ")),
             _ => format!("{loss} Missing: {}, and more.", names.join(", ")),
         }
     }
@@ -72,15 +77,15 @@ fn sample<'a>(names: impl Iterator<Item = &'a String>) -> BTreeSet<String> {
     fitting.map(|(.., name)| name.clone()).collect()
 }
 
-impl Inventory {
+impl HookInventory {
     /// Notes that the server is unavailable. Returns whether that is news.
-    pub const fn suspend(&mut self) -> bool {
+    pub const fn record_outage(&mut self) -> bool {
         !std::mem::replace(&mut self.was_unavailable, true)
     }
 
     /// Whether the server has been unavailable since the last comparison, so that another comparison is due.
     #[must_use]
-    pub const fn is_suspended(&self) -> bool {
+    pub const fn is_comparison_due(&self) -> bool {
         self.was_unavailable
     }
 

@@ -37,13 +37,13 @@ const HISTORY_KEY: &str = "history.json";
 
 /// Why a `ConfigMap` has no history.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unreadable {
+pub enum UnreadableHistory {
     /// No controller has written the `ConfigMap` yet.
     #[error("it is empty")]
     Empty,
     /// A later release has written the history, so it must not be overwritten.
     #[error("it has format {0}, and this release knows format {VERSION}")]
-    Later(u64),
+    NewerVersion(u64),
     /// The data is invalid, so somebody else has changed the `ConfigMap`.
     #[error("it is corrupted: {0}")]
     Corrupted(String),
@@ -54,21 +54,23 @@ impl History {
     ///
     /// # Errors
     ///
-    /// [`Unreadable`].
-    pub fn from_data(data: Option<&BTreeMap<String, String>>) -> Result<Self, Unreadable> {
+    /// [`UnreadableHistory`].
+    pub fn from_data(data: Option<&BTreeMap<String, String>>) -> Result<Self, UnreadableHistory> {
         let field = |key| data.and_then(|data| data.get(key));
         let version = field(VERSION_KEY).map(|text| text.trim().parse::<u64>());
         match (version, field(HISTORY_KEY)) {
-            (None, None) => Err(Unreadable::Empty),
-            (Some(Ok(later)), _) if later > VERSION => Err(Unreadable::Later(later)),
+            (None, None) => Err(UnreadableHistory::Empty),
+            (Some(Ok(later)), _) if later > VERSION => Err(UnreadableHistory::NewerVersion(later)),
             (Some(Ok(VERSION)), Some(text)) => serde_json::from_str(text).map_err(|error| {
                 let (line, column) = (error.line(), error.column());
-                Unreadable::Corrupted(format!(
+                UnreadableHistory::Corrupted(format!(
                     "{HISTORY_KEY} is invalid at line {line}, column {column}"
                 ))
             }),
-            (Some(Ok(VERSION)), None) => Err(Unreadable::Corrupted(format!("{HISTORY_KEY} is missing"))),
-            _ => Err(Unreadable::Corrupted(format!(
+            (Some(Ok(VERSION)), None) => {
+                Err(UnreadableHistory::Corrupted(format!("{HISTORY_KEY} is missing")))
+            }
+            _ => Err(UnreadableHistory::Corrupted(format!(
                 "its {VERSION_KEY} is missing or invalid"
             ))),
         }
@@ -76,7 +78,7 @@ impl History {
 
     /// Removes what is too old or too much, and returns the data of the `ConfigMap`.
     pub fn compact(&mut self, now: Timestamp) -> BTreeMap<String, String> {
-        let text = self.fit(MAX_BYTES - HISTORY_KEY.len() - VERSION_KEY.len() - 1, now);
+        let text = self.trim_to_limits(MAX_BYTES - HISTORY_KEY.len() - VERSION_KEY.len() - 1, now);
         [(VERSION_KEY, VERSION.to_string()), (HISTORY_KEY, text)]
             .map(|(key, value)| (key.to_owned(), value))
             .into()

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::limits::MAX_DRAINS;
 use super::*;
-use crate::node_drain::terms::GAVE_UP_ANNOTATION;
+use crate::node_drain::deadlines::GAVE_UP_ANNOTATION;
 
 mod aftermath;
 mod drains;
@@ -43,18 +43,18 @@ fn is_task(pod: &ObjectMeta) -> bool {
     !is_replica(pod, can_finish(pod.name.as_ref().unwrap()), false)
 }
 
-fn site(node: &str, drainer: &str) -> Site {
-    Site {
+fn site(node: &str, drainer: &str) -> DrainedNode {
+    DrainedNode {
         node: node.to_owned(),
         drainer: drainer.to_owned(),
-        ..Site::default()
+        ..DrainedNode::default()
     }
 }
 
 /// A census and a history, as the controller joins them.
 #[derive(Default)]
 struct World {
-    census: Census,
+    census: AvailabilityTracker,
     history: History,
     ready: BTreeMap<String, (ObjectMeta, bool)>,
 }
@@ -75,12 +75,12 @@ impl World {
         is_ready: Option<bool>,
         is_disrupted: bool,
         second: i64,
-    ) -> Option<Impact> {
+    ) -> Option<WorkloadImpact> {
         let name = pod.name.clone().unwrap();
         let old = self.ready.remove(&name);
         self.ready
             .extend(is_ready.map(|is_ready| (name, (pod.clone(), is_ready))));
-        let member = |metadata, is_ready: bool| Member {
+        let member = |metadata, is_ready: bool| LivePod {
             metadata,
             is_replica: !is_task(metadata),
             ready_since: is_ready.then_some(at(second)),
@@ -92,29 +92,30 @@ impl World {
         self.census.observe(states, || is_disrupted, at(second))
     }
 
-    fn leave(&mut self, name: &str, account: impl Into<Account>, second: i64) {
-        let (pod, account) = (self.ready[name].0.clone(), account.into());
+    fn leave(&mut self, name: &str, outcome: impl Into<PodOutcome>, second: i64) {
+        let (pod, outcome) = (self.ready[name].0.clone(), outcome.into());
         let impact = self.change(&pod, None, false, second).unwrap();
-        self.history.add_all([Departure {
+        self.history.add_all([PodDeparture {
             pod: name.to_owned(),
-            workload: Workload::of(&pod),
-            regarding: Workload::reference(&pod),
+            workload: WorkloadRef::of(&pod),
+            regarding: WorkloadRef::reference(&pod),
             is_task: is_task(&pod),
-            is_evicted: !matches!(account.outcome, Outcome::Deleted | Outcome::Preempted),
+            is_evicted: !matches!(outcome.outcome, Outcome::Deleted | Outcome::Preempted),
             impact,
-            account,
+            outcome,
             ..departure("a", second)
         }]);
     }
 
     /// When each confirmed outage began and ended.
     fn outages(&mut self) -> Vec<(Timestamp, Option<Timestamp>)> {
-        self.history.settle(&self.census);
-        let down = harms(&self.history).filter(|harm| harm.effect == Effect::Down && !harm.is_unconfirmed);
+        self.history.end_recovered_outages(&self.census);
+        let down =
+            harms(&self.history).filter(|harm| harm.effect == WorkloadEffect::Down && !harm.is_unconfirmed);
         down.map(|harm| (harm.since, harm.until)).collect()
     }
 
-    fn effects(&self) -> Vec<Effect> {
+    fn effects(&self) -> Vec<WorkloadEffect> {
         let tallies = self
             .history
             .drains
@@ -131,19 +132,19 @@ fn harms(history: &History) -> impl Iterator<Item = &Harm> {
     history.drains.iter().flat_map(|drain| &drain.harms)
 }
 
-fn departure(node: &str, second: i64) -> Departure {
-    Departure {
+fn departure(node: &str, second: i64) -> PodDeparture {
+    PodDeparture {
         at: at(second),
-        site: site(node, "karpenter"),
+        drained_node: site(node, "karpenter"),
         was_running: true,
-        ..Departure::default()
+        ..PodDeparture::default()
     }
 }
 
 /// The departure of the only pod of a workload.
-fn outage(node: &str, namespace: &str, name: &str, second: i64) -> Departure {
+fn outage(node: &str, namespace: &str, name: &str, second: i64) -> PodDeparture {
     let mut departure = departure(node, second);
-    departure.workload = Workload {
+    departure.workload = WorkloadRef {
         namespace: namespace.to_owned(),
         kind: "Deployment".to_owned(),
         name: name.to_owned(),
@@ -156,7 +157,7 @@ fn outage(node: &str, namespace: &str, name: &str, second: i64) -> Departure {
 fn a_workload_is_down_from_its_last_ready_pod_until_the_next() {
     let mut world = World::with("Deployment", &["web.1", "web.2"]);
     world.leave("web.1", Outcome::BridgeOff, 10);
-    assert_eq!(world.effects(), [Effect::Served]);
+    assert_eq!(world.effects(), [WorkloadEffect::Served]);
     world.leave("web.2", Outcome::BridgeOff, 12);
     world.change(&pod("Deployment", "web.3"), Some(false), false, 13);
     assert_eq!(world.outages(), [(at(12), None)]);
@@ -192,45 +193,47 @@ fn unreadiness_before_the_eviction_counts_only_if_the_drain_caused_it() {
 fn a_workload_without_pods_is_down_only_if_it_is_still_wanted() {
     let open = vec![(at(10), None)];
     for (outcome, answers, expected) in [
-        (Outcome::Deleted, vec![(Wanted::No, 11)], vec![]),
-        (Outcome::Surged, vec![(Wanted::No, 11)], vec![]),
+        (Outcome::Deleted, vec![(WantsReplicas::No, 11)], vec![]),
+        (Outcome::Surged, vec![(WantsReplicas::No, 11)], vec![]),
         // A deletion in the foreground, and a quota that rejects the replacement.
         (
             Outcome::Deleted,
-            vec![(Wanted::Yes, 11), (Wanted::No, 21)],
+            vec![(WantsReplicas::Yes, 11), (WantsReplicas::No, 21)],
             vec![],
         ),
         (
             Outcome::Deleted,
-            vec![(Wanted::Yes, 11), (Wanted::Yes, 80)],
+            vec![(WantsReplicas::Yes, 11), (WantsReplicas::Yes, 80)],
             open.clone(),
         ),
         (
             Outcome::Preempted,
-            vec![(Wanted::Unknown, 11), (Wanted::Unknown, 700)],
+            vec![(WantsReplicas::Unknown, 11), (WantsReplicas::Unknown, 700)],
             open.clone(),
         ),
-        (Outcome::BridgeOff, vec![(Wanted::Unknown, 11)], open),
+        (Outcome::BridgeOff, vec![(WantsReplicas::Unknown, 11)], open),
         (
             Outcome::Deleted,
-            vec![(Wanted::Unknown, 11), (Wanted::Unknown, 700)],
+            vec![(WantsReplicas::Unknown, 11), (WantsReplicas::Unknown, 700)],
             vec![],
         ),
         (
             Outcome::BridgeOff,
-            vec![(Wanted::Yes, 11), (Wanted::No, 30)],
+            vec![(WantsReplicas::Yes, 11), (WantsReplicas::No, 30)],
             vec![(at(10), Some(at(30)))],
         ),
     ] {
         let mut world = World::with("Deployment", &["web.1"]);
         world.leave("web.1", outcome, 10);
         for (wanted, second) in &answers {
-            let (_, empty) = world.history.settle(&world.census);
-            world.history.resolve(&empty[0], *wanted, at(*second));
+            let (_, empty) = world.history.end_recovered_outages(&world.census);
+            world
+                .history
+                .record_wants_replicas(&empty[0], *wanted, at(*second));
         }
         assert_eq!(world.outages(), expected, "{outcome:?} {answers:?}");
         assert_eq!(
-            world.history.notices(9).len(),
+            world.history.take_due_events(9).len(),
             expected.len(),
             "{outcome:?} {answers:?}"
         );
@@ -248,56 +251,56 @@ fn the_effect_follows_from_the_kind_the_outcome_and_the_hook() {
         (
             "Deployment",
             Outcome::Surged,
-            Hook::Completed,
-            Some(Effect::Replaced),
+            HookResult::Completed,
+            Some(WorkloadEffect::Replaced),
             None,
         ),
         (
             "Deployment",
             Outcome::SurgeTimedOut,
-            Hook::None,
-            Some(Effect::Degraded),
+            HookResult::None,
+            Some(WorkloadEffect::Degraded),
             Some("SurgeLostInDrain"),
         ),
         (
             "StatefulSet",
             Outcome::HandedOver,
-            Hook::Completed,
-            Some(Effect::HandedOver),
+            HookResult::Completed,
+            Some(WorkloadEffect::HandedOver),
             None,
         ),
         (
             "StatefulSet",
             Outcome::BridgeOff,
-            Hook::NotRun,
-            Some(Effect::Interrupted),
+            HookResult::NotRun,
+            Some(WorkloadEffect::Interrupted),
             Some("HookLostInDrain"),
         ),
         (
             "Job",
             Outcome::HandedOver,
-            Hook::Completed,
-            Some(Effect::HandedOver),
+            HookResult::Completed,
+            Some(WorkloadEffect::HandedOver),
             None,
         ),
         (
             "Job",
             Outcome::HookFailed,
-            Hook::Failed,
-            Some(Effect::Interrupted),
+            HookResult::Failed,
+            Some(WorkloadEffect::Interrupted),
             Some("HookLostInDrain"),
         ),
         (
             "Pod",
             Outcome::NoInterceptors,
-            Hook::None,
-            Some(Effect::Interrupted),
+            HookResult::None,
+            Some(WorkloadEffect::Interrupted),
             None,
         ),
-        ("Pod", Outcome::Deleted, Hook::None, None, None),
+        ("Pod", Outcome::Deleted, HookResult::None, None, None),
     ] {
         let mut world = World::with(kind, &["app.1", "app.2", "app.3"]);
-        let account = Account {
+        let account = PodOutcome {
             hook,
             ..outcome.into()
         };
@@ -307,12 +310,12 @@ fn the_effect_follows_from_the_kind_the_outcome_and_the_hook() {
         world.leave("app.2", account, 2);
         let reasons: Vec<_> = world
             .history
-            .notices(9)
+            .take_due_events(9)
             .iter()
             .map(|notice| notice.reason)
             .collect();
         assert_eq!(reasons, Vec::from_iter(reason), "{kind} {outcome:?}");
-        assert_eq!(world.history.notices(9), []);
+        assert_eq!(world.history.take_due_events(9), []);
     }
 }
 
@@ -322,7 +325,7 @@ fn a_task_is_interrupted_whatever_owns_it_and_whether_or_not_it_has_a_sibling() 
         for pods in [&["ci.task1"][..], &["ci.task1", "ci.task2"]] {
             let mut world = World::with(kind, pods);
             world.leave("ci.task1", Outcome::NotEligible, 1);
-            assert_eq!(world.effects(), [Effect::Interrupted], "{kind}");
+            assert_eq!(world.effects(), [WorkloadEffect::Interrupted], "{kind}");
             assert_eq!(
                 world.history.drains[0].harms[0].cause(),
                 "the pod had not finished its work"
@@ -336,7 +339,7 @@ fn tasks_do_not_serve_in_place_of_a_replica_of_their_owner() {
     for kind in ["Deployment", "Database"] {
         let mut world = World::with(kind, &["app.1", "app.task1"]);
         world.leave("app.1", Outcome::BridgeOff, 1);
-        assert_eq!(world.effects(), [Effect::Down], "{kind}");
+        assert_eq!(world.effects(), [WorkloadEffect::Down], "{kind}");
     }
 }
 
@@ -344,7 +347,7 @@ fn tasks_do_not_serve_in_place_of_a_replica_of_their_owner() {
 fn a_deployments_replicas_are_those_of_its_replica_sets_and_those_that_are_detached() {
     let mut own = pod("Deployment", "web.task1");
     assert!(!is_replica(&own, false, true));
-    own.labels = Some([(crate::surge::DETACHED_MARK.to_owned(), "true".to_owned())].into());
+    own.labels = Some([(crate::surge::DETACHED_KEY.to_owned(), "true".to_owned())].into());
     assert!(is_replica(&own, false, false));
     // An operator's server that is not restarted in place.
     assert!(is_replica(&pod("Machine", "vm.1"), true, true));
@@ -352,30 +355,48 @@ fn a_deployments_replicas_are_those_of_its_replica_sets_and_those_that_are_detac
 
 #[test]
 fn a_task_that_its_owner_deletes_under_a_wait_was_allowed_to_finish() {
-    use Effect::{Finished, Interrupted};
+    use WorkloadEffect::{Finished, Interrupted};
     for (kind, outcome, hook, has_wait, expected) in [
-        ("Pod", Outcome::Deleted, Hook::Unfinished, true, Finished),
-        ("Runner", Outcome::Deleted, Hook::Unfinished, true, Finished),
-        ("Runner", Outcome::Deleted, Hook::Unfinished, false, Interrupted),
-        ("Runner", Outcome::Deleted, Hook::NotRun, true, Interrupted),
-        ("Runner", Outcome::Bypassed, Hook::Unfinished, true, Interrupted),
-        ("Runner", Outcome::NodeLost, Hook::Unfinished, true, Interrupted),
-        ("Job", Outcome::Deleted, Hook::Unfinished, true, Interrupted),
+        ("Pod", Outcome::Deleted, HookResult::Unfinished, true, Finished),
+        ("Runner", Outcome::Deleted, HookResult::Unfinished, true, Finished),
+        (
+            "Runner",
+            Outcome::Deleted,
+            HookResult::Unfinished,
+            false,
+            Interrupted,
+        ),
+        ("Runner", Outcome::Deleted, HookResult::NotRun, true, Interrupted),
+        (
+            "Runner",
+            Outcome::Bypassed,
+            HookResult::Unfinished,
+            true,
+            Interrupted,
+        ),
+        (
+            "Runner",
+            Outcome::NodeLost,
+            HookResult::Unfinished,
+            true,
+            Interrupted,
+        ),
+        ("Job", Outcome::Deleted, HookResult::Unfinished, true, Interrupted),
     ] {
         let mut world = World::default();
-        world.history.add_all([Departure {
-            site: site("a", "kubectl"),
-            workload: Workload::of(&pod(kind, "ci.task")),
+        world.history.add_all([PodDeparture {
+            drained_node: site("a", "kubectl"),
+            workload: WorkloadRef::of(&pod(kind, "ci.task")),
             is_task: true,
             has_wait,
-            account: Account {
+            outcome: PodOutcome {
                 hook,
                 ..outcome.into()
             },
             ..departure("a", 1)
         }]);
         assert_eq!(world.effects(), [expected], "{kind} {outcome:?} {hook:?}");
-        assert_eq!(world.history.notices(9).is_empty(), expected == Finished);
+        assert_eq!(world.history.take_due_events(9).is_empty(), expected == Finished);
         // Release 0.4 takes an effect that it does not know for a corruption.
         assert!(world.history.drains[0].tallies.is_empty());
     }
@@ -389,33 +410,33 @@ fn a_deleted_task_is_interrupted_unless_its_runner_may_have_been_done_with_it() 
         ("Job", false, true),
     ] {
         let mut world = World::default();
-        world.history.add_all([Departure {
-            site: site("a", "karpenter"),
-            workload: Workload::of(&pod(kind, "ci.task")),
+        world.history.add_all([PodDeparture {
+            drained_node: site("a", "karpenter"),
+            workload: WorkloadRef::of(&pod(kind, "ci.task")),
             is_task: true,
             was_stopped,
-            account: Outcome::Deleted.into(),
+            outcome: Outcome::Deleted.into(),
             ..departure("a", 1)
         }]);
-        let expected = is_interrupted.then_some(Effect::Interrupted);
+        let expected = is_interrupted.then_some(WorkloadEffect::Interrupted);
         assert_eq!(world.effects(), Vec::from_iter(expected), "{kind} {was_stopped}");
     }
 }
 
 #[test]
 fn an_isolated_deletion_under_a_cordon_counts_only_with_a_known_harm_or_a_sign_of_a_drain() {
-    let left = |node, second| Departure {
-        site: Site {
-            marked: Some(at(0)),
+    let left = |node, second| PodDeparture {
+        drained_node: DrainedNode {
+            signaled_at: Some(at(0)),
             ..site(node, "kubectl")
         },
         ..departure(node, second)
     };
-    let counts = |earlier: Option<Departure>, change: fn(&mut Departure)| {
-        let mut deletion = Departure {
+    let counts = |earlier: Option<PodDeparture>, change: fn(&mut PodDeparture)| {
+        let mut deletion = PodDeparture {
             is_task: true,
             is_isolated: true,
-            account: Outcome::Deleted.into(),
+            outcome: Outcome::Deleted.into(),
             ..left("a", 60)
         };
         change(&mut deletion);
@@ -431,8 +452,8 @@ fn an_isolated_deletion_under_a_cordon_counts_only_with_a_known_harm_or_a_sign_o
     assert!(counts(Some(left("b", 1)), |_| ()));
     assert!(counts(Some(left("a", 30)), |_| ()));
     assert!(counts(None, |one| one.requested = Some(at(30))));
-    assert!(counts(None, |one| one.site.marked = None));
-    assert!(counts(None, |one| one.account = Outcome::BridgeOff.into()));
+    assert!(counts(None, |one| one.drained_node.signaled_at = None));
+    assert!(counts(None, |one| one.outcome = Outcome::BridgeOff.into()));
     assert!(counts(None, |one| one.was_stopped = true));
     assert!(counts(None, |one| one.workload.kind = "Job".to_owned()));
     assert!(counts(None, |one| (one.is_task, one.impact.down_since) =
@@ -443,13 +464,13 @@ fn an_isolated_deletion_under_a_cordon_counts_only_with_a_known_harm_or_a_sign_o
 fn a_lost_hook_is_not_hidden_by_an_earlier_pod_of_its_job() {
     let mut world = World::with("Job", &["build.1", "build.2"]);
     world.leave("build.1", Outcome::NotEligible, 1);
-    let failed = Account {
-        hook: Hook::Failed,
+    let failed = PodOutcome {
+        hook: HookResult::Failed,
         ..Outcome::HookFailed.into()
     };
     world.leave("build.2", failed, 2);
-    assert_eq!(world.effects(), [Effect::Interrupted; 2]);
-    assert_eq!(world.history.notices(9).len(), 1);
+    assert_eq!(world.effects(), [WorkloadEffect::Interrupted; 2]);
+    assert_eq!(world.history.take_due_events(9).len(), 1);
 }
 
 #[test]
@@ -460,7 +481,7 @@ fn the_next_recorder_knows_a_departure_by_its_revision_although_clocks_differ() 
     };
     // The last is from a cluster that was restored.
     for (revision, second, is_known) in [(7, 130, true), (8, 70, false), (3, 900, false)] {
-        let one = Departure {
+        let one = PodDeparture {
             revision,
             ..departure("a", second)
         };
@@ -478,9 +499,9 @@ fn a_new_cordon_or_another_drainer_begins_another_entry() {
         ("a", "kubectl", 950, 951),
         ("a", "karpenter", 950, 952),
     ] {
-        history.add_all([Departure {
-            site: Site {
-                marked: Some(at(marked)),
+        history.add_all([PodDeparture {
+            drained_node: DrainedNode {
+                signaled_at: Some(at(marked)),
                 ..site(node, drainer)
             },
             requested: Some(at(0)),
@@ -548,48 +569,78 @@ fn a_request_gives_the_outcome_and_a_failed_hook_is_never_completed() {
             "",
             Some(Surged),
             false,
-            (Surged, Hook::None),
+            (Surged, HookResult::None),
         ),
         // A deadline that passes while a PDB holds the pod has skipped nothing.
-        (&[(SURGE, done)], "", Some(Strategy), true, (Strategy, Hook::None)),
-        (&[(SURGE, done)], "", None, false, (Unknown, Hook::None)),
-        (&[(SURGE, done)], SURGE, None, false, (SurgeFailed, Hook::None)),
+        (
+            &[(SURGE, done)],
+            "",
+            Some(Strategy),
+            true,
+            (Strategy, HookResult::None),
+        ),
+        (&[(SURGE, done)], "", None, false, (Unknown, HookResult::None)),
+        (
+            &[(SURGE, done)],
+            SURGE,
+            None,
+            false,
+            (SurgeFailed, HookResult::None),
+        ),
         (
             &[(SURGE, done), (HOOK, done)],
             HOOK,
             Some(Surged),
             false,
-            (HookFailed, Hook::Failed),
+            (HookFailed, HookResult::Failed),
         ),
         (
             &[(SURGE, done), (HOOK, done)],
             HOOK,
             Some(SurgeTimedOut),
             false,
-            (SurgeTimedOut, Hook::Failed),
+            (SurgeTimedOut, HookResult::Failed),
         ),
         (
             &[(SURGE, None), (HOOK, None)],
             "",
             None,
             true,
-            (Deadline, Hook::NotRun),
+            (Deadline, HookResult::NotRun),
         ),
-        (&[(HOOK, done)], "", None, false, (HandedOver, Hook::Completed)),
+        (
+            &[(HOOK, done)],
+            "",
+            None,
+            false,
+            (HandedOver, HookResult::Completed),
+        ),
         (
             &[(HOOK, Some("Skipped: spec.when is false."))],
             "",
             None,
             false,
-            (NotEligible, Hook::None),
+            (NotEligible, HookResult::None),
         ),
-        (&[(HOOK, None)], "", None, false, (Bypassed, Hook::Unfinished)),
-        (&[(OWN, None)], "", None, false, (Bypassed, Hook::None)),
-        (&[(OWN, silent)], "", None, false, (HookFailed, Hook::Failed)),
-        (&[], "", None, false, (NoInterceptors, Hook::None)),
-        (&[], "", None, true, (Deadline, Hook::None)),
+        (
+            &[(HOOK, None)],
+            "",
+            None,
+            false,
+            (Bypassed, HookResult::Unfinished),
+        ),
+        (&[(OWN, None)], "", None, false, (Bypassed, HookResult::None)),
+        (
+            &[(OWN, silent)],
+            "",
+            None,
+            false,
+            (HookFailed, HookResult::Failed),
+        ),
+        (&[], "", None, false, (NoInterceptors, HookResult::None)),
+        (&[], "", None, true, (Deadline, HookResult::None)),
     ] {
-        let account = Account::of(
+        let account = PodOutcome::of(
             &request(steps, gave_up, is_late.then_some(at(5))),
             surge,
             false,
@@ -597,7 +648,7 @@ fn a_request_gives_the_outcome_and_a_failed_hook_is_never_completed() {
         );
         assert_eq!((account.outcome, account.hook), expected, "{steps:?} {gave_up}");
     }
-    let detached = Account::of(&request(&[(SURGE, done)], "", None), None, true, at(5));
+    let detached = PodOutcome::of(&request(&[(SURGE, done)], "", None), None, true, at(5));
     assert_eq!(detached, Surged.into());
 }
 
@@ -678,17 +729,21 @@ fn past_outages(count: i64, until: i64) -> History {
 
 #[test]
 fn harms_that_ended_over_a_day_ago_are_cut_first() {
-    for effect in [Effect::Down, Effect::Interrupted, Effect::Degraded] {
+    for effect in [
+        WorkloadEffect::Down,
+        WorkloadEffect::Interrupted,
+        WorkloadEffect::Degraded,
+    ] {
         let mut history = past_outages(700, DAY);
         let old = &mut history.drains[0].harms;
-        for harm in old.iter_mut().skip(2).filter(|_| effect != Effect::Down) {
+        for harm in old.iter_mut().skip(2).filter(|_| effect != WorkloadEffect::Down) {
             (harm.effect, harm.until) = (effect, None);
         }
         // Of the two that began first, one still lasts, and one ended today.
         (old[0].until, old[1].until) = (None, Some(at(3 * DAY - 60)));
         let limit = json!(history).to_string().len();
         history.add_all((0..5).map(|index| outage("new", "shop", &format!("db-{index}"), 3 * DAY)));
-        assert!(history.fit(limit, at(3 * DAY)).len() <= limit);
+        assert!(history.trim_to_limits(limit, at(3 * DAY)).len() <= limit);
         let named = |namespace| {
             harms(&history)
                 .filter(|harm| harm.workload.namespace == namespace)
@@ -706,9 +761,9 @@ fn harms_that_ended_over_a_day_ago_are_cut_first() {
 fn the_namespaces_of_old_cuts_make_room_for_that_of_a_new_cut() {
     let mut history = past_outages(50, DAY);
     history.add_all((0..100).map(|index| outage("new", "shop", &format!("db-{index}"), 3 * DAY)));
-    history.fit(2000, at(3 * DAY));
+    history.trim_to_limits(2000, at(3 * DAY));
     history.add_all((0..100).map(|index| outage("newer", "bank", &format!("db-{index}"), 4 * DAY)));
-    history.fit(2000, at(4 * DAY));
+    history.trim_to_limits(2000, at(4 * DAY));
     let named = &history.cuts.namespaces;
     assert_eq!((named.len(), named.get("bank")), (20, Some(&at(4 * DAY))));
 }
@@ -716,15 +771,15 @@ fn the_namespaces_of_old_cuts_make_room_for_that_of_a_new_cut() {
 #[test]
 fn the_names_of_operated_workloads_push_out_no_harm() {
     let mut history = past_outages(1, 1);
-    history.add_all((0..500).map(|index| Departure {
+    history.add_all((0..500).map(|index| PodDeparture {
         has_operator: true,
-        impact: Impact {
+        impact: WorkloadImpact {
             is_served: true,
-            ..Impact::default()
+            ..WorkloadImpact::default()
         },
         ..outage("new", "tenant", &format!("db-{index}"), 2)
     }));
-    assert!(history.fit(2000, at(3)).len() <= 2000);
+    assert!(history.trim_to_limits(2000, at(3)).len() <= 2000);
     assert_eq!(
         (harms(&history).count(), history.drains[1].has_more_operated),
         (1, true)
@@ -736,7 +791,7 @@ fn an_owner_that_cannot_exist_is_not_recorded() {
     for owner in ["x".repeat(254), "\u{1b}".to_owned()] {
         let mut pod = pod("App", &owner);
         pod.name = Some("web".to_owned());
-        let Workload { kind, name, .. } = Workload::of(&pod);
+        let WorkloadRef { kind, name, .. } = WorkloadRef::of(&pod);
         assert_eq!((&*kind, &*name), ("Pod", "web"));
     }
 }
@@ -755,16 +810,19 @@ fn the_oldest_drains_go_for_their_number_for_their_names_and_after_a_week() {
     let mut history = drained("node");
     assert_eq!(history.drains.len(), MAX_DRAINS);
     history.compact(at(1198) + RETENTION);
-    assert_eq!((history.drains.len(), &history.cuts), (1, &Cuts::default()));
+    assert_eq!(
+        (history.drains.len(), &history.cuts),
+        (1, &SizeLimitCuts::default())
+    );
 }
 
 #[test]
 fn only_this_format_is_read() {
     let read = |data: Value| History::from_data(serde_json::from_value::<Option<_>>(data).unwrap().as_ref());
-    assert_eq!(read(Value::Null), Err(Unreadable::Empty));
+    assert_eq!(read(Value::Null), Err(UnreadableHistory::Empty));
     assert_eq!(
         read(json!({"version": "2", "other": ""})),
-        Err(Unreadable::Later(2))
+        Err(UnreadableHistory::NewerVersion(2))
     );
     for data in [
         json!({"version": "1"}),
@@ -773,7 +831,7 @@ fn only_this_format_is_read() {
         json!({"version": "1", "history.json": "{\"since\": \"\u{1b}[2J"}),
     ] {
         assert!(
-            matches!(read(data.clone()), Err(Unreadable::Corrupted(why)) if !why.contains('\u{1b}')),
+            matches!(read(data.clone()), Err(UnreadableHistory::Corrupted(why)) if !why.contains('\u{1b}')),
             "{data}"
         );
     }
@@ -785,7 +843,7 @@ fn only_this_format_is_read() {
     let history = read(json!({"version": "1", "history.json": text})).unwrap();
     let harm = &history.drains[0].harms[0];
     assert_eq!(
-        (harm.account.outcome, harm.workload.id()),
+        (harm.pod_outcome.outcome, harm.workload.id()),
         (Outcome::Unknown, 134_691_217)
     );
 }
@@ -797,13 +855,13 @@ fn hooks_are_lost_only_if_they_vanish_unseen_while_the_server_is_unavailable() {
             .map(str::to_owned)
             .collect::<BTreeSet<_>>()
     };
-    let mut inventory = Inventory::default();
-    let missing = |inventory: &Inventory| inventory.loss.as_ref().map(|loss| loss.missing.clone());
+    let mut inventory = HookInventory::default();
+    let missing = |inventory: &HookInventory| inventory.loss.as_ref().map(|loss| loss.missing.clone());
     assert!(!inventory.compare(&names("shop/a shop/b shop/c shop/d rule"), |_| false, at(0)));
     assert!(!inventory.compare(&names("shop/a shop/b shop/c rule"), |_| false, at(1)));
-    inventory.suspend();
+    inventory.record_outage();
     assert!(!inventory.compare(&names("shop/a shop/b rule"), |name| name == "shop/c", at(2)));
-    inventory.suspend();
+    inventory.record_outage();
     assert!(inventory.compare(&names("shop/a"), |_| false, at(3)));
     assert_eq!(missing(&inventory), Some(names("shop/b rule")));
     assert!(!inventory.compare(&names("shop/a shop/b rule"), |_| false, at(4)));
@@ -812,7 +870,7 @@ fn hooks_are_lost_only_if_they_vanish_unseen_while_the_server_is_unavailable() {
     // A tenant's hooks do not hide those of others.
     let many = (0..5000).map(|index| format!("a-tenant/{index}"));
     inventory.compare(&many.chain(names("shop/a")).collect(), |_| false, at(5));
-    inventory.suspend();
+    inventory.record_outage();
     inventory.compare(&names(""), |_| false, at(6));
     assert!(missing(&inventory).unwrap().contains("shop/a"));
 }
@@ -827,8 +885,8 @@ fn the_interceptor_of_a_program_is_not_called_a_hook() {
             (request(&[(SURGE, None), (name, None)], "", None), " was not run"),
             (request(&[(name, None)], "", Some(at(0))), " did not finish"),
         ] {
-            let stored = json!(Account::of(&request, None, false, at(1)));
-            let sentence = serde_json::from_value::<Account>(stored).unwrap().sentence();
+            let stored = json!(PodOutcome::of(&request, None, false, at(1)));
+            let sentence = serde_json::from_value::<PodOutcome>(stored).unwrap().sentence();
             assert!(sentence.contains(&format!("its {noun}{words}")), "{sentence}");
         }
     }

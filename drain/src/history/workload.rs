@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
 use crate::names::MAX_NAME_BYTES;
-use crate::owner::Owner;
+use crate::owner::ReplicaSetOwner;
 use crate::{operators, pods, role};
 
 const POD: &str = "Pod";
@@ -15,7 +15,7 @@ pub(super) const JOB: &str = "Job";
 
 /// The object that a person would edit. A pod without a controller is its own workload.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Workload {
+pub struct WorkloadRef {
     /// Its namespace.
     pub namespace: String,
     /// Its kind.
@@ -62,7 +62,7 @@ pub fn has_operator(pod: &ObjectMeta, stateful_set: Option<&ObjectMeta>) -> bool
     operators::of_pod(pod).is_some() || stateful_set.and_then(operators::custom_owner).is_some()
 }
 
-impl Workload {
+impl WorkloadRef {
     /// The workload of a pod.
     #[must_use]
     pub fn of(pod: &ObjectMeta) -> Self {
@@ -79,7 +79,7 @@ impl Workload {
     #[must_use]
     pub fn reference(pod: &ObjectMeta) -> ObjectReference {
         let (namespace, kind, name) = names(pod);
-        let (api_version, uid) = match (pods::controller(pod), Owner::named(kind)) {
+        let (api_version, uid) = match (pods::controller(pod), ReplicaSetOwner::named(kind)) {
             (Some(owner), _) if owner.kind == kind => (owner.api_version.as_str(), Some(owner.uid.clone())),
             (_, Some(above)) => (above.api_version(), None),
             _ => ("v1", pod.uid.clone()),
@@ -116,7 +116,7 @@ impl Workload {
     }
 }
 
-impl fmt::Display for Workload {
+impl fmt::Display for WorkloadRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.namespace, self.name)
     }

@@ -5,18 +5,18 @@ use serde_json::Value;
 
 /// The outcome of `when` and `wait.until`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Evaluation {
+pub enum HookEvaluation {
     /// `when` is true, and `until` is not.
     Applies,
     /// `when` is false.
     NotApplicable,
     /// `until` is true.
-    Over,
+    WaitIsOver,
     /// An expression does not compile, or fails for this pod.
     Error(String),
 }
 
-impl Evaluation {
+impl HookEvaluation {
     /// Evaluates the expressions for a pod, given as its full JSON. May block the thread for milliseconds.
     #[must_use]
     pub fn of(conditions: &Result<Conditions, InvalidHook>, pod: &Value) -> Self {
@@ -24,7 +24,7 @@ impl Evaluation {
             Ok(if !conditions.when(pod)? {
                 Self::NotApplicable
             } else if conditions.until(pod)? {
-                Self::Over
+                Self::WaitIsOver
             } else {
                 Self::Applies
             })

@@ -19,14 +19,14 @@ use crate::surge::controller_of;
 /// Follows the name of an unready member in a message. `explain` looks for these words, also in released plugins.
 pub(crate) const NOT_READY: &str = "is not ready";
 /// How many unavailable members a message names.
-const NAMED: usize = 3;
+const MAX_NAMED_MEMBERS: usize = 3;
 /// Controllers for whose pods no replacement is awaited. A Job may be done, and DaemonSet and static pods return only with their
 /// node.
 const NOT_REPLACING: [&str; 3] = ["Job", "DaemonSet", "Node"];
 
 /// The state of a member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Health {
+pub enum MemberHealth {
     /// It has not started.
     Pending,
     /// It runs and is not ready.
@@ -38,7 +38,7 @@ pub enum Health {
     Terminating,
 }
 
-impl Health {
+impl MemberHealth {
     /// The health of a pod that has not ended.
     #[must_use]
     pub const fn new(is_terminating: bool, is_ready: bool, is_pending: bool) -> Self {
@@ -58,7 +58,7 @@ impl Health {
 /// with Drydock's scheduling gate: they start only after the drain, so the drain must not wait for them.
 #[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub struct Member<'a> {
+pub struct HookGroupMember<'a> {
     /// Its name.
     pub name: &'a str,
     /// Its UID.
@@ -70,7 +70,7 @@ pub struct Member<'a> {
     /// When it was created.
     pub created: Timestamp,
     /// Its state.
-    pub health: Health,
+    pub health: MemberHealth,
     /// Whether the hook selects it.
     pub is_selected: bool,
     /// Whether all its interceptors are done.
@@ -83,12 +83,12 @@ pub struct Member<'a> {
     pub is_ungrouped_replica: bool,
 }
 
-impl Member<'_> {
+impl HookGroupMember<'_> {
     /// Whether the group waits for this pod's replacement. It does not for an unready ungrouped replica: if a stuck deployment
     /// made the pod unready, its replacement would be stuck too.
     #[must_use]
     pub fn needs_replacement(&self) -> bool {
-        !self.is_ungrouped_replica || self.health == Health::Ready
+        !self.is_ungrouped_replica || self.health == MemberHealth::Ready
     }
 }
 
@@ -129,13 +129,13 @@ pub fn zone<'a>(spec: &EvictionHookSpec, node: &'a Node) -> &'a str {
     value().map_or("", String::as_str)
 }
 
-/// The input of [`Group::count`].
+/// The input of [`HookGroup::count`].
 #[derive(Debug, Clone, Copy)]
-pub struct Census<'a> {
+pub struct GroupInput<'a> {
     /// The hook.
     pub spec: &'a EvictionHookSpec,
     /// Its members.
-    pub members: &'a [Member<'a>],
+    pub members: &'a [HookGroupMember<'a>],
     /// The slots that are taken.
     pub slots: &'a [&'a Slot],
     /// How many pods each owner wants without a surge, by UID, where that is known.
@@ -146,7 +146,7 @@ pub struct Census<'a> {
 
 /// The unavailable members of a group.
 #[derive(Debug, Default)]
-pub struct Group {
+pub struct HookGroup {
     /// A clause for each unavailable member, by zone. The zone of a member without a node is unknown.
     unavailable: BTreeMap<Option<String>, Vec<String>>,
     /// The UIDs of the pods that are counted as unavailable.
@@ -162,25 +162,25 @@ pub struct Group {
 
 /// The pods and slots of one owner.
 #[derive(Default)]
-struct Family<'a> {
-    live: Vec<&'a Member<'a>>,
-    terminating: Vec<&'a Member<'a>>,
+struct OwnerPods<'a> {
+    live: Vec<&'a HookGroupMember<'a>>,
+    terminating: Vec<&'a HookGroupMember<'a>>,
     slots: Vec<&'a Slot>,
 }
 
 /// The unready and missing pods of an owner that are not yet matched with a slot.
 struct Shortfall<'a> {
     /// Its pods that are not ready and have no slot, the newest last.
-    unready: Vec<&'a Member<'a>>,
+    unready: Vec<&'a HookGroupMember<'a>>,
     /// How many pods do not exist.
     missing: usize,
     /// For ungrouped replicas, unready pods count as `missing`. This lists those that no message has named yet.
-    unnamed: Vec<&'a Member<'a>>,
+    unnamed: Vec<&'a HookGroupMember<'a>>,
     /// How many pods the owner has yet to create.
     uncreated: usize,
 }
 
-impl<'a> Family<'a> {
+impl<'a> OwnerPods<'a> {
     /// How many pods the owner had when its slots were taken. A slot that is still waiting for a replacement at its deadline is
     /// ignored: the owner is then assumed to have scaled down.
     fn recorded_replicas(&self, now: Timestamp) -> usize {
@@ -216,7 +216,7 @@ impl<'a> Family<'a> {
 
     fn shortfall(&self, wanted: usize, holders: &HashSet<&str>) -> Shortfall<'a> {
         let mut unready = self.live.clone();
-        unready.retain(|one| one.health != Health::Ready && !holders.contains(one.uid));
+        unready.retain(|one| one.health != MemberHealth::Ready && !holders.contains(one.uid));
         unready.sort_by_key(|one| one.created);
         // A surge's extra pod is beyond the owner's replicas, so it does not count as unavailable while it is unready.
         let surged = self.live.iter().filter(|one| one.is_surged).count();
@@ -233,7 +233,7 @@ impl<'a> Family<'a> {
     /// The slots in the order in which they are matched with unready or missing pods. Slots that cannot be freed yet come first.
     /// A slot comes later if a ready pod has its pod's name, as a StatefulSet's replacement does.
     fn slots_to_match(&self) -> Vec<&'a Slot> {
-        let ready = self.live.iter().filter(|one| one.health == Health::Ready);
+        let ready = self.live.iter().filter(|one| one.health == MemberHealth::Ready);
         let ready: HashSet<&str> = ready.map(|one| one.name).collect();
         let mut slots = self.slots.clone();
         slots.sort_by_key(|slot| {
@@ -270,74 +270,77 @@ impl Shortfall<'_> {
     }
 }
 
-impl Group {
+impl HookGroup {
     /// Counts the unavailable members, and finds the slots that can be freed.
     #[must_use]
-    pub fn count(census: &Census<'_>) -> Self {
+    pub fn count(input: &GroupInput<'_>) -> Self {
         let mut group = Self {
-            has_zones: census.spec.group.iter().any(|one| !one.topology_key.is_empty()),
+            has_zones: input.spec.group.iter().any(|one| !one.topology_key.is_empty()),
             ..Self::default()
         };
-        let mut families: BTreeMap<&str, Family<'_>> = BTreeMap::new();
-        for member in census.members {
-            let family = families.entry(&member.owner).or_default();
+        let mut by_owner: BTreeMap<&str, OwnerPods<'_>> = BTreeMap::new();
+        for member in input.members {
+            let owned = by_owner.entry(&member.owner).or_default();
             match member.health {
-                Health::Terminating => family.terminating.push(member),
-                _ => family.live.push(member),
+                MemberHealth::Terminating => owned.terminating.push(member),
+                _ => owned.live.push(member),
             }
         }
-        for slot in census.slots {
-            families.entry(&slot.owner_uid).or_default().slots.push(slot);
+        for slot in input.slots {
+            by_owner.entry(&slot.owner_uid).or_default().slots.push(slot);
         }
-        let holders: HashSet<&str> = census.slots.iter().map(|slot| slot.uid.as_str()).collect();
-        for (owner, family) in &families {
-            group.count_family(census, owner, family, &holders);
+        let holders: HashSet<&str> = input.slots.iter().map(|slot| slot.uid.as_str()).collect();
+        for (owner, owned) in &by_owner {
+            group.count_owner_pods(input, owner, owned, &holders);
         }
-        for member in census.members {
-            if member.is_selected && member.health == Health::Ready && !group.counted.contains(member.uid) {
+        for member in input.members {
+            if member.is_selected
+                && member.health == MemberHealth::Ready
+                && !group.counted.contains(member.uid)
+            {
                 *group.sizes.entry(group.zone(member.zone)).or_default() += 1;
             }
         }
         group
     }
 
-    fn count_family(
+    fn count_owner_pods(
         &mut self,
-        census: &Census<'_>,
+        input: &GroupInput<'_>,
         owner: &str,
-        family: &Family<'_>,
+        owned: &OwnerPods<'_>,
         holders: &HashSet<&str>,
     ) {
-        let known = census.replicas.get(owner).copied();
+        let known = input.replicas.get(owner).copied();
         let wanted = known.map_or_else(
-            || family.recorded_replicas(census.now),
-            |desired| family.awaited_replicas(desired),
+            || owned.recorded_replicas(input.now),
+            |desired| owned.awaited_replicas(desired),
         );
-        let mut shortfall = family.shortfall(wanted, holders);
-        let is_ungrouped = family.is_ungrouped();
+        let mut shortfall = owned.shortfall(wanted, holders);
+        let is_ungrouped = owned.is_ungrouped();
         let pods = if is_ungrouped {
             wanted
         } else {
-            wanted.max(family.live.len())
+            wanted.max(owned.live.len())
         };
         self.owner_pods.insert(owner.to_owned(), pods);
         if is_ungrouped {
             // Only ready pods are counted, because age cannot tell a replacement from a stuck pod: the replacement from a failed
             // surge is older than the slot.
-            let ready = family.live.iter().filter(|one| one.health == Health::Ready);
+            let ready = owned.live.iter().filter(|one| one.health == MemberHealth::Ready);
             shortfall.missing = wanted.saturating_sub(ready.count());
-            shortfall.uncreated = known.unwrap_or(wanted).saturating_sub(family.live.len());
+            shortfall.uncreated = known.unwrap_or(wanted).saturating_sub(owned.live.len());
             shortfall
                 .unnamed
-                .extend(family.live.iter().filter(|one| one.health != Health::Ready));
+                .extend(owned.live.iter().filter(|one| one.health != MemberHealth::Ready));
             shortfall.unnamed.sort_by_key(|one| (one.created, one.name));
             if known.is_some() && shortfall.missing == 0 {
                 shortfall.unready.clear();
             }
         }
 
-        let present: HashSet<&str> = family.live.iter().map(|one| one.uid).collect();
-        for slot in family.slots_to_match() {
+        let present: HashSet<&str> = owned.live.iter().map(|one| one.uid).collect();
+        for slot in owned.slots_to_match() {
             let is_replacement_due = !owner.is_empty() && !present.contains(slot.uid.as_str());
             let clause = match is_replacement_due.then(|| shortfall.match_with(slot)).flatten() {
                 Some(clause) => clause,
@@ -354,24 +357,25 @@ impl Group {
         if is_ungrouped {
             return;
         }
-        let is_slotless = |one: &Member<'_>| one.is_selected && !one.is_task && !holders.contains(one.uid);
+        let is_slotless =
+            |one: &HookGroupMember<'_>| one.is_selected && !one.is_task && !holders.contains(one.uid);
         for one in shortfall.unready.iter().filter(|one| is_slotless(one)) {
             self.add_member(one, NOT_READY);
         }
-        for one in family.live.iter().filter(|one| is_slotless(one)) {
-            if one.health == Health::Ready && one.is_evicting {
+        for one in owned.live.iter().filter(|one| is_slotless(one)) {
+            if one.health == MemberHealth::Ready && one.is_evicting {
                 self.add_member(one, "is being evicted");
             }
         }
         let may_be_unreplaced = known.is_none() && !owner.is_empty();
-        for one in family.terminating.iter().filter(|one| is_slotless(one)) {
+        for one in owned.terminating.iter().filter(|one| is_slotless(one)) {
             if shortfall.missing > 0 || may_be_unreplaced {
                 shortfall.missing = shortfall.missing.saturating_sub(1);
                 self.add_member(one, "is terminating");
             }
         }
         // `missing` comes from a user's spec and can be huge, so cap the clauses. This many already reach any limit.
-        for _ in 0..shortfall.missing.min(census.members.len() + 1) {
+        for _ in 0..shortfall.missing.min(input.members.len() + 1) {
             self.add(None, "a pod is missing".to_owned());
         }
     }
@@ -384,7 +388,7 @@ impl Group {
         }
     }
 
-    fn add_member(&mut self, member: &Member<'_>, state: &str) {
+    fn add_member(&mut self, member: &HookGroupMember<'_>, state: &str) {
         self.counted.insert(member.uid.to_owned());
         self.add(member.zone, format!("{} {state}", member.name));
     }
@@ -409,8 +413,8 @@ impl Group {
 
     /// Why the member cannot take a slot now, as a clause. A member that is not ready can always take one.
     #[must_use]
-    pub fn obstacle(&self, selection: &Selection, member: &Member<'_>) -> Option<String> {
-        if member.health != Health::Ready {
+    pub fn why_no_slot(&self, selection: &Selection, member: &HookGroupMember<'_>) -> Option<String> {
+        if member.health != MemberHealth::Ready {
             return None;
         }
         let zone = self.zone(member.zone);
@@ -445,7 +449,7 @@ impl Group {
     }
 
     /// Counts the member as unavailable from now on. `state` follows its name in messages.
-    pub fn take(&mut self, member: &Member<'_>, state: &str) {
+    pub fn take(&mut self, member: &HookGroupMember<'_>, state: &str) {
         if self.counted.insert(member.uid.to_owned()) {
             let clauses = self.unavailable.entry(self.zone(member.zone)).or_default();
             clauses.push(format!("{} {state}", member.name));
@@ -458,8 +462,8 @@ fn since(slot: &Slot) -> Option<Timestamp> {
 }
 
 fn list(clauses: &[String]) -> String {
-    let named = clauses.get(..NAMED).unwrap_or(clauses).join("; ");
-    match clauses.len().saturating_sub(NAMED) {
+    let named = clauses.get(..MAX_NAMED_MEMBERS).unwrap_or(clauses).join("; ");
+    match clauses.len().saturating_sub(MAX_NAMED_MEMBERS) {
         0 => named,
         more => format!("{named}; {more} more are unavailable"),
     }

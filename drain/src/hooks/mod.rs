@@ -1,7 +1,7 @@
 //! The rules of EvictionHooks that the controller and the plugin share, and the sentences that describe a hook in reports.
 
-mod allowance;
 mod evaluation;
+mod expression_budget;
 pub mod group;
 mod ranking;
 pub mod target;
@@ -13,11 +13,11 @@ use drydock_client::evictionhook::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-pub use self::allowance::Allowance;
-pub use self::evaluation::Evaluation;
-pub use self::ranking::{GATHER, Rank, Ranking};
-pub use self::wait::{WaitState, continuing, timeout, waits_for_slot_without_limit};
-use crate::ending::Ending;
+pub use self::evaluation::HookEvaluation;
+pub use self::expression_budget::ExpressionBudget;
+pub use self::ranking::{EvictionRank, EvictionRanking, REQUEST_ARRIVAL_WAIT};
+pub use self::wait::{WaitState, message_if_continuing, timeout, waits_for_slot_without_limit};
+use crate::interceptor_outcome::InterceptorOutcome;
 use crate::{shell, times};
 
 /// How many holders of slots a sentence names.
@@ -50,7 +50,7 @@ pub fn find<'a>(
 
 /// Whether the hook calls the pod or runs a Job. That may take the pod out of service for good, while a wait is harmless.
 #[must_use]
-pub const fn acts(spec: &EvictionHookSpec) -> bool {
+pub const fn calls_or_runs_job(spec: &EvictionHookSpec) -> bool {
     spec.http.is_some() || spec.job.is_some()
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn is_retried(spec: &EvictionHookSpec, slot: &Slot) -> bool {
 
 /// The condition of this type, if it is False.
 #[must_use]
-pub fn unmet<'a>(hook: &'a EvictionHook, type_: &str) -> Option<&'a Condition> {
+pub fn false_condition<'a>(hook: &'a EvictionHook, type_: &str) -> Option<&'a Condition> {
     let mut conditions = hook.status.as_ref()?.conditions.iter();
     conditions.find(|one| one.type_ == type_ && one.status == "False")
 }
@@ -78,7 +78,7 @@ pub fn unmet<'a>(hook: &'a EvictionHook, type_: &str) -> Option<&'a Condition> {
 /// A sentence that says why the hook cannot work, if its condition `Accepted` is False.
 #[must_use]
 pub fn fault(hook: &EvictionHook) -> Option<String> {
-    let Condition { reason, message, .. } = unmet(hook, ACCEPTED)?;
+    let Condition { reason, message, .. } = false_condition(hook, ACCEPTED)?;
     Some(format!("{} is not accepted ({reason}): {message}", title(hook)))
 }
 
@@ -133,7 +133,7 @@ pub fn describe(hook: &EvictionHook) -> String {
 
 /// A sentence that names the pods that hold the hook's slots, each with its phase and its deadline or next retry.
 #[must_use]
-pub fn holders(hook: &EvictionHook) -> Option<String> {
+pub fn describe_slot_holders(hook: &EvictionHook) -> Option<String> {
     let holder = |slot: &Slot| {
         let time = match (&slot.phase, &slot.deadline, &slot.next_attempt_time) {
             (Phase::Running, Some(deadline), _) => format!(" until {} at the latest", deadline.0),
@@ -155,7 +155,8 @@ pub fn without_action(spec: &EvictionHookSpec, is_pending: bool) -> Option<Strin
     if spec.action_name().is_none() {
         return Some("The pod has a slot of the group.".to_owned());
     }
-    (spec.wait.is_none() && is_pending).then(|| Ending::Skipped.message("the pod has not started"))
+    (spec.wait.is_none() && is_pending)
+        .then(|| InterceptorOutcome::Skipped.message("the pod has not started"))
 }
 
 fn job_failure_prefix(job: &str) -> String {

@@ -10,25 +10,25 @@ use drydock_machinery::interceptors::hook::Selection;
 use jiff::SignedDuration;
 
 /// How long a pod waits for the requests of pods that must be evicted before it. The requests of one drain arrive in any order.
-pub const GATHER: SignedDuration = SignedDuration::from_secs(2);
+pub const REQUEST_ARRIVAL_WAIT: SignedDuration = SignedDuration::from_secs(2);
 
 type Labels = BTreeMap<String, String>;
 
 /// A pod is evicted after the requested pods of a lower rank. The rank has one bit for each hook whose `group.last` selects the
 /// pod.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Rank(pub u128);
+pub struct EvictionRank(pub u128);
 
-impl Rank {
+impl EvictionRank {
     /// The rank of a pod that no `group.last` selects.
     pub const FIRST: Self = Self(0);
 }
 
 /// The hooks of one namespace that have `group.last`, by name, in the order in which they run.
 #[derive(Debug, Default)]
-pub struct Ranking(Vec<(String, Arc<Selection>)>);
+pub struct EvictionRanking(Vec<(String, Arc<Selection>)>);
 
-impl Ranking {
+impl EvictionRanking {
     /// Whether the hook has a `group.last`, and so affects the ranking.
     #[must_use]
     pub fn includes(hook: &EvictionHook) -> bool {
@@ -45,7 +45,7 @@ impl Ranking {
             let spec = &hook.spec;
             (
                 Reverse(spec.effective_priority()),
-                super::acts(spec),
+                super::calls_or_runs_job(spec),
                 super::name(hook),
             )
         });
@@ -63,10 +63,10 @@ impl Ranking {
 
     /// The rank of a pod with these labels. Where hooks disagree, the hook that runs first wins.
     #[must_use]
-    pub fn rank(&self, labels: &Labels) -> Rank {
+    pub fn rank(&self, labels: &Labels) -> EvictionRank {
         let bits = self.0.iter().zip((0..u128::BITS).rev());
         let last = bits.filter(|((_, hook), _)| hook.selects(labels) && hook.is_last(labels));
-        Rank(last.map(|(_, bit)| 1_u128 << bit).sum())
+        EvictionRank(last.map(|(_, bit)| 1_u128 << bit).sum())
     }
 
     /// A warning if another hook wants some of these pods in the opposite order from the hook `name`.
@@ -99,21 +99,21 @@ mod tests {
 
     use super::*;
 
-    fn ranking(hooks: &[(&str, i32, &[&str])]) -> Ranking {
+    fn ranking(hooks: &[(&str, i32, &[&str])]) -> EvictionRanking {
         let hook = |(name, priority, last): &(&str, i32, &[&str])| -> EvictionHook {
             let last = json!({"matchExpressions": [{"key": "pod", "operator": "In", "values": last}]});
             let spec = json!({"podSelector": {}, "priority": priority, "group": {"last": last}});
             from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap()
         };
         let hooks: Vec<_> = hooks.iter().map(hook).collect();
-        Ranking::new(&hooks, |hook| Selection::of(hook).ok().map(Arc::new))
+        EvictionRanking::new(&hooks, |hook| Selection::of(hook).ok().map(Arc::new))
     }
 
     #[test]
     fn the_hook_that_runs_first_has_its_order_and_both_report_a_conflict() {
         let [a, b, c] = ["a", "b", "c"].map(|name| Labels::from([("pod".to_owned(), name.to_owned())]));
         let opposed = ranking(&[("late", 1, &["b"]), ("prior", 2, &["c"])]);
-        assert!(opposed.rank(&a) == Rank::FIRST && Rank::FIRST < opposed.rank(&b));
+        assert!(opposed.rank(&a) == EvictionRank::FIRST && EvictionRank::FIRST < opposed.rank(&b));
         assert!(opposed.rank(&b) < opposed.rank(&c));
         let conflict = opposed.conflict("late", &[&a, &b, &c]);
         assert!(conflict.as_ref().unwrap().contains("group.last of prior applies"));

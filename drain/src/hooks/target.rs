@@ -8,7 +8,7 @@ use serde_json::Value;
 
 /// Why a pod is not called.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum TargetError {
     /// Its address is that of its node.
     #[error("it uses the host's network")]
     HostNetwork,
@@ -23,7 +23,7 @@ pub enum Refusal {
     Address(IpAddr, &'static str),
 }
 
-impl Refusal {
+impl TargetError {
     /// The reason for the hook's condition `Accepted`; `None` for a missing address, which is temporary.
     #[must_use]
     pub const fn reason(&self) -> Option<AcceptedReason> {
@@ -45,9 +45,9 @@ pub fn address(pod: &Value) -> Option<&str> {
 ///
 /// # Errors
 /// Why the pod is not called.
-pub fn of(pod: &Value, port: &str, is_node: impl Fn(IpAddr) -> bool) -> Result<SocketAddr, Refusal> {
+pub fn of(pod: &Value, port: &str, is_node: impl Fn(IpAddr) -> bool) -> Result<SocketAddr, TargetError> {
     if pod.pointer("/spec/hostNetwork") == Some(&Value::Bool(true)) {
-        return Err(Refusal::HostNetwork);
+        return Err(TargetError::HostNetwork);
     }
     let list = |value: &'_ Value, path| {
         value
@@ -63,8 +63,8 @@ pub fn of(pod: &Value, port: &str, is_node: impl Fn(IpAddr) -> bool) -> Result<S
             text(one, "/name") == Some(port) && text(one, "/protocol").is_none_or(|name| name == "TCP")
         })
         .and_then(|one| u16::try_from(one.get("containerPort")?.as_u64()?).ok())
-        .ok_or_else(|| Refusal::NoPort(port.to_owned()))?;
-    let ip = address(pod).and_then(parse).ok_or(Refusal::NoAddress)?;
+        .ok_or_else(|| TargetError::NoPort(port.to_owned()))?;
+    let ip = address(pod).and_then(parse).ok_or(TargetError::NoAddress)?;
     let (is_link_local, is_special) = match ip {
         IpAddr::V4(ip) => (
             ip.is_link_local(),
@@ -83,7 +83,7 @@ pub fn of(pod: &Value, port: &str, is_node: impl Fn(IpAddr) -> bool) -> Result<S
     } else {
         return Ok(SocketAddr::new(ip, number));
     };
-    Err(Refusal::Address(ip, what))
+    Err(TargetError::Address(ip, what))
 }
 
 /// Parses an IP address. An IPv4-mapped IPv6 address becomes IPv4, since it reaches the same host and needs the same checks.
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     /// Nothing here connects.
-    fn target(patch: &Value) -> Result<SocketAddr, Refusal> {
+    fn target(patch: &Value) -> Result<SocketAddr, TargetError> {
         let ports = json!([
             {"name": "dns", "containerPort": 53, "protocol": "UDP"}, {"name": "admin", "containerPort": 8080},
         ]);
@@ -127,17 +127,17 @@ mod tests {
         for port in ["dns", "8080", "other"] {
             assert_eq!(
                 target(&json!({"port": port})),
-                Err(Refusal::NoPort(port.to_owned()))
+                Err(TargetError::NoPort(port.to_owned()))
             );
         }
         assert_eq!(
             target(&json!({"spec": {"hostNetwork": true}})),
-            Err(Refusal::HostNetwork)
+            Err(TargetError::HostNetwork)
         );
         for address in [Value::Null, json!(""), json!("example.com"), json!("0x7f.1")] {
             assert_eq!(
                 target(&json!({"status": {"podIP": address}})),
-                Err(Refusal::NoAddress)
+                Err(TargetError::NoAddress)
             );
         }
     }

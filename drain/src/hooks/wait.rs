@@ -4,8 +4,8 @@ use drydock_client::evictionhook::EvictionHookSpec;
 use drydock_machinery::excerpt::cut;
 use jiff::SignedDuration;
 
-use super::Evaluation;
-use crate::ending::Ending;
+use super::HookEvaluation;
+use crate::interceptor_outcome::InterceptorOutcome;
 
 /// The state of a wait. Each text is a whole sentence.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl WaitState {
     #[must_use]
     pub fn of(
         spec: &EvictionHookSpec,
-        evaluation: &Evaluation,
+        evaluation: &HookEvaluation,
         is_overdue: bool,
         is_escalated: bool,
     ) -> Self {
@@ -39,17 +39,19 @@ impl WaitState {
             until => format!("`{}`", cut(until, 200)),
         };
         let failure = match evaluation {
-            Evaluation::NotApplicable => return Self::NotApplicable,
-            Evaluation::Over => return Self::Over,
-            Evaluation::Applies if !is_overdue => return Self::Waiting(format!("Waiting for {awaited}.")),
-            Evaluation::Applies => format!("Timed out after {:#} waiting for {awaited}.", timeout(spec)),
-            Evaluation::Error(cause) => format!("The hook cannot be evaluated: {cause}."),
+            HookEvaluation::NotApplicable => return Self::NotApplicable,
+            HookEvaluation::WaitIsOver => return Self::Over,
+            HookEvaluation::Applies if !is_overdue => {
+                return Self::Waiting(format!("Waiting for {awaited}."));
+            }
+            HookEvaluation::Applies => format!("Timed out after {:#} waiting for {awaited}.", timeout(spec)),
+            HookEvaluation::Error(cause) => format!("The hook cannot be evaluated: {cause}."),
         };
         // A typo or a label that is not set yet must not end the wait, since the eviction cannot be undone.
         if !is_overdue && !is_escalated {
             return Self::Faulty(failure);
         }
-        continuing(spec, is_escalated, &failure).map_or(Self::Blocked(failure), Self::GivenUp)
+        message_if_continuing(spec, is_escalated, &failure).map_or(Self::Blocked(failure), Self::GivenUp)
     }
 }
 
@@ -61,8 +63,8 @@ pub fn timeout(spec: &EvictionHookSpec) -> SignedDuration {
 
 /// The hook's final message, if the eviction continues despite this failure. `None` if the failure blocks the eviction.
 #[must_use]
-pub fn continuing(spec: &EvictionHookSpec, is_escalated: bool, failure: &str) -> Option<String> {
-    let words = Ending::Continuing.words();
+pub fn message_if_continuing(spec: &EvictionHookSpec, is_escalated: bool, failure: &str) -> Option<String> {
+    let words = InterceptorOutcome::Continuing.message_prefix();
     if !spec.blocks_on_failure() {
         return Some(format!("{words}, since onFailure is Continue. {failure}"));
     }

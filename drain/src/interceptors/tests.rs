@@ -5,12 +5,12 @@ use serde_json::json;
 
 use super::*;
 
-fn declared(pod: &Value, rules: &[EvictionInterceptor], built_in: &[RuleSource<'_>]) -> Declared {
+fn declared(pod: &Value, rules: &[EvictionInterceptor], built_in: &[RuleSource<'_>]) -> DeclaredInterceptors {
     of_pod(pod, rules, &[], None, built_in, &AllowedNames::default())
 }
 
 /// `NAME=PRIORITY` of all but imperative eviction.
-fn order(declared: &Declared) -> Vec<String> {
+fn order(declared: &DeclaredInterceptors) -> Vec<String> {
     let all = declared.interceptors.iter();
     all.filter_map(|one| Some(format!("{}={}", one.name, one.priority?)))
         .collect()

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde::{Deserialize, Serialize};
 
 use super::drainers::AWS_NOTICE;
-use super::marks::cordon_time;
+use super::signs::cordon_time;
 use crate::nodes::BRIDGED_DRAIN_ANNOTATION;
 
 /// How much later than the actual cordon its recorded time may be.

@@ -8,17 +8,17 @@ pub struct Drainer {
     /// Its name in messages and annotations.
     pub name: &'static str,
     /// The taints, cordons or other signs by which this drainer is recognized on a node. Any one of them is enough.
-    pub(super) marks: &'static [Mark],
+    pub(super) signs: &'static [DrainSign],
     /// How long it waits for a node.
-    pub(super) patience: Patience,
+    pub(super) timeout: DrainerTimeout,
     /// Whether this drainer's drains are always planned, which rules out that a spot instance is being reclaimed.
     pub(super) is_voluntary: bool,
     /// How it repeats an eviction that was rejected.
-    pub retries: Retries,
+    pub retries: RetryBehavior,
     /// When it evicts the pods of DaemonSets.
-    pub order: Order,
+    pub order: DaemonSetOrder,
     /// What it does about a node with a pod whose PDB allows no disruption.
-    pub closed_budgets: ClosedBudgets,
+    pub on_blocking_pdb: OnBlockingPdb,
     /// Whether it keeps listing the node's pods until none is left, so that a pod that returns to the node fails the drain.
     pub awaits_empty_node: bool,
 }
@@ -26,7 +26,7 @@ pub struct Drainer {
 /// Whether a drainer starts to drain a node with a pod whose PDB allows no disruption. A surge can satisfy that PDB only if the
 /// drainer attempts the eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ClosedBudgets {
+pub enum OnBlockingPdb {
     /// It evicts, and retries.
     Begins,
     /// It validates PDBs first. It refuses `maxUnavailable: 0`; what else it refuses is not documented.
@@ -37,7 +37,7 @@ pub enum ClosedBudgets {
 
 /// A sign that a node is being drained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mark {
+pub(super) enum DrainSign {
     /// A taint with this key, and with this value if one is given.
     Taint(&'static str, Option<&'static str>),
     /// The cordon of a NodeMaintenance.
@@ -54,7 +54,7 @@ pub(super) enum Mark {
 
 /// How long a drainer waits for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Patience {
+pub(super) enum DrainerTimeout {
     /// As long as the chart value `bridge.deadline` says. With `auto`, the duration given here applies, if there is one.
     Configured(Option<SignedDuration>),
     /// As long as the node's `NodeClaim` says.
@@ -65,18 +65,18 @@ pub(super) enum Patience {
 
 /// How a drainer repeats an eviction that was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Retries {
+pub enum RetryBehavior {
     /// Every few seconds, so a pause means that it has stopped.
     Promptly,
     /// After a pause that may last minutes.
     Eventually,
     /// It retries, except for a pod that a surge has annotated with `do-not-disrupt`.
-    UnlessMarked,
+    UnlessDoNotDisrupt,
 }
 
 /// The order in which a drainer evicts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub enum DaemonSetOrder {
     /// It leaves the pods of DaemonSets alone.
     SkipsDaemonSets,
     /// It evicts them together with all others.
@@ -90,7 +90,7 @@ impl Drainer {
     /// alone, and `bridge.deadline` does not apply to it.
     #[must_use]
     pub const fn is_autoscaler(&self) -> bool {
-        !matches!(self.patience, Patience::Configured(_))
+        !matches!(self.timeout, DrainerTimeout::Configured(_))
     }
 }
 
@@ -98,35 +98,35 @@ impl Drainer {
 /// repair by reboot drains the node with only the third taint.
 pub const KARPENTER: Drainer = Drainer {
     name: "karpenter",
-    marks: &[
-        Mark::Taint("karpenter.sh/disrupted", None),
-        Mark::Taint("karpenter.sh/disruption", None),
-        Mark::Taint("karpenter.sh/rebooting", None),
+    signs: &[
+        DrainSign::Taint("karpenter.sh/disrupted", None),
+        DrainSign::Taint("karpenter.sh/disruption", None),
+        DrainSign::Taint("karpenter.sh/rebooting", None),
     ],
-    patience: Patience::NodeClaim,
+    timeout: DrainerTimeout::NodeClaim,
     is_voluntary: false,
-    retries: Retries::UnlessMarked,
-    order: Order::Tiers,
-    closed_budgets: ClosedBudgets::NeverBegins,
+    retries: RetryBehavior::UnlessDoNotDisrupt,
+    order: DaemonSetOrder::Tiers,
+    on_blocking_pdb: OnBlockingPdb::NeverBegins,
     awaits_empty_node: false,
 };
 
 /// Cluster Autoscaler, with the default of `--max-pod-eviction-time`.
 pub const CLUSTER_AUTOSCALER: Drainer = Drainer {
     name: "cluster-autoscaler",
-    marks: &[Mark::Taint(crate::nodes::AUTOSCALER_TAINT, None)],
-    patience: Patience::Postpones(SignedDuration::from_mins(2)),
+    signs: &[DrainSign::Taint(crate::nodes::AUTOSCALER_TAINT, None)],
+    timeout: DrainerTimeout::Postpones(SignedDuration::from_mins(2)),
     is_voluntary: true,
-    retries: Retries::Promptly,
-    order: Order::AllAtOnce,
-    closed_budgets: ClosedBudgets::NeverBegins,
+    retries: RetryBehavior::Promptly,
+    order: DaemonSetOrder::AllAtOnce,
+    on_blocking_pdb: OnBlockingPdb::NeverBegins,
     awaits_empty_node: false,
 };
 
 /// A NodeMaintenance.
 pub const DRYDOCK: Drainer = Drainer {
     name: "drydock",
-    marks: &[Mark::Maintenance],
+    signs: &[DrainSign::Maintenance],
     is_voluntary: true,
     ..UNKNOWN
 };
@@ -134,36 +134,37 @@ pub const DRYDOCK: Drainer = Drainer {
 /// Any program that cordons or deletes a node.
 pub const UNKNOWN: Drainer = Drainer {
     name: "unknown",
-    marks: &[Mark::Cordon, Mark::Deletion],
-    patience: Patience::Configured(None),
+    signs: &[DrainSign::Cordon, DrainSign::Deletion],
+    timeout: DrainerTimeout::Configured(None),
     is_voluntary: false,
-    retries: Retries::Eventually,
-    order: Order::SkipsDaemonSets,
-    closed_budgets: ClosedBudgets::Begins,
+    retries: RetryBehavior::Eventually,
+    order: DaemonSetOrder::SkipsDaemonSets,
+    on_blocking_pdb: OnBlockingPdb::Begins,
     awaits_empty_node: false,
 };
 
-const fn upgrade(name: &'static str, marks: &'static [Mark], minutes: i64) -> Drainer {
+const fn upgrade(name: &'static str, signs: &'static [DrainSign], minutes: i64) -> Drainer {
     Drainer {
         name,
-        marks,
-        patience: Patience::Configured(Some(SignedDuration::from_mins(minutes))),
+        signs,
+        timeout: DrainerTimeout::Configured(Some(SignedDuration::from_mins(minutes))),
         ..UNKNOWN
     }
 }
 
 /// aws-node-termination-handler. Its lifecycle hook, as its README sets it up, ends the machine after five minutes. It repeats a
 /// drain that has timed out, so a pause does not mean that it has stopped.
-pub(super) const TERMINATION_HANDLER: Drainer = upgrade(HANDLER_NAME, &[Mark::CordonBy(HANDLER_NAME)], 5);
+pub(super) const TERMINATION_HANDLER: Drainer =
+    upgrade(HANDLER_NAME, &[DrainSign::CordonBy(HANDLER_NAME)], 5);
 /// The field manager of aws-node-termination-handler, which is also part of the name of its service account.
 const HANDLER_NAME: &str = "node-termination-handler";
 
 /// An operator that upgrades drivers with NVIDIA's `k8s-operator-libs`, and its default of `timeoutSeconds`.
-const fn driver_upgrade(name: &'static str, marks: &'static [Mark]) -> Drainer {
+const fn driver_upgrade(name: &'static str, signs: &'static [DrainSign]) -> Drainer {
     Drainer {
         is_voluntary: true,
-        retries: Retries::Promptly,
-        ..upgrade(name, marks, 5)
+        retries: RetryBehavior::Promptly,
+        ..upgrade(name, signs, 5)
     }
 }
 
@@ -187,21 +188,24 @@ pub static DRAINERS: [Drainer; 12] = [
         is_voluntary: true,
         ..upgrade(
             "eks",
-            &[Mark::Taint("eks.amazonaws.com/nodegroup", Some("unschedulable"))],
+            &[DrainSign::Taint(
+                "eks.amazonaws.com/nodegroup",
+                Some("unschedulable"),
+            )],
             15,
         )
     },
     DRYDOCK,
     driver_upgrade(
         "nvidia-gpu-operator",
-        &[Mark::CordonInState(
+        &[DrainSign::CordonInState(
             "nvidia.com/gpu-driver-upgrade-state",
             DRIVER_UPGRADE_STATES,
         )],
     ),
     driver_upgrade(
         "nvidia-network-operator",
-        &[Mark::CordonInState(
+        &[DrainSign::CordonInState(
             "nvidia.com/ofed-driver-upgrade-state",
             DRIVER_UPGRADE_STATES,
         )],
@@ -209,35 +213,41 @@ pub static DRAINERS: [Drainer; 12] = [
     TERMINATION_HANDLER,
     Drainer {
         name: "kubectl",
-        marks: &[Mark::CordonBy("kubectl")],
+        signs: &[DrainSign::CordonBy("kubectl")],
         is_voluntary: true,
-        retries: Retries::Promptly,
+        retries: RetryBehavior::Promptly,
         ..UNKNOWN
     },
     Drainer {
         awaits_empty_node: true,
-        ..upgrade("eks", &[Mark::CordonWithLabel("eks.amazonaws.com/nodegroup")], 15)
+        ..upgrade(
+            "eks",
+            &[DrainSign::CordonWithLabel("eks.amazonaws.com/nodegroup")],
+            15,
+        )
     },
     Drainer {
-        closed_budgets: ClosedBudgets::MayRefuse,
+        on_blocking_pdb: OnBlockingPdb::MayRefuse,
         ..upgrade(
             "aks",
             &[
-                Mark::CordonWithLabel(AKS_LABEL),
-                Mark::CordonWithLabel("kubernetes.azure.com/agentpool"),
+                DrainSign::CordonWithLabel(AKS_LABEL),
+                DrainSign::CordonWithLabel("kubernetes.azure.com/agentpool"),
             ],
             30,
         )
     },
-    upgrade("gke", &[Mark::CordonWithLabel(GKE_LABEL)], 60),
+    upgrade("gke", &[DrainSign::CordonWithLabel(GKE_LABEL)], 60),
     UNKNOWN,
 ];
 
 /// The drainer that evicts under this user name. The node does not show this drainer if somebody else cordoned it first.
 #[must_use]
 pub fn of_user(user: &str) -> Option<&'static Drainer> {
-    let account = user.strip_prefix("system:serviceaccount:")?.split_once(':')?.1;
-    account.contains(HANDLER_NAME).then_some(&TERMINATION_HANDLER)
+    let service_account = user.strip_prefix("system:serviceaccount:")?.split_once(':')?.1;
+    service_account
+        .contains(HANDLER_NAME)
+        .then_some(&TERMINATION_HANDLER)
 }
 
 /// Prefixes of the field managers of other programs that cordon only for a planned drain. After their cordon, Drydock does not

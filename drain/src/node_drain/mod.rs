@@ -1,13 +1,13 @@
 //! One model of a drain: whether a node is being drained, by whom, since when, until when, and whether its machine then vanishes.
 //!
-//! [`NodeDrain::of`] derives this from the Node, and from [`Evidence`] that is found elsewhere. The table in [`drainers`] has all
-//! that Drydock knows about other programs. [`terms`] has the resulting deadlines for one pod's EvictionRequest.
+//! [`NodeDrain::of`] derives this from the Node, and from [`DrainEvidence`] that is found elsewhere. The table in [`drainers`] has all
+//! that Drydock knows about other programs. [`deadlines`] has the resulting deadlines for one pod's EvictionRequest.
 
 mod attempts;
-mod claim;
+pub mod deadlines;
 pub mod drainers;
-mod marks;
-pub mod terms;
+mod node_claim;
+mod signs;
 #[cfg(test)]
 mod tests;
 
@@ -19,13 +19,15 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 
 pub use self::attempts::{Attempts, PAUSE};
-pub use self::claim::NodeClaim;
 pub use self::drainers::Drainer;
 use self::drainers::{
-    AWS_NOTICE, AWS_NOTICE_TAINT, AZURE_NOTICE, DRAINERS, DRYDOCK, Mark, Patience, UNKNOWN,
+    AWS_NOTICE, AWS_NOTICE_TAINT, AZURE_NOTICE, DRAINERS, DRYDOCK, DrainSign, DrainerTimeout, UNKNOWN,
 };
-pub(crate) use self::marks::is_drainer_taint;
-pub use self::marks::{cordon_fields, cordon_manager, cordon_time, is_marked_after, preemption_condition};
+pub use self::node_claim::NodeClaim;
+pub(crate) use self::signs::is_drainer_taint;
+pub use self::signs::{
+    cordon_fields, cordon_manager, cordon_time, is_cordoned_or_tainted_after, preemption_condition,
+};
 use crate::times::timestamp;
 
 /// The annotation of the controller's Lease with the bridge's [`DeadlineSetting`], if it has one.
@@ -69,10 +71,10 @@ impl fmt::Display for DeadlineSetting {
 
 impl DeadlineSetting {
     fn for_drainer(self, drainer: &Drainer) -> Option<SignedDuration> {
-        match (drainer.patience, self) {
-            (Patience::Configured(known), Self::Auto) => known,
-            (Patience::Configured(_), Self::Fixed(length)) => Some(length),
-            (Patience::NodeClaim | Patience::Postpones(_), _) => None,
+        match (drainer.timeout, self) {
+            (DrainerTimeout::Configured(known), Self::Auto) => known,
+            (DrainerTimeout::Configured(_), Self::Fixed(length)) => Some(length),
+            (DrainerTimeout::NodeClaim | DrainerTimeout::Postpones(_), _) => None,
         }
     }
 
@@ -85,11 +87,11 @@ impl DeadlineSetting {
 
 /// Facts about a drain that do not come from the Node's own state. The default has none.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Evidence {
+pub struct DrainEvidence {
     /// The configured `bridge.deadline`.
     pub deadline: Option<DeadlineSetting>,
     /// The node's `NodeClaim`, if Karpenter drains the node.
-    pub claim: Option<NodeClaim>,
+    pub node_claim: Option<NodeClaim>,
     /// When the node got the Event [`SPOT_INTERRUPTED`](drainers::SPOT_INTERRUPTED).
     pub interrupted: Option<Timestamp>,
     /// When the drainer first tried to evict a pod: see [`Attempts`].
@@ -102,14 +104,14 @@ pub struct Evidence {
 
 /// A span of time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Window {
+pub struct TimeSpan {
     /// Its start.
     pub since: Timestamp,
     /// Its length.
     pub length: SignedDuration,
 }
 
-impl Window {
+impl TimeSpan {
     /// Its end.
     #[must_use]
     pub fn end(self) -> Timestamp {
@@ -119,11 +121,11 @@ impl Window {
 
 /// The time until a machine is shut down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Notice {
+pub enum ShutdownNotice {
     /// The provider has announced it.
-    Announced(Window),
+    Announced(TimeSpan),
     /// A spot instance is being drained, and nothing says why.
-    Guessed(Window),
+    Guessed(TimeSpan),
 }
 
 /// The drain of a node.
@@ -134,30 +136,33 @@ pub struct NodeDrain {
     /// When the drainer cordoned, tainted or deleted the node; else when it first attempted an eviction; else now.
     pub since: Timestamp,
     /// After this, the drain fails or the remaining pods are deleted.
-    pub limit: Option<Window>,
+    pub limit: Option<TimeSpan>,
     /// After this, the drainer keeps the node and tries again later.
-    pub postponement: Option<Window>,
+    pub postponement: Option<TimeSpan>,
     /// After this, the machine is gone.
-    pub notice: Option<Notice>,
+    pub notice: Option<ShutdownNotice>,
 }
 
 impl NodeDrain {
     /// The drain of the node; `None` if it is in service.
     #[must_use]
-    pub fn of(node: &Node, evidence: &Evidence, now: Timestamp) -> Option<Self> {
+    pub fn of(node: &Node, evidence: &DrainEvidence, now: Timestamp) -> Option<Self> {
         let drainer = drainer_of(node)?;
-        let marked = mark_time(node, drainer, evidence.claim);
+        let signaled = signal_time(node, drainer, evidence.node_claim);
         let attempted = evidence.first_attempt.unwrap_or(now);
-        let since = marked.unwrap_or(attempted);
-        let from = |since, length| Window { since, length };
-        let (limit, postponement) = match drainer.patience {
-            Patience::NodeClaim => {
-                let length = evidence.claim.zip(marked).and_then(|(claim, at)| claim.limit(at));
+        let since = signaled.unwrap_or(attempted);
+        let from = |since, length| TimeSpan { since, length };
+        let (limit, postponement) = match drainer.timeout {
+            DrainerTimeout::NodeClaim => {
+                let length = evidence
+                    .node_claim
+                    .zip(signaled)
+                    .and_then(|(claim, at)| claim.limit(at));
                 (length.map(|length| from(since, length)), None)
             }
-            Patience::Postpones(length) => (None, Some(from(since, length))),
+            DrainerTimeout::Postpones(length) => (None, Some(from(since, length))),
             // The limit counts from the first attempt, because an upgrade may cordon all nodes long before it drains this one.
-            Patience::Configured(_) => {
+            DrainerTimeout::Configured(_) => {
                 let length = evidence
                     .deadline
                     .and_then(|setting| setting.for_drainer(evidence.caller.unwrap_or(drainer)));
@@ -178,10 +183,10 @@ impl NodeDrain {
 fn notice(
     node: &Node,
     drainer: &Drainer,
-    evidence: &Evidence,
+    evidence: &DrainEvidence,
     since: Timestamp,
     now: Timestamp,
-) -> Option<Notice> {
+) -> Option<ShutdownNotice> {
     // Evictions begin with the notice, so they date it. A cordon may be much older, as after a rebalance recommendation.
     let evicting = evidence.resumed.or(evidence.first_attempt).unwrap_or(now);
     if let Some((at, length)) = announcement(node, evidence.interrupted) {
@@ -192,42 +197,42 @@ fn notice(
         } else {
             at
         };
-        return Some(Notice::Announced(Window { since, length }));
+        return Some(ShutdownNotice::Announced(TimeSpan { since, length }));
     }
-    let (is_voluntary, since) = match (evidence.caller, drainer.patience) {
+    let (is_voluntary, since) = match (evidence.caller, drainer.timeout) {
         (Some(caller), _) => (caller.is_voluntary, evicting),
         // Karpenter deletes the `NodeClaim` when it learns of the notice, so the start of its drain dates the notice.
-        (None, Patience::NodeClaim) => (
-            evidence.claim.is_some_and(|claim| claim.is_voluntary(since)),
+        (None, DrainerTimeout::NodeClaim) => (
+            evidence.node_claim.is_some_and(|claim| claim.is_voluntary(since)),
             since,
         ),
-        (None, _) => (drainer.is_voluntary || marks::has_planned_cordon(node), evicting),
+        (None, _) => (drainer.is_voluntary || signs::has_planned_cordon(node), evicting),
     };
-    let guess = Window {
+    let guess = TimeSpan {
         since,
         length: AWS_NOTICE,
     };
-    (!is_voluntary && marks::is_aws_spot(node) && now < guess.end()).then_some(Notice::Guessed(guess))
+    (!is_voluntary && signs::is_aws_spot(node) && now < guess.end()).then_some(ShutdownNotice::Guessed(guess))
 }
 
 /// Whether aws-node-termination-handler drains a node whose labels do not say if it is spot or on-demand. That is too little
-/// evidence for a [`Notice`], which would cut surges short on an on-demand node. `caller` is [`Evidence::caller`].
+/// evidence for a [`ShutdownNotice`], which would cut surges short on an on-demand node. `caller` is [`DrainEvidence::caller`].
 #[must_use]
 pub fn may_be_unlabeled_spot(node: &Node, caller: Option<&Drainer>) -> bool {
     [caller, drainer_of(node)].contains(&Some(&drainers::TERMINATION_HANDLER))
         && drainers::SPOT_LABELS
             .iter()
-            .all(|(key, _)| marks::label(node, key).is_none())
+            .all(|(key, _)| signs::label(node, key).is_none())
 }
 
 /// When the drainer cordoned, tainted or deleted the node, or began to drain its `NodeClaim`.
-fn mark_time(node: &Node, drainer: &Drainer, claim: Option<NodeClaim>) -> Option<Timestamp> {
+fn signal_time(node: &Node, drainer: &Drainer, claim: Option<NodeClaim>) -> Option<Timestamp> {
     let deleted = timestamp(node.metadata.deletion_timestamp.as_ref());
-    match drainer.patience {
+    match drainer.timeout {
         // If the Node is deleted first, its drain can begin before the `NodeClaim` shows anything.
-        Patience::NodeClaim => claim.and_then(|claim| claim.drained_since).or(deleted),
-        Patience::Postpones(_) => marks::scale_down_time(node),
-        Patience::Configured(_) => cordon_time(node).into_iter().chain(deleted).min(),
+        DrainerTimeout::NodeClaim => claim.and_then(|claim| claim.drained_since).or(deleted),
+        DrainerTimeout::Postpones(_) => signs::scale_down_time(node),
+        DrainerTimeout::Configured(_) => cordon_time(node).into_iter().chain(deleted).min(),
     }
 }
 
@@ -236,7 +241,7 @@ fn announcement(node: &Node, interrupted: Option<Timestamp>) -> Option<(Option<T
     if let Some(condition) = preemption_condition(node) {
         return Some((timestamp(condition.last_transition_time.as_ref()), AZURE_NOTICE));
     }
-    let taint = marks::taint(node, AWS_NOTICE_TAINT);
+    let taint = signs::taint(node, AWS_NOTICE_TAINT);
     let at = interrupted.or_else(|| timestamp(taint?.time_added.as_ref()));
     (taint.is_some() || interrupted.is_some()).then_some((at, AWS_NOTICE))
 }
@@ -245,8 +250,8 @@ fn announcement(node: &Node, interrupted: Option<Timestamp>) -> Option<(Option<T
 #[must_use]
 pub fn drainer_of(node: &Node) -> Option<&'static Drainer> {
     let mut drainers = DRAINERS.iter();
-    let marked = drainers.find(|drainer| drainer.marks.iter().any(|mark| mark.is_on(node)));
-    marked.or_else(|| announcement(node, None).map(|_| &UNKNOWN))
+    let signaled = drainers.find(|drainer| drainer.signs.iter().any(|sign| sign.is_on(node)));
+    signaled.or_else(|| announcement(node, None).map(|_| &UNKNOWN))
 }
 
 /// Who will replace or upgrade a node that is still in service, as far as its labels show: Karpenter, or its provider.
@@ -255,17 +260,16 @@ pub fn upgrader_of(node: &Node) -> Option<&'static Drainer> {
     if crate::karpenter::node_pool(node).is_some() {
         return Some(&drainers::KARPENTER);
     }
-    let is_provider =
-        |mark: &Mark| matches!(mark, Mark::CordonWithLabel(key) if marks::label(node, key).is_some());
+    let is_provider = |sign: &DrainSign| matches!(sign, DrainSign::CordonWithLabel(key) if signs::label(node, key).is_some());
     DRAINERS
         .iter()
-        .find(|drainer| drainer.marks.iter().any(is_provider))
+        .find(|drainer| drainer.signs.iter().any(is_provider))
 }
 
 /// When the node was cordoned, tainted or deleted for its drain, if the Node itself records that time.
 #[must_use]
-pub fn marked_at(node: &Node) -> Option<Timestamp> {
-    mark_time(node, drainer_of(node)?, None)
+pub fn signaled_at(node: &Node) -> Option<Timestamp> {
+    signal_time(node, drainer_of(node)?, None)
 }
 
 /// The field manager of the node's cordon, if it is in `listed` and no autoscaler drains the node.
@@ -293,7 +297,7 @@ pub fn is_drained_by_other(node: &Node) -> bool {
 pub fn is_called_off(node: &Node, drainer: &str) -> bool {
     let mut drainers = DRAINERS.iter();
     match drainers.find(|known| known.name == drainer && known.is_autoscaler()) {
-        Some(autoscaler) => !autoscaler.marks.iter().any(|mark| mark.is_on(node)),
+        Some(autoscaler) => !autoscaler.signs.iter().any(|sign| sign.is_on(node)),
         None => !is_being_drained(node),
     }
 }

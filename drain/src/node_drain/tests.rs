@@ -76,7 +76,7 @@ impl Builder {
     }
 }
 
-fn span(window: Window) -> (i64, i64) {
+fn span(window: TimeSpan) -> (i64, i64) {
     (window.since.as_second(), window.end().as_second())
 }
 
@@ -86,20 +86,20 @@ fn at_second_410(
     user: &str,
     first: i64,
     resumed: Option<i64>,
-) -> (Option<Notice>, Option<i64>) {
-    let evidence = Evidence {
+) -> (Option<ShutdownNotice>, Option<i64>) {
+    let evidence = DrainEvidence {
         deadline: Some(DeadlineSetting::Auto),
         first_attempt: Some(at(first)),
         resumed: resumed.map(at),
         caller: drainers::of_user(user),
-        ..Evidence::default()
+        ..DrainEvidence::default()
     };
     let drain = NodeDrain::of(&node.build(), &evidence, at(410)).unwrap();
     (drain.notice, drain.limit.map(|limit| span(limit).1))
 }
 
-fn two_minutes(since: i64) -> Window {
-    Window {
+fn two_minutes(since: i64) -> TimeSpan {
+    TimeSpan {
         since: at(since),
         length: AWS_NOTICE,
     }
@@ -138,10 +138,10 @@ fn marks_name_the_drainer_and_auto_takes_its_limit() {
     ] {
         let mut node = node.build();
         let limit = |node: &Node, setting: &str| {
-            let evidence = Evidence {
+            let evidence = DrainEvidence {
                 deadline: setting.parse().ok(),
                 first_attempt: Some(at(500)),
-                ..Evidence::default()
+                ..DrainEvidence::default()
             };
             NodeDrain::of(node, &evidence, at(600))?.limit.map(span)
         };
@@ -236,15 +236,15 @@ fn a_spot_label_is_a_guess_unless_the_drain_is_voluntary_and_until_the_node_outl
             Some((100, 220)),
         ),
     ] {
-        let evidence = Evidence {
-            claim: claim.as_ref().map(NodeClaim::of),
+        let evidence = DrainEvidence {
+            node_claim: claim.as_ref().map(NodeClaim::of),
             first_attempt: Some(at(105)),
-            ..Evidence::default()
+            ..DrainEvidence::default()
         };
         let notice = NodeDrain::of(&node.build(), &evidence, at(now)).unwrap().notice;
         let guess = notice.map(|notice| match notice {
-            Notice::Guessed(window) => span(window),
-            Notice::Announced(_) => panic!("nothing was announced"),
+            ShutdownNotice::Guessed(window) => span(window),
+            ShutdownNotice::Announced(_) => panic!("nothing was announced"),
         });
         assert_eq!(guess, expected, "{} {claim:?} at {now}", node.0);
     }
@@ -267,15 +267,15 @@ fn the_sign_of_a_notice_outranks_a_voluntary_drain_and_never_lapses() {
         (voluntary().with_event("", 100), None, Some((100, 130))),
         (voluntary().with_event("Reboot Scheduled: later", 95), None, None),
     ] {
-        let evidence = Evidence {
+        let evidence = DrainEvidence {
             interrupted: interrupted.map(at),
             first_attempt: Some(at(105)),
-            ..Evidence::default()
+            ..DrainEvidence::default()
         };
         let notice = NodeDrain::of(&node.build(), &evidence, at(900)).unwrap().notice;
         let expected = expected.map(|(since, end)| {
             let length = SignedDuration::from_secs(end - since);
-            Notice::Announced(Window {
+            ShutdownNotice::Announced(TimeSpan {
                 since: at(since),
                 length,
             })
@@ -287,8 +287,8 @@ fn the_sign_of_a_notice_outranks_a_voluntary_drain_and_never_lapses() {
 #[test]
 fn neither_an_early_cordon_nor_an_earlier_drain_uses_up_a_notice() {
     let spot = || node().labeled(SPOT);
-    let guessed = |since| Some(Notice::Guessed(two_minutes(since)));
-    let announced = |since| Some(Notice::Announced(two_minutes(since)));
+    let guessed = |since| Some(ShutdownNotice::Guessed(two_minutes(since)));
+    let announced = |since| Some(ShutdownNotice::Announced(two_minutes(since)));
     let tainted = || spot().cordoned(HANDLER).tainted(AWS_NOTICE_TAINT, "x");
     let upgraded = || spot().labeled(EKS).cordoned("eks");
     for (node, first, resumed, expected) in [
@@ -311,7 +311,7 @@ fn the_termination_handler_is_known_by_its_account_whoever_has_marked_the_node()
     let spot = || node().labeled(SPOT);
     let handler = "system:serviceaccount:kube-system:aws-node-termination-handler";
     let neighbor = "system:serviceaccount:node-termination-handler:ci";
-    let guess = Some(Notice::Guessed(two_minutes(400)));
+    let guess = Some(ShutdownNotice::Guessed(two_minutes(400)));
     for (node, user, expected) in [
         (spot().cordoned("kubectl"), "admin", (None, None)),
         (spot().cordoned("kubectl"), neighbor, (None, None)),
@@ -385,9 +385,9 @@ fn a_reboot_by_karpenter_is_a_voluntary_drain_with_a_limit_of_its_own() {
         let conditions = ["DisruptionReason", "Rebooting"]
             .map(|name| json!({"type": name, "status": "True", "lastTransitionTime": at(90)}));
         let claim = json!({"metadata": metadata, "spec": {"terminationGracePeriod": "1h"}, "status": {"conditions": conditions}});
-        let evidence = Evidence {
-            claim: Some(NodeClaim::of(&claim)),
-            ..Evidence::default()
+        let evidence = DrainEvidence {
+            node_claim: Some(NodeClaim::of(&claim)),
+            ..DrainEvidence::default()
         };
         let drain = NodeDrain::of(&node, &evidence, at(110)).unwrap();
         assert_eq!((drain.limit.map(span), drain.notice), (expected, None), "{claim}");
@@ -406,7 +406,7 @@ fn only_the_taints_of_the_table_are_those_of_drainers() {
     ] {
         let node = node().tainted(key, value).build();
         assert_eq!(
-            is_drainer_taint(marks::taint(&node, key).unwrap()),
+            is_drainer_taint(signs::taint(&node, key).unwrap()),
             expected,
             "{key}={value}"
         );
@@ -429,9 +429,9 @@ fn autoscalers_have_limits_of_their_own() {
         ),
         (json!({"spec": {}}), None),
     ] {
-        let evidence = Evidence {
-            claim: Some(NodeClaim::of(&claim)),
-            ..Evidence::default()
+        let evidence = DrainEvidence {
+            node_claim: Some(NodeClaim::of(&claim)),
+            ..DrainEvidence::default()
         };
         let drain = NodeDrain::of(
             &node().tainted(KARPENTER, "").deleted().build(),
@@ -441,7 +441,7 @@ fn autoscalers_have_limits_of_their_own() {
         assert_eq!(drain.unwrap().limit.map(span), expected, "{claim}");
     }
     let scaled_down = node().tainted(AUTOSCALER_TAINT, "90").build();
-    let drain = NodeDrain::of(&scaled_down, &Evidence::default(), at(110)).unwrap();
+    let drain = NodeDrain::of(&scaled_down, &DrainEvidence::default(), at(110)).unwrap();
     assert_eq!(
         (drain.limit, drain.postponement.map(span)),
         (None, Some((90, 210)))
@@ -473,7 +473,7 @@ fn a_node_alone_dates_its_drain_by_the_mark_of_its_drainer() {
         (node().cordoned("kubectl").tainted(KARPENTER, ""), None),
         (node().tainted(KARPENTER, "").deleted(), Some(100)),
     ] {
-        assert_eq!(marked_at(&node.build()), expected.map(at), "{}", node.0);
+        assert_eq!(signaled_at(&node.build()), expected.map(at), "{}", node.0);
     }
 }
 
@@ -488,7 +488,7 @@ fn only_a_mark_after_the_pod_begins_another_drain() {
         (node().tainted(AUTOSCALER_TAINT, "soon"), 100, true),
     ] {
         assert_eq!(
-            is_marked_after(&node.build(), Some(at(created))),
+            is_cordoned_or_tainted_after(&node.build(), Some(at(created))),
             expected,
             "{}",
             node.0
@@ -526,8 +526,8 @@ fn the_time_of_a_drain_binds_no_maintenance_unless_the_machine_vanishes() {
             "metadata": {"annotations": {EVICTION_BRIDGE_ANNOTATION: note}}, "spec": {"requesters": requesters},
         }))
         .unwrap();
-        assert_eq!(terms::deadline(&request), expected, "{requesters:?}");
-        assert_eq!(terms::surge_deadline(&request), expected);
+        assert_eq!(deadlines::deadline(&request), expected, "{requesters:?}");
+        assert_eq!(deadlines::surge_deadline(&request), expected);
     }
 }
 
@@ -563,14 +563,14 @@ fn the_controller_evicts_for_a_retrying_caller_only_what_was_prepared_and_has_no
             "spec": {"requesters": [{"name": EVICTION_BRIDGE_REQUESTER}]}, "status": {"targetInterceptors": order},
         });
         if let Some(names) = gave_up {
-            request["metadata"]["annotations"][terms::GAVE_UP_ANNOTATION] =
-                json!(terms::with_give_up(None, names));
+            request["metadata"]["annotations"][deadlines::GAVE_UP_ANNOTATION] =
+                json!(deadlines::with_give_up(None, names));
         }
         let mut request: EvictionRequest = serde_json::from_value(request).unwrap();
         let judge = |request: &EvictionRequest| {
             (
-                terms::awaits_caller(request),
-                terms::is_left_to_caller(request, is_detached),
+                deadlines::awaits_caller(request),
+                deadlines::is_left_to_caller(request, is_detached),
             )
         };
         assert_eq!(judge(&request), expected, "{note} {order:?} {gave_up:?}");

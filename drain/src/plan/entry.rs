@@ -61,7 +61,7 @@ impl TargetedFrom {
 
 /// An entry of a drain plan.
 #[derive(Debug, Clone)]
-pub struct Entry {
+pub struct PlanEntry {
     /// Its position.
     pub position: PlanPosition,
     /// Its form in the API.
@@ -83,7 +83,7 @@ struct Exclusion {
     selector: Option<Selector>,
 }
 
-impl Entry {
+impl PlanEntry {
     /// Whether the entry skips a pod with this type, priority and labels because of Cluster API's drain label.
     pub(super) fn spares(&self, pod_type: usize, priority: i32, labels: &BTreeMap<String, String>) -> bool {
         let label = |key: &str| labels.get(key).map(String::as_str);
@@ -113,7 +113,7 @@ impl Entry {
 
 /// The entries of a plan in order. Entries of unknown pod types are ignored.
 #[must_use]
-pub fn entries(plan: &[DrainPlanEntry]) -> Vec<Entry> {
+pub fn entries(plan: &[DrainPlanEntry]) -> Vec<PlanEntry> {
     let mut ordinals: HashMap<(usize, i32), usize> = HashMap::new();
     let mut entries = Vec::with_capacity(plan.len());
     let exclusions = plan
@@ -132,7 +132,7 @@ pub fn entries(plan: &[DrainPlanEntry]) -> Vec<Entry> {
         let next = ordinals.entry((pod_type, wire.pod_priority)).or_insert(0);
         let ordinal = if is_unselective { 0 } else { *next };
         *next += usize::from(!is_unselective);
-        entries.push(Entry {
+        entries.push(PlanEntry {
             position: PlanPosition {
                 pod_type,
                 priority: wire.pod_priority,
@@ -216,7 +216,7 @@ mod tests {
 
     use super::*;
 
-    fn plan(selectors: &[Value]) -> Vec<Entry> {
+    fn plan(selectors: &[Value]) -> Vec<PlanEntry> {
         entries(
             &selectors
                 .iter()
@@ -239,7 +239,7 @@ mod tests {
     }
 
     /// Whether any entry of the plan matches a pod with this value of the label.
-    fn is_matched(plan: &[Entry], value: Option<&str>) -> bool {
+    fn is_matched(plan: &[PlanEntry], value: Option<&str>) -> bool {
         plan.iter().any(|entry| entry.matches(0, 0, &labels(value)))
     }
 

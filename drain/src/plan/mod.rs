@@ -1,4 +1,4 @@
-//! What a maintenance, with its plan and its options, does with a pod. Start at [`Rules::treat`].
+//! What a maintenance, with its plan and its options, does with a pod. Start at [`DrainRules::treat`].
 
 mod entry;
 
@@ -9,10 +9,10 @@ use drydock_client::reason::Reason;
 use drydock_machinery::selector::Selector;
 use jiff::{SignedDuration, Timestamp};
 
-use crate::pods::Profile;
+use crate::pods::PodProfile;
 
 pub use crate::busy::DRAIN_LABEL;
-pub use entry::{Entry, PlanPosition, SKIP, TargetedFrom, entries};
+pub use entry::{PlanEntry, PlanPosition, SKIP, TargetedFrom, entries};
 
 /// The message of a drained node, and of a maintenance whose nodes are all drained. Node agents read it.
 pub const DRAINED_MESSAGE: &str = "Drained";
@@ -20,9 +20,9 @@ pub const DRAINED_MESSAGE: &str = "Drained";
 /// so it must not change.
 pub const WAITING_PREFIX: &str = "Waiting";
 
-/// What a maintenance does with a pod. Numbers are indexes into [`Rules::entries`].
+/// What a maintenance does with a pod. Numbers are indexes into [`DrainRules::entries`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Treatment {
+pub enum PodTreatment {
     /// It is requested to leave when this entry is reached.
     Evict(usize),
     /// It stays, and blocks the drain at this entry.
@@ -62,11 +62,11 @@ impl Protection {
 
 /// Why a drain lets a pod finish before it requests its eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wait {
+pub enum CompletionWait {
     /// The pod is busy.
     Busy {
         /// The key of its annotation or label.
-        mark: &'static str,
+        key: &'static str,
         /// When the wait ends.
         until: Timestamp,
     },
@@ -77,7 +77,7 @@ pub enum Wait {
     },
 }
 
-impl Wait {
+impl CompletionWait {
     /// When the drain stops waiting.
     #[must_use]
     pub const fn until(self) -> Option<Timestamp> {
@@ -100,8 +100,13 @@ impl Wait {
     #[must_use]
     pub fn describe(self) -> String {
         match self {
-            Self::Busy { mark, until } => {
-                format!("The drain waits until {until:.0} for the pod to finish: it is marked with {mark}.")
+            Self::Busy {
+                key: do_not_evict,
+                until,
+            } => {
+                format!(
+                    "The drain waits until {until:.0} for the pod to finish: it is marked with {do_not_evict}."
+                )
             }
             Self::HookJob { until } => {
                 let until = until
@@ -132,9 +137,9 @@ pub enum Exemption {
 
 /// The spec of a maintenance, compiled. If an option has a value that this version does not know, its pods are not evicted.
 #[derive(Debug, Clone)]
-pub struct Rules {
+pub struct DrainRules {
     /// The entries that the drain walks, in order.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<PlanEntry>,
     /// The spec.
     pub spec: NodeMaintenanceSpec,
     /// Whether the controller keeps DaemonSet pods away with the [gate](crate::scheduling_gate).
@@ -143,13 +148,13 @@ pub struct Rules {
     selector: Option<Selector>,
 }
 
-impl Default for Rules {
+impl Default for DrainRules {
     fn default() -> Self {
         Self::of_stored(NodeMaintenanceSpec::default())
     }
 }
 
-impl Rules {
+impl DrainRules {
     /// The rules of any spec: missing default entries are added, as the server would.
     #[must_use]
     pub fn of(spec: &NodeMaintenanceSpec) -> Self {
@@ -209,36 +214,38 @@ impl Rules {
 
     /// What the maintenance does with the pod.
     #[must_use]
-    pub fn treat(&self, pod: &Profile<'_>) -> Treatment {
+    pub fn treat(&self, pod: &PodProfile<'_>) -> PodTreatment {
         if let Some(exemption) = self.exemption(pod) {
-            return Treatment::Stay(exemption);
+            return PodTreatment::Stay(exemption);
         }
         match (
             self.entries.iter().position(|entry| is_match(entry, pod)),
             self.protection(pod),
         ) {
-            (Some(entry), None) => Treatment::Evict(entry),
-            (Some(entry), Some(protection)) => Treatment::Block(entry, protection),
-            (None, _) if self.skips(pod) => Treatment::Stay(Exemption::Skipped),
-            (None, _) => Treatment::Stay(Exemption::NoEntry),
+            (Some(entry), None) => PodTreatment::Evict(entry),
+            (Some(entry), Some(protection)) => PodTreatment::Block(entry, protection),
+            (None, _) if self.skips(pod) => PodTreatment::Stay(Exemption::Skipped),
+            (None, _) => PodTreatment::Stay(Exemption::NoEntry),
         }
     }
 
     /// Whether the pod counts against `Drained`. Static pods do only with a node agent, or under `--static-pods=required`.
     #[must_use]
-    pub fn has_to_leave(&self, pod: &Profile<'_>, now: Timestamp) -> bool {
-        self.takes(pod) && !pod.is(&PodType::Static) && self.waits_until(pod).is_none_or(|until| now < until)
+    pub fn has_to_leave(&self, pod: &PodProfile<'_>, now: Timestamp) -> bool {
+        self.must_remove(pod)
+            && !pod.is(&PodType::Static)
+            && self.waits_until(pod).is_none_or(|until| now < until)
     }
 
     /// Whether the drain has to remove the pod: it either evicts the pod or is blocked by it.
     #[must_use]
-    pub fn takes(&self, pod: &Profile<'_>) -> bool {
-        !matches!(self.treat(pod), Treatment::Stay(_))
+    pub fn must_remove(&self, pod: &PodProfile<'_>) -> bool {
+        !matches!(self.treat(pod), PodTreatment::Stay(_))
     }
 
     /// When the drain stops waiting for a terminating pod.
     #[must_use]
-    pub fn waits_until(&self, pod: &Profile<'_>) -> Option<Timestamp> {
+    pub fn waits_until(&self, pod: &PodProfile<'_>) -> Option<Timestamp> {
         after(
             pod.deleted?,
             self.spec.escalation.as_ref()?.ignore_terminating_after_seconds,
@@ -249,24 +256,24 @@ impl Rules {
     /// began.
     ///
     /// Either step of the escalation ends the wait, so a pod that only poses as a hook's Job blocks no longer than a PDB could.
-    fn wait(&self, pod: &Profile<'_>, start: Timestamp) -> Option<Wait> {
+    fn wait(&self, pod: &PodProfile<'_>, start: Timestamp) -> Option<CompletionWait> {
         if pod.deleted.is_some() || !pod.is(&PodType::Default) {
             return None;
         }
         if pod.is_hook_job() {
-            return Some(Wait::HookJob {
+            return Some(CompletionWait::HookJob {
                 until: escalation(&self.spec, start),
             });
         }
         let busy = pod.busy?;
-        Some(Wait::Busy {
-            mark: busy.mark,
+        Some(CompletionWait::Busy {
+            key: busy.key,
             until: busy_until(&self.spec, busy, start)?,
         })
     }
 
     /// What exempts the pod whatever the entries are.
-    fn exemption(&self, pod: &Profile<'_>) -> Option<Exemption> {
+    fn exemption(&self, pod: &PodProfile<'_>) -> Option<Exemption> {
         let label = |key: &str| pod.labels.get(key).map(String::as_str);
         if pod.is_terminal {
             Some(Exemption::Finished)
@@ -284,13 +291,13 @@ impl Rules {
         }
     }
 
-    fn skips(&self, pod: &Profile<'_>) -> bool {
+    fn skips(&self, pod: &PodProfile<'_>) -> bool {
         self.entries
             .iter()
             .any(|entry| entry.spares(pod.pod_type, pod.priority, pod.labels))
     }
 
-    fn protection(&self, pod: &Profile<'_>) -> Option<Protection> {
+    fn protection(&self, pod: &PodProfile<'_>) -> Option<Protection> {
         let blocks = |policy: &Option<PodPolicy>| !matches!(policy, None | Some(PodPolicy::Evict));
         if pod.has_application_interceptor || pod.deleted.is_some() || pod.is(&PodType::Static) {
             None
@@ -304,14 +311,17 @@ impl Rules {
 
 /// How long a pod may keep running under the drains that have to remove it, each given with its start. The wait may already be
 /// over. The shortest wait wins, since that drain may be for a shutdown.
-pub fn wait<'a>(pod: &Profile<'_>, drains: impl Iterator<Item = (&'a Rules, Timestamp)>) -> Option<Wait> {
+pub fn wait<'a>(
+    pod: &PodProfile<'_>,
+    drains: impl Iterator<Item = (&'a DrainRules, Timestamp)>,
+) -> Option<CompletionWait> {
     if pod.busy.is_none() && !pod.is_hook_job() {
         return None;
     }
     let waits = drains
-        .filter(|(rules, _)| rules.takes(pod))
+        .filter(|(rules, _)| rules.must_remove(pod))
         .map(|(rules, start)| rules.wait(pod, start));
-    let waits: Vec<Wait> = waits.collect::<Option<_>>()?;
+    let waits: Vec<CompletionWait> = waits.collect::<Option<_>>()?;
     waits
         .into_iter()
         .min_by_key(|wait| (wait.until().is_none(), wait.until()))
@@ -321,11 +331,11 @@ pub fn wait<'a>(pod: &Profile<'_>, drains: impl Iterator<Item = (&'a Rules, Time
 #[must_use]
 pub fn busy_until(
     spec: &NodeMaintenanceSpec,
-    mark: crate::busy::Busy,
+    do_not_evict: crate::busy::DoNotEvict,
     start: Timestamp,
 ) -> Option<Timestamp> {
     let seconds = spec.busy_pod_timeout_seconds.filter(|seconds| *seconds > 0);
-    let others = escalation(spec, start).into_iter().chain(mark.until);
+    let others = escalation(spec, start).into_iter().chain(do_not_evict.until);
     Some(others.fold(after(start, seconds)?, Timestamp::min))
 }
 
@@ -352,9 +362,9 @@ pub fn after(since: Timestamp, seconds: Option<i32>) -> Option<Timestamp> {
 /// reached ones with raised priorities.
 #[must_use]
 pub fn targeted_from<'a>(
-    pod: &Profile<'_>,
-    recorded: &[Entry],
-    plans: impl Iterator<Item = &'a Rules> + Clone,
+    pod: &PodProfile<'_>,
+    recorded: &[PlanEntry],
+    plans: impl Iterator<Item = &'a DrainRules> + Clone,
 ) -> Option<TargetedFrom> {
     let plans = plans.filter(|rules| rules.exemption(pod).is_none());
     plans.clone().next()?;
@@ -367,7 +377,7 @@ pub fn targeted_from<'a>(
         .min()
 }
 
-fn is_match(entry: &Entry, pod: &Profile<'_>) -> bool {
+fn is_match(entry: &PlanEntry, pod: &PodProfile<'_>) -> bool {
     entry.matches(pod.pod_type, pod.priority, pod.labels)
 }
 

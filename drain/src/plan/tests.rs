@@ -2,13 +2,13 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::Exemption::{Finished, Ignored, NotSelected, Tolerant};
+use super::PodTreatment::{Block, Evict, Stay};
 use super::Protection::{EmptyDir, Unmanaged};
-use super::Treatment::{Block, Evict, Stay};
 use super::*;
 use crate::pods::{MIRROR_ANNOTATION, workload};
 
-fn rules(spec: Value) -> Rules {
-    Rules::of(&serde_json::from_value(spec).unwrap())
+fn rules(spec: Value) -> DrainRules {
+    DrainRules::of(&serde_json::from_value(spec).unwrap())
 }
 
 /// A pod under a controller of this kind; without one if the kind is empty.
@@ -46,7 +46,7 @@ fn each_option_changes_the_treatment_of_its_pods_only() {
         ("", mirror, [Evict(8), Stay(Ignored), Evict(8)]),
     ] {
         let pod = pod(kind, more);
-        let mut profile = Profile::of(&pod);
+        let mut profile = PodProfile::of(&pod);
         assert_eq!(
             options.each_ref().map(|rules| rules.treat(&profile)),
             expected,
@@ -67,7 +67,7 @@ fn a_pod_selector_filters_and_an_invalid_one_selects_nothing() {
     ] {
         let expression = json!({"key": "app", "operator": operator, "values": ["web"]});
         let rules = rules(json!({"podSelector": {"matchExpressions": [expression]}}));
-        assert_eq!(rules.treat(&Profile::of(&pod)), expected);
+        assert_eq!(rules.treat(&PodProfile::of(&pod)), expected);
     }
     assert!(!rules(json!({"podSelector": {}})).is_selective());
 }
@@ -79,7 +79,7 @@ fn a_terminating_pod_counts_until_the_escalation() {
         json!({"metadata": {"deletionTimestamp": "1970-01-01T00:00:10Z"}}),
     );
     let rules = rules(json!({"escalation": {"ignoreTerminatingAfterSeconds": 5}}));
-    let counts = |second| rules.has_to_leave(&Profile::of(&pod), Timestamp::from_second(second).unwrap());
+    let counts = |second| rules.has_to_leave(&PodProfile::of(&pod), Timestamp::from_second(second).unwrap());
     assert_eq!([counts(14), counts(15)], [true, false]);
 }
 

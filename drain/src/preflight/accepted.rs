@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use k8s_openapi::api::core::v1::Pod;
 
-use super::facts::Facts;
+use super::facts::ClusterFacts;
 use crate::checks::{Check, UnknownCheck};
 use crate::pod_fields;
 use crate::surge::annotation;
@@ -82,7 +82,7 @@ impl Ignore {
 
 /// What the annotations about the pod accept: a check, or all of them for `None`.
 pub(super) fn annotated<'a>(
-    facts: &'a Facts,
+    facts: &'a ClusterFacts,
     pod: &'a Pod,
 ) -> impl Iterator<Item = Result<Option<Check>, UnknownCheck>> + 'a {
     let above = [

@@ -9,13 +9,13 @@ use crate::times::timestamp;
 
 /// Whether an interceptor has been heard of. Nothing else tells whether its program runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Heard {
+pub enum InterceptorActivity {
     /// It has reported, last at this time.
-    Last(Timestamp),
+    LastReported(Timestamp),
     /// The interceptor was activated and never reported: since when, and in how many requests.
     Silent(Timestamp, usize),
     /// No request has activated the interceptor, or only too recently to tell.
-    NeverAsked,
+    NeverActivated,
     /// The controller or the eviction API: part of Drydock.
     BuiltIn,
 }
@@ -25,9 +25,9 @@ const SILENT_AFTER_SECONDS: i64 = 120;
 
 /// What the requests of the cluster say about an interceptor.
 #[must_use]
-pub fn heard(name: &str, requests: &[EvictionRequest], now: Timestamp) -> Heard {
+pub fn interceptor_activity(name: &str, requests: &[EvictionRequest], now: Timestamp) -> InterceptorActivity {
     if !is_application_interceptor(name) || hook_name(name).is_some() {
-        return Heard::BuiltIn;
+        return InterceptorActivity::BuiltIn;
     }
     let reports = requests
         .iter()
@@ -52,9 +52,9 @@ pub fn heard(name: &str, requests: &[EvictionRequest], now: Timestamp) -> Heard 
         }
     }
     match (last, silent) {
-        (Some(last), _) => Heard::Last(last),
-        (None, Some((since, count))) => Heard::Silent(since, count),
-        (None, None) => Heard::NeverAsked,
+        (Some(last), _) => InterceptorActivity::LastReported(last),
+        (None, Some((since, count))) => InterceptorActivity::Silent(since, count),
+        (None, None) => InterceptorActivity::NeverActivated,
     }
 }
 
@@ -77,18 +77,25 @@ mod tests {
             "name": "a.example.com", "activationTime": "2026-01-01T00:10:00Z",
             "startTime": "2026-01-01T00:11:00Z", "heartbeatTime": "2026-01-01T00:12:00Z",
         }));
-        let heard = |requests: &[EvictionRequest]| super::heard("a.example.com", requests, now);
+        let heard =
+            |requests: &[EvictionRequest]| super::interceptor_activity("a.example.com", requests, now);
         let at = |text: &str| text.parse::<Timestamp>().unwrap();
-        assert_eq!(heard(&[]), Heard::NeverAsked);
-        assert_eq!(heard(std::slice::from_ref(&recent)), Heard::NeverAsked);
+        assert_eq!(heard(&[]), InterceptorActivity::NeverActivated);
+        assert_eq!(
+            heard(std::slice::from_ref(&recent)),
+            InterceptorActivity::NeverActivated
+        );
         assert_eq!(
             heard(&[silent.clone(), recent]),
-            Heard::Silent(at("2026-01-01T00:10:00Z"), 1)
+            InterceptorActivity::Silent(at("2026-01-01T00:10:00Z"), 1)
         );
         assert_eq!(
             heard(&[silent, answered]),
-            Heard::Last(at("2026-01-01T00:12:00Z"))
+            InterceptorActivity::LastReported(at("2026-01-01T00:12:00Z"))
         );
-        assert_eq!(super::heard(IMPERATIVE_EVICTION, &[], now), Heard::BuiltIn);
+        assert_eq!(
+            super::interceptor_activity(IMPERATIVE_EVICTION, &[], now),
+            InterceptorActivity::BuiltIn
+        );
     }
 }

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem, Pod, ResourceQuota};
 
-use super::facts::Facts;
+use super::facts::ClusterFacts;
 use super::index::{ByNamespace, by_namespace};
 use super::resources::{Amounts, amounts, limits, merge, requests, total};
 use crate::pod_fields;
 
 /// What some pods request, and their limits.
 #[derive(Default)]
-struct Usage {
+struct QuotaUsage {
     requests: Amounts,
     limits: Amounts,
 }
 
-impl Usage {
+impl QuotaUsage {
     fn of(pod: &Pod) -> Self {
         Self {
             requests: requests(pod),
@@ -37,13 +37,13 @@ impl Usage {
 }
 
 /// The quotas and `LimitRanges` of the cluster.
-pub(super) struct Limits<'a> {
+pub(super) struct NamespaceLimits<'a> {
     quotas: ByNamespace<'a, ResourceQuota>,
     ranges: ByNamespace<'a, LimitRange>,
 }
 
-impl<'a> Limits<'a> {
-    pub(super) fn new(facts: &'a Facts) -> Self {
+impl<'a> NamespaceLimits<'a> {
+    pub(super) fn new(facts: &'a ClusterFacts) -> Self {
         Self {
             quotas: by_namespace(&facts.quotas, |one| &one.metadata),
             ranges: by_namespace(&facts.limit_ranges, |one| &one.metadata),
@@ -51,14 +51,14 @@ impl<'a> Limits<'a> {
     }
 }
 
-pub(super) struct Admission<'a> {
-    limits: &'a Limits<'a>,
+pub(super) struct QuotaAdmission<'a> {
+    limits: &'a NamespaceLimits<'a>,
     /// By namespace, the quota of the evicted pods whose replacements were rejected.
-    freed: BTreeMap<&'a str, Usage>,
+    freed: BTreeMap<&'a str, QuotaUsage>,
 }
 
-impl<'a> Admission<'a> {
-    pub(super) const fn new(limits: &'a Limits<'a>) -> Self {
+impl<'a> QuotaAdmission<'a> {
+    pub(super) const fn new(limits: &'a NamespaceLimits<'a>) -> Self {
         Self {
             limits,
             freed: BTreeMap::new(),
@@ -85,7 +85,7 @@ impl<'a> Admission<'a> {
     pub(super) fn free(&mut self, pod: &'a Pod) {
         let (freed, usage) = (
             self.freed.entry(pod_fields::namespace(pod)).or_default(),
-            Usage::of(pod),
+            QuotaUsage::of(pod),
         );
         for (sum, added) in [
             (&mut freed.requests, usage.requests),
@@ -102,7 +102,7 @@ impl<'a> Admission<'a> {
         let Some(status) = quota.status.as_ref().filter(|_| !is_scoped) else {
             return false;
         };
-        let (usage, used) = (Usage::of(pod), amounts(status.used.as_ref()));
+        let (usage, used) = (QuotaUsage::of(pod), amounts(status.used.as_ref()));
         let freed = self.freed.get(pod_fields::namespace(pod));
         amounts(status.hard.as_ref()).iter().any(|(name, hard)| {
             let (needed, used) = (usage.get(name), used.get(name).copied().unwrap_or_default());

@@ -7,10 +7,10 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
-use super::disruptions::Budgets;
-use super::facts::Facts;
+use super::disruptions::PdbIndex;
+use super::facts::ClusterFacts;
 use super::index::namespace;
-use super::resident::Resident;
+use super::pod_summary::PodSummary;
 use crate::{budgets, operators, pods};
 
 /// The namespace, kind and name of an owner.
@@ -22,7 +22,7 @@ fn owner<'a>(pod: &'a ObjectMeta, reference: &'a OwnerReference) -> Owner<'a> {
 
 /// The PDB and the custom owner that the pod shares with the others of its application.
 fn application<'a>(
-    facts: &'a Facts,
+    facts: &'a ClusterFacts,
     pod: &'a ObjectMeta,
     budget: &'a PodDisruptionBudget,
 ) -> Option<(&'a str, Owner<'a>)> {
@@ -42,14 +42,14 @@ fn application<'a>(
 
 /// Whatever may own further instances of the pod's application.
 fn owners<'a>(
-    facts: &'a Facts,
+    facts: &'a ClusterFacts,
     pod: &'a ObjectMeta,
     budgets: &[&'a PodDisruptionBudget],
 ) -> BTreeSet<Owner<'a>> {
     let of_budgets = budgets
         .iter()
         .filter_map(|budget| operators::custom_owner(&budget.metadata));
-    let custom = of_budgets.chain(operators::above(pod, &facts.workloads));
+    let custom = of_budgets.chain(operators::custom_ancestor(pod, &facts.workloads));
     let workload = pods::workload(pod).map(|(kind, name)| (namespace(pod), kind, name));
     custom
         .map(|reference| owner(pod, reference))
@@ -58,7 +58,7 @@ fn owners<'a>(
 }
 
 pub(super) struct Applications<'a> {
-    facts: &'a Facts,
+    facts: &'a ClusterFacts,
     /// How many pods of each application are ready.
     ready: HashMap<(&'a str, Owner<'a>), usize>,
     /// How many unfinished pods with a claim each owner has.
@@ -66,7 +66,7 @@ pub(super) struct Applications<'a> {
 }
 
 impl<'a> Applications<'a> {
-    pub(super) fn new(facts: &'a Facts, budgets: &Budgets<'a>, all_pods: &[&'a Resident]) -> Self {
+    pub(super) fn new(facts: &'a ClusterFacts, budgets: &PdbIndex<'a>, all_pods: &[&'a PodSummary]) -> Self {
         let (mut ready, mut instances) = (HashMap::new(), HashMap::new());
         for pod in all_pods.iter().copied().filter(|pod| !pod.is_terminal) {
             let selecting = budgets.of_metadata(&pod.metadata);

@@ -10,7 +10,7 @@ use crate::checks::Check;
 use crate::{time_limit, times};
 
 /// How many workloads a line names.
-const NAMED: usize = 3;
+const MAX_NAMED_WORKLOADS: usize = 3;
 
 /// Displays and serializes as a line of text.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,13 +24,13 @@ pub enum Assumption {
     /// These workloads stay up, and have neither a Service nor a readiness probe.
     OnlyStarted(Vec<String>),
     /// A rollout drains several nodes at once, and each drain was simulated alone.
-    RoomForSeveralDrains,
+    CapacityForSeveralDrains,
     /// Some pods have another scheduler.
     OtherScheduler,
     /// Some replacements that a drain waits for have `ResourceClaims`.
     Devices,
     /// Drydock's own drains wait for some pods because of a do-not-evict annotation, but other programs drain too.
-    MarksNeedOwnDrain,
+    DoNotEvictNeedsOwnDrain,
     /// Hooks wait, and the upgrade has this time limit.
     Deadline(SignedDuration),
     /// A webhook of this name sees evictions.
@@ -46,7 +46,7 @@ impl Assumption {
             (Check::PinnedVolume, lacks_spares, Self::NodesReturn),
             (Check::Surged, true, Self::ReadyBesideOldPod),
             (Check::OtherScheduler, true, Self::OtherScheduler),
-            (Check::BusyPod, has_bridge, Self::MarksNeedOwnDrain),
+            (Check::BusyPod, has_bridge, Self::DoNotEvictNeedsOwnDrain),
         ];
         let made = all
             .into_iter()
@@ -64,17 +64,17 @@ impl fmt::Display for Assumption {
                 f.write_str("check cannot tell whether only a leader becomes ready. Such a workload is down while its leader changes.")
             }
             Self::OnlyStarted(workloads) => {
-                let named = workloads.get(..NAMED).unwrap_or(workloads).join(", ");
+                let named = workloads.get(..MAX_NAMED_WORKLOADS).unwrap_or(workloads).join(", ");
                 write!(f, "These workloads have no readiness probe, so their pods count as up once they start: {named}")?;
-                match workloads.len().saturating_sub(NAMED) {
+                match workloads.len().saturating_sub(MAX_NAMED_WORKLOADS) {
                     0 => f.write_str("."),
                     more => write!(f, " and {more} more."),
                 }
             }
-            Self::RoomForSeveralDrains => f.write_str("check simulates each drain alone. Nodes that are drained at once may compete for room on the other nodes."),
+            Self::CapacityForSeveralDrains => f.write_str("check simulates each drain alone. Nodes that are drained at once may compete for room on the other nodes."),
             Self::OtherScheduler => f.write_str("check simulates only the default scheduler, and assumes that the pods of other schedulers find room."),
             Self::Devices => f.write_str("check cannot tell whether other nodes have free devices for ResourceClaims."),
-            Self::MarksNeedOwnDrain => {
+            Self::DoNotEvictNeedsOwnDrain => {
                 f.write_str("check assumes that Drydock itself drains the nodes. Through the eviction bridge, other drainers wait for \
                     an EvictionHook, but not for a pod with a do-not-evict annotation.")
             }

@@ -6,24 +6,24 @@ use drydock_machinery::placement::claims;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
-use super::cluster::Cluster;
+use super::cluster::IndexedCluster;
 use super::disruptions::allowed;
-use super::handover::SurgeOutcome;
-use super::losses::Work;
+use super::losses::WorkOutcome;
 use super::report::Finding;
 use super::report::Severity::{Notes, Warns};
 use super::serving::serving_workload;
+use super::surge_outcome::SurgeOutcome;
 use super::webhooks;
 use crate::checks::Check;
-use crate::names::shown;
-use crate::surge::Skip;
+use crate::names::truncated;
+use crate::surge::NoSurgeReason;
 use crate::{budgets, operators, pods};
 
 /// A pod that the drain wants to evict.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub(super) struct Move<'a> {
+pub(super) struct SimulatedEviction<'a> {
     pub(super) pod: &'a Pod,
-    pub(super) handover: SurgeOutcome,
+    pub(super) surge_outcome: SurgeOutcome,
     /// The PDB that limits its eviction.
     pub(super) budget: Option<&'a PodDisruptionBudget>,
     /// Whether a PDB blocks the drain at this pod.
@@ -34,7 +34,7 @@ pub(super) struct Move<'a> {
     pub(super) group_limit: Option<(usize, &'a str)>,
     /// Whether a hook blocks the eviction for as long as its expression fails or the pod is broken.
     pub(super) may_stay_for_hook: bool,
-    pub(super) work: Work,
+    pub(super) work: WorkOutcome,
     /// Whether the pod's PDB blocks the eviction until an operator relaxes the PDB.
     pub(super) is_up_to_operator: bool,
     /// Whether the predicted surge, or its absence, rests on an assumption about the controller's `--surge`.
@@ -42,27 +42,32 @@ pub(super) struct Move<'a> {
 }
 
 /// For each pod, the finding about its workload.
-pub(super) fn findings<'a>(cluster: &Cluster<'a>, moves: &[Move<'a>]) -> Vec<(&'a Pod, Finding)> {
+pub(super) fn findings<'a>(
+    cluster: &IndexedCluster<'a>,
+    evictions: &[SimulatedEviction<'a>],
+) -> Vec<(&'a Pod, Finding)> {
     let (facts, ready) = (cluster.facts, &cluster.ready);
-    let mut workloads: BTreeMap<_, Vec<&Move<'a>>> = BTreeMap::new();
-    for one in moves.iter().filter(|one| one.work == Work::None) {
+    let mut workloads: BTreeMap<_, Vec<&SimulatedEviction<'a>>> = BTreeMap::new();
+    for one in evictions.iter().filter(|one| one.work == WorkOutcome::None) {
         if let Some(key) = serving_workload(one.pod) {
             workloads.entry(key).or_default().push(one);
         }
     }
     let mut findings = Vec::new();
-    for (key, moves) in workloads {
+    for (key, evictions) in workloads {
         let ready = ready.get(&key).copied().unwrap_or_default();
-        let is_assumed = moves.iter().any(|one| one.is_assumed);
+        let is_assumed = evictions.iter().any(|one| one.is_assumed);
         let will = if is_assumed { "may" } else { "will" };
-        let mut finding = judge(cluster, &key.1, ready.max(moves.len()), &moves, will);
+        let mut finding = workload_finding(cluster, &key.1, ready.max(evictions.len()), &evictions, will);
         if matches!(finding.check, Check::SingleReplica | Check::AllReplicas)
-            && let Some(webhook) = moves.first().and_then(|one| cluster.webhooks.deciding(one.pod))
+            && let Some(webhook) = evictions
+                .first()
+                .and_then(|one| cluster.webhooks.deciding(one.pod))
         {
             finding = webhooks::finding(&key.1, webhook);
         }
         if matches!(finding.check, Check::SingleReplica | Check::AllReplicas) {
-            let last = moves.iter().rfind(|one| !one.handover.is_surged());
+            let last = evictions.iter().rfind(|one| !one.surge_outcome.is_surged());
             finding.remedy =
                 last.and_then(|last| remedy(cluster, last, finding.check == Check::SingleReplica));
         }
@@ -71,7 +76,7 @@ pub(super) fn findings<'a>(cluster: &Cluster<'a>, moves: &[Move<'a>]) -> Vec<(&'
             finding.message = format!("{message} This assumes that the controller runs with --surge={mode}.");
             finding.cause = format!("{}, assuming --surge={mode}", finding.cause);
         }
-        findings.extend(moves.iter().map(|one| (one.pod, finding.clone())));
+        findings.extend(evictions.iter().map(|one| (one.pod, finding.clone())));
     }
     findings
 }
@@ -83,17 +88,17 @@ fn no_second_writer(volume: &str) -> String {
 /// Extends the finding of a blocking PDB if a surge would satisfy the PDB, but the workload has not opted in to a second writer on
 /// its volume.
 pub(super) fn with_opt_in(
-    cluster: &Cluster<'_>,
+    cluster: &IndexedCluster<'_>,
     pod: &Pod,
     handover: &SurgeOutcome,
     mut finding: Finding,
 ) -> Finding {
-    let SurgeOutcome::Skipped(skip @ Skip::SecondWriter(_, volume)) = handover else {
+    let SurgeOutcome::Skipped(skip @ NoSurgeReason::SecondWriter(_, volume)) = handover else {
         return finding;
     };
     finding.cause = format!("{}, and {}", finding.summary(), no_second_writer(volume));
     finding.message = format!("{} No replacement starts first: {skip}.", finding.message);
-    if operators::above(&pod.metadata, &cluster.facts.workloads).is_some() {
+    if operators::custom_ancestor(&pod.metadata, &cluster.facts.workloads).is_some() {
         return finding;
     }
     finding.with_remedy(
@@ -104,17 +109,23 @@ pub(super) fn with_opt_in(
 }
 
 /// `state`, and why no replacement starts first, without the names of objects.
-fn cause(state: &str, last: &Move<'_>) -> String {
+fn cause(state: &str, last: &SimulatedEviction<'_>) -> String {
     let kind = pods::workload(&last.pod.metadata).map(|(kind, _)| kind);
-    let why = match (&last.handover, kind) {
-        (SurgeOutcome::Skipped(Skip::Recreate), _) => "the strategy Recreate forbids an extra pod".to_owned(),
-        (SurgeOutcome::Skipped(Skip::NoSurge(_)), _) => "maxSurge: 0 forbids an extra pod".to_owned(),
-        (SurgeOutcome::Skipped(Skip::ExclusiveClaim(_)), _) => {
+    let why = match (&last.surge_outcome, kind) {
+        (SurgeOutcome::Skipped(NoSurgeReason::Recreate), _) => {
+            "the strategy Recreate forbids an extra pod".to_owned()
+        }
+        (SurgeOutcome::Skipped(NoSurgeReason::NoSurge(_)), _) => {
+            "maxSurge: 0 forbids an extra pod".to_owned()
+        }
+        (SurgeOutcome::Skipped(NoSurgeReason::ExclusiveClaim(_)), _) => {
             "an extra pod cannot share the ReadWriteOnce volume".to_owned()
         }
-        (SurgeOutcome::Skipped(Skip::SecondWriter(_, volume)), _) => no_second_writer(volume),
-        (SurgeOutcome::Skipped(Skip::ClosedBudget(_)), _) => "the PDB never allows a disruption".to_owned(),
-        (SurgeOutcome::Skipped(Skip::NoNode), _) => "no other node can run a replacement".to_owned(),
+        (SurgeOutcome::Skipped(NoSurgeReason::SecondWriter(_, volume)), _) => no_second_writer(volume),
+        (SurgeOutcome::Skipped(NoSurgeReason::BudgetNeverAllows(_)), _) => {
+            "the PDB never allows a disruption".to_owned()
+        }
+        (SurgeOutcome::Skipped(NoSurgeReason::NoNode), _) => "no other node can run a replacement".to_owned(),
         (SurgeOutcome::Skipped(skip), _) => skip.to_string(),
         (SurgeOutcome::Aborted(_) | SurgeOutcome::TimesOut(..), _) => {
             "there is no room for a replacement".to_owned()
@@ -129,39 +140,50 @@ fn cause(state: &str, last: &Move<'_>) -> String {
 }
 
 /// What would keep the workload of this pod up. `is_alone` says whether it is the only ready replica.
-fn remedy(cluster: &Cluster<'_>, last: &Move<'_>, is_alone: bool) -> Option<&'static str> {
+fn remedy(
+    cluster: &IndexedCluster<'_>,
+    last: &SimulatedEviction<'_>,
+    is_alone: bool,
+) -> Option<&'static str> {
     let is_set = pods::workload(&last.pod.metadata).is_some_and(|(kind, _)| kind == "StatefulSet");
-    let has_exclusive_claim = claims(last.pod)
-        .any(|(namespace, name)| cluster.exclusive.contains(&(namespace.as_str(), name.as_str())));
-    Some(match &last.handover {
-        SurgeOutcome::WithoutDrydock | SurgeOutcome::Skipped(Skip::ClosedBudget(_)) => return None,
-        SurgeOutcome::Skipped(Skip::NoNode) | SurgeOutcome::Aborted(_) | SurgeOutcome::TimesOut(..) => {
+    let has_exclusive_claim = claims(last.pod).any(|(namespace, name)| {
+        cluster
+            .exclusive_claims
+            .contains(&(namespace.as_str(), name.as_str()))
+    });
+    Some(match &last.surge_outcome {
+        SurgeOutcome::WithoutDrydock | SurgeOutcome::Skipped(NoSurgeReason::BudgetNeverAllows(_)) => {
+            return None;
+        }
+        SurgeOutcome::Skipped(NoSurgeReason::NoNode)
+        | SurgeOutcome::Aborted(_)
+        | SurgeOutcome::TimesOut(..) => {
             "Make room for a replacement pod, on another node and in the namespace's quota. If your upgrade adds a node, run check with --spare-nodes 1."
         }
-        SurgeOutcome::Skipped(Skip::Off | Skip::RolloutsOff) => {
+        SurgeOutcome::Skipped(NoSurgeReason::Off | NoSurgeReason::RolloutsOff) => {
             "Let Drydock start a replacement first: see surge.mode and surge.argoRollouts in the chart."
         }
-        _ if operators::above(&last.pod.metadata, &cluster.facts.workloads).is_some() => {
+        _ if operators::custom_ancestor(&last.pod.metadata, &cluster.facts.workloads).is_some() => {
             "If the application supports two replicas, configure its operator to run two, with a PDB."
         }
-        SurgeOutcome::Skipped(Skip::NoSurge(_)) | SurgeOutcome::Paced(None) if !is_set => {
+        SurgeOutcome::Skipped(NoSurgeReason::NoSurge(_)) | SurgeOutcome::Paced(None) if !is_set => {
             "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/max-surge=1."
         }
-        SurgeOutcome::Skipped(Skip::NotAnnotated(_) | Skip::OptedOut(_)) => {
+        SurgeOutcome::Skipped(NoSurgeReason::NotAnnotated(_) | NoSurgeReason::OptedOut(_)) => {
             "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true."
         }
-        SurgeOutcome::Skipped(Skip::Recreate) if has_exclusive_claim => {
+        SurgeOutcome::Skipped(NoSurgeReason::Recreate) if has_exclusive_claim => {
             "If two instances may share the data, use a ReadWriteMany volume and the strategy RollingUpdate, and \
                 annotate the workload with evictionrequest.coordination.k8s.io/surge=true."
         }
-        SurgeOutcome::Skipped(Skip::Recreate) => {
+        SurgeOutcome::Skipped(NoSurgeReason::Recreate) => {
             "If two instances may run at once, use the strategy RollingUpdate."
         }
-        SurgeOutcome::Skipped(Skip::SecondWriter(..)) => {
+        SurgeOutcome::Skipped(NoSurgeReason::SecondWriter(..)) => {
             "If two instances may write to the volume at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true."
         }
-        SurgeOutcome::Skipped(Skip::Pinned) => "Let the workload's pods run on other nodes too.",
-        SurgeOutcome::Skipped(Skip::ExclusiveClaim(_)) => {
+        SurgeOutcome::Skipped(NoSurgeReason::Pinned) => "Let the workload's pods run on other nodes too.",
+        SurgeOutcome::Skipped(NoSurgeReason::ExclusiveClaim(_)) => {
             "If two instances may share the data, use a ReadWriteMany volume, and annotate the workload with \
                 evictionrequest.coordination.k8s.io/surge=true."
         }
@@ -176,19 +198,21 @@ fn remedy(cluster: &Cluster<'_>, last: &Move<'_>, is_alone: bool) -> Option<&'st
 }
 
 /// The limit and the name of a hook that keeps at least one replica running, when all `ready` replicas are evicted without a surge.
-fn pacing<'a>(moves: &[&Move<'a>], ready: usize) -> Option<(usize, &'a str)> {
-    let (limit, hook) = moves.first()?.group_limit?;
-    let is_paced = |one: &&Move<'a>| !one.handover.is_surged() && one.group_limit == Some((limit, hook));
-    let are_all_paced = moves.len() == ready && moves.iter().all(is_paced);
+fn pacing<'a>(evictions: &[&SimulatedEviction<'a>], ready: usize) -> Option<(usize, &'a str)> {
+    let (limit, hook) = evictions.first()?.group_limit?;
+    let is_paced = |one: &&SimulatedEviction<'a>| {
+        !one.surge_outcome.is_surged() && one.group_limit == Some((limit, hook))
+    };
+    let are_all_paced = evictions.len() == ready && evictions.iter().all(is_paced);
     (are_all_paced && limit < ready).then_some((limit, hook))
 }
 
 /// The sentence that says why these pods of a workload are not surged, after a space. It may be empty.
-fn why_not_surged(exposed: &[&&Move<'_>], are_all: bool) -> String {
+fn why_not_surged(exposed: &[&&SimulatedEviction<'_>], are_all: bool) -> String {
     // A pod that waits for a replacement has a finding of its own, which says why none starts.
     let waits = exposed.iter().any(|one| {
         matches!(
-            one.handover,
+            one.surge_outcome,
             SurgeOutcome::Aborted(_) | SurgeOutcome::TimesOut(..)
         )
     });
@@ -197,7 +221,7 @@ fn why_not_surged(exposed: &[&&Move<'_>], are_all: bool) -> String {
     } else {
         "Not every replacement starts first"
     };
-    match exposed.last().filter(|_| !waits).map(|last| &last.handover) {
+    match exposed.last().filter(|_| !waits).map(|last| &last.surge_outcome) {
         Some(SurgeOutcome::Skipped(why)) => format!(" {subject}: {why}."),
         Some(SurgeOutcome::None(why)) => format!(" {subject}: {why}."),
         Some(SurgeOutcome::Paced(Some(why))) => format!(" {subject}: {why}."),
@@ -205,10 +229,22 @@ fn why_not_surged(exposed: &[&&Move<'_>], are_all: bool) -> String {
     }
 }
 
-fn judge<'a>(cluster: &Cluster<'_>, name: &str, ready: usize, moves: &[&Move<'a>], will: &str) -> Finding {
-    let exposed: Vec<_> = moves.iter().filter(|one| !one.handover.is_surged()).collect();
+fn workload_finding<'a>(
+    cluster: &IndexedCluster<'_>,
+    name: &str,
+    ready: usize,
+    evictions: &[&SimulatedEviction<'a>],
+    will: &str,
+) -> Finding {
+    let exposed: Vec<_> = evictions
+        .iter()
+        .filter(|one| !one.surge_outcome.is_surged())
+        .collect();
     let Some(last) = exposed.last() else {
-        let message = if moves.iter().all(|one| one.handover == SurgeOutcome::Raised) {
+        let message = if evictions
+            .iter()
+            .all(|one| one.surge_outcome == SurgeOutcome::Raised)
+        {
             format!("{name} is scaled up through its HPA: each pod is evicted once an extra pod is ready.")
         } else {
             format!(
@@ -219,10 +255,10 @@ fn judge<'a>(cluster: &Cluster<'_>, name: &str, ready: usize, moves: &[&Move<'a>
             .finding(Check::Surged, message)
             .because("each replacement starts before the old pod is evicted");
     };
-    let why = why_not_surged(&exposed, exposed.len() == moves.len());
+    let why = why_not_surged(&exposed, exposed.len() == evictions.len());
     // A PDB protects the workload only if it allows fewer disruptions than there are ready members. A PDB that also covers other
     // applications, or only the leader, may let every replica go.
-    let keeping = |one: &&&Move<'a>| {
+    let keeping = |one: &&&SimulatedEviction<'a>| {
         one.budget.filter(|budget| {
             let members = ready.max(cluster.applications.ready(one.pod, budget));
             let is_limiting = members > 1 && allowed(budget) < members && !budgets::requires_no_pod(budget);
@@ -233,7 +269,7 @@ fn judge<'a>(cluster: &Cluster<'_>, name: &str, ready: usize, moves: &[&Move<'a>
     if let Some(budget) = exposed.iter().find_map(keeping) {
         let message = format!(
             "{name} is protected by the PDB {}.{why}",
-            shown(budgets::name(budget))
+            truncated(budgets::name(budget))
         );
         Notes
             .finding(Check::Protected, message)
@@ -255,18 +291,20 @@ fn judge<'a>(cluster: &Cluster<'_>, name: &str, ready: usize, moves: &[&Move<'a>
         Warns
             .finding(Check::SingleReplica, message)
             .because(cause(state, last))
-    } else if matches!(last.handover, SurgeOutcome::Paced(_)) && last.handover.awaits_replacement(workload) {
+    } else if matches!(last.surge_outcome, SurgeOutcome::Paced(_))
+        && last.surge_outcome.awaits_replacement(workload)
+    {
         let message = format!("The pods of {name} are evicted in batches, as maxUnavailable allows.{why}");
         Notes
             .finding(Check::Paced, message)
             .because("the pods are evicted in batches, as maxUnavailable allows")
-    } else if let Some((limit, hook)) = pacing(moves, ready) {
+    } else if let Some((limit, hook)) = pacing(evictions, ready) {
         let message =
             format!("EvictionHook {hook} lets the pods of {name} be evicted {limit} at a time.{why}");
         Notes
             .finding(Check::Paced, message)
             .because("an EvictionHook limits how many pods are evicted at a time")
-    } else if exposed.len() == ready && !matches!(last.handover, SurgeOutcome::Aborted(_)) {
+    } else if exposed.len() == ready && !matches!(last.surge_outcome, SurgeOutcome::Aborted(_)) {
         let message = format!(
             "{name} {will} be down: all {ready} ready replicas are evicted, and no PDB prevents that.{why}"
         );

@@ -5,22 +5,22 @@ use std::collections::{BTreeSet, HashMap};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::cluster::Cluster;
-use super::facts::Facts;
-use super::resident::{PackedPod, Resident};
-use super::scope::{Drain, SchedulingOrder};
+use super::cluster::IndexedCluster;
+use super::facts::ClusterFacts;
+use super::pod_summary::{PackedPod, PodSummary};
+use super::scope::{SchedulingOrder, SimulatedDrain};
 use super::simulation::Simulation;
-use crate::plan::Rules;
+use crate::plan::DrainRules;
 use crate::pod_fields;
-use crate::rollout::{BlockedNodes, Guarded};
+use crate::rollout::{BlockedNodes, PdbPod};
 
 /// The nodes with a pod whose PDB allows no disruption, unless a surge would make the PDB allow that pod's eviction.
 #[must_use]
-pub fn blocked_nodes(facts: &Facts, now: Timestamp) -> BTreeSet<String> {
-    let (cluster, rules) = (Cluster::new(facts, now), Rules::of(&facts.spec));
+pub fn blocked_nodes(facts: &ClusterFacts, now: Timestamp) -> BTreeSet<String> {
+    let (cluster, rules) = (IndexedCluster::new(facts, now), DrainRules::of(&facts.spec));
     let would_surge = |pod: &&PackedPod| {
         let found = &pod.unpack();
-        let drain = Drain {
+        let drain = SimulatedDrain {
             rules: &rules,
             nodes: BTreeSet::from([pod_fields::node(&found.pod)]),
             pods: &[found],
@@ -35,18 +35,18 @@ pub fn blocked_nodes(facts: &Facts, now: Timestamp) -> BTreeSet<String> {
     };
     let mut by_budget: HashMap<_, Vec<_>> = HashMap::new();
     for pod in &facts.pods {
-        for budget in cluster.budgets.of_metadata(&pod.resident.metadata) {
+        for budget in cluster.budgets.of_metadata(&pod.summary.metadata) {
             by_budget.entry(std::ptr::from_ref(budget)).or_default().push(pod);
         }
     }
     let mut blocked = BlockedNodes::default();
     for budget in &facts.budgets {
         let selected = by_budget.remove(&std::ptr::from_ref(budget)).unwrap_or_default();
-        let named: Vec<_> = selected.iter().map(|pod| with_name(&pod.resident)).collect();
-        let guarded = selected.iter().zip(&named).map(|(pod, metadata)| Guarded {
+        let named: Vec<_> = selected.iter().map(|pod| with_name(&pod.summary)).collect();
+        let guarded = selected.iter().zip(&named).map(|(pod, metadata)| PdbPod {
             metadata,
-            node: Some(&pod.resident.node),
-            health: pod.resident.health,
+            node: Some(&pod.summary.node),
+            health: pod.summary.health,
         });
         let guarded: Vec<_> = guarded.collect();
         blocked.add(budget, &guarded, false, |index| {
@@ -56,7 +56,7 @@ pub fn blocked_nodes(facts: &Facts, now: Timestamp) -> BTreeSet<String> {
     blocked.names
 }
 
-fn with_name(pod: &Resident) -> ObjectMeta {
+fn with_name(pod: &PodSummary) -> ObjectMeta {
     ObjectMeta {
         name: Some(pod.name.to_string()),
         ..ObjectMeta::clone(&pod.metadata)

@@ -3,8 +3,8 @@
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
-use super::cluster::Cluster;
-use super::disruptions::{Cause, Rejection, show_command};
+use super::cluster::IndexedCluster;
+use super::disruptions::{PdbBlockCause, PdbRejection, show_command};
 use super::report::Finding;
 use super::report::Severity::{Blocks, Warns};
 use crate::budgets::NOT_COMPUTABLE_REMEDY;
@@ -23,28 +23,28 @@ const REMOVE_OWN: &str =
     "Leave the operator's PDBs as they are, and change your own PDBs so that they do not select these pods.";
 
 /// The operator that may relax the pod's only PDB, and so decides whether that blocks.
-pub(super) fn relaxing<'a>(
-    cluster: &'a Cluster<'_>,
+pub(super) fn operator_that_may_relax<'a>(
+    cluster: &'a IndexedCluster<'_>,
     pod: &'a Pod,
     budget: &'a PodDisruptionBudget,
 ) -> Option<Operator<'a>> {
     // A workflow's step needs no other instance to fail over to: its PDB is deleted when the step ends.
-    let can_go = || {
+    let can_be_evicted = || {
         !cluster.applications.is_sole_instance(pod, budget)
             || cluster.webhooks.deciding(pod).is_some()
             || cluster.may_run_to_an_end(pod)
     };
-    operators::of_budget(budget, pod, &cluster.facts.workloads).filter(|_| can_go())
+    operators::of_budget(budget, pod, &cluster.facts.workloads).filter(|_| can_be_evicted())
 }
 
-/// Adjusts the finding of a PDB's rejection for operators and HPAs. `has_room` says whether another node can run a further replica.
+/// Adjusts the finding of a PDB's rejection for operators and HPAs. `has_capacity` says whether another node can run a further replica.
 pub(super) fn finding(
-    cluster: &Cluster<'_>,
+    cluster: &IndexedCluster<'_>,
     pod: &Pod,
-    rejection: Rejection,
-    has_room: impl FnOnce() -> bool,
+    rejection: PdbRejection,
+    has_capacity: impl FnOnce() -> bool,
 ) -> Finding {
-    let Rejection { finding, cause } = rejection;
+    let PdbRejection { finding, cause } = rejection;
     let (budgets, workloads) = (cluster.budgets.of(pod), &cluster.facts.workloads);
     let [budget] = budgets.as_slice() else {
         let has_operator = budgets
@@ -57,7 +57,7 @@ pub(super) fn finding(
         };
     };
     let operator = operators::of_budget(budget, pod, workloads);
-    if cause == Cause::NotComputable {
+    if cause == PdbBlockCause::NotComputable {
         // The PDB of a pod that a custom resource controls may have come with the operator, or be a person's.
         return match (operator, operators::owner_of_budget(budget, pod, workloads)) {
             (Some(_), Some(_)) => finding.with_remedy(REPORT_TO_OPERATOR),
@@ -74,21 +74,21 @@ pub(super) fn finding(
     let Some(operator) = operator else {
         let raised = workloads
             .of(pod)
-            .and_then(|workload| Some((workload, workload.replicas_to_open(budget)?)));
+            .and_then(|workload| Some((workload, workload.replicas_to_unblock(budget)?)));
         return match (cause, raised) {
-            (Cause::OnlyReplica | Cause::EveryReplica, Some((workload, replicas)))
+            (PdbBlockCause::OnlyReplica | PdbBlockCause::EveryReplica, Some((workload, replicas)))
                 if workload.autoscales_to(replicas) =>
             {
                 let command = workload
                     .scale(replicas)
-                    .filter(|_| has_room())
+                    .filter(|_| has_capacity())
                     .or_else(|| finding.command.clone());
-                Cause::AtMinimum.explains(finding).with_command(command)
+                PdbBlockCause::AtMinimum.explains(finding).with_command(command)
             }
             _ => finding,
         };
     };
-    if relaxing(cluster, pod, budget).is_none() {
+    if operator_that_may_relax(cluster, pod, budget).is_none() {
         let cause = format!(
             "the PDB protects the only instance, which has a volume, and {operator} has no other to fail over to"
         );
@@ -96,10 +96,10 @@ pub(super) fn finding(
     }
     // The text names no PDB, so that the findings for all PDBs of this operator merge.
     let state = match cause {
-        Cause::Unready | Cause::OthersFail => {
+        PdbBlockCause::Unready | PdbBlockCause::OthersFail => {
             "the PDB allows no eviction while other pods are missing or failing"
         }
-        Cause::UsedUp | Cause::UsedUpOnAnyNode => "the PDB runs out of allowed disruptions",
+        PdbBlockCause::UsedUp | PdbBlockCause::UsedUpOnAnyNode => "the PDB runs out of allowed disruptions",
         _ => "the PDB allows no disruption",
     };
     let message = format!(

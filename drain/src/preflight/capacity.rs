@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use drydock_machinery::placement::Volumes;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 
-use super::alike::{Alike, is_open, name};
 use super::counted::RunningPods;
-use super::facts::Facts;
-use super::index::Labelled;
-use super::memo::Memo;
-use super::node_groups::Demand;
-use super::resident::Resident;
+use super::facts::ClusterFacts;
+use super::index::PodLabelIndex;
+use super::memo::LruMemo;
+use super::node_equivalence::{NodeEquivalence, is_schedulable, name};
+use super::node_groups::RequestsKey;
+use super::pod_summary::PodSummary;
 use super::resources::{Amounts, HOST_PORT, ONE, amounts, merge};
 use crate::pod_fields;
 
 /// A node that is ready and not cordoned, with its free resources.
-pub(super) struct OpenNode<'a> {
+pub(super) struct SchedulableNode<'a> {
     pub(super) name: &'a str,
     pub(super) node: &'a Node,
     allocatable: Amounts,
@@ -24,7 +24,7 @@ pub(super) struct OpenNode<'a> {
     used: BTreeMap<i32, Amounts>,
 }
 
-impl<'a> OpenNode<'a> {
+impl<'a> SchedulableNode<'a> {
     pub(super) fn new(node: &'a Node) -> Self {
         let status = node.status.as_ref();
         Self {
@@ -75,56 +75,58 @@ impl<'a> OpenNode<'a> {
     }
 }
 
-pub(super) struct Capacity<'a> {
+pub(super) struct ClusterCapacity<'a> {
     /// Empty if the nodes cannot be listed.
     pub(super) nodes: BTreeMap<&'a str, &'a Node>,
-    pub(super) open: BTreeMap<&'a str, OpenNode<'a>>,
-    pub(super) alike: Alike<'a>,
+    pub(super) schedulable: BTreeMap<&'a str, SchedulableNode<'a>>,
+    pub(super) equivalence: NodeEquivalence<'a>,
     pub(super) pods: RunningPods<'a>,
     /// By priority and resource, what each open node has free, in ascending order.
-    free: Memo<(i32, String), Vec<i128>>,
+    free: LruMemo<(i32, String), Vec<i128>>,
     pub(super) namespaces: &'a BTreeMap<String, Namespace>,
     pub(super) volumes: Volumes,
 }
 
-impl<'a> Capacity<'a> {
-    pub(super) fn new(facts: &'a Facts, pods: &[&'a Resident]) -> Self {
+impl<'a> ClusterCapacity<'a> {
+    pub(super) fn new(facts: &'a ClusterFacts, pods: &[&'a PodSummary]) -> Self {
         let nodes: BTreeMap<_, _> = facts.all_nodes.iter().map(|node| (name(node), node)).collect();
-        let open = nodes.values().copied().filter(|node| is_open(node));
-        let mut open: BTreeMap<_, _> = open.map(|node| (name(node), OpenNode::new(node))).collect();
-        let mut labelled = Labelled::default();
+        let schedulable = nodes.values().copied().filter(|node| is_schedulable(node));
+        let mut schedulable: BTreeMap<_, _> = schedulable
+            .map(|node| (name(node), SchedulableNode::new(node)))
+            .collect();
+        let mut labelled = PodLabelIndex::default();
         for pod in pods.iter().copied() {
             if !pod.is_terminal && pod.metadata.deletion_timestamp.is_none() {
                 labelled.add(pod);
-                if let Some(node) = open.get_mut(&*pod.node) {
+                if let Some(node) = schedulable.get_mut(&*pod.node) {
                     node.add(pod.priority, Amounts::clone(&pod.requests));
                 }
             }
         }
         Self {
-            alike: Alike::new(nodes.values().copied().collect()),
+            equivalence: NodeEquivalence::new(nodes.values().copied().collect()),
             nodes,
-            open,
+            schedulable,
             pods: RunningPods::new(labelled),
-            free: Memo::new(),
+            free: LruMemo::new(),
             namespaces: &facts.namespaces,
             volumes: facts.bound_volumes(),
         }
     }
 
     /// The node at this position in the sorted list, if it is ready and not cordoned.
-    pub(super) fn open_at(&self, position: usize) -> Option<&OpenNode<'a>> {
-        self.open.get(name(self.alike.at(position)?))
+    pub(super) fn schedulable_at(&self, position: usize) -> Option<&SchedulableNode<'a>> {
+        self.schedulable.get(name(self.equivalence.at(position)?))
     }
 
     /// Reduces a pod's requests to a cache key for the search for room. The key ends at a resource that every node lacks, since
-    /// [`OpenNode::lacks`] names only the first resource that is short.
-    pub(super) fn demand(&self, needed: &Amounts, priority: i32) -> Demand {
+    /// [`SchedulableNode::lacks`] names only the first resource that is short.
+    pub(super) fn demand(&self, needed: &Amounts, priority: i32) -> RequestsKey {
         let mut shortages = Vec::new();
         for (resource, amount) in needed {
             let free = self.free.get_or_insert_with((priority, resource.clone()), || {
                 let mut free: Vec<_> = self
-                    .open
+                    .schedulable
                     .values()
                     .map(|node| node.free(resource, priority))
                     .collect();
@@ -137,7 +139,7 @@ impl<'a> Capacity<'a> {
                 break;
             }
         }
-        Demand { priority, shortages }
+        RequestsKey { priority, shortages }
     }
 
     pub(super) fn node_of(&self, pod: &Pod) -> Option<&'a Node> {

@@ -11,56 +11,61 @@ use k8s_openapi::api::core::v1::Pod;
 
 pub use super::accepted::{IGNORE_ANNOTATION, Ignore, InvalidIgnore};
 pub use super::assumptions::Assumption;
-use super::cluster::Cluster;
-use super::effects::{Effects, key};
-use super::facts::Facts;
-use super::outcome::{Judge, Judged};
-pub use super::outcome::{NEVER_BEGUN, Outcome};
-use super::replaced::Tied;
-use super::report::Report;
-use super::resident::PackedPod;
-use super::scope::{Drain, SchedulingOrder};
-pub use super::upgrade::{Drainer, Effect, Message, Scenario, Upgrade, Workload};
-pub use super::upgrader::Bridge;
-use super::upgrader::{self, Columns};
-use super::walk::{Walk, walk};
+use super::cluster::IndexedCluster;
+use super::effects::{EffectCollector, key};
+use super::facts::ClusterFacts;
+use super::outcome::{FindingOutcome, OutcomePredictor};
+pub use super::outcome::{NEVER_BEGUN, UpgradeOutcome};
+use super::pod_summary::PackedPod;
+use super::replaced::NodeBoundPods;
+use super::report::FindingCollector;
+use super::scope::{SchedulingOrder, SimulatedDrain};
+pub use super::upgrade::{
+    DrainerKind, EffectMessage, UpgradeEffect, UpgradePrediction, UpgradeScenario, WorkloadPrediction,
+};
+pub use super::upgrader::BridgeSettings;
+use super::upgrader::{self, FindingComparison};
+use super::walk::{PlanWalk, walk};
 use super::{nodes, pools};
 use crate::checks::Check;
-use crate::plan::Rules;
+use crate::plan::DrainRules;
 
 /// The pods of each node to drain, also of an empty one.
-fn by_node(facts: &Facts) -> BTreeMap<&str, Vec<&PackedPod>> {
+fn by_node(facts: &ClusterFacts) -> BTreeMap<&str, Vec<&PackedPod>> {
     let mut by_node: BTreeMap<_, _> = facts
         .nodes
         .iter()
         .map(|name| (name.as_str(), Vec::new()))
         .collect();
     for pod in &facts.pods {
-        if let Some(pods) = by_node.get_mut(&*pod.resident.node) {
+        if let Some(pods) = by_node.get_mut(&*pod.summary.node) {
             pods.push(pod);
         }
     }
     by_node
 }
 
-/// Predicts an upgrade of [`Facts::nodes`]. [`Facts::spec`] has the options of Drydock's drains.
+/// Predicts an upgrade of [`ClusterFacts::nodes`]. [`ClusterFacts::spec`] has the options of Drydock's drains.
 #[must_use]
-pub fn predict(facts: &Facts, scenario: &Scenario, now: Timestamp) -> Upgrade {
-    let cluster = Cluster::new(facts, now);
-    let judge = Judge::new(&cluster, scenario.nodes_at_once, &scenario.topology_key);
-    let ours = Rules::of(&facts.spec).with_gate(facts.has_gate);
-    let plain = Rules::of(&NodeMaintenanceSpec {
+pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp) -> UpgradePrediction {
+    let cluster = IndexedCluster::new(facts, now);
+    let judge = OutcomePredictor::new(&cluster, scenario.nodes_at_once, &scenario.topology_key);
+    let ours = DrainRules::of(&facts.spec).with_gate(facts.has_gate);
+    let plain = DrainRules::of(&NodeMaintenanceSpec {
         daemon_set_pods: Some(DaemonSetPods::Ignore),
         ..NodeMaintenanceSpec::default()
     });
-    let (by_node, mut tied) = (by_node(facts), Tied::default());
-    let (mut effects, mut report) = (Effects::new(&cluster, scenario), Report::default());
+    let (by_node, mut node_bound) = (by_node(facts), NodeBoundPods::default());
+    let (mut effects, mut report) = (
+        EffectCollector::new(&cluster, scenario),
+        FindingCollector::default(),
+    );
     for (name, packed) in &by_node {
         let unpacked: Vec<_> = packed.iter().map(|pod| pod.unpack()).collect();
         let pods = &Vec::from_iter(&unpacked);
         if scenario.spare_nodes > 0 {
             for (packed, found) in packed.iter().zip(pods) {
-                tied.count(&cluster, packed, &found.pod);
+                node_bound.count(&cluster, packed, &found.pod);
             }
         }
         let node = cluster.capacity.nodes.get(name).copied();
@@ -74,7 +79,7 @@ pub fn predict(facts: &Facts, scenario: &Scenario, now: Timestamp) -> Upgrade {
         }
         let spares = (1..=scenario.spare_nodes).filter_map(|number| Some(pools::spare(node?, number)));
         let spares: Vec<_> = spares.collect();
-        let [plain, ours] = [(true, &plain), (false, &ours)].map(|(is_plain, rules)| Drain {
+        let [plain, ours] = [(true, &plain), (false, &ours)].map(|(is_plain, rules)| SimulatedDrain {
             rules,
             nodes: BTreeSet::from([*name]),
             pods,
@@ -85,9 +90,9 @@ pub fn predict(facts: &Facts, scenario: &Scenario, now: Timestamp) -> Upgrade {
         let (plain_walk, our_walk) = (walk(&cluster, &plain), walk(&cluster, &ours));
         effects.add_evicted(&plain_walk);
         effects.add_evicted(&our_walk);
-        let mut columns = Columns {
-            plain: outcomes(&cluster, &judge, &plain, &plain_walk),
-            ours: outcomes(&cluster, &judge, &ours, &our_walk),
+        let mut columns = FindingComparison {
+            without_drydock: outcomes(&cluster, &judge, &plain, &plain_walk),
+            with_drydock: outcomes(&cluster, &judge, &ours, &our_walk),
         };
         // Pods that keep Karpenter from beginning the drain. Drydock's own drains do not depend on that.
         let mut kept = Vec::new();
@@ -95,29 +100,29 @@ pub fn predict(facts: &Facts, scenario: &Scenario, now: Timestamp) -> Upgrade {
             kept.extend(upgrader::never_disrupted(node, pods));
             kept.extend(upgrader::never_cordoned(&cluster, node, pods));
         }
-        columns.plain.extend(kept.iter().cloned());
+        columns.without_drydock.extend(kept.iter().cloned());
         if let Some(bridge) = &scenario.bridge {
-            columns.ours.extend(kept);
+            columns.with_drydock.extend(kept);
             bridge.apply(&cluster, &ours, &our_walk.steps, &mut columns);
             let waits = columns
-                .ours
+                .with_drydock
                 .iter()
                 .any(|judged| judged.finding.check == Check::Hook);
             let deadline = node.filter(|_| waits).and_then(|node| bridge.deadline_on(node));
             effects.assumptions.extend(deadline.map(Assumption::Deadline));
         }
         let awaiting = upgrader::awaiting_devices(&cluster, pods, !spares.is_empty());
-        let needs_device = columns.doubt_devices(!spares.is_empty()) || !awaiting.is_empty();
-        columns.plain.extend(awaiting.iter().cloned());
-        columns.ours.extend(awaiting);
+        let needs_device = columns.add_device_risks(!spares.is_empty()) || !awaiting.is_empty();
+        columns.without_drydock.extend(awaiting.iter().cloned());
+        columns.with_drydock.extend(awaiting);
         effects
             .assumptions
             .extend(needs_device.then_some(Assumption::Devices));
         effects.add(columns);
     }
-    effects.add_replaced_nodes(&tied);
+    effects.add_replaced_nodes(&node_bound);
     let (workloads, assumptions) = effects.finish();
-    Upgrade {
+    UpgradePrediction {
         nodes: by_node.len(),
         nodes_at_once: scenario.nodes_at_once,
         spare_nodes: scenario.spare_nodes,
@@ -129,21 +134,21 @@ pub fn predict(facts: &Facts, scenario: &Scenario, now: Timestamp) -> Upgrade {
 
 /// The findings of a drain with their outcomes. `in_turn` is its simulation, with replacements placed in the order of the evictions.
 fn outcomes<'d>(
-    cluster: &Cluster<'_>,
-    judge: &Judge<'_>,
-    drain: &Drain<'d>,
-    in_turn: &Walk<'_>,
-) -> Vec<Judged<'d>> {
+    cluster: &IndexedCluster<'_>,
+    judge: &OutcomePredictor<'_>,
+    drain: &SimulatedDrain<'d>,
+    in_turn: &PlanWalk<'_>,
+) -> Vec<FindingOutcome<'d>> {
     let pods: HashMap<_, &'d Pod> = drain
         .pods
         .iter()
         .map(|found| (std::ptr::from_ref(&found.pod), &found.pod))
         .collect();
     // Findings must outlive the simulation that they borrow their pod from, so each pod is looked up again in `drain`.
-    let judged = |drain: &Drain<'_>, walk: &Walk<'_>| -> Vec<Judged<'d>> {
-        let all = judge.judge(walk, drain.is_plain).into_iter();
+    let judged = |drain: &SimulatedDrain<'_>, walk: &PlanWalk<'_>| -> Vec<FindingOutcome<'d>> {
+        let all = judge.outcomes(walk, drain.is_plain).into_iter();
         all.filter_map(|one| {
-            Some(Judged::new(
+            Some(FindingOutcome::new(
                 pods.get(&std::ptr::from_ref(one.pod))?,
                 one.finding,
                 one.outcome,
@@ -157,7 +162,7 @@ fn outcomes<'d>(
     // Workloads compete for capacity, and the scheduler's order is unknown. A finding is certain if it occurs even when the
     // workload is placed first, and only possible if it occurs only when the workload is placed last.
     let [mut first, last] = [SchedulingOrder::First, SchedulingOrder::Last(&in_turn.scarce)].map(|order| {
-        let drain = Drain {
+        let drain = SimulatedDrain {
             order,
             ..drain.clone()
         };
@@ -168,7 +173,7 @@ fn outcomes<'d>(
         .map(|one| (key(one.pod), one.finding.check, one.outcome))
         .collect();
     for mut one in last {
-        let matters = one.outcome != Outcome::Unharmed || one.finding.check == Check::NoRoom;
+        let matters = one.outcome != UpgradeOutcome::Unharmed || one.finding.check == Check::NoRoom;
         if matters && !certain.contains(&(key(one.pod), one.finding.check, one.outcome)) {
             one.outcome = one.outcome.uncertain();
             one.finding.message = format!(

@@ -5,41 +5,41 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Service};
 
-use super::admission::Limits;
+use super::admission::NamespaceLimits;
 use super::applications::Applications;
-use super::capacity::Capacity;
-use super::disruptions::Budgets;
-use super::facts::Facts;
-use super::hooks::AllHooks;
-use super::index::{Selecting, namespace};
-use super::requests::Requests;
-use super::resident::can_finish;
-use super::serving::{Ready, served_by};
+use super::capacity::ClusterCapacity;
+use super::disruptions::PdbIndex;
+use super::facts::ClusterFacts;
+use super::hooks::HookIndex;
+use super::index::{SelectorIndex, namespace};
+use super::pod_summary::can_finish;
+use super::requests::RequestIndex;
+use super::serving::{ReadyCounts, served_by};
 use super::webhooks::Webhooks;
 use crate::surge;
 
-pub(super) struct Cluster<'a> {
-    pub(super) facts: &'a Facts,
-    pub(super) capacity: Capacity<'a>,
-    pub(super) limits: Limits<'a>,
-    pub(super) budgets: Budgets<'a>,
+pub(super) struct IndexedCluster<'a> {
+    pub(super) facts: &'a ClusterFacts,
+    pub(super) capacity: ClusterCapacity<'a>,
+    pub(super) limits: NamespaceLimits<'a>,
+    pub(super) budgets: PdbIndex<'a>,
     pub(super) applications: Applications<'a>,
     pub(super) webhooks: Webhooks<'a>,
-    pub(super) hooks: AllHooks<'a>,
-    pub(super) requests: Requests<'a>,
-    pub(super) ready: Ready<'a>,
+    pub(super) hooks: HookIndex<'a>,
+    pub(super) requests: RequestIndex<'a>,
+    pub(super) ready: ReadyCounts<'a>,
     /// Namespace and name of the claims that only one node can mount.
-    pub(super) exclusive: BTreeSet<(&'a str, &'a str)>,
+    pub(super) exclusive_claims: BTreeSet<(&'a str, &'a str)>,
     /// Namespace and name of the `ReadWriteMany` claims.
-    pub(super) shared: BTreeSet<(&'a str, &'a str)>,
-    services: Selecting<'a>,
+    pub(super) shared_claims: BTreeSet<(&'a str, &'a str)>,
+    services: SelectorIndex<'a>,
     pub(super) now: Timestamp,
 }
 
-impl<'a> Cluster<'a> {
-    pub(super) fn new(facts: &'a Facts, now: Timestamp) -> Self {
+impl<'a> IndexedCluster<'a> {
+    pub(super) fn new(facts: &'a ClusterFacts, now: Timestamp) -> Self {
         let pods = facts.every_pod();
-        let mut ready = Ready::new();
+        let mut ready = ReadyCounts::new();
         for key in pods.iter().copied().filter_map(served_by) {
             *ready.entry(key).or_default() += 1;
         }
@@ -48,7 +48,7 @@ impl<'a> Cluster<'a> {
             kept.filter_map(|claim| Some((namespace(&claim.metadata), claim.metadata.name.as_deref()?)))
                 .collect()
         };
-        let budgets = Budgets::new(facts, &pods, now);
+        let budgets = PdbIndex::new(facts, &pods, now);
         let services = facts.services.iter().map(|one| {
             (
                 namespace(&one.metadata),
@@ -57,17 +57,17 @@ impl<'a> Cluster<'a> {
         });
         Self {
             facts,
-            capacity: Capacity::new(facts, &pods),
-            limits: Limits::new(facts),
+            capacity: ClusterCapacity::new(facts, &pods),
+            limits: NamespaceLimits::new(facts),
             applications: Applications::new(facts, &budgets, &pods),
             budgets,
             webhooks: Webhooks::new(facts, &pods),
-            hooks: AllHooks::new(facts, &pods),
-            requests: Requests::new(facts, now),
+            hooks: HookIndex::new(facts, &pods),
+            requests: RequestIndex::new(facts, now),
             ready,
-            exclusive: claims(surge::is_exclusive),
-            shared: claims(is_shared),
-            services: Selecting::new(&services.collect::<Vec<_>>()),
+            exclusive_claims: claims(surge::is_exclusive),
+            shared_claims: claims(is_shared),
+            services: SelectorIndex::new(&services.collect::<Vec<_>>()),
             now,
         }
     }

@@ -9,11 +9,11 @@ use std::rc::Rc;
 
 use k8s_openapi::api::core::v1::Pod;
 
-use super::alike::Alike;
-use super::index::Labelled;
-use super::memo::Memo;
+use super::index::PodLabelIndex;
+use super::memo::LruMemo;
+use super::node_equivalence::NodeEquivalence;
 use super::node_groups::NodeGroups;
-use super::resident::Resident;
+use super::pod_summary::PodSummary;
 use crate::node_criteria::NodeCriteria;
 use crate::pod_fields;
 use crate::surge::{Constraints, TEMPLATE_LABEL};
@@ -22,7 +22,7 @@ use crate::surge::{Constraints, TEMPLATE_LABEL};
 const FEW_PODS: usize = 32;
 
 /// The pods that one pod's scheduling constraints count, before any drain.
-pub(super) struct Counted {
+pub(super) struct CountedPods {
     /// The positions of the pods in the index, keyed by their node's position. The key is `None` for unknown nodes.
     by_node: BTreeMap<Option<usize>, Vec<usize>>,
     pub(super) groups: Rc<NodeGroups>,
@@ -30,9 +30,9 @@ pub(super) struct Counted {
     pub(super) special: Vec<usize>,
 }
 
-/// All that a [`Counted`] depends on.
+/// All that a [`CountedPods`] depends on.
 #[derive(PartialEq)]
-struct Key {
+struct CountedPodsKey {
     workload: Option<String>,
     namespace: String,
     node_labels: Vec<String>,
@@ -41,15 +41,15 @@ struct Key {
 
 /// The pods that are neither finished nor terminating.
 pub(super) struct RunningPods<'a> {
-    index: Labelled<'a>,
-    large: Memo<Key, Counted>,
+    index: PodLabelIndex<'a>,
+    large: LruMemo<CountedPodsKey, CountedPods>,
 }
 
 impl<'a> RunningPods<'a> {
-    pub(super) const fn new(index: Labelled<'a>) -> Self {
+    pub(super) const fn new(index: PodLabelIndex<'a>) -> Self {
         Self {
             index,
-            large: Memo::new(),
+            large: LruMemo::new(),
         }
     }
 
@@ -58,17 +58,17 @@ impl<'a> RunningPods<'a> {
         pod: &Pod,
         constraints: &Constraints,
         criteria: &NodeCriteria<'_>,
-        alike: &Alike<'_>,
-    ) -> Rc<Counted> {
-        let mut counted = Counted {
+        equivalence: &NodeEquivalence<'_>,
+    ) -> Rc<CountedPods> {
+        let mut counted = CountedPods {
             by_node: BTreeMap::new(),
-            groups: alike.groups(criteria),
+            groups: equivalence.groups(criteria),
             special: Vec::new(),
         };
         if !constraints.depend_on_pods() {
             return Rc::new(counted);
         }
-        let key = Key {
+        let key = CountedPodsKey {
             workload: pod_fields::workload(pod),
             namespace: pod_fields::namespace(pod).to_owned(),
             node_labels: criteria.keys(),
@@ -81,7 +81,7 @@ impl<'a> RunningPods<'a> {
         for (position, other) in pods.iter().filter(|(_, other)| !other.node.is_empty()) {
             counted
                 .by_node
-                .entry(alike.position(&other.node))
+                .entry(equivalence.position(&other.node))
                 .or_default()
                 .push(*position);
         }
@@ -94,7 +94,7 @@ impl<'a> RunningPods<'a> {
     }
 
     /// The counted pods on a node.
-    pub(super) fn on(&self, counted: &Counted, node: Option<usize>) -> Vec<&'a Resident> {
+    pub(super) fn on(&self, counted: &CountedPods, node: Option<usize>) -> Vec<&'a PodSummary> {
         let positions = counted.by_node.get(&node).into_iter().flatten();
         positions
             .filter_map(|pod| self.index.all.get(*pod).copied())
@@ -102,7 +102,7 @@ impl<'a> RunningPods<'a> {
     }
 
     /// The pod's replicas and the pods that its rules may select, by position.
-    fn candidates(&self, pod: &Pod, constraints: &Constraints) -> BTreeMap<usize, &'a Resident> {
+    fn candidates(&self, pod: &Pod, constraints: &Constraints) -> BTreeMap<usize, &'a PodSummary> {
         let within = constraints
             .anti_affinity(&pod.metadata)
             .is_within_namespace()
@@ -116,10 +116,10 @@ impl<'a> RunningPods<'a> {
     }
 
     /// Splits the groups by what the rules read of the pods on each node.
-    fn split(&self, counted: &Counted, constraints: &Constraints) -> NodeGroups {
+    fn split(&self, counted: &CountedPods, constraints: &Constraints) -> NodeGroups {
         let mut keys = constraints.pod_label_keys();
         keys.insert(TEMPLATE_LABEL);
-        let read = |pod: &'a Resident| {
+        let read = |pod: &'a PodSummary| {
             let values: Vec<_> = keys.iter().map(|key| pod.labels().get(*key)).collect();
             (pod.namespace(), values)
         };

@@ -9,20 +9,20 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::facts::Facts;
-use super::index::{Selecting, namespace};
+use super::facts::ClusterFacts;
+use super::index::{SelectorIndex, namespace};
+use super::pod_summary::PodSummary;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
-use super::resident::Resident;
-use crate::budgets::{self, Health, Verdict};
+use crate::budgets::{self, EvictionHealth, PdbVerdict};
 use crate::checks::Check;
-use crate::names::shown;
+use crate::names::truncated;
 use crate::readiness::stuck_after;
 use crate::{pod_fields, pods, shell};
 
 /// Why a PDB keeps a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(super) enum PdbBlockCause {
     OnlyReplica,
     EveryReplica,
     EveryPod,
@@ -37,7 +37,7 @@ pub(super) enum Cause {
     Several,
 }
 
-impl Cause {
+impl PdbBlockCause {
     const fn clause(self) -> &'static str {
         match self {
             Self::OnlyReplica => "the PDB does not allow evicting the only replica",
@@ -93,9 +93,9 @@ impl Cause {
 }
 
 /// What its PDBs do to a pod's eviction, if Kubernetes alone decides.
-pub(super) struct Rejection {
+pub(super) struct PdbRejection {
     pub(super) finding: Finding,
-    pub(super) cause: Cause,
+    pub(super) cause: PdbBlockCause,
 }
 
 /// The command that shows a PDB, or all of its namespace if its name cannot be printed.
@@ -106,19 +106,19 @@ pub(super) fn show_command(budget: Option<&PodDisruptionBudget>, namespace: &str
     }
 }
 
-fn overlap(selecting: &[&PodDisruptionBudget], namespace: &str) -> Rejection {
+fn overlap(selecting: &[&PodDisruptionBudget], namespace: &str) -> PdbRejection {
     let names: Vec<_> = selecting
         .iter()
-        .map(|budget| shown(budgets::name(budget)))
+        .map(|budget| truncated(budgets::name(budget)))
         .collect();
     let message = format!(
         "More than one PDB selects the pod, so the eviction API rejects it: {}.",
         names.join(", ")
     );
-    let finding = Cause::Several.explains(Blocks.finding(Check::MultipleBudgets, message));
-    Rejection {
+    let finding = PdbBlockCause::Several.explains(Blocks.finding(Check::MultipleBudgets, message));
+    PdbRejection {
         finding: finding.with_command(show_command(None, namespace)),
-        cause: Cause::Several,
+        cause: PdbBlockCause::Several,
     }
 }
 
@@ -136,21 +136,21 @@ fn lacks_scale(pod: &Pod) -> bool {
     pods::workload(&pod.metadata).is_none_or(|(kind, _)| ["DaemonSet", "Job"].contains(&kind))
 }
 
-struct Account<'a> {
+struct PdbState<'a> {
     budget: &'a PodDisruptionBudget,
     selector: Selector,
     /// Unready pods that may still become ready.
     starting: i32,
 }
 
-impl Account<'_> {
+impl PdbState<'_> {
     fn selects(&self, pod: &ObjectMeta) -> bool {
         self.selector
             .matches(|key| pod.labels.as_ref()?.get(key).map(String::as_str))
     }
 
     /// Why the eviction API would reject the eviction if the PDB had `more` additional healthy pods. `more` may be negative.
-    fn rejection(&self, health: Health, more: i32) -> Option<Reason> {
+    fn rejection(&self, health: EvictionHealth, more: i32) -> Option<Reason> {
         let mut budget = PodDisruptionBudget {
             metadata: ObjectMeta {
                 generation: self.budget.metadata.generation,
@@ -176,15 +176,15 @@ impl Account<'_> {
 }
 
 /// The PDBs before any drain.
-pub(super) struct Budgets<'a> {
-    accounts: Vec<Account<'a>>,
-    index: Selecting<'a>,
+pub(super) struct PdbIndex<'a> {
+    pdb_states: Vec<PdbState<'a>>,
+    index: SelectorIndex<'a>,
     now: Timestamp,
 }
 
-impl<'a> Budgets<'a> {
-    pub(super) fn new(facts: &'a Facts, all_pods: &[&Resident], now: Timestamp) -> Self {
-        let (mut accounts, mut required) = (Vec::new(), Vec::new());
+impl<'a> PdbIndex<'a> {
+    pub(super) fn new(facts: &'a ClusterFacts, all_pods: &[&PodSummary], now: Timestamp) -> Self {
+        let (mut pdb_states, mut required) = (Vec::new(), Vec::new());
         for budget in &facts.budgets {
             if let Some(selector) = budgets::selector_of(budget) {
                 let written = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
@@ -192,14 +192,14 @@ impl<'a> Budgets<'a> {
                     namespace(&budget.metadata),
                     written.and_then(|one| one.match_labels.as_ref()),
                 ));
-                accounts.push(Account {
+                pdb_states.push(PdbState {
                     budget,
                     selector,
                     starting: 0,
                 });
             }
         }
-        let index = Selecting::new(&required);
+        let index = SelectorIndex::new(&required);
         for pod in all_pods {
             // A StatefulSet replaces a terminating pod only once it is gone. Other controllers have already created the
             // replacement.
@@ -207,22 +207,28 @@ impl<'a> Budgets<'a> {
                 && pods::controller(&pod.metadata).is_none_or(|owner| owner.kind != "StatefulSet");
             if !(pod.is_ready || pod.is_terminal || is_replaced || pod.is_stuck(now)) {
                 for position in index.candidates(&pod.metadata) {
-                    if let Some(account) = accounts
+                    if let Some(pdb_state) = pdb_states
                         .get_mut(position)
                         .filter(|one| one.selects(&pod.metadata))
                     {
-                        account.starting += 1;
+                        pdb_state.starting += 1;
                     }
                 }
             }
         }
-        Self { accounts, index, now }
+        Self {
+            pdb_states,
+            index,
+            now,
+        }
     }
 
-    fn selecting(&self, pod: &ObjectMeta) -> Vec<(usize, &Account<'a>)> {
+    fn selecting(&self, pod: &ObjectMeta) -> Vec<(usize, &PdbState<'a>)> {
         let positions = self.index.candidates(pod).into_iter();
-        let accounts = positions.filter_map(|position| Some((position, self.accounts.get(position)?)));
-        accounts.filter(|(_, account)| account.selects(pod)).collect()
+        let pdb_states = positions.filter_map(|position| Some((position, self.pdb_states.get(position)?)));
+        pdb_states
+            .filter(|(_, pdb_state)| pdb_state.selects(pod))
+            .collect()
     }
 
     pub(super) fn of(&self, pod: &Pod) -> Vec<&'a PodDisruptionBudget> {
@@ -234,16 +240,16 @@ impl<'a> Budgets<'a> {
     }
 }
 
-/// What the drain changes of the [`Budgets`].
-pub(super) struct Disruptions<'a> {
-    budgets: &'a Budgets<'a>,
+/// What the drain changes of the [`PdbIndex`].
+pub(super) struct SimulatedDisruptions<'a> {
+    budgets: &'a PdbIndex<'a>,
     /// By the position of the PDB, how many healthy pods were evicted without a replacement, and whether another node would
     /// have helped one of them.
     lost: BTreeMap<usize, (i32, bool)>,
 }
 
-impl<'a> Disruptions<'a> {
-    pub(super) const fn new(budgets: &'a Budgets<'a>) -> Self {
+impl<'a> SimulatedDisruptions<'a> {
+    pub(super) const fn new(budgets: &'a PdbIndex<'a>) -> Self {
         Self {
             budgets,
             lost: BTreeMap::new(),
@@ -255,7 +261,7 @@ impl<'a> Disruptions<'a> {
     }
 
     /// Records that the pod is evicted and not replaced.
-    pub(super) fn lose(&mut self, pod: &Pod, needs_node: bool) {
+    pub(super) fn record_unreplaced(&mut self, pod: &Pod, needs_node: bool) {
         if pod_fields::is_ready(pod) {
             for (position, _) in self.budgets.selecting(&pod.metadata) {
                 let lost = self.lost.entry(position).or_default();
@@ -266,46 +272,52 @@ impl<'a> Disruptions<'a> {
 
     /// What the pod's PDBs do to its eviction: block it, delay it (a warning), or make the drain leave a DaemonSet pod on the node
     /// (a note). `None` if they allow the eviction.
-    pub(super) fn check(&self, pod: &Pod, is_surged: bool) -> Option<Rejection> {
-        let (health, namespace) = (Health::of(pod), pod_fields::namespace(pod));
+    pub(super) fn check(&self, pod: &Pod, is_surged: bool) -> Option<PdbRejection> {
+        let (health, namespace) = (EvictionHealth::of(pod), pod_fields::namespace(pod));
         let selecting = self.of(pod);
         if selecting.len() > 1 {
             return budgets::rejection(health, &selecting).map(|_| overlap(&selecting, namespace));
         }
-        let (position, account) = self.budgets.selecting(&pod.metadata).pop()?;
+        let (position, pdb_state) = self.budgets.selecting(&pod.metadata).pop()?;
         let (lost, needs_node) = self.lost.get(&position).copied().unwrap_or_default();
         let more = i32::from(is_surged) - lost;
-        account.rejection(health, more)?;
+        pdb_state.rejection(health, more)?;
         let later = if self.budgets.now > stuck_after(pod) {
             health
         } else {
-            Health::Ready
+            EvictionHealth::Ready
         };
-        let opens = account.rejection(later, account.starting + more).is_none();
+        let opens = pdb_state.rejection(later, pdb_state.starting + more).is_none();
         let (name, state) = (
-            shown(budgets::name(account.budget)),
-            budgets::describe(account.budget),
+            truncated(budgets::name(pdb_state.budget)),
+            budgets::describe(pdb_state.budget),
         );
-        let (finding, cause) = match budgets::verdict(account.budget) {
-            Verdict::NotObserved => (Warns.finding(Check::BudgetNotObserved, state), Cause::NotObserved),
-            Verdict::NotComputable(_) if pods::is_daemon_set_pod(&pod.metadata) => (
-                Notes.finding(Check::DaemonSetPod, format!("The pod stays on the node. {state}")),
-                Cause::NotComputable,
+        let (finding, cause) = match budgets::verdict(pdb_state.budget) {
+            PdbVerdict::NotObserved => (
+                Warns.finding(Check::BudgetNotObserved, state),
+                PdbBlockCause::NotObserved,
             ),
-            Verdict::NotComputable(_) => (
+            PdbVerdict::NotComputable(_) if pods::is_daemon_set_pod(&pod.metadata) => (
+                Notes.finding(Check::DaemonSetPod, format!("The pod stays on the node. {state}")),
+                PdbBlockCause::NotComputable,
+            ),
+            PdbVerdict::NotComputable(_) => (
                 Blocks.finding(Check::BudgetNotComputable, state),
-                Cause::NotComputable,
+                PdbBlockCause::NotComputable,
             ),
             _ if opens => {
                 let message = format!("{state} The drain waits for pods that are starting.");
-                (Warns.finding(Check::BudgetExhausted, message), Cause::OthersStart)
+                (
+                    Warns.finding(Check::BudgetExhausted, message),
+                    PdbBlockCause::OthersStart,
+                )
             }
-            Verdict::Never { expected } => {
+            PdbVerdict::Never { expected } => {
                 let cause = match expected {
-                    0 => Cause::NotComputable,
-                    _ if lacks_scale(pod) => Cause::EveryPod,
-                    1 => Cause::OnlyReplica,
-                    _ => Cause::EveryReplica,
+                    0 => PdbBlockCause::NotComputable,
+                    _ if lacks_scale(pod) => PdbBlockCause::EveryPod,
+                    1 => PdbBlockCause::OnlyReplica,
+                    _ => PdbBlockCause::EveryReplica,
                 };
                 (Blocks.finding(Check::BudgetNever, state), cause)
             }
@@ -314,29 +326,36 @@ impl<'a> Disruptions<'a> {
                     "The PDB {name} runs out of allowed disruptions: the pods that are evicted first get no running replacement."
                 );
                 let cause = if needs_node {
-                    Cause::UsedUp
+                    PdbBlockCause::UsedUp
                 } else {
-                    Cause::UsedUpOnAnyNode
+                    PdbBlockCause::UsedUpOnAnyNode
                 };
                 (Blocks.finding(Check::BudgetUsedUp, message), cause)
             }
             _ => {
                 let message = format!("{state} The other pods are missing, unschedulable or failing.");
-                (Blocks.finding(Check::BudgetExhausted, message), Cause::OthersFail)
+                (
+                    Blocks.finding(Check::BudgetExhausted, message),
+                    PdbBlockCause::OthersFail,
+                )
             }
         };
-        let is_kept_unready = later == Health::Unready
+        let is_kept_unready = later == EvictionHealth::Unready
             && [
-                Cause::OnlyReplica,
-                Cause::EveryReplica,
-                Cause::EveryPod,
-                Cause::OthersFail,
+                PdbBlockCause::OnlyReplica,
+                PdbBlockCause::EveryReplica,
+                PdbBlockCause::EveryPod,
+                PdbBlockCause::OthersFail,
             ]
             .contains(&cause);
-        let cause = if is_kept_unready { Cause::Unready } else { cause };
+        let cause = if is_kept_unready {
+            PdbBlockCause::Unready
+        } else {
+            cause
+        };
         let finding = cause
             .explains(finding)
-            .with_command(show_command(Some(account.budget), namespace));
-        Some(Rejection { finding, cause })
+            .with_command(show_command(Some(pdb_state.budget), namespace));
+        Some(PdbRejection { finding, cause })
     }
 }

@@ -6,13 +6,13 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::accepted::{self, IGNORE_ANNOTATION};
 use super::assumptions::Assumption;
-use super::cluster::Cluster;
-use super::outcome::{Judged, NEVER_BEGUN, Outcome};
-use super::replaced::Tied;
+use super::cluster::IndexedCluster;
+use super::outcome::{FindingOutcome, NEVER_BEGUN, UpgradeOutcome};
+use super::replaced::NodeBoundPods;
 use super::report::Severity::Warns;
-use super::upgrade::{Drainer, Effect, Message, Scenario, Workload};
-use super::upgrader::Columns;
-use super::walk::Walk;
+use super::upgrade::{DrainerKind, EffectMessage, UpgradeEffect, UpgradeScenario, WorkloadPrediction};
+use super::upgrader::FindingComparison;
+use super::walk::PlanWalk;
 use crate::checks::Check;
 use crate::explain::is_drydock;
 use crate::{budgets, names, pod_fields, pods};
@@ -26,11 +26,11 @@ pub(super) fn key(pod: &Pod) -> Key {
 }
 
 /// What the drains have found so far.
-pub(super) struct Effects<'a> {
-    cluster: &'a Cluster<'a>,
-    scenario: &'a Scenario,
+pub(super) struct EffectCollector<'a> {
+    cluster: &'a IndexedCluster<'a>,
+    scenario: &'a UpgradeScenario,
     /// By workload, each effect with its nodes. Effects are boxed, since a `BTreeMap` allocates eleven keys at a time.
-    all: BTreeMap<Key, BTreeMap<Box<Effect>, BTreeSet<String>>>,
+    all: BTreeMap<Key, BTreeMap<Box<UpgradeEffect>, BTreeSet<String>>>,
     /// By workload, how many of its pods a hook lets be unavailable.
     group_limits: BTreeMap<Key, usize>,
     /// The workloads without a Service whose evictions rely on a readiness that no probe checks.
@@ -38,8 +38,8 @@ pub(super) struct Effects<'a> {
     pub(super) assumptions: BTreeSet<Assumption>,
 }
 
-impl<'a> Effects<'a> {
-    pub(super) fn new(cluster: &'a Cluster<'a>, scenario: &'a Scenario) -> Self {
+impl<'a> EffectCollector<'a> {
+    pub(super) fn new(cluster: &'a IndexedCluster<'a>, scenario: &'a UpgradeScenario) -> Self {
         Self {
             cluster,
             scenario,
@@ -51,46 +51,46 @@ impl<'a> Effects<'a> {
     }
 
     /// Records which workloads a drain evicts, so that they are listed even without a finding.
-    pub(super) fn add_evicted(&mut self, walk: &Walk<'_>) {
+    pub(super) fn add_evicted(&mut self, walk: &PlanWalk<'_>) {
         for pod in walk.leaving.iter().filter(|pod| !pods::is_static(&pod.metadata)) {
             self.all.entry(key(pod)).or_default();
         }
         let limits = walk
-            .moves
+            .evictions
             .iter()
             .filter_map(|step| Some((key(step.pod), step.group_limit?.0)));
         self.group_limits.extend(limits);
     }
 
     /// Adds the findings for pods that are tied to their nodes, if the upgrade replaces those nodes.
-    pub(super) fn add_replaced_nodes(&mut self, tied: &Tied<'_>) {
+    pub(super) fn add_replaced_nodes(&mut self, node_bound: &NodeBoundPods<'_>) {
         let bridge = self.scenario.bridge.as_ref();
-        for packed in &tied.pods {
+        for packed in &node_bound.pods {
             let pod = &packed.unpack().pod;
             let is_bridged = bridge.is_none_or(|bridge| bridge.protects(pod));
             let group_limit = self.group_limits.get(&key(pod)).copied().filter(|_| is_bridged);
-            self.add(Columns {
-                plain: tied.judge(self.cluster, pod, None),
-                ours: tied.judge(self.cluster, pod, group_limit),
+            self.add(FindingComparison {
+                without_drydock: node_bound.outcomes(self.cluster, pod, None),
+                with_drydock: node_bound.outcomes(self.cluster, pod, group_limit),
             });
         }
     }
 
     /// Adds the findings of one drain, and a warning for each annotation that accepts an unknown finding.
-    pub(super) fn add(&mut self, columns: Columns<'_>) {
-        let faults = columns.ours.iter().filter_map(|judged| {
+    pub(super) fn add(&mut self, columns: FindingComparison<'_>) {
+        let faults = columns.with_drydock.iter().filter_map(|judged| {
             let fault = accepted::annotated(self.cluster.facts, judged.pod).find_map(Result::err)?;
             let finding = Warns.finding(
                 Check::InvalidAnnotation,
                 format!("In the annotation {IGNORE_ANNOTATION}, {fault}."),
             );
-            Some(Judged::new(judged.pod, finding, Outcome::Unharmed))
+            Some(FindingOutcome::new(judged.pod, finding, UpgradeOutcome::Unharmed))
         });
         let faults: Vec<_> = faults.collect();
         for (with, all) in [
-            (Drainer::KubectlDrain, columns.plain),
-            (Drainer::Drydock, columns.ours),
-            (Drainer::Drydock, faults),
+            (DrainerKind::KubectlDrain, columns.without_drydock),
+            (DrainerKind::Drydock, columns.with_drydock),
+            (DrainerKind::Drydock, faults),
         ] {
             for judged in all {
                 self.add_one(with, judged);
@@ -98,7 +98,7 @@ impl<'a> Effects<'a> {
         }
     }
 
-    fn add_one(&mut self, with: Drainer, judged: Judged<'_>) {
+    fn add_one(&mut self, with: DrainerKind, judged: FindingOutcome<'_>) {
         let (pod, finding, key) = (judged.pod, judged.finding, key(judged.pod));
         // DaemonSet pods and static pods that stay are not listed, unless they keep Karpenter from replacing their node.
         let is_of_node = pods::is_static(&pod.metadata) || pods::is_daemon_set_pod(&pod.metadata);
@@ -124,21 +124,21 @@ impl<'a> Effects<'a> {
                 .any(|ignore| ignore.covers(&key.0, &key.1, finding.check))
                 || annotated.any(|check| check.is_none_or(|check| check == finding.check))
         };
-        let effect = Effect {
+        let effect = UpgradeEffect {
             with,
             outcome: judged.outcome,
             check: finding.check,
             cause: finding.summary().to_owned(),
-            is_accepted: (judged.is_warning || judged.outcome != Outcome::Unharmed) && is_accepted(),
-            message: Message {
+            is_accepted: (judged.is_warning || judged.outcome != UpgradeOutcome::Unharmed) && is_accepted(),
+            message: EffectMessage {
                 text: finding.message,
-                caveat: (with == Drainer::KubectlDrain && finding.check.is_closed_budget())
+                caveat: (with == DrainerKind::KubectlDrain && finding.check.is_blocking_budget())
                     .then_some(NEVER_BEGUN),
             },
             remedy: finding.remedy,
             pdbs: budgets
                 .into_iter()
-                .map(|budget| names::shown(budgets::name(budget)).into_owned())
+                .map(|budget| names::truncated(budgets::name(budget)).into_owned())
                 .collect(),
             nodes: BTreeSet::new(),
             command: finding.command,
@@ -155,7 +155,7 @@ impl<'a> Effects<'a> {
     }
 
     /// A workload's outcome is that of its worst effect that is not accepted.
-    pub(super) fn finish(mut self) -> (Vec<Workload>, BTreeSet<Assumption>) {
+    pub(super) fn finish(mut self) -> (Vec<WorkloadPrediction>, BTreeSet<Assumption>) {
         let effects = self.all.values().flat_map(BTreeMap::keys);
         let checks = effects
             .filter(|effect| !effect.is_accepted)
@@ -170,24 +170,24 @@ impl<'a> Effects<'a> {
         let workloads = self.all.into_iter().map(|((namespace, name), effects)| {
             let findings: Vec<_> = effects
                 .into_iter()
-                .map(|(effect, nodes)| Effect { nodes, ..*effect })
+                .map(|(effect, nodes)| UpgradeEffect { nodes, ..*effect })
                 .collect();
             let worst = |with| {
                 let first = findings.iter().find(|one| one.with == with && !one.is_accepted);
-                first.map_or(Outcome::Unharmed, |one| one.outcome)
+                first.map_or(UpgradeOutcome::Unharmed, |one| one.outcome)
             };
-            Workload {
+            WorkloadPrediction {
                 namespace,
                 name,
-                kubectl_drain: worst(Drainer::KubectlDrain),
-                drydock: worst(Drainer::Drydock),
+                kubectl_drain: worst(DrainerKind::KubectlDrain),
+                drydock: worst(DrainerKind::Drydock),
                 findings,
             }
         });
         let workloads: Vec<_> = workloads.collect();
         let unprobed: Vec<_> = workloads
             .iter()
-            .filter(|one| one.drydock == Outcome::Unharmed)
+            .filter(|one| one.drydock == UpgradeOutcome::Unharmed)
             .filter(|one| self.unprobed.contains(&(one.namespace.clone(), one.name.clone())))
             .map(|one| {
                 format!(
@@ -202,7 +202,7 @@ impl<'a> Effects<'a> {
         self.assumptions.extend(
             self.scenario
                 .nodes_at_once
-                .map(|_| Assumption::RoomForSeveralDrains),
+                .map(|_| Assumption::CapacityForSeveralDrains),
         );
         (workloads, self.assumptions)
     }

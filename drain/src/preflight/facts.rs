@@ -17,10 +17,10 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 
-use super::found_pod::FoundPod;
-use super::resident::{PackedPod, Resident};
-use crate::interceptors::{self, Declared, RuleSource};
-use crate::surge::{self, Consent, Deployment, Mode, Owner, Skip};
+use super::parsed_pod::ParsedPod;
+use super::pod_summary::{PackedPod, PodSummary};
+use crate::interceptors::{self, DeclaredInterceptors, RuleSource};
+use crate::surge::{self, Deployment, NoSurgeReason, ReplicaSetOwner, SurgeMode, SurgeOptIn};
 use crate::workloads::Workloads;
 use crate::{agent, operators, pod_fields, pods};
 
@@ -35,7 +35,7 @@ pub struct Webhook {
 
 /// What the checks look at.
 #[derive(Debug, Default)]
-pub struct Facts {
+pub struct ClusterFacts {
     /// The plan and the options of the drain.
     pub spec: NodeMaintenanceSpec,
     /// The names of the nodes to drain.
@@ -43,7 +43,7 @@ pub struct Facts {
     /// Every pod on these nodes.
     pub pods: Vec<PackedPod>,
     /// Every pod of the cluster, or at least of the namespaces of those pods. Those in `pods` need not be repeated.
-    pub all_pods: Vec<Resident>,
+    pub all_pods: Vec<PodSummary>,
     /// All nodes; empty if they cannot be listed.
     pub all_nodes: Vec<Node>,
     /// The budgets of these namespaces.
@@ -73,9 +73,9 @@ pub struct Facts {
     /// The admission webhooks of other programs.
     pub webhooks: Vec<Webhook>,
     /// The unfinished pods that Drydock needs, on any node.
-    pub own: Vec<Pod>,
+    pub own_pods: Vec<Pod>,
     /// The controller's `--surge`.
-    pub surge: Mode,
+    pub surge: SurgeMode,
     /// The controller's `--surge-timeout`, if it is known.
     pub surge_timeout: Option<Duration>,
     /// Whether `surge` is an assumption, since the controller's flag could not be read.
@@ -88,16 +88,16 @@ pub struct Facts {
     pub controller_down: Option<String>,
 }
 
-impl Facts {
+impl ClusterFacts {
     /// The interceptors that the pod's request will have.
     #[must_use]
-    pub fn interceptors(&self, found: &FoundPod) -> Declared {
+    pub fn interceptors(&self, found: &ParsedPod) -> DeclaredInterceptors {
         let is_paced = self.workloads.of(&found.pod).is_some_and(|workload| {
-            self.surge != Mode::Off
+            self.surge != SurgeMode::Off
                 && workload.deployment.is_none()
                 && surge::opt_in(&workload.metadata) == Ok(Some(true))
         });
-        let name = match self.consent(found) {
+        let name = match self.surge_opt_in(found) {
             Some(Ok(_)) => Some(DEPLOYMENT_INTERCEPTOR),
             _ => is_paced.then_some(STATEFUL_SET_INTERCEPTOR),
         };
@@ -127,11 +127,11 @@ impl Facts {
     }
 
     /// Whether the pod's Deployment or Rollout takes part in surge; `None` if none is known.
-    pub(super) fn consent(&self, found: &FoundPod) -> Option<Result<Consent, Skip>> {
+    pub(super) fn surge_opt_in(&self, found: &ParsedPod) -> Option<Result<SurgeOptIn, NoSurgeReason>> {
         let workload = self.workloads.of(&found.pod)?;
         let kind = workload.deployment.as_ref()?.kind;
-        if self.leaves_out(kind) {
-            return Some(Err(Skip::RolloutsOff));
+        if self.is_kind_not_surged(kind) {
+            return Some(Err(NoSurgeReason::RolloutsOff));
         }
         let namespace = self.namespace(&found.pod).map(|one| &one.metadata);
         Some(surge::select(
@@ -144,18 +144,18 @@ impl Facts {
     }
 
     /// The pod's Deployment or Rollout with the defaults of its namespace, if it takes part in surge.
-    pub(crate) fn surging_deployment(&self, found: &FoundPod) -> Option<(Deployment, Consent)> {
+    pub(crate) fn surging_deployment(&self, found: &ParsedPod) -> Option<(Deployment, SurgeOptIn)> {
         let deployment = self.workloads.of(&found.pod)?.deployment.as_ref()?;
         let namespace = self.namespace(&found.pod).map(|namespace| &namespace.metadata);
         Some((
             deployment.with_defaults(namespace, None),
-            self.consent(found)?.ok()?,
+            self.surge_opt_in(found)?.ok()?,
         ))
     }
 
     /// Whether surges are on, but not for this kind of workload: Argo Rollouts need `--surge-argo-rollouts`.
-    pub(super) fn leaves_out(&self, kind: Owner) -> bool {
-        self.surge != Mode::Off && kind == Owner::Rollout && !self.surges_rollouts
+    pub(super) fn is_kind_not_surged(&self, kind: ReplicaSetOwner) -> bool {
+        self.surge != SurgeMode::Off && kind == ReplicaSetOwner::Rollout && !self.surges_rollouts
     }
 
     /// Whether it is a static pod that the agent of its node stops.
@@ -169,11 +169,11 @@ impl Facts {
             .find(|one| one.metadata.name.as_deref() == Some(pod_fields::node(pod)));
         let mut open = self.requests.iter().filter(|one| !one.is_finished());
         let is_ready = |namespace: &str, name: &str| {
-            self.residents()
+            self.pod_summaries()
                 .any(|one| *one.name == *name && one.namespace() == namespace && one.is_ready)
         };
         agent::stops_if(pod, node, is_ready)
-            && !open.any(|one| one.metadata.name == pod.metadata.uid && agent::has_missed(one))
+            && !open.any(|one| one.metadata.name == pod.metadata.uid && agent::has_missed_request(one))
     }
 
     /// A label of a namespace. The label `kubernetes.io/metadata.name` is known even if namespaces cannot be read.
@@ -197,7 +197,7 @@ impl Facts {
     pub fn has_operated_pods(&self) -> bool {
         self.pods
             .iter()
-            .any(|pod| operators::of_pod(&pod.resident.metadata).is_some())
+            .any(|pod| operators::of_pod(&pod.summary.metadata).is_some())
     }
 
     pub(super) fn namespace(&self, pod: &Pod) -> Option<&Namespace> {
@@ -205,29 +205,31 @@ impl Facts {
     }
 
     /// Whether the pod's surge, or the lack of it, follows from an assumption about the controller's flag.
-    pub(super) fn assumes_surge_mode(&self, found: &FoundPod) -> bool {
+    pub(super) fn assumes_surge_mode(&self, found: &ParsedPod) -> bool {
         self.is_surge_assumed
             && matches!(
-                self.consent(found),
-                Some(Ok(Consent::Implied) | Err(Skip::NotAnnotated(_)))
+                self.surge_opt_in(found),
+                Some(Ok(SurgeOptIn::Implied) | Err(NoSurgeReason::NotAnnotated(_)))
             )
     }
 
     /// All known pods. A pod on a node to drain may appear twice.
-    pub fn residents(&self) -> impl Iterator<Item = &Resident> {
+    pub fn pod_summaries(&self) -> impl Iterator<Item = &PodSummary> {
         self.all_pods
             .iter()
-            .chain(self.pods.iter().map(|pod| &pod.resident))
+            .chain(self.pods.iter().map(|pod| &pod.summary))
     }
 
     /// Each known pod once.
-    pub(super) fn every_pod(&self) -> Vec<&Resident> {
+    pub(super) fn every_pod(&self) -> Vec<&PodSummary> {
         let mut seen = HashSet::new();
-        self.residents().filter(|pod| seen.insert(pod.key())).collect()
+        self.pod_summaries()
+            .filter(|pod| seen.insert(pod.key()))
+            .collect()
     }
 
     pub(super) fn is_own(&self, pod: &Pod) -> bool {
-        self.own.iter().any(|own| {
+        self.own_pods.iter().any(|own| {
             own.metadata.namespace == pod.metadata.namespace && own.metadata.name == pod.metadata.name
         })
     }

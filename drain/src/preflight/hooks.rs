@@ -8,26 +8,26 @@ use drydock_machinery::interceptors::hook::Selection;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::capacity::Capacity;
-use super::facts::Facts;
-use super::found_pod::FoundPod;
-use super::groups::{Groups, NoSlot, Owners, Roster};
+use super::capacity::ClusterCapacity;
+use super::facts::ClusterFacts;
+use super::groups::{HookGroupPods, NoSlot, Owners, SimulatedGroup};
 use super::index::by_namespace;
+use super::parsed_pod::ParsedPod;
+use super::pod_summary::PodSummary;
 use super::report::Severity::{Blocks, Notes, Warns};
 use super::report::{Finding, Severity};
-use super::resident::Resident;
-use super::scope::Drain;
+use super::scope::SimulatedDrain;
 use crate::busy::can_finish;
 use crate::checks::Check;
-use crate::hooks::{self, Allowance, Evaluation, Ranking, WaitState, target};
+use crate::hooks::{self, EvictionRanking, ExpressionBudget, HookEvaluation, WaitState, target};
 use crate::pod_fields;
-use crate::pods::Profile;
-use crate::readiness::{self, Failure};
+use crate::pods::PodProfile;
+use crate::readiness::{self, ContainerFailure};
 
 const REPAIR_POD: &str = "Repair the pod, or roll back its workload, before you drain its node.";
 
 /// The failure of the container that has this port.
-fn failing_server<'a>(pod: &'a Pod, port: &str) -> Option<Failure<'a>> {
+fn failing_server<'a>(pod: &'a Pod, port: &str) -> Option<ContainerFailure<'a>> {
     let spec = pod.spec.as_ref()?;
     let mut containers = spec
         .containers
@@ -40,48 +40,48 @@ fn failing_server<'a>(pod: &'a Pod, port: &str) -> Option<Failure<'a>> {
     readiness::failures(pod).find(|one| one.container == server.name)
 }
 
-struct Account<'a> {
+struct IndexedHook<'a> {
     hook: &'a EvictionHook,
     selection: Selection,
-    roster: Roster<'a>,
+    group_pods: HookGroupPods<'a>,
     /// A message if another hook's eviction order conflicts with this hook's.
     conflict: Option<String>,
 }
 
-impl<'a> Account<'a> {
+impl<'a> IndexedHook<'a> {
     fn key(&self) -> (&'a str, &'a str) {
         (hooks::namespace(self.hook), hooks::name(self.hook))
     }
 
     fn selects(&self, pod: &Pod) -> bool {
-        self.selection.selects(Profile::of(pod).labels)
+        self.selection.selects(PodProfile::of(pod).labels)
     }
 
     /// Evaluates the hook's conditions for the pod. If the allowance for expressions is used up, the hook is assumed to apply.
-    fn evaluate(&self, found: &FoundPod, allowance: &Allowance) -> Evaluation {
+    fn evaluate(&self, found: &ParsedPod, expression_budget: &ExpressionBudget) -> HookEvaluation {
         let spec = &self.hook.spec;
         let is_pending = pod_fields::phase(&found.pod) == "Pending";
         if hooks::without_action(spec, is_pending).is_some() {
-            return Evaluation::NotApplicable;
+            return HookEvaluation::NotApplicable;
         }
-        let evaluation = allowance.spend(self.hook, |conditions| {
-            Evaluation::of(conditions, &found.object())
+        let evaluation = expression_budget.spend(self.hook, |conditions| {
+            HookEvaluation::of(conditions, &found.object())
         });
-        evaluation.unwrap_or(Evaluation::Applies)
+        evaluation.unwrap_or(HookEvaluation::Applies)
     }
 
-    fn awaits_end(&self, found: &FoundPod, allowance: &Allowance) -> bool {
+    fn awaits_end(&self, found: &ParsedPod, expression_budget: &ExpressionBudget) -> bool {
         let wait = self.hook.spec.wait.as_ref();
         wait.is_some_and(|wait| wait.until.is_empty())
-            && self.evaluate(found, allowance) == Evaluation::Applies
+            && self.evaluate(found, expression_budget) == HookEvaluation::Applies
     }
 
     /// Why the action would fail for the pod, as a clause.
-    fn failure(&self, found: &FoundPod, evaluation: Evaluation) -> Option<String> {
+    fn failure(&self, found: &ParsedPod, evaluation: HookEvaluation) -> Option<String> {
         match evaluation {
-            Evaluation::NotApplicable => None,
-            Evaluation::Error(cause) => Some(format!("cannot be evaluated for the pod: {cause}")),
-            Evaluation::Applies | Evaluation::Over => {
+            HookEvaluation::NotApplicable => None,
+            HookEvaluation::Error(cause) => Some(format!("cannot be evaluated for the pod: {cause}")),
+            HookEvaluation::Applies | HookEvaluation::WaitIsOver => {
                 let http = self.hook.spec.http.as_ref()?;
                 let refusal = target::of(&found.object(), &http.port, |_| false).err()?;
                 refusal
@@ -100,31 +100,31 @@ impl<'a> Account<'a> {
 
 /// How long its hooks let a pod run to its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Awaited {
+pub(super) enum HookWaitLimit {
     No,
     UpToSeconds(u64),
     WithoutLimit,
 }
 
 /// The hooks before any drain.
-pub(super) struct AllHooks<'a> {
+pub(super) struct HookIndex<'a> {
     /// By namespace.
-    accounts: BTreeMap<&'a str, Vec<Account<'a>>>,
+    by_namespace: BTreeMap<&'a str, Vec<IndexedHook<'a>>>,
     /// The order of the pods in each namespace that has hooks.
-    pub(super) rankings: BTreeMap<&'a str, Ranking>,
-    pub(super) allowance: Allowance,
+    pub(super) rankings: BTreeMap<&'a str, EvictionRanking>,
+    pub(super) expression_budget: ExpressionBudget,
 }
 
-impl<'a> AllHooks<'a> {
-    pub(super) fn new(facts: &'a Facts, all_pods: &[&'a Resident]) -> Self {
+impl<'a> HookIndex<'a> {
+    pub(super) fn new(facts: &'a ClusterFacts, all_pods: &[&'a PodSummary]) -> Self {
         let pods = by_namespace(all_pods.iter().copied(), |pod| &pod.metadata);
         let compile = |hook: &EvictionHook| Selection::of(hook).ok().map(Arc::new);
         let all = by_namespace(&facts.hooks, |hook| &hook.metadata).into_iter();
         let rankings: BTreeMap<_, _> = all
-            .map(|(namespace, hooks)| (namespace, Ranking::new(hooks, compile)))
+            .map(|(namespace, hooks)| (namespace, EvictionRanking::new(hooks, compile)))
             .collect();
         let mut owners = BTreeMap::new();
-        let mut accounts: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let mut indexed_hooks: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for hook in &facts.hooks {
             let Ok(selection) = Selection::of(hook) else {
                 continue;
@@ -139,28 +139,28 @@ impl<'a> AllHooks<'a> {
             let of_namespace = owners
                 .entry(namespace)
                 .or_insert_with(|| Owners::new(facts, neighbours));
-            accounts.entry(namespace).or_default().push(Account {
+            indexed_hooks.entry(namespace).or_default().push(IndexedHook {
                 hook,
                 selection,
-                roster: of_namespace.roster(hook, members),
+                group_pods: of_namespace.group_pods(hook, members),
                 conflict,
             });
         }
         Self {
-            accounts,
+            by_namespace: indexed_hooks,
             rankings,
-            allowance: Allowance::default(),
+            expression_budget: ExpressionBudget::default(),
         }
     }
 }
 
 /// The hooks during one simulated drain, with the slots that the drain has used in their groups.
-pub(super) struct Hooks<'a> {
-    all: &'a AllHooks<'a>,
+pub(super) struct SimulatedHooks<'a> {
+    all: &'a HookIndex<'a>,
     /// Whether the drain runs no hook.
     is_skipped: bool,
     /// By the namespace and name of the hook, the groups that have a pod in the drain.
-    groups: BTreeMap<(&'a str, &'a str), Groups<'a>>,
+    groups: BTreeMap<(&'a str, &'a str), SimulatedGroup<'a>>,
     /// Warns if an escalation will end the block; otherwise Blocks.
     blocking: Severity,
     /// After how many seconds the drain skips interceptors. That ends every wait of a hook.
@@ -170,11 +170,11 @@ pub(super) struct Hooks<'a> {
     now: Timestamp,
 }
 
-impl<'a> Hooks<'a> {
+impl<'a> SimulatedHooks<'a> {
     pub(super) fn new(
-        all: &'a AllHooks<'a>,
-        capacity: &'a Capacity<'a>,
-        drain: &Drain<'_>,
+        all: &'a HookIndex<'a>,
+        capacity: &'a ClusterCapacity<'a>,
+        drain: &SimulatedDrain<'_>,
         now: Timestamp,
     ) -> Self {
         let escalation = drain.escalation();
@@ -188,23 +188,24 @@ impl<'a> Hooks<'a> {
             now,
         };
         for found in drain.pods {
-            for account in hooks.of(&found.pod) {
-                let spec = &account.hook.spec;
+            for indexed in hooks.of(&found.pod) {
+                let spec = &indexed.hook.spec;
                 if spec.effective_group().is_some() {
-                    let count = || Groups::new(spec, &account.roster, &drain.nodes, capacity, now);
-                    hooks.groups.entry(account.key()).or_insert_with(count);
+                    let count =
+                        || SimulatedGroup::new(spec, &indexed.group_pods, &drain.nodes, capacity, now);
+                    hooks.groups.entry(indexed.key()).or_insert_with(count);
                 }
             }
         }
         hooks
     }
 
-    fn of(&self, pod: &Pod) -> Vec<&'a Account<'a>> {
+    fn of(&self, pod: &Pod) -> Vec<&'a IndexedHook<'a>> {
         if self.is_skipped {
             return Vec::new();
         }
-        let accounts = self.all.accounts.get(pod_fields::namespace(pod));
-        accounts
+        let indexed_hooks = self.all.by_namespace.get(pod_fields::namespace(pod));
+        indexed_hooks
             .into_iter()
             .flatten()
             .filter(|one| one.selects(pod))
@@ -228,39 +229,39 @@ impl<'a> Hooks<'a> {
         if self.skip_after.is_some() || self.ignore_budgets_after.is_some() {
             return None;
         }
-        let limits = self.of(pod).into_iter().filter_map(|account| {
-            let limit = self.groups.get(&account.key())?.limit(&account.selection, pod)?;
-            Some((limit, hooks::name(account.hook)))
+        let limits = self.of(pod).into_iter().filter_map(|indexed| {
+            let limit = self.groups.get(&indexed.key())?.limit(&indexed.selection, pod)?;
+            Some((limit, hooks::name(indexed.hook)))
         });
         limits.min()
     }
 
     /// Whether a hook keeps the pod for good if the pod stays broken, or if the expression of a wait goes on failing.
-    pub(super) fn may_stay_for_hook(&self, found: &FoundPod) -> bool {
+    pub(super) fn may_stay_for_hook(&self, found: &ParsedPod) -> bool {
         let is_escalated = self.skip_after.is_some() || self.ignore_budgets_after.is_some();
-        self.of(&found.pod).into_iter().any(|account| {
-            let spec = &account.hook.spec;
-            let is_broken = !is_escalated && self.broken_pod(account, &found.pod).is_some();
+        self.of(&found.pod).into_iter().any(|indexed| {
+            let spec = &indexed.hook.spec;
+            let is_broken = !is_escalated && self.broken_pod(indexed, &found.pod).is_some();
             if !is_broken && spec.wait.is_none() {
                 return false;
             }
-            match account.evaluate(found, &self.all.allowance) {
-                Evaluation::Applies => is_broken,
-                error @ Evaluation::Error(_) => {
+            match indexed.evaluate(found, &self.all.expression_budget) {
+                HookEvaluation::Applies => is_broken,
+                error @ HookEvaluation::Error(_) => {
                     matches!(
                         WaitState::of(spec, &error, true, is_escalated),
                         WaitState::Blocked(_)
                     )
                 }
-                Evaluation::NotApplicable | Evaluation::Over => false,
+                HookEvaluation::NotApplicable | HookEvaluation::WaitIsOver => false,
             }
         })
     }
 
     /// The finding for a broken pod under a hook with `onFailure: Block`. Only a call to a container that does not run is certain
     /// to fail.
-    fn broken_pod(&self, account: &Account<'_>, pod: &Pod) -> Option<Finding> {
-        let (spec, name) = (&account.hook.spec, hooks::name(account.hook));
+    fn broken_pod(&self, indexed: &IndexedHook<'_>, pod: &Pod) -> Option<Finding> {
+        let (spec, name) = (&indexed.hook.spec, hooks::name(indexed.hook));
         if !spec.blocks_on_failure() {
             return None;
         }
@@ -272,7 +273,7 @@ impl<'a> Hooks<'a> {
         let state = match failure {
             Some(failure) => failure.to_string(),
             // A pod that a hook waits for may be unready because it is busy.
-            None if hooks::acts(spec) && self.now > readiness::stuck_after(pod) => {
+            None if hooks::calls_or_runs_job(spec) && self.now > readiness::stuck_after(pod) => {
                 "the pod has not been ready for a long time".to_owned()
             }
             None => return None,
@@ -295,35 +296,35 @@ impl<'a> Hooks<'a> {
     }
 
     /// Records that the pod is evicted, and that no replacement runs.
-    pub(super) fn lose(&mut self, pod: &'a Pod) {
-        for account in self.of(pod) {
-            if let Some(groups) = self.groups.get_mut(&account.key()) {
-                groups.lose(pod);
+    pub(super) fn record_unreplaced(&mut self, pod: &'a Pod) {
+        for indexed in self.of(pod) {
+            if let Some(groups) = self.groups.get_mut(&indexed.key()) {
+                groups.record_unreplaced(pod);
             }
         }
     }
 
-    pub(super) fn check(&self, found: &'a FoundPod, has_budget: bool, is_surged: bool) -> Vec<Finding> {
+    pub(super) fn check(&self, found: &'a ParsedPod, has_budget: bool, is_surged: bool) -> Vec<Finding> {
         let mut findings = Vec::new();
-        for account in self.of(&found.pod) {
-            let (hook, name) = (account.hook, hooks::name(account.hook));
+        for indexed in self.of(&found.pod) {
+            let (hook, name) = (indexed.hook, hooks::name(indexed.hook));
             let command = hooks::describe_command(hooks::namespace(hook), name);
-            let sentences = [Some(hooks::describe(hook)), hooks::holders(hook)];
+            let sentences = [Some(hooks::describe(hook)), hooks::describe_slot_holders(hook)];
             let message = sentences.into_iter().flatten().collect::<Vec<_>>().join(" ");
             let severity = if hook.spec.wait.is_some() { Warns } else { Notes };
             let log = hooks::failed_jobs(hook).next().map(|(_, command)| command);
             findings.push(severity.finding(Check::Hook, message).with_command(log));
             let faults = [
-                self.fault(account, found),
-                self.without_slot(account, &found.pod, is_surged),
+                self.fault(indexed, found),
+                self.without_slot(indexed, &found.pod, is_surged),
             ];
             findings.extend(faults.into_iter().flatten().map(|one| Finding {
                 command: one.command.or_else(|| Some(command.clone())),
                 ..one
             }));
-            let conflict = account.conflict.clone();
+            let conflict = indexed.conflict.clone();
             findings.extend(conflict.map(|message| Warns.finding(Check::HookOrderConflict, message)));
-            if self.groups.contains_key(&account.key()) && !has_budget && !account.is_reported_protected() {
+            if self.groups.contains_key(&indexed.key()) && !has_budget && !indexed.is_reported_protected() {
                 let message = format!(
                     "No PDB selects the pods of EvictionHook {name}: evictions that bypass Drydock ignore the hook's limit on unavailable pods."
                 );
@@ -334,31 +335,31 @@ impl<'a> Hooks<'a> {
     }
 
     /// Whether a hook waits for the pod, calls it, or runs a Job for it.
-    pub(super) fn prepares(&self, found: &FoundPod) -> bool {
-        self.of(&found.pod).into_iter().any(|account| {
-            hooks::acts(&account.hook.spec)
-                && account.evaluate(found, &self.all.allowance) != Evaluation::NotApplicable
+    pub(super) fn prepares(&self, found: &ParsedPod) -> bool {
+        self.of(&found.pod).into_iter().any(|indexed| {
+            hooks::calls_or_runs_job(&indexed.hook.spec)
+                && indexed.evaluate(found, &self.all.expression_budget) != HookEvaluation::NotApplicable
         })
     }
 
     /// How long the hooks wait for the pod to finish. Hooks run one after another, so their timeouts add up. The escalation that
     /// ignores PDBs ends only the block that follows a timeout.
-    pub(super) fn awaited(&self, found: &FoundPod) -> Awaited {
+    pub(super) fn wait_limit(&self, found: &ParsedPod) -> HookWaitLimit {
         let policy = found
             .pod
             .spec
             .as_ref()
             .and_then(|spec| spec.restart_policy.as_deref());
         if !can_finish(policy) {
-            return Awaited::No;
+            return HookWaitLimit::No;
         }
         let waiting = self
             .of(&found.pod)
             .into_iter()
-            .filter(|one| one.awaits_end(found, &self.all.allowance));
+            .filter(|one| one.awaits_end(found, &self.all.expression_budget));
         let specs: Vec<_> = waiting.map(|one| &one.hook.spec).collect();
         if specs.is_empty() {
-            return Awaited::No;
+            return HookWaitLimit::No;
         }
         let total: i64 = specs
             .iter()
@@ -371,16 +372,16 @@ impl<'a> Hooks<'a> {
             Some(total)
         };
         let limit = end.into_iter().chain(self.skip_after.map(i64::from)).min();
-        limit.map_or(Awaited::WithoutLimit, |seconds| {
-            Awaited::UpToSeconds(seconds.unsigned_abs())
+        limit.map_or(HookWaitLimit::WithoutLimit, |seconds| {
+            HookWaitLimit::UpToSeconds(seconds.unsigned_abs())
         })
     }
 
     /// Why the hook would fail for the pod as it is now.
-    fn fault(&self, account: &Account<'_>, found: &FoundPod) -> Option<Finding> {
-        let (hook, spec) = (account.hook, &account.hook.spec);
-        let evaluation = account.evaluate(found, &self.all.allowance);
-        let failure_keeps_pod = evaluation != Evaluation::NotApplicable && spec.blocks_on_failure();
+    fn fault(&self, indexed: &IndexedHook<'_>, found: &ParsedPod) -> Option<Finding> {
+        let (hook, spec) = (indexed.hook, &indexed.hook.spec);
+        let evaluation = indexed.evaluate(found, &self.all.expression_budget);
+        let failure_keeps_pod = evaluation != HookEvaluation::NotApplicable && spec.blocks_on_failure();
         let severity = |is_certain: bool| {
             if is_certain && failure_keeps_pod {
                 self.blocking
@@ -389,14 +390,14 @@ impl<'a> Hooks<'a> {
             }
         };
         let broken = self
-            .broken_pod(account, &found.pod)
-            .filter(|_| evaluation == Evaluation::Applies);
-        if let Some(failure) = account.failure(found, evaluation) {
+            .broken_pod(indexed, &found.pod)
+            .filter(|_| evaluation == HookEvaluation::Applies);
+        if let Some(failure) = indexed.failure(found, evaluation) {
             let message = format!("EvictionHook {} {failure}.", hooks::name(hook));
             // For a wait, the failure is not final: the wait continues, and the pod may yet get the key that the expression reads.
             return Some(severity(spec.wait.is_none()).finding(Check::HookWouldFail, message));
         }
-        let Some(unmet) = hooks::unmet(hook, ACCEPTED) else {
+        let Some(unmet) = hooks::false_condition(hook, ACCEPTED) else {
             return broken;
         };
         let reason = AcceptedReason::from(unmet.reason.as_str());
@@ -411,20 +412,20 @@ impl<'a> Hooks<'a> {
     }
 
     /// Why the group has no slot for the pod.
-    fn without_slot(&self, account: &Account<'a>, pod: &'a Pod, is_surged: bool) -> Option<Finding> {
+    fn without_slot(&self, indexed: &IndexedHook<'a>, pod: &'a Pod, is_surged: bool) -> Option<Finding> {
         if self.ignore_budgets_after == Some(0) {
             return None;
         }
-        let name = hooks::name(account.hook);
-        Some(match self.groups.get(&account.key())?.check(&account.selection, pod, is_surged)? {
-            NoSlot::ForNow(cause) | NoSlot::ForGood(cause) if !hooks::waits_for_slot_without_limit(&account.hook.spec) => {
+        let name = hooks::name(indexed.hook);
+        Some(match self.groups.get(&indexed.key())?.check(&indexed.selection, pod, is_surged)? {
+            NoSlot::Temporarily(cause) | NoSlot::Permanently(cause) if !hooks::waits_for_slot_without_limit(&indexed.hook.spec) => {
                 let message = format!("EvictionHook {name} delays the eviction while the pod waits for a slot in the hook's group, and then allows the eviction anyway: {cause}.");
                 Warns.finding(Check::HookSlot, message)
             }
-            NoSlot::ForNow(cause) => Warns.finding(Check::HookGroupExhausted,
+            NoSlot::Temporarily(cause) => Warns.finding(Check::HookGroupExhausted,
                 format!("EvictionHook {name} blocks the eviction while other pods of the hook's group are unavailable: {cause}."),
             ),
-            NoSlot::ForGood(cause) => self.blocking.finding(Check::HookGroupUsedUp,
+            NoSlot::Permanently(cause) => self.blocking.finding(Check::HookGroupUsedUp,
                 format!(
                     "EvictionHook {name} blocks the eviction for the whole drain: {cause}. Repair those pods, or drain their nodes one after \
                         another, as a rollout does."

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
-use super::resident::Resident;
+use super::pod_summary::PodSummary;
 use crate::{pod_fields, pods};
 
 type Labels = BTreeMap<String, String>;
@@ -35,9 +35,9 @@ pub(super) fn pairs(labels: Option<&Labels>) -> impl Iterator<Item = Label<'_>> 
 
 /// An index of objects that select pods, such as PDBs. Each object is filed under the rarest label that its selector requires.
 #[derive(Debug)]
-pub struct Selecting<'a>(HashMap<(&'a str, Option<Label<'a>>), Vec<usize>>);
+pub struct SelectorIndex<'a>(HashMap<(&'a str, Option<Label<'a>>), Vec<usize>>);
 
-impl<'a> Selecting<'a> {
+impl<'a> SelectorIndex<'a> {
     /// Builds the index from the namespace and the required labels of each object.
     #[must_use]
     pub fn new(objects: &[(&'a str, Option<&'a Labels>)]) -> Self {
@@ -66,16 +66,16 @@ impl<'a> Selecting<'a> {
 
 /// The positions of pods in `all`, by their labels and their workloads.
 #[derive(Default)]
-pub(super) struct Labelled<'a> {
-    pub(super) all: Vec<&'a Resident>,
+pub(super) struct PodLabelIndex<'a> {
+    pub(super) all: Vec<&'a PodSummary>,
     /// By label and namespace. Every pod is also under `None`.
     by_label: BTreeMap<(Option<Label<'a>>, &'a str), Vec<usize>>,
     /// By namespace, and the kind and name of the workload.
     by_workload: HashMap<(&'a str, &'a str, &'a str), Vec<usize>>,
 }
 
-impl<'a> Labelled<'a> {
-    pub(super) fn add(&mut self, pod: &'a Resident) {
+impl<'a> PodLabelIndex<'a> {
+    pub(super) fn add(&mut self, pod: &'a PodSummary) {
         let (namespace, position) = (pod.namespace(), self.all.len());
         self.all.push(pod);
         for label in pairs(pod.metadata.labels.as_ref()).map(Some).chain([None]) {

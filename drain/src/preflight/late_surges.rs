@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::cluster::Cluster;
-use super::pinned::{Step, staying};
-use super::scope::Drain;
-use crate::surge::{Startup, start_time};
-use crate::time_limit::{self, USUAL_START};
+use super::cluster::IndexedCluster;
+use super::pinned::{EvictionStep, leaving_last};
+use super::scope::SimulatedDrain;
+use crate::surge::{StartupTimes, start_time};
+use crate::time_limit::{self, DEFAULT_STARTUP_TIME};
 use crate::{pod_fields, times};
 
 /// A surge that gets less time than it needs.
@@ -43,9 +43,9 @@ impl LateSurge {
 
 /// The pods of one node whose surge would be late. `steps` are those that go through the bridge.
 pub(super) fn late_surges(
-    cluster: &Cluster<'_>,
-    drain: &Drain<'_>,
-    steps: &[&Step<'_>],
+    cluster: &IndexedCluster<'_>,
+    drain: &SimulatedDrain<'_>,
+    steps: &[&EvictionStep<'_>],
     limit: SignedDuration,
 ) -> HashMap<*const Pod, LateSurge> {
     let ends: Vec<_> = steps
@@ -54,7 +54,7 @@ pub(super) fn late_surges(
         .zip(surge_ends(cluster, steps, limit))
         .collect();
     // Another drainer follows no plan, and evicts all pods together.
-    let staying = staying(cluster, drain, steps, |_, _| true);
+    let staying = leaving_last(cluster, drain, steps, |_, _| true);
     // Only the deadline of a pod that is pinned to the node ends the surges of other pods. Any other pod's deadline ends only its
     // own wait.
     let stays = |pod: &Pod| staying.get(&std::ptr::from_ref(pod)).is_some_and(Option::is_some);
@@ -71,10 +71,10 @@ pub(super) fn late_surges(
             .of(pod)
             .and_then(|one| one.deployment.as_ref());
         let min_ready = SignedDuration::from_secs(deployment.map_or(0, |one| one.min_ready_seconds.into()));
-        let start = SignedDuration::try_from(Startup::of(pod, None).took)
+        let start = SignedDuration::try_from(StartupTimes::of(pod, None).took)
             .ok()
             .filter(|took| !took.is_zero());
-        let needs = start.unwrap_or(USUAL_START).saturating_add(min_ready);
+        let needs = start.unwrap_or(DEFAULT_STARTUP_TIME).saturating_add(min_ready);
         (needs > gets).then(|| {
             let surge = LateSurge {
                 gets,
@@ -88,7 +88,11 @@ pub(super) fn late_surges(
 }
 
 /// For each step, how long after the drain's start its pod has to go, or to begin its hooks.
-fn surge_ends(cluster: &Cluster<'_>, steps: &[&Step<'_>], limit: SignedDuration) -> Vec<SignedDuration> {
+fn surge_ends(
+    cluster: &IndexedCluster<'_>,
+    steps: &[&EvictionStep<'_>],
+    limit: SignedDuration,
+) -> Vec<SignedDuration> {
     let budget_of = |pod: &Pod| cluster.budgets.of(pod).pop();
     let mut starts: HashMap<_, Vec<_>> = HashMap::new();
     for pod in steps
@@ -112,7 +116,7 @@ fn surge_ends(cluster: &Cluster<'_>, steps: &[&Step<'_>], limit: SignedDuration)
         );
         let turns = budget_of(pod).and_then(|budget| {
             let starts = starts.get(&std::ptr::from_ref(budget))?;
-            Some(time_limit::budget_turns(
+            Some(time_limit::wait_behind_pdb(
                 &pod.metadata,
                 grace,
                 SignedDuration::ZERO,

@@ -5,31 +5,31 @@ use drydock_machinery::placement::claims;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 
-use super::cluster::Cluster;
-use super::found_pod::FoundPod;
-use super::hooks::Awaited;
+use super::cluster::IndexedCluster;
+use super::hooks::HookWaitLimit;
+use super::parsed_pod::ParsedPod;
 use super::report::Finding;
 use super::report::Severity::{Notes, Warns};
-use super::room::is_tied_to_node;
+use super::scheduler::is_tied_to_node;
 use crate::busy::NOT_WAITING;
 use crate::checks::Check;
-use crate::local_data::{Content, empty_dir_content, written_claims, written_host_path};
-use crate::names::{shown, word};
-use crate::plan::{self, Rules, Wait};
-use crate::pods::{self, Profile};
+use crate::local_data::{VolumeContent, empty_dir_content, written_claims, written_host_path};
+use crate::names::{sanitized, truncated};
+use crate::plan::{self, CompletionWait, DrainRules};
+use crate::pods::{self, PodProfile};
 use crate::{operators, pod_fields, times};
 
 /// The finding for a pod that a drain, if it started now, would wait for.
-fn waiting(wait: Wait, now: Timestamp) -> Option<Finding> {
+fn waiting(wait: CompletionWait, now: Timestamp) -> Option<Finding> {
     let (check, message) = match wait {
-        Wait::Busy { mark, until } => (
+        CompletionWait::Busy { key, until } => (
             Check::BusyPod,
             format!(
-                "The pod is marked with {mark}. The drain waits up to {} for it to finish, until {until:.0}, and then evicts it.",
+                "The pod is marked with {key}. The drain waits up to {} for it to finish, until {until:.0}, and then evicts it.",
                 times::until(until, now)?
             ),
         ),
-        Wait::HookJob { until } => (
+        CompletionWait::HookJob { until } => (
             Check::HookJob,
             until.is_none_or(|until| now < until).then(|| wait.describe())?,
         ),
@@ -65,7 +65,7 @@ pub(super) fn remedy(pod: &Pod, now: Timestamp) -> &'static str {
 
 /// What becomes of the work of a pod that runs to completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Work {
+pub(super) enum WorkOutcome {
     /// The pod is not a task that runs to completion.
     None,
     NotStarted,
@@ -75,10 +75,10 @@ pub(super) enum Work {
 }
 
 /// A pod that is evicted.
-pub(super) struct Subject<'a> {
-    pub(super) found: &'a FoundPod,
-    pub(super) profile: Profile<'a>,
-    pub(super) awaited: Awaited,
+pub(super) struct EvictedPod<'a> {
+    pub(super) found: &'a ParsedPod,
+    pub(super) profile: PodProfile<'a>,
+    pub(super) hook_wait: HookWaitLimit,
     /// Whether a hook acts before the eviction.
     pub(super) is_prepared: bool,
     /// Whether the pod is a task that runs to completion, such as a Job's pod.
@@ -86,25 +86,25 @@ pub(super) struct Subject<'a> {
 }
 
 /// What an eviction costs a Job or a workflow. The finding of the hook describes a wait without a limit.
-fn lost_work(pod: &Pod, awaited: Awaited, work: Work, now: Timestamp) -> Option<Finding> {
+fn lost_work(pod: &Pod, awaited: HookWaitLimit, work: WorkOutcome, now: Timestamp) -> Option<Finding> {
     let workload = pod_fields::workload(pod)?;
     let message = match awaited {
-        Awaited::No => {
+        HookWaitLimit::No => {
             format!("{workload} loses the unsaved work of these pods, and may count them as failed.")
         }
-        Awaited::UpToSeconds(limit) => format!(
+        HookWaitLimit::UpToSeconds(limit) => format!(
             "The drain waits up to {} for these pods to finish. {workload} loses unsaved work only if they take longer.",
             times::seconds(limit)
         ),
-        Awaited::WithoutLimit => return None,
+        HookWaitLimit::WithoutLimit => return None,
     };
     let is_of_job = pods::controller(&pod.metadata).is_some_and(|owner| owner.kind == "Job");
     let finding = Warns.finding(if is_of_job { Check::Job } else { Check::RunningWork }, message);
-    Some(if work == Work::Killed {
+    Some(if work == WorkOutcome::Killed {
         finding
             .because("the eviction kills running work")
             .with_remedy(remedy(pod, now))
-    } else if awaited == Awaited::No {
+    } else if awaited == HookWaitLimit::No {
         finding.because("the running pods may lose unsaved work")
     } else {
         finding.because("work is lost only if the pods run longer than the drain waits")
@@ -116,7 +116,7 @@ fn unmanaged(pod: &Pod) -> Finding {
         Some(owner) => {
             let message = format!(
                 "These pods have no controller. The operator of {} may create them again.",
-                word(&owner.kind)
+                sanitized(&owner.kind)
             );
             Warns
                 .finding(Check::Unmanaged, message)
@@ -131,16 +131,16 @@ fn unmanaged(pod: &Pod) -> Finding {
     }
 }
 
-fn lost_empty_dir(content: Content) -> Finding {
+fn lost_empty_dir(content: VolumeContent) -> Finding {
     let message = "The data in the emptyDir volumes of these pods is lost.";
     match content {
-        Content::Data => Warns
+        VolumeContent::Data => Warns
             .finding(Check::EmptyDir, message)
             .because("the data in an emptyDir volume is lost"),
-        Content::Unknown => Notes
+        VolumeContent::Unknown => Notes
             .finding(Check::EmptyDir, message)
             .because("the emptyDir volumes are emptied"),
-        Content::Disposable => Notes
+        VolumeContent::Disposable => Notes
             .finding(
                 Check::ScratchVolume,
                 "The emptyDir volumes of these pods look like caches, and are emptied.",
@@ -149,23 +149,27 @@ fn lost_empty_dir(content: Content) -> Finding {
     }
 }
 
-pub(super) fn check(subject: &Subject<'_>, rules: &Rules, now: Timestamp) -> (Vec<Finding>, Work) {
-    let (found, profile, awaited) = (subject.found, &subject.profile, subject.awaited);
+pub(super) fn check(
+    subject: &EvictedPod<'_>,
+    rules: &DrainRules,
+    now: Timestamp,
+) -> (Vec<Finding>, WorkOutcome) {
+    let (found, profile, awaited) = (subject.found, &subject.profile, subject.hook_wait);
     let pod = &found.pod;
     let wait = plan::wait(profile, [(rules, now)].into_iter()).and_then(|wait| waiting(wait, now));
     let waits = wait.is_some();
-    let is_interrupted = !waits && awaited == Awaited::No;
+    let is_interrupted = !waits && awaited == HookWaitLimit::No;
     let work = if !is_interrupted || (subject.is_task && subject.is_prepared) {
-        Work::Awaited
+        WorkOutcome::Awaited
     } else if !subject.is_task {
-        Work::None
+        WorkOutcome::None
     } else if pod_fields::phase(pod) == "Running" {
-        Work::Killed
+        WorkOutcome::Killed
     } else {
-        Work::NotStarted
+        WorkOutcome::NotStarted
     };
     let mut findings = Vec::from_iter(wait);
-    if awaited == Awaited::No
+    if awaited == HookWaitLimit::No
         && profile.is_busy(now)
         && profile.is(&PodType::Default)
         && rules.spec.busy_pod_timeout_seconds.is_none()
@@ -182,7 +186,10 @@ pub(super) fn check(subject: &Subject<'_>, rules: &Rules, now: Timestamp) -> (Ve
         let message = "If the pod's group can only be disrupted together, its pods on other nodes are evicted too. Those pods are not checked.";
         findings.push(Warns.finding(Check::PodGroup, message));
     }
-    for habit in pod_fields::habits(pod).into_iter().filter(|_| is_interrupted) {
+    for habit in pod_fields::do_not_evict_annotations(pod)
+        .into_iter()
+        .filter(|_| is_interrupted)
+    {
         findings.push(Notes.finding(Check::Annotated,
             format!("The pods have the annotation {habit}, which node autoscalers respect. Drydock evicts them anyway."),
         ));
@@ -191,7 +198,7 @@ pub(super) fn check(subject: &Subject<'_>, rules: &Rules, now: Timestamp) -> (Ve
 }
 
 /// The data that stays on the node while a replacement starts elsewhere.
-pub(super) fn on_node(cluster: &Cluster<'_>, pod: &Pod) -> Vec<Finding> {
+pub(super) fn on_node(cluster: &IndexedCluster<'_>, pod: &Pod) -> Vec<Finding> {
     let mut findings = Vec::new();
     for claim in claims(pod) {
         let spec = cluster
@@ -205,7 +212,7 @@ pub(super) fn on_node(cluster: &Cluster<'_>, pod: &Pod) -> Vec<Finding> {
         }) {
             let message = format!(
                 "The data of claim {} stays on this node: a replacement starts without it.",
-                shown(&claim.1)
+                truncated(&claim.1)
             );
             findings.push(
                 Warns
@@ -223,7 +230,7 @@ pub(super) fn on_node(cluster: &Cluster<'_>, pod: &Pod) -> Vec<Finding> {
     if let Some(path) = written_host_path(pod).filter(|_| moves()) {
         let message = format!(
             "What these pods have written to {} stays on this node: a replacement starts without it.",
-            shown(path)
+            truncated(path)
         );
         let finding = Warns
             .finding(Check::HostPathData, message)
@@ -235,9 +242,12 @@ pub(super) fn on_node(cluster: &Cluster<'_>, pod: &Pod) -> Vec<Finding> {
 
 /// Warns that the surge of a single replica adds a second writer to a shared claim, which the application may never have had. The
 /// controller reads only the template, so it does not see a claim that a webhook has added to the pod.
-pub(super) fn shared_claim(cluster: &Cluster<'_>, pod: &Pod) -> Option<Finding> {
-    let claim =
-        written_claims(pod).find(|claim| cluster.shared.contains(&(pod_fields::namespace(pod), *claim)))?;
+pub(super) fn shared_claim(cluster: &IndexedCluster<'_>, pod: &Pod) -> Option<Finding> {
+    let claim = written_claims(pod).find(|claim| {
+        cluster
+            .shared_claims
+            .contains(&(pod_fields::namespace(pod), *claim))
+    })?;
     let workload = cluster
         .facts
         .workloads
@@ -246,7 +256,7 @@ pub(super) fn shared_claim(cluster: &Cluster<'_>, pod: &Pod) -> Option<Finding> 
     let message = format!(
         "While a replacement starts first (a surge), two instances of {} write to the claim {}.",
         workload.name,
-        shown(claim)
+        truncated(claim)
     );
     let remedy = "If the application does not support that, annotate the workload with evictionrequest.coordination.k8s.io/surge=false.";
     let finding = Warns.finding(Check::SharedVolume, message).with_remedy(remedy);

@@ -7,9 +7,9 @@ use std::rc::Rc;
 const MAX_RESULTS: usize = 128;
 
 /// A cache that drops its least recently used entry, which is the first.
-pub(super) struct Memo<K, V>(RefCell<Vec<(K, Rc<V>)>>);
+pub(super) struct LruMemo<K, V>(RefCell<Vec<(K, Rc<V>)>>);
 
-impl<K: PartialEq, V> Memo<K, V> {
+impl<K: PartialEq, V> LruMemo<K, V> {
     pub(super) const fn new() -> Self {
         Self(RefCell::new(Vec::new()))
     }

@@ -4,7 +4,6 @@
 mod accepted;
 mod activity;
 mod admission;
-mod alike;
 mod applications;
 mod assumptions;
 mod availability;
@@ -17,29 +16,30 @@ mod counted;
 mod disruptions;
 mod effects;
 mod facts;
-mod found_pod;
 mod groups;
-mod handover;
 mod hooks;
 mod index;
 mod late_surges;
 mod losses;
 mod memo;
+mod node_equivalence;
 mod node_groups;
 mod nodes;
 mod outcome;
+mod parsed_pod;
 mod pinned;
+mod pod_summary;
 mod pools;
 mod replaced;
 mod report;
 mod requests;
-mod resident;
 mod resources;
-mod room;
+mod scheduler;
 mod scope;
 mod serving;
 mod shared_claims;
 mod simulation;
+mod surge_outcome;
 mod termination;
 mod upgrade;
 mod upgrader;
@@ -50,19 +50,19 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-pub use self::activity::{Heard, heard};
+pub use self::activity::{InterceptorActivity, interceptor_activity};
 pub use self::blocked::blocked_nodes;
-use self::cluster::Cluster;
-pub use self::facts::{Facts, Webhook};
-pub use self::found_pod::FoundPod;
-pub use self::index::Selecting;
+use self::cluster::IndexedCluster;
+pub use self::facts::{ClusterFacts, Webhook};
+pub use self::index::SelectorIndex;
 pub(crate) use self::index::by_namespace;
-use self::report::Report;
+pub use self::parsed_pod::ParsedPod;
+pub use self::pod_summary::{PackedPod, PodPacker, PodSummary};
+use self::report::FindingCollector;
 pub use self::report::{Finding, Severity};
-pub use self::resident::{PackedPod, PodPacker, Resident};
-use self::scope::{Drain, SchedulingOrder};
+use self::scope::{SchedulingOrder, SimulatedDrain};
 pub use crate::checks::Check;
-use crate::plan::Rules;
+use crate::plan::DrainRules;
 use crate::pod_fields;
 
 /// What no object shows before the drain.
@@ -71,7 +71,7 @@ pub const UNKNOWN: &str = "admission webhooks; what interceptors, operators and 
 
 /// The unfinished pods of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct DrainPodCounts {
     /// The pods that must leave before the node is `Drained`.
     pub leaving: usize,
     /// The others.
@@ -82,18 +82,18 @@ pub struct Counts {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Prediction {
     /// By the name of the node.
-    pub nodes: BTreeMap<String, Counts>,
+    pub nodes: BTreeMap<String, DrainPodCounts>,
     /// By node, those that block first.
     pub findings: Vec<Finding>,
 }
 
 /// Predicts the drain.
 #[must_use]
-pub fn predict(facts: &Facts, now: Timestamp) -> Prediction {
-    let rules = Rules::of(&facts.spec).with_gate(facts.has_gate);
+pub fn predict(facts: &ClusterFacts, now: Timestamp) -> Prediction {
+    let rules = DrainRules::of(&facts.spec).with_gate(facts.has_gate);
     let unpacked: Vec<_> = facts.pods.iter().map(PackedPod::unpack).collect();
-    let (cluster, pods) = (Cluster::new(facts, now), Vec::from_iter(&unpacked));
-    let drain = Drain {
+    let (cluster, pods) = (IndexedCluster::new(facts, now), Vec::from_iter(&unpacked));
+    let drain = SimulatedDrain {
         rules: &rules,
         nodes: facts.nodes.iter().map(String::as_str).collect(),
         pods: &pods,
@@ -101,8 +101,8 @@ pub fn predict(facts: &Facts, now: Timestamp) -> Prediction {
         is_plain: false,
         order: SchedulingOrder::InTurn,
     };
-    let mut report = Report::default();
-    let mut nodes: BTreeMap<String, Counts> = BTreeMap::new();
+    let mut report = FindingCollector::default();
+    let mut nodes: BTreeMap<String, DrainPodCounts> = BTreeMap::new();
     for name in drain.nodes.iter().copied() {
         nodes.entry(name.to_owned()).or_default();
         for finding in nodes::state(facts, name, cluster.capacity.nodes.get(name).copied()) {

@@ -6,11 +6,11 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::memo::Memo;
+use super::memo::LruMemo;
 
 /// A pod's requests as a cache key. Two pods have equal keys if every node has room for both, or lacks the same resource for both.
 #[derive(PartialEq, Eq)]
-pub(super) struct Demand {
+pub(super) struct RequestsKey {
     /// The lowest priority that it cannot preempt.
     pub(super) priority: i32,
     /// Resources, each with the number of nodes that lack it.
@@ -19,11 +19,11 @@ pub(super) struct Demand {
 
 /// How far a group has been searched for room.
 #[derive(Default)]
-struct Search {
+struct CapacitySearch {
     tried: usize,
-    with_room: Vec<usize>,
+    with_capacity: Vec<usize>,
     /// The tried nodes without room, by the resource that they lack.
-    without_room: BTreeMap<String, Vec<usize>>,
+    without_capacity: BTreeMap<String, Vec<usize>>,
 }
 
 pub(super) struct NodeGroups {
@@ -31,7 +31,7 @@ pub(super) struct NodeGroups {
     members: Vec<Vec<usize>>,
     /// The group of each node.
     pub(super) of_node: Vec<usize>,
-    searches: Memo<Demand, RefCell<Vec<Search>>>,
+    searches: LruMemo<RequestsKey, RefCell<Vec<CapacitySearch>>>,
 }
 
 impl NodeGroups {
@@ -49,7 +49,7 @@ impl NodeGroups {
         Self {
             members,
             of_node,
-            searches: Memo::new(),
+            searches: LruMemo::new(),
         }
     }
 
@@ -75,34 +75,34 @@ impl NodeGroups {
     pub(super) fn worth_trying<'r>(
         &self,
         special: &BTreeSet<usize>,
-        demand: Demand,
+        demand: RequestsKey,
         lacks: impl Fn(usize) -> Option<&'r str>,
     ) -> Vec<usize> {
         let searches = self.searches.get_or_insert_with(demand, RefCell::default);
         let mut searches = searches.borrow_mut();
-        searches.resize_with(self.members.len(), Search::default);
+        searches.resize_with(self.members.len(), CapacitySearch::default);
         let first = |nodes: &Vec<usize>| nodes.iter().copied().find(|node| !special.contains(node));
         let mut found = Vec::new();
         for (members, search) in self.members.iter().zip(searches.iter_mut()) {
-            let mut fit = first(&search.with_room);
+            let mut fit = first(&search.with_capacity);
             while fit.is_none()
                 && let Some(&node) = members.get(search.tried)
             {
                 search.tried += 1;
                 if let Some(resource) = lacks(node) {
                     search
-                        .without_room
+                        .without_capacity
                         .entry(resource.to_owned())
                         .or_default()
                         .push(node);
                 } else {
-                    search.with_room.push(node);
+                    search.with_capacity.push(node);
                     fit = (!special.contains(&node)).then_some(node);
                 }
             }
             match fit {
                 Some(node) => found.push(node),
-                None => found.extend(search.without_room.values().filter_map(first)),
+                None => found.extend(search.without_capacity.values().filter_map(first)),
             }
         }
         found
@@ -123,7 +123,7 @@ mod tests {
             (node != 50).then_some(if node < 90 { "cpu" } else { "memory" })
         };
         for drained in 0..100 {
-            let demand = Demand {
+            let demand = RequestsKey {
                 priority: 0,
                 shortages: Vec::new(),
             };

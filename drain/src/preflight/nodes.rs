@@ -6,7 +6,7 @@ use drydock_machinery::own_pods::{Verdict, verdict};
 use drydock_machinery::placement::{Pinned, Placement};
 use k8s_openapi::api::core::v1::{Node, Pod};
 
-use super::facts::Facts;
+use super::facts::ClusterFacts;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
 use crate::checks::Check;
@@ -47,7 +47,7 @@ pub(super) fn own_pod(pod: &Pod, placement: &Placement<'_>) -> Finding {
 }
 
 /// A controller that is down, other maintenances of the node, and its cordon.
-pub(super) fn state(facts: &Facts, name: &str, node: Option<&Node>) -> Vec<Finding> {
+pub(super) fn state(facts: &ClusterFacts, name: &str, node: Option<&Node>) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some(why) = &facts.controller_down {
         findings.push(
@@ -68,10 +68,10 @@ pub(super) fn state(facts: &Facts, name: &str, node: Option<&Node>) -> Vec<Findi
         }
     }
     let Some(node) = node else { return findings };
-    if let Some(held) = release(node, Mark::Keep) {
+    if let Some(existing) = release(node, Mark::Keep) {
         let message = format!(
             "The node is under maintenance already ({}). If a drain is running there, its plan and options apply too, and this prediction ignores them.",
-            held.maintenances.join(", ")
+            existing.maintenances.join(", ")
         );
         findings.push(
             Notes

@@ -6,18 +6,18 @@ use drydock_machinery::anti_affinity::AntiAffinity;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde::Serialize;
 
-use super::availability::Move;
-use super::budget_advice::relaxing;
-use super::cluster::Cluster;
+use super::availability::SimulatedEviction;
+use super::budget_advice::operator_that_may_relax;
+use super::cluster::IndexedCluster;
 use super::disruptions::allowed;
-use super::losses::Work;
+use super::losses::WorkOutcome;
+use super::pod_summary::PackedPod;
 use super::pools::HOSTNAME;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
-use super::resident::PackedPod;
 use super::resources::{HOST_PORT, requests};
 use super::serving::{served_by, serving_workload};
-use super::walk::Walk;
+use super::walk::PlanWalk;
 use crate::checks::Check;
 use crate::node_drain::upgrader_of;
 use crate::{pod_fields, surge};
@@ -27,7 +27,7 @@ pub const NEVER_BEGUN: &str = "Karpenter and Cluster Autoscaler never begin to d
 
 /// What an upgrade does to a workload, from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub enum Outcome {
+pub enum UpgradeOutcome {
     /// A drain does not end.
     Blocks,
     /// Whether a drain ends depends on the scheduler, an operator, or pods that are starting.
@@ -40,7 +40,7 @@ pub enum Outcome {
     Unharmed,
 }
 
-impl Outcome {
+impl UpgradeOutcome {
     pub(super) const fn uncertain(self) -> Self {
         match self {
             Self::Blocks | Self::MayBlock => Self::MayBlock,
@@ -51,67 +51,72 @@ impl Outcome {
 }
 
 #[derive(Clone)]
-pub(super) struct Judged<'a> {
+pub(super) struct FindingOutcome<'a> {
     pub(super) pod: &'a Pod,
     pub(super) finding: Finding,
-    pub(super) outcome: Outcome,
+    pub(super) outcome: UpgradeOutcome,
     pub(super) is_warning: bool,
 }
 
-impl<'a> Judged<'a> {
-    pub(super) fn new(pod: &'a Pod, finding: Finding, outcome: Outcome) -> Self {
+impl<'a> FindingOutcome<'a> {
+    pub(super) fn new(pod: &'a Pod, finding: Finding, outcome: UpgradeOutcome) -> Self {
         Self {
             pod,
-            is_warning: finding.severity != Notes && outcome == Outcome::Unharmed,
+            is_warning: finding.severity != Notes && outcome == UpgradeOutcome::Unharmed,
             finding,
             outcome,
         }
     }
 }
 
-pub(super) struct Judge<'a> {
-    cluster: &'a Cluster<'a>,
+pub(super) struct OutcomePredictor<'a> {
+    cluster: &'a IndexedCluster<'a>,
     /// How many nodes a rollout drains at a time, if it is more than one.
     nodes_at_once: Option<usize>,
     topology_key: &'a str,
     /// The workloads with a ready replica on a node that the upgrade leaves alone, or with a leader that an operator keeps.
-    anchored: BTreeSet<(&'a str, String)>,
+    with_stable_replica: BTreeSet<(&'a str, String)>,
 }
 
-impl<'a> Judge<'a> {
-    pub(super) fn new(cluster: &'a Cluster<'a>, nodes_at_once: Option<usize>, topology_key: &'a str) -> Self {
+impl<'a> OutcomePredictor<'a> {
+    pub(super) fn new(
+        cluster: &'a IndexedCluster<'a>,
+        nodes_at_once: Option<usize>,
+        topology_key: &'a str,
+    ) -> Self {
         let drained: BTreeSet<&str> = cluster.facts.nodes.iter().map(String::as_str).collect();
         let others = cluster
             .facts
             .all_pods
             .iter()
             .filter(|pod| !drained.contains(&*pod.node));
-        let is_kept = |pod: &&PackedPod| match cluster.budgets.of_metadata(&pod.resident.metadata).as_slice()
-        {
-            [budget] => allowed(budget) == 0 && relaxing(cluster, &pod.unpack().pod, budget).is_some(),
+        let is_kept = |pod: &&PackedPod| match cluster.budgets.of_metadata(&pod.summary.metadata).as_slice() {
+            [budget] => {
+                allowed(budget) == 0 && operator_that_may_relax(cluster, &pod.unpack().pod, budget).is_some()
+            }
             _ => false,
         };
-        let leaders = cluster.facts.pods.iter().filter(is_kept).map(|pod| &pod.resident);
+        let leaders = cluster.facts.pods.iter().filter(is_kept).map(|pod| &pod.summary);
         Self {
             cluster,
             nodes_at_once,
             topology_key,
-            anchored: others.chain(leaders).filter_map(served_by).collect(),
+            with_stable_replica: others.chain(leaders).filter_map(served_by).collect(),
         }
     }
 
-    pub(super) fn judge<'w>(&self, walk: &Walk<'w>, is_plain: bool) -> Vec<Judged<'w>> {
+    pub(super) fn outcomes<'w>(&self, walk: &PlanWalk<'w>, is_plain: bool) -> Vec<FindingOutcome<'w>> {
         let id = std::ptr::from_ref::<Pod>;
-        let moves: BTreeMap<_, _> = walk.moves.iter().map(|one| (id(one.pod), one)).collect();
-        let without_room = walk
+        let evictions: BTreeMap<_, _> = walk.evictions.iter().map(|one| (id(one.pod), one)).collect();
+        let without_capacity = walk
             .findings
             .iter()
             .filter(|(_, one)| matches!(one.check, Check::NoRoom | Check::PinnedVolume));
-        let pending: BTreeSet<_> = without_room.map(|(pod, _)| id(pod)).collect();
+        let pending: BTreeSet<_> = without_capacity.map(|(pod, _)| id(pod)).collect();
         let mut all = Vec::new();
         for (pod, finding) in &walk.findings {
             let (pod, mut finding) = (*pod, finding.clone());
-            let step = moves.get(&id(pod)).copied();
+            let step = evictions.get(&id(pod)).copied();
             let comes_back = matches!(finding.check, Check::ComesBack | Check::ToleratesEverything);
             let upgrader = self.cluster.capacity.node_of(pod).and_then(upgrader_of);
             let awaits_empty_node = upgrader.is_some_and(|upgrader| upgrader.awaits_empty_node);
@@ -128,7 +133,7 @@ impl<'a> Judge<'a> {
                 && let Some(risk) =
                     step.and_then(|step| self.risk_in_later_drain(step, pending.contains(&id(pod))))
             {
-                (finding, outcome) = (risk, Outcome::MayGoDown);
+                (finding, outcome) = (risk, UpgradeOutcome::MayGoDown);
             }
             if finding.check == Check::Surged && self.cluster.capacity.nodes.is_empty() {
                 finding.message += " This assumes that another node has room.";
@@ -136,20 +141,20 @@ impl<'a> Judge<'a> {
             let probe = (finding.check == Check::Surged)
                 .then(|| self.missing_probe(pod))
                 .flatten();
-            all.extend(probe.map(|probe| Judged::new(pod, probe, Outcome::Unharmed)));
-            all.push(Judged::new(pod, finding, outcome));
+            all.extend(probe.map(|probe| FindingOutcome::new(pod, probe, UpgradeOutcome::Unharmed)));
+            all.push(FindingOutcome::new(pod, finding, outcome));
         }
         all
     }
 
     #[expect(clippy::too_many_lines, reason = "a line for each check")]
-    fn outcome(&self, pod: &Pod, finding: &Finding, step: Option<&Move<'_>>) -> Outcome {
+    fn outcome(&self, pod: &Pod, finding: &Finding, step: Option<&SimulatedEviction<'_>>) -> UpgradeOutcome {
         let is_only_replica =
             || serving_workload(pod).is_some_and(|key| self.cluster.ready.get(&key) == Some(&1));
-        let (work, budget) = step.map_or((Work::None, None), |step| (step.work, step.budget));
+        let (work, budget) = step.map_or((WorkOutcome::None, None), |step| (step.work, step.budget));
         let is_member = || budget.is_some_and(|budget| self.cluster.applications.ready(pod, budget) > 1);
         if finding.severity == Blocks {
-            return Outcome::Blocks;
+            return UpgradeOutcome::Blocks;
         }
         match finding.check {
             Check::DoNotDisrupt
@@ -162,26 +167,30 @@ impl<'a> Judge<'a> {
             | Check::ComesBack
             | Check::ToleratesEverything
             | Check::NodeNotReady
-            | Check::HookGroupExhausted => Outcome::MayBlock,
-            Check::HookWouldFail if step.is_some_and(|step| step.may_stay_for_hook) => Outcome::MayBlock,
+            | Check::HookGroupExhausted => UpgradeOutcome::MayBlock,
+            Check::HookWouldFail if step.is_some_and(|step| step.may_stay_for_hook) => {
+                UpgradeOutcome::MayBlock
+            }
             Check::SingleReplica | Check::AllReplicas if step.is_some_and(|step| step.is_assumed) => {
-                Outcome::MayGoDown
+                UpgradeOutcome::MayGoDown
             }
             // The hook decides how many pods of its group are evicted at once.
-            Check::AllReplicas if step.is_some_and(|step| step.has_group) => Outcome::MayGoDown,
-            Check::Unprotected | Check::EvictionWebhook => Outcome::MayGoDown,
+            Check::AllReplicas if step.is_some_and(|step| step.has_group) => UpgradeOutcome::MayGoDown,
+            Check::Unprotected | Check::EvictionWebhook => UpgradeOutcome::MayGoDown,
             // The replacement starts without the `hostPath` data, and may be useless without it.
             Check::HostPathData
-                if is_only_replica() && step.is_some_and(|step| step.handover.is_surged()) =>
+                if is_only_replica() && step.is_some_and(|step| step.surge_outcome.is_surged()) =>
             {
-                Outcome::MayGoDown
+                UpgradeOutcome::MayGoDown
             }
-            Check::Job | Check::RunningWork | Check::Unmanaged if work == Work::Killed => Outcome::Down,
-            Check::SingleReplica | Check::AllReplicas => Outcome::Down,
-            Check::Unmanaged if work == Work::None && pod_fields::is_ready(pod) && !is_member() => {
-                Outcome::Down
+            Check::Job | Check::RunningWork | Check::Unmanaged if work == WorkOutcome::Killed => {
+                UpgradeOutcome::Down
             }
-            Check::OwnServer if is_only_replica() => Outcome::Down,
+            Check::SingleReplica | Check::AllReplicas => UpgradeOutcome::Down,
+            Check::Unmanaged if work == WorkOutcome::None && pod_fields::is_ready(pod) && !is_member() => {
+                UpgradeOutcome::Down
+            }
+            Check::OwnServer if is_only_replica() => UpgradeOutcome::Down,
             // Unless they block, these cost time at most, or another finding has their consequence.
             Check::Unmanaged
             | Check::OwnServer
@@ -253,21 +262,21 @@ impl<'a> Judge<'a> {
             | Check::TooManyInterceptors
             | Check::UnderMaintenance
             | Check::UnmanagedPod
-            | Check::Webhook => Outcome::Unharmed,
+            | Check::Webhook => UpgradeOutcome::Unharmed,
         }
     }
 
     /// Whether a workload that survives this drain can be down in a later or a concurrent one, since nothing limits its evictions.
-    fn risk_in_later_drain(&self, step: &Move<'_>, is_pending: bool) -> Option<Finding> {
+    fn risk_in_later_drain(&self, step: &SimulatedEviction<'_>, is_pending: bool) -> Option<Finding> {
         let key = serving_workload(step.pod)?;
         let goes_at_once = self
             .cluster
             .ready
             .get(&key)
-            .is_some_and(|ready| self.may_go_at_once(step, *ready));
+            .is_some_and(|ready| self.may_evict_all_at_once(step, *ready));
         let workload = self.cluster.facts.workloads.of(step.pod);
-        let is_limited = (step.has_group && !goes_at_once) || step.handover.awaits_replacement(workload);
-        if is_limited || self.anchored.contains(&key) {
+        let is_limited = (step.has_group && !goes_at_once) || step.surge_outcome.awaits_replacement(workload);
+        if is_limited || self.with_stable_replica.contains(&key) {
             return None;
         }
         let why = if is_pending {
@@ -289,7 +298,7 @@ impl<'a> Judge<'a> {
 
     /// Whether a rollout may evict all `ready` replicas together. Only anti-affinity reliably keeps the replicas in different
     /// zones.
-    fn may_go_at_once(&self, step: &Move<'_>, ready: usize) -> bool {
+    fn may_evict_all_at_once(&self, step: &SimulatedEviction<'_>, ready: usize) -> bool {
         let has_own_zone = || {
             let mut zone = Node::default();
             zone.metadata.labels = Some([(self.topology_key.to_owned(), String::new())].into());

@@ -6,23 +6,23 @@ use drydock_client::evictionhook::EvictionHookSpec;
 use drydock_machinery::placement::claims;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
-use super::cluster::Cluster;
+use super::cluster::IndexedCluster;
+use super::pod_summary::{can_finish, is_probed};
 use super::report::Finding;
-use super::resident::{can_finish, is_probed};
-use super::scope::Drain;
+use super::scope::SimulatedDrain;
 use super::serving::serving_workload;
 use crate::checks::Check;
 use crate::history::is_replica;
 use crate::leaves_last::{
-    Held, LeavesLast, Neighbor, Pin, confining_terms, has_required_affinity, is_met_by, node_criteria,
-    nodes_of, stays_for,
+    DelayReason, DelayedNeighbor, LeavesLast, NodePin, confining_terms, has_required_affinity, is_met_by,
+    node_criteria, nodes_of, stays_for,
 };
 use crate::node_criteria::NodeCriteria;
 use crate::pod_fields;
 use crate::pods::workload;
 
 /// A pod's part in the drain of its node.
-pub(super) struct Step<'a> {
+pub(super) struct EvictionStep<'a> {
     pub(super) pod: &'a Pod,
     pub(super) entry: usize,
     /// Whether it waits until a new pod is ready.
@@ -32,45 +32,45 @@ pub(super) struct Step<'a> {
     pub(super) hooks: Vec<&'a EvictionHookSpec>,
 }
 
-impl Step<'_> {
+impl EvictionStep<'_> {
     /// What delays the pod's eviction; `None` if the pod would leave at once.
-    fn held(&self) -> Option<Held> {
+    fn delay_reason(&self) -> Option<DelayReason> {
         if self.has_hook {
-            Some(Held::ForMore)
+            Some(DelayReason::HookOrWork)
         } else {
-            self.has_surge.then_some(Held::ForSurge)
+            self.has_surge.then_some(DelayReason::Surge)
         }
     }
 }
 
 /// A sample that represents all nodes except the pod's own, and the spare nodes.
 fn other_nodes<'a>(
-    cluster: &'a Cluster<'_>,
-    drain: &'a Drain<'_>,
+    cluster: &'a IndexedCluster<'_>,
+    drain: &'a SimulatedDrain<'_>,
     pod: &Pod,
     criteria: &NodeCriteria<'_>,
 ) -> Vec<&'a Node> {
-    let alike = &cluster.capacity.alike;
-    let own = alike.position(pod_fields::node(pod)).into_iter().collect();
-    alike
+    let equivalence = &cluster.capacity.equivalence;
+    let own = equivalence.position(pod_fields::node(pod)).into_iter().collect();
+    equivalence
         .sample(criteria, &own)
         .into_iter()
         .chain(drain.spares)
         .collect()
 }
 
-fn pin(cluster: &Cluster<'_>, drain: &Drain<'_>, pod: &Pod) -> Option<Pin> {
+fn pin(cluster: &IndexedCluster<'_>, drain: &SimulatedDrain<'_>, pod: &Pod) -> Option<NodePin> {
     let claims: Vec<_> = claims(pod).collect();
     let volumes = claims
         .iter()
         .filter_map(|key| Some((key.1.as_str(), nodes_of(cluster.capacity.volumes.get(key)?)?)));
     let (spec, volumes) = (pod.spec.as_ref()?, volumes.collect::<Vec<_>>());
     let others = other_nodes(cluster, drain, pod, &node_criteria(spec, &volumes));
-    Pin::of(spec, &volumes, others.iter().copied())
+    NodePin::of(spec, &volumes, others.iter().copied())
 }
 
 /// Whether the pod's affinity lets a replacement run only beside pods that cannot leave its node.
-pub(super) fn is_tied(cluster: &Cluster<'_>, drain: &Drain<'_>, pod: &Pod) -> bool {
+pub(super) fn is_tied(cluster: &IndexedCluster<'_>, drain: &SimulatedDrain<'_>, pod: &Pod) -> bool {
     let Some((spec, node)) = pod.spec.as_ref().zip(cluster.capacity.node_of(pod)) else {
         return false;
     };
@@ -92,7 +92,7 @@ pub(super) fn is_tied(cluster: &Cluster<'_>, drain: &Drain<'_>, pod: &Pod) -> bo
                 .filter(|other| workload(&other.metadata) != workload(&pod.metadata))
                 .peekable();
             needed.peek().is_some()
-                && needed.all(|other| pin(cluster, drain, other).is_some_and(|pin| pin.is_firm(node)))
+                && needed.all(|other| pin(cluster, drain, other).is_some_and(|pin| pin.lasts_for_drain(node)))
                 && cluster
                     .facts
                     .all_pods
@@ -106,16 +106,16 @@ pub(super) fn is_tied(cluster: &Cluster<'_>, drain: &Drain<'_>, pod: &Pod) -> bo
 
 /// The pods that leave last, each with the cause that pins it to its node, if any. `reaches(a, b)` says whether the drain evicts
 /// `a` while `b` is still on the node.
-pub(super) fn staying(
-    cluster: &Cluster<'_>,
-    drain: &Drain<'_>,
-    steps: &[&Step<'_>],
-    reaches: fn(&Step<'_>, &Step<'_>) -> bool,
-) -> HashMap<*const Pod, Option<Pin>> {
-    let (mut held, mut evicted) = (HashMap::<_, Vec<_>>::new(), HashMap::<_, usize>::new());
+pub(super) fn leaving_last(
+    cluster: &IndexedCluster<'_>,
+    drain: &SimulatedDrain<'_>,
+    steps: &[&EvictionStep<'_>],
+    reaches: fn(&EvictionStep<'_>, &EvictionStep<'_>) -> bool,
+) -> HashMap<*const Pod, Option<NodePin>> {
+    let (mut delayed, mut evicted) = (HashMap::<_, Vec<_>>::new(), HashMap::<_, usize>::new());
     for &step in steps {
-        if step.held().is_some() {
-            held.entry(pod_fields::node(step.pod)).or_default().push(step);
+        if step.delay_reason().is_some() {
+            delayed.entry(pod_fields::node(step.pod)).or_default().push(step);
         }
         if let Some(key) = serving_workload(step.pod) {
             *evicted.entry(key).or_default() += 1;
@@ -126,15 +126,15 @@ pub(super) fn staying(
             && is_replica(&pod.metadata, can_finish(pod), is_probed(pod))
             && serving_workload(pod).is_none_or(|key| evicted.get(&key) >= cluster.ready.get(&key))
     };
-    let id = |step: &Step<'_>| std::ptr::from_ref(step.pod);
+    let id = |step: &EvictionStep<'_>| std::ptr::from_ref(step.pod);
     let pins: HashMap<_, _> = steps
         .iter()
-        .filter(|step| held.contains_key(pod_fields::node(step.pod)) && is_last(step.pod))
+        .filter(|step| delayed.contains_key(pod_fields::node(step.pod)) && is_last(step.pod))
         .map(|step| (id(step), pin(cluster, drain, step.pod)))
         .collect();
-    let neighbor = |step: &Step<'_>| {
-        Some(Neighbor {
-            held: step.held()?,
+    let neighbor = |step: &EvictionStep<'_>| {
+        Some(DelayedNeighbor {
+            delay: step.delay_reason()?,
             pin: pins.get(&id(step)).cloned().flatten(),
             has_independent_surge: step.has_surge
                 && !step.pod.spec.as_ref().is_some_and(has_required_affinity),
@@ -145,12 +145,12 @@ pub(super) fn staying(
     let staying = steps.iter().filter_map(|step| {
         let pin = pins
             .get(&id(step))
-            .filter(|pin| pin.is_some() || step.held().is_none())?;
-        let others = held.get(pod_fields::node(step.pod))?.iter();
+            .filter(|pin| pin.is_some() || step.delay_reason().is_none())?;
+        let others = delayed.get(pod_fields::node(step.pod))?.iter();
         others
             .filter(|other| reaches(other, step) && serving_workload(other.pod) != serving_workload(step.pod))
             .filter_map(|other| neighbor(other))
-            .any(|other| stays_for(pin.as_ref(), step.held().is_some(), &other))
+            .any(|other| stays_for(pin.as_ref(), step.delay_reason().is_some(), &other))
             .then(|| (id(step), pin.clone()))
     });
     staying.collect()
@@ -158,12 +158,12 @@ pub(super) fn staying(
 
 /// For each workload that goes down, adds to its finding that its pod is evicted last, if so.
 pub(super) fn annotate(
-    cluster: &Cluster<'_>,
-    drain: &Drain<'_>,
-    steps: &[Step<'_>],
+    cluster: &IndexedCluster<'_>,
+    drain: &SimulatedDrain<'_>,
+    steps: &[EvictionStep<'_>],
     findings: &mut [(&Pod, Finding)],
 ) {
-    let staying = staying(cluster, drain, &Vec::from_iter(steps), |other, step| {
+    let staying = leaving_last(cluster, drain, &Vec::from_iter(steps), |other, step| {
         other.entry <= step.entry
     });
     for (pod, finding) in findings {

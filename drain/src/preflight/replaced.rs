@@ -6,18 +6,18 @@ use drydock_machinery::placement::claims;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
-use super::budget_advice::relaxing;
-use super::cluster::Cluster;
+use super::budget_advice::operator_that_may_relax;
+use super::cluster::IndexedCluster;
 use super::disruptions::{allowed, show_command};
 use super::index::namespace;
-use super::outcome::{Judged, Outcome};
+use super::outcome::{FindingOutcome, UpgradeOutcome};
+use super::pod_summary::PackedPod;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Warns};
-use super::resident::PackedPod;
-use super::room::is_tied_to_node;
-use super::serving::{Ready, served_by, serving_workload};
+use super::scheduler::is_tied_to_node;
+use super::serving::{ReadyCounts, served_by, serving_workload};
 use crate::checks::Check;
-use crate::names::shown;
+use crate::names::truncated;
 use crate::{budgets, operators, pod_fields};
 
 const MOVE_FIRST: &str =
@@ -25,17 +25,17 @@ const MOVE_FIRST: &str =
 
 /// The pods that serve, and are lost with their nodes.
 #[derive(Default)]
-pub(super) struct Tied<'a> {
+pub(super) struct NodeBoundPods<'a> {
     pub(super) pods: Vec<&'a PackedPod>,
-    of_workloads: Ready<'a>,
+    of_workloads: ReadyCounts<'a>,
     /// By the namespace and name of a PDB, how many of its pods are lost, and how many are drained.
     of_budgets: BTreeMap<(&'a str, &'a str), (usize, usize)>,
 }
 
-impl<'a> Tied<'a> {
+impl<'a> NodeBoundPods<'a> {
     /// Counts a pod of a drained node.
-    pub(super) fn count(&mut self, cluster: &Cluster<'a>, packed: &'a PackedPod, pod: &Pod) {
-        let Some(workload) = served_by(&packed.resident) else {
+    pub(super) fn count(&mut self, cluster: &IndexedCluster<'a>, packed: &'a PackedPod, pod: &Pod) {
+        let Some(workload) = served_by(&packed.summary) else {
             return;
         };
         let is_tied = is_tied_to_node(&cluster.capacity, pod);
@@ -51,12 +51,12 @@ impl<'a> Tied<'a> {
 
     /// The findings for one tied pod when the nodes are replaced. `group_limit` is how many pods of its group a hook lets be
     /// unavailable.
-    pub(super) fn judge<'p>(
+    pub(super) fn outcomes<'p>(
         &self,
-        cluster: &Cluster<'_>,
+        cluster: &IndexedCluster<'_>,
         pod: &'p Pod,
         group_limit: Option<usize>,
-    ) -> Vec<Judged<'p>> {
+    ) -> Vec<FindingOutcome<'p>> {
         let (key, budget) = (serving_workload(pod), only_budget(cluster, pod));
         let lost = key
             .as_ref()
@@ -64,22 +64,22 @@ impl<'a> Tied<'a> {
             .unwrap_or_default();
         let is_member = budget.is_some_and(|budget| cluster.applications.ready(pod, budget) > lost);
         let is_down = key.is_some_and(|key| cluster.ready.get(&key) == Some(&lost)) && !is_member;
-        let outcome = match operators::above(&pod.metadata, &cluster.facts.workloads) {
-            _ if !is_down => Outcome::Unharmed,
+        let outcome = match operators::custom_ancestor(&pod.metadata, &cluster.facts.workloads) {
+            _ if !is_down => UpgradeOutcome::Unharmed,
             // An operator may rebuild a lost member, and a member without a claim has no data to lose.
-            Some(_) if lost > 1 || claims(pod).next().is_none() => Outcome::MayGoDown,
-            _ => Outcome::Down,
+            Some(_) if lost > 1 || claims(pod).next().is_none() => UpgradeOutcome::MayGoDown,
+            _ => UpgradeOutcome::Down,
         };
-        let mut judged = vec![Judged::new(pod, stranded(pod), outcome)];
+        let mut judged = vec![FindingOutcome::new(pod, stranded(pod), outcome)];
         if group_limit.is_some_and(|limit| lost > limit) {
             let message = "Pods whose node was replaced never return, so the EvictionHook blocks the eviction of the next pod in its group.";
             let finding = Blocks
                 .finding(Check::HookGroupUsedUp, message)
                 .with_remedy(MOVE_FIRST);
-            judged.push(Judged::new(
+            judged.push(FindingOutcome::new(
                 pod,
                 finding.because("pods are lost with their replaced nodes, until an EvictionHook allows no further eviction"),
-                Outcome::Blocks,
+                UpgradeOutcome::Blocks,
             ));
         }
         if let Some(budget) = budget {
@@ -98,7 +98,7 @@ fn budget_key(budget: &PodDisruptionBudget) -> (&str, &str) {
     (namespace(&budget.metadata), budgets::name(budget))
 }
 
-fn only_budget<'a>(cluster: &Cluster<'a>, pod: &Pod) -> Option<&'a PodDisruptionBudget> {
+fn only_budget<'a>(cluster: &IndexedCluster<'a>, pod: &Pod) -> Option<&'a PodDisruptionBudget> {
     let mut budgets = cluster.budgets.of(pod);
     budgets.pop().filter(|_| budgets.is_empty())
 }
@@ -124,29 +124,29 @@ fn stranded(pod: &Pod) -> Finding {
 /// The finding if the upgrade uses up a PDB: it evicts `drained` of the PDB's pods, and `lost` of them never return. A PDB that
 /// already allows no disruption has its own finding.
 fn used_up<'a>(
-    cluster: &Cluster<'_>,
+    cluster: &IndexedCluster<'_>,
     pod: &'a Pod,
     budget: &PodDisruptionBudget,
     (lost, drained): (usize, usize),
-) -> Option<Judged<'a>> {
+) -> Option<FindingOutcome<'a>> {
     let allowed = allowed(budget);
     if allowed == 0 || lost < allowed || drained <= allowed {
         return None;
     }
-    let (outcome, unless) = match relaxing(cluster, pod, budget) {
+    let (outcome, unless) = match operator_that_may_relax(cluster, pod, budget) {
         Some(operator) => (
-            Outcome::MayBlock,
+            UpgradeOutcome::MayBlock,
             format!(", unless {operator} replaces the lost pods"),
         ),
         None if lost == allowed => (
-            Outcome::MayBlock,
+            UpgradeOutcome::MayBlock,
             ", unless the nodes that the pods are tied to are drained last".to_owned(),
         ),
-        None => (Outcome::Blocks, String::new()),
+        None => (UpgradeOutcome::Blocks, String::new()),
     };
     let message = format!(
         "The PDB {} runs out of allowed disruptions{unless}: a pod whose node is replaced never returns, and its data is lost. A later drain hangs.",
-        shown(budgets::name(budget))
+        truncated(budgets::name(budget))
     );
     let finding = Warns
         .finding(Check::BudgetUsedUp, message)
@@ -155,5 +155,5 @@ fn used_up<'a>(
         ))
         .with_remedy(MOVE_FIRST)
         .with_command(show_command(Some(budget), pod_fields::namespace(pod)));
-    Some(Judged::new(pod, finding, outcome))
+    Some(FindingOutcome::new(pod, finding, outcome))
 }

@@ -96,9 +96,9 @@ impl Finding {
 
 /// The pods of each finding.
 #[derive(Debug, Default)]
-pub(super) struct Report(BTreeMap<Finding, Vec<String>>);
+pub(super) struct FindingCollector(BTreeMap<Finding, Vec<String>>);
 
-impl Report {
+impl FindingCollector {
     pub(super) fn on_node(&mut self, node: &str, mut finding: Finding) -> &mut Vec<String> {
         node.clone_into(&mut finding.node);
         self.0.entry(finding).or_default()

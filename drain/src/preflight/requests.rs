@@ -8,20 +8,20 @@ use drydock_client::reason::Reason;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::activity::{Heard, heard};
-use super::facts::Facts;
+use super::activity::{InterceptorActivity, interceptor_activity};
+use super::facts::ClusterFacts;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
-use super::scope::Drain;
+use super::scope::SimulatedDrain;
 use crate::checks::Check;
-use crate::interceptors::Declared;
+use crate::interceptors::DeclaredInterceptors;
 use crate::times::ago;
 use crate::{agent, pod_fields, pods, shell, surge};
 
 const RULES: &str = "kubectl get evictioninterceptors";
 
-pub(super) struct Requests<'a> {
-    facts: &'a Facts,
+pub(super) struct RequestIndex<'a> {
+    facts: &'a ClusterFacts,
     /// The unfinished requests, by the UID of their pod.
     open: BTreeMap<&'a str, &'a EvictionRequest>,
     /// The cached finding about whether an interceptor runs, by the interceptor's name.
@@ -29,8 +29,8 @@ pub(super) struct Requests<'a> {
     now: Timestamp,
 }
 
-impl<'a> Requests<'a> {
-    pub(super) fn new(facts: &'a Facts, now: Timestamp) -> Self {
+impl<'a> RequestIndex<'a> {
+    pub(super) fn new(facts: &'a ClusterFacts, now: Timestamp) -> Self {
         let open = facts.requests.iter().filter(|one| !one.is_finished());
         let open = open
             .filter_map(|one| Some((one.metadata.name.as_deref()?, one)))
@@ -47,7 +47,8 @@ impl<'a> Requests<'a> {
     pub(super) fn left_detached(&self, pod: &Pod) -> Option<Finding> {
         let is_continued =
             self.facts.controller_down.is_none() && self.open.contains_key(pod_fields::uid(pod));
-        let is_detached = surge::is_marked(&pod.metadata) && pod.metadata.deletion_timestamp.is_none();
+        let is_detached =
+            surge::has_detachment_metadata(&pod.metadata) && pod.metadata.deletion_timestamp.is_none();
         (is_detached && !is_continued).then(|| {
             let message = "A surge has detached the pod from its ReplicaSet, and may have stopped. Until Drydock's controller \
                 continues the surge, no update of the Deployment replaces this pod. Release the node only if the \
@@ -59,7 +60,12 @@ impl<'a> Requests<'a> {
         })
     }
 
-    pub(super) fn check(&self, drain: &Drain<'_>, pod: &Pod, declared: &Declared) -> Vec<Finding> {
+    pub(super) fn check(
+        &self,
+        drain: &SimulatedDrain<'_>,
+        pod: &Pod,
+        declared: &DeclaredInterceptors,
+    ) -> Vec<Finding> {
         let mut findings = Vec::from_iter(self.blocked(drain, pod));
         for fault in &declared.warnings {
             findings.push(Warns.finding(
@@ -108,7 +114,7 @@ impl<'a> Requests<'a> {
     }
 
     /// Reports what blocks the pod's existing request, for the reasons that only a real attempt reveals.
-    fn blocked(&self, drain: &Drain<'_>, pod: &Pod) -> Option<Finding> {
+    fn blocked(&self, drain: &SimulatedDrain<'_>, pod: &Pod) -> Option<Finding> {
         use Reason as R;
         let status = self.open.get(pod_fields::uid(pod))?.status.as_ref()?;
         let condition = status
@@ -174,10 +180,10 @@ impl<'a> Requests<'a> {
     }
 }
 
-fn activity(name: &str, facts: &Facts, now: Timestamp) -> Option<Finding> {
-    let finding = match heard(name, &facts.requests, now) {
-        Heard::BuiltIn | Heard::Last(_) => return None,
-        Heard::Silent(since, requests) => Warns.finding(
+fn activity(name: &str, facts: &ClusterFacts, now: Timestamp) -> Option<Finding> {
+    let finding = match interceptor_activity(name, &facts.requests, now) {
+        InterceptorActivity::BuiltIn | InterceptorActivity::LastReported(_) => return None,
+        InterceptorActivity::Silent(since, requests) => Warns.finding(
             Check::InterceptorSilent,
             format!(
                 "The interceptor {name} does not seem to run: in the last {}, it was active for {requests} {} and sent no \
@@ -186,7 +192,7 @@ fn activity(name: &str, facts: &Facts, now: Timestamp) -> Option<Finding> {
                 if requests == 1 { "request" } else { "requests" }
             ),
         ),
-        Heard::NeverAsked => Notes.finding(
+        InterceptorActivity::NeverActivated => Notes.finding(
             Check::InterceptorUnknown,
             format!("The interceptor {name} acts first, and has never sent a heartbeat: make sure that its program runs."),
         ),

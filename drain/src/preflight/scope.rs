@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use drydock_client::nodemaintenance::Escalation;
 use k8s_openapi::api::core::v1::Node;
 
-use super::found_pod::FoundPod;
-use crate::plan::Rules;
+use super::parsed_pod::ParsedPod;
+use crate::plan::DrainRules;
 
 /// By node, a resource that suffices for a replacement only if the scheduler places it before those of other workloads.
-pub(super) type Scarce = BTreeMap<String, String>;
+pub(super) type ContendedResources = BTreeMap<String, String>;
 
 /// The order in which the scheduler places the replacements of workloads that compete for room.
 #[derive(Debug, Clone, Copy)]
@@ -19,15 +19,15 @@ pub(super) enum SchedulingOrder<'a> {
     /// Each workload comes first.
     First,
     /// Each workload comes last.
-    Last(&'a Scarce),
+    Last(&'a ContendedResources),
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Drain<'a> {
-    pub(super) rules: &'a Rules,
+pub(super) struct SimulatedDrain<'a> {
+    pub(super) rules: &'a DrainRules,
     pub(super) nodes: BTreeSet<&'a str>,
     /// The pods on these nodes.
-    pub(super) pods: &'a [&'a FoundPod],
+    pub(super) pods: &'a [&'a ParsedPod],
     /// Nodes that are added for the drain. They run the same DaemonSets as the drained one.
     pub(super) spares: &'a [Node],
     /// Whether the pods are evicted without Drydock, as by `kubectl drain`.
@@ -35,7 +35,7 @@ pub(super) struct Drain<'a> {
     pub(super) order: SchedulingOrder<'a>,
 }
 
-impl Drain<'_> {
+impl SimulatedDrain<'_> {
     pub(super) fn escalation(&self) -> Escalation {
         self.rules.spec.escalation.clone().unwrap_or_default()
     }

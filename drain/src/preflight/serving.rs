@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::index::namespace;
-use super::resident::Resident;
+use super::pod_summary::PodSummary;
 use crate::{pod_fields, pods, role};
 
 /// The workload that the pod serves for.
@@ -15,7 +15,7 @@ pub(super) fn serving_workload(pod: &Pod) -> Option<(&str, String)> {
 }
 
 /// The workload that the pod serves for, from the pod's summary.
-pub(super) fn served_by(pod: &Resident) -> Option<(&str, String)> {
+pub(super) fn served_by(pod: &PodSummary) -> Option<(&str, String)> {
     workload(&pod.metadata).filter(|_| pod.is_ready)
 }
 
@@ -26,4 +26,4 @@ fn workload(pod: &ObjectMeta) -> Option<(&str, String)> {
 }
 
 /// How many pods serve for each workload.
-pub(super) type Ready<'a> = BTreeMap<(&'a str, String), usize>;
+pub(super) type ReadyCounts<'a> = BTreeMap<(&'a str, String), usize>;

@@ -8,22 +8,26 @@ use std::collections::{BTreeMap, HashMap};
 use drydock_machinery::placement::claims;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::availability::Move;
-use super::cluster::Cluster;
+use super::availability::SimulatedEviction;
+use super::cluster::IndexedCluster;
 use super::disruptions::allowed;
 use super::report::Finding;
 use super::report::Severity::Warns;
 use super::serving::serving_workload;
 use crate::checks::Check;
-use crate::names::shown;
+use crate::names::truncated;
 use crate::{budgets, pod_fields, shell};
 
 const REMEDY: &str = "Give each replica a claim of its own, or use a ReadWriteMany volume. Otherwise let all of these pods be \
     evicted together, and accept downtime.";
 
 /// For pods that share a claim in this way, replaces the finding that their workload stays up with a warning.
-pub(super) fn correct(cluster: &Cluster<'_>, moves: &[Move<'_>], workloads: &mut [(&Pod, Finding)]) {
-    let mut sharing = findings(cluster, moves);
+pub(super) fn correct(
+    cluster: &IndexedCluster<'_>,
+    evictions: &[SimulatedEviction<'_>],
+    workloads: &mut [(&Pod, Finding)],
+) {
+    let mut sharing = findings(cluster, evictions);
     for (pod, finding) in workloads {
         if matches!(
             finding.check,
@@ -36,11 +40,17 @@ pub(super) fn correct(cluster: &Cluster<'_>, moves: &[Move<'_>], workloads: &mut
 }
 
 /// The findings of such pods, by the pod's address.
-fn findings(cluster: &Cluster<'_>, moves: &[Move<'_>]) -> HashMap<*const Pod, Finding> {
-    let mut groups = BTreeMap::<_, Vec<&Move<'_>>>::new();
-    for one in moves.iter().filter(|one| pod_fields::is_ready(one.pod)) {
-        let exclusive = claims(one.pod)
-            .filter(|(namespace, name)| cluster.exclusive.contains(&(namespace.as_str(), name.as_str())));
+fn findings(
+    cluster: &IndexedCluster<'_>,
+    evictions: &[SimulatedEviction<'_>],
+) -> HashMap<*const Pod, Finding> {
+    let mut groups = BTreeMap::<_, Vec<&SimulatedEviction<'_>>>::new();
+    for one in evictions.iter().filter(|one| pod_fields::is_ready(one.pod)) {
+        let exclusive = claims(one.pod).filter(|(namespace, name)| {
+            cluster
+                .exclusive_claims
+                .contains(&(namespace.as_str(), name.as_str()))
+        });
         for claim in exclusive {
             for limit in limits(one) {
                 let group = groups
@@ -64,7 +74,7 @@ fn findings(cluster: &Cluster<'_>, moves: &[Move<'_>]) -> HashMap<*const Pod, Fi
             "{} pods share the ReadWriteOnce claim {}, and {limiter} lets {at_once} of them be evicted at a time. While one of \
              them remains, no replacement can attach the volume on another node, unless its driver ignores access modes.",
             group.len(),
-            shown(&claim)
+            truncated(&claim)
         );
         let finding = Warns
             .finding(check, message)
@@ -84,9 +94,9 @@ fn findings(cluster: &Cluster<'_>, moves: &[Move<'_>]) -> HashMap<*const Pod, Fi
 }
 
 /// What makes the pod's eviction wait for the replacements of others: the check, its name, and how many it lets go at once.
-fn limits(one: &Move<'_>) -> impl Iterator<Item = (Check, String, usize)> {
+fn limits(one: &SimulatedEviction<'_>) -> impl Iterator<Item = (Check, String, usize)> {
     let budget = one.budget.map(|budget| {
-        let name = format!("the PDB {}", shown(budgets::name(budget)));
+        let name = format!("the PDB {}", truncated(budgets::name(budget)));
         (Check::BudgetUsedUp, name, allowed(budget))
     });
     let hook = one
@@ -96,7 +106,7 @@ fn limits(one: &Move<'_>) -> impl Iterator<Item = (Check, String, usize)> {
 }
 
 /// Whether replicas that share the claim are ready on another node too, which shows that the driver ignores access modes.
-fn is_attached_elsewhere(cluster: &Cluster<'_>, group: &[&Move<'_>]) -> bool {
+fn is_attached_elsewhere(cluster: &IndexedCluster<'_>, group: &[&SimulatedEviction<'_>]) -> bool {
     let mut sharing = BTreeMap::<_, usize>::new();
     for workload in group.iter().filter_map(|one| serving_workload(one.pod)) {
         *sharing.entry(workload).or_default() += 1;

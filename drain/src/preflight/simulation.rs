@@ -4,26 +4,28 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
 
-use super::admission::Admission;
-use super::availability::{Move, with_opt_in};
-use super::cluster::Cluster;
-use super::disruptions::Disruptions;
-use super::found_pod::FoundPod;
-use super::handover::{Replicas, SurgeContext, SurgeOutcome, ignored_raise, invalid_annotations};
-use super::hooks::Hooks;
-use super::losses::Work;
+use super::admission::QuotaAdmission;
+use super::availability::{SimulatedEviction, with_opt_in};
+use super::cluster::IndexedCluster;
+use super::disruptions::SimulatedDisruptions;
+use super::hooks::SimulatedHooks;
+use super::losses::WorkOutcome;
+use super::parsed_pod::ParsedPod;
+use super::pod_summary::can_finish;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes, Warns};
-use super::resident::can_finish;
-use super::room::{Destination, NoRoom, Room, is_tied_to_node, other_scheduler};
-use super::scope::Drain;
+use super::scheduler::{Destination, ReplacementScheduler, Unschedulable, is_tied_to_node, other_scheduler};
+use super::scope::SimulatedDrain;
 use super::serving::serving_workload;
+use super::surge_outcome::{
+    SimulatedReplicas, SurgeContext, SurgeOutcome, ignored_raise, invalid_annotations,
+};
 use super::{budget_advice, losses, pinned, pools, termination};
 use crate::checks::Check;
-use crate::interceptors::Declared;
+use crate::interceptors::DeclaredInterceptors;
 use crate::leaves_last::TIED;
-use crate::pods::{self, ComesBack};
-use crate::surge::{self, Skip};
+use crate::pods::{self, CordonBypass};
+use crate::surge::{self, NoSurgeReason};
 use crate::{names, operators, pod_fields, role, shell, wait_hooks};
 
 const REMOVE_NODE_NAME: &str = "Remove nodeName from the workload's pod template.";
@@ -34,7 +36,7 @@ const NARROW_TOLERATION: &str = "In the pod template or the chart's values, tole
 
 /// How the eviction of a pod ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum EvictionResult {
     Gone,
     /// The pod stays on the node, and the drain does not wait for it.
     Stays,
@@ -42,40 +44,44 @@ pub(super) enum End {
     Blocked,
 }
 
-/// What one drain changes of the [`Cluster`].
+/// What one drain changes of the [`IndexedCluster`].
 pub(super) struct Simulation<'a> {
-    cluster: &'a Cluster<'a>,
-    drain: &'a Drain<'a>,
-    pub(super) room: Room<'a>,
-    admission: Admission<'a>,
+    cluster: &'a IndexedCluster<'a>,
+    drain: &'a SimulatedDrain<'a>,
+    pub(super) scheduler: ReplacementScheduler<'a>,
+    admission: QuotaAdmission<'a>,
     /// The losses of each workload that has lost a replica, by namespace and workload.
-    replicas: BTreeMap<(&'a str, String), Replicas>,
-    disruptions: Disruptions<'a>,
-    pub(super) hooks: Hooks<'a>,
-    pub(super) moves: Vec<Move<'a>>,
+    replicas: BTreeMap<(&'a str, String), SimulatedReplicas>,
+    disruptions: SimulatedDisruptions<'a>,
+    pub(super) hooks: SimulatedHooks<'a>,
+    pub(super) evictions: Vec<SimulatedEviction<'a>>,
 }
 
 impl<'a> Simulation<'a> {
-    pub(super) fn new(cluster: &'a Cluster<'a>, drain: &'a Drain<'a>) -> Self {
+    pub(super) fn new(cluster: &'a IndexedCluster<'a>, drain: &'a SimulatedDrain<'a>) -> Self {
         Self {
             cluster,
             drain,
-            room: Room::new(&cluster.capacity, drain),
-            admission: Admission::new(&cluster.limits),
+            scheduler: ReplacementScheduler::new(&cluster.capacity, drain),
+            admission: QuotaAdmission::new(&cluster.limits),
             replicas: BTreeMap::new(),
-            disruptions: Disruptions::new(&cluster.budgets),
-            hooks: Hooks::new(&cluster.hooks, &cluster.capacity, drain, cluster.now),
-            moves: Vec::new(),
+            disruptions: SimulatedDisruptions::new(&cluster.budgets),
+            hooks: SimulatedHooks::new(&cluster.hooks, &cluster.capacity, drain, cluster.now),
+            evictions: Vec::new(),
         }
     }
 
-    pub(super) fn evict(&mut self, found: &'a FoundPod, declared: &Declared) -> (End, Vec<Finding>) {
+    pub(super) fn evict(
+        &mut self,
+        found: &'a ParsedPod,
+        declared: &DeclaredInterceptors,
+    ) -> (EvictionResult, Vec<Finding>) {
         let (cluster, drain, pod) = (self.cluster, self.drain, &found.pod);
         let (facts, node) = (cluster.facts, cluster.capacity.node_of(pod));
         let mut findings = Vec::from_iter(termination::check(drain, pod, node, cluster.now));
         let unless_blocked = |findings: &[Finding], end| {
             if findings.iter().any(|one| one.severity == Blocks) {
-                End::Blocked
+                EvictionResult::Blocked
             } else {
                 end
             }
@@ -90,7 +96,7 @@ impl<'a> Simulation<'a> {
             ));
         }
         if is_doomed || pod.metadata.deletion_timestamp.is_some() {
-            return (unless_blocked(&findings, End::Gone), findings);
+            return (unless_blocked(&findings, EvictionResult::Gone), findings);
         }
         findings.extend(cluster.requests.left_detached(pod));
         if !drain.is_plain {
@@ -100,26 +106,26 @@ impl<'a> Simulation<'a> {
             findings.push(Notes.finding(Check::StaticPodStopped,
                 "The node agent stops these static pods until the maintenance is complete. No PDB protects them.",
             ));
-            return (unless_blocked(&findings, End::Gone), findings);
+            return (unless_blocked(&findings, EvictionResult::Gone), findings);
         }
-        let handover = self.handover(found, declared);
-        let by_budget = self.budget(pod, declared, &handover);
+        let surge_outcome = self.surge_outcome(found, declared);
+        let by_budget = self.budget(pod, declared, &surge_outcome);
         let end = match by_budget.as_ref().map(|one| one.severity) {
-            Some(Notes) => return (End::Stays, Vec::from_iter(by_budget)),
-            Some(Blocks) => End::BlockedByBudget,
-            Some(Warns) | None => End::Gone,
+            Some(Notes) => return (EvictionResult::Stays, Vec::from_iter(by_budget)),
+            Some(Blocks) => EvictionResult::BlockedByBudget,
+            Some(Warns) | None => EvictionResult::Gone,
         };
         let has_budget = !self.disruptions.of(pod).is_empty();
-        let by_hooks = self.hooks.check(found, has_budget, handover.is_surged());
-        let is_evicted = unless_blocked(&by_hooks, end) == End::Gone;
+        let by_hooks = self.hooks.check(found, has_budget, surge_outcome.is_surged());
+        let is_evicted = unless_blocked(&by_hooks, end) == EvictionResult::Gone;
         findings.extend(by_hooks);
-        let replacement = self.replace(pod, is_evicted, handover.is_surged());
+        let replacement = self.replace(pod, is_evicted, surge_outcome.is_surged());
         // The advice for applications does not fit Drydock's own pods, which get a separate finding.
         if drain.is_plain || !facts.is_own(pod) {
             findings.extend(replacement);
-            let (costs, work) = self.costs(found, &handover);
+            let (costs, work) = self.costs(found, &surge_outcome);
             findings.extend(costs);
-            if !drain.is_plain && !handover.is_surged() {
+            if !drain.is_plain && !surge_outcome.is_surged() {
                 findings.extend(ignored_raise(facts, pod, declared));
             }
             let is_ignored = drain
@@ -128,16 +134,18 @@ impl<'a> Simulation<'a> {
                 .is_some_and(|after| after == 0 || by_budget.is_some());
             let budget = self.disruptions.of(pod).pop().filter(|_| !is_ignored);
             let follows_mode = matches!(
-                handover,
-                SurgeOutcome::Surged(_) | SurgeOutcome::Skipped(Skip::NotAnnotated(_))
+                surge_outcome,
+                SurgeOutcome::Surged(_) | SurgeOutcome::Skipped(NoSurgeReason::NotAnnotated(_))
             );
             let is_up_to_operator = by_budget.is_some()
-                && budget.is_some_and(|budget| budget_advice::relaxing(cluster, pod, budget).is_some());
-            self.moves.push(Move {
+                && budget.is_some_and(|budget| {
+                    budget_advice::operator_that_may_relax(cluster, pod, budget).is_some()
+                });
+            self.evictions.push(SimulatedEviction {
                 pod,
-                handover,
+                surge_outcome,
                 budget,
-                is_blocked_by_budget: end == End::BlockedByBudget,
+                is_blocked_by_budget: end == EvictionResult::BlockedByBudget,
                 has_group: self.hooks.has_group(pod),
                 group_limit: self.hooks.limit(pod),
                 may_stay_for_hook: self.hooks.may_stay_for_hook(found),
@@ -151,12 +159,12 @@ impl<'a> Simulation<'a> {
         (end, findings)
     }
 
-    fn handover(&self, found: &FoundPod, declared: &Declared) -> SurgeOutcome {
-        let handover = self.surge_context(found).handover(found, declared);
-        if handover.is_surged() && pinned::is_tied(self.cluster, self.drain, &found.pod) {
+    fn surge_outcome(&self, found: &ParsedPod, declared: &DeclaredInterceptors) -> SurgeOutcome {
+        let surge_outcome = self.surge_context(found).surge_outcome(found, declared);
+        if surge_outcome.is_surged() && pinned::is_tied(self.cluster, self.drain, &found.pod) {
             return SurgeOutcome::None(TIED.to_owned());
         }
-        handover
+        surge_outcome
     }
 
     /// Whether the pod is detached and its replacement is ready, so that its PDB counts both already.
@@ -164,9 +172,9 @@ impl<'a> Simulation<'a> {
         let has_surplus = || {
             let deployment = self.cluster.facts.workloads.of(pod)?.deployment.as_ref()?;
             let others = self.cluster.ready.get(&serving_workload(pod)?)?.saturating_sub(1);
-            Some(surge::Counts::of_one_set(deployment.replicas, others).is_replaced(0))
+            Some(surge::ReplicaCounts::of_one_set(deployment.replicas, others).is_replaced(0))
         };
-        surge::is_marked(&pod.metadata) && has_surplus() == Some(true)
+        surge::has_detachment_metadata(&pod.metadata) && has_surplus() == Some(true)
     }
 
     fn is_task(&self, pod: &Pod) -> bool {
@@ -180,38 +188,44 @@ impl<'a> Simulation<'a> {
     }
 
     /// What is lost with the pod and what its surge costs, and what becomes of its work.
-    fn costs(&self, found: &FoundPod, handover: &SurgeOutcome) -> (Vec<Finding>, Work) {
+    fn costs(&self, found: &ParsedPod, surge_outcome: &SurgeOutcome) -> (Vec<Finding>, WorkOutcome) {
         let (cluster, pod) = (self.cluster, &found.pod);
         let mut profile = wait_hooks::profile_with(
             pod,
             || found.object(),
             &cluster.facts.hooks,
-            &cluster.hooks.allowance,
+            &cluster.hooks.expression_budget,
         );
         if self.drain.is_plain {
             profile.busy = None;
         }
-        let subject = losses::Subject {
+        let subject = losses::EvictedPod {
             found,
             profile,
-            awaited: self.hooks.awaited(found),
+            hook_wait: self.hooks.wait_limit(found),
             is_prepared: self.hooks.prepares(found),
             is_task: self.is_task(pod),
         };
         let (mut findings, work) = losses::check(&subject, self.drain.rules, cluster.now);
         findings.extend(losses::on_node(cluster, pod));
         if !self.drain.is_plain {
-            findings.extend(handover.findings(pod, cluster.service_of(pod)));
-            findings.extend(losses::shared_claim(cluster, pod).filter(|_| handover.is_surged()));
+            findings.extend(surge_outcome.findings(pod, cluster.service_of(pod)));
+            findings.extend(losses::shared_claim(cluster, pod).filter(|_| surge_outcome.is_surged()));
             findings.extend(invalid_annotations(cluster.facts, pod));
         }
         (findings, work)
     }
 
-    fn budget(&self, pod: &Pod, declared: &Declared, handover: &SurgeOutcome) -> Option<Finding> {
-        let adds_healthy_pod = handover.is_surged() && !self.is_replaced(pod);
+    fn budget(
+        &self,
+        pod: &Pod,
+        declared: &DeclaredInterceptors,
+        surge_outcome: &SurgeOutcome,
+    ) -> Option<Finding> {
+        let adds_healthy_pod = surge_outcome.is_surged() && !self.is_replaced(pod);
         let rejection = self.disruptions.check(pod, adds_healthy_pod)?;
-        let has_room = || self.admission.rejection(pod, true).is_none() && self.room.find(pod, true).is_ok();
+        let has_capacity =
+            || self.admission.rejection(pod, true).is_none() && self.scheduler.find(pod, true).is_ok();
         if let Some(seconds) = self.drain.escalation().ignore_budgets_after_seconds {
             return Some(
                 Warns
@@ -225,9 +239,9 @@ impl<'a> Simulation<'a> {
                     .with_command(rejection.finding.command),
             );
         }
-        let mut finding = budget_advice::finding(self.cluster, pod, rejection, has_room);
+        let mut finding = budget_advice::finding(self.cluster, pod, rejection, has_capacity);
         if self.disruptions.check(pod, true).is_none() {
-            finding = with_opt_in(self.cluster, pod, handover, finding);
+            finding = with_opt_in(self.cluster, pod, surge_outcome, finding);
         }
         let skip = self.drain.escalation().skip_interceptors_after_seconds;
         // A hook with a group waits for the PDB too, so it cannot make the eviction succeed.
@@ -253,10 +267,10 @@ impl<'a> Simulation<'a> {
     }
 
     /// Records that the pod is evicted, and that no replacement runs. `needs_node` says whether a further node would change that.
-    fn lose(&mut self, pod: &'a Pod, cause: String, needs_node: bool) {
-        self.disruptions.lose(pod, needs_node);
-        self.hooks.lose(pod);
-        self.room.remove(pod);
+    fn record_unreplaced(&mut self, pod: &'a Pod, cause: String, needs_node: bool) {
+        self.disruptions.record_unreplaced(pod, needs_node);
+        self.hooks.record_unreplaced(pod);
+        self.scheduler.remove(pod);
         if let Some(key) = serving_workload(pod) {
             let replicas = self.replicas.entry(key).or_default();
             replicas.lost += 1;
@@ -269,7 +283,7 @@ impl<'a> Simulation<'a> {
         let Some(workload) = pod_fields::workload(pod).filter(|_| !pods::is_daemon_set_pod(&pod.metadata))
         else {
             if is_evicted {
-                self.lose(pod, String::new(), false);
+                self.record_unreplaced(pod, String::new(), false);
             }
             return None;
         };
@@ -277,7 +291,7 @@ impl<'a> Simulation<'a> {
             let message = format!("A replacement for {workload} cannot be created: {cause}.");
             if is_evicted {
                 self.admission.free(pod);
-                self.lose(pod, cause, false);
+                self.record_unreplaced(pod, cause, false);
             }
             return Some(
                 Warns
@@ -285,11 +299,14 @@ impl<'a> Simulation<'a> {
                     .because("a quota or LimitRange rejects the replacement pod"),
             );
         }
-        let (room, comes_back) = (self.room.find(pod, is_surged), pod_fields::comes_back(pod));
-        match &room {
-            Ok(destination) if is_evicted => self.room.put(pod, *destination),
+        let (capacity, comes_back) = (
+            self.scheduler.find(pod, is_surged),
+            pod_fields::cordon_bypass(pod),
+        );
+        match &capacity {
+            Ok(destination) if is_evicted => self.scheduler.put(pod, *destination),
             Err(cause) if is_evicted && comes_back.is_none() => {
-                self.lose(
+                self.record_unreplaced(
                     pod,
                     cause.to_string(),
                     !is_tied_to_node(&self.cluster.capacity, pod),
@@ -297,10 +314,10 @@ impl<'a> Simulation<'a> {
             }
             _ => {}
         }
-        Some(match (comes_back, room) {
+        Some(match (comes_back, capacity) {
             (None, Ok(Destination::NewNode)) => pools::finding(pod, self.cluster.capacity.node_of(pod)?)?,
             (None, Ok(Destination::OtherScheduler)) => {
-                let scheduler = names::word(other_scheduler(pod)?);
+                let scheduler = names::sanitized(other_scheduler(pod)?);
                 let message = format!(
                     "The scheduler {scheduler} is not simulated: a replacement for {workload} is assumed to find room."
                 );
@@ -309,12 +326,12 @@ impl<'a> Simulation<'a> {
                     .because("another scheduler places the replacement pod, and is assumed to find room")
             }
             (None, Ok(Destination::Node(_) | Destination::Unknown)) => return None,
-            (Some(why), room) => coming_back(pod, &workload, why, room.is_ok()),
+            (Some(why), capacity) => cordon_bypass_finding(pod, &workload, why, capacity.is_ok()),
             (None, Err(cause)) => {
                 let message = format!("A replacement for {workload} stays Pending: {cause}.");
                 let pending = format!("the replacement pod stays Pending: {}", cause.cause());
                 let finding = match cause {
-                    NoRoom::Volume(claim) => {
+                    Unschedulable::Volume(claim) => {
                         Warns.finding(Check::PinnedVolume, message).with_command(format!(
                             "kubectl describe {}",
                             shell::object("pvc", &claim, pod_fields::namespace(pod))
@@ -327,18 +344,18 @@ impl<'a> Simulation<'a> {
         })
     }
 
-    pub(super) fn surge_context(&self, found: &FoundPod) -> SurgeContext<'_, 'a> {
+    pub(super) fn surge_context(&self, found: &ParsedPod) -> SurgeContext<'_, 'a> {
         let (cluster, key) = (self.cluster, serving_workload(&found.pod));
         let lost = key.as_ref().and_then(|key| self.replicas.get(key).cloned());
         let ready = key.and_then(|key| cluster.ready.get(&key).copied());
         SurgeContext {
             facts: cluster.facts,
             drain: self.drain,
-            room: &self.room,
+            scheduler: &self.scheduler,
             admission: &self.admission,
             disruptions: &self.disruptions,
-            exclusive: &cluster.exclusive,
-            replicas: Replicas {
+            exclusive_claims: &cluster.exclusive_claims,
+            replicas: SimulatedReplicas {
                 ready: ready.unwrap_or_default(),
                 ..lost.unwrap_or_default()
             },
@@ -347,9 +364,9 @@ impl<'a> Simulation<'a> {
     }
 }
 
-/// The finding for a pod whose replacement can land on the cordoned node. `has_room` says whether it fits on another node too.
-fn coming_back(pod: &Pod, workload: &str, why: ComesBack, has_room: bool) -> Finding {
-    let (finding, remedy) = if has_room && why != ComesBack::NamesNode {
+/// The finding for a pod whose replacement can land on the cordoned node. `has_capacity` says whether it fits on another node too.
+fn cordon_bypass_finding(pod: &Pod, workload: &str, why: CordonBypass, has_capacity: bool) -> Finding {
+    let (finding, remedy) = if has_capacity && why != CordonBypass::NamesNode {
         let message = format!("The scheduler may put {workload} back on the cordoned node: {why}.");
         let finding = Warns.finding(Check::ToleratesEverything, message);
         (
@@ -370,8 +387,8 @@ fn coming_back(pod: &Pod, workload: &str, why: ComesBack, has_room: bool) -> Fin
         let message = format!("{workload} recreates the pod on the cordoned node: {why}.");
         let finding = Blocks.finding(Check::ComesBack, message);
         let remedy = match why {
-            ComesBack::NamesNode => REMOVE_NODE_NAME,
-            ComesBack::ToleratesEverything | ComesBack::ToleratesCordon => NARROW_TOLERATION,
+            CordonBypass::NamesNode => REMOVE_NODE_NAME,
+            CordonBypass::ToleratesEverything | CordonBypass::ToleratesCordon => NARROW_TOLERATION,
         };
         (
             finding.because(format!("the pod is recreated on the cordoned node: {why}")),

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::report::Finding;
 use super::report::Severity::{Blocks, Warns};
-use super::scope::Drain;
+use super::scope::SimulatedDrain;
 use crate::checks::Check;
 use crate::{pod_fields, pods, shell, times};
 
@@ -15,7 +15,12 @@ const LONG_GRACE: u64 = 600;
 /// The Job controller removes this finalizer as soon as the pod has ended.
 const JOB_TRACKING: &str = "batch.kubernetes.io/job-tracking";
 
-pub(super) fn check(drain: &Drain<'_>, pod: &Pod, node: Option<&Node>, now: Timestamp) -> Option<Finding> {
+pub(super) fn check(
+    drain: &SimulatedDrain<'_>,
+    pod: &Pod,
+    node: Option<&Node>,
+    now: Timestamp,
+) -> Option<Finding> {
     let (severity, outlook) = match drain.escalation().ignore_terminating_after_seconds {
         Some(seconds) => (
             Warns,

@@ -3,7 +3,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::surge::{Mode, SURGE_ANNOTATION};
+use crate::surge::{SURGE_ANNOTATION, SurgeMode};
 use crate::workloads::Workloads;
 use crate::{pods, trim};
 
@@ -104,7 +104,7 @@ impl Scene {
     }
 
     /// Every scene also shows that the verdict on trimmed objects is that on whole ones.
-    fn verdict<T: PartialEq + std::fmt::Debug>(&self, judge: impl Fn(&Facts) -> T) -> T {
+    fn verdict<T: PartialEq + std::fmt::Debug>(&self, judge: impl Fn(&ClusterFacts) -> T) -> T {
         let (mut whole, mut trimmed) = (self.facts(), self.facts());
         for (resident, pod) in whole.all_pods.iter_mut().zip(self.0["pods"].as_array().unwrap()) {
             resident.metadata = std::sync::Arc::new(typed(pod["metadata"].clone()));
@@ -121,11 +121,11 @@ impl Scene {
         verdict
     }
 
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> ClusterFacts {
         let part = |name: &str| self.0[name].clone();
         let nodes: Vec<String> = typed(part("drain"));
-        let (pods, mut packer) = (typed::<Vec<FoundPod>>(part("pods")), PodPacker::default());
-        Facts {
+        let (pods, mut packer) = (typed::<Vec<ParsedPod>>(part("pods")), PodPacker::default());
+        ClusterFacts {
             is_surge_assumed: part("assumed") == true,
             has_gate: part("gate") == true,
             spec: typed(part("spec")),
@@ -135,7 +135,7 @@ impl Scene {
                 .map(|found| packer.pack(found))
                 .collect(),
             nodes,
-            all_pods: pods.iter().map(|found| packer.resident(&found.pod)).collect(),
+            all_pods: pods.iter().map(|found| packer.summarize(&found.pod)).collect(),
             all_nodes: typed(part("nodes")),
             budgets: typed(part("budgets")),
             claims: typed(part("claims")),
@@ -156,8 +156,8 @@ impl Scene {
             requests: typed(part("requests")),
             maintenances: typed(part("maintenances")),
             webhooks: typed(part("webhooks")),
-            own: typed(part("own")),
-            surge: part("surge").as_str().unwrap().parse::<Mode>().unwrap(),
+            own_pods: typed(part("own")),
+            surge: part("surge").as_str().unwrap().parse::<SurgeMode>().unwrap(),
             surge_timeout: None,
             controller_down: typed(part("down")),
         }

@@ -6,14 +6,14 @@ use serde::Serialize;
 
 use super::accepted::Ignore;
 use super::assumptions::Assumption;
-use super::outcome::Outcome;
+use super::outcome::UpgradeOutcome;
 use super::report::Finding;
-use super::upgrader::Bridge;
+use super::upgrader::BridgeSettings;
 use crate::checks::Check;
 
 /// The upgrade to predict.
 #[derive(Debug, Clone, Default)]
-pub struct Scenario {
+pub struct UpgradeScenario {
     /// How many empty copies of a node are added for its drain. With any, the drained node is taken to be gone afterwards.
     pub spare_nodes: usize,
     /// Whether it is a rollout, in which no other program takes part.
@@ -23,7 +23,7 @@ pub struct Scenario {
     /// The node label whose value is the same on all nodes that a rollout drains at a time; empty if there is none.
     pub topology_key: String,
     /// How other programs reach Drydock. Without a bridge, the outcomes with Drydock hold only for its own drains.
-    pub bridge: Option<Bridge>,
+    pub bridge: Option<BridgeSettings>,
     /// The findings that the user accepts.
     pub ignored: Vec<Ignore>,
 }
@@ -31,7 +31,7 @@ pub struct Scenario {
 /// Who evicts the pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Drainer {
+pub enum DrainerKind {
     /// Plain evictions, as by `kubectl drain --ignore-daemonsets --delete-emptydir-data --force`.
     KubectlDrain,
     /// Drydock.
@@ -40,17 +40,17 @@ pub enum Drainer {
 
 /// Something that the drains of some nodes do to a workload.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Effect {
+pub struct UpgradeEffect {
     /// Who drains.
-    pub with: Drainer,
+    pub with: DrainerKind,
     /// Whether the workload blocks or goes down because of it.
-    pub outcome: Outcome,
+    pub outcome: UpgradeOutcome,
     /// The name of the finding, as `--ignore` takes it.
     pub check: Check,
     /// A short clause, by which the summary groups workloads.
     pub cause: String,
     /// What happens.
-    pub message: Message,
+    pub message: EffectMessage,
     /// What helps against the cause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<&'static str>,
@@ -75,14 +75,14 @@ pub struct Effect {
 
 /// The description of an effect. In JSON, both parts are one string.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Message {
+pub struct EffectMessage {
     /// Sentences about one workload.
     pub text: String,
     /// A sentence that many effects share, and that a summary prints once.
     pub caveat: Option<&'static str>,
 }
 
-impl Serialize for Message {
+impl Serialize for EffectMessage {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.caveat {
             Some(caveat) => serializer.collect_str(&format_args!("{} {caveat}", self.text)),
@@ -94,42 +94,42 @@ impl Serialize for Message {
 /// What an upgrade does to a workload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Workload {
+pub struct WorkloadPrediction {
     /// Its namespace.
     pub namespace: String,
     /// As kubectl names it: `deployment/web`, or `pod/NAME` for a pod without a controller.
     pub name: String,
     /// The worst outcome of plain evictions.
-    pub kubectl_drain: Outcome,
+    pub kubectl_drain: UpgradeOutcome,
     /// The worst outcome with Drydock.
-    pub drydock: Outcome,
+    pub drydock: UpgradeOutcome,
     /// By drainer, the worst first.
-    pub findings: Vec<Effect>,
+    pub findings: Vec<UpgradeEffect>,
 }
 
 /// What an upgrade will do.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Upgrade {
+pub struct UpgradePrediction {
     /// How many nodes are drained.
     pub nodes: usize,
-    /// See [`Scenario::nodes_at_once`].
+    /// See [`UpgradeScenario::nodes_at_once`].
     #[serde(skip)]
     pub nodes_at_once: Option<usize>,
     /// How many empty copies of a node are added for its drain.
     pub spare_nodes: usize,
     /// The workloads that have a pod to evict, sorted by namespace and name.
-    pub workloads: Vec<Workload>,
+    pub workloads: Vec<WorkloadPrediction>,
     /// Findings about the nodes themselves.
     pub node_findings: Vec<Finding>,
     /// What the prediction assumes, or cannot see.
     pub assumptions: BTreeSet<Assumption>,
 }
 
-impl Upgrade {
+impl UpgradePrediction {
     /// Whether this value of `--ignore` accepts any finding. A value that accepts none is mistyped, or no longer needed.
     #[must_use]
-    pub fn needs(&self, ignore: &Ignore) -> bool {
+    pub fn uses_ignore(&self, ignore: &Ignore) -> bool {
         self.workloads.iter().any(|workload| {
             let mut accepted = workload.findings.iter().filter(|effect| effect.is_accepted);
             accepted.any(|effect| ignore.covers(&workload.namespace, &workload.name, effect.check))

@@ -5,21 +5,21 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod};
 
-use super::budget_advice::relaxing;
-use super::cluster::Cluster;
-use super::found_pod::FoundPod;
+use super::budget_advice::operator_that_may_relax;
+use super::cluster::IndexedCluster;
 use super::late_surges::{LateSurge, late_surges};
 use super::losses;
-use super::outcome::{Judged, Outcome};
-use super::pinned::Step;
+use super::outcome::{FindingOutcome, UpgradeOutcome};
+use super::parsed_pod::ParsedPod;
+use super::pinned::EvictionStep;
+use super::pod_summary::can_finish;
 use super::report::Finding;
 use super::report::Severity::{Blocks, Warns};
-use super::resident::can_finish;
-use super::scope::Drain;
-use crate::budgets::{self, Verdict};
+use super::scope::SimulatedDrain;
+use crate::budgets::{self, PdbVerdict};
 use crate::checks::Check;
 use crate::karpenter::{self, DO_NOT_DISRUPT};
-use crate::node_drain::drainers::ClosedBudgets;
+use crate::node_drain::drainers::OnBlockingPdb;
 use crate::node_drain::{DeadlineSetting, upgrader_of};
 use crate::self_test::BridgeFailure;
 use crate::surge::{annotation, scaled};
@@ -31,9 +31,9 @@ const MORE_TIME: &str = "Shorten the grace period of the pod that is evicted las
 
 /// The settings of the eviction bridge.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Bridge {
+pub struct BridgeSettings {
     /// The namespaces that the bridge excludes: their pods are evicted without Drydock.
-    pub left_out: BTreeSet<String>,
+    pub excluded_namespaces: BTreeSet<String>,
     /// The chart's `bridge.deadline`.
     pub deadline: Option<DeadlineSetting>,
     /// Set while kube-apiserver cannot reach the bridge, so that evictions bypass Drydock in every namespace.
@@ -41,50 +41,50 @@ pub struct Bridge {
 }
 
 /// The findings of one node's drain, without Drydock and with it.
-pub(super) struct Columns<'a> {
-    pub(super) plain: Vec<Judged<'a>>,
-    pub(super) ours: Vec<Judged<'a>>,
+pub(super) struct FindingComparison<'a> {
+    pub(super) without_drydock: Vec<FindingOutcome<'a>>,
+    pub(super) with_drydock: Vec<FindingOutcome<'a>>,
 }
 
 fn id(pod: &Pod) -> *const Pod {
     std::ptr::from_ref(pod)
 }
 
-impl Bridge {
+impl BridgeSettings {
     /// Whether the pod's eviction waits for Drydock.
     pub(super) fn protects(&self, pod: &Pod) -> bool {
-        self.failure.is_none() && !self.left_out.contains(pod_fields::namespace(pod))
+        self.failure.is_none() && !self.excluded_namespaces.contains(pod_fields::namespace(pod))
     }
 
     pub(super) fn deadline_on(&self, node: &Node) -> Option<SignedDuration> {
         self.deadline?.for_upgrade_of(node)
     }
 
-    /// Corrects the findings with Drydock (`columns.ours`) for a node that another program drains through the bridge.
+    /// Corrects the findings with Drydock (`comparison.ours`) for a node that another program drains through the bridge.
     pub(super) fn apply(
         &self,
-        cluster: &Cluster<'_>,
-        drain: &Drain<'_>,
-        steps: &[Step<'_>],
-        columns: &mut Columns<'_>,
+        cluster: &IndexedCluster<'_>,
+        drain: &SimulatedDrain<'_>,
+        steps: &[EvictionStep<'_>],
+        comparison: &mut FindingComparison<'_>,
     ) {
         let is_left_out = |pod: &Pod| !self.protects(pod);
         let node = drain.nodes.first().and_then(|name| cluster.capacity.node(name));
         let upgrader = node.and_then(upgrader_of);
         if let Some(upgrader) = upgrader {
-            columns.refuse_closed_budgets(cluster, upgrader.closed_budgets);
+            comparison.restore_blocking_pdb_findings(cluster, upgrader.on_blocking_pdb);
         }
         if let Some(deadline) = node.and_then(|node| self.deadline_on(node)) {
             let bridged: Vec<_> = steps.iter().filter(|step| !is_left_out(step.pod)).collect();
-            columns.end_waits(deadline, late_surges(cluster, drain, &bridged, deadline));
+            comparison.end_waits(deadline, late_surges(cluster, drain, &bridged, deadline));
         }
         if upgrader.is_some_and(|upgrader| !upgrader.is_autoscaler()) {
-            columns.kill_marked_work(cluster.now);
+            comparison.report_annotated_work_as_killed(cluster.now);
         }
-        columns.ours.retain(|judged| !is_left_out(judged.pod));
-        columns.ours.extend(
-            columns
-                .plain
+        comparison.with_drydock.retain(|judged| !is_left_out(judged.pod));
+        comparison.with_drydock.extend(
+            comparison
+                .without_drydock
                 .iter()
                 .filter(|judged| is_left_out(judged.pod))
                 .cloned(),
@@ -92,9 +92,9 @@ impl Bridge {
     }
 }
 
-impl Columns<'_> {
-    fn pods_with(&self, has: impl Fn(&Judged<'_>) -> bool) -> HashSet<*const Pod> {
-        self.ours
+impl FindingComparison<'_> {
+    fn pods_with(&self, has: impl Fn(&FindingOutcome<'_>) -> bool) -> HashSet<*const Pod> {
+        self.with_drydock
             .iter()
             .filter(|judged| has(judged))
             .map(|judged| id(judged.pod))
@@ -105,16 +105,16 @@ impl Columns<'_> {
     fn end_waits(&mut self, deadline: SignedDuration, mut surges: HashMap<*const Pod, LateSurge>) {
         let replaced = self.pods_with(|judged| judged.finding.check == Check::Surged);
         surges.retain(|pod, _| replaced.contains(pod));
-        let is_late = |judged: &Judged<'_>| {
+        let is_late = |judged: &FindingOutcome<'_>| {
             let check = judged.finding.check;
             (check == Check::Surged && surges.contains_key(&id(judged.pod)))
-                || (check.is_about_interceptors() && judged.outcome <= Outcome::MayBlock)
+                || (check.is_about_interceptors() && judged.outcome <= UpgradeOutcome::MayBlock)
         };
         let (late, limit) = (
             self.pods_with(is_late),
             times::seconds(deadline.as_secs().unsigned_abs()),
         );
-        for judged in self.ours.iter_mut().filter(|judged| is_late(judged)) {
+        for judged in self.with_drydock.iter_mut().filter(|judged| is_late(judged)) {
             let message = format!(
                 "{} But the upgrade's deadline of {limit} ends that wait.",
                 judged.finding.message
@@ -122,11 +122,11 @@ impl Columns<'_> {
             let finding = Warns.finding(Check::Deadline, message).because(format!(
                 "the upgrade's deadline of {limit} ends the wait for the pod"
             ));
-            *judged = Judged::new(judged.pod, finding, Outcome::Unharmed);
+            *judged = FindingOutcome::new(judged.pod, finding, UpgradeOutcome::Unharmed);
         }
-        for judged in &self.plain {
-            if late.contains(&id(judged.pod)) && judged.outcome != Outcome::Unharmed {
-                self.ours
+        for judged in &self.without_drydock {
+            if late.contains(&id(judged.pod)) && judged.outcome != UpgradeOutcome::Unharmed {
+                self.with_drydock
                     .push(after_deadline(judged, &limit, surges.get(&id(judged.pod))));
             }
         }
@@ -134,13 +134,13 @@ impl Columns<'_> {
 
     /// Adds the findings without Drydock, as uncertain ones, for each surged pod whose replacement may find no free device. Returns
     /// whether there is such a pod.
-    pub(super) fn doubt_devices(&mut self, has_spares: bool) -> bool {
-        let is_doubted = |judged: &Judged<'_>| {
+    pub(super) fn add_device_risks(&mut self, has_spares: bool) -> bool {
+        let is_at_risk = |judged: &FindingOutcome<'_>| {
             judged.finding.check == Check::Surged && may_lack_device(judged.pod, has_spares)
         };
-        let doubted = self.pods_with(is_doubted);
-        for judged in &self.plain {
-            if doubted.contains(&id(judged.pod)) && judged.outcome != Outcome::Unharmed {
+        let at_risk = self.pods_with(is_at_risk);
+        for judged in &self.without_drydock {
+            if at_risk.contains(&id(judged.pod)) && judged.outcome != UpgradeOutcome::Unharmed {
                 let cause = format!(
                     "{}, and a replacement may find no free device",
                     judged.finding.summary()
@@ -151,64 +151,77 @@ impl Columns<'_> {
                     finding.message
                 );
                 let finding = finding.with_remedy(FREE_DEVICE);
-                self.ours
-                    .push(Judged::new(judged.pod, finding, judged.outcome.uncertain()));
+                self.with_drydock.push(FindingOutcome::new(
+                    judged.pod,
+                    finding,
+                    judged.outcome.uncertain(),
+                ));
             }
         }
-        !doubted.is_empty()
+        !at_risk.is_empty()
     }
 
     /// Reports the work of pods with a do-not-evict annotation as killed: Drydock's own drains wait for them, but a provider's
     /// upgrade does not.
-    fn kill_marked_work(&mut self, now: Timestamp) {
-        let is_awaited = |judged: &Judged<'_>| judged.finding.check == Check::BusyPod;
-        let marked = self.pods_with(is_awaited);
-        self.ours.retain(|judged| !is_awaited(judged));
+    fn report_annotated_work_as_killed(&mut self, now: Timestamp) {
+        let is_awaited = |judged: &FindingOutcome<'_>| judged.finding.check == Check::BusyPod;
+        let annotated = self.pods_with(is_awaited);
+        self.with_drydock.retain(|judged| !is_awaited(judged));
         for judged in self
-            .plain
+            .without_drydock
             .iter()
-            .filter(|judged| marked.contains(&id(judged.pod)) && judged.outcome == Outcome::Down)
+            .filter(|judged| annotated.contains(&id(judged.pod)) && judged.outcome == UpgradeOutcome::Down)
         {
             let finding = judged
                 .finding
                 .clone()
                 .because("the eviction kills running work, since the provider's upgrade ignores do-not-evict annotations");
             let finding = finding.with_remedy(losses::remedy(judged.pod, now));
-            self.ours.push(Judged::new(judged.pod, finding, Outcome::Down));
+            self.with_drydock
+                .push(FindingOutcome::new(judged.pod, finding, UpgradeOutcome::Down));
         }
     }
 
     /// Restores the findings of PDBs that allow no disruption, if the upgrader refuses, or may refuse, to drain such a node.
     /// Without an eviction attempt, no surge starts that could satisfy the PDB.
-    fn refuse_closed_budgets(&mut self, cluster: &Cluster<'_>, rule: ClosedBudgets) {
-        let known = self.pods_with(|judged| judged.finding.check.is_closed_budget());
-        let is_opened = |judged: &&mut Judged<'_>| {
-            judged.finding.check.is_closed_budget() && !known.contains(&id(judged.pod))
+    fn restore_blocking_pdb_findings(&mut self, cluster: &IndexedCluster<'_>, rule: OnBlockingPdb) {
+        let known = self.pods_with(|judged| judged.finding.check.is_blocking_budget());
+        let is_opened = |judged: &&mut FindingOutcome<'_>| {
+            judged.finding.check.is_blocking_budget() && !known.contains(&id(judged.pod))
         };
         let has_zero_limit = |pod: &Pod| {
             let budgets = cluster.budgets.of(pod).into_iter();
             let mut limits = budgets.filter_map(|budget| budget.spec.as_ref()?.max_unavailable.as_ref());
             limits.any(|limit| scaled(limit, 100) == 0)
         };
-        for judged in self.plain.iter_mut().filter(is_opened) {
+        for judged in self.without_drydock.iter_mut().filter(is_opened) {
             match rule {
-                ClosedBudgets::Begins => {}
-                ClosedBudgets::MayRefuse if !has_zero_limit(judged.pod) => {
+                OnBlockingPdb::Begins => {}
+                OnBlockingPdb::MayRefuse if !has_zero_limit(judged.pod) => {
                     // The usual remedy weakens the PDB, which is not called for while the surge may work.
                     judged.finding.remedy = None;
                     let cause = format!("{}, so AKS may refuse to upgrade", judged.finding.summary());
                     let finding = judged.finding.clone().because(cause).with_remedy(TRY_UPGRADE);
-                    self.ours
-                        .push(Judged::new(judged.pod, finding, judged.outcome.uncertain()));
+                    self.with_drydock.push(FindingOutcome::new(
+                        judged.pod,
+                        finding,
+                        judged.outcome.uncertain(),
+                    ));
                 }
-                ClosedBudgets::MayRefuse | ClosedBudgets::NeverBegins => self.ours.push(judged.clone()),
+                OnBlockingPdb::MayRefuse | OnBlockingPdb::NeverBegins => {
+                    self.with_drydock.push(judged.clone())
+                }
             }
         }
     }
 }
 
 /// A finding of the plain drain, for a pod whose wait the deadline ends.
-fn after_deadline<'a>(plain: &Judged<'a>, limit: &str, surge: Option<&LateSurge>) -> Judged<'a> {
+fn after_deadline<'a>(
+    plain: &FindingOutcome<'a>,
+    limit: &str,
+    surge: Option<&LateSurge>,
+) -> FindingOutcome<'a> {
     let (mut finding, mut outcome) = (plain.finding.clone(), plain.outcome.uncertain());
     let mut why = format!("a replacement or a hook takes longer than the deadline of {limit}");
     if let Some(surge) = surge {
@@ -220,13 +233,13 @@ fn after_deadline<'a>(plain: &Judged<'a>, limit: &str, surge: Option<&LateSurge>
             finding.remedy = Some(MORE_TIME);
             // A measured startup time that exceeds the whole deadline may really be a later loss of readiness, so that outcome
             // stays uncertain. Here another pod shortens the wait, and even an ordinary startup is too slow.
-            if plain.outcome == Outcome::Down && surge.needs.is_some() {
-                outcome = Outcome::Down;
+            if plain.outcome == UpgradeOutcome::Down && surge.needs.is_some() {
+                outcome = UpgradeOutcome::Down;
             }
         }
     }
     let cause = format!("{}, and {why}", plain.finding.summary());
-    Judged::new(plain.pod, finding.because(cause), outcome)
+    FindingOutcome::new(plain.pod, finding.because(cause), outcome)
 }
 
 /// Whether the pod's replacement may find no free device. A spare node has the same devices as the drained node, but a
@@ -246,21 +259,21 @@ fn is_active(pod: &Pod) -> bool {
 /// Finds a deadlock: the pod's operator relaxes the PDB only after a cordon, but Karpenter cordons a node only while all PDBs of
 /// its pods allow a disruption.
 pub(super) fn never_cordoned<'a>(
-    cluster: &Cluster<'_>,
+    cluster: &IndexedCluster<'_>,
     node: &Node,
-    found: &[&'a FoundPod],
-) -> Vec<Judged<'a>> {
+    found: &[&'a ParsedPod],
+) -> Vec<FindingOutcome<'a>> {
     let judged = |pod: &'a Pod| {
         let [budget] = cluster.budgets.of(pod)[..] else {
             return None;
         };
         // Karpenter evicts neither a static pod nor one that would come back, and a task's PDB goes when it ends.
-        let is_kept = matches!(budgets::verdict(budget), Verdict::Never { .. })
+        let is_kept = matches!(budgets::verdict(budget), PdbVerdict::Never { .. })
             && pod_fields::is_ready(pod)
             && !pods::is_static(&pod.metadata)
-            && pod_fields::comes_back(pod).is_none()
+            && pod_fields::cordon_bypass(pod).is_none()
             && (!cluster.may_run_to_an_end(pod) || losses::seems_endless(pod, cluster.now));
-        let operator = relaxing(cluster, pod, budget).filter(|_| is_kept)?;
+        let operator = operator_that_may_relax(cluster, pod, budget).filter(|_| is_kept)?;
         let message = format!(
             "Karpenter never cordons the node of these pods, so {operator} never relaxes their PDBs."
         );
@@ -272,7 +285,7 @@ pub(super) fn never_cordoned<'a>(
             .with_remedy(
                 "Cordon or drain the node yourself, so that the operator moves the pod. Do not edit the PDB.",
             );
-        Some(Judged::new(pod, finding, Outcome::Blocks))
+        Some(FindingOutcome::new(pod, finding, UpgradeOutcome::Blocks))
     };
     let all = found.iter().filter(|_| karpenter::node_pool(node).is_some());
     all.filter_map(|found| judged(&found.pod)).collect()
@@ -280,10 +293,10 @@ pub(super) fn never_cordoned<'a>(
 
 /// The pods of a node that need a device, if their PDB lets the last of them go only once a replacement has found one.
 pub(super) fn awaiting_devices<'a>(
-    cluster: &Cluster<'_>,
-    found: &[&'a FoundPod],
+    cluster: &IndexedCluster<'_>,
+    found: &[&'a ParsedPod],
     has_spares: bool,
-) -> Vec<Judged<'a>> {
+) -> Vec<FindingOutcome<'a>> {
     let finding = Warns
         .finding(
             Check::BudgetUsedUp,
@@ -296,12 +309,16 @@ pub(super) fn awaiting_devices<'a>(
         if may_lack_device(pod, has_spares)
             && pod_fields::is_ready(pod)
             && let [budget] = cluster.budgets.of(pod)[..]
-            && let Verdict::Allows(allowed) = budgets::verdict(budget)
+            && let PdbVerdict::Allows(allowed) = budgets::verdict(budget)
         {
             let count = evicted.entry(std::ptr::from_ref(budget)).or_default();
             *count += 1;
             if *count > allowed {
-                kept.push(Judged::new(pod, finding.clone(), Outcome::MayBlock));
+                kept.push(FindingOutcome::new(
+                    pod,
+                    finding.clone(),
+                    UpgradeOutcome::MayBlock,
+                ));
             }
         }
     }
@@ -310,7 +327,7 @@ pub(super) fn awaiting_devices<'a>(
 
 /// The pods that never end, and whose `do-not-disrupt` annotation keeps Karpenter from replacing their node. See
 /// `ValidatePodsDisruptable` in Karpenter 1.
-pub(super) fn never_disrupted<'a>(node: &Node, pods: &[&'a FoundPod]) -> Vec<Judged<'a>> {
+pub(super) fn never_disrupted<'a>(node: &Node, pods: &[&'a ParsedPod]) -> Vec<FindingOutcome<'a>> {
     let is_lasting = |pod: &&Pod| {
         is_active(pod)
             && (!can_finish(pod) || role::is_dependant(&pod.metadata))
@@ -331,14 +348,14 @@ pub(super) fn never_disrupted<'a>(node: &Node, pods: &[&'a FoundPod]) -> Vec<Jud
         .map(|found| &found.pod)
         .filter(|_| karpenter::node_pool(node).is_some());
     pods.filter(is_lasting)
-        .map(|pod| Judged::new(pod, finding.clone(), Outcome::Blocks))
+        .map(|pod| FindingOutcome::new(pod, finding.clone(), UpgradeOutcome::Blocks))
         .collect()
 }
 
 /// Warns if the node itself has Karpenter's `do-not-disrupt` annotation.
 pub(super) fn node_never_disrupted(node: &Node) -> Option<Finding> {
-    let is_marked =
+    let is_annotated =
         karpenter::node_pool(node).is_some() && annotation(&node.metadata, DO_NOT_DISRUPT) == Some("true");
     let message = format!("Karpenter does not replace a node that has the annotation {DO_NOT_DISRUPT}.");
-    is_marked.then(|| Warns.finding(Check::DoNotDisrupt, message))
+    is_annotated.then(|| Warns.finding(Check::DoNotDisrupt, message))
 }

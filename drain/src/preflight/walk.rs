@@ -6,43 +6,43 @@ use drydock_client::nodemaintenance::PodType;
 use drydock_machinery::placement::Placement;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::availability::{self, Move};
-use super::cluster::Cluster;
-use super::found_pod::FoundPod;
+use super::availability::{self, SimulatedEviction};
+use super::cluster::IndexedCluster;
 use super::nodes;
-use super::pinned::{self, Step};
+use super::parsed_pod::ParsedPod;
+use super::pinned::{self, EvictionStep};
 use super::report::Finding;
 use super::report::Severity::{Blocks, Notes};
-use super::scope::{Drain, Scarce};
+use super::scope::{ContendedResources, SimulatedDrain};
 use super::shared_claims;
-use super::simulation::{End, Simulation};
+use super::simulation::{EvictionResult, Simulation};
 use crate::checks::Check;
 use crate::explain::why_it_stays;
-use crate::interceptors::Declared;
-use crate::plan::{Protection, Treatment};
+use crate::interceptors::DeclaredInterceptors;
+use crate::plan::{PodTreatment, Protection};
 use crate::pod_fields;
-use crate::pods::{self, Profile};
+use crate::pods::{self, PodProfile};
 
 /// What a drain does to its pods.
-pub(super) struct Walk<'a> {
+pub(super) struct PlanWalk<'a> {
     pub(super) findings: Vec<(&'a Pod, Finding)>,
     /// The pods that must leave before the node is `Drained`.
     pub(super) leaving: Vec<&'a Pod>,
-    pub(super) moves: Vec<Move<'a>>,
+    pub(super) evictions: Vec<SimulatedEviction<'a>>,
     /// Empty without Drydock.
-    pub(super) steps: Vec<Step<'a>>,
-    pub(super) scarce: Scarce,
+    pub(super) steps: Vec<EvictionStep<'a>>,
+    pub(super) scarce: ContendedResources,
 }
 
 /// A pod that the drain plan selects for eviction.
-struct Target<'a> {
+struct PlannedPod<'a> {
     entry: usize,
-    found: &'a FoundPod,
-    declared: Declared,
+    found: &'a ParsedPod,
+    declared: DeclaredInterceptors,
     protection: Option<Protection>,
 }
 
-pub(super) fn walk<'a>(cluster: &'a Cluster<'a>, drain: &'a Drain<'a>) -> Walk<'a> {
+pub(super) fn walk<'a>(cluster: &'a IndexedCluster<'a>, drain: &'a SimulatedDrain<'a>) -> PlanWalk<'a> {
     let (facts, rules) = (cluster.facts, drain.rules);
     let last_default = rules
         .entries
@@ -56,57 +56,63 @@ pub(super) fn walk<'a>(cluster: &'a Cluster<'a>, drain: &'a Drain<'a>) -> Walk<'
     for target in targets(cluster, drain, &mut report) {
         let pod = &target.found.pod;
         let (end, mut findings) = match target.protection {
-            Some(protection) => (End::Blocked, vec![protected(protection)]),
+            Some(protection) => (EvictionResult::Blocked, vec![protected(protection)]),
             None => simulation.evict(target.found, &target.declared),
         };
-        if end == End::Gone && !drain.is_plain {
+        if end == EvictionResult::Gone && !drain.is_plain {
             steps.extend(step(cluster, &target, &simulation));
         }
         match end {
-            End::BlockedByBudget if rules.spec.entry_timeout_seconds.is_some() => {
+            EvictionResult::BlockedByBudget if rules.spec.entry_timeout_seconds.is_some() => {
                 reached = reached.min(target.entry.max(last_default));
             }
-            End::BlockedByBudget | End::Blocked => reached = reached.min(target.entry),
-            End::Gone if target.entry > reached && !drain.is_plain && !facts.is_own(pod) => {
-                let way_out = if target.entry <= last_default {
+            EvictionResult::BlockedByBudget | EvictionResult::Blocked => reached = reached.min(target.entry),
+            EvictionResult::Gone if target.entry > reached && !drain.is_plain && !facts.is_own(pod) => {
+                let remedy = if target.entry <= last_default {
                     " If the PDB of the blocked pods waits for these pods, use --entry-timeout."
                 } else {
                     ""
                 };
                 findings.push(Notes.finding(
                     Check::NotReached,
-                    format!("The drain evicts these pods only after the blocked pods.{way_out}"),
+                    format!("The drain evicts these pods only after the blocked pods.{remedy}"),
                 ));
             }
-            End::Gone | End::Stays => {}
+            EvictionResult::Gone | EvictionResult::Stays => {}
         }
-        if end != End::Stays {
+        if end != EvictionResult::Stays {
             leaving.push(pod);
         }
         report.extend(findings.into_iter().map(|finding| (pod, finding)));
     }
-    let mut workloads = availability::findings(cluster, &simulation.moves);
-    shared_claims::correct(cluster, &simulation.moves, &mut workloads);
+    let mut workloads = availability::findings(cluster, &simulation.evictions);
+    shared_claims::correct(cluster, &simulation.evictions, &mut workloads);
     report.extend(workloads);
     pinned::annotate(cluster, drain, &steps, &mut report);
-    Walk {
+    PlanWalk {
         findings: report,
         leaving,
         steps,
-        scarce: simulation.room.scarce.take(),
-        moves: simulation.moves,
+        scarce: simulation.scheduler.scarce.take(),
+        evictions: simulation.evictions,
     }
 }
 
 /// What the target's eviction waits for. `None` for a DaemonSet pod, or if the simulation recorded no move for the target.
-fn step<'a>(cluster: &Cluster<'_>, target: &Target<'a>, simulation: &Simulation<'a>) -> Option<Step<'a>> {
-    let (pod, last) = (&target.found.pod, simulation.moves.last()?);
+fn step<'a>(
+    cluster: &IndexedCluster<'_>,
+    target: &PlannedPod<'a>,
+    simulation: &Simulation<'a>,
+) -> Option<EvictionStep<'a>> {
+    let (pod, last) = (&target.found.pod, simulation.evictions.last()?);
     let mut interceptors = target.declared.interceptors.iter();
-    (std::ptr::eq(last.pod, pod) && !pods::is_daemon_set_pod(&pod.metadata)).then(|| Step {
+    (std::ptr::eq(last.pod, pod) && !pods::is_daemon_set_pod(&pod.metadata)).then(|| EvictionStep {
         pod,
         entry: target.entry,
         hooks: simulation.hooks.specs(pod),
-        has_surge: last.handover.awaits_replacement(cluster.facts.workloads.of(pod)),
+        has_surge: last
+            .surge_outcome
+            .awaits_replacement(cluster.facts.workloads.of(pod)),
         has_hook: interceptors.any(|one| pods::is_application_interceptor(&one.name)),
     })
 }
@@ -128,15 +134,15 @@ fn protected(protection: Protection) -> Finding {
 
 /// The pods that have to leave, in the order of the plan. Reports those that stay.
 fn targets<'a>(
-    cluster: &'a Cluster<'a>,
-    drain: &'a Drain<'a>,
+    cluster: &'a IndexedCluster<'a>,
+    drain: &'a SimulatedDrain<'a>,
     report: &mut Vec<(&'a Pod, Finding)>,
-) -> Vec<Target<'a>> {
+) -> Vec<PlannedPod<'a>> {
     let (facts, rules) = (cluster.facts, drain.rules);
     let own = || Placement {
         nodes: cluster.capacity.nodes.clone(),
         closing: drain.nodes.clone(),
-        pods: &facts.own,
+        pods: &facts.own_pods,
         volumes: &cluster.capacity.volumes,
     };
     let mut keep_agents = BTreeSet::new();
@@ -149,7 +155,7 @@ fn targets<'a>(
     {
         let pod = &found.pod;
         let declared = if drain.is_plain {
-            Declared::default()
+            DeclaredInterceptors::default()
         } else {
             facts.interceptors(found)
         };
@@ -157,9 +163,9 @@ fn targets<'a>(
             .interceptors
             .iter()
             .any(|one| pods::is_application_interceptor(&one.name));
-        let treatment = rules.treat(&Profile {
+        let treatment = rules.treat(&PodProfile {
             has_application_interceptor,
-            ..Profile::of(pod)
+            ..PodProfile::of(pod)
         });
         let mut stays = false;
         if let Some((check, message)) = why_it_stays(pod, treatment, facts.agent_stops(pod)) {
@@ -171,13 +177,13 @@ fn targets<'a>(
             report.push((pod, finding));
         }
         match treatment {
-            Treatment::Evict(entry) if !stays => targets.push(Target {
+            PodTreatment::Evict(entry) if !stays => targets.push(PlannedPod {
                 entry,
                 found,
                 declared,
                 protection: None,
             }),
-            Treatment::Block(entry, why) if !stays => targets.push(Target {
+            PodTreatment::Block(entry, why) if !stays => targets.push(PlannedPod {
                 entry,
                 found,
                 declared,
@@ -196,7 +202,7 @@ fn targets<'a>(
         let ranking = rankings.get(pod_fields::namespace(pod));
         (
             target.entry,
-            ranking.map(|ranking| ranking.rank(Profile::of(pod).labels)),
+            ranking.map(|ranking| ranking.rank(PodProfile::of(pod).labels)),
         )
     });
     targets

@@ -5,12 +5,12 @@ use std::collections::HashSet;
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::facts::{Facts, Webhook};
+use super::facts::{ClusterFacts, Webhook};
+use super::pod_summary::PodSummary;
 use super::report::Finding;
 use super::report::Severity::Warns;
-use super::resident::Resident;
 use crate::checks::Check;
-use crate::names::word;
+use crate::names::sanitized;
 use crate::{operators, pod_fields};
 
 const EVICTION: &str = "pods/eviction";
@@ -50,7 +50,7 @@ fn domain(name: &str) -> &str {
 
 /// A guess at which pods a webhook is meant for. Its selectors cannot tell, since an Eviction does not have its pod's labels.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Audience {
+enum WebhookAudience {
     /// The pods of the operator whose API group has the webhook's domain.
     Domain,
     /// All pods in the namespaces that the webhook selects.
@@ -60,29 +60,29 @@ enum Audience {
 }
 
 pub(super) struct Webhooks<'a> {
-    facts: &'a Facts,
-    all: Vec<(&'a Webhook, Selector, Audience)>,
+    facts: &'a ClusterFacts,
+    all: Vec<(&'a Webhook, Selector, WebhookAudience)>,
 }
 
 impl<'a> Webhooks<'a> {
-    pub(super) fn new(facts: &'a Facts, all_pods: &[&Resident]) -> Self {
+    pub(super) fn new(facts: &'a ClusterFacts, all_pods: &[&PodSummary]) -> Self {
         let mut webhooks = Vec::from_iter(&facts.webhooks);
         webhooks.retain(|webhook| {
             !webhook.name.ends_with(OWN_DOMAIN) && webhook.resources().any(|resource| resource == EVICTION)
         });
         let owners = all_pods
             .iter()
-            .filter_map(|pod| operators::above(&pod.metadata, &facts.workloads));
+            .filter_map(|pod| operators::custom_ancestor(&pod.metadata, &facts.workloads));
         let domains: HashSet<&str> = owners.map(|owner| domain(&owner.api_version)).collect();
         let all = webhooks.into_iter().filter_map(|webhook| {
             let audience = if domains.contains(domain(&webhook.name)) {
-                Audience::Domain
+                WebhookAudience::Domain
             } else if !webhook.is_dedicated() {
                 return None;
             } else if webhook.names_namespaces() {
-                Audience::Namespaces
+                WebhookAudience::Namespaces
             } else {
-                Audience::AnyOperator
+                WebhookAudience::AnyOperator
             };
             let selector =
                 Selector::try_from(&webhook.namespace_selector.clone().unwrap_or_default()).ok()?;
@@ -96,17 +96,17 @@ impl<'a> Webhooks<'a> {
 
     /// The names of the webhooks that may reject evictions.
     pub(super) fn names(&self) -> impl Iterator<Item = String> {
-        self.all.iter().map(|(webhook, ..)| word(&webhook.name))
+        self.all.iter().map(|(webhook, ..)| sanitized(&webhook.name))
     }
 
     /// The name of the webhook that seems to decide about the pod's eviction.
     pub(super) fn deciding(&self, pod: &Pod) -> Option<&'a str> {
         let found = self.all.iter().find(|(webhook, selector, audience)| {
             let is_meant = match audience {
-                Audience::Domain => operators::above(&pod.metadata, &self.facts.workloads)
+                WebhookAudience::Domain => operators::custom_ancestor(&pod.metadata, &self.facts.workloads)
                     .is_some_and(|owner| domain(&owner.api_version) == domain(&webhook.name)),
-                Audience::Namespaces => true,
-                Audience::AnyOperator => operators::of_pod(&pod.metadata).is_some(),
+                WebhookAudience::Namespaces => true,
+                WebhookAudience::AnyOperator => operators::of_pod(&pod.metadata).is_some(),
             };
             is_meant && selector.matches(|key| self.facts.namespace_label(pod_fields::namespace(pod), key))
         });
@@ -116,7 +116,7 @@ impl<'a> Webhooks<'a> {
 
 /// The finding that replaces "the workload goes down" if a webhook decides about the workload's evictions.
 pub(super) fn finding(workload: &str, webhook: &str) -> Finding {
-    let webhook = word(webhook);
+    let webhook = sanitized(webhook);
     let message = format!(
         "The webhook {webhook} decides on the evictions of {workload}: it may move the pods, reject their eviction, or let the workload go down."
     );

@@ -8,11 +8,11 @@ use drydock_client::noderollout::{NodeRollout, Phase, RolloutNode, UID_LABEL};
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 
-use super::state::{Selection, entries, holds_slot, name_of, subject};
+use super::state::{NodeSelection, entries, holds_slot, name_of, node_to_verify};
 
 /// Why a node counts against `maxUnavailable`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unavailable<'a> {
+pub enum UnavailableReason<'a> {
     /// It is draining, acting or verifying in the rollout of this name.
     Active(&'a str),
     /// It has failed in the rollout of this name.
@@ -25,7 +25,7 @@ pub enum Unavailable<'a> {
     Cordoned,
 }
 
-impl fmt::Display for Unavailable<'_> {
+impl fmt::Display for UnavailableReason<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Active(rollout) => write!(f, "in rollout {rollout}"),
@@ -37,7 +37,7 @@ impl fmt::Display for Unavailable<'_> {
     }
 }
 
-impl<'a> Unavailable<'a> {
+impl<'a> UnavailableReason<'a> {
     /// The cause for a node that counts against this rollout's `maxUnavailable` by its entry in `status.nodes`.
     pub(super) fn in_rollout(rollout: &'a NodeRollout, entry: &RolloutNode) -> Self {
         let name = rollout.metadata.name.as_deref().unwrap_or_default();
@@ -51,25 +51,28 @@ impl<'a> Unavailable<'a> {
 
 /// What rollouts and maintenances are doing to nodes, where the Node does not show it yet or has been deleted.
 #[derive(Debug, Clone, Default)]
-pub struct Activity<'a> {
+pub struct NodeActivity<'a> {
     /// The nodes that hold a slot of a rollout.
-    slots: HashMap<&'a str, Unavailable<'a>>,
+    slots: HashMap<&'a str, UnavailableReason<'a>>,
     /// The rollouts' entries that hold a slot, but whose Node is deleted.
     pub(super) deleted: Vec<(&'a NodeRollout, &'a RolloutNode)>,
     /// The nodes that a new maintenance selects.
-    closing: HashSet<&'a str>,
+    about_to_cordon: HashSet<&'a str>,
     /// The nodes that are known to be cordoned, although a cache may not show it.
     cordoned: HashSet<&'a str>,
 }
 
-impl<'a> Activity<'a> {
+impl<'a> NodeActivity<'a> {
     /// Reads all rollouts and maintenances.
     #[must_use]
     pub fn of(rollouts: &[&'a NodeRollout], maintenances: &[&NodeMaintenance], nodes: &[&'a Node]) -> Self {
         let mut activity = Self::default();
         for rollout in rollouts {
             for entry in entries(rollout).iter().filter(|entry| holds_slot(entry)) {
-                activity.add(subject(entry), Unavailable::in_rollout(rollout, entry));
+                activity.add(
+                    node_to_verify(entry),
+                    UnavailableReason::in_rollout(rollout, entry),
+                );
                 activity.deleted.push((rollout, entry));
             }
         }
@@ -77,7 +80,7 @@ impl<'a> Activity<'a> {
         let present: HashSet<&str> = names.filter(|name| activity.slots.contains_key(name)).collect();
         activity
             .deleted
-            .retain(|(_, entry)| !present.contains(subject(entry)));
+            .retain(|(_, entry)| !present.contains(node_to_verify(entry)));
         // A maintenance annotates its nodes before it writes its status, so only maintenances without node statuses need their
         // selectors matched. A rollout's own maintenance is skipped, since its node already holds a slot.
         let new = maintenances.iter().filter(|one| {
@@ -87,17 +90,19 @@ impl<'a> Activity<'a> {
                 && one.status.iter().all(|status| status.selected_nodes != Some(0))
         });
         for maintenance in new {
-            let selection = Selection::of(maintenance.spec.node_selector.as_ref());
+            let selection = NodeSelection::of(maintenance.spec.node_selector.as_ref());
             let selected = nodes.iter().filter(|node| selection.contains(node));
-            activity.closing.extend(selected.map(|node| name_of(node)));
+            activity
+                .about_to_cordon
+                .extend(selected.map(|node| name_of(node)));
         }
         activity
     }
 
     /// Takes note that the node holds a slot.
-    pub fn add(&mut self, node: &'a str, slot: Unavailable<'a>) {
+    pub fn add(&mut self, node: &'a str, slot: UnavailableReason<'a>) {
         let known = self.slots.entry(node).or_insert(slot);
-        if matches!(slot, Unavailable::Active(_)) {
+        if matches!(slot, UnavailableReason::Active(_)) {
             *known = slot;
         }
     }
@@ -110,21 +115,21 @@ impl<'a> Activity<'a> {
     /// Whether a maintenance has cordoned the node, or is about to.
     #[must_use]
     pub fn is_under_maintenance(&self, node: &Node) -> bool {
-        crate::node_record::is_under_maintenance(node) || self.closing.contains(name_of(node))
+        crate::node_record::is_under_maintenance(node) || self.about_to_cordon.contains(name_of(node))
     }
 
     /// Why the node is unavailable; `None` if it is in service.
     #[must_use]
-    pub fn unavailable(&self, node: &Node) -> Option<Unavailable<'a>> {
+    pub fn unavailable(&self, node: &Node) -> Option<UnavailableReason<'a>> {
         let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
         if let Some(slot) = self.slots.get(name_of(node)) {
             Some(*slot)
         } else if !is_node_ready(node) {
-            Some(Unavailable::NotReady)
+            Some(UnavailableReason::NotReady)
         } else if self.is_under_maintenance(node) {
-            Some(Unavailable::Maintenance)
+            Some(UnavailableReason::Maintenance)
         } else {
-            (is_cordoned || self.cordoned.contains(name_of(node))).then_some(Unavailable::Cordoned)
+            (is_cordoned || self.cordoned.contains(name_of(node))).then_some(UnavailableReason::Cordoned)
         }
     }
 }

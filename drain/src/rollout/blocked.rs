@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::budgets::{Health, Verdict, exempts, verdict};
+use crate::budgets::{EvictionHealth, PdbVerdict, exempts, verdict};
 use crate::pods;
 
 /// A pod that a PDB selects.
 #[derive(Debug, Clone, Copy)]
-pub struct Guarded<'a> {
+pub struct PdbPod<'a> {
     /// Its metadata.
     pub metadata: &'a ObjectMeta,
     /// Its node.
     pub node: Option<&'a str>,
     /// Its health.
-    pub health: Health,
+    pub health: EvictionHealth,
 }
 
 /// The nodes with a pod whose PDB allows no disruption, and that a surge would not unblock.
@@ -25,7 +25,7 @@ pub struct BlockedNodes {
     /// Their names.
     pub names: BTreeSet<String>,
     /// The pods that have a PDB, by namespace.
-    guarded: BTreeMap<String, HashSet<String>>,
+    pdb_pods: BTreeMap<String, HashSet<String>>,
 }
 
 impl BlockedNodes {
@@ -34,15 +34,15 @@ impl BlockedNodes {
     pub fn add(
         &mut self,
         budget: &PodDisruptionBudget,
-        selected: &[Guarded<'_>],
+        selected: &[PdbPod<'_>],
         is_in_use: bool,
         is_surged: impl Fn(usize) -> bool,
     ) {
         let (is_closed, opens_with_another_pod) = match verdict(budget) {
-            Verdict::Allows(_) | Verdict::NotObserved => (false, false),
-            Verdict::Exhausted { .. } if is_in_use => (false, false),
-            Verdict::NotComputable(_) => (true, false),
-            Verdict::Exhausted { .. } | Verdict::Never { .. } => {
+            PdbVerdict::Allows(_) | PdbVerdict::NotObserved => (false, false),
+            PdbVerdict::Exhausted { .. } if is_in_use => (false, false),
+            PdbVerdict::NotComputable(_) => (true, false),
+            PdbVerdict::Exhausted { .. } | PdbVerdict::Never { .. } => {
                 let mut status = budget.status.iter();
                 (
                     true,
@@ -51,14 +51,14 @@ impl BlockedNodes {
             }
         };
         let guarded = self
-            .guarded
+            .pdb_pods
             .entry(budget.metadata.namespace.clone().unwrap_or_default())
             .or_default();
         // `is_surged` may scan all nodes, so it is called for one ready pod of each controller. It is not called just once,
         // because a canary may get no surge where the stable pods do.
         let mut surged = HashMap::new();
         for (index, pod) in selected.iter().enumerate() {
-            if pod.health == Health::NotRunning
+            if pod.health == EvictionHealth::NotRunning
                 || pods::is_daemon_set_pod(pod.metadata)
                 || pods::is_static(pod.metadata)
             {
@@ -69,7 +69,7 @@ impl BlockedNodes {
             let owner = pods::controller(pod.metadata).map(|owner| (&owner.kind, &owner.name));
             let mut is_freed = || {
                 opens_with_another_pod
-                    && pod.health == Health::Ready
+                    && pod.health == EvictionHealth::Ready
                     && *surged.entry(owner).or_insert_with(|| is_surged(index))
             };
             if has_two || (is_closed && !exempts(budget, pod.health) && !is_freed()) {

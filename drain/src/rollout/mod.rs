@@ -1,12 +1,12 @@
-//! The rules of a NodeRollout that the controller and the plugin share. Start at [`Pool`].
+//! The rules of a NodeRollout that the controller and the plugin share. Start at [`RolloutPool`].
 
 mod activity;
 pub mod alerts;
 mod blocked;
-mod marks;
+pub mod legacy_messages;
+mod node_metadata;
 pub mod objects;
 mod own_nodes;
-pub mod phrases;
 mod pool;
 mod postponed;
 mod state;
@@ -14,14 +14,14 @@ mod state;
 mod tests;
 mod trigger;
 
-pub use activity::{Activity, Unavailable};
-pub use blocked::{BlockedNodes, Guarded};
-pub use marks::Marks;
+pub use activity::{NodeActivity, UnavailableReason};
+pub use blocked::{BlockedNodes, PdbPod};
+pub use node_metadata::RolloutNodeMetadata;
 pub use own_nodes::OwnNodes;
-pub use pool::{Member, MemberRank, Pool, is_control_plane};
-pub use postponed::{LastPods, Postponed, is_stateful, waits_for_busy_pods};
+pub use pool::{MemberRank, RolloutMember, RolloutPool, is_control_plane};
+pub use postponed::{LastPods, PostponedNodes, is_stateful, waits_for_busy_pods};
 pub use state::{
-    Selection, condition, entries, holds_slot, is_complete, is_deleting, is_finished, is_restored,
-    is_retried, subject, until,
+    NodeSelection, condition, entries, holds_slot, is_complete, is_deleting, is_finished, is_restored,
+    is_retried, node_to_verify, until,
 };
 pub use trigger::TriggerRecord;

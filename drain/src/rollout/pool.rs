@@ -7,11 +7,13 @@ use drydock_machinery::rollout::{Windows, max_unavailable};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 
-use super::activity::{Activity, Unavailable};
-use super::marks::Marks;
+use super::activity::{NodeActivity, UnavailableReason};
+use super::node_metadata::RolloutNodeMetadata;
 use super::own_nodes::OwnNodes;
-use super::postponed::Postponed;
-use super::state::{Selection, entries, holds_slot, is_finished, is_retried, name_of, subject, until};
+use super::postponed::PostponedNodes;
+use super::state::{
+    NodeSelection, entries, holds_slot, is_finished, is_retried, name_of, node_to_verify, until,
+};
 use super::trigger::TriggerRecord;
 
 /// The dedicated etcd nodes of k3s and RKE2 have only the role `etcd`, and RKE spells its role `controlplane`.
@@ -24,21 +26,21 @@ const CONTROL_PLANE_LABELS: [&str; 4] = [
 
 /// The nodes of one rollout.
 #[derive(Debug, Clone)]
-pub struct Pool<'a> {
+pub struct RolloutPool<'a> {
     /// The rollout.
     pub rollout: &'a NodeRollout,
     /// Its members, unordered. A deleted node is among them only while it is in `status.nodes`.
-    pub members: Vec<Member<'a>>,
+    pub members: Vec<RolloutMember<'a>>,
     /// The nodes that `maxUnavailable` refers to: the members, and the matching nodes that are newer than the rollout or not
     /// triggered.
     pub selected: Vec<&'a Node>,
     /// The compiled selector.
-    pub selection: Selection,
+    pub selection: NodeSelection,
 }
 
 /// A node that a rollout takes.
 #[derive(Debug, Clone)]
-pub struct Member<'a> {
+pub struct RolloutMember<'a> {
     /// Its name.
     pub name: &'a str,
     /// Its phase.
@@ -75,12 +77,12 @@ pub struct MemberRank {
 }
 
 impl MemberRank {
-    /// The rank of a waiting member. `windows` are the [`Pool::first_windows`].
+    /// The rank of a waiting member. `windows` are the [`RolloutPool::first_windows`].
     #[must_use]
     pub fn of(
-        member: &Member<'_>,
+        member: &RolloutMember<'_>,
         own: &OwnNodes,
-        postponed: &Postponed,
+        postponed: &PostponedNodes,
         windows: &HashMap<&str, Timestamp>,
     ) -> Self {
         let is_first_attempt = member.entry.is_none();
@@ -103,11 +105,11 @@ pub fn is_control_plane(node: &Node) -> bool {
     labels.any(|all| CONTROL_PLANE_LABELS.iter().any(|key| all.contains_key(*key)))
 }
 
-impl<'a> Pool<'a> {
+impl<'a> RolloutPool<'a> {
     /// Finds the members among all nodes. A node that has started stays a member even if it stops matching the selector.
     #[must_use]
     pub fn of(rollout: &'a NodeRollout, nodes: &[&'a Node]) -> Self {
-        let selection = Selection::of(rollout.spec.node_selector.as_ref());
+        let selection = NodeSelection::of(rollout.spec.node_selector.as_ref());
         let uid = rollout.metadata.uid.as_deref().unwrap_or_default();
         let is_continuous = rollout.spec.continuous == Some(true);
         let has_trigger = rollout.spec.trigger.is_some();
@@ -119,7 +121,7 @@ impl<'a> Pool<'a> {
             .collect();
         let taken: HashSet<&str> = entries(rollout)
             .iter()
-            .flat_map(|one| [one.name.as_str(), subject(one)])
+            .flat_map(|one| [one.name.as_str(), node_to_verify(one)])
             .collect();
         let (mut members, mut selected) = (Vec::new(), Vec::new());
         for node in nodes.iter().copied() {
@@ -127,7 +129,7 @@ impl<'a> Pool<'a> {
             let is_taken = taken.contains(name);
             let entry = node.metadata.uid.as_deref().filter(|_| is_taken);
             let entry = entry.and_then(|uid| listed.remove(uid));
-            let is_done = Marks::is_done(node, uid);
+            let is_done = RolloutNodeMetadata::is_done(node, uid);
             if entry.is_none() && !is_done && !selection.contains(node) {
                 continue;
             }
@@ -144,14 +146,14 @@ impl<'a> Pool<'a> {
                 None => Phase::Pending,
             };
             let node = Some(node);
-            members.push(Member {
+            members.push(RolloutMember {
                 name,
                 phase,
                 node,
                 entry,
             });
         }
-        members.extend(listed.into_values().map(|entry| Member {
+        members.extend(listed.into_values().map(|entry| RolloutMember {
             name: &entry.name,
             phase: entry.phase.clone(),
             node: None,
@@ -173,7 +175,7 @@ impl<'a> Pool<'a> {
 
     /// The member's value of the topology key. It is empty without the key or the label.
     #[must_use]
-    pub fn zone(&self, member: &Member<'a>) -> &'a str {
+    pub fn zone(&self, member: &RolloutMember<'a>) -> &'a str {
         let key = Some(&self.rollout.spec.topology_key).filter(|key| !key.is_empty());
         let value = key.and_then(|key| member.node?.metadata.labels.as_ref()?.get(key));
         value.map_or("", String::as_str)
@@ -181,7 +183,7 @@ impl<'a> Pool<'a> {
 
     /// Whether the member waits for its start: it is pending, or has failed and is to be retried.
     #[must_use]
-    pub fn is_waiting(&self, member: &Member<'_>) -> bool {
+    pub fn is_waiting(&self, member: &RolloutMember<'_>) -> bool {
         let is_retried = member.entry.is_some_and(|entry| is_retried(self.rollout, entry));
         member.phase == Phase::Pending || (is_retried && member.node.is_some())
     }
@@ -199,11 +201,11 @@ impl<'a> Pool<'a> {
         };
         let windows = Windows::parse(&spec.windows).unwrap_or_default();
         let delay = SignedDuration::from_secs(trigger.for_seconds.unwrap_or_default().into());
-        let first_window = |member: &Member<'a>| {
+        let first_window = |member: &RolloutMember<'a>| {
             let since = TriggerRecord::of(member.node?, self.rollout.metadata.uid.as_ref()?).since?;
             Some((member.name, windows.opening(since.0.checked_add(delay).ok()?)?))
         };
-        let keeps_place = |member: &&Member<'a>| {
+        let keeps_position = |member: &&RolloutMember<'a>| {
             let is_ahead = member.node.is_some_and(is_control_plane) && !own.servers.contains(member.name);
             member.entry.is_some() || (is_ahead && spec.action.reboot.is_none())
         };
@@ -212,7 +214,7 @@ impl<'a> Pool<'a> {
         if let Some(earliest) = all.values().min().copied() {
             all.extend(
                 waiting()
-                    .filter(keeps_place)
+                    .filter(keeps_position)
                     .map(|member| (member.name, earliest)),
             );
         }
@@ -228,7 +230,7 @@ impl<'a> Pool<'a> {
     /// come first, then the control plane, whose version may not be older than its nodes', and Drydock's servers last. Postponed
     /// nodes follow the others of the same rank. So do their zones, unless only a PDB postpones the nodes.
     #[must_use]
-    pub fn order(&self, own: &OwnNodes, postponed: &Postponed) -> Vec<&Member<'a>> {
+    pub fn order(&self, own: &OwnNodes, postponed: &PostponedNodes) -> Vec<&RolloutMember<'a>> {
         let mut zones: BTreeMap<&str, (ZoneRank, Vec<_>)> = BTreeMap::new();
         let windows = self.first_windows(own);
         let untouched = ZoneRank {
@@ -276,34 +278,34 @@ impl<'a> Pool<'a> {
 
     /// The nodes that count against the limit, by name.
     #[must_use]
-    pub fn unavailable(&self, activity: &Activity<'a>) -> BTreeMap<&'a str, Unavailable<'a>> {
+    pub fn unavailable(&self, activity: &NodeActivity<'a>) -> BTreeMap<&'a str, UnavailableReason<'a>> {
         let selected = self.selected.iter().copied();
         let mut all: BTreeMap<_, _> = selected
             .filter_map(|node| Some((name_of(node), activity.unavailable(node)?)))
             .collect();
         for entry in entries(self.rollout).iter().filter(|entry| holds_slot(entry)) {
-            let slot = Unavailable::in_rollout(self.rollout, entry);
-            all.entry(subject(entry)).or_insert(slot);
+            let slot = UnavailableReason::in_rollout(self.rollout, entry);
+            all.entry(node_to_verify(entry)).or_insert(slot);
         }
         // A deleted node's labels are unknown, so it counts against every rollout whose nodes overlap with its own rollout's.
         let mut overlaps = HashMap::new();
         for (other, entry) in activity.deleted.iter().copied() {
             let is_overlapping = overlaps.entry(&other.metadata.uid).or_insert_with(|| {
-                let selection = Selection::of(other.spec.node_selector.as_ref());
+                let selection = NodeSelection::of(other.spec.node_selector.as_ref());
                 self.selected.iter().any(|node| selection.contains(node))
             });
             if *is_overlapping {
-                let slot = Unavailable::in_rollout(other, entry);
-                all.entry(subject(entry)).or_insert(slot);
+                let slot = UnavailableReason::in_rollout(other, entry);
+                all.entry(node_to_verify(entry)).or_insert(slot);
             }
         }
         let exempt = self.exempt();
-        all.retain(|name, cause| matches!(cause, Unavailable::Active(_)) || !exempt.contains(name));
+        all.retain(|name, cause| matches!(cause, UnavailableReason::Active(_)) || !exempt.contains(name));
         all
     }
 }
 
-impl Member<'_> {
+impl RolloutMember<'_> {
     /// Whether it is draining, acting or verifying.
     #[must_use]
     pub fn is_active(&self) -> bool {

@@ -12,7 +12,7 @@ use crate::pods;
 
 /// The names of the nodes that come after the others.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Postponed {
+pub struct PostponedNodes {
     /// The nodes with a pod that [`is_stateful`]. If they were drained first, the pod could move to a node that has yet to be
     /// drained, and so move twice. This only breaks ties.
     pub stateful: BTreeSet<String>,

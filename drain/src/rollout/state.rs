@@ -10,9 +10,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 /// A compiled node selector. One that is missing or invalid selects no node.
 #[derive(Debug, Clone, Default)]
-pub struct Selection(NodeMatcher);
+pub struct NodeSelection(NodeMatcher);
 
-impl Selection {
+impl NodeSelection {
     /// Compiles the selector.
     #[must_use]
     pub fn of(selector: Option<&NodeSelector>) -> Self {
@@ -97,7 +97,7 @@ pub fn is_retried(rollout: &NodeRollout, entry: &RolloutNode) -> bool {
 
 /// The name of the node that has to become ready: the replacement, if there is one.
 #[must_use]
-pub fn subject(entry: &RolloutNode) -> &str {
+pub fn node_to_verify(entry: &RolloutNode) -> &str {
     if entry.replacement.is_empty() {
         &entry.name
     } else {

@@ -8,7 +8,7 @@ use drydock_machinery::rollout::{child_spec, selector_of};
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, from_value, json};
 
-use super::{Activity, Marks, OwnNodes, Pool, Postponed};
+use super::{NodeActivity, OwnNodes, PostponedNodes, RolloutNodeMetadata, RolloutPool};
 
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
@@ -49,7 +49,7 @@ fn entry(name: &str, phase: &str, reason: &str) -> Value {
 }
 
 fn phases(rollout: &NodeRollout, nodes: &[Node]) -> String {
-    let pool = Pool::of(rollout, &nodes.iter().collect::<Vec<_>>());
+    let pool = RolloutPool::of(rollout, &nodes.iter().collect::<Vec<_>>());
     let phases: BTreeSet<_> = pool
         .members
         .iter()
@@ -113,8 +113,8 @@ fn zones_go_one_by_one_with_the_control_plane_first_and_the_server_last() {
     };
     let order = |fields: &[(&str, Value)]| {
         let rollout = rollout(fields);
-        let pool = Pool::of(&rollout, &nodes.iter().collect::<Vec<_>>());
-        pool.order(&own, &Postponed::default())
+        let pool = RolloutPool::of(&rollout, &nodes.iter().collect::<Vec<_>>());
+        pool.order(&own, &PostponedNodes::default())
             .iter()
             .map(|one| one.name)
             .collect::<Vec<_>>()
@@ -131,14 +131,14 @@ fn zones_go_one_by_one_with_the_control_plane_first_and_the_server_last() {
 fn nodes_with_busy_pods_follow_the_others_and_those_with_last_pods_follow_them() {
     let zoned = |name: &str| node(name, &[("/metadata/labels/zone", json!(name[..1]))]);
     let nodes = ["a1", "a2", "b1", "b2", "c1"].map(zoned);
-    let postponed = Postponed {
+    let postponed = PostponedNodes {
         busy: BTreeSet::from(["b1".to_owned()]),
         last: BTreeSet::from(["a1".to_owned()]),
-        ..Postponed::default()
+        ..PostponedNodes::default()
     };
     for (key, expected) in [("", "a2 b2 c1 b1 a1"), ("zone", "c1 b2 b1 a2 a1")] {
         let rollout = rollout(&[("/spec/topologyKey", json!(key))]);
-        let pool = Pool::of(&rollout, &nodes.iter().collect::<Vec<_>>());
+        let pool = RolloutPool::of(&rollout, &nodes.iter().collect::<Vec<_>>());
         let order = pool.order(&OwnNodes::default(), &postponed);
         assert_eq!(
             order.iter().map(|one| one.name).collect::<Vec<_>>().join(" "),
@@ -154,17 +154,17 @@ fn a_blocked_node_is_last_in_its_zone_unless_a_stronger_rule_applies() {
     let labels = nodes[5].metadata.labels.as_mut().unwrap();
     labels.insert(CONTROL_PLANE.to_owned(), String::new());
     let rollout = rollout(&[("/spec/topologyKey", json!("zone"))]);
-    let pool = Pool::of(&rollout, &nodes.iter().collect::<Vec<_>>());
+    let pool = RolloutPool::of(&rollout, &nodes.iter().collect::<Vec<_>>());
     let names = |text: &str| text.split_whitespace().map(str::to_owned).collect();
     for (blocked, busy, expected) in [
         ("a1", "", "a2 a3 a1 b3 b1 b2"),
         ("b1 b3", "", "a1 a2 a3 b3 b2 b1"),
         ("a2", "a1 b1", "a3 a2 a1 b3 b2 b1"),
     ] {
-        let postponed = Postponed {
+        let postponed = PostponedNodes {
             blocked: names(blocked),
             busy: names(busy),
-            ..Postponed::default()
+            ..PostponedNodes::default()
         };
         let order = pool.order(&OwnNodes::default(), &postponed);
         let order: Vec<_> = order.iter().map(|one| one.name).collect();
@@ -235,8 +235,8 @@ fn every_selected_node_that_is_out_of_service_counts() {
     );
     let new: NodeMaintenance =
         from_value(json!({"spec": child_spec(&ours.spec.template, "closing")})).unwrap();
-    let activity = Activity::of(&[&ours, &overlapping, &apart], &[&new], &nodes);
-    let pool = Pool::of(&ours, &nodes);
+    let activity = NodeActivity::of(&[&ours, &overlapping, &apart], &[&new], &nodes);
+    let pool = RolloutPool::of(&ours, &nodes);
     let found = pool.unavailable(&activity).into_iter();
     let found: Vec<_> = found.map(|(name, cause)| format!("{name}: {cause}")).collect();
     assert_eq!(
@@ -269,10 +269,10 @@ fn removing_the_marks_keeps_foreign_taints_and_has_a_precondition() {
     );
     let annotations = json!({format!("{FINISHED_ANNOTATION_PREFIX}r"): null});
     assert_eq!(
-        Marks::default().patch(&marked).unwrap(),
+        RolloutNodeMetadata::default().patch(&marked).unwrap(),
         json!({"metadata": {"resourceVersion": "7", "annotations": annotations}, "spec": {"taints": [foreign]}})
     );
-    assert_eq!(Marks::of(&marked).patch(&marked), None);
+    assert_eq!(RolloutNodeMetadata::of(&marked).patch(&marked), None);
 }
 
 #[test]
@@ -318,8 +318,8 @@ fn triggered_nodes_go_by_the_first_window_that_could_have_taken_them() {
         (vec![zoned(), started("Acting")], "a3 a1 b1 b2"),
     ] {
         let rollout = rollout(&[&base[..], &fields[..]].concat());
-        let pool = Pool::of(&rollout, &nodes.iter().collect::<Vec<_>>());
-        let order = pool.order(&OwnNodes::default(), &Postponed::default());
+        let pool = RolloutPool::of(&rollout, &nodes.iter().collect::<Vec<_>>());
+        let order = pool.order(&OwnNodes::default(), &PostponedNodes::default());
         let names: Vec<_> = order.iter().map(|one| one.name).collect();
         assert_eq!(names.join(" "), expected, "{fields:?}");
     }

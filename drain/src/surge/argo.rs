@@ -5,7 +5,7 @@ use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::owner::Owner;
+use crate::owner::ReplicaSetOwner;
 
 /// The annotation of the controller's Lease that shows that the leader runs with `--surge-argo-rollouts`.
 pub const ARGO_ROLLOUTS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-argo-rollouts";
@@ -60,9 +60,9 @@ impl ArgoRollout {
 }
 
 impl Resource for ArgoRollout {
-    const API_VERSION: &'static str = Owner::Rollout.api_version();
+    const API_VERSION: &'static str = ReplicaSetOwner::Rollout.api_version();
     const GROUP: &'static str = "argoproj.io";
-    const KIND: &'static str = Owner::Rollout.kind();
+    const KIND: &'static str = ReplicaSetOwner::Rollout.kind();
     const VERSION: &'static str = "v1alpha1";
     const URL_PATH_SEGMENT: &'static str = "rollouts";
     type Scope = NamespaceResourceScope;

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use super::{Deployment, FullWait, Method, Obstacle};
+use super::{Deployment, FullTimeoutReason, SchedulingObstacle, SurgeMethod};
 
 /// Whether a pod has been ready for `minReadySeconds`. Only an available replica counts as a replacement.
 #[must_use]
@@ -15,7 +15,7 @@ pub fn is_available(ready_since: Option<Timestamp>, min_ready_seconds: i32, now:
 
 /// The replicas of a Deployment, without the pod that is to be evicted and those that are leaving already.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct ReplicaCounts {
     /// The desired replicas of the pod's ReplicaSet.
     pub wanted: usize,
     /// The available pods of that ReplicaSet, detached ones included.
@@ -24,7 +24,7 @@ pub struct Counts {
     pub serving: usize,
 }
 
-impl Counts {
+impl ReplicaCounts {
     /// The counts of a workload that has one ReplicaSet.
     #[must_use]
     pub const fn of_one_set(wanted: usize, available: usize) -> Self {
@@ -53,29 +53,29 @@ impl Counts {
     /// Whether the pod may be evicted now, without a surge. As in a rolling update, replicas that are unavailable for other
     /// reasons count against `maxUnavailable`.
     #[must_use]
-    pub fn may_go_unsurged(self, method: Method, deployment: &Deployment) -> bool {
+    pub fn may_evict_without_surge(self, method: SurgeMethod, deployment: &Deployment) -> bool {
         let is_within_limit = self.available + deployment.max_unavailable.max(1) >= self.wanted;
         match method {
-            Method::Surge => false,
-            Method::Paced => is_within_limit,
-            Method::EvictFirst(_) => is_within_limit && !self.is_last(),
+            SurgeMethod::Surge => false,
+            SurgeMethod::Paced => is_within_limit,
+            SurgeMethod::EvictFirst(_) => is_within_limit && !self.is_last(),
         }
     }
 
     /// The method that applies with these counts. A `ScheduleAnyway` spread makes Drydock evict a pod before replacing it only if
     /// the PDB and `maxUnavailable` allow that, and another replica serves. Otherwise the pod is surged.
     #[must_use]
-    pub fn resolve(self, method: Method, budget_allows: bool, deployment: &Deployment) -> Method {
-        let can_be_spared = budget_allows && self.may_go_unsurged(method, deployment);
+    pub fn resolve(self, method: SurgeMethod, budget_allows: bool, deployment: &Deployment) -> SurgeMethod {
+        let can_be_spared = budget_allows && self.may_evict_without_surge(method, deployment);
         match method {
-            Method::EvictFirst(Obstacle::SoftSpread) if !can_be_spared => Method::Surge,
+            SurgeMethod::EvictFirst(SchedulingObstacle::SoftSpread) if !can_be_spared => SurgeMethod::Surge,
             method => method,
         }
     }
 
     /// Why the pod waits for the whole timeout if its replacement cannot start; `None` if its surge may be aborted.
     #[must_use]
-    pub const fn full_wait(self, budget_allows: bool, deployment: &Deployment) -> Option<FullWait> {
-        FullWait::of(self.serving, budget_allows, deployment.has_own_timeout)
+    pub const fn full_wait(self, budget_allows: bool, deployment: &Deployment) -> Option<FullTimeoutReason> {
+        FullTimeoutReason::of(self.serving, budget_allows, deployment.has_own_timeout)
     }
 }

@@ -12,13 +12,13 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::argo::ArgoRollout;
 use super::constraints::HOSTNAME_LABEL;
 use super::second_writer::shared_volume;
-use super::settings::{self, MaxSurge, Mode, SURGE_ANNOTATION, opt_in};
-use super::topology::Obstacle;
-use crate::names::word;
-use crate::owner::Owner;
+use super::settings::{self, MaxSurge, SURGE_ANNOTATION, SurgeMode, opt_in};
+use super::topology::SchedulingObstacle;
+use crate::names::sanitized;
+use crate::owner::ReplicaSetOwner;
 
 /// The side effects of a surge, as a notice for a user who is about to start one.
-pub const COSTS: &str = "In a surge, a pod and its replacement run at the same time, as in a rolling update. Meanwhile a \
+pub const SIDE_EFFECTS_NOTICE: &str = "In a surge, a pod and its replacement run at the same time, as in a rolling update. Meanwhile a \
     Deployment with few replicas reports Available=False.";
 
 /// The fields of a Deployment that the surge rules read. An Argo Rollout is converted to the same type.
@@ -26,7 +26,7 @@ pub const COSTS: &str = "In a surge, a pod and its replacement run at the same t
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Deployment {
     /// Whether the workload is a Deployment or an Argo Rollout.
-    pub kind: Owner,
+    pub kind: ReplicaSetOwner,
     /// `spec.replicas`.
     pub replicas: usize,
     /// `maxSurge`, in pods.
@@ -40,7 +40,7 @@ pub struct Deployment {
     /// Whether the Deployment controller has seen the current spec.
     pub is_observed: bool,
     /// Its pod template.
-    pub template: Template,
+    pub template: TemplateFacts,
     /// `spec.paused`.
     pub is_paused: bool,
     /// Whether it sets its own surge timeout.
@@ -55,7 +55,7 @@ pub struct Deployment {
 
 /// What the rules read of a pod template.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Template {
+pub struct TemplateFacts {
     /// Whether its pods can only run on one node.
     pub is_pinned: bool,
     /// The PVCs that all pods of the template share.
@@ -64,13 +64,13 @@ pub struct Template {
     pub shared_volume: Option<String>,
 }
 
-impl From<&PodTemplateSpec> for Template {
+impl From<&PodTemplateSpec> for TemplateFacts {
     fn from(template: &PodTemplateSpec) -> Self {
         let pod = template.spec.as_ref();
         let volumes = pod.iter().flat_map(|pod| pod.volumes.iter().flatten());
         Self {
             is_pinned: pod.is_some_and(is_pinned) || is_colocated(template),
-            shared_volume: pod.and_then(shared_volume).map(word),
+            shared_volume: pod.and_then(shared_volume).map(sanitized),
             claims: volumes
                 .filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.clone()))
                 .collect(),
@@ -91,7 +91,7 @@ impl From<&apps::Deployment> for Deployment {
             min_ready_seconds: spec.min_ready_seconds.unwrap_or_default(),
             is_recreated: strategy.type_.as_deref() == Some("Recreate"),
             is_observed: observed >= deployment.metadata.generation,
-            template: Template::from(&spec.template),
+            template: TemplateFacts::from(&spec.template),
             is_paused: spec.paused == Some(true),
             ..Self::sized(
                 &deployment.metadata,
@@ -107,11 +107,11 @@ impl From<&ArgoRollout> for Deployment {
     fn from(rollout: &ArgoRollout) -> Self {
         let template: PodTemplateSpec = rollout.spec("/template").unwrap_or_default();
         Self {
-            kind: Owner::Rollout,
+            kind: ReplicaSetOwner::Rollout,
             min_ready_seconds: rollout.spec("/minReadySeconds").unwrap_or_default(),
             // A surge goes by the current ReplicaSets, so it does not wait for Argo to observe the Rollout's spec.
             is_observed: true,
-            template: Template::from(&template),
+            template: TemplateFacts::from(&template),
             splits_traffic: rollout.splits_traffic(),
             routed_canary: rollout.routed_canary().map(str::to_owned),
             ..Self::sized(
@@ -264,7 +264,9 @@ pub fn never_allows(budget: &PodDisruptionBudget) -> bool {
 }
 
 /// The name of one of these PDBs that [`never_allows`] a disruption.
-pub fn closed_budget<'a>(budgets: impl IntoIterator<Item = &'a PodDisruptionBudget>) -> Option<&'a str> {
+pub fn never_allowing_budget<'a>(
+    budgets: impl IntoIterator<Item = &'a PodDisruptionBudget>,
+) -> Option<&'a str> {
     budgets
         .into_iter()
         .find(|budget| never_allows(budget))
@@ -284,7 +286,7 @@ pub fn needs_every_replica(budget: &PodDisruptionBudget, replicas: usize, detach
 
 /// How the workload has opted in to the Deployment interceptor, which does the surge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Consent {
+pub enum SurgeOptIn {
     /// By `--surge=all` alone.
     Implied,
     /// By the annotation of its Namespace.
@@ -293,7 +295,7 @@ pub enum Consent {
     Explicit,
 }
 
-impl Consent {
+impl SurgeOptIn {
     /// Whether a `ScheduleAnyway` spread may prevent or delay a surge. An owner who wrote both the spread and an explicit opt-in
     /// prefers the surge.
     #[must_use]
@@ -305,13 +307,13 @@ impl Consent {
 /// Why a pod is not surged. Displays as a clause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant's message describes it")]
-pub enum Skip {
+pub enum NoSurgeReason {
     #[error("the controller runs with --surge=off")]
     Off,
     #[error("the controller runs without --surge-argo-rollouts (Helm: surge.argoRollouts)")]
     RolloutsOff,
     #[error("neither the {0} nor its Namespace has the annotation {SURGE_ANNOTATION}=true")]
-    NotAnnotated(Owner),
+    NotAnnotated(ReplicaSetOwner),
     #[error("the {0} has the annotation {SURGE_ANNOTATION}=false")]
     OptedOut(&'static str),
     #[error("the pod has another interceptor with the role controller")]
@@ -323,21 +325,21 @@ pub enum Skip {
     #[error("the pod is not ready")]
     NotReady,
     #[error("the {0} is scaled to 0")]
-    NoReplicas(Owner),
+    NoReplicas(ReplicaSetOwner),
     #[error("the Deployment's strategy is Recreate")]
     Recreate,
     #[error("the {0}'s maxSurge is 0")]
-    NoSurge(Owner),
+    NoSurge(ReplicaSetOwner),
     #[error("a replacement cannot share the claim {0} (ReadWriteOnce or ReadWriteOncePod)")]
     ExclusiveClaim(String),
     #[error(
         "a second pod would write to the volume {1}, and the {0} itself lacks the annotation {SURGE_ANNOTATION}=true"
     )]
-    SecondWriter(Owner, String),
+    SecondWriter(ReplicaSetOwner, String),
     #[error("the pod template can only run on one node")]
     Pinned,
     #[error("the PDB {0} never allows a disruption")]
-    ClosedBudget(String),
+    BudgetNeverAllows(String),
     #[error(
         "during a surge Kubernetes counts the Rollout's replicas twice, so the PDB {0} would reject the eviction \
          (a PDB with a number as minAvailable would not)"
@@ -356,7 +358,7 @@ pub enum Skip {
 pub fn ignored_opt_in() -> String {
     format!(
         "The annotation {SURGE_ANNOTATION} is ignored: {}.",
-        Skip::RolloutsOff
+        NoSurgeReason::RolloutsOff
     )
 }
 
@@ -366,23 +368,23 @@ pub fn ignored_opt_in() -> String {
 ///
 /// Why it is not.
 pub fn select(
-    mode: Mode,
+    mode: SurgeMode,
     is_named_on_pod: bool,
     has_other_controller: bool,
-    (kind, owner): (Owner, &ObjectMeta),
+    (kind, owner): (ReplicaSetOwner, &ObjectMeta),
     namespace: Option<&ObjectMeta>,
-) -> Result<Consent, Skip> {
+) -> Result<SurgeOptIn, NoSurgeReason> {
     let of_namespace = namespace.and_then(|namespace| opt_in(namespace).ok()?);
     match (mode, opt_in(owner).ok().flatten(), of_namespace) {
-        (Mode::Off, ..) => Err(Skip::Off),
-        _ if is_named_on_pod => Ok(Consent::Explicit),
-        _ if has_other_controller => Err(Skip::OtherController),
-        (_, Some(true), _) => Ok(Consent::Explicit),
-        (_, Some(false), _) => Err(Skip::OptedOut(kind.kind())),
-        (_, None, Some(true)) => Ok(Consent::Inherited),
-        (_, None, Some(false)) => Err(Skip::OptedOut("Namespace")),
-        (Mode::Annotated, None, None) => Err(Skip::NotAnnotated(kind)),
-        (Mode::All, None, None) => Ok(Consent::Implied),
+        (SurgeMode::Off, ..) => Err(NoSurgeReason::Off),
+        _ if is_named_on_pod => Ok(SurgeOptIn::Explicit),
+        _ if has_other_controller => Err(NoSurgeReason::OtherController),
+        (_, Some(true), _) => Ok(SurgeOptIn::Explicit),
+        (_, Some(false), _) => Err(NoSurgeReason::OptedOut(kind.kind())),
+        (_, None, Some(true)) => Ok(SurgeOptIn::Inherited),
+        (_, None, Some(false)) => Err(NoSurgeReason::OptedOut("Namespace")),
+        (SurgeMode::Annotated, None, None) => Err(NoSurgeReason::NotAnnotated(kind)),
+        (SurgeMode::All, None, None) => Ok(SurgeOptIn::Implied),
     }
 }
 
@@ -401,36 +403,36 @@ pub struct PodFacts<'a> {
     /// Whether its node belongs to a [pool](crate::karpenter::node_pool) that can grow.
     pub is_in_pool: bool,
     /// Its ReplicaSet's template.
-    pub template: &'a Template,
+    pub template: &'a TemplateFacts,
     /// Whether it [is a canary behind a traffic router](Deployment::is_routed_canary).
     pub is_routed_canary: bool,
     /// The name of a PDB of the pod that would reject its eviction because of the [`DoubleCount`](super::DoubleCount).
-    pub doubled_budget: Option<&'a str>,
+    pub double_counting_budget: Option<&'a str>,
     /// The name of a PVC of the template that [`is_exclusive`].
     pub exclusive_claim: Option<&'a str>,
     /// Whether its workload [allows a second writer](super::allows_second_writer).
     pub allows_second_writer: bool,
     /// One of the pod's PDBs that [`never_allows`] a disruption.
-    pub closed_budget: Option<&'a str>,
+    pub never_allowing_budget: Option<&'a str>,
     /// Whether one of the pod's PDBs [`needs_every_replica`].
     pub is_needed_by_budget: bool,
     /// Why the pod's scheduling constraints favor evicting it before its replacement is created.
-    pub obstacle: Option<Obstacle>,
+    pub obstacle: Option<SchedulingObstacle>,
 }
 
 /// How the Deployment interceptor handles a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Method {
+pub enum SurgeMethod {
     /// Starts a replacement, and waits until it is available.
     Surge,
     /// Releases pods for eviction without a surge, `maxUnavailable` at a time.
     Paced,
     /// Releases pods for eviction without a surge, `maxUnavailable` (at least one) at a time, but never the last available
     /// replica.
-    EvictFirst(Obstacle),
+    EvictFirst(SchedulingObstacle),
 }
 
-impl Method {
+impl SurgeMethod {
     /// Whether at least one replica keeps serving until a new one is ready. Without a surge, `maxUnavailable` may cover them all.
     #[must_use]
     pub fn keeps_a_replica(self, deployment: &Deployment) -> bool {
@@ -443,38 +445,46 @@ impl Method {
 /// # Errors
 ///
 /// Why it completes at once.
-pub fn method(consent: Consent, deployment: &Deployment, pod: &PodFacts<'_>) -> Result<Method, Skip> {
-    let is_implied = consent == Consent::Implied;
+pub fn method(
+    consent: SurgeOptIn,
+    deployment: &Deployment,
+    pod: &PodFacts<'_>,
+) -> Result<SurgeMethod, NoSurgeReason> {
+    let is_implied = consent == SurgeOptIn::Implied;
     let obstacle = pod.obstacle.filter(|obstacle| match obstacle {
         // Only a surge keeps a single replica serving.
         _ if deployment.replicas == 1 => false,
         // An owner who opted in prefers a skewed spread to a drain that the PDB blocks.
-        Obstacle::Spread => is_implied || !pod.is_needed_by_budget,
-        Obstacle::SoftSpread => consent.keeps_soft_spread() && !pod.is_needed_by_budget,
-        Obstacle::Occupied if pod.is_in_pool => false,
+        SchedulingObstacle::Spread => is_implied || !pod.is_needed_by_budget,
+        SchedulingObstacle::SoftSpread => consent.keeps_soft_spread() && !pod.is_needed_by_budget,
+        SchedulingObstacle::Occupied if pod.is_in_pool => false,
         // An autoscaler other than Karpenter may add a node. That is worth waiting for if the owner opted in or set a timeout, or
         // if the PDB needs every replica.
-        Obstacle::Occupied => is_implied && !pod.is_needed_by_budget && !deployment.has_own_timeout,
+        SchedulingObstacle::Occupied => is_implied && !pod.is_needed_by_budget && !deployment.has_own_timeout,
     });
     let is_only_writer = !pod.allows_second_writer && deployment.max_surge > 0;
-    match (pod.exclusive_claim, pod.closed_budget, pod.doubled_budget) {
-        _ if pod.is_terminating => Err(Skip::Terminating),
-        _ if !pod.is_node_ready => Err(Skip::NodeUnreachable),
-        _ if !pod.is_ready => Err(Skip::NotReady),
-        _ if deployment.replicas == 0 => Err(Skip::NoReplicas(deployment.kind)),
-        _ if deployment.is_recreated => Err(Skip::Recreate),
-        _ if pod.template.is_pinned => Err(Skip::Pinned),
-        (Some(claim), ..) => Err(Skip::ExclusiveClaim(claim.to_owned())),
+    match (
+        pod.exclusive_claim,
+        pod.never_allowing_budget,
+        pod.double_counting_budget,
+    ) {
+        _ if pod.is_terminating => Err(NoSurgeReason::Terminating),
+        _ if !pod.is_node_ready => Err(NoSurgeReason::NodeUnreachable),
+        _ if !pod.is_ready => Err(NoSurgeReason::NotReady),
+        _ if deployment.replicas == 0 => Err(NoSurgeReason::NoReplicas(deployment.kind)),
+        _ if deployment.is_recreated => Err(NoSurgeReason::Recreate),
+        _ if pod.template.is_pinned => Err(NoSurgeReason::Pinned),
+        (Some(claim), ..) => Err(NoSurgeReason::ExclusiveClaim(claim.to_owned())),
         _ if is_only_writer && let Some(volume) = &pod.template.shared_volume => {
-            Err(Skip::SecondWriter(deployment.kind, volume.clone()))
+            Err(NoSurgeReason::SecondWriter(deployment.kind, volume.clone()))
         }
-        (_, Some(budget), _) if is_implied => Err(Skip::ClosedBudget(budget.to_owned())),
-        _ if deployment.max_surge == 0 && is_implied => Err(Skip::NoSurge(deployment.kind)),
-        _ if deployment.max_surge == 0 => Ok(Method::Paced),
-        _ if pod.is_routed_canary => Err(Skip::RoutedCanary),
-        (.., Some(budget)) => Err(Skip::DoubleCount(budget.to_owned())),
+        (_, Some(budget), _) if is_implied => Err(NoSurgeReason::BudgetNeverAllows(budget.to_owned())),
+        _ if deployment.max_surge == 0 && is_implied => Err(NoSurgeReason::NoSurge(deployment.kind)),
+        _ if deployment.max_surge == 0 => Ok(SurgeMethod::Paced),
+        _ if pod.is_routed_canary => Err(NoSurgeReason::RoutedCanary),
+        (.., Some(budget)) => Err(NoSurgeReason::DoubleCount(budget.to_owned())),
         // An owner who opted in may count on a node autoscaler, so only a surge by `--surge=all` is skipped.
-        _ if !pod.has_schedulable_node && !pod.is_in_pool && is_implied => Err(Skip::NoNode),
-        _ => Ok(obstacle.map_or(Method::Surge, Method::EvictFirst)),
+        _ if !pod.has_schedulable_node && !pod.is_in_pool && is_implied => Err(NoSurgeReason::NoNode),
+        _ => Ok(obstacle.map_or(SurgeMethod::Surge, SurgeMethod::EvictFirst)),
     }
 }

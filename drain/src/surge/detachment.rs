@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 
 use super::annotation;
 use crate::karpenter;
-use crate::owner::Owner;
+use crate::owner::ReplicaSetOwner;
 use crate::pods::controller;
 
 /// The key of a detached pod's label, and of the annotation with its [`Detachment`]. The annotation includes the pod's UID, so
 /// that pods do not count as detached when somebody copies it into a pod template.
-pub const DETACHED_MARK: &str = "evictionrequest.coordination.k8s.io/surged";
+pub const DETACHED_KEY: &str = "evictionrequest.coordination.k8s.io/surged";
 
 /// The value of the label. It is constant, since Cilium allocates an identity for each distinct set of labels.
 const LABEL_VALUE: &str = "true";
@@ -58,7 +58,7 @@ impl Detachment {
     #[must_use]
     pub fn of(pod: &ObjectMeta) -> Option<Self> {
         owner_of(pod)?;
-        let detachment: Self = serde_json::from_str(annotation(pod, DETACHED_MARK)?).ok()?;
+        let detachment: Self = serde_json::from_str(annotation(pod, DETACHED_KEY)?).ok()?;
         // The name becomes part of a URL.
         (dns_subdomain_errors(&detachment.replica_set).is_empty() && !detachment.replica_set_uid.is_empty())
             .then_some(detachment)
@@ -82,7 +82,7 @@ impl Detachment {
 
     /// The patch that detaches the pod. It fails if the pod has changed since it was read.
     #[must_use]
-    pub fn patch(&self, pod: &ObjectMeta, (kind, owner): (Owner, &ObjectMeta)) -> Value {
+    pub fn patch(&self, pod: &ObjectMeta, (kind, owner): (ReplicaSetOwner, &ObjectMeta)) -> Value {
         let owners = [
             json!({"$patch": "delete", "uid": self.replica_set_uid}),
             json!({
@@ -100,9 +100,12 @@ impl Detachment {
         &self,
         pod: &ObjectMeta,
         started: Option<Timestamp>,
-        owner: (Owner, &ObjectMeta),
+        owner: (ReplicaSetOwner, &ObjectMeta),
     ) -> Value {
-        karpenter::annotating(self.patch(pod, owner), karpenter::mark(pod, started, self.time))
+        karpenter::with_annotations(
+            self.patch(pod, owner),
+            karpenter::set_do_not_disrupt(pod, started, self.time),
+        )
     }
 
     fn former_owner(self) -> OwnerReference {
@@ -119,9 +122,9 @@ impl Detachment {
 
 /// Whether the pod is detached, or still has the label or annotation of a detachment.
 #[must_use]
-pub fn is_marked(pod: &ObjectMeta) -> bool {
-    let label = pod.labels.as_ref().and_then(|labels| labels.get(DETACHED_MARK));
-    let record = annotation(pod, DETACHED_MARK);
+pub fn has_detachment_metadata(pod: &ObjectMeta) -> bool {
+    let label = pod.labels.as_ref().and_then(|labels| labels.get(DETACHED_KEY));
+    let record = annotation(pod, DETACHED_KEY);
     let recorded_uid = || {
         let record: Value = serde_json::from_str(record?).ok()?;
         Some(record.get(POD_UID)?.as_str()?.to_owned())
@@ -163,7 +166,7 @@ pub fn reattach(pod: &ObjectMeta, replica_set: Option<&ObjectMeta>) -> Value {
             })
         }));
     }
-    karpenter::annotating(patch(pod, &owners, None), karpenter::unmark(pod))
+    karpenter::with_annotations(patch(pod, &owners, None), karpenter::restore_do_not_disrupt(pod))
 }
 
 fn patch(pod: &ObjectMeta, owners: &[Value], detachment: Option<&Detachment>) -> Value {
@@ -178,11 +181,11 @@ fn patch(pod: &ObjectMeta, owners: &[Value], detachment: Option<&Detachment>) ->
         "uid": pod.uid,
         "resourceVersion": pod.resource_version,
         "ownerReferences": owners,
-        "labels": {DETACHED_MARK: detachment.and(Some(LABEL_VALUE))},
-        "annotations": {DETACHED_MARK: record},
+        "labels": {DETACHED_KEY: detachment.and(Some(LABEL_VALUE))},
+        "annotations": {DETACHED_KEY: record},
     }})
 }
 
 fn owner_of(pod: &ObjectMeta) -> Option<&OwnerReference> {
-    controller(pod).filter(|owner| Owner::of(owner).is_some())
+    controller(pod).filter(|owner| ReplicaSetOwner::of(owner).is_some())
 }

@@ -30,13 +30,13 @@ impl DoubleCount {
 
     /// Whether the PDB would reject the eviction of a detached pod, even once its replacement is healthy.
     #[must_use]
-    pub fn would_close(self, budget: &PodDisruptionBudget) -> bool {
+    pub fn would_block(self, budget: &PodDisruptionBudget) -> bool {
         required(budget, self.expected + self.extra).is_some_and(|required| required > self.healthy)
     }
 
     /// Whether the PDB rejects the eviction of a detached pod now, and would allow it if a surge had not added a pod.
     #[must_use]
-    pub fn has_closed(self, budget: &PodDisruptionBudget) -> bool {
+    pub fn is_blocking(self, budget: &PodDisruptionBudget) -> bool {
         required(budget, self.expected + self.extra).is_some_and(|required| required >= self.healthy)
             && required(budget, self.expected).is_some_and(|required| required + 1 < self.healthy)
     }
@@ -84,7 +84,7 @@ mod tests {
             (json!({"minAvailable": "100%"}), 1, 1, true),
             (json!({}), 4, 4, false),
         ] {
-            let found = count(replicas, healthy).would_close(&budget(&spec));
+            let found = count(replicas, healthy).would_block(&budget(&spec));
             assert_eq!(found, closes, "{spec}, {healthy} of {replicas}");
         }
     }
@@ -92,8 +92,8 @@ mod tests {
     #[test]
     fn a_rejection_is_put_down_to_the_surge_only_if_a_plain_eviction_would_pass() {
         let half = budget(&json!({"minAvailable": "50%"}));
-        let found = [5, 4, 3].map(|healthy| count(4, healthy).has_closed(&half));
+        let found = [5, 4, 3].map(|healthy| count(4, healthy).is_blocking(&half));
         assert_eq!(found, [false, true, false]);
-        assert!(!count(4, 4).has_closed(&budget(&json!({"minAvailable": 4}))));
+        assert!(!count(4, 4).is_blocking(&budget(&json!({"minAvailable": 4}))));
     }
 }

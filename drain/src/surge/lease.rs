@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::api::core::v1::Pod;
 
-use super::startup::{self, Startup, containers};
+use super::startup::{self, StartupTimes, containers};
 use crate::pod_fields;
 
 /// How long a replacement runs unready before a Lease is suspected to be the cause.
@@ -49,7 +49,7 @@ pub fn idling_since(replacement: &Pod, first_seen_running: Timestamp, now: Times
 
 /// The Lease that `old` holds and may need in order to be ready. `ready_peers` names the other ready pods of its template.
 #[must_use]
-pub fn needed<'a>(
+pub fn needed_for_readiness<'a>(
     old: &Pod,
     replacement: &str,
     ready_peers: &[&str],
@@ -72,11 +72,11 @@ pub fn needed<'a>(
         .max_by_key(|lease| acquired(lease))
 }
 
-/// The time from which a slow start no longer explains the unready replacement, so that it must be waiting for the [`needed`]
+/// The time from which a slow start no longer explains the unready replacement, so that it must be waiting for the [`needed_for_readiness`]
 /// Lease. `None` if the replacement has restarted or is not running. `old` is the startup of the Lease's holder, and
 /// `idling_since` the result of [`idling_since`].
 #[must_use]
-pub fn awaited_from(old: Startup, replacement: &Pod, idling_since: Timestamp) -> Option<Timestamp> {
+pub fn awaited_from(old: StartupTimes, replacement: &Pod, idling_since: Timestamp) -> Option<Timestamp> {
     if startup::has_restarted(replacement) {
         return None;
     }
@@ -158,7 +158,7 @@ mod tests {
             let new = pod(0, None, &probes, is_started);
             let found = (0..1000).find(|now| {
                 let since = idling_since(&new, at(100), at(*now));
-                let from = since.and_then(|since| awaited_from(Startup::default(), &new, since));
+                let from = since.and_then(|since| awaited_from(StartupTimes::default(), &new, since));
                 from.is_some_and(|from| from <= at(*now))
             });
             assert_eq!(found, from, "{probes}");
@@ -198,8 +198,8 @@ mod tests {
                 pod(0, Some(ready), &json!({}), true),
                 pod(10_000, None, &json!({}), true),
             );
-            let found = needed(&old, "web-2", &[], &leases, now)
-                .and_then(|lease| awaited_from(Startup::of(&old, lease.spec.as_ref()), &new, now));
+            let found = needed_for_readiness(&old, "web-2", &[], &leases, now)
+                .and_then(|lease| awaited_from(StartupTimes::of(&old, lease.spec.as_ref()), &new, now));
             assert_eq!(found, wait.map(|wait| at(10_000 + wait)), "{case}");
         }
     }
@@ -217,7 +217,7 @@ mod tests {
                 .iter()
                 .map(|holder| lease(&json!({"holderIdentity": holder})))
                 .collect();
-            let found = needed(&old, "web-2", peers, &leases, at(100));
+            let found = needed_for_readiness(&old, "web-2", peers, &leases, at(100));
             assert_eq!(found.is_some(), expected, "{holders:?} {peers:?}");
         }
     }

@@ -2,13 +2,13 @@
 //! patches that Drydock applies to pods and HPAs for a surge, each with the patch that undoes it.
 
 mod argo;
+mod blocking_pdb;
 mod constraints;
 mod counts;
 pub mod deletion_cost;
 mod deployment;
 mod detachment;
 mod double_count;
-mod hold;
 pub mod lease;
 mod raise;
 mod second_writer;
@@ -27,31 +27,34 @@ pub use drydock_client::evictionrequest::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 pub use self::argo::{ARGO_ROLLOUTS_ANNOTATION, ArgoRollout};
+pub use self::blocking_pdb::{BlockingPdb, Peers};
 pub use self::constraints::Constraints;
-pub use self::counts::{Counts, is_available};
+pub use self::counts::{ReplicaCounts, is_available};
 pub use self::deployment::{
-    COSTS, Consent, Deployment, Method, PodFacts, Skip, Template, closed_budget, ignored_opt_in,
-    is_exclusive, method, needs_every_replica, never_allows, scaled, select, selects_one_node,
+    Deployment, NoSurgeReason, PodFacts, SIDE_EFFECTS_NOTICE, SurgeMethod, SurgeOptIn, TemplateFacts,
+    ignored_opt_in, is_exclusive, method, needs_every_replica, never_allowing_budget, never_allows, scaled,
+    select, selects_one_node,
 };
-pub use self::detachment::{DETACHED_MARK, Detachment, controller_of, is_marked, reattach};
+pub use self::detachment::{DETACHED_KEY, Detachment, controller_of, has_detachment_metadata, reattach};
 pub use self::double_count::DoubleCount;
-pub use self::hold::{Hold, Peers};
-pub use self::raise::{RAISE_ANNOTATION, Raise, rules_out_extra_pod, rules_out_raise};
+pub use self::raise::{MinReplicasRaise, RAISE_ANNOTATION, rules_out_extra_pod, rules_out_raise};
 pub use self::second_writer::{allows_second_writer, is_meant_to_scale_out, shared_volume};
 pub use self::serving::{
     describe_missing_pre_stop, describe_missing_probe, is_backend, lacks_pre_stop, lacks_readiness_probe,
 };
-pub(crate) use self::settings::switch;
+pub(crate) use self::settings::boolean_annotation;
 pub use self::settings::{
     DEFAULT_TIMEOUT, InvalidAnnotation, InvalidMaxSurge, MAX_SURGE_ANNOTATION, MODE_ANNOTATION, MaxSurge,
-    Mode, SURGE_ANNOTATION, TIMEOUT_ANNOTATION, UnknownMode, WORKLOAD_ANNOTATIONS, max_surge,
+    SURGE_ANNOTATION, SurgeMode, TIMEOUT_ANNOTATION, UnknownSurgeMode, WORKLOAD_ANNOTATIONS, max_surge,
     misplaced_annotations, opt_in, timeout,
 };
-pub use self::startup::{Startup, start_time};
-pub use self::timeout::{Basis, Timeout};
-pub use self::topology::{Layout, Obstacle, TEMPLATE_LABEL, Topology};
-pub use self::waiting::{ABORT_AFTER, FullWait, ROOM_WAIT, WAITS_UNTIL, announced_end, is_start_failure};
-pub use crate::owner::Owner;
+pub use self::startup::{StartupTimes, start_time};
+pub use self::timeout::{SurgeTimeout, TimeoutBasis};
+pub use self::topology::{ClusterLayout, SchedulingObstacle, TEMPLATE_LABEL, Topology};
+pub use self::waiting::{
+    ABORT_AFTER, CAPACITY_WAIT, FullTimeoutReason, WAITS_UNTIL, announced_end, is_start_failure,
+};
+pub use crate::owner::ReplicaSetOwner;
 
 pub(crate) fn annotation<'a>(object: &'a ObjectMeta, key: &str) -> Option<&'a str> {
     object.annotations.as_ref()?.get(key).map(String::as_str)

@@ -7,15 +7,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::second_writer::is_of_keda;
-use super::{Skip, Template, annotation};
+use super::{NoSurgeReason, TemplateFacts, annotation};
 
-/// The annotation with an autoscaler's [`Raise`].
+/// The annotation with an autoscaler's [`MinReplicasRaise`].
 pub const RAISE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/raised";
 
 /// The annotation's record of how Drydock has raised an HPA.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Raise {
+pub struct MinReplicasRaise {
     /// The `minReplicas` to restore.
     pub min_replicas: usize,
     /// The replicas before the raise. Only a `minReplicas` above this number adds a pod.
@@ -24,7 +24,7 @@ pub struct Raise {
     pub pods: BTreeSet<String>,
 }
 
-impl Raise {
+impl MinReplicasRaise {
     /// Whether the autoscaler has a record, readable or not.
     #[must_use]
     pub fn is_on(autoscaler: &ObjectMeta) -> bool {
@@ -66,30 +66,30 @@ impl Raise {
 /// it too. The arguments are the fields of [`PodFacts`](super::PodFacts) with the same names.
 #[must_use]
 pub fn rules_out_extra_pod(
-    template: &Template,
+    template: &TemplateFacts,
     exclusive_claim: Option<&str>,
     closed_budget: Option<&str>,
-) -> Option<Skip> {
-    let pinned = template.is_pinned.then_some(Skip::Pinned);
+) -> Option<NoSurgeReason> {
+    let pinned = template.is_pinned.then_some(NoSurgeReason::Pinned);
     pinned
-        .or_else(|| exclusive_claim.map(|claim| Skip::ExclusiveClaim(claim.to_owned())))
-        .or_else(|| closed_budget.map(|budget| Skip::ClosedBudget(budget.to_owned())))
+        .or_else(|| exclusive_claim.map(|claim| NoSurgeReason::ExclusiveClaim(claim.to_owned())))
+        .or_else(|| closed_budget.map(|budget| NoSurgeReason::BudgetNeverAllows(budget.to_owned())))
 }
 
 /// Why the autoscaler must not be raised. KEDA and Knative replace their whole HPA when its spec changes. That erases the
-/// [`Raise`], so each reconcile would add another pod.
+/// [`MinReplicasRaise`], so each reconcile would add another pod.
 #[must_use]
-pub fn rules_out_raise(autoscaler: &ObjectMeta) -> Option<Skip> {
+pub fn rules_out_raise(autoscaler: &ObjectMeta) -> Option<NoSurgeReason> {
     if is_of_keda(autoscaler) {
-        return Some(Skip::OverwrittenHpa("KEDA"));
+        return Some(NoSurgeReason::OverwrittenHpa("KEDA"));
     }
     let mut owners = autoscaler.owner_references.iter().flatten();
     owners
         .any(|owner| owner.kind == "PodAutoscaler")
-        .then_some(Skip::OverwrittenHpa("Knative"))
+        .then_some(NoSurgeReason::OverwrittenHpa("Knative"))
 }
 
-fn patch(autoscaler: &ObjectMeta, min_replicas: usize, raise: Option<&Raise>) -> Value {
+fn patch(autoscaler: &ObjectMeta, min_replicas: usize, raise: Option<&MinReplicasRaise>) -> Value {
     json!({
         "metadata": {
             "uid": autoscaler.uid,

@@ -16,7 +16,7 @@ pub const TIMEOUT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-
 pub const MAX_SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/max-surge";
 /// The annotations that are read on a workload, and not on its pods.
 pub const WORKLOAD_ANNOTATIONS: [&str; 3] = [SURGE_ANNOTATION, TIMEOUT_ANNOTATION, MAX_SURGE_ANNOTATION];
-/// The leader's [`Mode`], on its Lease.
+/// The leader's [`SurgeMode`], on its Lease.
 pub const MODE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-mode";
 /// The default of `--surge-timeout`.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_mins(10);
@@ -26,7 +26,7 @@ const MAX_QUOTED: usize = 64;
 
 /// The value of `--surge`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Mode {
+pub enum SurgeMode {
     /// No workload interceptor acts.
     Off,
     /// Deployments opt in.
@@ -36,12 +36,12 @@ pub enum Mode {
     All,
 }
 
-/// A text that is no [`Mode`].
+/// A text that is no [`SurgeMode`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("must be off, annotated or all")]
-pub struct UnknownMode;
+pub struct UnknownSurgeMode;
 
-impl Mode {
+impl SurgeMode {
     /// The mode on the controller's Lease.
     #[must_use]
     pub fn published(lease: &ObjectMeta) -> Option<Self> {
@@ -49,16 +49,18 @@ impl Mode {
     }
 }
 
-impl FromStr for Mode {
-    type Err = UnknownMode;
+impl FromStr for SurgeMode {
+    type Err = UnknownSurgeMode;
 
-    fn from_str(text: &str) -> Result<Self, UnknownMode> {
+    fn from_str(text: &str) -> Result<Self, UnknownSurgeMode> {
         let mut modes = [Self::Off, Self::Annotated, Self::All].into_iter();
-        modes.find(|mode| mode.to_string() == text).ok_or(UnknownMode)
+        modes
+            .find(|mode| mode.to_string() == text)
+            .ok_or(UnknownSurgeMode)
     }
 }
 
-impl fmt::Display for Mode {
+impl fmt::Display for SurgeMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Off => "off",
@@ -132,11 +134,14 @@ pub fn misplaced_annotations<'a>(
 ///
 /// If it is neither true nor false.
 pub fn opt_in(object: &ObjectMeta) -> Result<Option<bool>, InvalidAnnotation> {
-    switch(object, SURGE_ANNOTATION)
+    boolean_annotation(object, SURGE_ANNOTATION)
 }
 
 /// The value of an annotation that is true or false.
-pub(crate) fn switch(object: &ObjectMeta, key: &'static str) -> Result<Option<bool>, InvalidAnnotation> {
+pub(crate) fn boolean_annotation(
+    object: &ObjectMeta,
+    key: &'static str,
+) -> Result<Option<bool>, InvalidAnnotation> {
     read(object, key, r#""true" or "false""#, |text| {
         text.to_ascii_lowercase().parse().ok()
     })

@@ -12,13 +12,13 @@ use crate::times::timestamp;
 /// The upper limit of an estimated startup time. It is less than the default drain timeout of a NodeRollout.
 pub(super) const MAX_STARTUP: Duration = Duration::from_mins(45);
 /// The default `periodSeconds` of a probe.
-const PERIOD: i32 = 10;
+const DEFAULT_PROBE_PERIOD: i32 = 10;
 /// The default `failureThreshold` of a probe.
-const FAILURES: i32 = 3;
+const DEFAULT_FAILURE_THRESHOLD: i32 = 3;
 
 /// What a pod's spec and status show about its startup time. An unknown time is zero.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Startup {
+pub struct StartupTimes {
     /// How long the pod's startup probes may fail.
     pub probe: Duration,
     /// How long the pod took to become ready on its node, with image pulls and init containers.
@@ -27,7 +27,7 @@ pub struct Startup {
     pub warm_up: Duration,
 }
 
-impl Startup {
+impl StartupTimes {
     /// Measures the pod's startup. `lease` is a Lease that the pod may [need](super::lease::needed) to be ready. The time that
     /// the pod spent waiting for that Lease does not count.
     #[must_use]
@@ -35,7 +35,10 @@ impl Startup {
         let (took, warm_up) = measured(pod, lease).unwrap_or_default();
         let allowance = |container: &Container| {
             let probe = container.startup_probe.as_ref()?;
-            Some(after_runs(probe, probe.failure_threshold.unwrap_or(FAILURES)))
+            Some(after_runs(
+                probe,
+                probe.failure_threshold.unwrap_or(DEFAULT_FAILURE_THRESHOLD),
+            ))
         };
         // Sidecars start one after another, and the other containers together.
         let sidecars = pod
@@ -60,7 +63,7 @@ pub fn start_time(since: Timestamp, ready: Timestamp) -> Option<Duration> {
     Some(between(since, ready)).filter(|time| *time <= MAX_STARTUP)
 }
 
-/// [`Startup::took`] and [`Startup::warm_up`].
+/// [`StartupTimes::took`] and [`StartupTimes::warm_up`].
 fn measured(pod: &Pod, lease: Option<&LeaseSpec>) -> Option<(Duration, Duration)> {
     let ready = ready_since(pod)?;
     let accepted = accepted(pod)?;
@@ -101,7 +104,7 @@ fn between(from: Timestamp, to: Timestamp) -> Duration {
 pub(super) fn after_runs(probe: &Probe, runs: i32) -> Duration {
     let [delay, period, runs] = [
         probe.initial_delay_seconds.unwrap_or(0),
-        probe.period_seconds.unwrap_or(PERIOD),
+        probe.period_seconds.unwrap_or(DEFAULT_PROBE_PERIOD),
         runs,
     ]
     .map(|value| u64::try_from(value).unwrap_or_default());
@@ -163,7 +166,7 @@ mod tests {
             ),
         ] {
             let pod = from_value(json!({"spec": spec})).unwrap();
-            assert_eq!(Startup::of(&pod, None).probe.as_secs(), expected, "{spec}");
+            assert_eq!(StartupTimes::of(&pod, None).probe.as_secs(), expected, "{spec}");
         }
     }
 
@@ -216,7 +219,7 @@ mod tests {
                 let time = format!("{:.6}", at(time));
                 from_value(json!({"acquireTime": time, "leaseTransitions": transitions})).unwrap()
             });
-            let Startup { took, warm_up, .. } = Startup::of(&pod, lease.as_ref());
+            let StartupTimes { took, warm_up, .. } = StartupTimes::of(&pod, lease.as_ref());
             assert_eq!((took.as_secs(), warm_up.as_secs()), expected, "{case}");
         }
     }

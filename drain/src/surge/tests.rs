@@ -3,7 +3,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-static PLAIN: Template = Template {
+static PLAIN: TemplateFacts = TemplateFacts {
     is_pinned: false,
     claims: Vec::new(),
     shared_volume: None,
@@ -17,10 +17,10 @@ const HEALTHY: PodFacts<'static> = PodFacts {
     is_in_pool: false,
     template: &PLAIN,
     is_routed_canary: false,
-    doubled_budget: None,
+    double_counting_budget: None,
     exclusive_claim: None,
     allows_second_writer: false,
-    closed_budget: None,
+    never_allowing_budget: None,
     is_needed_by_budget: false,
     obstacle: None,
 };
@@ -42,49 +42,70 @@ fn deployment(spec: &Value) -> Deployment {
 #[test]
 fn the_pod_overrides_the_deployment_the_namespace_and_the_mode() {
     for (mode, is_named, has_other, on_deployment, on_namespace, expected) in [
-        (Mode::Off, true, false, "true", "true", Err(Skip::Off)),
         (
-            Mode::Annotated,
+            SurgeMode::Off,
+            true,
             false,
-            false,
-            "",
-            "",
-            Err(Skip::NotAnnotated(Owner::Deployment)),
+            "true",
+            "true",
+            Err(NoSurgeReason::Off),
         ),
-        (Mode::Annotated, true, false, "false", "", Ok(Consent::Explicit)),
         (
-            Mode::Annotated,
+            SurgeMode::Annotated,
+            false,
+            false,
+            "",
+            "",
+            Err(NoSurgeReason::NotAnnotated(ReplicaSetOwner::Deployment)),
+        ),
+        (
+            SurgeMode::Annotated,
+            true,
+            false,
+            "false",
+            "",
+            Ok(SurgeOptIn::Explicit),
+        ),
+        (
+            SurgeMode::Annotated,
             false,
             false,
             " True",
             "false",
-            Ok(Consent::Explicit),
+            Ok(SurgeOptIn::Explicit),
         ),
         (
-            Mode::Annotated,
+            SurgeMode::Annotated,
             false,
             false,
             "yes",
             "true",
-            Ok(Consent::Inherited),
+            Ok(SurgeOptIn::Inherited),
         ),
-        (Mode::All, false, false, "", "", Ok(Consent::Implied)),
-        (Mode::All, false, true, "true", "", Err(Skip::OtherController)),
+        (SurgeMode::All, false, false, "", "", Ok(SurgeOptIn::Implied)),
         (
-            Mode::All,
+            SurgeMode::All,
+            false,
+            true,
+            "true",
+            "",
+            Err(NoSurgeReason::OtherController),
+        ),
+        (
+            SurgeMode::All,
             false,
             false,
             "false",
             "true",
-            Err(Skip::OptedOut("Deployment")),
+            Err(NoSurgeReason::OptedOut("Deployment")),
         ),
         (
-            Mode::All,
+            SurgeMode::All,
             false,
             false,
             "",
             "false",
-            Err(Skip::OptedOut("Namespace")),
+            Err(NoSurgeReason::OptedOut("Namespace")),
         ),
     ] {
         let [deployment, namespace] =
@@ -94,7 +115,7 @@ fn the_pod_overrides_the_deployment_the_namespace_and_the_mode() {
                 mode,
                 is_named,
                 has_other,
-                (Owner::Deployment, &deployment),
+                (ReplicaSetOwner::Deployment, &deployment),
                 Some(&namespace)
             ),
             expected
@@ -149,57 +170,77 @@ fn a_template_is_pinned_if_it_allows_one_node() {
             template: &deployment.template,
             ..HEALTHY
         };
-        let found = method(Consent::Explicit, &deployment, &facts);
-        assert_eq!(found.err(), is_pinned.then_some(Skip::Pinned), "{pod}");
+        let found = method(SurgeOptIn::Explicit, &deployment, &facts);
+        assert_eq!(found.err(), is_pinned.then_some(NoSurgeReason::Pinned), "{pod}");
     }
 }
 
 #[test]
 fn opting_in_overrides_only_what_is_a_precaution() {
-    let check = |change: fn(&mut Deployment, &mut PodFacts<'_>), skip: Skip, explicit: Option<Method>| {
+    let check = |change: fn(&mut Deployment, &mut PodFacts<'_>),
+                 skip: NoSurgeReason,
+                 explicit: Option<SurgeMethod>| {
         let (mut deployment, mut pod) = (deployment(&json!({})), HEALTHY);
         change(&mut deployment, &mut pod);
-        assert_eq!(method(Consent::Implied, &deployment, &pod), Err(skip.clone()));
-        assert_eq!(method(Consent::Explicit, &deployment, &pod), explicit.ok_or(skip));
+        assert_eq!(method(SurgeOptIn::Implied, &deployment, &pod), Err(skip.clone()));
+        assert_eq!(
+            method(SurgeOptIn::Explicit, &deployment, &pod),
+            explicit.ok_or(skip)
+        );
     };
-    check(|_, pod| pod.is_ready = false, Skip::NotReady, None);
-    check(|_, pod| pod.is_terminating = true, Skip::Terminating, None);
-    check(|_, pod| pod.is_node_ready = false, Skip::NodeUnreachable, None);
-    check(|spec, _| spec.is_recreated = true, Skip::Recreate, None);
+    check(|_, pod| pod.is_ready = false, NoSurgeReason::NotReady, None);
+    check(
+        |_, pod| pod.is_terminating = true,
+        NoSurgeReason::Terminating,
+        None,
+    );
+    check(
+        |_, pod| pod.is_node_ready = false,
+        NoSurgeReason::NodeUnreachable,
+        None,
+    );
+    check(|spec, _| spec.is_recreated = true, NoSurgeReason::Recreate, None);
     check(
         |_, pod| pod.exclusive_claim = Some("c"),
-        Skip::ExclusiveClaim("c".into()),
+        NoSurgeReason::ExclusiveClaim("c".into()),
         None,
     );
     check(
         |spec, _| spec.max_surge = 0,
-        Skip::NoSurge(Owner::Deployment),
-        Some(Method::Paced),
+        NoSurgeReason::NoSurge(ReplicaSetOwner::Deployment),
+        Some(SurgeMethod::Paced),
     );
-    check(|_, pod| pod.is_routed_canary = true, Skip::RoutedCanary, None);
     check(
-        |_, pod| pod.doubled_budget = Some("b"),
-        Skip::DoubleCount("b".into()),
+        |_, pod| pod.is_routed_canary = true,
+        NoSurgeReason::RoutedCanary,
         None,
     );
     check(
-        |_, pod| pod.closed_budget = Some("b"),
-        Skip::ClosedBudget("b".into()),
-        Some(Method::Surge),
+        |_, pod| pod.double_counting_budget = Some("b"),
+        NoSurgeReason::DoubleCount("b".into()),
+        None,
+    );
+    check(
+        |_, pod| pod.never_allowing_budget = Some("b"),
+        NoSurgeReason::BudgetNeverAllows("b".into()),
+        Some(SurgeMethod::Surge),
     );
     check(
         |_, pod| pod.has_schedulable_node = false,
-        Skip::NoNode,
-        Some(Method::Surge),
+        NoSurgeReason::NoNode,
+        Some(SurgeMethod::Surge),
     );
 }
 
 #[test]
 fn a_pool_that_can_grow_counts_as_room_but_does_not_excuse_a_skew() {
     for (obstacle, expected) in [
-        (None, Method::Surge),
-        (Some(Obstacle::Occupied), Method::Surge),
-        (Some(Obstacle::Spread), Method::EvictFirst(Obstacle::Spread)),
+        (None, SurgeMethod::Surge),
+        (Some(SchedulingObstacle::Occupied), SurgeMethod::Surge),
+        (
+            Some(SchedulingObstacle::Spread),
+            SurgeMethod::EvictFirst(SchedulingObstacle::Spread),
+        ),
     ] {
         let pod = PodFacts {
             has_schedulable_node: false,
@@ -207,7 +248,7 @@ fn a_pool_that_can_grow_counts_as_room_but_does_not_excuse_a_skew() {
             obstacle,
             ..HEALTHY
         };
-        let found = method(Consent::Implied, &deployment(&json!({"replicas": 3})), &pod);
+        let found = method(SurgeOptIn::Implied, &deployment(&json!({"replicas": 3})), &pod);
         assert_eq!(found, Ok(expected));
     }
 }
@@ -231,8 +272,8 @@ fn replicas_that_must_share_a_node_are_pinned() {
 
 #[test]
 fn an_obstacle_gives_way_where_only_a_surge_helps() {
-    use Consent::{Explicit, Implied, Inherited};
-    use Obstacle::{Occupied, SoftSpread, Spread};
+    use SchedulingObstacle::{Occupied, SoftSpread, Spread};
+    use SurgeOptIn::{Explicit, Implied, Inherited};
     for (obstacle, consent, replicas, is_needed_by_budget, is_surged) in [
         (Spread, Implied, 3, false, false),
         (Spread, Explicit, 3, false, false),
@@ -256,9 +297,9 @@ fn an_obstacle_gives_way_where_only_a_surge_helps() {
             ..HEALTHY
         };
         let expected = if is_surged {
-            Method::Surge
+            SurgeMethod::Surge
         } else {
-            Method::EvictFirst(obstacle)
+            SurgeMethod::EvictFirst(obstacle)
         };
         let found = method(consent, &deployment(&json!({"replicas": replicas})), &pod);
         assert_eq!(found, Ok(expected), "{consent:?} {replicas} {pod:?}");
@@ -302,16 +343,16 @@ fn detached_with_uid_label() -> ObjectMeta {
 #[test]
 fn a_pod_that_an_earlier_release_marked_is_recognised_and_cleaned_up() {
     let mut pod = detached_with_uid_label();
-    assert!(is_marked(&pod));
+    assert!(has_detachment_metadata(&pod));
     assert_eq!(controller_of(&pod).unwrap().uid, "rs");
     let undo = &reattach(&pod, None)["metadata"];
     assert_eq!(undo["ownerReferences"][1]["uid"], "rs");
     assert_eq!(
         [&undo["labels"], &undo["annotations"]],
-        [&json!({DETACHED_MARK: null}); 2]
+        [&json!({DETACHED_KEY: null}); 2]
     );
     pod.owner_references = None;
-    assert!(is_marked(&pod), "the label remains to be removed");
+    assert!(has_detachment_metadata(&pod), "the label remains to be removed");
 }
 
 #[test]
@@ -319,13 +360,13 @@ fn the_label_is_constant_and_a_copy_of_the_mark_marks_nothing() {
     let old = detached_with_uid_label();
     let mut patch = Detachment::of(&old)
         .unwrap()
-        .patch(&old, (Owner::Deployment, &ObjectMeta::default()));
-    assert_eq!(patch["metadata"]["labels"], json!({DETACHED_MARK: "true"}));
+        .patch(&old, (ReplicaSetOwner::Deployment, &ObjectMeta::default()));
+    assert_eq!(patch["metadata"]["labels"], json!({DETACHED_KEY: "true"}));
     patch["metadata"]["ownerReferences"] = Value::Null;
     let mut pod: ObjectMeta = typed(patch["metadata"].take());
-    assert!(is_marked(&pod));
+    assert!(has_detachment_metadata(&pod));
     pod.uid = Some("copy".to_owned());
-    assert!(!is_marked(&pod));
+    assert!(!has_detachment_metadata(&pod));
 }
 
 #[test]
@@ -334,7 +375,7 @@ fn a_pod_of_a_rollout_is_detached_and_reattached_like_that_of_a_deployment() {
     let detachment = Detachment::of(&old).unwrap();
     assert_eq!(detachment.replicas, None);
     let rollout = typed(json!({"name": "web", "uid": "r"}));
-    let mut patch = detachment.patch(&old, (Owner::Rollout, &rollout))["metadata"].take();
+    let mut patch = detachment.patch(&old, (ReplicaSetOwner::Rollout, &rollout))["metadata"].take();
     patch["ownerReferences"] = json!([patch["ownerReferences"][1]]);
     let pod: ObjectMeta = typed(patch.clone());
     assert_eq!(Detachment::of(&pod), Some(detachment));
@@ -443,8 +484,8 @@ fn an_undo_makes_only_a_replica_set_of_the_deployment_the_owner() {
     ] {
         let record = json!({"replicaSet": name, "replicaSetUid": "rs", "requestUid": "r", "time": "2026-01-01T00:00:00Z"});
         let mut pod = owned("pod", "d");
-        pod.annotations = annotated(DETACHED_MARK, &record.to_string()).annotations;
-        assert!(is_marked(&pod));
+        pod.annotations = annotated(DETACHED_KEY, &record.to_string()).annotations;
+        assert!(has_detachment_metadata(&pod));
         let owners = &reattach(&pod, found.as_ref())["metadata"]["ownerReferences"];
         assert_eq!(owners[0], json!({"$patch": "delete", "uid": "d"}));
         assert_eq!(
@@ -453,8 +494,8 @@ fn an_undo_makes_only_a_replica_set_of_the_deployment_the_owner() {
             "{name} {found:?}"
         );
     }
-    assert!(!is_marked(&typed(
-        json!({"uid": "copy", "labels": {DETACHED_MARK: "pod"}})
+    assert!(!has_detachment_metadata(&typed(
+        json!({"uid": "copy", "labels": {DETACHED_KEY: "pod"}})
     )));
 }
 
@@ -464,8 +505,8 @@ fn an_undo_keeps_the_edit_of_a_user() {
         RAISE_ANNOTATION,
         r#"{"minReplicas": 2, "replicas": 4, "pods": ["a"]}"#,
     );
-    assert_eq!(Raise::undo(&autoscaler, 5)["spec"]["minReplicas"], 2);
-    assert_eq!(Raise::undo(&autoscaler, 3)["spec"]["minReplicas"], 3);
+    assert_eq!(MinReplicasRaise::undo(&autoscaler, 5)["spec"]["minReplicas"], 2);
+    assert_eq!(MinReplicasRaise::undo(&autoscaler, 3)["spec"]["minReplicas"], 3);
 
     let restored = |pod: &Value| {
         let mut metadata = pod["metadata"].clone();

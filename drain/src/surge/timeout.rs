@@ -3,12 +3,12 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::startup::{MAX_STARTUP, Startup};
+use super::startup::{MAX_STARTUP, StartupTimes};
 use crate::times;
 
-/// What sets a [`Timeout`].
+/// What sets a [`SurgeTimeout`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Basis {
+pub enum TimeoutBasis {
     /// The workload's `surge-timeout` annotation.
     Own,
     /// `--surge-timeout`.
@@ -23,29 +23,29 @@ pub enum Basis {
 
 /// How long a surge waits for a running replacement. Displays as a clause that explains the length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Timeout {
+pub struct SurgeTimeout {
     /// How long.
     pub length: Duration,
     /// What determined the length.
-    pub basis: Basis,
+    pub basis: TimeoutBasis,
 }
 
-impl Timeout {
+impl SurgeTimeout {
     /// The workload's `own` timeout. Without one, the longest of the flag, the startup probe's allowance, and twice the time
     /// that the `old` pod took.
     #[must_use]
-    pub fn of(own: Option<Duration>, flag: Duration, old: Option<Startup>) -> Self {
+    pub fn of(own: Option<Duration>, flag: Duration, old: Option<StartupTimes>) -> Self {
         let (needed, basis) = match old {
-            None => (MAX_STARTUP, Basis::Unknown),
-            Some(Startup { probe, took, .. }) if probe >= took.saturating_mul(2) => {
-                (probe, Basis::StartupProbe(probe))
+            None => (MAX_STARTUP, TimeoutBasis::Unknown),
+            Some(StartupTimes { probe, took, .. }) if probe >= took.saturating_mul(2) => {
+                (probe, TimeoutBasis::StartupProbe(probe))
             }
-            Some(Startup { took, .. }) => (took.saturating_mul(2), Basis::EarlierStart(took)),
+            Some(StartupTimes { took, .. }) => (took.saturating_mul(2), TimeoutBasis::EarlierStart(took)),
         };
         let (length, basis) = match (own, needed.min(MAX_STARTUP)) {
-            (Some(own), _) => (own, Basis::Own),
+            (Some(own), _) => (own, TimeoutBasis::Own),
             (None, needed) if needed > flag => (needed, basis),
-            (None, _) => (flag, Basis::Flag),
+            (None, _) => (flag, TimeoutBasis::Flag),
         };
         Self { length, basis }
     }
@@ -53,33 +53,35 @@ impl Timeout {
     /// Whether the timeout is longer than `--surge-timeout` because the pod is expected to start slowly.
     #[must_use]
     pub const fn is_extended(self) -> bool {
-        !matches!(self.basis, Basis::Own | Basis::Flag)
+        !matches!(self.basis, TimeoutBasis::Own | TimeoutBasis::Flag)
     }
 }
 
-impl fmt::Display for Timeout {
+impl fmt::Display for SurgeTimeout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = |time: Duration| times::seconds(time.as_secs());
         let length = text(self.length);
         match self.basis {
-            Basis::Own => write!(f, "the workload's surge-timeout is {length}"),
-            Basis::Flag => write!(f, "the controller's --surge-timeout is {length}"),
-            Basis::StartupProbe(probe) if probe == self.length => {
+            TimeoutBasis::Own => write!(f, "the workload's surge-timeout is {length}"),
+            TimeoutBasis::Flag => write!(f, "the controller's --surge-timeout is {length}"),
+            TimeoutBasis::StartupProbe(probe) if probe == self.length => {
                 write!(f, "the startup probe allows {length}")
             }
-            Basis::StartupProbe(probe) => {
+            TimeoutBasis::StartupProbe(probe) => {
                 write!(
                     f,
                     "the startup probe allows {}, of which {length} count",
                     text(probe)
                 )
             }
-            Basis::EarlierStart(took) => write!(
+            TimeoutBasis::EarlierStart(took) => write!(
                 f,
                 "the old pod took {} to become ready, so a replacement gets {length}",
                 text(took)
             ),
-            Basis::Unknown => write!(f, "the old pod could not be read, so a replacement gets {length}"),
+            TimeoutBasis::Unknown => {
+                write!(f, "the old pod could not be read, so a replacement gets {length}")
+            }
         }
     }
 }
@@ -107,15 +109,15 @@ mod tests {
             (Some(1), 10, 20, 15, 1, "the workload's surge-timeout is 60s"),
             (Some(120), 10, 0, 0, 120, "the workload's surge-timeout is 120m"),
         ] {
-            let old = Startup {
+            let old = StartupTimes {
                 probe: Duration::from_mins(probe),
                 took: Duration::from_mins(took),
-                ..Startup::default()
+                ..StartupTimes::default()
             };
-            let found = Timeout::of(own.map(Duration::from_mins), Duration::from_mins(flag), Some(old));
+            let found = SurgeTimeout::of(own.map(Duration::from_mins), Duration::from_mins(flag), Some(old));
             assert_eq!(found.length, Duration::from_mins(expected), "{found}");
             assert!(found.to_string().contains(why), "{found}");
         }
-        assert_eq!(Timeout::of(None, Duration::ZERO, None).length, MAX_STARTUP);
+        assert_eq!(SurgeTimeout::of(None, Duration::ZERO, None).length, MAX_STARTUP);
     }
 }

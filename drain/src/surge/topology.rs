@@ -14,7 +14,7 @@ pub const TEMPLATE_LABEL: &str = "pod-template-hash";
 
 /// Why a pod is better evicted before its replacement is created. Displays as a clause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Obstacle {
+pub enum SchedulingObstacle {
     /// The replacement could run in another topology domain, and the spread would end skewed.
     #[error("a replacement that starts first could violate the topology spread constraint")]
     Spread,
@@ -29,7 +29,7 @@ pub enum Obstacle {
 
 /// The part of the cluster that the scheduler's rules read.
 #[derive(Debug, Default)]
-pub struct Layout<'a> {
+pub struct ClusterLayout<'a> {
     /// Every node, or [enough to stand for all](crate::node_criteria), and whether it is ready and not cordoned.
     pub nodes: Vec<(&'a Node, bool)>,
     /// The pods that are neither terminating nor finished, each with its node. Only the workload's replicas and the pods that a
@@ -42,7 +42,7 @@ pub struct Layout<'a> {
     pub omitted: BTreeMap<&'a str, (&'a Node, usize)>,
 }
 
-impl<'a> Layout<'a> {
+impl<'a> ClusterLayout<'a> {
     fn pods_in_namespace_of(&self, pod: &ObjectMeta) -> impl Iterator<Item = &(&'a ObjectMeta, &'a Node)> {
         self.pods
             .iter()
@@ -50,7 +50,7 @@ impl<'a> Layout<'a> {
     }
 }
 
-/// The rules of one pod template, evaluated against a [`Layout`].
+/// The rules of one pod template, evaluated against a [`ClusterLayout`].
 #[derive(Debug, Default)]
 pub struct Topology {
     spreads: Vec<Spread>,
@@ -84,7 +84,7 @@ struct Spread {
 }
 
 /// A node, and which of the scheduler's filters it passes.
-struct Candidate<'a> {
+struct CandidateNode<'a> {
     node: &'a Node,
     passes_labels: bool,
     /// False also for a node that is cordoned or not ready, since Kubernetes taints such a node.
@@ -94,7 +94,7 @@ struct Candidate<'a> {
 impl Topology {
     /// Evaluates the rules for a replacement of `pod`.
     #[must_use]
-    pub fn new(constraints: &Constraints, pod: &ObjectMeta, layout: &Layout<'_>) -> Self {
+    pub fn new(constraints: &Constraints, pod: &ObjectMeta, layout: &ClusterLayout<'_>) -> Self {
         let template = label(pod, TEMPLATE_LABEL);
         let replicas = layout
             .pods_in_namespace_of(pod)
@@ -108,7 +108,7 @@ impl Topology {
         };
         let nodes = layout.nodes.iter().filter(|(node, _)| has_keys(node));
         let candidates: Vec<_> = nodes
-            .map(|&(node, is_schedulable)| Candidate {
+            .map(|&(node, is_schedulable)| CandidateNode {
                 node,
                 passes_labels: by_labels(node),
                 passes_taints: is_schedulable && by_taints(node),
@@ -153,14 +153,14 @@ impl Topology {
 
     /// Why the pod that runs on `host` should be evicted before its replacement is created, if there is a reason.
     #[must_use]
-    pub fn obstacle(&self, host: &Node) -> Option<Obstacle> {
+    pub fn obstacle(&self, host: &Node) -> Option<SchedulingObstacle> {
         if self.spreads.iter().any(|spread| spread.can_break(host)) {
-            return Some(Obstacle::Spread);
+            return Some(SchedulingObstacle::Spread);
         }
         if self.soft_spreads.iter().any(|soft| soft.can_skew(host)) {
-            return Some(Obstacle::SoftSpread);
+            return Some(SchedulingObstacle::SoftSpread);
         }
-        self.is_occupied.then_some(Obstacle::Occupied)
+        self.is_occupied.then_some(SchedulingObstacle::Occupied)
     }
 
     /// Whether a `ScheduleAnyway` constraint influences whether the replacement lands in the domain of `host` or in another
@@ -179,7 +179,7 @@ impl Topology {
     }
 }
 
-impl Candidate<'_> {
+impl CandidateNode<'_> {
     const fn is_usable(&self) -> bool {
         self.passes_labels && self.passes_taints
     }
@@ -221,8 +221,8 @@ impl Spread {
     fn new(
         rule: &TopologySpreadConstraint,
         pod: &ObjectMeta,
-        candidates: &[Candidate<'_>],
-        layout: &Layout<'_>,
+        candidates: &[CandidateNode<'_>],
+        layout: &ClusterLayout<'_>,
     ) -> Self {
         let selects = selector(
             rule.label_selector.as_ref(),
@@ -319,7 +319,7 @@ mod tests {
 
     /// The obstacle for the pod on the first node, which is cordoned. Each word is a node: its zone, then a `*` for each
     /// replica on it.
-    fn obstacle(spec: &Value, nodes: &str) -> Option<Obstacle> {
+    fn obstacle(spec: &Value, nodes: &str) -> Option<SchedulingObstacle> {
         let pod = json!({"namespace": "shop", "labels": {"app": "web", TEMPLATE_LABEL: "h"}});
         let pod: ObjectMeta = serde_json::from_value(pod).unwrap();
         let node = |(index, word): (usize, &str)| {
@@ -328,7 +328,7 @@ mod tests {
             (serde_json::from_value::<Node>(node).unwrap(), word.len() - 1)
         };
         let nodes: Vec<_> = nodes.split(' ').enumerate().map(node).collect();
-        let mut layout = Layout::default();
+        let mut layout = ClusterLayout::default();
         for (index, (node, replicas)) in nodes.iter().enumerate() {
             layout.nodes.push((node, index > 0));
             layout.pods.extend(std::iter::repeat_n((&pod, node), *replicas));
@@ -368,7 +368,11 @@ mod tests {
                 spread[key] = value.clone();
             }
             let found = obstacle(&json!({"topologySpreadConstraints": [spread]}), nodes);
-            assert_eq!(found, can_break.then_some(Obstacle::Spread), "{changes} {nodes}");
+            assert_eq!(
+                found,
+                can_break.then_some(SchedulingObstacle::Spread),
+                "{changes} {nodes}"
+            );
         }
     }
 
@@ -403,7 +407,7 @@ mod tests {
         ] {
             assert_eq!(
                 obstacle(spec, nodes),
-                can_skew.then_some(Obstacle::SoftSpread),
+                can_skew.then_some(SchedulingObstacle::SoftSpread),
                 "{spec} {nodes}"
             );
         }
@@ -436,7 +440,7 @@ mod tests {
             (port(json!({"containerPort": 80}), true), "a* b*", true),
             (port(json!({"containerPort": 80}), false), "a* b*", false),
         ] {
-            let expected = is_occupied.then_some(Obstacle::Occupied);
+            let expected = is_occupied.then_some(SchedulingObstacle::Occupied);
             assert_eq!(obstacle(&spec, nodes), expected, "{spec} {nodes}");
         }
     }

@@ -7,7 +7,7 @@ pub const ABORT_AFTER: SignedDuration = SignedDuration::from_secs(30);
 
 /// How long a last replica waits for an unschedulable replacement when no capacity is on its way, if the program that evicts it
 /// [may give up soon](crate::node_drain::terms::has_impatient_caller).
-pub const ROOM_WAIT: SignedDuration = SignedDuration::from_secs(60);
+pub const CAPACITY_WAIT: SignedDuration = SignedDuration::from_secs(60);
 
 /// The words in a surge's message that precede the time at which its wait ends.
 pub const WAITS_UNTIL: &str = "It waits until";
@@ -27,7 +27,7 @@ pub fn announced_end(message: &str) -> Option<Timestamp> {
 /// Why a pod waits for the whole surge timeout instead of [`ABORT_AFTER`]. Displays as a clause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant's message describes it")]
-pub enum FullWait {
+pub enum FullTimeoutReason {
     #[error("it is the last available replica")]
     LastReplica,
     #[error("its PDB allows no disruption")]
@@ -36,7 +36,7 @@ pub enum FullWait {
     OwnTimeout,
 }
 
-impl FullWait {
+impl FullTimeoutReason {
     /// `None` if the surge of the pod may be aborted. `others` counts the available replicas that stay.
     #[must_use]
     pub const fn of(others: usize, budget_allows: bool, has_own_timeout: bool) -> Option<Self> {

@@ -10,7 +10,7 @@ mod pods;
 mod steps;
 mod store;
 
-use drydock_drain::rollout::Marks;
+use drydock_drain::rollout::RolloutNodeMetadata;
 use drydock_machinery::clock::{Clock, SystemClock};
 use drydock_machinery::node_conditions;
 use drydock_machinery::node_release::Mark;
@@ -62,7 +62,7 @@ pub(crate) async fn run(host: &Host, flags: &UninstallFlags) -> Result<(), Error
         marks::release_nodes(host, mark).await,
         Box::pin(pods::remove_gates(host)).await,
         marks::remove_conditions(host, node_conditions::removal).await,
-        marks::patch_nodes(host, |node| Marks::default().patch(node)).await,
+        marks::patch_nodes(host, |node| RolloutNodeMetadata::default().patch(node)).await,
         marks::patch_nodes(host, drydock_drain::scale_down::removal).await,
         Box::pin(agents::stop(host)).await,
         marks::patch_nodes(host, agents::removal).await,

@@ -1,6 +1,6 @@
 //! Undoes what the controller has changed on pods. A list of all pods can take minutes, so selectors find what is urgent.
 
-use drydock_drain::surge::{self, DETACHED_MARK, Detachment, deletion_cost};
+use drydock_drain::surge::{self, DETACHED_KEY, Detachment, deletion_cost};
 use drydock_drain::{balance, scale_up_delay, scheduling_gate};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
@@ -18,7 +18,7 @@ const DESCHEDULER_PREFIX: &str = "descheduler.alpha.kubernetes.io/";
 
 /// Returns surged pods to their ReplicaSets. Without Drydock, nothing would ever update or remove them.
 pub(super) async fn reattach(host: &Host) -> Result<(), Error> {
-    restore(host, ListParams::default().labels(DETACHED_MARK)).await
+    restore(host, ListParams::default().labels(DETACHED_KEY)).await
 }
 
 /// Lets the DaemonSet pods start that a drain has kept away.
@@ -37,7 +37,7 @@ pub(super) async fn restore_all(host: &Host) -> Result<(), Error> {
 
 async fn restore(host: &Host, selector: ListParams) -> Result<(), Error> {
     let is_marked = |pod: &PartialObjectMeta<Pod>| {
-        surge::is_marked(&pod.metadata) || annotation_patch(&pod.metadata).is_some()
+        surge::has_detachment_metadata(&pod.metadata) || annotation_patch(&pod.metadata).is_some()
     };
     undo(host, selector, is_marked, async |pod| {
         // Deletion costs come first: the ReplicaSet reads them as soon as it has a pod too many.
@@ -61,7 +61,7 @@ async fn restore(host: &Host, selector: ListParams) -> Result<(), Error> {
 fn annotation_patch(pod: &ObjectMeta) -> Option<Value> {
     if deletion_cost::is_lowered(pod) {
         Some(deletion_cost::restore(pod))
-    } else if balance::is_marked(pod) {
+    } else if balance::has_cost_record(pod) {
         Some(balance::remove_cost(pod))
     } else if scale_up_delay::is_raised(pod) {
         Some(scale_up_delay::restore(pod))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use drydock_drain::history::{CONFIG_MAP, Effect, History, MAX_BYTES};
+use drydock_drain::history::{CONFIG_MAP, History, MAX_BYTES, WorkloadEffect};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::{NAMESPACE, Part};
 use drydock_tests::load::{Call, Goal, Report, Unit};
@@ -126,8 +126,11 @@ impl Bench<'_> {
         let (mut pods, mut down) = (0, 0);
         for drain in &history.drains {
             pods += drain.pods as u64;
-            down +=
-                (drain.harms.len() + drain.tallies.get(&Effect::Down).map_or(0, |tally| tally.others)) as u64;
+            down += (drain.harms.len()
+                + drain
+                    .tallies
+                    .get(&WorkloadEffect::Down)
+                    .map_or(0, |tally| tally.others)) as u64;
         }
         let expected = (self.settings.pods, self.settings.pods.div_ceil(replicas));
         ensure!(

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use drydock_drain::history::{CONFIG_MAP, Effect, History};
+use drydock_drain::history::{CONFIG_MAP, History, WorkloadEffect};
 use drydock_tests::clients::eventually;
 use drydock_tests::cluster::NAMESPACE;
 use drydock_tests::lock;
@@ -189,7 +189,7 @@ impl Stage {
     /// The parts of the report that the checks read.
     pub(crate) async fn report(&self, namespace: &str) -> Result<Value> {
         let history = self.history().await?;
-        let rows = |effect: Effect| -> Value {
+        let rows = |effect: WorkloadEffect| -> Value {
             let harms = history.drains.iter().flat_map(|drain| &drain.harms);
             let own = harms.filter(|harm| {
                 harm.effect == effect && !harm.is_unconfirmed && harm.workload.namespace == namespace
@@ -197,14 +197,14 @@ impl Stage {
             own.map(|harm| {
                 let length = harm.until.unwrap_or_else(now).duration_since(harm.since);
                 json!({
-                    "name": harm.workload.name, "pod": harm.pod, "outcome": harm.account.outcome,
+                    "name": harm.workload.name, "pod": harm.pod, "outcome": harm.pod_outcome.outcome,
                     "since": harm.since, "until": harm.until, "seconds": length.as_secs_f64(),
                 })
             })
             .collect()
         };
         Ok(
-            json!({"down": rows(Effect::Down), "interrupted": rows(Effect::Interrupted), "notObserved": history.gaps}),
+            json!({"down": rows(WorkloadEffect::Down), "interrupted": rows(WorkloadEffect::Interrupted), "notObserved": history.gaps}),
         )
     }
 

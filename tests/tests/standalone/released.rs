@@ -19,10 +19,10 @@ use drydock_client::nodeagent::NODE_UID_ANNOTATION;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{MEMBER_UID_ANNOTATION, NodeRollout, Phase};
 use drydock_drain::agent::Agent;
-use drydock_drain::history::{Effect, History, Hook, Outcome};
-use drydock_drain::node_drain::{Attempts, terms};
-use drydock_drain::rollout::{Marks, Pool, TriggerRecord, entries, holds_slot};
-use drydock_drain::surge::{self, Detachment, Raise, deletion_cost};
+use drydock_drain::history::{History, HookResult, Outcome, WorkloadEffect};
+use drydock_drain::node_drain::{Attempts, deadlines};
+use drydock_drain::rollout::{RolloutNodeMetadata, RolloutPool, TriggerRecord, entries, holds_slot};
+use drydock_drain::surge::{self, Detachment, MinReplicasRaise, deletion_cost};
 use drydock_tests::clients::Protocol;
 use drydock_tests::cluster::{Etcd, own_binaries};
 use drydock_tests::objects::ROOT;
@@ -163,7 +163,7 @@ fn surges_are_recognized_and_can_be_undone() -> Result<()> {
     let metadata = |name: &str| serde_json::from_value::<ObjectMeta>(marks[name]["metadata"].clone());
 
     let pod = metadata("surgedPod")?;
-    assert!(surge::is_marked(&pod));
+    assert!(surge::has_detachment_metadata(&pod));
     let detachment = Detachment::of(&pod).context("the record of the surge")?;
     assert!(detachment.is_replacement(&metadata("replacementPod")?));
     let undone = surge::reattach(&pod, None);
@@ -172,7 +172,7 @@ fn surges_are_recognized_and_can_be_undone() -> Result<()> {
         marks["replacementPod"]["metadata"]["ownerReferences"][0]["uid"]
     );
 
-    let undone = Raise::undo(&metadata("raisedAutoscaler")?, 2);
+    let undone = MinReplicasRaise::undo(&metadata("raisedAutoscaler")?, 2);
     assert_eq!(marks["raisedAutoscaler"]["spec"]["minReplicas"], 2);
     assert_eq!(undone["spec"], json!({"minReplicas": 1}));
 
@@ -187,8 +187,8 @@ fn the_marks_of_rollouts_and_agents_on_nodes_are_read() -> Result<()> {
     let rollout = marks["rolloutUid"].as_str().context("the rollout's UID")?;
     for (name, is_done) in [("doneNode", true), ("pendingNode", false)] {
         let node: Node = serde_json::from_value(marks[name].clone())?;
-        assert_eq!(Marks::is_done(&node, rollout), is_done, "{name}");
-        assert_eq!(Marks::of(&node).is_pending, !is_done, "{name}");
+        assert_eq!(RolloutNodeMetadata::is_done(&node, rollout), is_done, "{name}");
+        assert_eq!(RolloutNodeMetadata::of(&node).is_pending, !is_done, "{name}");
         assert!(Agent::of(&node, |namespace, _| namespace == "drydock-node-agent").is_some());
     }
     Ok(())
@@ -221,15 +221,22 @@ fn the_history_of_release_0_4_is_read() -> Result<()> {
         ("node-1", "kubectl", 5)
     );
     let tallies: Vec<_> = bridged.tallies.keys().copied().collect();
-    assert_eq!(tallies, [Effect::Replaced, Effect::HandedOver, Effect::Served]);
+    assert_eq!(
+        tallies,
+        [
+            WorkloadEffect::Replaced,
+            WorkloadEffect::HandedOver,
+            WorkloadEffect::Served
+        ]
+    );
     ensure!(own.maintenances.contains("replace-gpu") && history.gaps.len() == 2);
     let harms: Vec<_> = (bridged.harms.iter().chain(&own.harms))
         .map(|harm| {
             (
                 harm.workload.to_string(),
                 harm.effect,
-                harm.account.outcome,
-                harm.account.hook,
+                harm.pod_outcome.outcome,
+                harm.pod_outcome.hook,
                 harm.is_ongoing(),
             )
         })
@@ -239,23 +246,23 @@ fn the_history_of_release_0_4_is_read() -> Result<()> {
         [
             (
                 "shop/db".to_owned(),
-                Effect::Down,
+                WorkloadEffect::Down,
                 Outcome::NoInterceptors,
-                Hook::None,
+                HookResult::None,
                 false
             ),
             (
                 "shop/build".to_owned(),
-                Effect::Interrupted,
+                WorkloadEffect::Interrupted,
                 Outcome::HookFailed,
-                Hook::Failed,
+                HookResult::Failed,
                 false
             ),
             (
                 "shop/model".to_owned(),
-                Effect::Down,
+                WorkloadEffect::Down,
                 Outcome::Strategy,
-                Hook::None,
+                HookResult::None,
                 true
             ),
         ]
@@ -284,8 +291,8 @@ fn the_history_of_release_0_5_is_read() -> Result<()> {
     assert_eq!(
         harms,
         [
-            ("shop/build".to_owned(), Effect::Interrupted, false),
-            ("shop/db".to_owned(), Effect::Down, false)
+            ("shop/build".to_owned(), WorkloadEffect::Interrupted, false),
+            ("shop/db".to_owned(), WorkloadEffect::Down, false)
         ]
     );
     assert_eq!(
@@ -311,10 +318,14 @@ fn the_drains_that_release_0_5_left_keep_their_terms_and_their_surge() -> Result
             .iter()
             .find(|one| one["spec"]["target"]["pod"]["name"] == pod);
         let request: EvictionRequest = serde_json::from_value(request.context(pod)?.clone())?;
-        assert_eq!(terms::deadline(&request), deadline, "{pod}");
-        assert_eq!(terms::has_retrying_caller(&request), deadline.is_some(), "{pod}");
+        assert_eq!(deadlines::deadline(&request), deadline, "{pod}");
+        assert_eq!(
+            deadlines::has_retrying_caller(&request),
+            deadline.is_some(),
+            "{pod}"
+        );
         assert!(
-            terms::is_for_drain(&request) && !terms::has_impatient_caller(&request),
+            deadlines::is_for_drain(&request) && !deadlines::caller_may_time_out(&request),
             "{pod}"
         );
     }
@@ -339,7 +350,7 @@ fn a_pod_that_leaves_last_under_releases_0_6_and_0_7_ends_the_surge_only_if_it_i
         let (objects, marks): (Value, Value) =
             (fixture(release, "objects.json")?, fixture(release, "marks.json")?);
         let requests: [EvictionRequest; 2] = serde_json::from_value(objects["evictionrequests"].clone())?;
-        let [db, web] = requests.map(|one| terms::Terms::of(&one).unwrap_or_default());
+        let [db, web] = requests.map(|one| deadlines::DrainDeadlines::of(&one).unwrap_or_default());
         let (began, end) = (began.parse()?, end.parse()?);
         assert_eq!((db.leaves_last_since, db.is_unpinned), (Some(began), !is_pinned));
         assert_eq!([db.deadline, web.deadline], [Some(end); 2]);
@@ -365,7 +376,7 @@ fn the_histories_of_releases_0_6_to_0_8_are_read() -> Result<()> {
             .collect();
         assert_eq!(
             harms,
-            [("default/db".to_owned(), Effect::Down, false)],
+            [("default/db".to_owned(), WorkloadEffect::Down, false)],
             "{release}"
         );
     }
@@ -380,7 +391,7 @@ fn the_continuous_rollout_of_release_0_8_keeps_its_done_and_its_failed_node() ->
     let rollout: NodeRollout = serde_json::from_value(stored.clone())?;
     assert_eq!(json!(rollout.status), stored["status"]);
     let nodes: [Node; 2] = serde_json::from_value(marks["nodes"].clone())?;
-    let members = Pool::of(&rollout, &nodes.each_ref()).members;
+    let members = RolloutPool::of(&rollout, &nodes.each_ref()).members;
     let phases: Vec<_> = members.into_iter().map(|member| member.phase).collect();
     assert_eq!(phases, [Phase::Done, Phase::Failed]);
     ensure!(!entries(&rollout).iter().any(holds_slot));

@@ -558,7 +558,7 @@ async fn a_mistyped_namespace_or_workload_is_noticed() {
     let unused = flags(line)
         .ignore
         .into_iter()
-        .filter(|ignore| !upgrade.needs(ignore));
+        .filter(|ignore| !upgrade.uses_ignore(ignore));
     assert_eq!(
         unused.map(|ignore| ignore.to_string()).collect::<Vec<_>>(),
         ["shop/typo", "deployment/files", "wiki/files:Job"]

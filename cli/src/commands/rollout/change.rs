@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::noderollout::{NodeRollout, Phase, Retry};
-use drydock_drain::rollout::{Selection, entries, is_retried};
+use drydock_drain::rollout::{NodeSelection, entries, is_retried};
 use drydock_drain::times::timestamp;
 use drydock_machinery::clock::Clock;
 use jiff::Timestamp;
@@ -202,7 +202,7 @@ async fn check_skippable(session: &Session, rollout: &NodeRollout, node: &str) -
     let found = read::node(session, node).await?;
     // A continuous rollout may select it later.
     if rollout.spec.continuous == Some(true)
-        || Selection::of(rollout.spec.node_selector.as_ref()).contains(&found)
+        || NodeSelection::of(rollout.spec.node_selector.as_ref()).contains(&found)
     {
         return Ok(());
     }

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use drydock_client::noderollout::NodeRollout;
-use drydock_drain::budgets::{Verdict, verdict};
-use drydock_drain::pods::Profile;
-use drydock_drain::rollout::{LastPods, OwnNodes, Postponed, is_stateful, waits_for_busy_pods};
+use drydock_drain::budgets::{PdbVerdict, verdict};
+use drydock_drain::pods::PodProfile;
+use drydock_drain::rollout::{LastPods, OwnNodes, PostponedNodes, is_stateful, waits_for_busy_pods};
 use drydock_drain::{pod_fields, preflight, trim};
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -68,14 +68,14 @@ fn has_claim(pod: &Pod) -> bool {
 pub(super) async fn interrupts_busy_pods(session: &Session, nodes: &[Node], clock: &dyn Clock) -> bool {
     let names: Vec<String> = nodes.iter().map(Node::name_any).collect();
     let now = session.cluster_time(clock);
-    let busy = |pod: Pod| Profile::of(&pod).is_busy(now).then(|| trim::pod(&pod));
+    let busy = |pod: Pod| PodProfile::of(&pod).is_busy(now).then(|| trim::pod(&pod));
     let pods = read::pods_on_as(session, &names, busy).await.unwrap_or_default();
     !read::only_marked(session, &pods, now).await.is_empty()
 }
 
 /// The nodes with a pod whose PDB allows no disruption, unless a surge would unblock the pod. Reads pods only if such a PDB exists.
 async fn blocked_nodes(session: &Session, clock: &dyn Clock) -> BTreeSet<String> {
-    let closed = |budget| (!matches!(verdict(&budget), Verdict::Allows(_))).then_some(());
+    let closed = |budget| (!matches!(verdict(&budget), PdbVerdict::Allows(_))).then_some(());
     let closed = session.list_trimmed(None, &ListParams::default(), closed).await;
     if closed.unwrap_or_default().is_empty() {
         return BTreeSet::new();
@@ -92,11 +92,11 @@ pub(super) async fn postponed(
     rollout: &NodeRollout,
     nodes: &[Node],
     clock: &dyn Clock,
-) -> Postponed {
+) -> PostponedNodes {
     let names: Vec<String> = nodes.iter().map(Node::name_any).collect();
-    let mut postponed = Postponed {
+    let mut postponed = PostponedNodes {
         blocked: blocked_nodes(session, clock).await,
-        ..Postponed::default()
+        ..PostponedNodes::default()
     };
     let (now, waits) = (session.cluster_time(clock), waits_for_busy_pods(rollout));
     let node_of = |pod: &Pod| (!pod_fields::is_terminal(pod)).then(|| pod_fields::node(pod).to_owned());
@@ -104,7 +104,7 @@ pub(super) async fn postponed(
         Some((
             node_of(&pod)?,
             is_stateful(&pod.metadata, has_claim(&pod)),
-            Profile::of(&pod).is_busy(now),
+            PodProfile::of(&pod).is_busy(now),
         ))
     };
     for (node, is_stateful, is_busy) in read::pods_on_as(session, &names, classify)

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use drydock_client::noderollout::{NodeRolloutSpec, Timeouts};
 use drydock_drain::long_waits::warnings;
-use drydock_drain::preflight::Facts;
+use drydock_drain::preflight::ClusterFacts;
 use drydock_machinery::rollout::child_spec;
 
 use crate::terminal::{note, printable};
 
 /// Prints the warnings. `spec` is the rollout's stored spec, since a repeated command need not give every option again.
-pub(super) fn warn(facts: Option<Facts>, spec: &NodeRolloutSpec) {
+pub(super) fn warn(facts: Option<ClusterFacts>, spec: &NodeRolloutSpec) {
     let Some(mut facts) = facts else { return };
     facts.spec = child_spec(&spec.template, "");
     let seconds = spec.timeouts.drain_seconds.unwrap_or(Timeouts::DRAIN_SECONDS);

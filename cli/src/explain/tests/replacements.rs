@@ -1,6 +1,6 @@
 //! A detached pod whose replacement does not become ready.
 
-use drydock_drain::surge::{DETACHED_MARK, SURGE_ANNOTATION};
+use drydock_drain::surge::{DETACHED_KEY, SURGE_ANNOTATION};
 
 use super::*;
 
@@ -18,7 +18,7 @@ fn explained(neighbours: Vec<Pod>, events: Value) -> Explanation {
 fn blocked_by(reason: &str, neighbours: Vec<Pod>, events: Value) -> Explanation {
     let record = json!({"replicaSet": "db-a", "replicaSetUid": "rs", "requestUid": "r", "time": now()});
     let old = pod(&json!({
-        "/metadata/annotations": {DETACHED_MARK: record.to_string()},
+        "/metadata/annotations": {DETACHED_KEY: record.to_string()},
         "/metadata/ownerReferences/0/kind": "Deployment",
     }));
     let conditions = blocked(reason, "Waiting for the replacement new to become ready.");
@@ -28,10 +28,10 @@ fn blocked_by(reason: &str, neighbours: Vec<Pod>, events: Value) -> Explanation 
         node: None,
         budgets: &[],
         maintenances: &[],
-        surroundings: &Surroundings {
+        surroundings: &RelatedObjects {
             neighbours,
             events: typed(events),
-            ..Surroundings::default()
+            ..RelatedObjects::default()
         },
         controller_down: None,
         now: now(),

@@ -2,7 +2,7 @@
 //! undo it.
 
 use drydock_client::noderollout::{Gate, Phase};
-use drydock_drain::explain::{Advice, LONG_WAIT, does, patch, says};
+use drydock_drain::explain::{Advice, LONG_WAIT, patch, text_only, with_command};
 use drydock_machinery::rollout::max_unavailable;
 use jiff::SignedDuration;
 use serde_json::{Value, json};
@@ -15,7 +15,9 @@ const NEAR_WINDOW: SignedDuration = SignedDuration::from_hours(1);
 
 impl Adviser<'_> {
     pub(super) fn window(&self) -> Vec<Advice> {
-        let mut advice = vec![says("Wait: the rollout continues when its next window opens.")];
+        let mut advice = vec![text_only(
+            "Wait: the rollout continues when its next window opens.",
+        )];
         if self
             .progress
             .next_window
@@ -31,15 +33,15 @@ impl Adviser<'_> {
 
     pub(super) fn breaker(&self) -> Vec<Advice> {
         vec![
-            does(
+            with_command(
                 "When this many nodes match the trigger, they often share one cause that a drain does not fix. Check the nodes:",
                 "kubectl get nodes",
             ),
-            does(
+            with_command(
                 "Reset the breaker only if you want the rollout to drain all those nodes and run its action on them:",
                 self.command("resume"),
             ),
-            does(
+            with_command(
                 "To stop the rollout from starting more nodes after that:",
                 self.command("pause"),
             ),
@@ -47,7 +49,7 @@ impl Adviser<'_> {
     }
 
     pub(super) fn limit(&self) -> Vec<Advice> {
-        let mut advice = vec![does(
+        let mut advice = vec![with_command(
             "Nodes that are not ready, cordoned or in a maintenance count as unavailable. Wait until the work on those \
              nodes is done, or repair them:",
             "kubectl get nodes",
@@ -59,7 +61,7 @@ impl Adviser<'_> {
             .map(|name| quoted(name))
             .collect();
         if !names.is_empty() {
-            advice.push(does(
+            advice.push(with_command(
                 format!(
                     "Or skip those nodes{}. They miss the action and no longer count as unavailable, so more nodes are \
                      out of service at once:",

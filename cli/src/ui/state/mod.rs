@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
-use drydock_drain::history::Drain;
+use drydock_drain::history::DrainRecord;
 use jiff::Timestamp;
 use serde::Serialize;
 
@@ -101,7 +101,7 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Times
         Snapshot::from_status(&object)
     };
     let snapshots: Vec<Snapshot> = cache.maintenances.values().map(snapshot).collect();
-    let mut drains: BTreeMap<&String, Vec<&Drain>> = BTreeMap::new();
+    let mut drains: BTreeMap<&String, Vec<&DrainRecord>> = BTreeMap::new();
     for drain in &cache.drains {
         for name in &drain.maintenances {
             drains.entry(name).or_default().push(drain);
@@ -190,7 +190,7 @@ fn date_by_requests(blockers: &mut [Held], cache: &Cache) {
     }
 }
 
-fn maintenance(object: &NodeMaintenance, snapshot: &Snapshot, drains: &[&Drain]) -> Maintenance {
+fn maintenance(object: &NodeMaintenance, snapshot: &Snapshot, drains: &[&DrainRecord]) -> Maintenance {
     let phase = match snapshot.stage {
         _ if snapshot.is_ending => Phase::Completing,
         Stage::Complete if object.metadata.finalizers.iter().all(Vec::is_empty) => Phase::Complete,

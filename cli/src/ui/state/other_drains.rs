@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use drydock_drain::node_drain::{drainer_name, is_drained_by_other, marked_at};
+use drydock_drain::node_drain::{drainer_name, is_drained_by_other, signaled_at};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
@@ -42,7 +42,7 @@ impl<'a> OtherDrain<'a> {
         Some(Self {
             node: name,
             drainer,
-            since: marked_at(node),
+            since: signaled_at(node),
             is_draining: is_under_way(node) && pods.is_none_or(|pods| !pods.is_empty()),
             pods_left: pods.map_or(0, Vec::len),
             is_blocked: pods.into_iter().flatten().any(|pod| blocked.contains(pod)),

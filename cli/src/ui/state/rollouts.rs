@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use drydock_client::noderollout::{NodeRollout, Phase};
-use drydock_drain::rollout::{OwnNodes, Pool, Postponed, is_complete};
+use drydock_drain::rollout::{OwnNodes, PostponedNodes, RolloutPool, is_complete};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
@@ -31,7 +31,7 @@ pub(super) fn explained<'a>(
         let progress = Progress::of(rollout);
         let mut skippable = Skippable::default();
         if progress.state == State::Waiting && !nodes.is_empty() {
-            skippable = Skippable::of(rollout, nodes, &OwnNodes::default(), &Postponed::default());
+            skippable = Skippable::of(rollout, nodes, &OwnNodes::default(), &PostponedNodes::default());
             // The order depends on where Drydock runs, which the page does not know.
             skippable.next = None;
         }
@@ -50,7 +50,7 @@ pub(super) fn memberships<'a>(
     let mut by_node = BTreeMap::<_, Vec<_>>::new();
     for rollout in rollouts.filter(|one| !is_complete(one)) {
         let name = rollout.metadata.name.as_deref().unwrap_or_default();
-        for member in Pool::of(rollout, nodes)
+        for member in RolloutPool::of(rollout, nodes)
             .members
             .into_iter()
             .filter(|member| member.node.is_some())

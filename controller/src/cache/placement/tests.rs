@@ -1,6 +1,6 @@
 //! Compares the verdicts with those over all nodes and pods, in random clusters that keep changing.
 
-use drydock_drain::leaves_last::{self, Pin, confining_terms};
+use drydock_drain::leaves_last::{self, NodePin, confining_terms};
 use fastrand::Rng;
 use k8s_openapi::api::core::v1::{NodeSelector, PodSpec};
 use kube::runtime::watcher::Event;
@@ -171,7 +171,7 @@ fn verdicts(
             format!("obstacle: {:?}", topology.obstacle(host)),
             format!("soft spread: {}", topology.has_soft_spread(host)),
             format!("node: {has_node}"),
-            format!("pin: {:?}", Pin::of(template, &volumes, others.clone())),
+            format!("pin: {:?}", NodePin::of(template, &volumes, others.clone())),
             format!(
                 "confining terms: {}",
                 confining_terms(template, host, others).len()

@@ -4,7 +4,7 @@ use std::hash::Hash;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::reason::Reason;
-use drydock_drain::node_drain::terms::has_given_up;
+use drydock_drain::node_drain::deadlines::has_given_up;
 use drydock_drain::plain_names;
 use drydock_drain::pods::is_application_interceptor;
 

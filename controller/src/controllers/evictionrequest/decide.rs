@@ -20,8 +20,8 @@ use std::time::Duration;
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTION};
 use drydock_client::reason::Reason;
-use drydock_drain::ending::Ending;
-use drydock_drain::node_drain::terms::{GAVE_UP_ANNOTATION, delays_eviction};
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::node_drain::deadlines::{GAVE_UP_ANNOTATION, delays_eviction};
 use drydock_drain::request_labels::LabelChanges;
 use jiff::Timestamp;
 
@@ -423,13 +423,13 @@ fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> S
     }
     if active.name == DAEMON_SET_INTERCEPTOR {
         return activate_next(ActivationReason::PreviousPassedOver {
-            message: Ending::Skipped.message("no DaemonSet controls the pod"),
+            message: InterceptorOutcome::Skipped.message("no DaemonSet controls the pod"),
             complete: true,
         });
     }
     if active.is_off {
         return activate_next(ActivationReason::PreviousPassedOver {
-            message: Ending::Skipped.message("this built-in interceptor is turned off"),
+            message: InterceptorOutcome::Skipped.message("this built-in interceptor is turned off"),
             complete: true,
         });
     }
@@ -477,8 +477,10 @@ fn daemon_set_exemption(pod: &TargetPod, active: &InterceptorState) -> Option<Ev
 fn timeout_message(interceptor: &InterceptorState, window: Duration) -> String {
     let seconds = window.as_secs();
     match interceptor.heartbeat_at {
-        None => Ending::NoHeartbeat.message(format!("within {seconds} s after its activation")),
-        Some(heartbeat) => Ending::NoHeartbeat.message(format!("within {seconds} s after {heartbeat}")),
+        None => InterceptorOutcome::NoHeartbeat.message(format!("within {seconds} s after its activation")),
+        Some(heartbeat) => {
+            InterceptorOutcome::NoHeartbeat.message(format!("within {seconds} s after {heartbeat}"))
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
 use drydock_client::reason::Reason;
-use drydock_drain::budgets::{Health, exempts};
+use drydock_drain::budgets::{EvictionHealth, exempts};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
@@ -133,7 +133,9 @@ pub(super) fn on_budget_change(
     } else {
         // A PDB that now exempts unready pods admits them without an allowed disruption, so the broker would not wake their
         // requests.
-        if exempts(latest, Health::Unready) && change.states().any(|old| !exempts(old, Health::Unready)) {
+        if exempts(latest, EvictionHealth::Unready)
+            && change.states().any(|old| !exempts(old, EvictionHealth::Unready))
+        {
             queue_blocked(queue, stores, change, |pod| !pod.is_ready());
         }
         let places = budget_of(latest, &Pod::default()).places();

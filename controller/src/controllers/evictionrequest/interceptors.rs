@@ -7,7 +7,7 @@ use drydock_client::evictionhook::{EvictionHook, interceptor_name};
 use drydock_client::evictionrequest::{
     DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, REPLICA_SET_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR,
 };
-use drydock_drain::hooks::acts;
+use drydock_drain::hooks::calls_or_runs_job;
 use drydock_machinery::interceptors::{Declarations, resolve_with_hooks};
 pub use drydock_machinery::interceptors::{RuleSource, TooManyInterceptors};
 use drydock_machinery::names::AllowedNames;
@@ -116,7 +116,7 @@ impl Orders {
         let own = own.map(|hook| Hook {
             name: interceptor_name(&hook.name_any()),
             priority: hook.spec.effective_priority(),
-            acts: acts(&hook.spec),
+            acts: calls_or_runs_job(&hook.spec),
         });
         let warning = failure.map(|cause| {
             format!("access to EvictionHooks: the controller cannot read them, so the eviction may skip the pod's hooks: {cause}")

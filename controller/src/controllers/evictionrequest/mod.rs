@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::reason::Reason;
-use drydock_drain::node_drain::terms;
+use drydock_drain::node_drain::deadlines;
 use drydock_machinery::clock::{IN_THE_FUTURE, NOT_NOW};
 use drydock_machinery::names::AllowedNames;
 
@@ -374,7 +374,7 @@ impl Controller {
             (_, None) => match cause {
                 _ if cause.is_brief() => return Ok(Taken::End(Outcome::Wait(Some(next)))),
                 Cause::UnconfirmedFailure(interceptor) => {
-                    let names = terms::with_give_up(terms::gave_up(request), &interceptor);
+                    let names = deadlines::with_give_up(deadlines::gave_up(request), &interceptor);
                     (Step::recording_give_up(names), next)
                 }
                 _ => (Step::RecordWait(message), next),

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::{CANCELED, EvictionRequest, NODE_MAINTENANCE_REQUESTER};
 pub use drydock_drain::budgets::selector_of;
-use drydock_drain::budgets::{Health, Verdict, exempts, verdict};
-use drydock_drain::node_drain::terms;
+use drydock_drain::budgets::{EvictionHealth, PdbVerdict, exempts, verdict};
+use drydock_drain::node_drain::deadlines;
 use drydock_drain::request_labels::{self, LabelChanges};
 use drydock_machinery::interceptors::EVACUATORS_ANNOTATION;
 use drydock_machinery::selector::Selector;
@@ -37,15 +37,15 @@ use crate::runtime::sync::lock;
 const CALLED_OFF_TTL: Duration = Duration::from_mins(1);
 
 fn caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Caller {
-    if !terms::has_retrying_caller(request) {
+    if !deadlines::has_retrying_caller(request) {
         return Caller::default();
     }
     let active = request
         .status
         .as_ref()
         .and_then(|status| status.active_interceptors.first());
-    let before = terms::gave_up(request);
-    let give_up = active.map(|name| terms::with_give_up(before, name));
+    let before = deadlines::gave_up(request);
+    let give_up = active.map(|name| deadlines::with_give_up(before, name));
     Caller {
         is_awaited: awaits_caller(stores, request, pod),
         evicts: is_left_to_caller(stores, request, pod),
@@ -313,16 +313,16 @@ pub fn budget_of(budget: &PodDisruptionBudget, pod: &Pod) -> Budget {
     let number = Option::unwrap_or_default;
     let (healthy, desired_healthy) = (number(status.current_healthy), number(status.desired_healthy));
     let verdict = verdict(budget);
-    let health = Health::new(pod.status.phase.as_deref(), pod.is_terminating(), pod.is_ready());
+    let health = EvictionHealth::new(pod.status.phase.as_deref(), pod.is_terminating(), pod.is_ready());
     Budget {
         name: budget.metadata.name.clone().unwrap_or_default(),
         version: budget.metadata.resource_version.clone().unwrap_or_default(),
         disruptions_allowed: number(status.disruptions_allowed),
         healthy,
         desired_healthy,
-        is_observed: verdict != Verdict::NotObserved,
+        is_observed: verdict != PdbVerdict::NotObserved,
         sync_failure: match verdict {
-            Verdict::NotComputable(cause) => Some(cause),
+            PdbVerdict::NotComputable(cause) => Some(cause),
             _ => None,
         },
         lets_pod_go: exempts(budget, health),

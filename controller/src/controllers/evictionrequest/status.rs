@@ -11,8 +11,8 @@ use drydock_client::evictionrequest::{
     InterceptorStatus, PodEvictionStatus, TargetInterceptor,
 };
 use drydock_client::reason::Reason;
-use drydock_drain::ending::Ending;
-use drydock_drain::history::Account;
+use drydock_drain::history::PodOutcome;
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::request_labels::{self, LabelChanges};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
@@ -130,7 +130,7 @@ pub fn after_step(request: &EvictionRequest, step: &Step, now: Timestamp) -> Opt
                 && let Some(previous) =
                     active_entry(&mut status).filter(|entry| entry.completion_time.is_none())
             {
-                previous.message = Ending::Skipped.message("a requester's deadline has passed");
+                previous.message = InterceptorOutcome::Skipped.message("a requester's deadline has passed");
             }
             activate(&mut status, *index, at)?;
         }
@@ -292,7 +292,7 @@ pub fn add_cause(status: &mut EvictionRequestStatus, cause: &str) {
 }
 
 /// Appends how the pod left to the message of a request that has evicted it.
-pub fn add_outcome(status: &mut EvictionRequestStatus, account: &Account) {
+pub fn add_outcome(status: &mut EvictionRequestStatus, account: &PodOutcome) {
     for condition in status.conditions.iter_mut().filter(|one| one.type_ == EVICTED) {
         condition.message = format!("{} {}", condition.message, account.sentence());
     }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drydock_drain::budgets::{self, Verdict};
+use drydock_drain::budgets::{self, PdbVerdict};
 use drydock_drain::surge::{Detachment, is_backend, lacks_pre_stop};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{self as core, Service, ServiceSpec};
@@ -336,9 +336,9 @@ fn shortfall(budget: &PodDisruptionBudget, selected: &[Pod], leaving: &HashSet<S
     let staying = i32::try_from(staying.count()).unwrap_or(i32::MAX);
     let desired_healthy = status.desired_healthy.unwrap_or_default();
     let verdict = budgets::verdict(budget);
-    let is_observed = verdict != Verdict::NotObserved;
+    let is_observed = verdict != PdbVerdict::NotObserved;
     let sync_failure = match verdict {
-        Verdict::NotComputable(cause) => Some(cause),
+        PdbVerdict::NotComputable(cause) => Some(cause),
         _ => None,
     };
     (!is_observed || sync_failure.is_some() || staying < desired_healthy).then(|| Budget {

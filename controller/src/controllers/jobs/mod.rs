@@ -8,7 +8,7 @@ use std::fmt::Write;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use drydock_drain::request_labels::{self, NO_BACKUP, RequestLabels};
-use drydock_drain::rollout::phrases::REJECTS_POD;
+use drydock_drain::rollout::legacy_messages::REJECTS_POD;
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::batch::v1::{CronJob, Job, JobCondition, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Event;

@@ -124,7 +124,7 @@ pub(super) fn components(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cache::node_state::{HoldingMaintenance, NodeRecord};
+    use crate::cache::node_state::{NodeRecord, RecordedMaintenance};
     use drydock_client::nodemaintenance::Stage;
     use jiff::Timestamp;
 
@@ -181,7 +181,7 @@ mod tests {
     fn nodes_that_a_maintenance_has_left_still_belong_to_it() {
         let mut nodes = nodes(3);
         nodes[1].record = Some(NodeRecord {
-            maintenances: vec![HoldingMaintenance {
+            maintenances: vec![RecordedMaintenance {
                 name: "a".to_owned(),
                 uid: String::new(),
                 stage: Stage::Drain,

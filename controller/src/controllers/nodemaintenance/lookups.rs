@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drydock_drain::plan::{Treatment, after};
+use drydock_drain::plan::{PodTreatment, after};
 use drydock_drain::pods::is_application_interceptor;
 use drydock_drain::wait_hooks;
 use drydock_machinery::names::AllowedNames;
@@ -226,7 +226,9 @@ impl Question {
     /// Whether the answer can change what this drain does with the pod.
     fn matters(self, state: &ClusterState, drain: &Maintenance, pod: &PodFacts) -> bool {
         match self {
-            Self::ApplicationInterceptor => matches!(drain.rules.treat(&pod.profile()), Treatment::Block(..)),
+            Self::ApplicationInterceptor => {
+                matches!(drain.rules.treat(&pod.profile()), PodTreatment::Block(..))
+            }
             Self::TooManyInterceptors => {
                 let request = state.requests.get(&pod.uid);
                 request.is_some_and(|request| request.state == RequestState::Canceled && request.replaced > 0)

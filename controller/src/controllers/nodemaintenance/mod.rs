@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
-use drydock_drain::plan::{Rules, entries, targeted_from};
+use drydock_drain::plan::{DrainRules, entries, targeted_from};
 use drydock_machinery::node_release::is_excluded;
 use drydock_machinery::own_pods::PART_OF;
 use jiff::Timestamp;
@@ -270,7 +270,7 @@ pub fn drain_reason_on(stores: &Stores, node: &Node, pod: &Pod) -> Option<String
         .filter_map(|one| {
             Some((
                 &one.name,
-                Rules::of_stored(stores.maintenances.get("", &one.name)?.spec.clone())
+                DrainRules::of_stored(stores.maintenances.get("", &one.name)?.spec.clone())
                     .with_gate(record.uses_gate),
             ))
         })
@@ -283,7 +283,9 @@ pub fn drain_reason_on(stores: &Stores, node: &Node, pod: &Pod) -> Option<String
         plans.iter().map(|(_, rules)| rules),
     )
     .filter(|from| from.is_reached(record.reached.as_ref()))?;
-    let (name, rules) = plans.iter().min_by_key(|(_, rules)| !rules.takes(&profile))?;
+    let (name, rules) = plans
+        .iter()
+        .min_by_key(|(_, rules)| !rules.must_remove(&profile))?;
     Some(
         Some(&rules.spec.reason)
             .filter(|reason| !reason.is_empty())

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use drydock_client::nodemaintenance::{DRAINED, NodeMaintenance, NodeMaintenanceStatus, PodType, Stage};
 use drydock_client::noderollout::{MEMBER_UID_ANNOTATION, UID_LABEL};
 use drydock_drain::agent::{Agent, NODE_UID_ANNOTATION};
-use drydock_drain::busy::Busy;
-use drydock_drain::plan::Rules;
-use drydock_drain::pods::{ComesBack, Profile};
+use drydock_drain::busy::DoNotEvict;
+use drydock_drain::plan::DrainRules;
+use drydock_drain::pods::{CordonBypass, PodProfile};
 use jiff::Timestamp;
 
 pub use self::event::MaintenanceEvent;
@@ -48,7 +48,7 @@ pub struct Maintenance {
     /// Whether it has the completion finalizer.
     pub has_finalizer: bool,
     /// Its drain plan and its options.
-    pub rules: Arc<Rules>,
+    pub rules: Arc<DrainRules>,
     /// The nodes it selects: ascending indexes into [`ClusterState::nodes`].
     pub nodes: Vec<usize>,
     /// The stored status.
@@ -286,7 +286,7 @@ pub struct PodProperties {
     /// Whether it has opted in to the scheduling gate for DaemonSet pods.
     pub has_opted_in: bool,
     /// Why its controller can recreate it on the same node despite the cordon.
-    pub comes_back: Option<ComesBack>,
+    pub comes_back: Option<CordonBypass>,
     /// The Deployment behind its controller.
     pub deployment: Option<String>,
     /// Its `deletionTimestamp`.
@@ -302,7 +302,7 @@ pub struct PodProperties {
     /// Its `PodGroup`, as `NAMESPACE/NAME`.
     pub group: Option<String>,
     /// Its do-not-evict annotation or label, if the pod can finish, is still at work, and has no `wait` hook.
-    pub busy: Option<Busy>,
+    pub busy: Option<DoNotEvict>,
 }
 
 /// The controller that owns a pod, in the namespace of the pod.
@@ -319,8 +319,8 @@ pub struct Controller {
 impl PodProperties {
     /// What the rules of a maintenance read.
     #[must_use]
-    pub fn profile(&self) -> Profile<'_> {
-        Profile {
+    pub fn profile(&self) -> PodProfile<'_> {
+        PodProfile {
             pod_type: self.pod_type,
             priority: self.priority,
             labels: &self.labels,

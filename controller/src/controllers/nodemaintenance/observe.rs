@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, RESTORED_ANNOTATION, Stage};
-use drydock_drain::plan::Rules;
+use drydock_drain::plan::DrainRules;
 use drydock_drain::{pods, surge};
 use drydock_machinery::selector::NodeMatcher;
 use jiff::Timestamp;
@@ -134,7 +134,7 @@ struct CachedPod {
 struct CompiledSpec {
     /// `None` if the node selector is missing or invalid. The maintenance then selects no node.
     matcher: Option<NodeMatcher>,
-    rules: Arc<Rules>,
+    rules: Arc<DrainRules>,
 }
 
 impl Observer {
@@ -465,7 +465,7 @@ impl CompiledSpec {
         let selector = object.spec.node_selector.as_ref();
         Self {
             matcher: selector.and_then(|selector| NodeMatcher::try_from(selector).ok()),
-            rules: Arc::new(Rules::of_stored(object.spec.clone()).with_gate(has_gate)),
+            rules: Arc::new(DrainRules::of_stored(object.spec.clone()).with_gate(has_gate)),
         }
     }
 }

@@ -6,9 +6,9 @@
 use std::collections::{HashMap, HashSet};
 
 use super::model::{ClusterState, Maintenance, RecordSource};
-use crate::cache::node_state::{HoldingMaintenance, NodeRecord};
+use crate::cache::node_state::{NodeRecord, RecordedMaintenance};
 use drydock_client::nodemaintenance::{DrainPlanEntry, Stage};
-use drydock_drain::plan::{Entry, PlanPosition, entries};
+use drydock_drain::plan::{PlanEntry, PlanPosition, entries};
 
 /// Sets the lost records of all nodes.
 pub fn recover_records(state: &mut ClusterState) {
@@ -36,7 +36,7 @@ pub fn recover_records(state: &mut ClusterState) {
                 continue;
             }
             let record = recovered.entry(index).or_default();
-            record.maintenances.push(HoldingMaintenance {
+            record.maintenances.push(RecordedMaintenance {
                 name: maintenance.name.clone(),
                 uid: maintenance.uid.clone(),
                 stage: maintenance.stage.clone(),
@@ -83,7 +83,7 @@ fn has_touched(
 }
 
 /// The last entry of a plan that the targets of a node contain.
-fn last_reached(plan: &[Entry], targets: &[DrainPlanEntry]) -> Option<PlanPosition> {
+fn last_reached(plan: &[PlanEntry], targets: &[DrainPlanEntry]) -> Option<PlanPosition> {
     let targets = entries(targets);
     plan.iter()
         .rev()

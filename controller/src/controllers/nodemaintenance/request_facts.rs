@@ -76,7 +76,7 @@ pub fn request_facts(object: &EvictionRequest, pod: &str) -> RequestFacts {
             .as_ref()
             .map_or(Timestamp::UNIX_EPOCH, |time| time.0),
         obstacle: obstacle(object),
-        has_missed_agent: agent::has_missed(object),
+        has_missed_agent: agent::has_missed_request(object),
         has_maintenance_requester: has_maintenance_requester(object),
         is_cancellation_forbidden: object.is_cancellation_forbidden(),
         state: match ended {

@@ -7,7 +7,7 @@ use drydock_client::noderollout::{
     JOB_ANNOTATION, JobAction, MEMBER_UID_ANNOTATION, NAME_LABEL, NodeRollout, Phase, RolloutNode, UID_LABEL,
 };
 use drydock_drain::request_labels::RequestLabels;
-use drydock_drain::rollout::subject;
+use drydock_drain::rollout::node_to_verify;
 use drydock_machinery::rollout::maintenance_spec;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
@@ -38,7 +38,10 @@ pub fn rollout_of(object: &impl Resource) -> Option<&str> {
 pub fn child_name(rollout: &NodeRollout, entry: &RolloutNode) -> String {
     let start = entry.start_time.as_ref().map_or(0, |time| time.0.as_second());
     let identity = format!("{}/{}/{start}/{}", uid_of(rollout), entry.uid, entry.phase);
-    jobs::name(&format!("{}-{}", name_of(rollout), subject(entry)), &identity)
+    jobs::name(
+        &format!("{}-{}", name_of(rollout), node_to_verify(entry)),
+        &identity,
+    )
 }
 
 /// The digest of a Job template.
@@ -58,7 +61,7 @@ fn labels(rollout: &NodeRollout) -> BTreeMap<String, String> {
 /// of its action.
 #[must_use]
 pub fn maintenance(rollout: &NodeRollout, entry: &RolloutNode) -> NodeMaintenance {
-    let mut spec = maintenance_spec(&rollout.spec, subject(entry));
+    let mut spec = maintenance_spec(&rollout.spec, node_to_verify(entry));
     if entry.phase == Phase::Failed {
         spec.stage = Stage::Cordon;
     }

@@ -36,7 +36,8 @@ use std::collections::{HashMap, HashSet};
 
 use drydock_client::noderollout::{FINALIZER, NodeRollout, NodeRolloutStatus, Phase};
 use drydock_drain::rollout::{
-    Marks, Pool, entries, is_complete, is_deleting, is_finished, is_restored, subject,
+    RolloutNodeMetadata, RolloutPool, entries, is_complete, is_deleting, is_finished, is_restored,
+    node_to_verify,
 };
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
@@ -127,7 +128,7 @@ fn set_finalizer(rollout: &NodeRollout, is_wanted: bool) -> Option<Write> {
 fn run<'a>(
     pass: &Pass<'a>,
     limits: &mut Option<Limits<'a>>,
-    pool: &'a Pool<'a>,
+    pool: &'a RolloutPool<'a>,
     verified: &mut HashMap<String, &'a str>,
 ) -> RolloutPlan<'a> {
     let rollout = pool.rollout;
@@ -138,15 +139,15 @@ fn run<'a>(
     }
     let names = entries(rollout)
         .iter()
-        .flat_map(|one| [one.name.as_str(), subject(one)]);
+        .flat_map(|one| [one.name.as_str(), node_to_verify(one)]);
     let mut taken: HashSet<String> = names.map(str::to_owned).collect();
     let mut steps = Vec::new();
     for entry in entries(rollout) {
         let step = advance::advance(pass, pool, entry, &taken);
         let phase = &step.entry.phase;
-        taken.insert(subject(&step.entry).to_owned());
+        taken.insert(node_to_verify(&step.entry).to_owned());
         if step.is_verified {
-            verified.insert(subject(entry).to_owned(), uid_of(rollout));
+            verified.insert(node_to_verify(entry).to_owned(), uid_of(rollout));
         }
         if *phase != entry.phase {
             plan.events.extend(report::event(&step.entry));
@@ -202,7 +203,7 @@ fn run<'a>(
 fn start_nodes<'a>(
     pass: &Pass<'a>,
     limits: &mut Option<Limits<'a>>,
-    pool: &'a Pool<'a>,
+    pool: &'a RolloutPool<'a>,
     status: &mut NodeRolloutStatus,
     events: &mut Vec<EventContent>,
 ) -> Result<Admission, NeedsRead> {
@@ -229,11 +230,11 @@ fn start_nodes<'a>(
 
 /// Completes a rollout, or removes its finalizer so that it can be deleted, once its Jobs, ended maintenances, taints and
 /// annotations are gone.
-fn clean_up<'a>(pass: &Pass<'a>, pool: &Pool<'a>, patches: &[(&Node, Value)]) -> RolloutPlan<'a> {
+fn clean_up<'a>(pass: &Pass<'a>, pool: &RolloutPool<'a>, patches: &[(&Node, Value)]) -> RolloutPlan<'a> {
     let rollout = pool.rollout;
     let mut plan = unchanged(rollout);
     let is_marked = |node: &Node| {
-        let marks = Marks::of(node);
+        let marks = RolloutNodeMetadata::of(node);
         marks
             .finished
             .iter()

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{NodeRollout, Phase};
-use drydock_drain::rollout::{Marks, entries, is_complete, subject};
+use drydock_drain::rollout::{RolloutNodeMetadata, entries, is_complete, node_to_verify};
 use k8s_openapi::api::core::v1::Node;
 
 use super::changes::Changes;
@@ -54,7 +54,7 @@ impl Interest {
                 .iter()
                 .filter(|entry| entry.phase != Phase::Failed)
             {
-                interest.nodes.insert(subject(entry).to_owned());
+                interest.nodes.insert(node_to_verify(entry).to_owned());
                 if entry.phase == Phase::Verifying {
                     interest.workloads.extend(entry.workloads.iter().map(key_of));
                 }
@@ -80,7 +80,7 @@ impl Interest {
     fn needs_round(&self, change: &Change<Node>, node: &Node) -> bool {
         if !self.is_running {
             // The node may still have taints or annotations of a rollout that is gone.
-            return Marks::of(node) != Marks::default();
+            return RolloutNodeMetadata::of(node) != RolloutNodeMetadata::default();
         }
         let is_unchanged = matches!((&change.old, &change.new), (Some(old), Some(new))
             if old.spec == new.spec

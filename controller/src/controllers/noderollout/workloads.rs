@@ -63,7 +63,8 @@ pub fn recorded_owner(pod: &Pod) -> Option<(&str, &str)> {
 #[must_use]
 pub fn workload_of(pod: &Pod) -> Option<(&str, &str, &str)> {
     let (kind, name) = recorded_owner(pod)?;
-    let is_leaving = pod.is_terminal() || pod.is_terminating() || surge::is_marked(&pod.metadata);
+    let is_leaving =
+        pod.is_terminal() || pod.is_terminating() || surge::has_detachment_metadata(&pod.metadata);
     let can_exist = is_name(kind, MAX_KIND_AND_NAME.0) && is_name(name, MAX_KIND_AND_NAME.1);
     (can_exist && kind != "Job" && !is_leaving && !pod.is_mirror()).then(|| (pod.namespace(), kind, name))
 }

@@ -1,7 +1,7 @@
 //! Only the leader that skips a surge remembers why.
 
 use clap::{Args as _, FromArgMatches as _};
-use drydock_drain::ending::Ending;
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, Deployment};
 
 use super::*;
@@ -41,7 +41,7 @@ async fn the_next_leader_still_reports_the_strategy() {
     let owned = json!({"metadata": {"ownerReferences": owners("ReplicaSet")}});
     world.deliver(Event::Apply, "db", &owned);
     world.cordon();
-    let entry = json!({"name": DEPLOYMENT_INTERCEPTOR, "completionTime": jiff::Timestamp::UNIX_EPOCH, "message": Ending::Skipped.words()});
+    let entry = json!({"name": DEPLOYMENT_INTERCEPTOR, "completionTime": jiff::Timestamp::UNIX_EPOCH, "message": InterceptorOutcome::Skipped.message_prefix()});
     let request = json!({
         "metadata": {"namespace": "shop", "name": "db"},
         "status": {"targetInterceptors": [{"name": DEPLOYMENT_INTERCEPTOR}], "interceptors": [entry]},

@@ -63,7 +63,7 @@ impl Reconciler {
 
     /// What to reconcile after a change of the pod: its ReplicaSet, or the pod alone to remove its cost.
     pub(super) fn key(&self, pod: &Pod) -> Option<Key> {
-        let is_marked = balance::is_marked(&pod.metadata);
+        let is_marked = balance::has_cost_record(&pod.metadata);
         let set = self.workloads.as_ref().and_then(|all| Some((all, set_of(pod)?)));
         match set {
             Some((all, key)) => (is_marked || all.is_annotated(&key)).then_some(key),
@@ -134,14 +134,14 @@ impl Reconciler {
             }
             (Ok(false), _) => {}
         }
-        let marked = pods.iter().filter(|pod| balance::is_marked(&pod.metadata));
+        let marked = pods.iter().filter(|pod| balance::has_cost_record(&pod.metadata));
         marked.map(|pod| (Arc::clone(pod), None)).collect()
     }
 
     fn costs(&self, set: &Set, pods: &[Arc<Pod>]) -> Vec<Write> {
         let (stores, facts) = (&self.context.stores, &set.object.facts);
         let topology_key = facts.topology_key.as_deref().unwrap_or(DEFAULT_TOPOLOGY_KEY);
-        let is_surged = |pod: &Pod| surge::is_marked(&pod.metadata);
+        let is_surged = |pod: &Pod| surge::has_detachment_metadata(&pod.metadata);
         let running = pods.iter().filter(|pod| !pod.is_terminal());
         let is_shrinking = running.clone().filter(|pod| !is_surged(pod)).count() > facts.replicas;
         // Skip a pod whose cost the ReplicaSet interceptor has lowered. That interceptor restores the cost itself.

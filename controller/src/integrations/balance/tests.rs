@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use drydock_drain::balance::{BALANCE_ANNOTATION, OWN_COST};
 use drydock_drain::surge::deletion_cost::{COST, FORMER_COST};
-use drydock_drain::surge::{DETACHED_MARK, Deployment};
+use drydock_drain::surge::{DETACHED_KEY, Deployment};
 use kube::runtime::watcher::Event;
 use serde_json::{Value, json};
 
@@ -177,7 +177,7 @@ async fn a_surged_pod_goes_last_and_is_no_replica() {
     let release = json!({
         "replicaSet": "web-1", "replicaSetUid": "web-1", "requestUid": "r", "time": "1970-01-01T00:00:00Z",
     });
-    let mut surged = annotations(json!({DETACHED_MARK: release.to_string()}));
+    let mut surged = annotations(json!({DETACHED_KEY: release.to_string()}));
     surged["metadata"]["ownerReferences"] = owner("Deployment", "web");
     let mut world = World::new(true, Some("true"));
     world.add("a", &surged);

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use drydock_drain::leaves_last::{LeavesLast, Pin};
-use drydock_drain::node_drain::terms::Terms;
+use drydock_drain::leaves_last::{LeavesLast, NodePin};
+use drydock_drain::node_drain::deadlines::DrainDeadlines;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
@@ -30,7 +30,7 @@ impl Bridge {
     ) -> Option<LeavesLast> {
         let can_wait = drain.of_node.notice.is_none() && drain.unprotected_by.is_none();
         let first_attempt = drain.first_attempt.filter(|_| can_wait)?;
-        let stored = eviction.request.and_then(Terms::of).unwrap_or_default();
+        let stored = eviction.request.and_then(DrainDeadlines::of).unwrap_or_default();
         // During an outage of drydock-apiserver, the other pods' evictions are rejected without creating a request. So their time
         // to get a request counts from the end of the outage, which another replica may have seen and stored. The fail-open
         // timeout of an outage ends the waits of all pods at once.
@@ -54,7 +54,7 @@ impl Bridge {
             .await;
         drain.terms.stays_because = stay.as_ref().map(LeavesLast::cause);
         drain.terms.is_unpinned = stay.as_ref().map_or(stored.is_unpinned, |stay| {
-            !stay.pin.as_ref().is_some_and(Pin::is_known)
+            !stay.pin.as_ref().is_some_and(NodePin::is_known)
         });
         drain.terms.leaves_last_since =
             (stay.is_some() || stored.leaves_last_since.is_some()).then_some(since);

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use drydock_drain::node_drain::terms::{Terms, USUAL_PATIENCE};
-use drydock_drain::node_drain::{NodeDrain, Notice, Window};
+use drydock_drain::node_drain::deadlines::{DrainDeadlines, USUAL_DRAINER_TIMEOUT};
+use drydock_drain::node_drain::{NodeDrain, ShutdownNotice, TimeSpan};
 use drydock_drain::surge::start_time;
 use drydock_drain::time_limit::{self, MIN_MARGIN};
 use jiff::{SignedDuration, Timestamp};
@@ -34,29 +34,29 @@ pub(super) struct Needs {
     pub(super) is_last_replica: bool,
 }
 
-pub(super) fn margin(window: Window) -> SignedDuration {
+pub(super) fn margin(window: TimeSpan) -> SignedDuration {
     time_limit::margin(window.length)
 }
 
-fn after_start(window: Window, wait: SignedDuration) -> Timestamp {
+fn after_start(window: TimeSpan, wait: SignedDuration) -> Timestamp {
     whole_seconds(window.since.checked_add(wait).unwrap_or(Timestamp::MAX)).0
 }
 
 /// When a pod must be evicted so that the drain ends within the drainer's time limit. `reserve` is the time needed afterwards.
-pub(super) fn before_limit(limit: Window, reserve: SignedDuration) -> Timestamp {
+pub(super) fn before_limit(limit: TimeSpan, reserve: SignedDuration) -> Timestamp {
     after_start(limit, time_limit::longest_wait(limit.length, reserve))
 }
 
 /// Until when an eviction may wait past its deadline for a hook's unstarted Job to be deleted. The result leaves the drainer time
 /// for one more attempt.
-pub(super) fn for_job_deletion(limit: Window, deadline: Timestamp) -> Option<Timestamp> {
+pub(super) fn for_job_deletion(limit: TimeSpan, deadline: Timestamp) -> Option<Timestamp> {
     deadline
         .checked_add((margin(limit) - MIN_MARGIN).min(JOB_DELETION))
         .ok()
 }
 
 /// When a pod must be evicted so that it terminates before its machine is shut down.
-pub(super) fn before_shutdown(notice: Window, reserve: SignedDuration) -> Timestamp {
+pub(super) fn before_shutdown(notice: TimeSpan, reserve: SignedDuration) -> Timestamp {
     let wait = notice
         .length
         .saturating_sub(reserve.saturating_add(margin(notice)));
@@ -64,23 +64,25 @@ pub(super) fn before_shutdown(notice: Window, reserve: SignedDuration) -> Timest
 }
 
 /// Computes a pod's deadlines from its node's drain. `needs` is `None` for a pod that waits for nothing, which gets no deadlines.
-pub(super) fn terms(drain: &NodeDrain, needs: Option<&Needs>) -> Terms {
-    let mut terms = Terms {
+pub(super) fn terms(drain: &NodeDrain, needs: Option<&Needs>) -> DrainDeadlines {
+    let mut terms = DrainDeadlines {
         drainer: Some(drain.drainer.name.to_owned()),
         notice: match drain.notice {
-            Some(Notice::Announced(window)) => Some(window.since),
-            Some(Notice::Guessed(_)) | None => None,
+            Some(ShutdownNotice::Announced(window)) => Some(window.since),
+            Some(ShutdownNotice::Guessed(_)) | None => None,
         },
-        ..Terms::default()
+        ..DrainDeadlines::default()
     };
     let Some(needs) = needs else { return terms };
     let reserve = needs.grace.saturating_add(needs.turns);
-    terms.has_long_limit = drain.limit.is_some_and(|limit| limit.length > USUAL_PATIENCE);
+    terms.has_long_limit = drain
+        .limit
+        .is_some_and(|limit| limit.length > USUAL_DRAINER_TIMEOUT);
     let mut deadline = drain.limit.map(|limit| before_limit(limit, reserve));
     terms.hurry_until = drain
         .postponement
         .map(|window| before_limit(window, SignedDuration::ZERO));
-    if let Some(Notice::Announced(window) | Notice::Guessed(window)) = drain.notice {
+    if let Some(ShutdownNotice::Announced(window) | ShutdownNotice::Guessed(window)) = drain.notice {
         let last_moment = before_shutdown(window, reserve.saturating_add(needs.later_tiers));
         // While other replicas serve, the surge gets no time: its replacement may come too late, which is not worth the risk.
         let surge = if needs.is_last_replica {
@@ -97,12 +99,12 @@ pub(super) fn terms(drain: &NodeDrain, needs: Option<&Needs>) -> Terms {
         deadline = deadline.into_iter().chain(pod).min();
         terms.surge_deadline = Some(surge).filter(|surge| deadline.is_none_or(|deadline| *surge < deadline));
     }
-    Terms { deadline, ..terms }
+    DrainDeadlines { deadline, ..terms }
 }
 
 /// Ends the pod's surge by `until`, when a last replica on the same node stops waiting for this pod. A longer surge would
 /// lengthen that replica's outage.
-pub(super) fn awaited(mut terms: Terms, needs: &Needs, until: Option<Timestamp>) -> Terms {
+pub(super) fn awaited(mut terms: DrainDeadlines, needs: &Needs, until: Option<Timestamp>) -> DrainDeadlines {
     terms.awaited_until = until.filter(|until| Some(*until) < terms.deadline);
     let end = if needs.is_only_surged {
         &mut terms.deadline
@@ -114,7 +116,7 @@ pub(super) fn awaited(mut terms: Terms, needs: &Needs, until: Option<Timestamp>)
 }
 
 /// The time that the PDB needs to let all `peers` go in batches. The peers are its pods that are being drained. See
-/// [`time_limit::budget_turns`].
+/// [`time_limit::wait_behind_pdb`].
 pub(super) fn turns(
     pod: &Pod,
     grace: SignedDuration,
@@ -130,7 +132,7 @@ pub(super) fn turns(
         SignedDuration::try_from(start_time(created, peer.ready_since()?)?).ok()
     };
     let starts: Vec<_> = serving.map(start_of).collect();
-    time_limit::budget_turns(&pod.metadata, grace, overhead, budget, &starts)
+    time_limit::wait_behind_pdb(&pod.metadata, grace, overhead, budget, &starts)
 }
 
 /// The time for the pods on the same node that Karpenter evicts only after `pod` is gone: the sum of the longest grace period of
@@ -172,8 +174,8 @@ mod tests {
     use crate::fixtures::{pod, typed};
     use crate::last_checks::held::CRITICAL_PRIORITY;
 
-    fn window(seconds: i64) -> Window {
-        Window {
+    fn window(seconds: i64) -> TimeSpan {
+        TimeSpan {
             since: Timestamp::UNIX_EPOCH,
             length: SignedDuration::from_secs(seconds),
         }
@@ -232,7 +234,10 @@ mod tests {
 
     #[test]
     fn a_notice_leaves_the_grace_period_and_a_guess_shortens_only_surges() {
-        let (announced, guessed) = (Notice::Announced(window(120)), Notice::Guessed(window(120)));
+        let (announced, guessed) = (
+            ShutdownNotice::Announced(window(120)),
+            ShutdownNotice::Guessed(window(120)),
+        );
         // Columns: notice, grace period, only surged, last replica, and the expected deadlines of the pod and of its surge.
         for (notice, grace, is_only_surged, is_last_replica, expected) in [
             (announced, 30, true, true, (Some(78), None)),
@@ -240,8 +245,20 @@ mod tests {
             (announced, 30, false, true, (Some(78), None)),
             (announced, 30, false, false, (Some(78), Some(0))),
             (announced, 110, false, true, (Some(0), None)),
-            (Notice::Announced(window(30)), 30, true, true, (Some(0), None)),
-            (Notice::Announced(window(30)), 10, true, true, (Some(15), None)),
+            (
+                ShutdownNotice::Announced(window(30)),
+                30,
+                true,
+                true,
+                (Some(0), None),
+            ),
+            (
+                ShutdownNotice::Announced(window(30)),
+                10,
+                true,
+                true,
+                (Some(15), None),
+            ),
             (guessed, 30, true, true, (Some(78), None)),
             (guessed, 30, true, false, (Some(0), None)),
             (guessed, 30, false, true, (None, Some(78))),
@@ -265,7 +282,10 @@ mod tests {
             let seconds = |time: Option<Timestamp>| time.map(Timestamp::as_second);
             let found = (seconds(terms.deadline), seconds(terms.surge_deadline));
             assert_eq!(found, expected, "{notice:?} {needs:?}");
-            assert_eq!(terms.notice.is_some(), matches!(notice, Notice::Announced(_)));
+            assert_eq!(
+                terms.notice.is_some(),
+                matches!(notice, ShutdownNotice::Announced(_))
+            );
         }
     }
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use drydock_drain::node_drain::drainers::{self, Order, Retries};
-use drydock_drain::node_drain::terms::Terms;
+use drydock_drain::node_drain::deadlines::DrainDeadlines;
+use drydock_drain::node_drain::drainers::{self, DaemonSetOrder, RetryBehavior};
 use drydock_drain::node_drain::{
-    Evidence, NodeDrain, Notice, drainer_of, listed_manager, may_be_unlabeled_spot,
+    DrainEvidence, NodeDrain, ShutdownNotice, drainer_of, listed_manager, may_be_unlabeled_spot,
 };
 use drydock_drain::times::timestamp;
 use jiff::{SignedDuration, Timestamp};
@@ -35,7 +35,7 @@ pub(super) struct Drain {
     /// The field manager that cordoned the node, if it is listed as a drainer that does not retry a rejected eviction.
     pub(super) unprotected_by: Option<String>,
     /// What the pod's request stores about the drain. Deadlines are added only for a pod whose eviction may have to wait.
-    pub(super) terms: Terms,
+    pub(super) terms: DrainDeadlines,
 }
 
 impl Bridge {
@@ -48,19 +48,19 @@ impl Bridge {
         reads: Option<&mut Reads>,
     ) -> Option<Drain> {
         let drainer = drainer_of(node)?;
-        let mut evidence = Evidence {
+        let mut evidence = DrainEvidence {
             // The configured deadline is the time limit of an upgrade, so it does not apply to the descheduler.
             deadline: self
                 .options
                 .deadline
                 .filter(|_| !eviction.review.is_by_descheduler),
             caller: drainers::of_user(&eviction.review.user),
-            ..Evidence::default()
+            ..DrainEvidence::default()
         };
-        if let Some(reads) = reads.filter(|_| drainer.order == Order::Tiers) {
+        if let Some(reads) = reads.filter(|_| drainer.order == DaemonSetOrder::Tiers) {
             let now = self.context.clock.now();
             match self.claims.of(&self.clients.host, node, now, reads.until).await {
-                Some(known) => (evidence.claim, evidence.interrupted) = (known.claim, known.interrupted),
+                Some(known) => (evidence.node_claim, evidence.interrupted) = (known.claim, known.interrupted),
                 None => {
                     reads.doubt = Some(format!("the NodeClaim of node {} is being read", node.name_any()));
                 }
@@ -71,15 +71,15 @@ impl Bridge {
         evidence.first_attempt =
             first_attempt.or_else(|| timestamp(requested?.metadata.creation_timestamp.as_ref()));
         let of_node = NodeDrain::of(node, &evidence, self.context.clock.now())?;
-        let is_announced = matches!(of_node.notice, Some(Notice::Announced(_)));
-        let asks_once = is_announced || drainer.retries == Retries::UnlessMarked;
+        let is_announced = matches!(of_node.notice, Some(ShutdownNotice::Announced(_)));
+        let asks_once = is_announced || drainer.retries == RetryBehavior::UnlessDoNotDisrupt;
         Some(Drain {
             node: node.name_any(),
             of_node,
             may_be_spot: may_be_unlabeled_spot(node, evidence.caller),
             first_attempt,
             unprotected_by: listed_manager(node, &self.options.unprotected_managers).map(str::to_owned),
-            terms: Terms {
+            terms: DrainDeadlines {
                 asks_once,
                 ..deadline::terms(&of_node, None)
             },
@@ -95,7 +95,7 @@ impl Bridge {
         };
         let needs = self.needs(eviction, &drain.of_node, is_only_surged, drain.terms.asks_once);
         let times = deadline::terms(&drain.of_node, Some(&needs));
-        drain.terms = Terms {
+        drain.terms = DrainDeadlines {
             asks_once: drain.terms.asks_once,
             leaves_last_since: drain.terms.leaves_last_since,
             is_unpinned: drain.terms.is_unpinned,
@@ -117,14 +117,14 @@ impl Bridge {
         let neighbors = stores.pods_on(&drain.node);
         let ends = neighbors.iter().filter_map(|other| {
             let request = stores.request_of(other)?;
-            Terms::of(&request)
+            DrainDeadlines::of(&request)
                 .filter(|terms| !terms.is_unpinned)?
                 .leaves_last_since?;
             surge_end(stores, &request, other)
         });
         let earlier = eviction
             .request
-            .and_then(|request| Terms::of(request)?.awaited_until);
+            .and_then(|request| DrainDeadlines::of(request)?.awaited_until);
         ends.chain(earlier).filter(|end| *end > limit.since).min()
     }
 
@@ -167,7 +167,7 @@ impl Bridge {
         if drain.notice.is_some() {
             needs.is_last_replica = Scope::UnderNotice.is_last(stores, pod, self.context.clock.now());
         }
-        if drain.notice.is_some() && drain.drainer.order == Order::Tiers {
+        if drain.notice.is_some() && drain.drainer.order == DaemonSetOrder::Tiers {
             let neighbors = stores.pods_on(pod.spec.node_name.as_deref().unwrap_or_default());
             needs.later_tiers = deadline::later_tiers(pod, &neighbors);
         }
@@ -184,7 +184,9 @@ impl Bridge {
         reads: &Reads,
     ) -> Option<Arc<Pod>> {
         let drain = drain.filter(|drain| drain.terms.notice.is_none());
-        drain.filter(|drain| pod.is_daemon_set_pod() && drain.of_node.drainer.order == Order::AllAtOnce)?;
+        drain.filter(|drain| {
+            pod.is_daemon_set_pod() && drain.of_node.drainer.order == DaemonSetOrder::AllAtOnce
+        })?;
         let mut pods = self.context.stores.pods_on(pod.spec.node_name.as_ref()?);
         pods.retain(|other| !other.is_daemon_set_pod());
         self.first_waiting(pods, reads).await

@@ -1,6 +1,6 @@
 //! Logs the bridge's answers to other programs' evictions. Each line names the evicting user as the requester.
 
-use drydock_drain::node_drain::marked_at;
+use drydock_drain::node_drain::signaled_at;
 
 use super::review::Answer;
 use super::{Bridge, Eviction, Failure, Reply};
@@ -32,7 +32,11 @@ impl Bridge {
         };
         // Each key is logged once. It contains nothing that a caller chooses, so that no caller can flood the log. It contains
         // the time of the cordon, so that a new drain is logged again.
-        let drain = self.context.stores.node_of(pod).and_then(|node| marked_at(&node));
+        let drain = self
+            .context
+            .stores
+            .node_of(pod)
+            .and_then(|node| signaled_at(&node));
         let key = (pod.uid(), drain, reply.ok().map(|reply| reply.0));
         self.context.log.write_once(key, subject, &content);
     }

@@ -7,9 +7,9 @@
 use std::sync::Arc;
 
 use drydock_drain::karpenter;
+use drydock_drain::node_drain::deadlines;
 use drydock_drain::node_drain::drainer_of;
-use drydock_drain::node_drain::drainers::Retries;
-use drydock_drain::node_drain::terms;
+use drydock_drain::node_drain::drainers::RetryBehavior;
 use futures_util::{StreamExt, stream};
 use kube::{Api, ResourceExt};
 use serde_json::json;
@@ -31,13 +31,17 @@ impl Bridge {
         };
         let stores = &self.context.stores;
         let mut nodes = stores.nodes_out_of_service();
-        nodes.retain(|node| drainer_of(node).is_some_and(|drainer| drainer.retries == Retries::UnlessMarked));
+        nodes.retain(|node| {
+            drainer_of(node).is_some_and(|drainer| drainer.retries == RetryBehavior::UnlessDoNotDisrupt)
+        });
         let mut pods: Vec<_> = nodes
             .iter()
             .flat_map(|node| stores.pods_on(&node.name_any()))
             .collect();
         pods.retain(|pod| {
-            karpenter::is_marked(&pod.metadata) && !pod.is_terminating() && !self.holds(pod, &outage)
+            karpenter::has_own_do_not_disrupt(&pod.metadata)
+                && !pod.is_terminating()
+                && !self.holds(pod, &outage)
         });
         let removals = stream::iter(pods).for_each_concurrent(CONCURRENT_PATCHES, |pod| self.unmark(pod));
         Box::pin(removals).await;
@@ -56,7 +60,7 @@ impl Bridge {
         };
         let is_due = request
             .as_deref()
-            .and_then(terms::deadline)
+            .and_then(deadlines::deadline)
             .is_some_and(|at| at <= now);
         !is_due && in_outage(outage, pod.namespace(), is_replaced) == InOutage::Wait
     }
@@ -64,7 +68,7 @@ impl Bridge {
     async fn unmark(&self, pod: Arc<Pod>) {
         let metadata = &pod.metadata;
         let patch = json!({"metadata": {
-            "resourceVersion": metadata.resource_version, "annotations": karpenter::unmark(metadata),
+            "resourceVersion": metadata.resource_version, "annotations": karpenter::restore_do_not_disrupt(metadata),
         }});
         let pods = Api::<Pod>::namespaced(self.clients.host.clone(), pod.namespace());
         if let Err(error) = merge_patch(&pods, pod.name(), &patch).await

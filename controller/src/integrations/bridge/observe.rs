@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::node_drain::terms::Terms;
-use drydock_drain::node_drain::{is_being_drained, is_marked_after};
+use drydock_drain::node_drain::deadlines::DrainDeadlines;
+use drydock_drain::node_drain::{is_being_drained, is_cordoned_or_tainted_after};
 use drydock_drain::returned_pods::was_evicted_long_ago;
 use drydock_drain::times::timestamp;
 use jiff::SignedDuration;
@@ -207,7 +207,7 @@ impl Bridge {
             let terms = request
                 .as_deref()
                 .filter(|one| !one.is_finished())
-                .and_then(Terms::of);
+                .and_then(DrainDeadlines::of);
             if passes_anyway(&pod, None).is_none()
                 && (terms.is_some_and(|terms| terms.stays_because.is_some())
                     || matches!(
@@ -236,7 +236,7 @@ impl Bridge {
         // is real. A pod that is younger than the cordon tolerates the cordon, and would come back after every eviction.
         if let Some(pod) = pod
             && let Some(node) = self.node(pod, reads).await
-            && is_marked_after(&node, timestamp(pod.metadata.creation_timestamp.as_ref()))
+            && is_cordoned_or_tainted_after(&node, timestamp(pod.metadata.creation_timestamp.as_ref()))
         {
             return None;
         }

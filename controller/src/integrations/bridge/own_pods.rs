@@ -4,8 +4,8 @@
 use std::iter::repeat;
 use std::sync::Arc;
 
-use drydock_drain::node_drain::terms::Terms;
-use drydock_drain::node_drain::{Notice, is_being_drained};
+use drydock_drain::node_drain::deadlines::DrainDeadlines;
+use drydock_drain::node_drain::{ShutdownNotice, is_being_drained};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
@@ -101,8 +101,8 @@ impl Bridge {
                 }
                 // A pod on another node counts only while its drainer is active. A maintenance there merely pauses while the
                 // server moves, and a drainer that has stopped needs nothing.
-                let is_under_way = |terms: Terms| terms.asks_once || self.has_recent_attempt(&node);
-                is_beside || Terms::of(&request).is_some_and(is_under_way)
+                let is_under_way = |terms: DrainDeadlines| terms.asks_once || self.has_recent_attempt(&node);
+                is_beside || DrainDeadlines::of(&request).is_some_and(is_under_way)
             } else if self.writer.is_writing(pod.uid()) {
                 true
             } else if pod.is_daemon_set_pod() || has_returned(&pod, &node) {
@@ -126,7 +126,7 @@ fn stay(drain: &Drain, grace: SignedDuration) -> Option<(Timestamp, Timestamp)> 
         None => since.checked_add(LONGEST_STAY).ok()?,
     };
     Some(match drain.of_node.notice {
-        Some(Notice::Announced(notice) | Notice::Guessed(notice)) => {
+        Some(ShutdownNotice::Announced(notice) | ShutdownNotice::Guessed(notice)) => {
             (since, latest.min(before_shutdown(notice, grace)))
         }
         None => (since, latest),

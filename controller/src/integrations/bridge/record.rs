@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 
-use drydock_drain::node_drain::drainers::Retries;
-use drydock_drain::node_drain::{Attempts, Evidence, NodeDrain, is_being_drained};
+use drydock_drain::node_drain::drainers::RetryBehavior;
+use drydock_drain::node_drain::{Attempts, DrainEvidence, NodeDrain, is_being_drained};
 use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
@@ -58,14 +58,14 @@ fn is_finished(stores: &Stores, node: &Node, attempts: &Attempts, now: Timestamp
 
 /// Whether the user has stopped although pods are left. A pause alone does not show that: some drainers pause for minutes, and
 /// would never reach their deadline if each attempt began a new drain.
-fn has_given_up(node: &Node, attempts: &Attempts, evidence: &Evidence, now: Timestamp) -> bool {
-    let evidence = Evidence {
+fn has_given_up(node: &Node, attempts: &Attempts, evidence: &DrainEvidence, now: Timestamp) -> bool {
+    let evidence = DrainEvidence {
         first_attempt: Some(attempts.since),
         ..*evidence
     };
     attempts.has_paused(now)
         && NodeDrain::of(node, &evidence, now).is_some_and(|drain| {
-            let never_pauses = drain.drainer.retries == Retries::Promptly
+            let never_pauses = drain.drainer.retries == RetryBehavior::Promptly
                 && attempts.since.duration_since(drain.since) < SAME_PROGRAM;
             never_pauses || drain.limit.is_some_and(|limit| limit.end() <= now)
         })
@@ -101,7 +101,7 @@ impl Bridge {
         &self,
         eviction: &Eviction<'_>,
         node: &Node,
-        evidence: &mut Evidence,
+        evidence: &mut DrainEvidence,
     ) -> Option<Timestamp> {
         let (review, name, now) = (eviction.review, node.name_any(), self.context.clock.now());
         let user = recorded_name(&review.user);

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use drydock_drain::surge::{Counts, Detachment};
+use drydock_drain::surge::{Detachment, ReplicaCounts};
 use jiff::Timestamp;
 
 use crate::cache::pod::Pod;
@@ -24,5 +24,5 @@ pub(super) fn is_replaced(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
         .filter(|other| stores.is_available(other, now));
     let available = serving.filter(stays).count();
     own.replicas
-        .is_some_and(|wanted| Counts::of_one_set(wanted, available).is_replaced(own.unavailable))
+        .is_some_and(|wanted| ReplicaCounts::of_one_set(wanted, available).is_replaced(own.unavailable))
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::node_drain::terms::{Terms, gave_up};
+use drydock_drain::node_drain::deadlines::{DrainDeadlines, gave_up};
 use jiff::Timestamp;
 use kube::{Api, Client};
 use tokio::sync::Semaphore;
@@ -25,7 +25,7 @@ use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::controllers::evictionrequest::native;
 use crate::integrations::temporary_requests::metrics::PartyMetrics;
-use crate::integrations::temporary_requests::{self, Asked, Target};
+use crate::integrations::temporary_requests::{self, EvictionAttempt, PodToRequest};
 use crate::runtime::api::Error;
 use crate::runtime::sync::lock;
 use crate::runtime::token_bucket::TokenBucket;
@@ -71,12 +71,12 @@ pub(super) fn asked(
     drain: Option<&Drain>,
     attempt: Attempt,
     now: Timestamp,
-) -> Option<Asked> {
+) -> Option<EvictionAttempt> {
     let is_rejected = attempt == Attempt::Rejected;
     let (review, lifetime) = (eviction.review, options.lifetime_of(eviction.review));
     let request = eviction.request.filter(|request| !request.is_finished());
     let stored = request.and_then(|request| PARTY.asked(request));
-    let mut asked = Asked::now(&review.user, now, lifetime);
+    let mut asked = EvictionAttempt::now(&review.user, now, lifetime);
     if let Some(stored) = &stored {
         asked.until = asked.until.max(stored.until);
         asked.by_name.clone_from(&stored.by_name);
@@ -92,7 +92,7 @@ pub(super) fn asked(
 
     let before = stored
         .as_ref()
-        .map(|stored| stored.terms.clone())
+        .map(|stored| stored.deadlines.clone())
         .unwrap_or_default();
     let terms = drain.map(|drain| drain.terms.clone()).unwrap_or_default();
     // Keep the stored deadlines if this attempt has nothing better. No deadlines are computed for a pod whose interceptors are
@@ -108,7 +108,7 @@ pub(super) fn asked(
     asked.deadline = terms
         .deadline
         .filter(|_| terms.asks_once || attempt == Attempt::Overdue || was_overdue);
-    asked.terms = Terms {
+    asked.deadlines = DrainDeadlines {
         asks_once: terms.asks_once || before.asks_once || review.is_by_descheduler,
         // Only a rejected attempt confirms that the caller still wants the eviction after an interceptor's failure. If an
         // admitted attempt did, the controller would proceed after the caller has stopped.
@@ -124,7 +124,7 @@ pub(super) fn asked(
         let has_entry = PARTY.is_requester(request)
             && (stored.grace_period_seconds, stored.deadline) == (asked.grace_period_seconds, asked.deadline);
         stored.is_fresh(now, lifetime)
-            && (stored.terms == asked.terms && stored.by_name == asked.by_name)
+            && (stored.deadlines == asked.deadlines && stored.by_name == asked.by_name)
             && (has_entry || PARTY.is_locked_out(request))
     });
     (!is_current).then_some(asked)
@@ -194,7 +194,7 @@ impl Writer {
     pub(super) fn start(
         self: &Arc<Self>,
         eviction: &Eviction<'_>,
-        asked: Option<Asked>,
+        asked: Option<EvictionAttempt>,
         is_paced: bool,
     ) -> Write {
         let pod = eviction.pod;
@@ -234,7 +234,7 @@ impl Writer {
         pod: &Pod,
         request: Option<&EvictionRequest>,
         outdated: Option<&EvictionRequest>,
-        asked: &Asked,
+        asked: &EvictionAttempt,
         is_paced: bool,
     ) -> Result<Written, Error> {
         let _permit = self.sent.acquire().await;
@@ -248,7 +248,7 @@ impl Writer {
             temporary_requests::delete(&Api::namespaced(self.drydock.clone(), pod.namespace()), outdated)
                 .await?;
         }
-        let target = Target::of(&pod.metadata, &self.context.labels);
+        let target = PodToRequest::of(&pod.metadata, &self.context.labels);
         PARTY.request(&self.drydock, &target, asked, request).await?;
         let write = match request {
             None if outdated.is_some() => "replaced",

@@ -12,7 +12,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::PARTY;
 use super::review::Review;
-use crate::integrations::temporary_requests::{Asked, recorded_name};
+use crate::integrations::temporary_requests::{EvictionAttempt, recorded_name};
 use crate::runtime::informer::{Change, ObjectKey, key_of};
 use crate::runtime::sync::lock;
 
@@ -28,7 +28,7 @@ pub(super) fn is_recorded(users: &[String], user: &str) -> bool {
 
 /// Which users are expected to retry, and until when, by the pod's name and then its UID. An entry is removed with its request.
 #[derive(Debug, Default)]
-pub(super) struct Retries(Mutex<HashMap<ObjectKey, HashMap<String, Asked>>>);
+pub(super) struct Retries(Mutex<HashMap<ObjectKey, HashMap<String, EvictionAttempt>>>);
 
 impl Retries {
     /// Follows a change of a request.
@@ -63,7 +63,7 @@ impl Retries {
     }
 }
 
-fn expected(request: &EvictionRequest) -> Option<Asked> {
+fn expected(request: &EvictionRequest) -> Option<EvictionAttempt> {
     let mut asked = PARTY.asked(request)?;
     if request.is_finished() {
         let mut conditions = request.status.as_ref()?.conditions.iter();

@@ -1,7 +1,7 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use drydock_drain::node_drain::terms::GAVE_UP_ANNOTATION;
+use drydock_drain::node_drain::deadlines::GAVE_UP_ANNOTATION;
 use drydock_machinery::clock::ManualClock;
 use http::{Request, StatusCode};
 use http_body_util::Full;
@@ -15,7 +15,7 @@ use crate::fixtures::{
     Received, ReceivedRequest, api_double, clock_at, context, empty_stores, failure, merge, not_found, pod,
     typed,
 };
-use crate::integrations::temporary_requests::Asked;
+use crate::integrations::temporary_requests::EvictionAttempt;
 use crate::runtime::informer::{Change, Store};
 use crate::runtime::listener::Peer;
 
@@ -650,7 +650,7 @@ fn patch_of(received: &Received, name: &str) -> Option<Value> {
 }
 
 /// What was last written to the request of `web`.
-fn written(received: &Received) -> Option<Asked> {
+fn written(received: &Received) -> Option<EvictionAttempt> {
     PARTY.asked(&typed(patch_of(received, "uid-1")?))
 }
 
@@ -670,7 +670,10 @@ async fn only_a_rejected_attempt_confirms_that_the_caller_accepts_a_failure() {
             }
         });
         outcome(&bridge, &json!({})).await;
-        assert_eq!(written(&received).unwrap().terms.asked_after.as_deref(), expected);
+        assert_eq!(
+            written(&received).unwrap().deadlines.asked_after.as_deref(),
+            expected
+        );
     }
 }
 

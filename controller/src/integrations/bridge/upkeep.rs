@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::karpenter;
+use drydock_drain::node_drain::deadlines::DrainDeadlines;
 use drydock_drain::node_drain::drainer_of;
-use drydock_drain::node_drain::drainers::{Retries, UNKNOWN};
-use drydock_drain::node_drain::terms::Terms;
+use drydock_drain::node_drain::drainers::{RetryBehavior, UNKNOWN};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -21,7 +21,7 @@ use super::{Bridge, Mode, PARTY, is_bridged};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::integrations::temporary_requests::metrics::PartyMetrics;
-use crate::integrations::temporary_requests::{Asked, Target, target_of};
+use crate::integrations::temporary_requests::{EvictionAttempt, PodToRequest, target_of};
 use crate::last_checks::called_off::is_called_off;
 use crate::last_checks::caller::{idle_since, is_in_the_way};
 use crate::registry::Registry;
@@ -130,7 +130,7 @@ impl Upkeep {
             return done;
         }
         match drainer_of(&node) {
-            Some(drainer) if drainer.retries == Retries::UnlessMarked => {
+            Some(drainer) if drainer.retries == RetryBehavior::UnlessDoNotDisrupt => {
                 self.ask_for_karpenter(&pod, asked).await;
                 again
             }
@@ -141,13 +141,13 @@ impl Upkeep {
     }
 
     /// The name of the drainer for whose drain the request was made. Release 0.3 did not store the name.
-    fn drainer<'a>(&self, asked: &'a Asked) -> Option<&'a str> {
+    fn drainer<'a>(&self, asked: &'a EvictionAttempt) -> Option<&'a str> {
         let is_only_for_drains = self
             .bridge
             .as_ref()
             .is_some_and(|bridge| bridge.options.mode == Mode::Drains);
         let of_earlier_release = (is_only_for_drains || asked.deadline.is_some()).then_some(UNKNOWN.name);
-        asked.terms.drainer.as_deref().or(of_earlier_release)
+        asked.deadlines.drainer.as_deref().or(of_earlier_release)
     }
 
     /// Clears the bridge's deadlines on a request whose cancellation is forbidden, as during a hook's Job. The bridge cannot
@@ -156,18 +156,18 @@ impl Upkeep {
     async fn end_times(
         &self,
         request: &EvictionRequest,
-        target: &Target,
-        asked: &Asked,
+        target: &PodToRequest,
+        asked: &EvictionAttempt,
         drainer: &str,
     ) -> Result<(), Error> {
-        let ended = Asked {
+        let ended = EvictionAttempt {
             by_name: asked.by_name.clone(),
-            terms: Terms {
+            deadlines: DrainDeadlines {
                 drainer: Some(drainer.to_owned()),
-                asked_after: asked.terms.asked_after.clone(),
-                ..Terms::default()
+                asked_after: asked.deadlines.asked_after.clone(),
+                ..DrainDeadlines::default()
             },
-            ..Asked::until(&asked.user, asked.until)
+            ..EvictionAttempt::until(&asked.user, asked.until)
         };
         if ended == *asked {
             return Ok(());
@@ -178,7 +178,12 @@ impl Upkeep {
             .await
     }
 
-    async fn withdraw(&self, request: &EvictionRequest, target: &Target, why: &str) -> Result<(), Error> {
+    async fn withdraw(
+        &self,
+        request: &EvictionRequest,
+        target: &PodToRequest,
+        why: &str,
+    ) -> Result<(), Error> {
         PARTY
             .withdraw(&self.context.clients.drydock, request, target)
             .await?;
@@ -194,11 +199,11 @@ impl Upkeep {
         Ok(())
     }
 
-    async fn ask_for_karpenter(&self, pod: &Pod, asked: Asked) {
+    async fn ask_for_karpenter(&self, pod: &Pod, asked: EvictionAttempt) {
         let Some(bridge) = self
             .bridge
             .as_ref()
-            .filter(|_| karpenter::is_marked(&pod.metadata))
+            .filter(|_| karpenter::has_own_do_not_disrupt(&pod.metadata))
         else {
             return;
         };

@@ -3,7 +3,7 @@
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest, HPA_INTERCEPTOR};
 use drydock_client::reason::Reason;
-use drydock_drain::node_drain::terms::delays_eviction;
+use drydock_drain::node_drain::deadlines::delays_eviction;
 use drydock_drain::pods::is_application_interceptor;
 
 use super::review::Answer;

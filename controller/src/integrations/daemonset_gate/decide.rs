@@ -69,7 +69,7 @@ fn drained_node(stores: &Stores, pod: &Pod, rescued: impl Fn(&str) -> bool) -> O
 #[cfg(test)]
 mod tests {
     use drydock_client::nodemaintenance::{DRAIN_TAINT, PodType, STATUS_ANNOTATION};
-    use drydock_drain::plan::Rules;
+    use drydock_drain::plan::DrainRules;
     use drydock_drain::scheduling_gate::{DRAIN_ANNOTATION, GATE};
     use serde_json::{Value, json};
 
@@ -88,7 +88,7 @@ mod tests {
         let mut spec = json!({"unschedulable": true});
         merge(&mut spec, spec_patch);
         let metadata = json!({"name": "one", "annotations": {STATUS_ANNOTATION: record.to_string()}});
-        let plan = Rules::of(&typed(json!({"stage": "Drain", "drainPlan": [entry]}))).spec;
+        let plan = DrainRules::of(&typed(json!({"stage": "Drain", "drainPlan": [entry]}))).spec;
         Stores {
             nodes: Store::synced_with(vec![typed(json!({"metadata": metadata, "spec": spec}))]),
             maintenances: Store::synced_with(vec![typed(json!({"metadata": {"name": "m"}, "spec": plan}))]),

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use clap::ValueEnum;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
-use drydock_drain::node_drain::terms::delays_eviction;
+use drydock_drain::node_drain::deadlines::delays_eviction;
 use kube::Api;
 use serde_json::{Map, Value, json};
 

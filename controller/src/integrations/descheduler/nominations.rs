@@ -30,7 +30,7 @@ use crate::cache::request::{NOMINATIONS_ANNOTATION, NOMINATIONS_REQUESTER};
 use crate::integrations::descheduler::metrics::NominationMetrics;
 use crate::integrations::lookup::Lookup;
 use crate::integrations::temporary_requests::metrics::PartyMetrics;
-use crate::integrations::temporary_requests::{Asked, Party, Target};
+use crate::integrations::temporary_requests::{EvictionAttempt, Party, PodToRequest};
 use crate::runtime::access::{Access, Refusal};
 use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::sync::lock;
@@ -312,13 +312,13 @@ impl Requester {
     async fn request(&self, user: &UserInfo, pod: &Pod, now: Timestamp) -> Outcome {
         let request = self.context.stores.request_of(pod);
         let ended = request.as_deref().filter(|request| request.is_finished());
-        let asked = Asked::now(
+        let asked = EvictionAttempt::now(
             user.username.as_deref().unwrap_or_default(),
             now,
             self.options.lifetime,
         );
         let drydock = &self.context.clients.drydock;
-        let target = Target::of(&pod.metadata, &self.context.labels);
+        let target = PodToRequest::of(&pod.metadata, &self.context.labels);
         match PARTY.request(drydock, &target, &asked, ended).await {
             Ok(()) => {
                 let mut memory = lock(&self.memory);

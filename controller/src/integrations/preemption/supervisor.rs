@@ -14,7 +14,7 @@ use super::waits::{PARTY, Waits, record};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::pod_condition::{DISRUPTION_TARGET, PREEMPTION_REASON};
-use crate::integrations::temporary_requests::Target;
+use crate::integrations::temporary_requests::PodToRequest;
 use crate::runtime::api::{self, Error, find};
 use crate::runtime::conditions::whole_seconds;
 use crate::runtime::informer::ObjectKey;
@@ -64,7 +64,7 @@ impl Supervisor {
         mut preemption: Preemption,
     ) -> Result<(), Error> {
         let (drydock, now) = (&self.context.clients.drydock, self.context.clock.now());
-        let target = Target::of(&victim.metadata, &self.context.labels);
+        let target = PodToRequest::of(&victim.metadata, &self.context.labels);
         if preemption.is_withdrawn {
             // While cancellation was forbidden, withdrawing could only clear the deadlines. The requester is removed once that is
             // allowed.

@@ -18,7 +18,7 @@ use super::decide::{InvalidWait, Nominee, may_be_repeated, nominated_node, parse
 use super::stall::Queues;
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Cached, drop_bookkeeping};
-use crate::integrations::temporary_requests::{Party, Target};
+use crate::integrations::temporary_requests::{Party, PodToRequest};
 use crate::runtime::api::Error;
 use crate::runtime::conditions::whole_seconds;
 use crate::runtime::informer::{Change, ObjectKey, Store};
@@ -47,7 +47,7 @@ pub(super) fn wait_of(class: &PriorityClass) -> Result<Duration, InvalidWait> {
 /// Creates or joins the victim's request. Preemption does not obey PDBs, so the request does not either.
 pub(super) async fn record(
     drydock: &Client,
-    target: &Target,
+    target: &PodToRequest,
     preemption: &Preemption,
     existing: Option<&EvictionRequest>,
 ) -> Result<(), Error> {

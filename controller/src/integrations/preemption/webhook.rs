@@ -19,7 +19,7 @@ use crate::cache::pod::Pod;
 use crate::cache::pod_condition::PodCondition;
 use crate::integrations::admission::{Endpoint, Review, allowed};
 use crate::integrations::lookup::Lookup;
-use crate::integrations::temporary_requests::Target;
+use crate::integrations::temporary_requests::PodToRequest;
 use crate::runtime::api::{Clients, call};
 
 /// The path that the webhook configuration names.
@@ -205,7 +205,7 @@ impl Webhook {
             "the pod's interceptors run until {deadline} at the latest; pod {namespace}/{name} waits"
         );
         if !is_recorded {
-            let target = Target::of(&pod.metadata, &self.context.labels);
+            let target = PodToRequest::of(&pod.metadata, &self.context.labels);
             match record(&self.clients.drydock, &target, preemption, request).await {
                 Ok(()) => {}
                 Err(error) if error.is_conflict() || error.is_invalid() => return None,

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Taint};
 
 use crate::cache::pod::Pod;
-use crate::integrations::temporary_requests::{Asked, Party};
+use crate::integrations::temporary_requests::{EvictionAttempt, Party};
 
 pub(super) const PARTY: Party = Party {
     requester: TAINT_REQUESTER,
@@ -86,9 +86,9 @@ pub(super) enum Step {
     /// Do nothing until the next change, or until this time.
     Wait(Option<Timestamp>),
     /// Create or join the request, if the pod has interceptors of its own.
-    Join(Asked),
+    Join(EvictionAttempt),
     /// Change the deadline.
-    Update(Asked),
+    Update(EvictionAttempt),
     Withdraw,
 }
 
@@ -98,9 +98,9 @@ pub(super) fn decide(notice: Option<&Notice>, request: Option<&EvictionRequest>,
     }
     let joined = request.filter(|request| !request.is_finished() && PARTY.is_requester(request));
     let stored = joined.and_then(|request| PARTY.asked(request));
-    let asked = |notice: &Notice, deadline| Asked {
+    let asked = |notice: &Notice, deadline| EvictionAttempt {
         deadline: Some(deadline),
-        ..Asked::until(&notice.seen.taint.key, deadline)
+        ..EvictionAttempt::until(&notice.seen.taint.key, deadline)
     };
     let (wanted, stored) = match (notice, stored) {
         (Some(notice), Some(stored)) => {
@@ -116,7 +116,7 @@ pub(super) fn decide(notice: Option<&Notice>, request: Option<&EvictionRequest>,
         }
         // The taint is gone, but the request forbids withdrawing. Clear the deadline, so that the interceptors are not cut short.
         (None, Some(stored)) if joined.is_some_and(EvictionRequest::is_cancellation_forbidden) => {
-            let wanted = Asked {
+            let wanted = EvictionAttempt {
                 deadline: None,
                 ..stored.clone()
             };
@@ -218,10 +218,10 @@ mod tests {
         assert_eq!(deadline(&seen(Some(&removed), &[SPOT], 120)), at(180));
     }
 
-    fn asked(deadline: i64) -> Asked {
-        Asked {
+    fn asked(deadline: i64) -> EvictionAttempt {
+        EvictionAttempt {
             deadline: Some(at(deadline)),
-            ..Asked::until(SPOT, at(deadline))
+            ..EvictionAttempt::until(SPOT, at(deadline))
         }
     }
 
@@ -303,7 +303,10 @@ mod tests {
         let namesake = json!({"metadata": {"annotations": null}});
         for (patches, expected) in [
             (vec![], Step::Withdraw),
-            (vec![&forbidden], Step::Update(Asked::until(SPOT, at(160)))),
+            (
+                vec![&forbidden],
+                Step::Update(EvictionAttempt::until(SPOT, at(160))),
+            ),
             (vec![&forbidden, &cleared], Step::Wait(None)),
             (vec![&cleared], Step::Withdraw),
             (vec![&namesake], Step::Wait(None)),

@@ -15,7 +15,7 @@ use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::returned_pods::is_alive;
 use crate::integrations::lookup::Lookup;
-use crate::integrations::temporary_requests::Target;
+use crate::integrations::temporary_requests::PodToRequest;
 use crate::runtime::api::Error;
 use crate::runtime::events::{EventContent, object_reference};
 use crate::runtime::informer::{Change, ObjectKey};
@@ -98,7 +98,7 @@ impl Reconciler {
             ..
         } = &*self.context;
         let metrics = self.context.metrics.of::<TaintMetrics>();
-        let target = Target::of(&pod.metadata, &self.context.labels);
+        let target = PodToRequest::of(&pod.metadata, &self.context.labels);
         match (step, request) {
             (Step::Wait(until), _) => return Ok(Outcome::Wait(until)),
             (Step::Join(asked), _) => {

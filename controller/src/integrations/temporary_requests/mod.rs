@@ -11,7 +11,7 @@ pub mod register;
 use std::collections::BTreeMap;
 
 use drydock_client::evictionrequest::{EvictionRequest, Requester};
-pub use drydock_drain::temporary_requests::{Asked, Target, recorded_name};
+pub use drydock_drain::temporary_requests::{EvictionAttempt, PodToRequest, recorded_name};
 use kube::api::Preconditions;
 use kube::{Api, Client};
 use serde_json::{Map, Value, json};
@@ -32,13 +32,13 @@ pub struct Party {
 
 /// The pod of a request, which may be gone.
 #[must_use]
-pub fn target_of(context: &Context, request: &EvictionRequest) -> Target {
+pub fn target_of(context: &Context, request: &EvictionRequest) -> PodToRequest {
     let namespace = request.metadata.namespace.clone().unwrap_or_default();
     let pod = request.spec.target.pod.clone().unwrap_or_default();
     let known = context.stores.pods.get(&namespace, &pod.name);
     match known.filter(|known| known.uid() == pod.uid) {
-        Some(known) => Target::of(&known.metadata, &context.labels),
-        None => Target {
+        Some(known) => PodToRequest::of(&known.metadata, &context.labels),
+        None => PodToRequest {
             namespace,
             name: pod.name,
             uid: pod.uid,
@@ -68,14 +68,14 @@ pub(crate) async fn delete(requests: &Api<EvictionRequest>, request: &EvictionRe
 impl Party {
     /// What the request records for this requester. `None` if the requester's annotation is missing or malformed.
     #[must_use]
-    pub fn asked(self, request: &EvictionRequest) -> Option<Asked> {
+    pub fn asked(self, request: &EvictionRequest) -> Option<EvictionAttempt> {
         let annotations = request.metadata.annotations.as_ref()?;
         let entry = request
             .spec
             .requesters
             .iter()
             .find(|entry| entry.name == self.requester);
-        Some(Asked {
+        Some(EvictionAttempt {
             grace_period_seconds: entry.and_then(|entry| entry.grace_period_seconds),
             deadline: entry.and_then(|entry| Some(entry.deadline.as_ref()?.0)),
             ignore_budgets_after: entry.and_then(|entry| Some(entry.ignore_budgets_after.as_ref()?.0)),
@@ -106,8 +106,8 @@ impl Party {
     pub async fn request(
         self,
         drydock: &Client,
-        target: &Target,
-        asked: &Asked,
+        target: &PodToRequest,
+        asked: &EvictionAttempt,
         existing: Option<&EvictionRequest>,
     ) -> Result<(), Error> {
         let entry = asked.entry(self.requester);
@@ -119,7 +119,7 @@ impl Party {
     pub(crate) async fn join(
         self,
         drydock: &Client,
-        target: &Target,
+        target: &PodToRequest,
         entry: Requester,
         note: String,
         existing: Option<&EvictionRequest>,
@@ -143,7 +143,7 @@ impl Party {
         self,
         drydock: &Client,
         request: &EvictionRequest,
-        target: &Target,
+        target: &PodToRequest,
     ) -> Result<(), Error> {
         self.leave(drydock, request, target, None).await
     }
@@ -154,7 +154,7 @@ impl Party {
         self,
         drydock: &Client,
         request: &EvictionRequest,
-        target: &Target,
+        target: &PodToRequest,
         note: Option<String>,
     ) -> Result<(), Error> {
         let requests: Api<EvictionRequest> = Api::namespaced(drydock.clone(), &target.namespace);
@@ -177,7 +177,7 @@ impl Party {
     async fn apply(
         self,
         requests: &Api<EvictionRequest>,
-        target: &Target,
+        target: &PodToRequest,
         manifest: &Value,
     ) -> Result<(), Error> {
         match api::apply(
@@ -216,7 +216,7 @@ mod tests {
     fn asking_again_renews_after_a_third_of_the_lifetime() {
         let at = |second| Timestamp::from_second(second).unwrap();
         let lifetime = Duration::from_mins(15);
-        let asked = Asked::now(&"ä".repeat(200), at(0), lifetime);
+        let asked = EvictionAttempt::now(&"ä".repeat(200), at(0), lifetime);
         assert_eq!((asked.user.len(), asked.until), (252, at(900)));
         assert!(asked.is_fresh(at(300), lifetime));
         assert!(!asked.is_fresh(at(301), lifetime));
@@ -234,8 +234,8 @@ mod tests {
     async fn requests_have_the_labels_of_their_pods_unless_somebody_gave_them_others() {
         let labels = json!({"app": "web", "argocd.argoproj.io/instance": "shop"});
         let web = pod(&json!({"metadata": {"labels": labels}}));
-        let target = Target::of(&web.metadata, &RequestLabels::default());
-        let asked = Asked::now("admin", Timestamp::UNIX_EPOCH, Duration::from_mins(15));
+        let target = PodToRequest::of(&web.metadata, &RequestLabels::default());
+        let asked = EvictionAttempt::now("admin", Timestamp::UNIX_EPOCH, Duration::from_mins(15));
         for is_taken in [false, true] {
             let (clients, received) = api_double(move |request| {
                 if is_taken && !request.body["metadata"]["labels"].is_null() {

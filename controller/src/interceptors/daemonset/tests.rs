@@ -1,7 +1,7 @@
 use drydock_client::evictionhook::interceptor_name;
 use drydock_client::evictionrequest::{DAEMON_SET_INTERCEPTOR, TAINT_REQUESTER};
 use drydock_client::nodemaintenance::{PodType, STATUS_ANNOTATION};
-use drydock_drain::ending::Ending;
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_machinery::clock::ManualClock;
 use kube::runtime::watcher::Event;
 use serde_json::{Value, json};
@@ -240,7 +240,7 @@ async fn pod_that_is_at_work_again_stays_until_its_hook_times_out() {
     scene.update(&json!({"status": {
         "targetInterceptors": [{"name": name}, {"name": DAEMON_SET_INTERCEPTOR}],
         "interceptors": [
-            {"name": name, "activationTime": time, "message": Ending::WaitIsOver.words()},
+            {"name": name, "activationTime": time, "message": InterceptorOutcome::WaitIsOver.message_prefix()},
             {"name": DAEMON_SET_INTERCEPTOR, "activationTime": time},
         ],
     }}));

@@ -86,7 +86,11 @@ impl Actor {
     }
 
     /// The address at which the hook calls the pod.
-    pub(super) fn target(&self, pod: &Value, port: &str) -> Result<std::net::SocketAddr, target::Refusal> {
+    pub(super) fn target(
+        &self,
+        pod: &Value,
+        port: &str,
+    ) -> Result<std::net::SocketAddr, target::TargetError> {
         target::of(pod, port, |ip| self.context.stores.is_node_address(ip))
     }
 

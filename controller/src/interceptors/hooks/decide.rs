@@ -28,14 +28,14 @@ use std::collections::{HashMap, HashSet};
 
 use drydock_client::evictionhook::{Phase, Slot};
 use drydock_client::reason::Reason;
-use drydock_drain::ending::Ending;
 use drydock_drain::hooks::slots;
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use jiff::{SignedDuration, Timestamp};
 
-use super::model::{Decision, Effect, Health, Member, Verdict, View};
+use super::model::{Decision, Effect, Member, MemberHealth, Verdict, View};
 
-const NOT_APPLICABLE: &str = Ending::NotApplicable.words();
-const NOT_SELECTED: &str = Ending::NotSelected.words();
+const NOT_APPLICABLE: &str = InterceptorOutcome::NotApplicable.message_prefix();
+const NOT_SELECTED: &str = InterceptorOutcome::NotSelected.message_prefix();
 
 struct Round<'a> {
     view: View<'a>,
@@ -89,7 +89,8 @@ impl<'a> Round<'a> {
         slot.phase == Phase::Canceling
             && slot.hand_over_time.is_some()
             && self.member(slot).is_some_and(|pod| {
-                pod.health == Health::Unready && self.continues_after_failure(pod, &slot.message).is_some()
+                pod.health == MemberHealth::Unready
+                    && self.continues_after_failure(pod, &slot.message).is_some()
             })
     }
 
@@ -114,7 +115,10 @@ impl<'a> Round<'a> {
     }
 
     fn skip_terminating(&mut self, member: &Member) {
-        self.complete(member, Ending::Skipped.message("the pod is terminating"));
+        self.complete(
+            member,
+            InterceptorOutcome::Skipped.message("the pod is terminating"),
+        );
     }
 
     fn is_future(&self, at: Timestamp) -> bool {

@@ -12,7 +12,7 @@ use drydock_drain::node_drain::is_drained_by_other;
 use drydock_drain::pods::UNSCHEDULABLE_TAINT;
 use drydock_drain::request_labels::RequestLabels;
 use drydock_drain::surge::Constraints;
-use drydock_drain::work::Work;
+use drydock_drain::work::ContainerActivity;
 use drydock_machinery::excerpt::cut;
 use drydock_machinery::node_conditions::{self, DRAINED};
 use jiff::{SignedDuration, Timestamp};
@@ -232,8 +232,9 @@ pub(super) fn progress(job: Option<&Job>, pods: &[&Pod], nodes: &Nodes, now: Tim
         return Progress::JobFailed(hooks::job_failure(&namespace, &name, &cause));
     }
     let template = job.spec.as_ref().and_then(|spec| spec.template.spec.as_ref());
-    let is_at_work =
-        |pod: &Pod| pod.status.work == Work::Running && !pod.is_terminating() && obstacle(pod).is_none();
+    let is_at_work = |pod: &Pod| {
+        pod.status.work == ContainerActivity::Running && !pod.is_terminating() && obstacle(pod).is_none()
+    };
     let has_succeeded = |pod: &Pod| pod.status.phase.as_deref() == Some("Succeeded");
     if live.iter().any(|pod| is_at_work(pod))
         || (live.is_empty() && pods.iter().any(|pod| has_succeeded(pod)))

@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::act::Shared;
 use super::conditions::Fault;
-use super::model::Evaluation;
+use super::model::HookEvaluation;
 use crate::runtime::backoff::backoff;
 
 const FIRST_CHECK_AFTER_FAULT: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ pub(super) struct Memory {
 pub(super) struct Generation {
     pub(super) conditions: Option<Arc<Result<Conditions, InvalidHook>>>,
     /// The results of the hook's expressions, by the pod's UID, each with the resource version of the cached pod at that time.
-    pub(super) evaluations: HashMap<String, (Option<String>, Evaluation)>,
+    pub(super) evaluations: HashMap<String, (Option<String>, HookEvaluation)>,
     pub(super) check: Option<Check>,
 }
 

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use drydock_client::evictionhook::{EvictionHook, Phase, Slot};
 use drydock_client::reason::Reason;
-pub(super) use drydock_drain::hooks::Evaluation;
-pub(super) use drydock_drain::hooks::group::Health;
-use drydock_drain::hooks::{Rank, group};
+pub(super) use drydock_drain::hooks::HookEvaluation;
+pub(super) use drydock_drain::hooks::group::MemberHealth;
+use drydock_drain::hooks::{EvictionRank, group};
 use drydock_machinery::interceptors::hook::Selection;
 use jiff::Timestamp;
 
@@ -33,7 +33,7 @@ pub(super) struct View<'a> {
     pub(super) replicas: &'a HashMap<String, usize>,
     /// The results of the hook's expressions, by the pod's UID. The decision lists the missing results that it needs in
     /// `unevaluated`.
-    pub(super) evaluations: &'a HashMap<String, Evaluation>,
+    pub(super) evaluations: &'a HashMap<String, HookEvaluation>,
     /// The progress of each slot's Job or call, by the pod's UID. A slot has no entry if its progress is unknown.
     pub(super) progress: &'a HashMap<String, Progress>,
     pub(super) now: Timestamp,
@@ -51,11 +51,11 @@ pub(super) struct Member {
     /// Its node's value of the topology key; `None` without a node.
     pub(super) zone: Option<String>,
     pub(super) created: Timestamp,
-    pub(super) health: Health,
+    pub(super) health: MemberHealth,
     /// Whether it cannot be scheduled, or a container cannot start.
     pub(super) is_stuck: bool,
     pub(super) is_selected: bool,
-    pub(super) rank: Rank,
+    pub(super) rank: EvictionRank,
     /// Whether a surge is adding an extra pod to replace this pod.
     pub(super) is_surged: bool,
     /// Whether that surge has succeeded.
@@ -74,8 +74,8 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub(super) fn of_group(&self) -> group::Member<'_> {
-        group::Member {
+    pub(super) fn of_group(&self) -> group::HookGroupMember<'_> {
+        group::HookGroupMember {
             name: &self.name,
             uid: &self.uid,
             owner: self.owner.as_str().into(),
@@ -235,7 +235,7 @@ pub(super) enum Happening {
 /// The output of a decision. Unless a field says otherwise, its maps and lists identify pods by UID.
 #[derive(Debug, Default)]
 pub(super) struct Decision {
-    /// The pods whose [`Evaluation`] is missing. The decision is valid without them, and leaves these pods as they are.
+    /// The pods whose [`HookEvaluation`] is missing. The decision is valid without them, and leaves these pods as they are.
     pub(super) unevaluated: Vec<String>,
     /// The names of Jobs to delete before the slots are stored, since the new slots no longer name them.
     pub(super) obsolete_jobs: Vec<String>,

@@ -12,10 +12,10 @@ use drydock_client::evictionrequest::{
 };
 use drydock_client::interceptor::{Turn, is_turn_of};
 use drydock_drain::budgets::requires_no_pod;
-use drydock_drain::hooks::{Ranking, group, slots};
-use drydock_drain::node_drain::terms;
+use drydock_drain::hooks::{EvictionRanking, group, slots};
+use drydock_drain::node_drain::deadlines;
 use drydock_drain::surge::Detachment;
-use drydock_drain::work::Work;
+use drydock_drain::work::ContainerActivity;
 use drydock_machinery::interceptors::hook::Selection;
 use drydock_machinery::selector::Selector;
 use jiff::Timestamp;
@@ -23,7 +23,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt;
 
 use super::job::Nodes;
-use super::model::{Health, Member, Request, Stage};
+use super::model::{Member, MemberHealth, Request, Stage};
 use crate::cache::hooks::job_of;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
@@ -47,7 +47,7 @@ pub(super) struct Observed {
     /// The PDBs that select any pod in `selected`.
     pub(super) budgets: Vec<(Arc<PodDisruptionBudget>, Arc<Selector>)>,
     /// Which pods of the namespace go last.
-    pub(super) ranking: Ranking,
+    pub(super) ranking: EvictionRanking,
 }
 
 /// The UID of the controller that would replace the pod.
@@ -98,12 +98,12 @@ impl Observed {
             Some((budget, selector))
         });
         let needs_ranking =
-            Ranking::includes(hook) || (!turns.is_empty() && selection.max_unavailable(1).is_some());
+            EvictionRanking::includes(hook) || (!turns.is_empty() && selection.max_unavailable(1).is_some());
         Self {
             ranking: if needs_ranking {
                 ranking(stores, namespace)
             } else {
-                Ranking::default()
+                EvictionRanking::default()
             },
             requests: requests.collect(),
             pods,
@@ -187,7 +187,7 @@ impl Observed {
         members.extend(slots(hook).iter().filter(is_uncached).map(|slot| Member {
             name: slot.pod.clone(),
             uid: slot.uid.clone(),
-            health: Health::Terminating,
+            health: MemberHealth::Terminating,
             ..Member::default()
         }));
         members.sort_by(|a, b| (&a.name, &a.uid).cmp(&(&b.name, &b.uid)));
@@ -232,8 +232,8 @@ impl Observer<'_> {
             node: pod.spec.node_name.clone().unwrap_or_default(),
             zone: node.map(|node| group::zone(&self.hook.spec, &node).to_owned()),
             created: pod.creation_timestamp().map(|time| time.0).unwrap_or_default(),
-            health: Health::new(pod.is_terminating(), pod.is_ready(), pod.is_pending()),
-            is_stuck: pod.unschedulable().is_some() || pod.status.work == Work::Stuck,
+            health: MemberHealth::new(pod.is_terminating(), pod.is_ready(), pod.is_pending()),
+            is_stuck: pod.unschedulable().is_some() || pod.status.work == ContainerActivity::Stuck,
             is_selected: observed.selected.contains(pod.uid()),
             rank: observed.ranking.rank(pod.labels()),
             is_surged: Detachment::of(&pod.metadata).is_some() || self.raised.contains(pod.uid()),
@@ -357,7 +357,7 @@ impl Observer<'_> {
             seen.awaits_drain = awaits_drain(request, pod, to_come);
             seen.half_time = half_time(self.stores, request, pod);
             seen.hook_time =
-                terms::deadline(request).and_then(|deadline| hook_time(self.stores, request, deadline));
+                deadlines::deadline(request).and_then(|deadline| hook_time(self.stores, request, deadline));
         } else if active != self.interceptor {
             seen.moves_until = moves_until(self.stores, request, pod);
         }
@@ -393,7 +393,7 @@ fn awaits_drain(request: &EvictionRequest, pod: &Pod, to_come: &[&str]) -> bool 
         hook_name(name).is_some() || [DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTION].contains(name)
     };
 
-    pod.is_daemon_set_pod() && to_come.iter().all(is_built_in) && !terms::is_for_drain(request)
+    pod.is_daemon_set_pod() && to_come.iter().all(is_built_in) && !deadlines::is_for_drain(request)
 }
 
 fn is_canceled(request: &EvictionRequest) -> bool {

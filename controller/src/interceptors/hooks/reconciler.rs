@@ -16,8 +16,8 @@ use drydock_client::evictionhook::{
 use drydock_client::interceptor::{BoxError, Turn};
 use drydock_client::metadata::Lean;
 use drydock_client::reason::Reason;
-use drydock_drain::ending::Ending;
-use drydock_drain::hooks::{acts, slots};
+use drydock_drain::hooks::{calls_or_runs_job, slots};
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::returned_pods::was_evicted_long_ago;
 use drydock_machinery::interceptors::hook::{Conditions, InvalidHook, Selection};
 
@@ -121,7 +121,7 @@ impl Reconciler {
         let message = self.tickets.add(&key, &turn);
         self.queue.add(key);
         let message = message.await?;
-        if Ending::of_message(&message) == Some(Ending::Continuing) {
+        if InterceptorOutcome::of_message(&message) == Some(InterceptorOutcome::Continuing) {
             Box::pin(give_up(&self.actor.context, &turn)).await;
         }
         Ok(message)
@@ -160,7 +160,7 @@ impl Reconciler {
             self.report_to_all(
                 key,
                 &turns,
-                &Verdict::Complete(Ending::Skipped.message("the hook was deleted")),
+                &Verdict::Complete(InterceptorOutcome::Skipped.message("the hook was deleted")),
             );
             self.tickets.open(key);
             return Ok(Outcome::Wait(None));
@@ -217,7 +217,7 @@ impl Reconciler {
             .take_while(|(other, _)| other.0 == key.0);
         let others: Vec<_> = of_namespace.flat_map(|(_, claims)| claims).cloned().collect();
         let decision = decide(&others);
-        if acts(&hook.spec) && !decision.claims.is_empty() {
+        if calls_or_runs_job(&hook.spec) && !decision.claims.is_empty() {
             all.insert(key.clone(), decision.claims.clone());
         }
         decision
@@ -318,7 +318,10 @@ impl Pass<'_> {
         self.of.report_to_all(
             self.key,
             &passing,
-            &Verdict::Complete(format!("{}. {message}", Ending::Continuing.words())),
+            &Verdict::Complete(format!(
+                "{}. {message}",
+                InterceptorOutcome::Continuing.message_prefix()
+            )),
         );
         let reason = Some(Reason::HookFailed);
         self.of.report_to_all(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use drydock_client::evictionhook::{EvictionHook, INTERCEPTOR_DOMAIN, hook_name};
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::interceptor::Feed;
-use drydock_drain::hooks::{Ranking, slots};
+use drydock_drain::hooks::{EvictionRanking, slots};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt;
@@ -112,7 +112,7 @@ fn hook_changed(reconciler: &Reconciler, change: &Change<EvictionHook>) {
     let key = key_of(&**hook);
     let [before, after] =
         [&change.old, &change.new].map(|hook| hook.as_ref().map(|hook| hook.metadata.generation));
-    if before != after && change.states().any(|hook| Ranking::includes(hook)) {
+    if before != after && change.states().any(|hook| EvictionRanking::includes(hook)) {
         // This hook's `group.last` may have begun or ceased to conflict with that of other hooks, so reconcile those too.
         let all = reconciler.actor.context.stores.ranking_hooks(&key.0);
         for other in &all {

@@ -11,7 +11,7 @@ use drydock_client::nodeagent::SHUTDOWN_ANNOTATION;
 use drydock_client::nodemaintenance::{DRAIN_TAINT, STATUS_ANNOTATION};
 use drydock_drain::hooks::slots;
 use drydock_drain::scheduling_gate::GATE;
-use drydock_drain::surge::DETACHED_MARK;
+use drydock_drain::surge::DETACHED_KEY;
 use drydock_machinery::clock::ManualClock;
 use drydock_machinery::interceptors::hook::Selection;
 use jiff::Timestamp;
@@ -436,7 +436,7 @@ async fn every_hook_follows_the_order_of_the_others_and_reports_one_that_it_cann
 
     let is_conflicting = async || {
         scene.reconcile("postgres").await;
-        drydock_drain::hooks::unmet(&scene.stored("postgres"), "Ordered").is_some()
+        drydock_drain::hooks::false_condition(&scene.stored("postgres"), "Ordered").is_some()
     };
     assert!(!is_conflicting().await);
     scene.hook("rival", &last("db-0"));
@@ -465,7 +465,7 @@ fn detached(lease: Option<&str>) -> Value {
     let record = json!({"replicaSet": "db-a", "replicaSetUid": "rs", "requestUid": "of-db-0", "time": at(0), "lease": lease});
     let owner =
         json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "db", "uid": "d", "controller": true});
-    json!({"metadata": {"annotations": {DETACHED_MARK: record.to_string()}, "ownerReferences": [owner]}})
+    json!({"metadata": {"annotations": {DETACHED_KEY: record.to_string()}, "ownerReferences": [owner]}})
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 
 use drydock_client::interceptor::Turn;
-use drydock_drain::node_drain::terms;
+use drydock_drain::node_drain::deadlines;
 use jiff::{SignedDuration, Timestamp};
 use tokio::sync::oneshot;
 
@@ -102,7 +102,7 @@ impl Tickets {
                 until,
             } => {
                 // The hook is skipped at the request's deadline, so report no later finish time.
-                let deadline = terms::deadline(&ticket.turn.request());
+                let deadline = deadlines::deadline(&ticket.turn.request());
                 let until = until.map(|at| deadline.map_or(at, |deadline| at.min(deadline)));
                 if std::mem::replace(&mut ticket.until, until) != until {
                     // Setting a time in the past removes the expected finish time from the status.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use drydock_drain::surge::{self, Deployment, MaxSurge, Mode, Template, Topology};
+use drydock_drain::surge::{self, Deployment, MaxSurge, SurgeMode, TemplateFacts, Topology};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::Resource;
@@ -31,9 +31,9 @@ pub(super) struct Watched<F> {
 }
 
 impl<F: Facts> Watched<F> {
-    fn new(registry: &mut Registry, mode: Mode, by: fn(&Slim<F>) -> Option<Key>) -> Self {
+    fn new(registry: &mut Registry, mode: SurgeMode, by: fn(&Slim<F>) -> Option<Key>) -> Self {
         let mut watched = Self::default();
-        if mode != Mode::Off {
+        if mode != SurgeMode::Off {
             let informer = registry.watch::<Slim<F>>();
             informer.add_handler(watched.index.by(by));
             watched.store = Some(informer.store());
@@ -90,7 +90,7 @@ impl<F: Facts> Watched<F> {
 pub(super) struct Cluster {
     pub(super) context: Arc<Context>,
     pub(super) last_checks: Arc<LastChecks>,
-    pub(super) mode: Mode,
+    pub(super) mode: SurgeMode,
     /// `--max-surge`.
     pub(super) max_surge: Option<MaxSurge>,
     pub(super) deployments: Watched<Deployment>,
@@ -110,7 +110,7 @@ pub(super) struct Cluster {
 impl Cluster {
     pub(super) fn watch(
         registry: &mut Registry,
-        mode: Mode,
+        mode: SurgeMode,
         surges_rollouts: bool,
         max_surge: Option<MaxSurge>,
         timeout: Duration,
@@ -135,7 +135,7 @@ impl Cluster {
             timeout,
             pods: Index::default(),
         };
-        if mode != Mode::Off {
+        if mode != SurgeMode::Off {
             follow_min_ready(registry, |set: &ReplicaSet| set.min_ready_seconds);
             follow_min_ready(registry, |set: &StatefulSet| set.min_ready_seconds);
         }
@@ -195,7 +195,11 @@ impl Cluster {
     }
 
     /// The name of a PVC in the template that pods on two nodes cannot share, if there is one.
-    pub(super) fn exclusive_claim<'a>(&self, namespace: &str, template: &'a Template) -> Option<&'a str> {
+    pub(super) fn exclusive_claim<'a>(
+        &self,
+        namespace: &str,
+        template: &'a TemplateFacts,
+    ) -> Option<&'a str> {
         let is_exclusive = |name: &&str| {
             self.claims
                 .get(namespace, name)

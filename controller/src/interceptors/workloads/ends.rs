@@ -1,7 +1,7 @@
 //! How the surge of a pod ended.
 
 use drydock_drain::history::Outcome;
-use drydock_drain::surge::Skip;
+use drydock_drain::surge::NoSurgeReason;
 
 /// How a surge ended, or why there was none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,22 +22,24 @@ pub(crate) enum End {
     Other,
 }
 
-impl From<&Skip> for End {
-    fn from(skip: &Skip) -> Self {
+impl From<&NoSurgeReason> for End {
+    fn from(skip: &NoSurgeReason) -> Self {
         match skip {
-            Skip::Recreate | Skip::NoSurge(_) | Skip::RoutedCanary => Self::Strategy,
-            Skip::ExclusiveClaim(_) | Skip::SecondWriter(..) => Self::Volume,
-            Skip::Pinned | Skip::NoNode => Self::Placement,
-            Skip::NotReady | Skip::NodeUnreachable => Self::NotReady,
-            Skip::ClosedBudget(_) | Skip::DoubleCount(_) => Self::Budget,
-            Skip::Off
-            | Skip::RolloutsOff
-            | Skip::NotAnnotated(_)
-            | Skip::OptedOut(_)
-            | Skip::OtherController
-            | Skip::OverwrittenHpa(_)
-            | Skip::Terminating
-            | Skip::NoReplicas(_) => Self::Other,
+            NoSurgeReason::Recreate | NoSurgeReason::NoSurge(_) | NoSurgeReason::RoutedCanary => {
+                Self::Strategy
+            }
+            NoSurgeReason::ExclusiveClaim(_) | NoSurgeReason::SecondWriter(..) => Self::Volume,
+            NoSurgeReason::Pinned | NoSurgeReason::NoNode => Self::Placement,
+            NoSurgeReason::NotReady | NoSurgeReason::NodeUnreachable => Self::NotReady,
+            NoSurgeReason::BudgetNeverAllows(_) | NoSurgeReason::DoubleCount(_) => Self::Budget,
+            NoSurgeReason::Off
+            | NoSurgeReason::RolloutsOff
+            | NoSurgeReason::NotAnnotated(_)
+            | NoSurgeReason::OptedOut(_)
+            | NoSurgeReason::OtherController
+            | NoSurgeReason::OverwrittenHpa(_)
+            | NoSurgeReason::Terminating
+            | NoSurgeReason::NoReplicas(_) => Self::Other,
         }
     }
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use drydock_drain::ending::Ending;
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::interceptors::RuleSource;
-use drydock_drain::surge::{self, HPA_INTERCEPTOR, Peers, Raise, Skip, Template};
+use drydock_drain::surge::{self, HPA_INTERCEPTOR, MinReplicasRaise, NoSurgeReason, Peers, TemplateFacts};
 use kube::api::ListParams;
 use kube::{Api, Client};
 
@@ -34,7 +34,7 @@ pub(super) static INTERCEPTOR: Interceptor = Interceptor {
     key,
     applies: |cluster, pod| autoscaler(cluster, pod).is_some_and(|hpa| hpa.has_opted_in()),
     report_annotations: |cluster, pod| cluster.report_annotations(autoscaler(cluster, pod).as_deref()),
-    is_marked: Raise::is_on,
+    is_marked: MinReplicasRaise::is_on,
     yields_to: Some(|_, _, _| false),
     plan,
 };
@@ -51,14 +51,14 @@ fn autoscaler(cluster: &Cluster, pod: &Pod) -> Option<Arc<Slim<Autoscaler>>> {
 }
 
 /// Why no extra pod can be added, or why an extra pod would not allow this pod's eviction.
-fn obstacle(cluster: &Cluster, pod: &Pod) -> Option<Skip> {
+fn obstacle(cluster: &Cluster, pod: &Pod) -> Option<NoSurgeReason> {
     let (set, budgets, unknown) = (
         cluster.replica_set(pod),
         cluster.budgets(pod),
-        Template::default(),
+        TemplateFacts::default(),
     );
     let template = set.as_ref().map_or(&unknown, |set| &set.facts.template);
-    let closed = surge::closed_budget(budgets.iter().map(Arc::as_ref));
+    let closed = surge::never_allowing_budget(budgets.iter().map(Arc::as_ref));
     surge::rules_out_extra_pod(
         template,
         cluster.exclusive_claim(pod.namespace(), template),
@@ -70,7 +70,7 @@ fn obstacle(cluster: &Cluster, pod: &Pod) -> Option<Skip> {
 /// Whether the interceptor could add an extra pod for this pod, provided that this pod is ready.
 pub(super) fn can_raise(cluster: &Cluster, pod: &Pod) -> bool {
     let has_room = |hpa: &Slim<Autoscaler>| {
-        let unraised = Raise::of(&hpa.metadata).map(|raise| raise.replicas);
+        let unraised = MinReplicasRaise::of(&hpa.metadata).map(|raise| raise.replicas);
         unraised.unwrap_or(hpa.facts.replicas.max(hpa.facts.min_replicas)) < hpa.facts.max_replicas
     };
     autoscaler(cluster, pod).is_some_and(|hpa| has_room(&hpa)) && obstacle(cluster, pod).is_none()
@@ -97,7 +97,7 @@ fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
         let verdict = Verdict::skipped("no HorizontalPodAutoscaler scales the pod's owner");
         return Plan::new(Vec::new(), verdict.for_all(&workload.members));
     };
-    let before = Raise::of(&hpa.metadata);
+    let before = MinReplicasRaise::of(&hpa.metadata);
     let timer = cluster.timer(Some(&hpa.metadata)).for_starts(&workload.members);
     let obstacle = |member: &Member| obstacle(cluster, workload.pods.get(&member.uid)?);
     let (after, verdicts) = decide(&hpa.facts, before.as_ref(), &workload.members, timer, obstacle);
@@ -117,8 +117,8 @@ fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
 }
 
 fn undo(hpa: &Slim<Autoscaler>) -> Option<Write> {
-    Raise::is_on(&hpa.metadata).then(|| {
-        let patch = Raise::undo(&hpa.metadata, hpa.facts.min_replicas);
+    MinReplicasRaise::is_on(&hpa.metadata).then(|| {
+        let patch = MinReplicasRaise::undo(&hpa.metadata, hpa.facts.min_replicas);
         Write::new(&hpa.metadata, Change::Autoscaler(patch), Vec::new())
     })
 }
@@ -144,14 +144,14 @@ async fn try_undo_all(host: &Client) -> Result<(), Error> {
 }
 
 /// Once the HPA has been raised for the pod, turns any completion without the extra pod into a failure instead of a skip.
-fn judged(before: Option<&Raise>, member: &Member, verdict: Verdict) -> Verdict {
+fn judged(before: Option<&MinReplicasRaise>, member: &Member, verdict: Verdict) -> Verdict {
     let has_begun =
         member.detachment.is_none() && before.is_some_and(|raise| raise.pods.contains(&member.uid));
     if has_begun { verdict.once_begun() } else { verdict }
 }
 
 /// The verdicts after somebody else has changed the `minReplicas` that the surge set.
-fn overruled(before: Option<&Raise>, members: &[Member]) -> Verdicts {
+fn overruled(before: Option<&MinReplicasRaise>, members: &[Member]) -> Verdicts {
     let verdict = Verdict::skipped("somebody else has changed minReplicas");
     active(members)
         .into_iter()
@@ -162,15 +162,15 @@ fn overruled(before: Option<&Raise>, members: &[Member]) -> Verdicts {
 /// Returns the raise that the HPA should have, or `None` to restore the HPA, and the verdict for each waiting pod.
 fn decide(
     hpa: &Autoscaler,
-    before: Option<&Raise>,
+    before: Option<&MinReplicasRaise>,
     members: &[Member],
     timer: Timer,
-    obstacle: impl Fn(&Member) -> Option<Skip>,
-) -> (Option<Raise>, Verdicts) {
+    obstacle: impl Fn(&Member) -> Option<NoSurgeReason>,
+) -> (Option<MinReplicasRaise>, Verdicts) {
     if before.is_some_and(|raise| raise.raised() != hpa.min_replicas) {
         return (None, overruled(before, members));
     }
-    let mut raise = before.cloned().unwrap_or(Raise {
+    let mut raise = before.cloned().unwrap_or(MinReplicasRaise {
         min_replicas: hpa.min_replicas,
         replicas: hpa.replicas.max(hpa.min_replicas),
         pods: BTreeSet::new(),
@@ -206,7 +206,7 @@ fn decide(
         } else if let Some(skip) = obstacle(member) {
             Verdict::skipped(skip)
         } else if !member.needs_replacement() {
-            not_yet(&Skip::NotReady)
+            not_yet(&NoSurgeReason::NotReady)
         } else if raise.replicas >= hpa.max_replicas {
             not_yet(&"the HorizontalPodAutoscaler is at maxReplicas")
         } else if let Some(verdict) = member.after_timeout(timer.now) {
@@ -224,7 +224,10 @@ fn decide(
                 verdict
             } else if raise.pods.contains(&member.uid) && others_ready >= raise.replicas {
                 ready = others_ready;
-                Verdict::Complete(End::Surged, Ending::ExtraPodIsReady.words().to_owned())
+                Verdict::Complete(
+                    End::Surged,
+                    InterceptorOutcome::ExtraPodIsReady.message_prefix().to_owned(),
+                )
             } else {
                 let since = member.queued_since(since).max(last_progress);
                 let usual = timer.for_pod(member).wait(since, &awaited);
@@ -255,10 +258,10 @@ mod tests {
 
     fn decide(
         hpa: &Autoscaler,
-        before: Option<&Raise>,
+        before: Option<&MinReplicasRaise>,
         members: &[Member],
         timer: Timer,
-    ) -> (Option<Raise>, Verdicts) {
+    ) -> (Option<MinReplicasRaise>, Verdicts) {
         super::decide(hpa, before, members, timer, |_| None)
     }
 
@@ -286,7 +289,7 @@ mod tests {
     #[test]
     fn a_pod_that_has_handed_over_gets_its_extra_pod_and_the_last_of_a_hook_gets_it_last() {
         let mut members = Vec::from(["a", "b"].map(|name| member(name, Stage::Active(at(0)))));
-        members[0].rank = drydock_drain::hooks::Rank(1);
+        members[0].rank = drydock_drain::hooks::EvictionRank(1);
         (members[1].ready_since, members[1].is_handed_over) = (None, true);
         let (raise, verdicts) = decide(&hpa(1, 3), None, &members, timer(0));
         assert!(raise.as_ref().unwrap().pods.contains("b") && completed(&verdicts).is_empty());
@@ -300,7 +303,9 @@ mod tests {
     #[test]
     fn a_pod_that_gains_nothing_goes_at_once_and_an_unready_one_behind_a_pdb_gets_its_extra_pod_later() {
         let mut members = [member("a", Stage::Active(at(0)))];
-        let (raise, verdicts) = super::decide(&hpa(1, 9), None, &members, timer(0), |_| Some(Skip::Pinned));
+        let (raise, verdicts) = super::decide(&hpa(1, 9), None, &members, timer(0), |_| {
+            Some(NoSurgeReason::Pinned)
+        });
         assert_eq!((raise, completed(&verdicts)), (None, vec!["a"]));
         (members[0].ready_since, members[0].hold) = (None, Some(super::super::model::fixtures::hold()));
         let (raise, verdicts) = decide(&hpa(1, 9), None, &members, timer(9000));

@@ -9,10 +9,13 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest, IMPERATIVE_EVICTION};
 use drydock_client::reason::Reason;
-use drydock_drain::ending::Ending;
-use drydock_drain::hooks::Rank;
+use drydock_drain::hooks::EvictionRank;
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::pods::controller;
-use drydock_drain::surge::{self, Basis, Detachment, Hold, ROOM_WAIT, Skip, Startup, Timeout, WAITS_UNTIL};
+use drydock_drain::surge::{
+    self, BlockingPdb, CAPACITY_WAIT, Detachment, NoSurgeReason, StartupTimes, SurgeTimeout, TimeoutBasis,
+    WAITS_UNTIL,
+};
 use jiff::{SignedDuration, Timestamp};
 
 use super::attempts::Setback;
@@ -135,7 +138,7 @@ pub(super) struct Member {
     pub(super) was_unmarked: bool,
     /// The PDB that would reject the pod's eviction now. `None` also if ending the turn could get the pod past the PDB, through a
     /// later interceptor or `ignoreBudgetsAfter`.
-    pub(super) hold: Option<Hold>,
+    pub(super) hold: Option<BlockingPdb>,
     /// When the pod's turn was last kept open only because of that PDB.
     pub(super) kept_at: Timestamp,
     pub(super) setback: Option<Setback>,
@@ -148,14 +151,14 @@ pub(super) struct Member {
     /// Whether another workload is down for lack of capacity until a NodeRollout returns this pod's node to service.
     pub(super) prolongs_outage: bool,
     /// The pod's position in the eviction order that hooks set with `group.last`. Lower ranks are evicted first.
-    pub(super) rank: Rank,
+    pub(super) rank: EvictionRank,
     /// Until when the pod's request is expected to get past an earlier interceptor unaided. After that, the interceptor may be
     /// making this pod wait for another pod.
     pub(super) moves_until: Timestamp,
     /// When a pod of the workload last [paused the queue](Self::pauses_queue). This pod's timeout in the queue counts from then.
     pub(super) paused_at: Timestamp,
     /// How long the pod took to start and what its startup probes allow, if the pod has been read for that.
-    pub(super) startup: Option<Startup>,
+    pub(super) startup: Option<StartupTimes>,
     pub(super) lease: Option<AwaitedLease>,
     pub(super) detachment: Option<Detachment>,
     pub(super) stage: Stage,
@@ -285,15 +288,15 @@ pub(super) type Verdicts = BTreeMap<String, Verdict>;
 
 impl Verdict {
     pub(super) fn skipped(clause: impl Display) -> Self {
-        Self::Complete(End::Other, Ending::Skipped.message(clause))
+        Self::Complete(End::Other, InterceptorOutcome::Skipped.message(clause))
     }
 
-    pub(super) fn not_surged(skip: &Skip) -> Self {
-        Self::Complete(skip.into(), Ending::Skipped.message(skip))
+    pub(super) fn not_surged(skip: &NoSurgeReason) -> Self {
+        Self::Complete(skip.into(), InterceptorOutcome::Skipped.message(skip))
     }
 
     pub(super) fn failed(clause: impl Display) -> Self {
-        Self::Failed(Ending::Skipped.message(clause))
+        Self::Failed(InterceptorOutcome::Skipped.message(clause))
     }
 
     pub(super) fn for_all(&self, members: &[Member]) -> Verdicts {
@@ -378,7 +381,7 @@ pub(super) struct Timer {
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Running {
-    timeout: Timeout,
+    timeout: SurgeTimeout,
     /// When the newest running replacement got its node.
     since: Option<Timestamp>,
 }
@@ -420,8 +423,8 @@ impl Timer {
         }
     }
 
-    fn timeout_after(self, old: Option<Startup>) -> Timeout {
-        Timeout::of(self.is_own.then_some(self.timeout), self.timeout, old)
+    fn timeout_after(self, old: Option<StartupTimes>) -> SurgeTimeout {
+        SurgeTimeout::of(self.is_own.then_some(self.timeout), self.timeout, old)
     }
 
     /// How long a pod may take to start.
@@ -431,7 +434,7 @@ impl Timer {
     }
 
     /// How long a wait that began at `since` lasts, and why.
-    fn limit(self, since: Timestamp) -> (SignedDuration, Timeout) {
+    fn limit(self, since: Timestamp) -> (SignedDuration, SurgeTimeout) {
         let usual = signed(self.timeout);
         if let Some(Running {
             timeout,
@@ -446,7 +449,7 @@ impl Timer {
                 return (extended, timeout);
             }
         }
-        (usual, self.timeout_after(Some(Startup::default())))
+        (usual, self.timeout_after(Some(StartupTimes::default())))
     }
 
     /// The verdict for a wait that began at `since`: `Wait`, or `TimedOut` once the timeout has passed.
@@ -454,7 +457,9 @@ impl Timer {
         let (waited, what) = (self.now.duration_since(since), what.trim_end_matches('.'));
         let (limit, why) = self.limit(since);
         if waited >= limit {
-            return Verdict::TimedOut(Ending::TimedOut.message(format!("{limit:#} waiting for {what}")));
+            return Verdict::TimedOut(
+                InterceptorOutcome::TimedOut.message(format!("{limit:#} waiting for {what}")),
+            );
         }
         let is_for_replacement = self.running.is_some() && reason.is_some();
         let end = match (since.checked_add(limit), self.deadline) {
@@ -462,7 +467,7 @@ impl Timer {
             (Ok(end), Some(deadline)) if self.now < deadline && deadline < end => {
                 format!(" {WAITS_UNTIL} {deadline:.0} at most, because of the eviction's deadline.")
             }
-            (Ok(end), _) if why.basis != Basis::Unknown => {
+            (Ok(end), _) if why.basis != TimeoutBasis::Unknown => {
                 format!(" {WAITS_UNTIL} {end:.0} at most: {why}.")
             }
             _ => String::new(),
@@ -473,7 +478,7 @@ impl Timer {
         )
     }
 
-    /// Shortens the `usual` wait to [`ROOM_WAIT`] after `since`, if the drainer may give up or another workload is down
+    /// Shortens the `usual` wait to [`CAPACITY_WAIT`] after `since`, if the drainer may give up or another workload is down
     /// meanwhile. `cause` says why no capacity for the replacement is coming.
     ///
     /// The wait stays unchanged if a PDB rejects the eviction or the workload sets its own timeout, since both express its
@@ -489,9 +494,9 @@ impl Timer {
         let applies = (member.has_impatient_caller || member.prolongs_outage)
             && member.hold.is_none()
             && !self.is_own
-            && signed(self.timeout) > ROOM_WAIT;
+            && signed(self.timeout) > CAPACITY_WAIT;
         let end = since
-            .checked_add(ROOM_WAIT)
+            .checked_add(CAPACITY_WAIT)
             .ok()
             .filter(|end| applies && member.deadline.is_none_or(|deadline| *end < deadline));
         match (usual, end) {
@@ -510,9 +515,9 @@ impl Timer {
                     "the drainer may give up soon"
                 };
                 let why = format!(
-                    "no node had room for the replacement within {ROOM_WAIT:#}, and {haste}; {cause}"
+                    "no node had room for the replacement within {CAPACITY_WAIT:#}, and {haste}; {cause}"
                 );
-                Verdict::Aborted(Ending::Stopped.message(why))
+                Verdict::Aborted(InterceptorOutcome::Stopped.message(why))
             }
             (usual, _) => usual,
         }
@@ -550,8 +555,8 @@ pub(super) mod fixtures {
         }
     }
 
-    pub(in super::super) fn hold() -> Hold {
-        Hold {
+    pub(in super::super) fn hold() -> BlockingPdb {
+        BlockingPdb {
             reason: Reason::Budget,
             budget: "web".to_owned(),
         }

@@ -7,7 +7,7 @@ use drydock_drain::balance::{self, BALANCE_ANNOTATION};
 use drydock_drain::pods::controller;
 use drydock_drain::surge::{
     self, ArgoRollout, Constraints, MAX_SURGE_ANNOTATION, RAISE_ANNOTATION, SURGE_ANNOTATION,
-    TIMEOUT_ANNOTATION, Template,
+    TIMEOUT_ANNOTATION, TemplateFacts,
 };
 use k8s_openapi::api::apps::v1 as apps;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
@@ -157,7 +157,7 @@ pub(crate) struct ReplicaSet {
     pub(super) constraints: Option<Box<Constraints>>,
     /// The facts of its pod template. They are kept for each ReplicaSet, because an Argo Rollout may have no template of its own,
     /// and has several in use during an update.
-    pub(super) template: Template,
+    pub(super) template: TemplateFacts,
     /// The node label by which its pods are spread.
     pub(crate) topology_key: Option<Box<str>>,
 }
@@ -178,7 +178,7 @@ impl Facts for ReplicaSet {
             .into_iter()
             .flatten();
         let replicas = count(full.spec.replicas);
-        let facts = full.spec.template.as_ref().map(Template::from);
+        let facts = full.spec.template.as_ref().map(TemplateFacts::from);
         let template = full.spec.template.and_then(|template| template.spec);
         Self {
             replicas,

@@ -1,7 +1,7 @@
 //! Makes the workload interceptors respect a hook's `group.last`. They may run before the hook, and would otherwise fix the order
 //! of the evictions before the hook has a say.
 
-use drydock_drain::hooks::{GATHER, Rank};
+use drydock_drain::hooks::{EvictionRank, REQUEST_ARRIVAL_WAIT};
 use jiff::Timestamp;
 
 use super::model::{Member, Stage, Verdict};
@@ -15,7 +15,7 @@ pub(super) fn yield_to_others(
     now: Timestamp,
     is_queued: impl Fn(&Member) -> bool,
 ) -> Option<Verdict> {
-    if member.rank == Rank::FIRST || member.ready_since.is_none() {
+    if member.rank == EvictionRank::FIRST || member.ready_since.is_none() {
         return None;
     }
     let earlier = || members.iter().filter(|other| other.rank < member.rank);
@@ -31,6 +31,6 @@ pub(super) fn yield_to_others(
         ));
     }
     let may_be_requested = earlier().any(|other| other.stage == Stage::Unrequested);
-    (may_be_requested && now.duration_since(since) < GATHER)
+    (may_be_requested && now.duration_since(since) < REQUEST_ARRIVAL_WAIT)
         .then(|| Verdict::Wait(None, "This pod is evicted last. Waiting to see whether other pods of its workload are to be evicted too.".to_owned()))
 }

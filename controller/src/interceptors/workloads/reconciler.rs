@@ -14,13 +14,13 @@ use std::time::Duration;
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::HPA_INTERCEPTOR;
 use drydock_client::interceptor::Turn;
-use drydock_drain::ending::Ending;
-use drydock_drain::hooks::{Rank, Ranking};
+use drydock_drain::hooks::{EvictionRank, EvictionRanking};
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::interceptors::RuleSource;
 use drydock_drain::leaves_last::TIED;
-use drydock_drain::node_drain::terms;
+use drydock_drain::node_drain::deadlines;
 use drydock_drain::preemption::Preemption;
-use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, Skip};
+use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, NoSurgeReason};
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use kube::ResourceExt;
@@ -181,8 +181,8 @@ impl Reconciler {
         };
         let verdict = tokio::select! {
             biased;
-            () = preempted => Verdict::Complete(End::Placement, Ending::Skipped.message("the pod is preempted, so the cluster has no room for a replacement")),
-            () = out_of_time => Verdict::Complete(End::TimedOut, Ending::Stopped.message("the pod is terminated at its deadline in any case, and its hook needs the remaining time")),
+            () = preempted => Verdict::Complete(End::Placement, InterceptorOutcome::Skipped.message("the pod is preempted, so the cluster has no room for a replacement")),
+            () = out_of_time => Verdict::Complete(End::TimedOut, InterceptorOutcome::Stopped.message("the pod is terminated at its deadline in any case, and its hook needs the remaining time")),
             verdict = self.verdict(&turn) => verdict,
         };
         let gives_up = verdict.gives_up();
@@ -266,7 +266,7 @@ impl Reconciler {
             if let Some(pod) = pod_of(&self.cluster.context.stores, turn) {
                 (self.interceptor.report_annotations)(&self.cluster, &pod);
                 if Box::pin(self.is_in_vain(turn, &pod)).await {
-                    return Verdict::Complete(End::Placement, Ending::Skipped.message(TIED));
+                    return Verdict::Complete(End::Placement, InterceptorOutcome::Skipped.message(TIED));
                 }
                 let key = self.key(&pod);
                 let is_unmarked = pod.mark().is_none_or(|mark| !mark.lasts(turn.now()));
@@ -398,7 +398,7 @@ impl Reconciler {
         }
     }
 
-    fn member(&self, pod: &Pod, busy: &Busy, ranking: &Ranking) -> Member {
+    fn member(&self, pod: &Pod, busy: &Busy, ranking: &EvictionRanking) -> Member {
         let context = &self.cluster.context;
         let ticket = busy.tickets.get(pod.uid());
         let mut member = Member::new(pod, Stage::Unrequested, String::new());
@@ -428,7 +428,7 @@ impl Reconciler {
         if let Stage::Active(_) = member.stage {
             member.deadline = surge_end(&context.stores, &request, pod);
             member.is_wanted = is_wanted(&context.stores, &request, pod, context.clock.now());
-            member.has_impatient_caller = terms::has_impatient_caller(&request);
+            member.has_impatient_caller = deadlines::caller_may_time_out(&request);
             member.prolongs_outage = prolongs_outage(&context.stores, &request, pod, context.clock.now());
         }
         if member.stage == Stage::Before && !ranking.is_empty() {
@@ -440,7 +440,7 @@ impl Reconciler {
             .ignore_budgets_after()
             .is_some_and(|at| at <= context.clock.now())
         {
-            member.rank = Rank::FIRST;
+            member.rank = EvictionRank::FIRST;
         }
         member
     }
@@ -495,7 +495,7 @@ impl Reconciler {
                 None if pod_of(&self.cluster.context.stores, &ticket.turn)
                     .is_some_and(|pod| pod.is_terminating()) =>
                 {
-                    ticket.report(Verdict::skipped(Skip::Terminating));
+                    ticket.report(Verdict::skipped(NoSurgeReason::Terminating));
                 }
                 None => drop(self.update(&workload.key, |busy| busy.tickets.remove(uid))),
             }
@@ -568,10 +568,10 @@ impl Reconciler {
             // eviction, since no hook would start.
             (Verdict::Wait(..), None) if member.deadline.is_some_and(|end| end <= now) => {
                 let request = ticket.turn.request();
-                let due = terms::surge_deadline(&request)
+                let due = deadlines::surge_deadline(&request)
                     .and_then(|deadline| hook_time(stores, &request, deadline));
                 if due.is_some_and(|due| due <= now) {
-                    let message = Ending::Stopped
+                    let message = InterceptorOutcome::Stopped
                         .message("the pod's hook needs the time that is left until the deadline");
                     *verdict = Verdict::Complete(End::TimedOut, message);
                 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drydock_drain::surge::{
-    ARGO_ROLLOUTS_ANNOTATION, MODE_ANNOTATION, MaxSurge, Mode, Raise, TIMEOUT_ANNOTATION,
+    ARGO_ROLLOUTS_ANNOTATION, MODE_ANNOTATION, MaxSurge, MinReplicasRaise, SurgeMode, TIMEOUT_ANNOTATION,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -33,7 +33,7 @@ pub struct Flags {
     /// Which Deployments get a replacement pod before an eviction: annotated or all. The value off disables all of
     /// Drydock's workload interceptors.
     #[arg(long, env = "DRYDOCK_SURGE", value_name = "MODE", default_value_t)]
-    surge: Mode,
+    surge: SurgeMode,
     /// Surge Argo Rollouts in the same way as Deployments, according to --surge. The controller watches Argo Rollouts
     /// while their CRD exists.
     #[arg(long, env = "DRYDOCK_SURGE_ARGO_ROLLOUTS", action = clap::ArgAction::Set, default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -87,7 +87,7 @@ impl Register for Flags {
         // These two are added even with `--surge=off`, so that they can undo their earlier changes to pods.
         add(registry, &cluster, &deployment::INTERCEPTOR);
         add(registry, &cluster, &replicaset::INTERCEPTOR);
-        if self.surge == Mode::Off {
+        if self.surge == SurgeMode::Off {
             let host = registry.context.clients.host.clone();
             registry.while_leading(|cancel| until_done(cancel, move || hpa::undo_all(host.clone())));
             return;
@@ -101,7 +101,11 @@ impl Register for Flags {
         add(registry, &cluster, &statefulset::INTERCEPTOR);
         let queue = add(registry, &cluster, &hpa::INTERCEPTOR);
         registry.watch::<Slim<Autoscaler>>().add_handler(move |change| {
-            if let Some(hpa) = change.new.as_deref().filter(|hpa| Raise::is_on(&hpa.metadata)) {
+            if let Some(hpa) = change
+                .new
+                .as_deref()
+                .filter(|hpa| MinReplicasRaise::is_on(&hpa.metadata))
+            {
                 queue.add(Key::of(hpa));
             }
         });
@@ -134,7 +138,7 @@ fn add(
         Arc::clone(&reconciler),
         |reconciler, key| async move { reconciler.reconcile(key).await },
     );
-    if cluster.mode == Mode::Off {
+    if cluster.mode == SurgeMode::Off {
         return queue;
     }
 

@@ -5,7 +5,9 @@ use std::sync::{Arc, OnceLock};
 
 use drydock_drain::history;
 use drydock_drain::hooks::group;
-use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, Raise, STATEFUL_SET_INTERCEPTOR};
+use drydock_drain::surge::{
+    DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, MinReplicasRaise, STATEFUL_SET_INTERCEPTOR,
+};
 use kube::api::ObjectMeta;
 
 use super::cluster::Cluster;
@@ -86,7 +88,7 @@ impl Replicas {
         let raises = autoscalers
             .into_iter()
             .flatten()
-            .filter_map(|hpa| Raise::of(&hpa.metadata));
+            .filter_map(|hpa| MinReplicasRaise::of(&hpa.metadata));
         raises.flat_map(|raise| raise.pods).collect()
     }
 
@@ -189,7 +191,7 @@ fn unraised<'a>(cluster: &Cluster, targets: impl IntoIterator<Item = &'a Key>, r
     let autoscalers = cluster.autoscalers.index.get(targets);
     let before = autoscalers
         .iter()
-        .filter_map(|hpa| Some(Raise::of(&hpa.metadata)?.replicas));
+        .filter_map(|hpa| Some(MinReplicasRaise::of(&hpa.metadata)?.replicas));
     before.fold(replicas, usize::min)
 }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use drydock_drain::interceptors::RuleSource;
-use drydock_drain::surge::{Owner, REPLICA_SET_INTERCEPTOR, deletion_cost};
+use drydock_drain::surge::{REPLICA_SET_INTERCEPTOR, ReplicaSetOwner, deletion_cost};
 
 use super::cluster::Cluster;
 use super::ends::End;
@@ -34,11 +34,13 @@ pub(super) static INTERCEPTOR: Interceptor = Interceptor {
 
 /// The pod's ReplicaSet, unless it belongs to a Deployment or a surged Rollout, which copy their own annotations to it.
 fn replica_set(cluster: &Cluster, pod: &Pod) -> Option<Arc<Slim<ReplicaSet>>> {
-    let is_bare = cluster.owners(pod).all(|owner| match Owner::named(&owner.kind) {
-        Some(Owner::Deployment) => false,
-        Some(Owner::Rollout) => !cluster.rollouts.is_watched(),
-        None => true,
-    });
+    let is_bare = cluster
+        .owners(pod)
+        .all(|owner| match ReplicaSetOwner::named(&owner.kind) {
+            Some(ReplicaSetOwner::Deployment) => false,
+            Some(ReplicaSetOwner::Rollout) => !cluster.rollouts.is_watched(),
+            None => true,
+        });
     cluster.replica_sets.of(pod).filter(|_| is_bare)
 }
 

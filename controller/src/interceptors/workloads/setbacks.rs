@@ -1,6 +1,6 @@
 //! What happens to a pod's *turn*, the time in which the interceptor is active for its request, when the surge cannot continue.
 //! The turn stays open while a PDB would reject the eviction anyway, and a denied write or a timeout is followed by another
-//! attempt. [`Hold`] decides whether a PDB would reject the eviction.
+//! attempt. [`BlockingPdb`] decides whether a PDB would reject the eviction.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -9,9 +9,9 @@ use std::sync::Arc;
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::reason::Reason;
-use drydock_drain::budgets::{Health, requires_no_pod};
+use drydock_drain::budgets::{EvictionHealth, requires_no_pod};
 use drydock_drain::pods::is_application_interceptor;
-use drydock_drain::surge::{Hold, Peers};
+use drydock_drain::surge::{BlockingPdb, Peers};
 use jiff::Timestamp;
 
 use super::attempts::{Failure, Setback};
@@ -93,7 +93,7 @@ impl Member {
 }
 
 /// The PDB that rejects the eviction of the pod now.
-pub(super) fn hold(cluster: &Cluster, pod: &Pod, is_handed_over: bool, peers: Peers) -> Option<Hold> {
+pub(super) fn hold(cluster: &Cluster, pod: &Pod, is_handed_over: bool, peers: Peers) -> Option<BlockingPdb> {
     let budgets = cluster.budgets(pod);
     let budgets: Vec<_> = budgets.iter().map(Arc::as_ref).collect();
     // No PDB blocks a pod that its hook has made unready, if the only PDB requires no healthy pod. The eviction API would reject
@@ -101,8 +101,8 @@ pub(super) fn hold(cluster: &Cluster, pod: &Pod, is_handed_over: bool, peers: Pe
     if is_handed_over && matches!(budgets.as_slice(), [budget] if requires_no_pod(budget)) {
         return None;
     }
-    let health = Health::new(pod.status.phase.as_deref(), pod.is_terminating(), pod.is_ready());
-    Hold::of(health, &budgets, peers)
+    let health = EvictionHealth::new(pod.status.phase.as_deref(), pod.is_terminating(), pod.is_ready());
+    BlockingPdb::of(health, &budgets, peers)
 }
 
 /// Sets [`Member::hold`] for the pods whose turn it is. `adds_pod` says whether the built-in interceptor of the given name could

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use drydock_drain::surge::{Startup, lease};
+use drydock_drain::surge::{StartupTimes, lease};
 use drydock_machinery::clock::Clock;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -29,7 +29,7 @@ const MAX_PODS: usize = 10;
 /// What has been read for one workload. The maps are by the UID of the old pod's request.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Startups {
-    old_pods: HashMap<String, Startup>,
+    old_pods: HashMap<String, StartupTimes>,
     leases: HashMap<String, AwaitedLease>,
     /// The UID of the replacement, and when it was first seen past its startup probes.
     running: Option<(String, Timestamp)>,
@@ -120,7 +120,7 @@ impl Reader<'_> {
                 continue;
             }
             let pod = call(self.pods.get(&member.name)).await?;
-            let startup = Startup::of(&pod, None);
+            let startup = StartupTimes::of(&pod, None);
             known.old_pods.insert(member.request_uid.clone(), startup);
         }
         Ok(())
@@ -158,8 +158,8 @@ impl Reader<'_> {
                 one.uid != member.uid && one.ready_since.is_some() && one.source() == member.source()
             });
             let peers: Vec<_> = peers.map(|one| one.name.as_str()).collect();
-            let needed = lease::needed(&old, &replacement.name, &peers, &leases, now);
-            let startup = Startup::of(&old, needed.and_then(|one| one.spec.as_ref()));
+            let needed = lease::needed_for_readiness(&old, &replacement.name, &peers, &leases, now);
+            let startup = StartupTimes::of(&old, needed.and_then(|one| one.spec.as_ref()));
             known.old_pods.insert(member.request_uid.clone(), startup);
             if let Some((needed, from)) = needed.zip(lease::awaited_from(startup, &new, idling_since)) {
                 let awaited = AwaitedLease {

@@ -3,9 +3,9 @@
 
 use std::cmp::Reverse;
 
-use drydock_drain::hooks::GATHER;
+use drydock_drain::hooks::REQUEST_ARRIVAL_WAIT;
 use drydock_drain::interceptors::RuleSource;
-use drydock_drain::surge::{STATEFUL_SET_INTERCEPTOR, Skip};
+use drydock_drain::surge::{NoSurgeReason, STATEFUL_SET_INTERCEPTOR};
 
 use super::cluster::Cluster;
 use super::ends::End;
@@ -76,8 +76,9 @@ fn decide(set: &StatefulSet, members: &[Member], timer: Timer) -> Verdicts {
             continue;
         };
         let verdict = if member.ready_since.is_none() {
-            Verdict::skipped(Skip::NotReady)
-        } else if batch > 0 && (!may_be_overtaken || timer.now.duration_since(since) >= GATHER) {
+            Verdict::skipped(NoSurgeReason::NotReady)
+        } else if batch > 0 && (!may_be_overtaken || timer.now.duration_since(since) >= REQUEST_ARRIVAL_WAIT)
+        {
             batch -= 1;
             last_progress = timer.now;
             Verdict::Complete(

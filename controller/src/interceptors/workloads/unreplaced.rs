@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::ending::Ending;
-use drydock_drain::node_drain::terms;
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::node_drain::deadlines;
 use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, Detachment, HPA_INTERCEPTOR, controller_of};
 use prometheus_client::metrics::counter::Counter;
 
@@ -63,8 +63,11 @@ fn was_owed_replacement(request: &EvictionRequest, pod: &Pod) -> bool {
         && !is_canceled
         && entries.any(|entry| {
             let is_planned = entry.completion_time.is_some()
-                && matches!(Ending::of(entry), Some(Ending::Skipped | Ending::NotReplaced))
-                && !terms::has_given_up(request, &entry.name);
+                && matches!(
+                    InterceptorOutcome::of(entry),
+                    Some(InterceptorOutcome::Skipped | InterceptorOutcome::NotReplaced)
+                )
+                && !deadlines::has_given_up(request, &entry.name);
             [DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR].contains(&entry.name.as_str())
                 && entry.activation_time.is_some()
                 && !is_planned
@@ -109,7 +112,7 @@ fn with_same_traffic(pod: &Pod, mut all: Vec<Arc<Pod>>, splits_traffic: bool) ->
 
 #[cfg(test)]
 mod tests {
-    use drydock_drain::node_drain::terms::GAVE_UP_ANNOTATION;
+    use drydock_drain::node_drain::deadlines::GAVE_UP_ANNOTATION;
     use drydock_drain::surge::STATEFUL_SET_INTERCEPTOR;
     use serde_json::json;
 
@@ -144,18 +147,48 @@ mod tests {
     fn a_replacement_is_owed_unless_the_surge_planned_to_do_without() {
         let time = "2026-01-01T00:00:00Z";
         for (name, ending, gave_up, expected) in [
-            (DEPLOYMENT_INTERCEPTOR, Some(Ending::NotReplaced), true, true),
-            (DEPLOYMENT_INTERCEPTOR, Some(Ending::NotReplaced), false, false),
-            (DEPLOYMENT_INTERCEPTOR, Some(Ending::Skipped), true, true),
-            (DEPLOYMENT_INTERCEPTOR, Some(Ending::Skipped), false, false),
-            (DEPLOYMENT_INTERCEPTOR, Some(Ending::Replaced), false, true),
+            (
+                DEPLOYMENT_INTERCEPTOR,
+                Some(InterceptorOutcome::NotReplaced),
+                true,
+                true,
+            ),
+            (
+                DEPLOYMENT_INTERCEPTOR,
+                Some(InterceptorOutcome::NotReplaced),
+                false,
+                false,
+            ),
+            (
+                DEPLOYMENT_INTERCEPTOR,
+                Some(InterceptorOutcome::Skipped),
+                true,
+                true,
+            ),
+            (
+                DEPLOYMENT_INTERCEPTOR,
+                Some(InterceptorOutcome::Skipped),
+                false,
+                false,
+            ),
+            (
+                DEPLOYMENT_INTERCEPTOR,
+                Some(InterceptorOutcome::Replaced),
+                false,
+                true,
+            ),
             (DEPLOYMENT_INTERCEPTOR, None, false, true),
-            (HPA_INTERCEPTOR, Some(Ending::TimedOut), true, true),
-            (STATEFUL_SET_INTERCEPTOR, Some(Ending::TimedOut), true, false),
+            (HPA_INTERCEPTOR, Some(InterceptorOutcome::TimedOut), true, true),
+            (
+                STATEFUL_SET_INTERCEPTOR,
+                Some(InterceptorOutcome::TimedOut),
+                true,
+                false,
+            ),
         ] {
             let entry = json!({
                 "name": name, "activationTime": time, "completionTime": ending.map(|_| time),
-                "message": ending.map_or("", Ending::words),
+                "message": ending.map_or("", InterceptorOutcome::message_prefix),
             });
             let annotations = json!({GAVE_UP_ANNOTATION: if gave_up { name } else { "" }});
             let request =

@@ -1,6 +1,6 @@
 //! The writes of the workload interceptors. Each is conditional on the resource version on which the decision was based.
 
-use drydock_drain::karpenter::retry_unmarked;
+use drydock_drain::karpenter::retry_without_do_not_disrupt;
 use drydock_drain::surge::{Detachment, reattach};
 use kube::api::{ObjectMeta, Patch, PatchParams};
 use kube::{Api, Client};
@@ -92,7 +92,7 @@ impl Write {
         let params = PatchParams::default();
         let mut sent = api::write(&pods, pods.patch(name, &params, &Patch::Strategic(&patch))).await;
         let rejection = sent.as_ref().err().and_then(Error::status);
-        if rejection.is_some_and(|status| retry_unmarked(&mut patch, status.code)) {
+        if rejection.is_some_and(|status| retry_without_do_not_disrupt(&mut patch, status.code)) {
             sent = api::write(&pods, pods.patch(name, &params, &Patch::Strategic(&patch))).await;
         }
         Ok(sent?.metadata)

@@ -4,8 +4,8 @@ use drydock_client::evictionhook::interceptor_name;
 use drydock_client::evictionrequest::{
     EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, IMPERATIVE_EVICTION,
 };
-use drydock_drain::ending::Ending;
-use drydock_drain::node_drain::terms::GAVE_UP_ANNOTATION;
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::node_drain::deadlines::GAVE_UP_ANNOTATION;
 use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
 use serde_json::{Value, json};
 
@@ -108,7 +108,7 @@ fn aborted(uid: &str) -> Value {
     failed(
         uid,
         DEPLOYMENT_INTERCEPTOR,
-        &Ending::NotReplaced.message("no room"),
+        &InterceptorOutcome::NotReplaced.message("no room"),
     )
 }
 
@@ -165,7 +165,7 @@ fn an_abandoned_pod_with_a_hook_gives_way_only_to_a_drain_that_goes_on() {
 }
 
 /// Whether the pod `b`, whose surge has ended so at second 100, needs a new request at this second.
-fn begins_anew(stores: &Stores, ending: Ending, other: &Pod, now: i64) -> bool {
+fn begins_anew(stores: &Stores, ending: InterceptorOutcome, other: &Pod, now: i64) -> bool {
     let request = typed(failed("b", DEPLOYMENT_INTERCEPTOR, &ending.message("a cause")));
     let (pod, replicas) = (replica("b", true, &json!({})), || {
         Some(vec![Arc::new(other.clone())])
@@ -179,13 +179,13 @@ fn a_pod_that_is_asked_for_again_begins_anew_if_it_has_become_the_last_replica()
     let never_ready = replica("a", false, &on_two());
     let successor = replica("a", false, &json!({"metadata": {"creationTimestamp": at(200)}}));
     for (ending, other, now, expected) in [
-        (Ending::NotReplaced, &serving, 500, false),
-        (Ending::NotReplaced, &never_ready, 101, true),
-        (Ending::TimedOut, &never_ready, 500, false),
-        (Ending::TimedOut, &successor, 500, true),
-        (Ending::Stopped, &successor, 500, true),
-        (Ending::TimedOut, &successor, 129, false),
-        (Ending::Skipped, &successor, 500, false),
+        (InterceptorOutcome::NotReplaced, &serving, 500, false),
+        (InterceptorOutcome::NotReplaced, &never_ready, 101, true),
+        (InterceptorOutcome::TimedOut, &never_ready, 500, false),
+        (InterceptorOutcome::TimedOut, &successor, 500, true),
+        (InterceptorOutcome::Stopped, &successor, 500, true),
+        (InterceptorOutcome::TimedOut, &successor, 129, false),
+        (InterceptorOutcome::Skipped, &successor, 500, false),
     ] {
         assert_eq!(
             begins_anew(&empty_stores(), ending, other, now),
@@ -200,7 +200,7 @@ fn a_pod_that_was_unready_at_its_surge_begins_anew_when_it_serves_alone() {
     let mut request = failed(
         "b",
         DEPLOYMENT_INTERCEPTOR,
-        &Ending::Skipped.message("it is not ready"),
+        &InterceptorOutcome::Skipped.message("it is not ready"),
     );
     merge(
         &mut request["metadata"]["annotations"],
@@ -227,7 +227,12 @@ fn of_two_pods_that_were_let_go_one_stays_and_one_leaves() {
         let stores = empty_stores();
         stores.requests.put(typed(aborted(name)));
         attempted(&stores, "two", last_attempt);
-        let found = begins_anew(&stores, Ending::NotReplaced, &replica(name, true, &place), 500);
+        let found = begins_anew(
+            &stores,
+            InterceptorOutcome::NotReplaced,
+            &replica(name, true, &place),
+            500,
+        );
         assert_eq!(found, expected, "{name} {place} {last_attempt}");
     }
 }
@@ -240,7 +245,7 @@ fn a_pod_whose_request_was_canceled_stays() {
     stores.requests.put(typed(canceled));
     assert!(!begins_anew(
         &stores,
-        Ending::NotReplaced,
+        InterceptorOutcome::NotReplaced,
         &replica("c", true, &on_two()),
         500
     ));
@@ -275,7 +280,7 @@ fn a_pod_relies_on_another_only_after_its_min_ready_seconds() {
     let (stores, other) = (empty_stores(), replica("c", true, &on_two()));
     stores.min_ready.set("rs", 500);
     assert_eq!(
-        [499, 500].map(|now| begins_anew(&stores, Ending::NotReplaced, &other, now)),
+        [499, 500].map(|now| begins_anew(&stores, InterceptorOutcome::NotReplaced, &other, now)),
         [true, false]
     );
 }

@@ -24,8 +24,8 @@ fn resumed(facts: &mut Facts) {
 }
 
 fn marked(facts: &mut Facts) {
-    facts.new_mark = Some(Busy {
-        mark: drydock_drain::busy::DO_NOT_DISRUPT,
+    facts.new_mark = Some(DoNotEvict {
+        key: drydock_drain::busy::DO_NOT_DISRUPT,
         until: None,
     });
 }
@@ -36,7 +36,7 @@ fn unreplaced(facts: &mut Facts) {
 
 fn pinned(facts: &mut Facts) {
     facts.leaves_last = Some(LeavesLast {
-        pin: Some(drydock_drain::leaves_last::Pin::Template),
+        pin: Some(drydock_drain::leaves_last::NodePin::Template),
         after: None,
     });
 }

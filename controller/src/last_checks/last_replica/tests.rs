@@ -34,9 +34,9 @@ fn replica(uid: &str, node: Option<&str>, patch: &Value) -> Pod {
 }
 
 /// A request of the bridge, whose interceptor has ended so at that second.
-fn request(uid: &str, (name, ending, second): (&str, Ending, i64)) -> EvictionRequest {
+fn request(uid: &str, (name, ending, second): (&str, InterceptorOutcome, i64)) -> EvictionRequest {
     let entries = json!([
-        {"name": name, "completionTime": at(second), "message": ending.words()},
+        {"name": name, "completionTime": at(second), "message": ending.message_prefix()},
         {"name": IMPERATIVE_EVICTION, "activationTime": at(second)},
     ]);
     typed(json!({
@@ -51,8 +51,8 @@ fn each_scope_counts_its_own_stand_ins() {
     let (own, open, cordoned) = (Some("own"), Some("open"), Some("cordoned"));
     let (available, unready) = (json!({}), json!({"status": {"conditions": []}}));
     let terminating = json!({"metadata": {"deletionTimestamp": at(130)}});
-    let let_go = |second| Some((DEPLOYMENT_INTERCEPTOR, Ending::NotReplaced, second));
-    let replaced = Some((HPA_INTERCEPTOR, Ending::ExtraPodIsReady, 100));
+    let let_go = |second| Some((DEPLOYMENT_INTERCEPTOR, InterceptorOutcome::NotReplaced, second));
+    let replaced = Some((HPA_INTERCEPTOR, InterceptorOutcome::ExtraPodIsReady, 100));
     // An x for each of the scopes in which the other pod stands in for the pod `m`.
     for (uid, node, state, ending, expected) in [
         ("z", open, &available, None, "xxxxxxx"),

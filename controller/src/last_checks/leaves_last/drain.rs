@@ -3,8 +3,8 @@
 use drydock_client::evictionrequest::{
     EVICTION_BRIDGE_REQUESTER, EvictionRequest, NODE_MAINTENANCE_REQUESTER,
 };
-use drydock_drain::node_drain::drainers::Order;
-use drydock_drain::node_drain::terms::Terms;
+use drydock_drain::node_drain::deadlines::DrainDeadlines;
+use drydock_drain::node_drain::drainers::DaemonSetOrder;
 use drydock_drain::node_drain::{drainer_of, may_be_unlabeled_spot};
 use jiff::Timestamp;
 use kube::ResourceExt;
@@ -18,7 +18,7 @@ use crate::last_checks::maintenances::{Plans, is_for_maintenance};
 #[derive(Debug)]
 pub enum EvictionOrder {
     /// The order of another program that drains the node.
-    Drainer(Order),
+    Drainer(DaemonSetOrder),
     /// The order of the maintenances' drain plans, which evict the pods of one entry together.
     Plans(Plans),
 }
@@ -56,7 +56,7 @@ impl CurrentDrain {
         } else {
             let node = stores.node_of(pod)?;
             (
-                Terms::of(request)?.leaves_last_since?,
+                DrainDeadlines::of(request)?.leaves_last_since?,
                 drainer_of(&node).map(|one| EvictionOrder::Drainer(one.order)),
             )
         };
@@ -72,7 +72,7 @@ impl CurrentDrain {
             // are withdrawn before its own.
             None => Self {
                 since: now,
-                order: EvictionOrder::Drainer(Order::AllAtOnce),
+                order: EvictionOrder::Drainer(DaemonSetOrder::AllAtOnce),
                 may_be_spot: false,
             },
         })
@@ -81,7 +81,7 @@ impl CurrentDrain {
     /// Whether the drain can evict `other` while `pod` is still on the node.
     pub(super) fn reaches(&self, other: &Pod, pod: &Pod) -> bool {
         match &self.order {
-            EvictionOrder::Drainer(order) => *order != Order::Tiers || tier(other) <= tier(pod),
+            EvictionOrder::Drainer(order) => *order != DaemonSetOrder::Tiers || tier(other) <= tier(pod),
             EvictionOrder::Plans(plans) => plans.reach(other, pod),
         }
     }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use drydock_client::evictionrequest::EvictionRequest;
-use drydock_drain::ending::Ending;
-use drydock_drain::leaves_last::Held;
-use drydock_drain::node_drain::terms::delays_eviction;
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::leaves_last::DelayReason;
+use drydock_drain::node_drain::deadlines::delays_eviction;
 use drydock_drain::pods::is_application_interceptor;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
@@ -51,7 +51,8 @@ pub(super) fn has_surge(
     let awaits = |name: &str| lookup.awaits_replacement(name, pod);
     match request.filter(|request| is_ordered(request)) {
         Some(request) => order(request).any(|name| {
-            !Ending::of_completed(request, name).is_some_and(|(ending, _)| ending.is_skip()) && awaits(name)
+            !InterceptorOutcome::of_completed(request, name).is_some_and(|(ending, _)| ending.is_skip())
+                && awaits(name)
         }),
         None => lookup.workload_interceptors(pod).into_iter().any(awaits),
     }
@@ -64,19 +65,19 @@ pub(super) async fn would_hold(
     pod: &Arc<Pod>,
     request: Option<&EvictionRequest>,
     until: Instant,
-) -> Option<Held> {
+) -> Option<DelayReason> {
     let has_hook = match request.filter(|request| is_ordered(request)) {
         Some(request) => order(request).any(is_application_interceptor),
         None => match timeout_at(until, lookup.interceptors(pod)).await {
             Ok(Some(names)) if names.is_empty() => return None,
             Ok(Some(names)) => names.iter().any(|name| is_application_interceptor(name)),
-            Ok(None) | Err(_) => return Some(Held::Unknown),
+            Ok(None) | Err(_) => return Some(DelayReason::Unknown),
         },
     };
     if has_hook {
-        return Some(Held::ForMore);
+        return Some(DelayReason::HookOrWork);
     }
-    has_surge(lookup, pod, request).then_some(Held::ForSurge)
+    has_surge(lookup, pod, request).then_some(DelayReason::Surge)
 }
 
 pub(super) fn order(request: &EvictionRequest) -> impl Iterator<Item = &str> {

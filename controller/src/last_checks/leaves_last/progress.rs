@@ -4,8 +4,8 @@ use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::reason::Reason;
 use drydock_drain::explain::is_postponed;
-use drydock_drain::hooks::Ranking;
-use drydock_drain::node_drain::terms::{self, delays_eviction};
+use drydock_drain::hooks::EvictionRanking;
+use drydock_drain::node_drain::deadlines::{self, delays_eviction};
 use drydock_drain::pods::is_application_interceptor;
 use drydock_drain::times::timestamp;
 use jiff::Timestamp;
@@ -121,8 +121,8 @@ fn due_since(
         .iter()
         .filter(|entry| !delays_eviction(&entry.name) && !is_held_again);
     let done = evictors.filter_map(|entry| timestamp(entry.activation_time.as_ref()));
-    let idle = idle_since(stores, request, pod).filter(|_| terms::awaits_caller(request));
-    done.chain(idle).chain(terms::deadline(request)).min()
+    let idle = idle_since(stores, request, pod).filter(|_| deadlines::awaits_caller(request));
+    done.chain(idle).chain(deadlines::deadline(request)).min()
 }
 
 /// Whether `theirs`, another pod's request, may be waiting for `pod` to be evicted.
@@ -134,7 +134,7 @@ fn may_await(stores: &Stores, theirs: &EvictionRequest, pod: &Pod) -> bool {
         && theirs.metadata.namespace == pod.metadata.namespace
     {
         let mut hooks = order(&own).filter_map(|name| stores.hooks.get(pod.namespace(), hook_name(name)?));
-        return !stores.hooks_holding(pod).is_empty() || hooks.any(|hook| Ranking::includes(&hook));
+        return !stores.hooks_holding(pod).is_empty() || hooks.any(|hook| EvictionRanking::includes(&hook));
     }
     // Both pods may share an operator's interceptor, and the operator may move its pods one at a time.
     let mut foreign =

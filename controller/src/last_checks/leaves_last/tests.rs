@@ -6,8 +6,8 @@ use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, STATUS_ANNOTATION};
 use drydock_client::noderollout::UID_LABEL;
 use drydock_client::reason::Reason;
 use drydock_drain::busy::DO_NOT_DISRUPT;
-use drydock_drain::ending::Ending;
-use drydock_drain::plan::Rules;
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::plan::DrainRules;
 use serde_json::{Value, json};
 
 use super::*;
@@ -73,7 +73,7 @@ fn scene(patch: &Value) -> Value {
         })
     };
     let record = json!({"maintenances": [{"name": "m", "uid": "m", "stage": "Drain"}]}).to_string();
-    let spec = Rules::of(&typed(json!({"stage": "Drain"}))).spec;
+    let spec = DrainRules::of(&typed(json!({"stage": "Drain"}))).spec;
     let scene = json!({
         "pods": {"db-0": with(replica("StatefulSet", "db", "one"), &claim), "web": replica("ReplicaSet", "web", "one")},
         "requests": {"db-0": request("db-0", json!({})), "web": request("web", turn(DEPLOYMENT_INTERCEPTOR, false))},
@@ -200,7 +200,7 @@ async fn only_a_last_serving_replica_that_cannot_move_stays_for_a_hook() {
 }
 
 fn skipped_surge() -> Value {
-    let message = Ending::Skipped.message("its strategy is Recreate");
+    let message = InterceptorOutcome::Skipped.message("its strategy is Recreate");
     let entries = json!([
         {"name": DEPLOYMENT_INTERCEPTOR, "completionTime": at(0), "message": message},
         {"name": IMPERATIVE_EVICTION, "activationTime": at(0)},

@@ -3,26 +3,32 @@
 use super::*;
 
 impl World {
-    fn suspect(&self, name: &str, site: Option<Site>) -> Suspect {
-        let workload = Workload::of(&pod("Deployment", name));
-        Suspect {
+    fn suspect(&self, name: &str, drained_node: Option<DrainedNode>) -> AffectedWorkload {
+        let workload = WorkloadRef::of(&pod("Deployment", name));
+        AffectedWorkload {
             unstable_since: self.census.of(&workload).unstable_since,
             workload,
-            site,
+            drained_node,
         }
     }
 
     /// The pod stops being ready or, with preemptors, is deleted.
-    fn lose(&mut self, name: &str, site: Option<Site>, preemptors: Vec<Suspect>, second: i64) {
+    fn lose(
+        &mut self,
+        name: &str,
+        drained_node: Option<DrainedNode>,
+        preemptors: Vec<AffectedWorkload>,
+        second: i64,
+    ) {
         let (pod, stays) = (self.ready[name].0.clone(), preemptors.is_empty());
         let impact = self.change(&pod, stays.then_some(false), false, second).unwrap();
-        self.history.add_all([Observation::Loss(Loss {
+        self.history.add_all([PodObservation::Loss(IndirectLoss {
             at: at(second),
             pod: name.to_owned(),
             node: "b".to_owned(),
-            victim: Suspect {
-                workload: Workload::of(&pod),
-                site,
+            victim: AffectedWorkload {
+                workload: WorkloadRef::of(&pod),
+                drained_node,
                 unstable_since: impact.unstable_since,
             },
             is_task: is_task(&pod),
@@ -33,7 +39,7 @@ impl World {
                 Outcome::Preempted
             },
             preemptors,
-            ..Loss::default()
+            ..IndirectLoss::default()
         })]);
     }
 
@@ -65,7 +71,7 @@ fn a_replacement_that_is_ready_briefly_leaves_its_workload_down() {
     assert_eq!(world.outages(), [(at(100), Some(at(900)))]);
     world.crash("web.2", 902);
     assert_eq!(world.outages(), [(at(100), Some(at(900))), (at(902), None)]);
-    assert_eq!(world.history.notices(9).len(), 1);
+    assert_eq!(world.history.take_due_events(9).len(), 1);
 }
 
 #[test]
@@ -112,15 +118,15 @@ fn a_crash_loop_takes_bounded_room_and_loses_neither_its_start_nor_its_end() {
 #[test]
 fn what_a_replacement_preempts_is_harmed_by_the_drain() {
     for (victim, expected) in [
-        ("low.1", Effect::Down),
-        ("pair.1", Effect::Degraded),
-        ("batch.task1", Effect::Interrupted),
+        ("low.1", WorkloadEffect::Down),
+        ("pair.1", WorkloadEffect::Degraded),
+        ("batch.task1", WorkloadEffect::Interrupted),
     ] {
         for (preemptor, is_noted) in [("web.2", true), ("other.1", false)] {
             let mut world = World::after_surge(&["low.1", "pair.1", "pair.2", "batch.task1", "other.1"]);
             world.lose(victim, None, vec![world.suspect(preemptor, None)], 105);
             let found: Vec<_> = harms(&world.history)
-                .map(|harm| (harm.effect, harm.cause(), &*harm.account.message))
+                .map(|harm| (harm.effect, harm.cause(), &*harm.pod_outcome.message))
                 .collect();
             let harm = (
                 expected,
@@ -143,7 +149,7 @@ fn a_replacement_that_is_preempted_leaves_its_workload_down() {
     world.start("web.3", false, 110);
     assert_eq!(world.outages(), [(at(110), None)]);
     assert!(
-        world.history.notices(9)[0]
+        world.history.take_due_events(9)[0]
             .note
             .contains("during or after a drain of a")
     );
@@ -162,23 +168,23 @@ fn a_pod_that_fails_on_a_drained_node_counts_although_it_never_leaves() {
 fn a_hand_over_and_the_eviction_after_it_are_one_outage() {
     let (mut world, db) = (World::with("StatefulSet", &["db.0"]), pod("StatefulSet", "db.0"));
     let impact = world.change(&db, Some(false), true, 5).unwrap();
-    world.history.add_all([Observation::Loss(Loss {
+    world.history.add_all([PodObservation::Loss(IndirectLoss {
         at: at(5),
         pod: "db.0".to_owned(),
-        victim: Suspect {
-            workload: Workload::of(&db),
-            site: Some(site("a", "karpenter")),
-            ..Suspect::default()
+        victim: AffectedWorkload {
+            workload: WorkloadRef::of(&db),
+            drained_node: Some(site("a", "karpenter")),
+            ..AffectedWorkload::default()
         },
         impact,
         outcome: Outcome::HandingOver,
-        ..Loss::default()
+        ..IndirectLoss::default()
     })]);
     assert_eq!(world.outages(), [(at(5), None)]);
     world.leave("db.0", Outcome::HandedOver, 10);
     assert_eq!(world.outages(), [(at(5), None)]);
     assert_eq!(
-        world.history.drains[0].harms[0].account.outcome,
+        world.history.drains[0].harms[0].pod_outcome.outcome,
         Outcome::HandedOver
     );
 }
@@ -188,17 +194,17 @@ fn an_outage_does_not_end_because_the_next_recorder_saw_it_begin_later() {
     let time = |millis| Timestamp::from_millisecond(millis).unwrap();
     let mut history = History::beginning(time(0));
     for (pod, since) in [("web-1", 5000), ("web-2", 5010)] {
-        let mut loss = Loss {
+        let mut loss = IndirectLoss {
             at: time(since),
             pod: pod.to_owned(),
-            ..Loss::default()
+            ..IndirectLoss::default()
         };
-        loss.victim.site = Some(Site {
+        loss.victim.drained_node = Some(DrainedNode {
             node: pod.to_owned(),
-            ..Site::default()
+            ..DrainedNode::default()
         });
         (loss.impact.up_since, loss.impact.down_since) = (time(1000), Some(time(since)));
-        assert!(history.add_all([Observation::Loss(loss)]));
+        assert!(history.add_all([PodObservation::Loss(loss)]));
     }
     assert_eq!(history.drains[0].harms[0].until, None);
 }

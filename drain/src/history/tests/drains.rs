@@ -8,8 +8,8 @@ use crate::nodes::{AUTOSCALER_TAINT, BRIDGED_DRAIN_ANNOTATION};
 /// Node a with one pod, which a drainer begins to evict at second 0.
 struct Scene {
     history: History,
-    holds: Holds,
-    occupancy: Occupancy,
+    holds: DrainerStopDetector,
+    occupancy: NodeOccupancy,
     /// `None` once it is back in service.
     node: Option<Value>,
     request: Option<EvictionRequest>,
@@ -19,8 +19,8 @@ struct Scene {
     messages: Vec<String>,
 }
 
-fn occupant(is_terminating: bool) -> Occupant<'static> {
-    Occupant {
+fn occupant(is_terminating: bool) -> PodOnNode<'static> {
+    PodOnNode {
         node: "a",
         is_terminating,
     }
@@ -40,11 +40,11 @@ impl Scene {
     fn cordoned_by(manager: &str) -> Self {
         let cordon =
             json!({"manager": manager, "time": at(0), "fieldsV1": {"f:spec": {"f:unschedulable": {}}}});
-        let mut occupancy = Occupancy::default();
+        let mut occupancy = NodeOccupancy::default();
         occupancy.observe(None, Some(occupant(false)), at(0));
         Self {
             history: History::default(),
-            holds: Holds::default(),
+            holds: DrainerStopDetector::default(),
             occupancy,
             node: Some(
                 json!({"metadata": {"name": "a", "managedFields": [cordon]}, "spec": {"unschedulable": true}}),
@@ -72,13 +72,15 @@ impl Scene {
                 node["metadata"]["annotations"] =
                     json!({BRIDGED_DRAIN_ANNOTATION: json!(attempts).to_string()});
                 let node = serde_json::from_value(node).unwrap();
-                let mut progress = Progress::new(Site::of(&node, |_| None).unwrap(), &node, now);
+                let mut progress =
+                    NodeDrainProgress::new(DrainedNode::of(&node, |_| None).unwrap(), &node, now);
                 if let Some(request) = &self.request {
                     progress.add(request);
                 }
                 progress
             });
-            self.history.survey(progress.as_slice(), &self.occupancy, now);
+            self.history
+                .update_drains(progress.as_slice(), &self.occupancy, now);
             for (site, stop) in self.holds.observe(progress.as_slice(), &self.occupancy, now) {
                 if self.history.add_stop(&site, &stop, now) {
                     self.messages.push(stop.message(&site.node, &site.drainer, false));
@@ -126,7 +128,7 @@ fn a_drainer_that_falls_silent_while_its_pods_are_held_has_stopped() {
         scene.run_until(300, Some(5)).has_told(&[]);
         scene.run_until(330, None).has_told(&["stopped after about 5m,"]);
         // Neither the next recorder nor a late uncordon tells it again.
-        scene.holds = Holds::default();
+        scene.holds = DrainerStopDetector::default();
         scene.run_until(400, None).uncordon().run_until(410, None);
         scene.has_told(&["stopped after about 5m,"]);
         assert!(scene.history.drains[0].is_unfinished);
@@ -210,8 +212,8 @@ fn a_cordon_alone_is_no_drain() {
 fn a_drain_lasts_from_its_first_request_until_its_node_is_empty() {
     let mut scene = Scene::cordoned_by("kubectl");
     assert!(scene.run_until(41, Some(5)).history.drains[0].is_unfinished);
-    scene.history.add_all([Departure {
-        site: site("a", "kubectl"),
+    scene.history.add_all([PodDeparture {
+        drained_node: site("a", "kubectl"),
         has_finished: true,
         ..departure("a", 42)
     }]);

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{NOW, PAST, Scene, anti_affinity, scene, typed};
-use crate::preflight::check::{Assumption, Scenario, Upgrade, predict};
-use crate::surge::{DETACHED_MARK, MAX_SURGE_ANNOTATION, SURGE_ANNOTATION};
+use crate::preflight::check::{Assumption, UpgradePrediction, UpgradeScenario, predict};
+use crate::surge::{DETACHED_KEY, MAX_SURGE_ANNOTATION, SURGE_ANNOTATION};
 use crate::workloads::Workloads;
 
 const CPU: &str = "pods.*.spec.containers.0.resources.requests.cpu";
@@ -15,20 +15,20 @@ pub(super) fn upgraded(pods: &str) -> Scene {
 }
 
 impl Scene {
-    pub(super) fn upgrade_as(&self, scenario: &Scenario) -> Upgrade {
+    pub(super) fn upgrade_as(&self, scenario: &UpgradeScenario) -> UpgradePrediction {
         self.verdict(|facts| predict(facts, scenario, NOW.parse().unwrap()))
     }
 
-    pub(super) fn upgrade(&self, spare_nodes: usize) -> Upgrade {
-        self.upgrade_as(&Scenario {
+    pub(super) fn upgrade(&self, spare_nodes: usize) -> UpgradePrediction {
+        self.upgrade_as(&UpgradeScenario {
             spare_nodes,
-            ..Scenario::default()
+            ..UpgradeScenario::default()
         })
     }
 
     /// For each workload, the outcomes of plain evictions and of Drydock.
     #[track_caller]
-    pub(super) fn ends_as(&self, scenario: &Scenario, expected: &str) -> &Self {
+    pub(super) fn ends_as(&self, scenario: &UpgradeScenario, expected: &str) -> &Self {
         let workloads = self.upgrade_as(scenario).workloads;
         let found = workloads
             .iter()
@@ -40,9 +40,9 @@ impl Scene {
     #[track_caller]
     pub(super) fn ends_with_spares(&self, spare_nodes: usize, expected: &str) -> &Self {
         self.ends_as(
-            &Scenario {
+            &UpgradeScenario {
                 spare_nodes,
-                ..Scenario::default()
+                ..UpgradeScenario::default()
             },
             expected,
         )
@@ -141,11 +141,11 @@ fn replicas_without_a_pdb_may_meet_on_one_node() {
 
 #[test]
 fn a_rollout_with_several_slots_may_take_all_replicas_at_once() {
-    let rollout = |nodes_at_once, key: &str| Scenario {
+    let rollout = |nodes_at_once, key: &str| UpgradeScenario {
         is_rollout: true,
         nodes_at_once,
         topology_key: key.to_owned(),
-        ..Scenario::default()
+        ..UpgradeScenario::default()
     };
     let apart = |pods| {
         upgraded(pods)
@@ -249,7 +249,7 @@ fn room_that_workloads_compete_for_makes_an_outcome_uncertain() {
         let both = [two.clone(), two.with("deployment.metadata.name", "api")];
         let mut facts = two.facts();
         facts.workloads = Workloads::new(&both.map(|one| typed(one.0["deployment"].clone())), &[], &[], &[]);
-        let workloads = predict(&facts, &Scenario::default(), NOW.parse().unwrap()).workloads;
+        let workloads = predict(&facts, &UpgradeScenario::default(), NOW.parse().unwrap()).workloads;
         format!(
             "{:?}",
             workloads.iter().map(|one| one.drydock).collect::<Vec<_>>()
@@ -398,7 +398,7 @@ fn the_ready_replacement_of_a_detached_pod_counts_once_for_its_pdb() {
             .with("pods.0.metadata.ownerReferences", owner.clone())
             .with(
                 "pods.0.metadata.annotations",
-                json!({DETACHED_MARK: record.to_string()}),
+                json!({DETACHED_KEY: record.to_string()}),
             )
     };
     detached("a").pdb(1, 1).ends("Blocks Unharmed");
@@ -531,9 +531,9 @@ fn accepted_findings_do_not_count() {
     ] {
         let ignored = vec![flag.parse().unwrap()];
         closed.ends_as(
-            &Scenario {
+            &UpgradeScenario {
                 ignored,
-                ..Scenario::default()
+                ..UpgradeScenario::default()
             },
             expected,
         );

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{NOW, Scene, scene};
-use crate::preflight::check::{Scenario, predict};
+use crate::preflight::check::{UpgradeScenario, predict};
 
 struct Dice(usize);
 
@@ -65,7 +65,7 @@ fn grouping_nodes_changes_no_verdict() {
             grouped.with("pods.*.spec.affinity.nodeAffinity", affinity.clone()),
             grouped,
         ]
-        .map(|scene| predict(&scene.facts(), &Scenario::default(), NOW.parse().unwrap()));
+        .map(|scene| predict(&scene.facts(), &UpgradeScenario::default(), NOW.parse().unwrap()));
         assert_eq!(grouped, single, "seed {seed}");
     }
 }

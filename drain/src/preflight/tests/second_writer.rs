@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::Scene;
 use super::check::upgraded;
-use crate::preflight::check::Outcome;
+use crate::preflight::check::UpgradeOutcome;
 use crate::surge::{DEPLOYMENT_INTERCEPTOR, SURGE_ANNOTATION};
 
 fn writer(pods: &str) -> Scene {
@@ -59,7 +59,9 @@ fn the_pdb_of_an_only_writer_blocks_and_its_finding_names_the_opt_in() {
     writer("a").pdb(1, 1).says("stays up while its PDB blocks");
     let upgrade = writer("a").pdb(1, 1).ends("Blocks Blocks").upgrade(0);
     let mut findings = upgrade.workloads[0].findings.iter();
-    let ours = findings.rfind(|one| one.outcome == Outcome::Blocks).unwrap();
+    let ours = findings
+        .rfind(|one| one.outcome == UpgradeOutcome::Blocks)
+        .unwrap();
     assert_eq!(ours.pdbs, ["web"]);
     assert!(
         ours.cause.contains("volume named files") && ours.remedy.unwrap().contains(SURGE_ANNOTATION),

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{NOW, Scene, anti_affinity, scene};
 use crate::preflight::blocked_nodes;
-use crate::surge::{DETACHED_MARK, MAX_SURGE_ANNOTATION, SURGE_ANNOTATION, TIMEOUT_ANNOTATION};
+use crate::surge::{DETACHED_KEY, MAX_SURGE_ANNOTATION, SURGE_ANNOTATION, TIMEOUT_ANNOTATION};
 
 const ANNOTATIONS: &str = "deployment.metadata.annotations";
 
@@ -159,7 +159,7 @@ fn a_node_is_blocked_by_a_closed_pdb_unless_a_surge_opens_it() {
 
 #[test]
 fn a_pod_that_was_left_detached_is_named() {
-    let labels = json!({"app": "web", "pod-template-hash": "h", DETACHED_MARK: "0"});
+    let labels = json!({"app": "web", "pod-template-hash": "h", DETACHED_KEY: "0"});
     let detached = surged("ab").with("pods.0.metadata.labels", labels);
     let is_named = |scene: &Scene| scene.mentions("kubectl drydock release a --force");
     assert!(is_named(&detached));

@@ -8,26 +8,26 @@ use super::{PAST, Scene};
 use crate::checks::Check;
 use crate::karpenter::DO_NOT_DISRUPT;
 use crate::node_drain::DeadlineSetting;
-use crate::preflight::check::{Bridge, Scenario};
+use crate::preflight::check::{BridgeSettings, UpgradeScenario};
 use crate::surge::SURGE_ANNOTATION;
 
 const EKS: &str = "eks.amazonaws.com/nodegroup";
 const AKS: &str = "kubernetes.azure.com/cluster";
 const KARPENTER: &str = "karpenter.sh/nodepool";
 
-fn bridged(left_out: &[&str], deadline: DeadlineSetting) -> Scenario {
-    let bridge = Bridge {
-        left_out: left_out.iter().map(ToString::to_string).collect(),
+fn bridged(left_out: &[&str], deadline: DeadlineSetting) -> UpgradeScenario {
+    let bridge = BridgeSettings {
+        excluded_namespaces: left_out.iter().map(ToString::to_string).collect(),
         deadline: Some(deadline),
         failure: None,
     };
-    Scenario {
+    UpgradeScenario {
         bridge: Some(bridge),
-        ..Scenario::default()
+        ..UpgradeScenario::default()
     }
 }
 
-fn recommended() -> Scenario {
+fn recommended() -> UpgradeScenario {
     bridged(&[], DeadlineSetting::Auto)
 }
 
@@ -176,9 +176,9 @@ fn karpenter_never_replaces_the_node_of_a_server_that_asks_not_to_be_disrupted()
     );
     kept.ends("Blocks Unharmed");
     kept.ends_as(
-        &Scenario {
+        &UpgradeScenario {
             is_rollout: true,
-            ..Scenario::default()
+            ..UpgradeScenario::default()
         },
         "Unharmed Unharmed",
     );

@@ -8,7 +8,7 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
-use drydock_drain::surge::DETACHED_MARK;
+use drydock_drain::surge::DETACHED_KEY;
 use drydock_tests::clients::eventually;
 use serde_json::{Value, json};
 
@@ -183,7 +183,7 @@ impl Upgrade<'_> {
         let has_two = app.budget == Some(Budget::Two);
         let is_surged = left
             .iter()
-            .any(|pod| pod["metadata"]["annotations"][DETACHED_MARK].is_string());
+            .any(|pod| pod["metadata"]["annotations"][DETACHED_KEY].is_string());
         let request_of = |pod: &Value| {
             requests
                 .iter()

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use drydock_client::nodeagent::NODE_UID_ANNOTATION;
-use drydock_drain::rollout::Marks;
+use drydock_drain::rollout::RolloutNodeMetadata;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -128,7 +128,8 @@ impl<'a> Pool<'a> {
     }
 
     fn check(&self, node: &Value) -> Result<()> {
-        let is_done = Marks::is_done(&serde_json::from_value(node.clone())?, uid(&self.rollout));
+        let is_done =
+            RolloutNodeMetadata::is_done(&serde_json::from_value(node.clone())?, uid(&self.rollout));
         ensure!(is_done, "the rollout leaves out {}", name(node));
         ensure!(
             self.acted.contains(uid(node)),

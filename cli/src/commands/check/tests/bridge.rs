@@ -1,6 +1,6 @@
 //! A bridge that is installed, and still does not protect a workload.
 
-use drydock_drain::preflight::check::Outcome;
+use drydock_drain::preflight::check::UpgradeOutcome;
 use drydock_drain::self_test::FAILURE_ANNOTATION;
 
 use super::*;
@@ -44,14 +44,14 @@ async fn a_failed_self_test_of_the_holder_ends_the_promise_of_protection() {
         let expected = if is_protected {
             (
                 Installation::Bridged,
-                Outcome::Unharmed,
+                UpgradeOutcome::Unharmed,
                 ExitStatus::Success,
                 Value::Null,
             )
         } else {
             (
                 Installation::Installed,
-                Outcome::Blocks,
+                UpgradeOutcome::Blocks,
                 ExitStatus::Blocked,
                 note.clone(),
             )

@@ -1,6 +1,6 @@
 //! A surged pod leaves its Services before it is evicted, and never past its PDB.
 
-use drydock_drain::surge::DETACHED_MARK;
+use drydock_drain::surge::DETACHED_KEY;
 use k8s_openapi::api::core::v1::Service;
 
 use super::*;
@@ -31,7 +31,7 @@ fn surged(number: usize, patch: &Value) -> Value {
     let mut pod = json!({
         "metadata": {
             "name": format!("web-{number}"), "namespace": "shop", "uid": format!("uid-{number}"),
-            "labels": {"app": "web"}, "annotations": {DETACHED_MARK: release.to_string()},
+            "labels": {"app": "web"}, "annotations": {DETACHED_KEY: release.to_string()},
             "ownerReferences": [{"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": "d", "controller": true}],
         },
         "spec": {"nodeName": "one", "containers": [{"name": "web"}]},

@@ -1,7 +1,7 @@
 //! Patches a node, even if other clients write it so often that the cached resource version is always out of date.
 
 use drydock_client::nodemaintenance::RELEASED_ANNOTATION;
-use drydock_drain::scale_down::Protector;
+use drydock_drain::scale_down::ScaleDownProtector;
 use k8s_openapi::api::core::v1::Node;
 use kube::{Api, Client};
 use serde_json::{Value, json};
@@ -39,10 +39,10 @@ fn json_patch(node: &Node, merge: &Value) -> Value {
         // Maintenances and rollouts share the annotations that keep autoscalers off a node, so the rollout's must be unchanged
         // too.
         let written = |key: &str| merge.pointer(&path("/metadata/annotations", key)).is_some();
-        if written(Protector::Maintenance.record_key()) {
+        if written(ScaleDownProtector::Maintenance.record_key()) {
             operations.push(test(&path(
                 "/metadata/annotations",
-                Protector::Rollout.record_key(),
+                ScaleDownProtector::Rollout.record_key(),
             )));
         }
     }

@@ -1,7 +1,7 @@
 mod faults;
 
 use super::*;
-use crate::cache::node_state::HoldingMaintenance;
+use crate::cache::node_state::RecordedMaintenance;
 use crate::cache::stores::Stores;
 use crate::controllers::nodemaintenance::model::{
     ClusterState, Maintenance, NodeFacts, PodProperties, RequestFacts,
@@ -106,7 +106,7 @@ fn executor_on(
 
 fn record() -> NodeRecord {
     NodeRecord {
-        maintenances: vec![HoldingMaintenance {
+        maintenances: vec![RecordedMaintenance {
             name: "m".to_owned(),
             uid: "m-uid".to_owned(),
             stage: Stage::Drain,

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::node_drain::{
-    Attempts, cordon_manager, drainer_of, is_being_drained, is_drained_by_other, listed_manager, marked_at,
+    Attempts, cordon_manager, drainer_of, is_being_drained, is_drained_by_other, listed_manager, signaled_at,
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -197,7 +197,7 @@ fn is_stuck(pod: &Pod) -> bool {
 fn may_await_server(stores: &Stores, node: &Node, own_namespace: &str, now: Timestamp) -> bool {
     let attempts = Attempts::all(node, now).into_values().map(|one| one.since);
     let patience = patience(stores.is_server_starting(own_namespace, now));
-    let began = attempts.min().or_else(|| marked_at(node));
+    let began = attempts.min().or_else(|| signaled_at(node));
     began.is_some_and(|since| now.duration_since(since) < patience)
         && stores
             .pods_on(&node.name_any())

@@ -4,7 +4,7 @@
 use std::ops::Deref;
 
 use drydock_client::nodemaintenance::Stage;
-use drydock_drain::plan::{Entry, PlanPosition, Rules, TargetedFrom, entries, targeted_from};
+use drydock_drain::plan::{DrainRules, PlanEntry, PlanPosition, TargetedFrom, entries, targeted_from};
 use jiff::Timestamp;
 
 use super::ids::{ByMaintenance, ByNode, ByPod, MaintenanceId, NodeId, PodId, Table};
@@ -51,7 +51,7 @@ pub(super) struct Node<'a> {
     /// The node's record, whose progress this plan continues. `None` without a record, or if the drain plan starts again.
     pub(super) resumed: Option<&'a NodeRecord>,
     /// The drain targets in `resumed`.
-    pub(super) recorded_targets: Vec<Entry>,
+    pub(super) recorded_targets: Vec<PlanEntry>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -167,14 +167,14 @@ impl<'a> Node<'a> {
     }
 
     /// The drain plans and options that apply to it.
-    pub(super) fn rules(&self) -> impl Iterator<Item = &'a Rules> + Clone {
+    pub(super) fn rules(&self) -> impl Iterator<Item = &'a DrainRules> + Clone {
         self.drains.iter().map(|drain| &*drain.facts.rules)
     }
 
     /// The maintenances that drain the node, and either evict the pod or are blocked by it.
     pub(super) fn takers(&self, pod: Pod<'a>) -> impl Iterator<Item = &'a model::Maintenance> {
         let drains = self.drains.iter().map(|drain| drain.facts);
-        drains.filter(move |one| one.rules.takes(&pod.profile()))
+        drains.filter(move |one| one.rules.must_remove(&pod.profile()))
     }
 
     /// The entry of the drain plan from which the pod is targeted; `None` if no maintenance targets it.

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::{DrainPlanEntry, PodType};
-use drydock_drain::plan::{PlanPosition, Rules, after};
+use drydock_drain::plan::{DrainRules, PlanPosition, after};
 use jiff::Timestamp;
 
 use super::cluster::{Cluster, Drain, Maintenance, Node};
@@ -67,7 +67,7 @@ impl NodeProgress<'_> {
 
     /// Whether only PDBs have blocked the node at this entry for `entryTimeoutSeconds`, so that the next Default entry starts
     /// early.
-    fn has_timed_out(&self, rules: &Rules, entry: &PlanPosition, timer: &Timer) -> bool {
+    fn has_timed_out(&self, rules: &DrainRules, entry: &PlanPosition, timer: &Timer) -> bool {
         let Some(since) = self.node.stalled_since().filter(|_| self.is_stalled()) else {
             return false;
         };

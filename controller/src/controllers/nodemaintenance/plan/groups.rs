@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::PodType;
-use drydock_drain::plan::{Treatment, after};
+use drydock_drain::plan::{PodTreatment, after};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::cluster::{Cluster, Node, Pod};
@@ -142,6 +142,8 @@ fn may_leave(cluster: &Cluster<'_>, targets: &Targets<'_>, node: &Node<'_>, pod:
     profile.is(&PodType::Default)
         && !targets.protected.contains_key(&pod.id)
         && !cluster.state.own_pods.scope.contains(&pod.namespace, &pod.labels)
-        && treatments.clone().any(|one| matches!(one, Treatment::Evict(_)))
-        && !treatments.any(|one| matches!(one, Treatment::Block(..)))
+        && treatments
+            .clone()
+            .any(|one| matches!(one, PodTreatment::Evict(_)))
+        && !treatments.any(|one| matches!(one, PodTreatment::Block(..)))
 }

@@ -10,16 +10,16 @@ use drydock_client::nodemaintenance::MAX_CORDONED_BEFORE;
 
 use super::cluster::{Cluster, Maintenance, Node};
 use super::ids::{ByNode, MaintenanceId, NodeId};
-use crate::cache::node_state::HoldingMaintenance;
+use crate::cache::node_state::RecordedMaintenance;
 use crate::controllers::nodemaintenance::model::RecordSource;
 
 /// The maintenances that keep one node cordoned.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Hold {
     /// The active maintenances that select the node, the oldest first.
-    pub(super) active: Vec<HoldingMaintenance>,
+    pub(super) active: Vec<RecordedMaintenance>,
     /// The maintenances in the node's record that are about to become active, or have vanished.
-    pub(super) kept: Vec<HoldingMaintenance>,
+    pub(super) kept: Vec<RecordedMaintenance>,
     /// The names of the vanished maintenances in `kept`.
     pub(super) vanished: Vec<String>,
     /// Whether the node was unschedulable before its first maintenance.
@@ -70,7 +70,7 @@ pub(super) fn find(cluster: &Cluster<'_>) -> ByNode<Hold> {
             let is_recovered = node.record_source == RecordSource::Recovered;
             hold.is_unrecorded |= is_recovered && !hold.was_unschedulable && lists(maintenance, node);
             hold.reverts_uncordon |= !maintenance.completes_on_uncordon();
-            hold.active.push(HoldingMaintenance {
+            hold.active.push(RecordedMaintenance {
                 name: maintenance.name.clone(),
                 uid: maintenance.uid.clone(),
                 stage: maintenance.stage.clone(),
@@ -117,7 +117,7 @@ fn recorded(
     hold
 }
 
-fn hold_state(maintenance: Option<&Maintenance<'_>>, named: &HoldingMaintenance, node: NodeId) -> HoldState {
+fn hold_state(maintenance: Option<&Maintenance<'_>>, named: &RecordedMaintenance, node: NodeId) -> HoldState {
     let Some(maintenance) = maintenance else {
         return HoldState::Vanished;
     };

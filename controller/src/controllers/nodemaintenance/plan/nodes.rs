@@ -1,7 +1,7 @@
 //! Plans the change of a node: its cordon, its taint, its labels and its record.
 
 use drydock_client::nodemaintenance::Stage;
-use drydock_drain::plan::Rules;
+use drydock_drain::plan::DrainRules;
 use jiff::Timestamp;
 
 use super::cluster::Node;
@@ -82,7 +82,7 @@ fn record(
         is_selective: if node.drains.is_empty() {
             node.record.iter().any(|record| record.is_selective)
         } else {
-            node.rules().all(Rules::is_selective)
+            node.rules().all(DrainRules::is_selective)
         },
         omits_taint: taint::is_reached(one.reached) && !taint.is_wanted,
         uses_gate: if node.drains.is_empty() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::PodType;
 use drydock_client::reason::Reason;
-use drydock_drain::plan::{Exemption, PlanPosition, TargetedFrom, Treatment};
+use drydock_drain::plan::{Exemption, PlanPosition, PodTreatment, TargetedFrom};
 use jiff::Timestamp;
 
 use super::cluster::{Node, Pod};
@@ -177,7 +177,7 @@ impl<'a> Remaining<'a> {
     /// Adds a pod that no maintenance drains.
     fn add_unplanned(&mut self, state: &ClusterState, node: &Node<'a>, pod: Pod<'a>) {
         let exemption = node.rules().find_map(|rules| match rules.treat(&pod.profile()) {
-            Treatment::Stay(why @ (Exemption::NotSelected | Exemption::Ignored | Exemption::Skipped)) => {
+            PodTreatment::Stay(why @ (Exemption::NotSelected | Exemption::Ignored | Exemption::Skipped)) => {
                 Some(why)
             }
             _ => None,

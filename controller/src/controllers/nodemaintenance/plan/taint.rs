@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::{PodType, Stage};
-use drydock_drain::plan::{PlanPosition, Rules, after};
+use drydock_drain::plan::{DrainRules, PlanPosition, after};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::cluster::Node;
@@ -67,7 +67,7 @@ pub(super) fn decide(one: NodeProgress<'_>, hold: &Hold, timer: &Timer) -> Taint
     let (node, remaining) = (one.node, one.remaining);
     let mut plans = node.rules().filter(|rules| rules.drains_daemon_sets());
     let is_kept = node.is_tainted && hold.kept.iter().any(|one| one.stage == Stage::Drain);
-    if is_kept || !plans.clone().all(Rules::is_selective) {
+    if is_kept || !plans.clone().all(DrainRules::is_selective) {
         return Taint {
             is_wanted: true,
             spared: None,

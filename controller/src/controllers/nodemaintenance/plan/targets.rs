@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::PodType;
 use drydock_client::reason::Reason;
-use drydock_drain::plan::{Protection, Treatment, Wait};
+use drydock_drain::plan::{CompletionWait, PodTreatment, Protection};
 
 use super::cluster::{Cluster, Node, Pod};
 use super::entries::Entries;
@@ -20,7 +20,7 @@ pub(super) enum Protected<'a> {
     /// An option of the maintenance of this name forbids the eviction.
     ByOption(Protection, &'a str),
     /// The drain waits for the pod to finish.
-    Finishing(Wait),
+    Finishing(CompletionWait),
     /// Its pod group has not been read, for this reason.
     GroupUnknown(&'a str),
     /// Its pod group can only be disrupted together, and this member has to stay.
@@ -68,7 +68,7 @@ fn protection<'a>(node: &Node<'a>, pod: Pod<'_>, timer: &Timer) -> Option<Protec
     node.drains
         .iter()
         .find_map(|drain| match drain.facts.rules.treat(&pod.profile()) {
-            Treatment::Block(_, protection) => Some(Protected::ByOption(protection, &drain.facts.name)),
+            PodTreatment::Block(_, protection) => Some(Protected::ByOption(protection, &drain.facts.name)),
             _ => None,
         })
         .or_else(|| waits::of(node, pod, timer).map(Protected::Finishing))

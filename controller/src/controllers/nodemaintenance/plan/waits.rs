@@ -1,13 +1,13 @@
 //! The pods that a drain lets finish before it requests their eviction: busy pods, and the pods of hooks' Jobs.
 
-use drydock_drain::plan::{Wait, wait};
+use drydock_drain::plan::{CompletionWait, wait};
 
 use super::cluster::{Node, Pod};
 use super::escalation::start_of;
 use super::timer::Timer;
 
 /// Why the node's drains wait for the pod to finish; `None` if they do not, or the wait has timed out.
-pub(super) fn of(node: &Node<'_>, pod: Pod<'_>, timer: &Timer) -> Option<Wait> {
+pub(super) fn of(node: &Node<'_>, pod: Pod<'_>, timer: &Timer) -> Option<CompletionWait> {
     let drains = node
         .drains
         .iter()

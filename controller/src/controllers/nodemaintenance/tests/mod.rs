@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::nodemaintenance::{NodeMaintenanceSpec, STATUS_ANNOTATION};
-use drydock_drain::plan::Rules;
+use drydock_drain::plan::DrainRules;
 use drydock_machinery::clock::ManualClock;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::storage::v1::VolumeAttachment;
@@ -186,7 +186,7 @@ impl World {
         let pool = json!({"matchExpressions": [{"key": "pool", "operator": "In", "values": ["a"]}]});
         let mut spec = json!({
             "stage": "Drain", "nodeSelector": {"nodeSelectorTerms": [pool]},
-            "drainPlan": Rules::of(&NodeMaintenanceSpec::default()).spec.drain_plan,
+            "drainPlan": DrainRules::of(&NodeMaintenanceSpec::default()).spec.drain_plan,
         });
         merge(&mut spec, options);
         self.write(MAINTENANCES, name, &json!({"spec": spec}));

@@ -8,7 +8,9 @@ use drydock_client::noderollout::{
 use drydock_drain::agent::Agent;
 use drydock_drain::plan::after;
 use drydock_drain::reboots;
-use drydock_drain::rollout::{Marks, Member, Pool, Postponed, Unavailable, until};
+use drydock_drain::rollout::{
+    PostponedNodes, RolloutMember, RolloutNodeMetadata, RolloutPool, UnavailableReason, until,
+};
 use drydock_machinery::rollout::Windows;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -75,7 +77,7 @@ pub(super) fn next_window(rollout: &NodeRollout, now: Timestamp) -> Result<Optio
 pub(super) fn admit<'a>(
     pass: &Pass<'a>,
     limits: &mut Option<Limits<'a>>,
-    pool: &'a Pool<'a>,
+    pool: &'a RolloutPool<'a>,
     entries: &[RolloutNode],
 ) -> Result<Admission, NeedsRead> {
     let rollout = pool.rollout;
@@ -88,7 +90,7 @@ pub(super) fn admit<'a>(
     let failed = failures(rollout, entries);
     let is_stopped = is_stopped(rollout, failed.len());
     // A member with an entry is a retry. A user has asked for it, so `maxFailed` does not stop it.
-    let may_start = |member: &Member<'_>| {
+    let may_start = |member: &RolloutMember<'_>| {
         pool.is_waiting(member)
             && (member.entry.is_some() || !is_stopped)
             && trigger::is_due(pass, rollout, member)
@@ -145,9 +147,9 @@ pub(super) fn admit<'a>(
 /// window. A node that cannot start keeps the oldest window, so its zone would otherwise block all other zones for ever.
 fn next_zones<'w, 'a>(
     pass: &Pass<'a>,
-    pool: &Pool<'a>,
-    waiting: &'w [&'w Member<'a>],
-) -> Vec<&'w [&'w Member<'a>]> {
+    pool: &RolloutPool<'a>,
+    waiting: &'w [&'w RolloutMember<'a>],
+) -> Vec<&'w [&'w RolloutMember<'a>]> {
     let windows = pool.first_windows(&pass.index.own);
     let mut zones: Vec<_> = waiting.chunk_by(|a, b| pool.zone(a) == pool.zone(b)).collect();
     zones.dedup_by_key(|zone| zone.iter().filter_map(|one| windows.get(one.name)).min());
@@ -175,15 +177,15 @@ fn check_schedule(rollout: &NodeRollout, now: Timestamp) -> Result<(), Obstacle>
 fn choose<'a>(
     pass: &Pass<'a>,
     limits: &mut Limits<'a>,
-    pool: &'a Pool<'a>,
+    pool: &'a RolloutPool<'a>,
     entries: &[RolloutNode],
-    waiting: &[&Member<'a>],
-    postponed: &Postponed,
+    waiting: &[&RolloutMember<'a>],
+    postponed: &PostponedNodes,
     mut active: usize,
 ) -> Result<Admission, NeedsRead> {
     let is_server =
-        |member: &Member<'_>| member.entry.is_none() && pass.index.own.servers.contains(member.name);
-    let follows_others = |server: &Member<'_>, starts: &[RolloutNode]| {
+        |member: &RolloutMember<'_>| member.entry.is_none() && pass.index.own.servers.contains(member.name);
+    let follows_others = |server: &RolloutMember<'_>, starts: &[RolloutNode]| {
         let mut ahead = waiting.iter().take_while(|other| other.name != server.name);
         ahead.any(|other| !is_server(other) && starts.iter().all(|start| start.name != other.name))
     };
@@ -279,8 +281,8 @@ fn recorded_bytes(entry: &RolloutNode) -> usize {
 fn check(
     pass: &Pass<'_>,
     limits: &Limits<'_>,
-    pool: &Pool<'_>,
-    member: &Member<'_>,
+    pool: &RolloutPool<'_>,
+    member: &RolloutMember<'_>,
     node: &Node,
 ) -> Result<(), Unmet<BlockedReason>> {
     let (rollout, name) = (pool.rollout, member.name);
@@ -335,17 +337,19 @@ fn check(
 fn other_maintenance(
     limits: &Limits<'_>,
     rollout: &NodeRollout,
-    member: &Member<'_>,
+    member: &RolloutMember<'_>,
     node: &Node,
 ) -> Option<String> {
     match limits.activity.unavailable(node)? {
-        slot @ Unavailable::Active(_) => return Some(slot.to_string()),
-        slot @ Unavailable::Failed(other) if other != name_of(rollout) => return Some(slot.to_string()),
+        slot @ UnavailableReason::Active(_) => return Some(slot.to_string()),
+        slot @ UnavailableReason::Failed(other) if other != name_of(rollout) => {
+            return Some(slot.to_string());
+        }
         _ => {}
     }
     let Some(mut record) = node_state::record(node) else {
         let is_closing = limits.activity.is_under_maintenance(node);
-        return is_closing.then(|| Unavailable::Maintenance.to_string());
+        return is_closing.then(|| UnavailableReason::Maintenance.to_string());
     };
     let own = member.entry.map(|entry| &entry.maintenance);
     record.maintenances.retain(|one| Some(&one.name) != own);
@@ -365,8 +369,8 @@ fn can_reboot(pass: &Pass<'_>, node: &Node) -> bool {
 fn start(
     pass: &Pass<'_>,
     limits: &Limits<'_>,
-    pool: &Pool<'_>,
-    member: &Member<'_>,
+    pool: &RolloutPool<'_>,
+    member: &RolloutMember<'_>,
     cached: &Node,
 ) -> Result<RolloutNode, NeedsRead> {
     let rollout = pool.rollout;
@@ -375,7 +379,7 @@ fn start(
     let node = confirmed.and(cordoned).and(node)?.ok_or(NeedsRead)?;
     let is_same = uid_of(node) == uid_of(cached)
         && node.labels() == cached.labels()
-        && !Marks::is_done(node, uid_of(rollout))
+        && !RolloutNodeMetadata::is_done(node, uid_of(rollout))
         && limits.activity.unavailable(node) == limits.activity.unavailable(cached)
         && other_maintenance(limits, rollout, member, node).is_none();
     // The start time identifies an attempt, so a retry must start at least a second after the failed attempt.

@@ -9,8 +9,10 @@ use drydock_client::noderollout::{
 use drydock_client::reason::Reason;
 use drydock_drain::agent::Agent;
 use drydock_drain::reboots;
-use drydock_drain::rollout::phrases::HAS_NO_POD;
-use drydock_drain::rollout::{Marks, Pool, holds_slot, is_deleting, is_restored, is_retried, until};
+use drydock_drain::rollout::legacy_messages::HAS_NO_POD;
+use drydock_drain::rollout::{
+    RolloutNodeMetadata, RolloutPool, holds_slot, is_deleting, is_restored, is_retried, until,
+};
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Node;
@@ -41,7 +43,7 @@ const BUSY: &str = Reason::BusyPod.as_str();
 /// The step is computed from the caches. If it cannot be undone, live reads have to confirm it.
 pub(super) fn advance(
     pass: &Pass<'_>,
-    pool: &Pool<'_>,
+    pool: &RolloutPool<'_>,
     entry: &RolloutNode,
     taken: &HashSet<String>,
 ) -> Step {
@@ -80,7 +82,7 @@ fn step(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Result<Step, NeedsRea
     // Only after a restore can a Node be annotated as done while its entry is in another phase than Verifying.
     let is_done = attempt
         .node
-        .is_some_and(|node| Marks::is_done(node, uid_of(rollout)));
+        .is_some_and(|node| RolloutNodeMetadata::is_done(node, uid_of(rollout)));
     match (&attempt.entry.phase, attempt.node) {
         (Phase::Verifying, _) => verifying(attempt, taken),
         _ if is_done => Ok(attempt.enter(Phase::Verifying)),

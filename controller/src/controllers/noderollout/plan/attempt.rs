@@ -5,7 +5,7 @@ use drydock_client::noderollout::{
     BlockedReason, Cause, MAX_NODE_MESSAGE_BYTES, NodeReason, NodeRollout, Phase, REBOOT_ANNOTATION,
     RolloutNode,
 };
-use drydock_drain::rollout::{Pool, subject};
+use drydock_drain::rollout::{RolloutPool, node_to_verify};
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
@@ -55,7 +55,7 @@ impl Step {
 /// A started node, from the caches or from live reads.
 pub(super) struct Attempt<'a> {
     pub(super) pass: &'a Pass<'a>,
-    pub(super) pool: &'a Pool<'a>,
+    pub(super) pool: &'a RolloutPool<'a>,
     pub(super) rollout: &'a NodeRollout,
     /// The node's entry in the rollout's status, with the UID of the maintenance added once the maintenance exists.
     pub(super) entry: RolloutNode,
@@ -67,22 +67,22 @@ pub(super) struct Attempt<'a> {
 
 impl<'a> Attempt<'a> {
     /// The node and its maintenance as the caches show them.
-    pub(super) fn cached(pass: &'a Pass<'a>, pool: &'a Pool<'a>, entry: &RolloutNode) -> Self {
-        let nodes = [entry.name.as_str(), subject(entry)];
+    pub(super) fn cached(pass: &'a Pass<'a>, pool: &'a RolloutPool<'a>, entry: &RolloutNode) -> Self {
+        let nodes = [entry.name.as_str(), node_to_verify(entry)];
         let mut children = nodes
             .into_iter()
             .flat_map(|node| pass.index.children(pool.rollout, node));
         let child = children.find(|child| name_of(*child) == entry.maintenance);
-        Self::new(pass, pool, entry, pass.index.node(subject(entry)), child)
+        Self::new(pass, pool, entry, pass.index.node(node_to_verify(entry)), child)
     }
 
     /// The node and its maintenance as the API has them now.
     pub(super) fn live(
         pass: &'a Pass<'a>,
-        pool: &'a Pool<'a>,
+        pool: &'a RolloutPool<'a>,
         entry: &RolloutNode,
     ) -> Result<Self, NeedsRead> {
-        let node = pass.node(subject(entry));
+        let node = pass.node(node_to_verify(entry));
         let child = match entry.maintenance.as_str() {
             "" => None,
             name => pass.maintenance(name)?,
@@ -92,7 +92,7 @@ impl<'a> Attempt<'a> {
 
     fn new(
         pass: &'a Pass<'a>,
-        pool: &'a Pool<'a>,
+        pool: &'a RolloutPool<'a>,
         entry: &RolloutNode,
         node: Option<&'a Node>,
         child: Option<&'a NodeMaintenance>,
@@ -122,7 +122,7 @@ impl<'a> Attempt<'a> {
 
     /// Whether all of the rollout's maintenances have released the node.
     pub(super) fn is_released(&self) -> bool {
-        let nodes = [self.entry.name.as_str(), subject(&self.entry)];
+        let nodes = [self.entry.name.as_str(), node_to_verify(&self.entry)];
         let others = nodes
             .into_iter()
             .flat_map(|node| self.pass.index.children(self.rollout, node));

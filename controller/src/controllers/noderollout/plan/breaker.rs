@@ -4,7 +4,7 @@
 
 use drydock_client::noderollout::{Breaker, BreakerStatus, NodeRollout, NodeStart, RolloutNode};
 use drydock_drain::plan::after;
-use drydock_drain::rollout::Pool;
+use drydock_drain::rollout::RolloutPool;
 use drydock_machinery::rollout::max_unavailable;
 use jiff::Timestamp;
 
@@ -74,7 +74,7 @@ impl<'a> BreakerState<'a> {
     }
 
     /// Trips if more than `maxTriggered` nodes have become triggered since the last reset, and still are.
-    pub(super) fn count_triggered(&mut self, pool: &Pool<'_>, survey: &Survey<'_>) {
+    pub(super) fn count_triggered(&mut self, pool: &RolloutPool<'_>, survey: &Survey<'_>) {
         let Some(most) = self.spec.max_triggered.as_ref().filter(|_| !self.is_tripped()) else {
             return;
         };

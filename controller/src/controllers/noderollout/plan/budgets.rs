@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use drydock_client::evictionhook::{self, EvictionHook};
 use drydock_client::noderollout::Phase;
-use drydock_drain::budgets::Health;
+use drydock_drain::budgets::EvictionHealth;
 use drydock_drain::hooks;
-use drydock_drain::rollout::{self, BlockedNodes, Guarded, Pool, entries};
+use drydock_drain::rollout::{self, BlockedNodes, PdbPod, RolloutPool, entries};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -84,7 +84,7 @@ struct Started<'a> {
 }
 
 impl<'a> Started<'a> {
-    fn of(pools: &[Pool<'a>]) -> Self {
+    fn of(pools: &[RolloutPool<'a>]) -> Self {
         let mut started = Self::default();
         let all = pools.iter().flat_map(|pool| entries(pool.rollout));
         for entry in all.filter(|entry| entry.phase != Phase::Failed) {
@@ -111,7 +111,7 @@ impl<'a> Started<'a> {
 }
 
 impl Budgets {
-    pub(super) fn of(cluster: &Cluster<'_>, pools: &[Pool<'_>]) -> Self {
+    pub(super) fn of(cluster: &Cluster<'_>, pools: &[RolloutPool<'_>]) -> Self {
         let (started, budgets, hooks) = (Started::of(pools), cluster.budgets.all(), cluster.hooks.all());
         let mut by_namespace: HashMap<&str, (Vec<&PodDisruptionBudget>, Vec<&EvictionHook>)> = HashMap::new();
         for budget in &budgets {
@@ -183,7 +183,7 @@ impl Budgets {
             .min()
             .map(|(namespace, owner)| (namespace.to_owned(), owner.to_owned()));
         account.is_draining = started.uses(selected).contains(&true);
-        let ready = selected.iter().filter(|pod| health(pod) == Health::Ready);
+        let ready = selected.iter().filter(|pod| health(pod) == EvictionHealth::Ready);
         for name in ready.filter_map(|pod| pod.spec.node_name.as_deref()) {
             if let Some(node) = nodes.get(name).filter(|_| started.draining.contains(name)) {
                 account.take(node, 1);
@@ -241,7 +241,7 @@ fn of_group(
     let gone = slots
         .iter()
         .filter(|slot| slot.phase == evictionhook::Phase::Replacing);
-    let unready = selected.iter().filter(|pod| health(pod) != Health::Ready);
+    let unready = selected.iter().filter(|pod| health(pod) != EvictionHealth::Ready);
     let topology_key = hook
         .spec
         .group
@@ -262,8 +262,8 @@ pub(super) fn is_stateful(pod: &Pod) -> bool {
     rollout::is_stateful(&pod.metadata, pod.claims().next().is_some())
 }
 
-fn guarded(pod: &Pod) -> Guarded<'_> {
-    Guarded {
+fn guarded(pod: &Pod) -> PdbPod<'_> {
+    PdbPod {
         metadata: &pod.metadata,
         node: pod.spec.node_name.as_deref(),
         health: health(pod),
@@ -292,6 +292,6 @@ fn candidates<'a>(selector: Option<&'a LabelSelector>, index: &ByLabel<'a>) -> O
     having.min_by_key(|pods| pods.len()).map(<[_]>::to_vec)
 }
 
-fn health(pod: &Pod) -> Health {
-    Health::new(pod.status.phase.as_deref(), pod.is_terminating(), pod.is_ready())
+fn health(pod: &Pod) -> EvictionHealth {
+    EvictionHealth::new(pod.status.phase.as_deref(), pod.is_terminating(), pod.is_ready())
 }

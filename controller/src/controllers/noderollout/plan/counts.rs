@@ -3,7 +3,9 @@
 use std::collections::HashSet;
 
 use drydock_client::noderollout::{Counts, MAX_LISTED_NODES, NodeRolloutStatus, Phase, RolloutNode, Until};
-use drydock_drain::rollout::{Marks, Pool, TriggerRecord, entries, is_restored, subject, until};
+use drydock_drain::rollout::{
+    RolloutNodeMetadata, RolloutPool, TriggerRecord, entries, is_restored, node_to_verify, until,
+};
 use k8s_openapi::api::core::v1::Node;
 
 use super::attempt::Step;
@@ -19,7 +21,7 @@ fn as_count(count: usize) -> i32 {
 /// annotated Nodes instead.
 pub(super) fn update<'a>(
     index: &Index<'a>,
-    pool: &Pool<'a>,
+    pool: &RolloutPool<'a>,
     steps: &[Step],
     starts: &[RolloutNode],
     status: &mut NodeRolloutStatus,
@@ -70,7 +72,7 @@ pub(super) fn update<'a>(
 /// The nodes that a continuous rollout has finished at least once, unless they are in another phase now.
 fn done_nodes<'a>(
     nodes: &[&'a Node],
-    pool: &Pool<'_>,
+    pool: &RolloutPool<'_>,
     steps: &[Step],
     marks: &ContinuousMarks,
 ) -> Vec<&'a Node> {
@@ -82,12 +84,12 @@ fn done_nodes<'a>(
     let started = steps.iter().filter(|one| one.entry.phase != Phase::Done);
     let elsewhere: HashSet<&str> = waiting
         .map(|one| one.name)
-        .chain(started.map(|one| subject(&one.entry)))
+        .chain(started.map(|one| node_to_verify(&one.entry)))
         .collect();
     // Release 0.2 left only the trigger's record on a node that it had finished.
     let was_done = |node: &Node| {
-        Marks::is_done(node, uid)
-            || Marks::is_done(node, &marks.earlier)
+        RolloutNodeMetadata::is_done(node, uid)
+            || RolloutNodeMetadata::is_done(node, &marks.earlier)
             || TriggerRecord::has_action(node, uid)
     };
     let nodes = nodes.iter().copied();
@@ -98,9 +100,9 @@ fn done_nodes<'a>(
 
 /// Whether the trigger has stayed true since the node's action. That is expected, and so not reported, if the rollout retires its
 /// nodes.
-fn is_still_triggered(pool: &Pool<'_>, node: &Node, marks: &ContinuousMarks) -> bool {
+fn is_still_triggered(pool: &RolloutPool<'_>, node: &Node, marks: &ContinuousMarks) -> bool {
     let uid = uid_of(pool.rollout);
     TriggerRecord::is_triggered(node, uid)
-        && !Marks::is_done(node, &marks.unmatched)
+        && !RolloutNodeMetadata::is_done(node, &marks.unmatched)
         && until(pool.rollout) != Some(Until::Drained)
 }

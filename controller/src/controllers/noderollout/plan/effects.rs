@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{NodeReason, NodeRollout, Phase, REBOOT_ANNOTATION, RolloutNode, Until};
-use drydock_drain::rollout::{Pool, holds_slot, is_restored, subject, until};
+use drydock_drain::rollout::{RolloutPool, holds_slot, is_restored, node_to_verify, until};
 use drydock_machinery::placement::is_node_ready;
 use serde_json::json;
 
@@ -17,7 +17,7 @@ use crate::controllers::noderollout::model::Write;
 const REBOOT_POLL: i32 = 2;
 
 /// The writes for a started node.
-pub(super) fn for_entry(pass: &Pass<'_>, pool: &Pool<'_>, entry: &RolloutNode) -> Vec<Write> {
+pub(super) fn for_entry(pass: &Pass<'_>, pool: &RolloutPool<'_>, entry: &RolloutNode) -> Vec<Write> {
     let attempt = Attempt::cached(pass, pool, entry);
     let rollout = pool.rollout;
     let is_wanted = match entry.phase {
@@ -37,7 +37,7 @@ pub(super) fn for_entry(pass: &Pass<'_>, pool: &Pool<'_>, entry: &RolloutNode) -
     // Keep the maintenance of a failed attempt until the retry has drained the node, because the retry may never succeed.
     let is_handed_over =
         entry.phase != Phase::Draining && (!is_wanted || attempt.child.is_some_and(is_holding));
-    let replacement = Some(subject(entry)).filter(|name| *name != entry.name);
+    let replacement = Some(node_to_verify(entry)).filter(|name| *name != entry.name);
     for node in [entry.name.as_str()].into_iter().chain(replacement) {
         for child in pass.index.children(rollout, node) {
             let is_current = name_of(child) == entry.maintenance;
@@ -141,7 +141,7 @@ pub(super) fn sweep(
 ) -> bool {
     let listed: HashSet<&str> = entries
         .iter()
-        .flat_map(|one| [one.name.as_str(), subject(one)])
+        .flat_map(|one| [one.name.as_str(), node_to_verify(one)])
         .collect();
     let mut ended = pass.index.children_where(rollout, |node| !listed.contains(node));
     ended.retain(|child| is_ended(child));

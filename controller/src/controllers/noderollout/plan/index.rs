@@ -7,7 +7,7 @@ use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::NodeRollout;
 use drydock_drain::pods;
 use drydock_drain::rollout::{
-    Activity, LastPods, OwnNodes, Pool, Postponed, is_complete, waits_for_busy_pods,
+    LastPods, NodeActivity, OwnNodes, PostponedNodes, RolloutPool, is_complete, waits_for_busy_pods,
 };
 use k8s_openapi::api::core::v1::{Node, Pod as FullPod};
 use kube::ResourceExt;
@@ -62,8 +62,8 @@ type Children<'a> = HashMap<NodeName<'a>, Vec<&'a NodeMaintenance>>;
 pub(super) struct Index<'a> {
     pub(super) cluster: &'a Cluster<'a>,
     /// The pools of the rollouts that are not complete, the oldest first.
-    pub(super) pools: Vec<Pool<'a>>,
-    pub(super) activity: Activity<'a>,
+    pub(super) pools: Vec<RolloutPool<'a>>,
+    pub(super) activity: NodeActivity<'a>,
     /// The nodes of Drydock's own pods. To save time, this is computed as if the pods had no node to move to, so `pinned` may
     /// list too many nodes. [`Self::pinned`] gives the exact answer.
     pub(super) own: OwnNodes,
@@ -95,8 +95,11 @@ impl<'a> Index<'a> {
             continuous_marks: continuous
                 .map(|one| (RolloutUid(uid_of(*one)), ContinuousMarks::of(uid_of(*one))))
                 .collect(),
-            pools: rollouts.iter().map(|one| Pool::of(one, &cluster.nodes)).collect(),
-            activity: Activity::of(&rollouts, &cluster.maintenances, &cluster.nodes),
+            pools: rollouts
+                .iter()
+                .map(|one| RolloutPool::of(one, &cluster.nodes))
+                .collect(),
+            activity: NodeActivity::of(&rollouts, &cluster.maintenances, &cluster.nodes),
             own: own_nodes(cluster.own, &[]),
             exact_own: OnceLock::new(),
             budgets: OnceLock::new(),
@@ -150,14 +153,14 @@ impl<'a> Index<'a> {
     }
 
     /// The nodes that the rollout should process after the others.
-    pub(super) fn postponed(&self, rollout: &NodeRollout) -> Postponed {
-        let mut postponed = Postponed {
+    pub(super) fn postponed(&self, rollout: &NodeRollout) -> PostponedNodes {
+        let mut postponed = PostponedNodes {
             blocked: self.budgets().blocked.clone(),
             stateful: self
                 .cluster
                 .pods
                 .nodes_with(|pod| !pod.is_terminal() && is_stateful(pod)),
-            ..Postponed::default()
+            ..PostponedNodes::default()
         };
         if waits_for_busy_pods(rollout) {
             postponed.busy = self.cluster.pods.nodes_with_busy_pods(self.cluster.now);

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use drydock_client::noderollout::BlockedReason;
-use drydock_drain::rollout::{Activity, Marks, Pool, Unavailable, is_deleting, is_finished};
+use drydock_drain::rollout::{
+    NodeActivity, RolloutNodeMetadata, RolloutPool, UnavailableReason, is_deleting, is_finished,
+};
 
 use k8s_openapi::api::core::v1::Node;
 
@@ -18,22 +20,22 @@ pub(super) type Obstacle = (BlockedReason, Explanation);
 /// The slots in stored statuses, and those taken in this pass. A slot that this pass frees still counts, because the write
 /// that frees it may fail.
 pub(super) struct Limits<'a> {
-    pub(super) activity: Activity<'a>,
+    pub(super) activity: NodeActivity<'a>,
     /// The nodes that have started in this pass.
     pub(super) started: Vec<&'a Node>,
     pools: Vec<Slots<'a>>,
 }
 
 struct Slots<'a> {
-    pool: &'a Pool<'a>,
-    unavailable: BTreeMap<&'a str, Unavailable<'a>>,
+    pool: &'a RolloutPool<'a>,
+    unavailable: BTreeMap<&'a str, UnavailableReason<'a>>,
     /// How many of the unavailable nodes a rollout is working on.
     active: usize,
 }
 
 impl Slots<'_> {
     fn selects(&self, node: &Node) -> bool {
-        self.pool.selection.contains(node) || Marks::is_done(node, uid_of(self.pool.rollout))
+        self.pool.selection.contains(node) || RolloutNodeMetadata::is_done(node, uid_of(self.pool.rollout))
     }
 }
 
@@ -47,7 +49,7 @@ impl<'a> Limits<'a> {
             let unavailable = pool.unavailable(&activity);
             let active = unavailable
                 .values()
-                .filter(|cause| matches!(cause, Unavailable::Active(_)));
+                .filter(|cause| matches!(cause, UnavailableReason::Active(_)));
             Slots {
                 pool,
                 active: active.count(),
@@ -65,7 +67,7 @@ impl<'a> Limits<'a> {
     ///
     /// A node that is already unavailable needs no further slot. Even so, the number of active nodes must stay within the limit,
     /// because a cordoned node still runs its pods.
-    fn full_pool(&self, pool: &Pool<'_>, node: &Node) -> Option<&Slots<'a>> {
+    fn full_pool(&self, pool: &RolloutPool<'_>, node: &Node) -> Option<&Slots<'a>> {
         self.pools.iter().find(|slots| {
             let limit = slots.pool.limit();
             let has_room = slots.unavailable.len() < limit || slots.unavailable.contains_key(name_of(node));
@@ -75,16 +77,16 @@ impl<'a> Limits<'a> {
     }
 
     /// Whether `maxUnavailable` keeps the node from starting. Unlike [`Self::check`], it does not say why.
-    pub(super) fn is_full(&self, pool: &Pool<'_>, node: &Node) -> bool {
+    pub(super) fn is_full(&self, pool: &RolloutPool<'_>, node: &Node) -> bool {
         self.full_pool(pool, node).is_some()
     }
 
     /// Whether the node may start in the pool.
-    pub(super) fn check(&self, pool: &Pool<'_>, node: &Node) -> Result<(), Obstacle> {
+    pub(super) fn check(&self, pool: &RolloutPool<'_>, node: &Node) -> Result<(), Obstacle> {
         if let Some(slots) = self.full_pool(pool, node) {
             let (rollout, limit) = (slots.pool.rollout, slots.pool.limit());
             let is_own = uid_of(rollout) == uid_of(pool.rollout);
-            let own_failure = Unavailable::Failed(name_of(pool.rollout));
+            let own_failure = UnavailableReason::Failed(name_of(pool.rollout));
             let failed = slots.unavailable.values().filter(|cause| **cause == own_failure);
             let reason = if failed.count() >= limit {
                 BlockedReason::NodeFailed
@@ -110,8 +112,8 @@ impl<'a> Limits<'a> {
     }
 
     /// Gives the node a slot.
-    pub(super) fn take(&mut self, pool: &Pool<'a>, node: &'a Node) {
-        let slot = Unavailable::Active(name_of(pool.rollout));
+    pub(super) fn take(&mut self, pool: &RolloutPool<'a>, node: &'a Node) {
+        let slot = UnavailableReason::Active(name_of(pool.rollout));
         self.activity.add(name_of(node), slot);
         self.started.push(node);
         for slots in &mut self.pools {

@@ -4,7 +4,8 @@ use std::collections::{HashMap, HashSet};
 
 use drydock_client::noderollout::{FINALIZER, Phase, RolloutNode, Until};
 use drydock_drain::rollout::{
-    Marks, Pool, entries, holds_slot, is_deleting, is_finished, is_restored, subject, until,
+    RolloutNodeMetadata, RolloutPool, entries, holds_slot, is_deleting, is_finished, is_restored,
+    node_to_verify, until,
 };
 use drydock_machinery::node_release::released_from;
 use k8s_openapi::api::core::v1::Node;
@@ -17,7 +18,7 @@ use super::trigger;
 use crate::controllers::noderollout::children::{name_of, uid_of};
 
 /// Whether the rollout has nothing left to do but clean up.
-pub(super) fn is_over(pool: &Pool<'_>) -> bool {
+pub(super) fn is_over(pool: &RolloutPool<'_>) -> bool {
     is_finished(pool.rollout) || (is_deleting(pool.rollout) && entries(pool.rollout).is_empty())
 }
 
@@ -26,7 +27,7 @@ pub(super) fn is_over(pool: &Pool<'_>) -> bool {
 pub(super) fn patches<'a>(pass: &Pass<'a>, verified: &HashMap<String, &'a str>) -> Vec<(&'a Node, Value)> {
     let index = pass.index;
     let pools = index.pools.iter().filter(|pool| !is_over(pool));
-    let pools: HashMap<&str, &Pool<'_>> = pools.map(|pool| (uid_of(pool.rollout), pool)).collect();
+    let pools: HashMap<&str, &RolloutPool<'_>> = pools.map(|pool| (uid_of(pool.rollout), pool)).collect();
     let running = pools.values().filter(|pool| {
         let rollout = pool.rollout;
         !is_deleting(rollout)
@@ -46,7 +47,7 @@ pub(super) fn patches<'a>(pass: &Pass<'a>, verified: &HashMap<String, &'a str>) 
     let mut patches = Vec::new();
     for node in index.cluster.nodes.iter().copied() {
         let name = name_of(node);
-        let mut marks = Marks::of(node);
+        let mut marks = RolloutNodeMetadata::of(node);
         marks.is_pending = pending.contains(name);
         marks.finished.retain(|id| pools.contains_key(owner_of(id)));
         marks.triggers.retain(|uid, _| pools.contains_key(uid));
@@ -70,13 +71,13 @@ pub(super) fn patches<'a>(pass: &Pass<'a>, verified: &HashMap<String, &'a str>) 
 /// The nodes that autoscalers must not remove, by name, each with its rollout's UID and its entry. To an autoscaler, a drained
 /// node looks unneeded.
 fn protected_nodes<'a>(
-    pools: impl Iterator<Item = &'a Pool<'a>>,
+    pools: impl Iterator<Item = &'a RolloutPool<'a>>,
 ) -> HashMap<&'a str, (&'a str, &'a RolloutNode)> {
     let mut protected = HashMap::new();
     for rollout in pools.map(|pool| pool.rollout) {
         if !matches!(until(rollout), Some(Until::Deleted | Until::Drained)) {
             let held = entries(rollout).iter().filter(|entry| holds_slot(entry));
-            protected.extend(held.map(|entry| (subject(entry), (uid_of(rollout), entry))));
+            protected.extend(held.map(|entry| (node_to_verify(entry), (uid_of(rollout), entry))));
         }
     }
     protected
@@ -86,15 +87,15 @@ fn protected_nodes<'a>(
 /// its annotation is replaced by `earlier`, which keeps the node counted as done. If that happens while the node is still in the
 /// status, `unmatched` remembers it until the node has left the status.
 fn rearm<'a>(
-    pool: &Pool<'_>,
+    pool: &RolloutPool<'_>,
     names: &'a ContinuousMarks,
     node: &Node,
     is_unwanted: bool,
-    marks: &mut Marks<'a>,
+    marks: &mut RolloutNodeMetadata<'a>,
 ) {
     let entry = entries(pool.rollout)
         .iter()
-        .find(|entry| subject(entry) == name_of(node));
+        .find(|entry| node_to_verify(entry) == name_of(node));
     let unmatched = names.unmatched.as_str();
     let has_left = marks.finished.remove(unmatched) || is_unwanted;
     match entry.map(|entry| &entry.phase) {

@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::rollout::{Member, MemberRank, Pool, Postponed};
+use drydock_drain::rollout::{MemberRank, PostponedNodes, RolloutMember, RolloutPool};
 use k8s_openapi::api::core::v1::Node;
 
 use super::budgets::{Account, Budgets};
@@ -29,7 +29,7 @@ pub(super) struct Queue<'q, 'a> {
     /// The usage of PDBs and hook groups, including the members that have started in this pass. Empty for a sole rollout with one
     /// slot, whose nodes never drain at the same time.
     accounts: Vec<Account>,
-    waiting: BTreeMap<Priority, &'q Member<'a>>,
+    waiting: BTreeMap<Priority, &'q RolloutMember<'a>>,
     /// The first member that was left out because it could deadlock.
     pub(super) held_back: Option<&'a str>,
 }
@@ -37,9 +37,9 @@ pub(super) struct Queue<'q, 'a> {
 impl<'q, 'a> Queue<'q, 'a> {
     pub(super) fn new(
         index: &'q Index<'_>,
-        pool: &Pool<'_>,
-        members: &[&'q Member<'a>],
-        postponed: &Postponed,
+        pool: &RolloutPool<'_>,
+        members: &[&'q RolloutMember<'a>],
+        postponed: &PostponedNodes,
         started: &[&Node],
     ) -> Self {
         let budgets = index.budgets();
@@ -83,7 +83,7 @@ impl<'q, 'a> Queue<'q, 'a> {
 
     /// The next member to try. A member whose PDBs are exhausted is returned after the others of its rank, unless it could
     /// deadlock.
-    pub(super) fn pop(&mut self) -> Option<&'q Member<'a>> {
+    pub(super) fn pop(&mut self) -> Option<&'q RolloutMember<'a>> {
         while let Some((priority, member)) = self.waiting.pop_first() {
             let full_budgets = self.full_accounts(member).count();
             if full_budgets > priority.full_budgets {
@@ -114,7 +114,7 @@ impl<'q, 'a> Queue<'q, 'a> {
         }
     }
 
-    fn full_accounts(&self, member: &Member<'_>) -> impl Iterator<Item = &Account> {
+    fn full_accounts(&self, member: &RolloutMember<'_>) -> impl Iterator<Item = &Account> {
         let shares = self.budgets.shares(member.name);
         let accounts = shares.filter_map(|(number, _)| self.accounts.get(number));
         accounts.filter(|account| member.node.is_some_and(|node| account.is_full_for(node)))
@@ -123,7 +123,7 @@ impl<'q, 'a> Queue<'q, 'a> {
     /// Whether the member competes with draining nodes for two stateful workloads, so that each drain could get the disruption
     /// that the other needs. With local volumes, neither evicted pod runs again before its node is drained, so both drains would
     /// wait until their timeout.
-    fn may_deadlock(&self, member: &Member<'_>) -> bool {
+    fn may_deadlock(&self, member: &RolloutMember<'_>) -> bool {
         let contested = self.full_accounts(member).filter(|account| account.is_draining);
         let quorums: BTreeSet<_> = contested.filter_map(|account| account.quorum.as_ref()).collect();
         quorums.len() > 1

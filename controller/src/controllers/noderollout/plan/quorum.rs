@@ -3,8 +3,10 @@
 
 use drydock_client::noderollout::{BlockedReason, Cause, Phase};
 use drydock_drain::pods;
-use drydock_drain::rollout::phrases::LOSES_QUORUM;
-use drydock_drain::rollout::{Activity, Pool, Unavailable, entries, holds_slot, is_control_plane, subject};
+use drydock_drain::rollout::legacy_messages::LOSES_QUORUM;
+use drydock_drain::rollout::{
+    NodeActivity, RolloutPool, UnavailableReason, entries, holds_slot, is_control_plane, node_to_verify,
+};
 use k8s_openapi::api::core::v1::Node;
 
 use super::health::{static_pod, was_control_plane};
@@ -28,9 +30,9 @@ type Check = Result<(), Unmet<BlockedReason>>;
 /// The checks for one rollout.
 pub(super) struct Quorum<'a> {
     pub(super) pass: &'a Pass<'a>,
-    pub(super) pool: &'a Pool<'a>,
+    pub(super) pool: &'a RolloutPool<'a>,
     /// The unavailable nodes. During admission, this includes the nodes that have started in this pass.
-    pub(super) activity: &'a Activity<'a>,
+    pub(super) activity: &'a NodeActivity<'a>,
 }
 
 impl Quorum<'_> {
@@ -48,10 +50,10 @@ impl Quorum<'_> {
 
     /// Why another node may be down now or soon. A cordon alone does not count: some clusters keep their control plane
     /// cordoned. Nor does the maintenance that a skipped or retired node keeps.
-    fn outage(&self, other: &Node) -> Option<Unavailable<'_>> {
+    fn outage(&self, other: &Node) -> Option<UnavailableReason<'_>> {
         match self.activity.unavailable(other)? {
-            Unavailable::Cordoned => None,
-            Unavailable::Maintenance if self.pool.exempt().contains(name_of(other)) => None,
+            UnavailableReason::Cordoned => None,
+            UnavailableReason::Maintenance if self.pool.exempt().contains(name_of(other)) => None,
             cause => Some(cause),
         }
     }
@@ -81,7 +83,7 @@ impl Quorum<'_> {
         // yet.
         let mut started = pass.index.pools.iter().flat_map(|pool| entries(pool.rollout));
         if let Some(entry) =
-            started.find(|one| was_control_plane(one) && holds_slot(one) && subject(one) != name)
+            started.find(|one| was_control_plane(one) && holds_slot(one) && node_to_verify(one) != name)
         {
             let cause = if entry.phase == Phase::Failed {
                 "failed"

@@ -4,7 +4,7 @@
 //! the trigger again.
 
 use drydock_client::noderollout::{BlockedReason, NodeRollout};
-use drydock_drain::rollout::{Marks, Member, Pool, TriggerRecord};
+use drydock_drain::rollout::{RolloutMember, RolloutNodeMetadata, RolloutPool, TriggerRecord};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -43,7 +43,7 @@ fn evaluation<'a>(pass: &Pass<'a>, rollout: &NodeRollout, node: &Node) -> Result
 
 /// Collects the trigger's results, and requests reads of the nodes that have changed. No node may start until all results are
 /// known, since any of them could trip the breaker.
-pub(super) fn survey<'a>(pass: &Pass<'a>, pool: &Pool<'a>) -> Result<Survey<'a>, NeedsRead> {
+pub(super) fn survey<'a>(pass: &Pass<'a>, pool: &RolloutPool<'a>) -> Result<Survey<'a>, NeedsRead> {
     let (rollout, mut survey, mut unread) = (pool.rollout, Survey::default(), 0);
     if rollout.spec.trigger.is_none() {
         return Ok(survey);
@@ -75,7 +75,7 @@ pub(super) fn survey<'a>(pass: &Pass<'a>, pool: &Pool<'a>) -> Result<Survey<'a>,
 }
 
 /// Why the trigger delays the member's start. A retry is never delayed, because a user has asked for it.
-fn delay(pass: &Pass<'_>, rollout: &NodeRollout, member: &Member<'_>) -> Option<Delay> {
+fn delay(pass: &Pass<'_>, rollout: &NodeRollout, member: &RolloutMember<'_>) -> Option<Delay> {
     let trigger = rollout.spec.trigger.as_ref().filter(|_| member.entry.is_none())?;
     let known = member.node.and_then(|node| evaluation(pass, rollout, node).ok());
     let confirmed = known.filter(|one| one.result == Ok(true) && one.record.since.is_some());
@@ -91,12 +91,12 @@ fn delay(pass: &Pass<'_>, rollout: &NodeRollout, member: &Member<'_>) -> Option<
 }
 
 /// Whether the trigger lets a waiting member start. True if the rollout has none.
-pub(super) fn is_due(pass: &Pass<'_>, rollout: &NodeRollout, member: &Member<'_>) -> bool {
+pub(super) fn is_due(pass: &Pass<'_>, rollout: &NodeRollout, member: &RolloutMember<'_>) -> bool {
     delay(pass, rollout, member).is_none()
 }
 
 /// Why the trigger keeps nodes from starting: an evaluation error, `forSeconds` or a backoff.
-pub(super) fn obstacle(pass: &Pass<'_>, pool: &Pool<'_>, survey: &Survey<'_>) -> Option<Obstacle> {
+pub(super) fn obstacle(pass: &Pass<'_>, pool: &RolloutPool<'_>, survey: &Survey<'_>) -> Option<Obstacle> {
     let error = survey
         .error
         .map(|(name, cause)| format!("On node {name}, the trigger cannot be evaluated: {cause}."));
@@ -125,10 +125,10 @@ pub(super) fn has_recovered(pass: &Pass<'_>, rollout: &NodeRollout, node: &Node)
 /// `is_verified` says that the same patch annotates the node as done, so each action counts once for the backoff.
 pub(super) fn remember<'a>(
     pass: &Pass<'_>,
-    pool: &Pool<'a>,
+    pool: &RolloutPool<'a>,
     node: &Node,
     is_verified: bool,
-    marks: &mut Marks<'a>,
+    marks: &mut RolloutNodeMetadata<'a>,
 ) -> bool {
     let (rollout, now) = (pool.rollout, whole_seconds(pass.now));
     let is_selected = pool.selection.contains(node);

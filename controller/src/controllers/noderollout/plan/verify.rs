@@ -3,7 +3,9 @@
 use std::collections::HashSet;
 
 use drydock_client::noderollout::{GateTime, NodeReason, Phase, Timeouts, Until, Workload};
-use drydock_drain::rollout::{Marks, entries, holds_slot, is_control_plane, is_deleting, subject, until};
+use drydock_drain::rollout::{
+    RolloutNodeMetadata, entries, holds_slot, is_control_plane, is_deleting, node_to_verify, until,
+};
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 
@@ -30,7 +32,7 @@ pub(super) fn verifying(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Resul
     let is_settled = (is_retiring && attempt.node.is_some()) || attempt.is_released();
     let is_done = attempt
         .node
-        .is_some_and(|node| Marks::is_done(node, uid_of(rollout)));
+        .is_some_and(|node| RolloutNodeMetadata::is_done(node, uid_of(rollout)));
     if is_settled && is_done {
         let is_lost = !entry.replacement.is_empty() && until(rollout) != Some(Until::Deleted);
         return Ok(attempt.enter(if is_lost { Phase::Gone } else { Phase::Done }));
@@ -67,7 +69,7 @@ pub(super) fn verifying(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Resul
         None => removed(attempt),
     };
     match check {
-        Ok(()) => confirm::pods(pass, subject(entry))?,
+        Ok(()) => confirm::pods(pass, node_to_verify(entry))?,
         Err(Unmet::NeedsRead) => return Err(NeedsRead),
         Err(Unmet::Because(reason, explanation)) => return not_ready(attempt, &reason, explanation),
     }
@@ -120,7 +122,7 @@ fn not_ready(
         .return_seconds
         .unwrap_or(Timeouts::RETURN_SECONDS);
     if attempt.is_overdue(seconds) {
-        confirm::pods(attempt.pass, subject(&attempt.entry))?;
+        confirm::pods(attempt.pass, node_to_verify(&attempt.entry))?;
         let message = format!(
             "The node's return to service took more than {seconds} s. {}",
             explanation.message
@@ -136,7 +138,9 @@ fn not_ready(
 /// the attempt started.
 pub(super) fn replacement<'a>(attempt: &Attempt<'a>, taken: &HashSet<String>) -> Option<&'a str> {
     let entry = &attempt.entry;
-    let is_new = |node: &&Node| uid_of(*node) != entry.uid && !Marks::is_done(node, uid_of(attempt.rollout));
+    let is_new = |node: &&Node| {
+        uid_of(*node) != entry.uid && !RolloutNodeMetadata::is_done(node, uid_of(attempt.rollout))
+    };
     let namesake = attempt.pass.index.node(&entry.name).filter(is_new);
     let others = attempt.pool.selected.iter().copied();
     let others = others
@@ -188,7 +192,7 @@ fn returned(attempt: &Attempt<'_>, node: &Node) -> Check {
 
 /// The checks for a deleted Node. Its pods look ready until the garbage collector removes them, so wait for that first.
 fn removed(attempt: &Attempt<'_>) -> Check {
-    let pods = attempt.pass.index.pods_on(subject(&attempt.entry));
+    let pods = attempt.pass.index.pods_on(node_to_verify(&attempt.entry));
     let counted = pods
         .iter()
         .filter(|pod| pod.is_ready())

@@ -1,6 +1,6 @@
 //! What the drain of a pod's node changes.
 
-use drydock_drain::node_drain::terms::has_impatient_caller;
+use drydock_drain::node_drain::deadlines::caller_may_time_out;
 use drydock_drain::nodes::{AUTOSCALER_TAINT, BRIDGED_DRAIN_ANNOTATION};
 use drydock_drain::surge::DEPLOYMENT_INTERCEPTOR;
 
@@ -87,7 +87,7 @@ pub(super) fn on_node(stores: Stores, patch: &Value) -> (Bridge, Received, Arc<M
 }
 
 fn deadline(received: &Received) -> Option<i64> {
-    written(received)?.terms.deadline.map(Timestamp::as_second)
+    written(received)?.deadlines.deadline.map(Timestamp::as_second)
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,7 +101,7 @@ async fn only_drains_are_bridged_and_the_cache_of_nodes_is_not_trusted_to_show_n
     ] {
         let (bridge, received, _) = on_node(stores(&intercepted(), None), &node);
         assert_eq!(outcome(&bridge, &json!({})).await, expected, "{node}");
-        let is_for_drain = written(&received).map(|asked| asked.terms.drainer.is_some());
+        let is_for_drain = written(&received).map(|asked| asked.deadlines.drainer.is_some());
         assert_eq!(is_for_drain, (expected == "waiting").then_some(true), "{node}");
     }
 }
@@ -194,7 +194,7 @@ async fn the_marks_of_release_0_3_still_date_a_drain() {
 
 #[tokio::test(start_paused = true)]
 async fn the_drains_that_release_0_4_left_go_on_by_their_terms() {
-    use drydock_drain::node_drain::terms;
+    use drydock_drain::node_drain::deadlines;
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures/0.4.0/marks.json");
     let marks: Value = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
     let all = |kind: &str| marks[kind].as_array().unwrap().iter().cloned();
@@ -217,9 +217,9 @@ async fn the_drains_that_release_0_4_left_go_on_by_their_terms() {
         let request: EvictionRequest = typed(request.unwrap());
         assert_eq!(
             (
-                terms::deadline(&request),
-                terms::hurry_until(&request),
-                terms::awaits_caller(&request)
+                deadlines::deadline(&request),
+                deadlines::hurry_until(&request),
+                deadlines::awaits_caller(&request)
             ),
             (deadline.map(time), hurry.map(time), awaits_caller),
             "{name}"
@@ -346,7 +346,7 @@ async fn autoscalers_and_the_descheduler_never_get_the_deadline_of_the_flag() {
         let (mut bridge, received, _) = on_node(stores(&intercepted(), None), &all(&[&node, &cordoned()]));
         bridge.options.deadline = "15m".parse().ok();
         assert_eq!(outcome(&bridge, &caller).await, "waiting");
-        let terms = written(&received).unwrap().terms;
+        let terms = written(&received).unwrap().deadlines;
         assert_eq!(
             (terms.deadline, terms.hurry_until, terms.asks_once),
             (None, hurry, asks_once),
@@ -719,12 +719,12 @@ async fn only_karpenter_and_a_known_limit_above_five_minutes_have_time_to_wait_f
         bridge.options.deadline = limit.parse().ok();
         assert_eq!(outcome(&bridge, &json!({})).await, "waiting");
         let mut request: EvictionRequest = typed(patch_of(&received, "uid-1").unwrap());
-        assert_eq!(has_impatient_caller(&request), expected, "{marks} {limit}");
+        assert_eq!(caller_may_time_out(&request), expected, "{marks} {limit}");
         request
             .spec
             .requesters
             .push(typed(json!({"name": "a.example.com"})));
-        assert!(!has_impatient_caller(&request));
+        assert!(!caller_may_time_out(&request));
     }
 }
 

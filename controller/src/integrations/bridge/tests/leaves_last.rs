@@ -40,7 +40,7 @@ async fn departure(bridge: &Bridge, clock: &ManualClock, caller: &Value) -> i64 
 }
 
 /// Tries to evict the pod, and puts what that has written into the cache.
-async fn attempt(bridge: &Bridge, received: &Received, name: &str, uid: &str) -> Asked {
+async fn attempt(bridge: &Bridge, received: &Received, name: &str, uid: &str) -> EvictionAttempt {
     received.lock().unwrap().clear();
     outcome(bridge, &json!({"name": name})).await;
     let requests = &bridge.context.stores.requests;
@@ -132,7 +132,7 @@ async fn without_a_server_or_a_leader_it_stays_as_long_as_the_pod_that_it_awaits
 async fn its_deadline_ends_the_surge_also_once_it_is_gone() {
     let (mut bridge, received, _) = bridge(scene(&cordoned(), &json!({}), Some(surge())), answers);
     bridge.options.deadline = "15m".parse().ok();
-    let deadline = async |name, uid| attempt(&bridge, &received, name, uid).await.terms.deadline;
+    let deadline = async |name, uid| attempt(&bridge, &received, name, uid).await.deadlines.deadline;
     assert_eq!(deadline("web-2", "uid-2").await, Some(at(810)));
     assert_eq!(deadline("web", "uid-1").await, Some(at(540)));
     assert_eq!(deadline("web-2", "uid-2").await, Some(at(540)));
@@ -184,7 +184,7 @@ async fn the_report_says_that_it_has_waited() {
     outcome(&bridge, &json!({})).await;
     let status = json!({"status": {"targetInterceptors": [{"name": "imperative-eviction.k8s.io"}]}});
     let request = typed(all(&[&patch_of(&received, "uid-1").unwrap(), &status]));
-    let account = drydock_drain::history::Account::of(&request, None, false, at(0));
+    let account = drydock_drain::history::PodOutcome::of(&request, None, false, at(0));
     assert_eq!(account.outcome, Outcome::NoInterceptors);
     assert!(account.message.contains("could not move"), "{account:?}");
 }
@@ -207,16 +207,17 @@ async fn without_a_pin_its_deadline_ends_only_its_own_stay() {
     assert!(
         attempt(&bridge, &received, "web", "uid-1")
             .await
-            .terms
+            .deadlines
             .is_unpinned
     );
     let surged = attempt(&bridge, &received, "web-2", "uid-2").await;
-    assert_eq!(surged.terms.deadline, Some(at(810)));
+    assert_eq!(surged.deadlines.deadline, Some(at(810)));
     assert_eq!(departure(&bridge, &clock, &json!({})).await, 540);
 
     let request = json!(*bridge.context.stores.requests.get("shop", "uid-1").unwrap());
     let status = json!({"status": {"targetInterceptors": [{"name": "imperative-eviction.k8s.io"}]}});
-    let account = drydock_drain::history::Account::of(&typed(all(&[&request, &status])), None, false, at(0));
+    let account =
+        drydock_drain::history::PodOutcome::of(&typed(all(&[&request, &status])), None, false, at(0));
     assert!(
         account.message.contains("waited") && !account.message.contains("move"),
         "{account:?}"

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use drydock_drain::surge::DETACHED_MARK;
+use drydock_drain::surge::DETACHED_KEY;
 use http_body_util::BodyExt as _;
 
 use super::drains::{all, at, cordoned, cordoned_by, node, replica, surging};
@@ -260,7 +260,7 @@ async fn the_pods_of_kube_system_wait_half_a_minute_for_the_server() {
 /// One of two replicas, which a surge has detached.
 pub(super) fn detached(number: u8) -> Value {
     let record = json!({"replicaSet": "web-a", "replicaSetUid": "ReplicaSet", "replicas": 2, "requestUid": "request-1", "time": at(0)});
-    let mark = json!({"metadata": {"annotations": {DETACHED_MARK: record.to_string()}}});
+    let mark = json!({"metadata": {"annotations": {DETACHED_KEY: record.to_string()}}});
     all(&[&replica("Deployment", number, "one"), &mark])
 }
 
@@ -341,7 +341,7 @@ async fn while_the_caches_catch_up_evictions_wait_until_the_list_stalls_also_tho
 
 #[tokio::test(start_paused = true)]
 async fn without_the_server_a_mark_holds_karpenter_no_longer_than_the_bridge_would() {
-    let mark = drydock_drain::karpenter::mark(&typed(json!({})), Some(at(0)), at(0));
+    let mark = drydock_drain::karpenter::set_do_not_disrupt(&typed(json!({})), Some(at(0)), at(0));
     let marked = all(&[&detached(1), &json!({"metadata": {"annotations": mark}})]);
     for (replacements, second, expected) in [(0, 59, false), (0, 60, true), (2, 0, true)] {
         let stores = stores(&marked, Some(surging(1)));

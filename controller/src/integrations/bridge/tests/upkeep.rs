@@ -1,7 +1,7 @@
 //! What the leader does while a drain lasts, and when it ends.
 
 use drydock_drain::karpenter;
-use drydock_drain::node_drain::terms::Terms;
+use drydock_drain::node_drain::deadlines::DrainDeadlines;
 use drydock_drain::nodes::{AUTOSCALER_TAINT, BRIDGED_DRAIN_ANNOTATION};
 
 use super::super::upkeep::Upkeep;
@@ -73,11 +73,11 @@ async fn a_drain_that_is_called_off_during_a_job_loses_its_times_and_is_withdraw
         patch_of(&received, "uid-1")
     };
     let patch = reconciled(&request).await.unwrap();
-    let terms = Terms {
+    let terms = DrainDeadlines {
         drainer: Some("kubectl".to_owned()),
-        ..Terms::default()
+        ..DrainDeadlines::default()
     };
-    assert_eq!(Terms::of(&typed(patch.clone())), Some(terms));
+    assert_eq!(DrainDeadlines::of(&typed(patch.clone())), Some(terms));
     merge(&mut request, &patch);
     assert_eq!(reconciled(&request).await, None);
     request["status"]["evictionRequestCancellationPolicy"] = json!("Allow");
@@ -113,7 +113,7 @@ async fn when_cluster_autoscaler_gives_up_only_a_surge_or_hand_over_that_has_beg
 
 #[tokio::test(start_paused = true)]
 async fn only_under_karpenters_taint_is_a_marked_pod_renewed_and_told_of_a_later_notice() {
-    let mark = karpenter::mark(&typed(json!({})), Some(at(0)), at(0));
+    let mark = karpenter::set_do_not_disrupt(&typed(json!({})), Some(at(0)), at(0));
     let marked = all(&[&detached(1), &json!({"metadata": {"annotations": mark}})]);
     for (pod, is_tainted, events, second, expected) in [
         (&marked, true, json!([]), 600, Some((1500, None))),
@@ -182,7 +182,7 @@ async fn the_record_on_a_node_goes_when_its_drain_is_over() {
 async fn when_cluster_autoscaler_has_given_up_a_pod_that_loses_its_replacement_stays() {
     for has_replacement in [true, false] {
         let mut request = for_drainer(Some("cluster-autoscaler"));
-        let message = drydock_drain::ending::Ending::Replaced.message("1 of 1");
+        let message = drydock_drain::interceptor_outcome::InterceptorOutcome::Replaced.message("1 of 1");
         let surge = &request["status"]["activeInterceptors"][0];
         request["status"]["interceptors"] =
             json!([{"name": surge, "completionTime": at(0), "message": message}]);
@@ -199,7 +199,7 @@ async fn when_cluster_autoscaler_has_given_up_a_pod_that_loses_its_replacement_s
 
 #[tokio::test(start_paused = true)]
 async fn asking_for_karpenter_does_not_start_the_patience_for_an_outage() {
-    let mark = karpenter::mark(&typed(json!({})), Some(at(0)), at(0));
+    let mark = karpenter::set_do_not_disrupt(&typed(json!({})), Some(at(0)), at(0));
     let marked = all(&[&detached(1), &json!({"metadata": {"annotations": mark}})]);
     let stores = stores(&marked, Some(for_drainer(Some("karpenter"))));
     let (bridge, _, clock) = without_server(stores.clone()).await;

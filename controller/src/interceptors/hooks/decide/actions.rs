@@ -2,21 +2,21 @@
 
 use drydock_client::evictionhook::{Phase, Slot, SlotCause};
 use drydock_client::reason::Reason;
-use drydock_drain::ending::Ending;
 use drydock_drain::hooks::{WaitState, slots};
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::attempt::{EvictionState, since};
 use super::{NOT_APPLICABLE, Round};
-use crate::interceptors::hooks::model::{Effect, Evaluation, Happening, Member, Progress};
+use crate::interceptors::hooks::model::{Effect, Happening, HookEvaluation, Member, Progress};
 
 impl<'a> Round<'a> {
     /// Advances the action `wait`, which began at `since`. Returns the final message once the eviction may proceed.
     pub(super) fn await_pod(&mut self, member: &Member, since: Timestamp) -> Option<String> {
         let spec = &self.view.hook.spec;
         if spec.wait.is_none() {
-            return Some(Ending::Skipped.message("the hook has no action"));
+            return Some(InterceptorOutcome::Skipped.message("the hook has no action"));
         }
         let (deadline, evaluation) = (self.deadline(since), self.evaluation(member)?);
         let state = WaitState::of(
@@ -34,8 +34,11 @@ impl<'a> Round<'a> {
             WaitState::Faulty(message) => return wait(Some(Reason::HookFailed), message, Some(deadline)),
             WaitState::Blocked(message) => return wait(Some(Reason::HookFailed), message, None),
             WaitState::NotApplicable => (Happening::Skipped, NOT_APPLICABLE.to_owned()),
-            WaitState::Over => (Happening::Succeeded, Ending::WaitIsOver.words().to_owned()),
-            WaitState::GivenUp(message) if evaluation == Evaluation::Applies => {
+            WaitState::Over => (
+                Happening::Succeeded,
+                InterceptorOutcome::WaitIsOver.message_prefix().to_owned(),
+            ),
+            WaitState::GivenUp(message) if evaluation == HookEvaluation::Applies => {
                 (Happening::TimedOut, message)
             }
             WaitState::GivenUp(message) => (Happening::Failed, message),
@@ -169,7 +172,7 @@ impl<'a> Round<'a> {
                 return self.settle(slot, state);
             }
             EvictionState::Active(member) if member.request.is_escalated && has_timed_out => {
-                let words = Ending::Continuing.words();
+                let words = InterceptorOutcome::Continuing.message_prefix();
                 self.complete(member, format!("{words} after an escalation. {message}"));
             }
             EvictionState::Active(member) => {

@@ -1,5 +1,5 @@
 //! Decides which pods get a slot, and in which order. A pod needs a slot, an entry in the hook's status, before the hook acts on
-//! it. [`Group`] limits how many pods have one.
+//! it. [`HookGroup`] limits how many pods have one.
 //!
 //! Two rules prevent deadlocks. A pod that is evicted last never waits for another pod that an earlier interceptor may be
 //! blocking on its account. And two requests that have their interceptors in opposite orders do not wait for each other.
@@ -9,15 +9,15 @@ use std::collections::HashSet;
 
 use drydock_client::evictionhook::{MAX_SLOTS, Phase, Slot, hook_name};
 use drydock_client::reason::Reason;
-use drydock_drain::ending::Ending;
-use drydock_drain::hooks::group::{Census, Group};
-use drydock_drain::hooks::{GATHER, Rank, waits_for_slot_without_limit};
+use drydock_drain::hooks::group::{GroupInput, HookGroup};
+use drydock_drain::hooks::{EvictionRank, REQUEST_ARRIVAL_WAIT, waits_for_slot_without_limit};
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::surge::DEFAULT_TIMEOUT;
 use jiff::{SignedDuration, Timestamp};
 
 use super::budgets::{Claims, claims_of};
 use super::{NOT_SELECTED, Round, after, attempt};
-use crate::interceptors::hooks::model::{Health, Member, Stage};
+use crate::interceptors::hooks::model::{Member, MemberHealth, Stage};
 use crate::last_checks::{Cause, Stay};
 use crate::runtime::conditions::whole_seconds;
 
@@ -42,7 +42,7 @@ enum Obstacle<'a> {
 
 /// What changes while the slots are handed out.
 struct Admission<'a> {
-    group: Group,
+    group: HookGroup,
     claims: Claims,
     /// The selected pods, with or without a request, for which the hook has not been activated yet.
     absent: Vec<&'a Member>,
@@ -97,7 +97,7 @@ impl<'a> Round<'a> {
         let holders: HashSet<_> = self.decision.slots.iter().map(|slot| slot.uid.clone()).collect();
         let (mut queue, mut absent) = (Vec::new(), Vec::new());
         for member in self.view.members.iter().filter(|one| !holders.contains(&one.uid)) {
-            let stays_in_group = member.is_selected && member.health != Health::Terminating;
+            let stays_in_group = member.is_selected && member.health != MemberHealth::Terminating;
             match member.request.stage {
                 Stage::Active(since) if self.needs_slot(member) => queue.push((member, since)),
                 Stage::Active(since) => self.decide_without_slot(member, since),
@@ -110,13 +110,13 @@ impl<'a> Round<'a> {
 
     fn needs_slot(&self, member: &Member) -> bool {
         let has_group = self.view.selection.max_unavailable(1).is_some();
-        has_group && member.is_selected && member.job.is_none() && member.health != Health::Terminating
+        has_group && member.is_selected && member.job.is_none() && member.health != MemberHealth::Terminating
     }
 
     fn decide_without_slot(&mut self, member: &Member, since: Timestamp) {
         if let Some(job) = &member.job {
             self.await_own_job(member, job);
-        } else if member.health == Health::Terminating {
+        } else if member.health == MemberHealth::Terminating {
             self.skip_terminating(member);
         } else if !member.is_selected {
             self.complete(member, NOT_SELECTED);
@@ -139,7 +139,7 @@ impl<'a> Round<'a> {
             }
             _ => self.complete(
                 member,
-                Ending::Skipped.message("the hook does not wait for the pod's Job"),
+                InterceptorOutcome::Skipped.message("the hook does not wait for the pod's Job"),
             ),
         }
     }
@@ -170,13 +170,13 @@ impl<'a> Round<'a> {
     }
 
     /// Counts the group without the slots of the `excused` pods, and frees those of replaced pods.
-    fn count_group(&mut self, excused: &HashSet<&str>) -> Group {
+    fn count_group(&mut self, excused: &HashSet<&str>) -> HookGroup {
         let members: Vec<_> = self.view.members.iter().map(Member::of_group).collect();
         let slots = self.decision.slots.iter();
         let slots: Vec<_> = slots
             .filter(|slot| !excused.contains(slot.uid.as_str()))
             .collect();
-        let group = Group::count(&Census {
+        let group = HookGroup::count(&GroupInput {
             spec: &self.view.hook.spec,
             members: &members,
             slots: &slots,
@@ -202,7 +202,8 @@ impl<'a> Round<'a> {
         let Some(first) = slots.iter().map(attempt::since).min() else {
             return false;
         };
-        let is_starting = |pod: &Member| pod.created >= first && pod.health != Health::Ready && !pod.is_stuck;
+        let is_starting =
+            |pod: &Member| pod.created >= first && pod.health != MemberHealth::Ready && !pod.is_stuck;
         slots.iter().any(|slot| self.member(slot).is_some()) || self.view.members.iter().any(is_starting)
     }
 
@@ -263,7 +264,9 @@ impl<'a> Round<'a> {
                 return Some(obstacle);
             }
             if limit.is_none_or(|at| self.is_future(at))
-                && let Some(cause) = admission.group.obstacle(self.view.selection, &member.of_group())
+                && let Some(cause) = admission
+                    .group
+                    .why_no_slot(self.view.selection, &member.of_group())
             {
                 return Some(Obstacle::Slot(cause, limit));
             }
@@ -275,7 +278,7 @@ impl<'a> Round<'a> {
     /// What a pod that is to be evicted last must wait for. An unready pod does not wait, since it provides no service in the
     /// meantime.
     fn order(&self, admission: &Admission<'a>, member: &Member, since: Timestamp) -> Option<Obstacle<'a>> {
-        if member.rank == Rank::FIRST || member.health != Health::Ready {
+        if member.rank == EvictionRank::FIRST || member.health != MemberHealth::Ready {
             return None;
         }
         let goes_first = |other: &Member| other.rank < member.rank;
@@ -290,7 +293,7 @@ impl<'a> Round<'a> {
         if let Some(other) = absent().find(|other| self.will_arrive(other, member)) {
             return Some(Obstacle::Order(other));
         }
-        let gathered = after(since, GATHER);
+        let gathered = after(since, REQUEST_ARRIVAL_WAIT);
         let may_be_requested = absent().any(|other| other.request.stage == Stage::Unrequested);
         (may_be_requested && self.is_future(gathered)).then_some(Obstacle::Gathering(gathered))
     }
@@ -369,7 +372,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    fn new_slot(&self, group: &Group, member: &Member) -> Slot {
+    fn new_slot(&self, group: &HookGroup, member: &Member) -> Slot {
         let mut slot = Slot::default();
         slot.start_time = Some(whole_seconds(self.view.now));
         slot.pod.clone_from(&member.name);
@@ -400,7 +403,7 @@ impl<'a> Round<'a> {
     fn ready_replicas(&self, member: &Member) -> usize {
         let is_redundant = |one: &Member| one.is_replaced || (member.is_replaced && one.is_surged);
         let family = self.view.members.iter().filter(|one| one.owner == member.owner);
-        let ready = family.filter(|one| one.health == Health::Ready && !is_redundant(one));
+        let ready = family.filter(|one| one.health == MemberHealth::Ready && !is_redundant(one));
         let desired = self.view.replicas.get(&member.owner).copied();
         ready.count().min(desired.unwrap_or(usize::MAX))
     }

@@ -12,7 +12,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::budgets::Claims;
 use super::{NOT_APPLICABLE, NOT_SELECTED, Round, after};
 use crate::interceptors::hooks::job;
-use crate::interceptors::hooks::model::{Effect, Evaluation, Happening, Health, Member, Stage, is_reserved};
+use crate::interceptors::hooks::model::{
+    Effect, Happening, HookEvaluation, Member, MemberHealth, Stage, is_reserved,
+};
 use crate::runtime::backoff::backoff;
 use crate::runtime::conditions::whole_seconds;
 
@@ -86,7 +88,7 @@ impl<'a> Round<'a> {
             return EvictionState::Gone;
         };
         match member.request.stage {
-            _ if member.health == Health::Terminating => EvictionState::Leaving,
+            _ if member.health == MemberHealth::Terminating => EvictionState::Leaving,
             _ if member.request.uid != slot.request_uid => EvictionState::Withdrawn,
             Stage::Active(_) => EvictionState::Active(member),
             Stage::Before => EvictionState::Paused,
@@ -101,7 +103,7 @@ impl<'a> Round<'a> {
         let Some(member) = self.member(slot).filter(has_turn) else {
             return;
         };
-        if member.health == Health::Terminating {
+        if member.health == MemberHealth::Terminating {
             self.skip_terminating(member);
         } else {
             self.wait(
@@ -207,17 +209,17 @@ impl<'a> Round<'a> {
     /// Starts the next attempt. `None` while the pod's evaluation is missing.
     pub(super) fn start(&mut self, mut slot: Slot, member: &'a Member) -> Option<Slot> {
         let hook = self.view.hook;
-        if let Some(message) = hooks::without_action(&hook.spec, member.health == Health::Pending) {
+        if let Some(message) = hooks::without_action(&hook.spec, member.health == MemberHealth::Pending) {
             return Some(self.let_go(slot, member, &message));
         }
         // An attempt that failed halfway may itself have made `when` false, and still has to be finished.
         let has_acted = !slot.job.is_empty() || slot.http.is_some();
-        let evaluation = if has_acted && hooks::acts(&hook.spec) {
-            Evaluation::Applies
+        let evaluation = if has_acted && hooks::calls_or_runs_job(&hook.spec) {
+            HookEvaluation::Applies
         } else {
             self.evaluation(member)?
         };
-        if evaluation == Evaluation::NotApplicable {
+        if evaluation == HookEvaluation::NotApplicable {
             self.note(&slot.uid, Happening::Skipped, NOT_APPLICABLE);
             return Some(self.let_go(slot, member, NOT_APPLICABLE));
         }
@@ -229,11 +231,11 @@ impl<'a> Round<'a> {
                 .push(job::name(hook, &slot, attempt - 2));
         }
         (slot.attempt, slot.job, slot.http) = (Some(attempt), String::new(), None);
-        if !hooks::acts(&hook.spec) {
+        if !hooks::calls_or_runs_job(&hook.spec) {
             self.run(&mut slot, "Waiting for the pod.");
             return Some(self.resume(slot, member));
         }
-        if let Evaluation::Error(cause) = evaluation {
+        if let HookEvaluation::Error(cause) = evaluation {
             let message = format!("The hook cannot be evaluated: {cause}.");
             return self.fail(slot, EvictionState::Active(member), SlotCause::Error, &message);
         }
@@ -254,7 +256,7 @@ impl<'a> Round<'a> {
             slot.job = job::name(hook, slot, attempt);
             (Effect::StartJob, format!("Running Job {}.", slot.job))
         };
-        if member.health == Health::Ready && slot.hand_over_time.is_none() {
+        if member.health == MemberHealth::Ready && slot.hand_over_time.is_none() {
             slot.hand_over_time = Some(whole_seconds(self.view.now));
         }
         self.run(slot, &message);
@@ -313,7 +315,7 @@ impl<'a> Round<'a> {
 
     /// The final message, if the eviction proceeds despite this failure.
     pub(super) fn continues_after_failure(&self, member: &Member, failure: &str) -> Option<String> {
-        hooks::continuing(&self.view.hook.spec, member.request.is_escalated, failure)
+        hooks::message_if_continuing(&self.view.hook.spec, member.request.is_escalated, failure)
     }
 
     /// Completes the hook for this pod without a successful Job or call, so that the eviction proceeds.
@@ -352,10 +354,10 @@ impl<'a> Round<'a> {
 
     /// The result of the hook's expressions for the pod. If it is missing, returns `None` and asks the reconciler to evaluate
     /// them.
-    pub(super) fn evaluation(&mut self, member: &Member) -> Option<Evaluation> {
+    pub(super) fn evaluation(&mut self, member: &Member) -> Option<HookEvaluation> {
         let spec = &self.view.hook.spec;
         if spec.when.is_empty() && spec.wait.as_ref().is_none_or(|wait| wait.until.is_empty()) {
-            return Some(Evaluation::Applies);
+            return Some(HookEvaluation::Applies);
         }
         let evaluation = self.view.evaluations.get(&member.uid).cloned();
         if evaluation.is_none() {

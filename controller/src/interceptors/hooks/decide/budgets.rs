@@ -7,11 +7,11 @@
 use std::collections::{HashMap, HashSet};
 
 use drydock_client::reason::Reason;
-use drydock_drain::hooks::acts;
+use drydock_drain::hooks::calls_or_runs_job;
 
 use super::Round;
 use crate::controllers::evictionrequest::budget::Budget;
-use crate::interceptors::hooks::model::{Claim, Health, Member, Need};
+use crate::interceptors::hooks::model::{Claim, Member, MemberHealth, Need};
 
 /// The UIDs of the pods that have reserved a disruption, by the name of the PDB.
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl Claims {
 /// The PDB reservations of a pod that has a slot. A pod that will be surged needs none, since its replacement adds an allowed
 /// disruption.
 pub(super) fn claims_of(member: &Member) -> Vec<Claim> {
-    if member.health != Health::Ready || member.request.will_surge {
+    if member.health != MemberHealth::Ready || member.request.will_surge {
         return Vec::new();
     }
     let claims = member.budgets.iter().map(|budget| Claim {
@@ -70,7 +70,7 @@ impl Round<'_> {
     /// How many disruptions the PDB must allow for the pod's call or Job to start, given the reservations in `claims`.
     pub(super) fn need(&self, member: &Member, claims: &Claims) -> Option<Need> {
         let claim = claims_of(member).pop()?;
-        (acts(&self.view.hook.spec) && self.waits_for_budget(member)).then(|| Need {
+        (calls_or_runs_job(&self.view.hook.spec) && self.waits_for_budget(member)).then(|| Need {
             disruptions: claims.ahead_of(member, &claim.budget) + 1,
             claim,
         })
@@ -82,7 +82,7 @@ impl Round<'_> {
         if !self.waits_for_budget(member) {
             return None;
         }
-        if member.request.awaits_drain && acts(&self.view.hook.spec) {
+        if member.request.awaits_drain && calls_or_runs_job(&self.view.hook.spec) {
             let message = "The hook starts when the node is being drained, since a DaemonSet's pod is evicted only then.";
             return Some((Reason::DaemonSetPod, message.to_owned()));
         }

@@ -11,7 +11,7 @@ use drydock_client::evictionhook::{Phase, Slot};
 use jiff::SignedDuration;
 
 use super::{Round, after};
-use crate::interceptors::hooks::model::{Evaluation, Member};
+use crate::interceptors::hooks::model::{HookEvaluation, Member};
 
 const DELAY: SignedDuration = SignedDuration::from_secs(3);
 const MESSAGE: &str =
@@ -22,7 +22,7 @@ impl<'a> Round<'a> {
     pub(super) fn reserve_or_start(&mut self, mut slot: Slot, member: &'a Member) -> Option<Slot> {
         let (slot, stored_at) = match self.reserved.remove(&member.uid) {
             Some(reserved) => (reserved, self.view.reserved_at.get(&member.request.uid)),
-            None if member.shares_budget && self.evaluation(member)? == Evaluation::Applies => {
+            None if member.shares_budget && self.evaluation(member)? == HookEvaluation::Applies => {
                 self.enter(&mut slot, Phase::Pending, MESSAGE);
                 (slot, None)
             }

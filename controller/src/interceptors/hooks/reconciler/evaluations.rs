@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 
 use drydock_client::evictionhook::{EvictionHookStatus, Slot};
-use drydock_drain::hooks::{acts, slots};
+use drydock_drain::hooks::{calls_or_runs_job, slots};
 use futures_util::future::join_all;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ListParams;
@@ -86,7 +86,7 @@ impl Pass<'_> {
         uids: HashSet<String>,
         checked: &mut HashSet<String>,
     ) -> bool {
-        if uids.is_empty() || !acts(&self.hook.spec) {
+        if uids.is_empty() || !calls_or_runs_job(&self.hook.spec) {
             return false;
         }
         let mut has_found = false;

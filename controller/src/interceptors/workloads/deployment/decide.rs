@@ -12,7 +12,7 @@
 //!
 //! A pod's *turn* is the time in which this interceptor is active for the pod's request. To *let a pod go* is to end that turn, so
 //! that later interceptors and the eviction follow. [`Round::admit`] decides about a queued pod, and [`Round::await_replacement`]
-//! about a detached pod. The pods are decided in order, and each verdict updates the [`Counts`] for the next pod.
+//! about a detached pod. The pods are decided in order, and each verdict updates the [`ReplicaCounts`] for the next pod.
 //!
 //! An interceptor runs only once for a request. So while a PDB rejects the eviction, a timeout or a temporary obstacle does not
 //! end the turn: the pod stays queued for another attempt. See [`setbacks`](crate::interceptors::workloads::setbacks).
@@ -36,8 +36,10 @@
 use std::collections::HashSet;
 
 use drydock_client::reason::Reason;
-use drydock_drain::ending::Ending;
-use drydock_drain::surge::{ABORT_AFTER, Counts, Detachment, Method, Obstacle, Owner, Skip};
+use drydock_drain::interceptor_outcome::InterceptorOutcome;
+use drydock_drain::surge::{
+    ABORT_AFTER, Detachment, NoSurgeReason, ReplicaCounts, ReplicaSetOwner, SchedulingObstacle, SurgeMethod,
+};
 use jiff::{SignedDuration, Timestamp};
 
 use super::view::{DeadEnd, View};
@@ -69,7 +71,10 @@ pub(super) struct Decision<'a> {
     pub(super) verdicts: Verdicts,
 }
 
-pub(super) fn decide<'a>(view: &View<'a>, method: impl Fn(&Member) -> Result<Method, Skip>) -> Decision<'a> {
+pub(super) fn decide<'a>(
+    view: &View<'a>,
+    method: impl Fn(&Member) -> Result<SurgeMethod, NoSurgeReason>,
+) -> Decision<'a> {
     let mut round = Round::new(view);
     let returning: HashSet<_> = round.decision.reattach.iter().map(|member| &member.uid).collect();
     let mut turns = active(view.members);
@@ -90,15 +95,22 @@ pub(super) fn decide<'a>(view: &View<'a>, method: impl Fn(&Member) -> Result<Met
         let verdict = match (method, detachment) {
             // These conditions arose after the detach, so undo it. Otherwise the extra pod would defeat a PDB that forbids all
             // evictions, make a PDB count the replicas twice and block, or shift a canary's traffic.
-            (Err(skip @ (Skip::ClosedBudget(_) | Skip::DoubleCount(_) | Skip::RoutedCanary)), Some(_)) => {
+            (
+                Err(
+                    skip @ (NoSurgeReason::BudgetNeverAllows(_)
+                    | NoSurgeReason::DoubleCount(_)
+                    | NoSurgeReason::RoutedCanary),
+                ),
+                Some(_),
+            ) => {
                 round.decision.reattach.push(member);
                 round.is_steady = false;
                 round.skip(member, &skip)
             }
-            (Err(skip @ Skip::SecondWriter(..)), Some(detachment)) => {
+            (Err(skip @ NoSurgeReason::SecondWriter(..)), Some(detachment)) => {
                 round.stop_second_writer(member, since, detachment, &skip)
             }
-            (Err(skip), Some(detachment)) if skip.may_pass() && member.hold.is_some() => {
+            (Err(skip), Some(detachment)) if skip.may_be_temporary() && member.hold.is_some() => {
                 round.await_replacement(member, since, detachment)
             }
             (Err(skip), _) => round.skip(member, &skip),
@@ -157,7 +169,7 @@ struct Round<'v, 'a> {
     view: &'v View<'a>,
     state: State,
     /// The replica counts, without the pods that have been let go.
-    counts: Counts,
+    counts: ReplicaCounts,
     detached: usize,
     /// How many detached pods count against `maxSurge`. A pod that was let go and marked unready is about to terminate, and does
     /// not count.
@@ -185,7 +197,7 @@ impl<'v, 'a> Round<'v, 'a> {
             |is_meant: &dyn Fn(&Member) -> bool| view.members.iter().filter(|pod| is_meant(pod)).count();
         let (undone, unavailable) = (undo(view), view.pending());
         let (pending, bystanders) = view.split(&unavailable);
-        let counts = Counts {
+        let counts = ReplicaCounts {
             wanted: view.source.replicas,
             available: count(&|member| view.is_replica(member)),
             serving: count(&|member| view.serves(member)),
@@ -221,8 +233,8 @@ impl<'v, 'a> Round<'v, 'a> {
         }
     }
 
-    fn skip(&mut self, member: &Member, skip: &Skip) -> Verdict {
-        let kept = member.keep_turn(skip).filter(|_| skip.may_pass());
+    fn skip(&mut self, member: &Member, skip: &NoSurgeReason) -> Verdict {
+        let kept = member.keep_turn(skip).filter(|_| skip.may_be_temporary());
         kept.unwrap_or_else(|| self.let_go(member, Verdict::not_surged(skip)))
     }
 
@@ -234,7 +246,7 @@ impl<'v, 'a> Round<'v, 'a> {
         member: &'a Member,
         since: Timestamp,
         detachment: &Detachment,
-        skip: &Skip,
+        skip: &NoSurgeReason,
     ) -> Verdict {
         if self.is_steady && self.without(member).is_replaced(0) {
             return self.await_replacement(member, since, detachment);
@@ -249,13 +261,13 @@ impl<'v, 'a> Round<'v, 'a> {
     }
 
     /// Decides whether a queued pod keeps waiting, is detached, or is let go without a surge.
-    fn admit(&mut self, member: &'a Member, since: Timestamp, method: Method) -> Verdict {
+    fn admit(&mut self, member: &'a Member, since: Timestamp, method: SurgeMethod) -> Verdict {
         if let Some(verdict) = member.after_timeout(self.view.timer.now) {
             return self.apply(member, verdict);
         }
         // A deferred pod waits for another replica to become available. After a scale-down to one replica, only a new surge can
         // provide that other replica.
-        let is_alone = method == Method::Surge && self.counts.wanted == 1;
+        let is_alone = method == SurgeMethod::Surge && self.counts.wanted == 1;
         match &self.state {
             State::TimedOut(verdict) => return verdict.clone(),
             State::Running if !member.is_deferred || is_alone => {}
@@ -269,7 +281,7 @@ impl<'v, 'a> Round<'v, 'a> {
                 format!("other pods of the {kind} to be replaced first ({why})"),
             )
         };
-        if self.is_steady && member.owner != view.source.uid && kind == Owner::Rollout {
+        if self.is_steady && member.owner != view.source.uid && kind == ReplicaSetOwner::Rollout {
             return self.wait(member, since, &others_first("one ReplicaSet at a time"));
         }
         if !self.is_steady || member.owner != view.source.uid {
@@ -289,22 +301,24 @@ impl<'v, 'a> Round<'v, 'a> {
         // The PDB's status does not yet include the evictions of pods that were just let go.
         let budget_allows = view.budget_allows && self.departures == Departures::None;
         let resolved = others.resolve(method, budget_allows, view.deployment);
-        if resolved == Method::Surge && !others.is_last() && self.awaits_soft_spread(method, since) {
+        if resolved == SurgeMethod::Surge && !others.is_last() && self.awaits_soft_spread(method, since) {
             let verdict = self.wait(member, since, &others_first("it prefers a topology spread"));
             return self.apply(member, verdict);
         }
         let method = match resolved {
             // The other replicas cannot start, so only a surge keeps the application up.
-            Method::EvictFirst(_) if others.is_last() && self.is_placed && self.stuck(since).is_some() => {
-                Method::Surge
+            SurgeMethod::EvictFirst(_)
+                if others.is_last() && self.is_placed && self.stuck(since).is_some() =>
+            {
+                SurgeMethod::Surge
             }
             method => method,
         };
         // The prediction of the spread is valid only while no other pod is being replaced, scheduled or evicted.
         let keeps_spread =
             !view.has_spread || (self.detached == 0 && self.is_placed && self.departures == Departures::None);
-        let may_detach = method == Method::Surge && keeps_spread && self.surging < max_surge;
-        if method == Method::Surge
+        let may_detach = method == SurgeMethod::Surge && keeps_spread && self.surging < max_surge;
+        if method == SurgeMethod::Surge
             && let Some(verdict) = self.retry_detach(member, may_detach)
         {
             return verdict;
@@ -316,8 +330,12 @@ impl<'v, 'a> Round<'v, 'a> {
                 Awaited::replacement(None)
             }
             _ if view.has_spread && self.detached > 0 => others_first("it has a topology spread constraint"),
-            Method::Surge if self.surging >= max_surge => others_first(&format!("maxSurge is {max_surge}")),
-            _ if others.may_go_unsurged(method, view.deployment) => return self.go_unsurged(member, method),
+            SurgeMethod::Surge if self.surging >= max_surge => {
+                others_first(&format!("maxSurge is {max_surge}"))
+            }
+            _ if others.may_evict_without_surge(method, view.deployment) => {
+                return self.go_unsurged(member, method);
+            }
             _ => {
                 if self.detached == 0
                     && let Some(verdict) = self.abort_verdict(member, since)
@@ -335,7 +353,7 @@ impl<'v, 'a> Round<'v, 'a> {
 
     /// Whether a pod with a `ScheduleAnyway` spread should wait for earlier pods' replacements. Their placement changes the
     /// spread, and once they are available, this pod may be evicted without a surge.
-    fn awaits_soft_spread(&self, method: Method, since: Timestamp) -> bool {
+    fn awaits_soft_spread(&self, method: SurgeMethod, since: Timestamp) -> bool {
         let is_recent = self.view.timer.now.duration_since(since.max(self.last_progress)) < PLACEMENT_WAIT;
         let is_placing = is_recent && (self.is_placing || !self.decision.detach.is_empty());
         let is_refilling = self.departures == Departures::Imminent
@@ -343,7 +361,8 @@ impl<'v, 'a> Round<'v, 'a> {
                 .last_refill
                 .is_some_and(|created| created.as_second() >= since.as_second());
         self.view.awaits_soft_spread
-            && (is_placing || (is_refilling && method == Method::EvictFirst(Obstacle::SoftSpread)))
+            && (is_placing
+                || (is_refilling && method == SurgeMethod::EvictFirst(SchedulingObstacle::SoftSpread)))
     }
 
     /// The verdict for a pod whose detach was denied, as by an admission policy. Until a retry succeeds, the denial counts as a
@@ -359,7 +378,7 @@ impl<'v, 'a> Round<'v, 'a> {
             .full_wait(view.budget_allows, view.deployment)
             .is_none();
         if can_be_spared && !verdict.is_kept() && view.timer.now.duration_since(since) >= ABORT_AFTER {
-            self.state = State::Aborted(Verdict::Aborted(Ending::NotReplaced.message(cause)));
+            self.state = State::Aborted(Verdict::Aborted(InterceptorOutcome::NotReplaced.message(cause)));
             return Some(self.go_unless_last(member, since));
         }
         if may_detach && member.may_try(view.timer.now) {
@@ -394,13 +413,13 @@ impl<'v, 'a> Round<'v, 'a> {
         };
         if self.is_steady && others.is_replaced(excused) {
             let (available, replicas) = (others.available.min(others.wanted), others.wanted);
-            let message = Ending::Replaced.message(format!(
+            let message = InterceptorOutcome::Replaced.message(format!(
                 "{available} of {replicas} replicas are available without this pod"
             ));
             return self.let_go(member, Verdict::Complete(End::Surged, message));
         }
         if let Some(lease) = self.awaited_lease(member, detachment) {
-            let message = Ending::NotReplaced.message(format!(
+            let message = InterceptorOutcome::NotReplaced.message(format!(
                 "the replacement runs, and waits for this pod's Lease {lease}"
             ));
             self.decision
@@ -432,8 +451,8 @@ impl<'v, 'a> Round<'v, 'a> {
     }
 
     /// The replica counts after this pod's eviction.
-    fn without(&self, member: &Member) -> Counts {
-        Counts {
+    fn without(&self, member: &Member) -> ReplicaCounts {
+        ReplicaCounts {
             available: self.counts.available - usize::from(self.view.is_replica(member)),
             serving: self.counts.serving - usize::from(self.view.serves(member)),
             ..self.counts
@@ -459,8 +478,8 @@ impl<'v, 'a> Round<'v, 'a> {
         verdict
     }
 
-    fn go_unsurged(&mut self, member: &Member, method: Method) -> Verdict {
-        let (end, why) = if let Method::EvictFirst(obstacle) = method {
+    fn go_unsurged(&mut self, member: &Member, method: SurgeMethod) -> Verdict {
+        let (end, why) = if let SurgeMethod::EvictFirst(obstacle) = method {
             (End::Placement, obstacle.to_string())
         } else {
             let limit = self.view.deployment.max_unavailable;
@@ -469,7 +488,10 @@ impl<'v, 'a> Round<'v, 'a> {
                 format!("maxSurge is 0, and maxUnavailable is {limit}"),
             )
         };
-        self.let_go(member, Verdict::Complete(end, Ending::NotReplaced.message(why)))
+        self.let_go(
+            member,
+            Verdict::Complete(end, InterceptorOutcome::NotReplaced.message(why)),
+        )
     }
 
     /// After an abort, lets the pod go without a replacement. The last available replica keeps waiting.
@@ -483,8 +505,8 @@ impl<'v, 'a> Round<'v, 'a> {
         let verdict = if let State::Aborted(verdict) = &self.state {
             verdict.clone()
         } else {
-            let message =
-                Ending::NotReplaced.message("the surge was aborted, and another replica is available");
+            let message = InterceptorOutcome::NotReplaced
+                .message("the surge was aborted, and another replica is available");
             Verdict::Complete(End::Aborted, message)
         };
         self.let_go(member, verdict)
@@ -542,7 +564,7 @@ impl<'v, 'a> Round<'v, 'a> {
             .without(member)
             .full_wait(self.view.budget_allows, self.view.deployment);
         let cause = self.stuck(since).filter(|_| full_wait.is_none())?;
-        Some(Verdict::Aborted(Ending::NotReplaced.message(cause)))
+        Some(Verdict::Aborted(InterceptorOutcome::NotReplaced.message(cause)))
     }
 
     fn awaited(&self, pod: Option<&Member>) -> Awaited {
@@ -576,6 +598,6 @@ impl<'v, 'a> Round<'v, 'a> {
     }
 }
 
-fn update_of(kind: Owner) -> Awaited {
+fn update_of(kind: ReplicaSetOwner) -> Awaited {
     Awaited(None, format!("the {kind} to finish rolling out or scaling"))
 }

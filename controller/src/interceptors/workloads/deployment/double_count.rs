@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use drydock_drain::surge::{Deployment, DoubleCount, Owner};
+use drydock_drain::surge::{Deployment, DoubleCount, ReplicaSetOwner};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt;
 
@@ -29,7 +29,7 @@ impl DoubleCounts {
         pods: impl Iterator<Item = &'a Arc<Pod>>,
     ) -> Self {
         let mut counts = HashMap::new();
-        if owner.facts.kind == Owner::Rollout {
+        if owner.facts.kind == ReplicaSetOwner::Rollout {
             let budgets = pods.flat_map(|pod| cluster.context.stores.budgets_of_any(pod.namespace(), &[pod]));
             for budget in budgets.filter(|budget| DoubleCount::affects(budget)) {
                 counts

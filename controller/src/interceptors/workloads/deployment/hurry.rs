@@ -1,7 +1,7 @@
 //! Raises `maxSurge` if replacing the pods at the usual pace would miss a deadline. At the deadline, the remaining pods would be
 //! evicted without a replacement, or their drainer would give up.
 
-use drydock_drain::node_drain::terms;
+use drydock_drain::node_drain::deadlines;
 use drydock_drain::surge::{self, Deployment, MaxSurge};
 use jiff::{SignedDuration, Timestamp};
 use kube::api::ObjectMeta;
@@ -51,7 +51,7 @@ fn deadline_of(stores: &Stores, pod: &Pod) -> Option<Timestamp> {
     let request = stores.request_of(pod)?;
     surge_end(stores, &request, pod)
         .into_iter()
-        .chain(terms::hurry_until(&request))
+        .chain(deadlines::hurry_until(&request))
         .min()
 }
 

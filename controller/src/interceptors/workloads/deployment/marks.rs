@@ -16,7 +16,7 @@ pub(super) fn started(pod: &Pod) -> Option<Timestamp> {
 }
 
 fn mark(pod: &Pod, now: Timestamp) -> Map<String, Value> {
-    karpenter::mark(&pod.metadata, started(pod), now)
+    karpenter::set_do_not_disrupt(&pod.metadata, started(pod), now)
 }
 
 /// Adds the due renewals to a plan. This also annotates pods that an earlier release of Drydock detached without the annotation.
@@ -47,7 +47,7 @@ pub(super) fn with_renewals(mut plan: Plan, workload: &Workload, now: Timestamp)
 mod tests {
     use std::sync::Arc;
 
-    use drydock_drain::surge::DETACHED_MARK;
+    use drydock_drain::surge::DETACHED_KEY;
 
     use super::*;
     use crate::cache::index::Key;
@@ -57,7 +57,7 @@ mod tests {
 
     fn detached(mut annotations: Map<String, Value>) -> Pod {
         let record = json!({"replicaSet": "web-a", "replicaSetUid": "rs", "requestUid": "r", "time": at(0)});
-        annotations.insert(DETACHED_MARK.to_owned(), json!(record.to_string()));
+        annotations.insert(DETACHED_KEY.to_owned(), json!(record.to_string()));
         let owner = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": "d", "controller": true});
         pod(&json!({
             "metadata": {"annotations": annotations, "ownerReferences": [owner]},
@@ -103,12 +103,12 @@ mod tests {
             }
         });
         let pod = detached(Map::new());
-        let patch = json!({"metadata": {"annotations": {DETACHED_MARK: "record"}}});
-        let change = Change::Pod(karpenter::annotating(patch, mark(&pod, at(0))));
+        let patch = json!({"metadata": {"annotations": {DETACHED_KEY: "record"}}});
+        let change = Change::Pod(karpenter::with_annotations(patch, mark(&pod, at(0))));
         let write = Write::new(&pod.metadata, change, Vec::new());
         let after = Box::pin(write.send(&clients.host)).await.unwrap();
         assert_eq!(received.lock().unwrap().len(), 2);
-        assert!(karpenter::mark(&after, Some(at(0)), at(1)).is_empty());
-        assert_eq!(after.annotations.unwrap()[DETACHED_MARK], "record");
+        assert!(karpenter::set_do_not_disrupt(&after, Some(at(0)), at(1)).is_empty());
+        assert_eq!(after.annotations.unwrap()[DETACHED_KEY], "record");
     }
 }

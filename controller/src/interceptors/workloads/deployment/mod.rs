@@ -18,13 +18,13 @@ mod view;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drydock_drain::budgets::{Health, rejection};
+use drydock_drain::budgets::{EvictionHealth, rejection};
 use drydock_drain::interceptors::RuleSource;
 use drydock_drain::karpenter::node_pool;
 use drydock_drain::pods::controller;
 use drydock_drain::surge::{
-    self, Consent, Constraints, DEPLOYMENT_INTERCEPTOR, Deployment, Detachment, DoubleCount, Method, Owner,
-    PodFacts, Skip, Topology, deletion_cost,
+    self, Constraints, DEPLOYMENT_INTERCEPTOR, Deployment, Detachment, DoubleCount, NoSurgeReason, PodFacts,
+    ReplicaSetOwner, SurgeMethod, SurgeOptIn, Topology, deletion_cost,
 };
 use jiff::SignedDuration;
 use kube::api::ObjectMeta;
@@ -62,7 +62,7 @@ pub(super) static INTERCEPTOR: Interceptor = Interceptor {
     key,
     applies,
     report_annotations,
-    is_marked: surge::is_marked,
+    is_marked: surge::has_detachment_metadata,
     yields_to: Some(|cluster, name, pod| {
         name == surge::HPA_INTERCEPTOR && super::hpa::can_raise(cluster, pod)
     }),
@@ -87,7 +87,7 @@ fn unavailable(cluster: &Cluster) -> Option<String> {
 fn key(cluster: &Cluster, pod: &Pod) -> Option<Key> {
     cluster
         .owners(pod)
-        .find(|owner| Owner::named(&owner.kind).is_some())
+        .find(|owner| ReplicaSetOwner::named(&owner.kind).is_some())
 }
 
 fn deployment_of(cluster: &Cluster, pod: &Pod) -> Option<Arc<Slim<Deployment>>> {
@@ -141,7 +141,8 @@ fn report_unwatched_rollout(cluster: &Cluster, pod: &Pod) {
     let Some(set) = cluster.replica_set(pod) else {
         return;
     };
-    let Some(owner) = controller(&set.metadata).filter(|owner| Owner::of(owner) == Some(Owner::Rollout))
+    let Some(owner) = controller(&set.metadata)
+        .filter(|owner| ReplicaSetOwner::of(owner) == Some(ReplicaSetOwner::Rollout))
     else {
         return;
     };
@@ -151,18 +152,22 @@ fn report_unwatched_rollout(cluster: &Cluster, pod: &Pod) {
         (rollout.metadata.name, rollout.metadata.uid) = (Some(owner.name.clone()), Some(owner.uid.clone()));
         cluster.warn(&rollout, "InvalidSurgeAnnotation", surge::ignored_opt_in());
     } else if let Some(cause) = cluster.rollouts.unavailable()
-        && consent(cluster, (Owner::Rollout, &set.metadata), pod).is_ok()
+        && consent(cluster, (ReplicaSetOwner::Rollout, &set.metadata), pod).is_ok()
     {
         cluster.warn(pod, "SurgeFailed", format!("Skipped: {cause}."));
     }
 }
 
 /// The workload's kind and metadata, in the form that the surge rules take.
-const fn identity(deployment: &Slim<Deployment>) -> (Owner, &ObjectMeta) {
+const fn identity(deployment: &Slim<Deployment>) -> (ReplicaSetOwner, &ObjectMeta) {
     (deployment.facts.kind, &deployment.metadata)
 }
 
-fn consent(cluster: &Cluster, owner: (Owner, &ObjectMeta), pod: &Pod) -> Result<Consent, Skip> {
+fn consent(
+    cluster: &Cluster,
+    owner: (ReplicaSetOwner, &ObjectMeta),
+    pod: &Pod,
+) -> Result<SurgeOptIn, NoSurgeReason> {
     let namespace = cluster.context.stores.namespaces.get("", pod.namespace());
     let namespace = namespace.as_ref().map(|namespace| &namespace.metadata);
     // Assume that no other interceptor has the role controller. If one does, it displaces this interceptor when the order is
@@ -201,7 +206,7 @@ impl Surroundings {
             .unwrap_or_default();
         let host = next.and_then(|pod| stores.node_of(pod));
         let keeps_soft_spread = next.is_some_and(|pod| {
-            consent(cluster, identity(deployment), pod).is_ok_and(Consent::keeps_soft_spread)
+            consent(cluster, identity(deployment), pod).is_ok_and(SurgeOptIn::keeps_soft_spread)
         });
         Self {
             has_schedulable_node: constraints
@@ -224,7 +229,7 @@ fn method(
     pod: &Pod,
     surroundings: &Surroundings,
     double_counts: &DoubleCounts,
-) -> Result<Method, Skip> {
+) -> Result<SurgeMethod, NoSurgeReason> {
     let stores = &cluster.context.stores;
     let consent = consent(cluster, identity(deployment), pod)?;
     let node = pod.spec.node_name.as_ref().map(|name| stores.nodes.get("", name));
@@ -246,7 +251,7 @@ fn method(
         is_in_pool: node.iter().flatten().any(|node| node_pool(node).is_some()),
         template,
         is_routed_canary: deployment.facts.is_routed_canary(&pod.metadata),
-        doubled_budget: double_counts.find(&budgets, DoubleCount::would_close),
+        double_counting_budget: double_counts.find(&budgets, DoubleCount::would_block),
         exclusive_claim: cluster.exclusive_claim(pod.namespace(), template),
         allows_second_writer: surge::allows_second_writer(
             &deployment.metadata,
@@ -254,7 +259,7 @@ fn method(
             deployment.facts.replicas,
             autoscaler.is_some_and(|hpa| surge::is_meant_to_scale_out(&hpa.metadata, hpa.facts.max_replicas)),
         ),
-        closed_budget: surge::closed_budget(budgets.iter().map(Arc::as_ref)),
+        never_allowing_budget: surge::never_allowing_budget(budgets.iter().map(Arc::as_ref)),
         is_needed_by_budget: budgets.iter().any(|budget| {
             surge::needs_every_replica(budget, deployment.facts.replicas, surroundings.detached)
         }),
@@ -277,7 +282,7 @@ fn budget_allows(cluster: &Cluster, workload: &Workload) -> bool {
 fn allows_eviction(cluster: &Cluster, pod: &Pod) -> bool {
     let budgets = cluster.budgets(pod);
     let budgets: Vec<_> = budgets.iter().map(Arc::as_ref).collect();
-    rejection(Health::Ready, &budgets).is_none()
+    rejection(EvictionHealth::Ready, &budgets).is_none()
 }
 
 /// Names a failing watch without which the controller cannot tell whether a surge is safe.
@@ -352,10 +357,12 @@ fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
 
 /// The verdict if no Deployment or Rollout of this key is known.
 fn without_owner(cluster: &Cluster, key: &Key) -> Verdict {
-    let kind = Owner::named(&key.kind).unwrap_or_default();
+    let kind = ReplicaSetOwner::named(&key.kind).unwrap_or_default();
     match (kind, cluster.rollouts.unavailable()) {
-        (Owner::Rollout, _) if !cluster.rollouts.is_watched() => Verdict::skipped(Skip::RolloutsOff),
-        (Owner::Rollout, Some(cause)) => Verdict::failed(cause),
+        (ReplicaSetOwner::Rollout, _) if !cluster.rollouts.is_watched() => {
+            Verdict::skipped(NoSurgeReason::RolloutsOff)
+        }
+        (ReplicaSetOwner::Rollout, Some(cause)) => Verdict::failed(cause),
         _ => Verdict::skipped(format!("the pod has no {kind}")),
     }
 }
@@ -403,7 +410,7 @@ fn plan_surge(cluster: &Cluster, workload: &Workload, deployment: &Slim<Deployme
     let requested = requested.filter_map(|member| workload.pods.get(&member.uid));
     let double_counts = DoubleCounts::new(cluster, deployment, requested);
     let decision = decide(&view, |member| {
-        let pod = workload.pods.get(&member.uid).ok_or(Skip::Terminating)?;
+        let pod = workload.pods.get(&member.uid).ok_or(NoSurgeReason::Terminating)?;
         // Another ReplicaSet has another template, with other scheduling rules.
         let is_of_source = member.source() == source.uid;
         method(
@@ -486,7 +493,7 @@ fn blocked_by_double_count<'a>(
 ) -> Vec<&'a Member> {
     let is_closed = |pod: &Arc<Pod>| {
         counts
-            .find(&cluster.budgets(pod), DoubleCount::has_closed)
+            .find(&cluster.budgets(pod), DoubleCount::is_blocking)
             .is_some()
     };
     let is_blocked = |member: &&Member| {
@@ -548,7 +555,8 @@ fn reattach<'a>(
             Write::new(&pod.metadata, Change::Surplus(patch), Vec::new())
         });
     let remains = workload.pods.values().filter(|pod| {
-        surge::is_marked(&pod.metadata) && (pod.is_terminal() || Detachment::of(&pod.metadata).is_none())
+        surge::has_detachment_metadata(&pod.metadata)
+            && (pod.is_terminal() || Detachment::of(&pod.metadata).is_none())
     });
     let returning = members.iter().copied().filter_map(pod_of).chain(remains);
     let reattached = returning.map(|pod| Write::new(&pod.metadata, Change::Reattach, Vec::new()));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use drydock_drain::surge::{Detachment, Method, Obstacle, Peers, Skip, Topology};
+use drydock_drain::surge::{Detachment, NoSurgeReason, Peers, SchedulingObstacle, SurgeMethod, Topology};
 
 use super::double_count::DoubleCounts;
 use super::{Surroundings, allows_eviction, deployment_of, key, method};
@@ -16,8 +16,10 @@ use crate::interceptors::workloads::setbacks::hold;
 pub(in crate::interceptors::workloads) fn would_surge(cluster: &Cluster, pod: &Arc<Pod>) -> bool {
     Detachment::of(&pod.metadata).is_some()
         || match method_now(cluster, pod, cluster.topology(pod).unwrap_or_default()) {
-            Some(Ok(Method::EvictFirst(Obstacle::SoftSpread))) => !allows_eviction(cluster, pod),
-            method => method == Some(Ok(Method::Surge)),
+            Some(Ok(SurgeMethod::EvictFirst(SchedulingObstacle::SoftSpread))) => {
+                !allows_eviction(cluster, pod)
+            }
+            method => method == Some(Ok(SurgeMethod::Surge)),
         }
 }
 
@@ -46,14 +48,22 @@ pub(in crate::interceptors::workloads) fn skip(cluster: &Cluster, pod: &Arc<Pod>
     let skip = method_now(cluster, pod, Topology::default())?.err()?;
     // Only a person can remove these two obstacles, so the interceptor need not wait. Until then the PDB itself rejects the
     // drainer's evictions, and the bridge evaluates each retry afresh.
-    let is_lasting = matches!(skip, Skip::ClosedBudget(_) | Skip::SecondWriter(..));
-    let is_kept = skip.may_pass() && !is_lasting && hold(cluster, pod, false, Peers::default()).is_some();
+    let is_lasting = matches!(
+        skip,
+        NoSurgeReason::BudgetNeverAllows(_) | NoSurgeReason::SecondWriter(..)
+    );
+    let is_kept =
+        skip.may_be_temporary() && !is_lasting && hold(cluster, pod, false, Peers::default()).is_some();
     (!is_kept).then(|| End::from(&skip))
 }
 
 /// What the interceptor would do if only this pod were requested; `None` if it is detached, or its owners are not known.
 /// `topology` only decides between `Surge` and `EvictFirst`, so a caller that treats both alike need not compute it.
-fn method_now(cluster: &Cluster, pod: &Arc<Pod>, topology: Topology) -> Option<Result<Method, Skip>> {
+fn method_now(
+    cluster: &Cluster,
+    pod: &Arc<Pod>,
+    topology: Topology,
+) -> Option<Result<SurgeMethod, NoSurgeReason>> {
     let (deployment, set) = (deployment_of(cluster, pod)?, cluster.replica_sets.of(pod)?);
     let (stores, constraints) = (&cluster.context.stores, set.facts.constraints.as_deref());
     let surroundings = Surroundings {

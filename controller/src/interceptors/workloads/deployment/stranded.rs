@@ -2,7 +2,7 @@
 //! delete an [older](super::older) replica.
 
 use drydock_client::evictionrequest::CANCELED;
-use drydock_drain::surge::{Detachment, Owner};
+use drydock_drain::surge::{Detachment, ReplicaSetOwner};
 use jiff::{SignedDuration, Timestamp};
 use kube::api::ObjectMeta;
 
@@ -16,7 +16,7 @@ use crate::interceptors::workloads::write::{Change, Write};
 const PAUSE_AFTER_CANCELLATION: SignedDuration = SignedDuration::from_secs(30);
 
 /// Passes the pod's surge on to its new request.
-pub(super) fn resume(member: &Member, pod: &Pod, owner: (Owner, &ObjectMeta)) -> Option<Write> {
+pub(super) fn resume(member: &Member, pod: &Pod, owner: (ReplicaSetOwner, &ObjectMeta)) -> Option<Write> {
     let detachment = Detachment {
         request_uid: member.request_uid.clone(),
         ..member.detachment.clone()?

@@ -11,7 +11,9 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use drydock_client::reason::Reason;
-use drydock_drain::surge::{Deployment, Detachment, Method, Obstacle, Skip, Startup};
+use drydock_drain::surge::{
+    Deployment, Detachment, NoSurgeReason, SchedulingObstacle, StartupTimes, SurgeMethod,
+};
 use fastrand::Rng;
 
 use super::decide::{Decision, decide};
@@ -35,7 +37,7 @@ struct World {
     /// The most pods that may exist.
     quota: usize,
     budget_allows: bool,
-    obstacle: Option<Obstacle>,
+    obstacle: Option<SchedulingObstacle>,
     /// Whether the timer reads how the pods started.
     has_startups: bool,
 }
@@ -148,8 +150,8 @@ impl World {
                 UpdateState::Complete
             },
             scaled_up: self.scaled_up(),
-            has_spread: self.obstacle == Some(Obstacle::Spread),
-            awaits_soft_spread: self.obstacle == Some(Obstacle::SoftSpread)
+            has_spread: self.obstacle == Some(SchedulingObstacle::Spread),
+            awaits_soft_spread: self.obstacle == Some(SchedulingObstacle::SoftSpread)
                 && members.iter().all(|pod| pod.deadline.is_none()),
             budget_allows: self.budget_allows,
             members,
@@ -188,10 +190,10 @@ impl World {
         let view = self.view(&deployment, &current, &before);
         let obstacle = self.obstacle;
         let decision = decide(&view, |pod| match pod.ready_since {
-            None => Err(Skip::NotReady),
-            _ if deployment.replicas == 0 => Err(Skip::NoReplicas(deployment.kind)),
-            _ if deployment.max_surge == 0 => Ok(Method::Paced),
-            _ => Ok(obstacle.map_or(Method::Surge, Method::EvictFirst)),
+            None => Err(NoSurgeReason::NotReady),
+            _ if deployment.replicas == 0 => Err(NoSurgeReason::NoReplicas(deployment.kind)),
+            _ if deployment.max_surge == 0 => Ok(SurgeMethod::Paced),
+            _ => Ok(obstacle.map_or(SurgeMethod::Surge, SurgeMethod::EvictFirst)),
         });
         let index = |uid: &str| before.iter().position(|pod| pod.uid == uid).unwrap();
         let mut unwritten = decision.reattach.len() + decision.detach.len() + decision.resumed.len();
@@ -456,7 +458,7 @@ fn a_pdb_that_closes_during_a_surge_reattaches_the_pod() {
     let current = world.current();
     let view = world.view(&world.deployment, &current, &world.pods);
     assert!(!view.needs_node());
-    let decision = decide(&view, |_| Err(Skip::ClosedBudget("web".to_owned())));
+    let decision = decide(&view, |_| Err(NoSurgeReason::BudgetNeverAllows("web".to_owned())));
     assert_eq!(decision.reattach.len(), 1);
     assert!(matches!(
         decision.verdicts["web-1"],
@@ -543,7 +545,7 @@ fn a_replica_that_was_unavailable_before_delays_a_surge_by_30_seconds() {
 #[test]
 fn pods_with_a_spread_go_one_at_a_time_and_keep_a_replica() {
     let mut world = World::new(2, 2);
-    world.obstacle = Some(Obstacle::Spread);
+    world.obstacle = Some(SchedulingObstacle::Spread);
     world.deployment.max_unavailable = 2;
     (0..2).for_each(|index| world.request(index));
     assert_eq!([0, 100].map(|now| world.evict_at(now)), [1, 0]);
@@ -589,7 +591,7 @@ fn in_a_stalled_rollout_a_pod_is_replaced_by_its_own_replica_set() {
 #[test]
 fn the_last_pod_of_a_hook_is_surged_last_although_it_was_requested_first() {
     let mut world = World::new(2, 2);
-    world.pods[0].rank = drydock_drain::hooks::Rank(1);
+    world.pods[0].rank = drydock_drain::hooks::EvictionRank(1);
     let detached = |world: &mut World| {
         world.reconcile(|| true);
         [0, 1].map(|index| world.pods[index].detachment.is_some())
@@ -627,7 +629,9 @@ fn a_pod_that_has_handed_over_is_surged_and_a_leader_goes_for_the_replacement_th
     let world = World::new(2, 1);
     let (deployment, current, mut pods) = (world.deployment.clone(), world.current(), world.pods.clone());
     (pods[0].stage, pods[0].ready_since, pods[0].is_handed_over) = (Stage::Active(at(0)), None, true);
-    let decision = decide(&world.view(&deployment, &current, &pods), |_| Ok(Method::Surge));
+    let decision = decide(&world.view(&deployment, &current, &pods), |_| {
+        Ok(SurgeMethod::Surge)
+    });
     assert_eq!((decision.detach.len(), decision.unavailable), (1, 0));
 
     let mut world = World::new(1, 1);
@@ -640,7 +644,7 @@ fn a_pod_that_has_handed_over_is_surged_and_a_leader_goes_for_the_replacement_th
         is_certain: true,
     });
     let decision = decide(&world.view(&world.deployment, &current, &pods), |_| {
-        Ok(Method::Surge)
+        Ok(SurgeMethod::Surge)
     });
     assert_eq!(completed(&decision.verdicts), ["web-1"]);
     assert_eq!((decision.leaders.len(), decision.reattach.len()), (1, 0));
@@ -653,9 +657,9 @@ fn slow_starters(replicas: usize) -> World {
     world.now = 1;
     for index in 0..replicas {
         world.request(index);
-        world.pods[index].startup = Some(Startup {
+        world.pods[index].startup = Some(StartupTimes {
             took: Duration::from_mins(15),
-            ..Startup::default()
+            ..StartupTimes::default()
         });
     }
     world.evict_at(1);
@@ -707,7 +711,7 @@ fn a_slow_starter_with_a_lease_waits_to_the_end_and_then_keeps_its_replacement()
         world.now = now;
         let current = world.current();
         let view = world.view(&world.deployment, &current, &world.pods);
-        let decision = decide(&view, |_| Ok(Method::Surge));
+        let decision = decide(&view, |_| Ok(SurgeMethod::Surge));
         assert_eq!(completed(&decision.verdicts).len(), expected);
         assert!(decision.reattach.is_empty());
     }

@@ -1,6 +1,6 @@
 //! Which ReplicaSet of a Deployment or an Argo Rollout creates the replacements.
 
-use drydock_drain::surge::{Deployment, Owner};
+use drydock_drain::surge::{Deployment, ReplicaSetOwner};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::interceptors::workloads::model::{Member, active};
@@ -47,7 +47,7 @@ pub(super) fn source<'a>(
     now: Timestamp,
 ) -> Option<(Revision<'a>, UpdateState)> {
     let (newest, older) = revisions.split_last()?;
-    let is_argo = deployment.kind == Owner::Rollout;
+    let is_argo = deployment.kind == ReplicaSetOwner::Rollout;
     if !is_argo && older.iter().all(|old| old.replicas == 0) {
         let is_scaled = newest.replicas == deployment.replicas;
         return Some((

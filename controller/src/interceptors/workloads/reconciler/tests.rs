@@ -2,7 +2,7 @@
 //! objects as a watch delivers them.
 
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
-use drydock_drain::surge::{self, Mode, SURGE_ANNOTATION};
+use drydock_drain::surge::{self, SURGE_ANNOTATION, SurgeMode};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::runtime::watcher::Event;
 use serde_json::{Value, json};
@@ -44,7 +44,13 @@ fn cluster(mut objects: Value, changes: &[&Value]) -> Arc<Cluster> {
     let (clients, _) = api_double(|_| not_found());
     let mut registry = fixtures::registry(&clients);
     registry.context = fixtures::context(registry.context.stores.clone(), clients, &clock_at(NOW));
-    let cluster = Cluster::watch(&mut registry, Mode::All, false, None, Duration::from_mins(10));
+    let cluster = Cluster::watch(
+        &mut registry,
+        SurgeMode::All,
+        false,
+        None,
+        Duration::from_mins(10),
+    );
     list(&mut registry.informers.namespaces, &objects);
     list(&mut registry.informers.nodes, &objects);
     list(&mut registry.informers.pods, &objects);

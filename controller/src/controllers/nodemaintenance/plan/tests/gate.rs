@@ -7,7 +7,7 @@ fn cluster(has_gate: bool) -> Cluster {
     let node = cluster.node("one");
     cluster.maintenance("m", &[node], &full_plan());
     let rules = &mut cluster.state.maintenances[0].rules;
-    *rules = Rules::clone(rules).with_gate(has_gate).into();
+    *rules = DrainRules::clone(rules).with_gate(has_gate).into();
     cluster.typed_pods(node, 1, &PodType::DaemonSet, 1000);
     cluster.typed_pods(node, 1, &PodType::DaemonSet, 5000);
     cluster.tolerant_daemon_set_pods(node, 2, "logs");

@@ -27,8 +27,8 @@ use crate::runtime::conditions::whole_seconds;
 use drydock_client::nodemaintenance::{
     DrainPlanEntry, NodeMaintenanceSpec, NodeMaintenanceStatus, PodType, Stage,
 };
-use drydock_drain::plan::{Rules, after};
-use drydock_drain::pods::ComesBack;
+use drydock_drain::plan::{DrainRules, after};
+use drydock_drain::pods::CordonBypass;
 use jiff::Timestamp;
 
 fn now() -> Timestamp {
@@ -83,7 +83,7 @@ impl Cluster {
             stage: Stage::Drain,
             is_deleting: false,
             has_finalizer: true,
-            rules: Rules::of_stored(NodeMaintenanceSpec {
+            rules: DrainRules::of_stored(NodeMaintenanceSpec {
                 drain_plan: plan.to_vec(),
                 ..NodeMaintenanceSpec::default()
             })

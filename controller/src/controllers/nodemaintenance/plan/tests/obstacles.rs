@@ -89,7 +89,7 @@ fn skipping_interceptors_replaces_a_request_that_was_canceled_before_whatever_th
         cluster.state.pods[0].has_too_many_interceptors = true;
         let mut spec = cluster.state.maintenances[0].rules.spec.clone();
         spec.escalation = crate::fixtures::typed(serde_json::json!({"skipInterceptorsAfterSeconds": 60}));
-        cluster.state.maintenances[0].rules = Rules::of_stored(spec).into();
+        cluster.state.maintenances[0].rules = DrainRules::of_stored(spec).into();
         cluster.elapsed = 59;
         let plan = cluster.execute();
         assert_eq!((plan.requests.len(), plan.next), (0, Some(at(60))), "{count}");

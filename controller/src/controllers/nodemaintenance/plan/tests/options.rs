@@ -26,7 +26,7 @@ impl Cluster {
     }
 
     pub(super) fn set_options(&mut self, maintenance: usize, options: Value) {
-        self.state.maintenances[maintenance].rules = Rules::of(&typed(options)).into();
+        self.state.maintenances[maintenance].rules = DrainRules::of(&typed(options)).into();
     }
 
     /// Adds a pod to the first node. Its name is also its UID, its label `app` and its controller.

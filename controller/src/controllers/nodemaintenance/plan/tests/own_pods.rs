@@ -130,7 +130,7 @@ fn one_that_came_back_by_its_tolerations_is_not_evicted_again() {
     cluster.leave(0, 1);
     cluster.own_pod(0, "successor", Fate::Go(Vec::new()));
     let pod = cluster.state.pods.last_mut().unwrap();
-    (pod.comes_back, pod.created) = (Some(ComesBack::ToleratesCordon), Some(now()));
+    (pod.comes_back, pod.created) = (Some(CordonBypass::ToleratesCordon), Some(now()));
     assert!(cluster.requested_uids().is_empty());
     assert_eq!(cluster.outcome(), ("True", vec!["OwnPod"]));
 }
@@ -143,7 +143,7 @@ fn one_that_moved_to_a_node_before_that_was_selected_is_evicted() {
     let next = cluster.node("two");
     cluster.own_pod(next, "successor", Fate::Wait(None));
     let pod = cluster.state.pods.last_mut().unwrap();
-    (pod.comes_back, pod.created) = (Some(ComesBack::ToleratesCordon), Some(now()));
+    (pod.comes_back, pod.created) = (Some(CordonBypass::ToleratesCordon), Some(now()));
     cluster.state.maintenances[0].nodes.push(next);
     cluster.settle();
     cluster

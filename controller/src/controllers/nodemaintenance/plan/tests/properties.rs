@@ -258,7 +258,7 @@ proptest! {
         }
         for maintenance in &cluster.state.maintenances {
             for pod in cluster.state.pods.iter().filter(|pod| maintenance.nodes.contains(&pod.node)) {
-                let is_target = maintenance.rules.takes(&pod.profile());
+                let is_target = maintenance.rules.must_remove(&pod.profile());
                 prop_assert!(!is_target || pod.is_tolerant_daemon_set_pod, "{pod:?} is left");
             }
         }

@@ -1,7 +1,7 @@
 //! Lost finalizers, maintenances and annotations: nodes and requests stay as they are.
 
 use super::*;
-use crate::cache::node_state::HoldingMaintenance;
+use crate::cache::node_state::RecordedMaintenance;
 
 /// A node in mid-drain: two pods have requests, a third one waits for its entry of the plan.
 fn in_mid_drain() -> (Cluster, usize, usize) {
@@ -144,7 +144,7 @@ fn node_with_a_vanished_maintenance_stays_when_another_one_completes() {
     let held = &cluster.state.nodes[node];
     assert!(held.is_unschedulable);
     let names = |record: &NodeRecord| -> Vec<String> {
-        let name = |one: &HoldingMaintenance| one.name.clone();
+        let name = |one: &RecordedMaintenance| one.name.clone();
         record.maintenances.iter().map(name).collect()
     };
     assert_eq!(names(held.record.as_ref().unwrap()), ["m"]);

@@ -202,7 +202,7 @@ fn first_pod() -> Cluster {
     cluster.maintenance("m", &[node], &full_plan());
     cluster.pods(node, 1, 0);
     let pod = &mut cluster.state.pods[0];
-    pod.comes_back = Some(ComesBack::NamesNode);
+    pod.comes_back = Some(CordonBypass::NamesNode);
     pod.controller = Some(Controller {
         kind: "ReplicaSet".to_owned(),
         name: "web".to_owned(),

@@ -1,5 +1,5 @@
 use drydock_client::evictionhook::NAME_LABEL;
-use drydock_drain::busy::{Busy, DO_NOT_DISRUPT};
+use drydock_drain::busy::{DO_NOT_DISRUPT, DoNotEvict};
 use serde_json::{Value, json};
 
 use super::*;
@@ -7,8 +7,8 @@ use super::*;
 /// A drain of a busy pod, an ordinary one and a DaemonSet's.
 fn with_busy_pod(options: Value, lasts: Option<i32>) -> Cluster {
     let mut cluster = Cluster::with_options(options);
-    cluster.app("ci", &PodType::Default).busy = Some(Busy {
-        mark: DO_NOT_DISRUPT,
+    cluster.app("ci", &PodType::Default).busy = Some(DoNotEvict {
+        key: DO_NOT_DISRUPT,
         until: after(now(), lasts),
     });
     cluster.app("web", &PodType::Default);

@@ -1,7 +1,7 @@
 //! Nodes join and are deleted under a continuous rollout.
 
 use drydock_client::noderollout::{FAILED, MEMBER_UID_ANNOTATION};
-use drydock_drain::rollout::Marks;
+use drydock_drain::rollout::RolloutNodeMetadata;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
@@ -38,7 +38,7 @@ impl World {
     }
 
     fn done(&self) -> String {
-        self.nodes_where(|node| Marks::is_done(node, "r"))
+        self.nodes_where(|node| RolloutNodeMetadata::is_done(node, "r"))
     }
 }
 

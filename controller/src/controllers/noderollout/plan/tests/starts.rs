@@ -2,7 +2,7 @@
 
 use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{COMPLETE, MAX_LISTED_NODES};
-use drydock_drain::rollout::{Marks, entries};
+use drydock_drain::rollout::{RolloutNodeMetadata, entries};
 use serde_json::json;
 
 use super::world::{Call, World, is_cordoned};
@@ -12,7 +12,7 @@ use crate::fixtures::typed;
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
 fn tainted(world: &World) -> String {
-    world.nodes_where(|node| Marks::of(node).is_pending)
+    world.nodes_where(|node| RolloutNodeMetadata::of(node).is_pending)
 }
 
 /// Puts Drydock's server on the node, with its data in a directory there.

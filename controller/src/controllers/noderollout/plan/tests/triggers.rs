@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, TRIGGER_GUARD};
-use drydock_drain::rollout::Marks;
+use drydock_drain::rollout::RolloutNodeMetadata;
 use serde_json::{Value, json};
 
 use super::starts::run_server;
@@ -59,7 +59,10 @@ fn only_triggered_nodes_are_taken_and_the_whole_pool_counts() {
         world.break_nodes("n1").blocked(),
         "Limit: maxUnavailable is 1. Unavailable: n3 (cordoned)."
     );
-    assert_eq!(world.nodes_where(|node| Marks::of(node).is_pending), "n1");
+    assert_eq!(
+        world.nodes_where(|node| RolloutNodeMetadata::of(node).is_pending),
+        "n1"
+    );
     world.cordon("n3", false);
     assert_eq!(world.settle().state(), "n1=Acting");
     assert_eq!(world.repair("n1").state(), "");

@@ -7,7 +7,7 @@ use drydock_client::evictionhook::EvictionHook;
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, STATUS_ANNOTATION, Stage};
 use drydock_client::noderollout::{BLOCKED, NodeRollout, RolloutNode};
 use drydock_drain::request_labels::RequestLabels;
-use drydock_drain::rollout::{Marks, condition, entries};
+use drydock_drain::rollout::{RolloutNodeMetadata, condition, entries};
 use drydock_machinery::placement::is_node_ready;
 use drydock_machinery::rollout::{Gates, selector_of};
 use jiff::Timestamp;
@@ -520,7 +520,7 @@ impl World {
         let marked = self
             .nodes
             .iter()
-            .filter(|(_, node)| Marks::of(node) != Marks::default());
+            .filter(|(_, node)| RolloutNodeMetadata::of(node) != RolloutNodeMetadata::default());
         let finalizers = self
             .rollouts
             .values()

@@ -26,7 +26,7 @@ fn a_broken_sibling_keeps_a_pod_for_good_only_by_a_written_group_or_by_block() {
         (json!({"onFailure": "Block"}), 0),
     ] {
         let mut world = requested(2, call(&patch), &["db-0"]);
-        world.pod("db-1").member.health = Health::Unready;
+        world.pod("db-1").member.health = MemberHealth::Unready;
         assert_eq!(
             [99, 1].map(|seconds| calls_after(&mut world, seconds)),
             [0, expected],
@@ -106,7 +106,7 @@ fn the_pod_of_a_job_holds_another_only_with_a_slot() {
         json!({"onFailure": "Block"}),
         json!({"group": {"topologyKey": "zone"}}),
     ] {
-        for health in [Health::Pending, Health::Unready] {
+        for health in [MemberHealth::Pending, MemberHealth::Unready] {
             let mut world = requested(3, call(&patch), &["db-0", "db-1"]);
             for pod in &mut world.pods {
                 (pod.member.is_task, pod.member.owner) = (true, String::new());
@@ -120,9 +120,9 @@ fn the_pod_of_a_job_holds_another_only_with_a_slot() {
 #[test]
 fn no_cancellation_comes_between_a_job_that_leaves_its_pod_unready_and_the_eviction() {
     for (on_failure, health, is_locked) in [
-        ("Continue", Health::Unready, true),
-        ("Continue", Health::Ready, false),
-        ("Block", Health::Unready, false),
+        ("Continue", MemberHealth::Unready, true),
+        ("Continue", MemberHealth::Ready, false),
+        ("Block", MemberHealth::Unready, false),
     ] {
         let mut world = requested(2, job(&json!({"onFailure": on_failure})), &["db-0"]);
         world.settle();

@@ -9,14 +9,14 @@ mod world;
 
 use drydock_client::evictionhook::Phase;
 use drydock_client::reason::Reason;
-use drydock_drain::hooks::Rank;
+use drydock_drain::hooks::EvictionRank;
 use serde_json::{Value, json};
 
 use self::world::{Crash, World, budget, interceptor};
 use crate::fixtures::{merge, typed};
-use crate::interceptors::hooks::model::{Effect, Evaluation, Health, Progress};
+use crate::interceptors::hooks::model::{Effect, HookEvaluation, MemberHealth, Progress};
 
-const LAST: Rank = Rank(1);
+const LAST: EvictionRank = EvictionRank(1);
 const NOBODY: [&str; 0] = [];
 
 type Step = fn(&mut World);
@@ -43,14 +43,14 @@ fn requested(pods: usize, spec: Value, names: &[&str]) -> World {
 fn replace(world: &mut World, name: &str) {
     let zone = world.pod(name).member.zone.clone().unwrap();
     world.remove(name);
-    world.create(name, &zone).health = Health::Ready;
+    world.create(name, &zone).health = MemberHealth::Ready;
     world.settle();
 }
 
 #[test]
 fn a_standby_takes_the_slot_although_when_is_false_and_keeps_it_until_it_is_replaced() {
     let mut world = requested(2, job(&json!({})), &["db-0", "db-1"]);
-    world.pod("db-1").evaluation = Evaluation::NotApplicable;
+    world.pod("db-1").evaluation = HookEvaluation::NotApplicable;
     world.settle();
     assert_eq!((world.passed(), world.jobs.len()), (vec!["db-1"], 0));
     world.remove("db-1");
@@ -63,7 +63,7 @@ fn a_standby_takes_the_slot_although_when_is_false_and_keeps_it_until_it_is_repl
         reason == Some(Reason::HookSlot) && message.contains("db-1 is not ready"),
         "{message}"
     );
-    world.pod("db-1").member.health = Health::Ready;
+    world.pod("db-1").member.health = MemberHealth::Ready;
     world.settle();
     assert_eq!(
         (world.slots(), world.jobs.len()),
@@ -74,10 +74,10 @@ fn a_standby_takes_the_slot_although_when_is_false_and_keeps_it_until_it_is_repl
 #[test]
 fn when_is_judged_with_the_role_that_the_pod_has_once_it_has_its_slot() {
     let mut world = requested(2, job(&json!({})), &["db-0", "db-1"]);
-    world.pod("db-0").evaluation = Evaluation::NotApplicable;
+    world.pod("db-0").evaluation = HookEvaluation::NotApplicable;
     world.settle();
     let first: Vec<_> = world.jobs.keys().cloned().collect();
-    world.pod("db-0").evaluation = Evaluation::Applies;
+    world.pod("db-0").evaluation = HookEvaluation::Applies;
     world.finish(Progress::Succeeded);
     replace(&mut world, "db-1");
     assert_eq!(world.slots(), [("db-0", Phase::Running)]);
@@ -109,14 +109,14 @@ fn an_action_starts_only_while_the_budget_has_room_for_it() {
 #[test]
 fn an_error_in_when_is_a_failure() {
     let mut world = requested(2, job(&json!({})), &["db-0"]);
-    world.pod("db-0").evaluation = Evaluation::Error("spec.when: no such key: role".to_owned());
+    world.pod("db-0").evaluation = HookEvaluation::Error("spec.when: no such key: role".to_owned());
     world.settle();
     let (reason, message) = world.blocked("db-0");
     assert!(
         reason == Some(Reason::HookFailed) && message.contains("no such key"),
         "{message}"
     );
-    world.pod("db-0").evaluation = Evaluation::NotApplicable;
+    world.pod("db-0").evaluation = HookEvaluation::NotApplicable;
     world.pass(5);
     world.settle();
     assert_eq!((world.passed(), world.jobs.len()), (vec!["db-0"], 0));
@@ -126,7 +126,7 @@ fn an_error_in_when_is_a_failure() {
 fn a_failed_job_blocks_can_be_canceled_and_is_retried_with_backoff_even_if_the_role_has_moved() {
     let mut world = requested(2, job(&json!({})), &["db-0"]);
     world.settle();
-    world.pod("db-0").evaluation = Evaluation::NotApplicable;
+    world.pod("db-0").evaluation = HookEvaluation::NotApplicable;
     for delay in [5, 10, 20, 40] {
         assert!(world.pod("db-0").member.request.is_locked);
         world.finish(failure());
@@ -242,7 +242,7 @@ fn the_wait_for_a_slot_does_not_count_against_the_timeout() {
 #[test]
 fn a_wait_that_cannot_be_evaluated_keeps_the_pod_until_its_timeout() {
     let mut world = requested(1, json!({"wait": {"until": "typo"}}), &["db-0"]);
-    world.pod("db-0").evaluation = Evaluation::Error("no such key".to_owned());
+    world.pod("db-0").evaluation = HookEvaluation::Error("no such key".to_owned());
     world.settle();
     world.pass(100);
     world.settle();
@@ -262,7 +262,7 @@ fn a_wait_needs_no_slot_and_can_block_after_its_timeout() {
         (world.blocked("db-0").0, world.slots()),
         (Some(Reason::HookFailed), vec![])
     );
-    world.pod("db-0").evaluation = Evaluation::Over;
+    world.pod("db-0").evaluation = HookEvaluation::WaitIsOver;
     world.settle();
     assert_eq!(world.passed(), ["db-0"]);
 }
@@ -322,7 +322,7 @@ fn zones_go_one_at_a_time_and_a_percentage_is_of_the_zone() {
             world.remove(name);
             world
                 .create(name, if batch.len() == 2 { "a" } else { "b" })
-                .health = Health::Ready;
+                .health = MemberHealth::Ready;
         }
     }
 }
@@ -331,7 +331,7 @@ fn zones_go_one_at_a_time_and_a_percentage_is_of_the_zone() {
 fn missing_and_unready_members_count_and_an_unready_pod_needs_no_slot() {
     let mut world = requested(3, json!({"group": {"maxUnavailable": 2}}), &["db-0"]);
     world.remove("db-2");
-    world.pod("db-1").member.health = Health::Unready;
+    world.pod("db-1").member.health = MemberHealth::Unready;
     world.request("db-1");
     world.settle();
     assert_eq!(world.passed(), ["db-1"]);

@@ -22,7 +22,7 @@ fn acting(world: &mut World) -> Option<&str> {
 
 fn add_new_revision(world: &mut World) {
     let member = world.create("new", "a");
-    (member.owner, member.health) = ("next".to_owned(), Health::Pending);
+    (member.owner, member.health) = ("next".to_owned(), MemberHealth::Pending);
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn a_replica_waits_for_the_replacement_of_the_one_before_it_and_for_no_other_pod
             add_new_revision(world);
             world.replicas = None;
         },
-        |world| world.create("old", "a").health = Health::Terminating,
+        |world| world.create("old", "a").health = MemberHealth::Terminating,
         // A quota rejects the third pod.
         |world| world.replicas = Some(3),
     ];
@@ -46,7 +46,7 @@ fn a_replica_waits_for_the_replacement_of_the_one_before_it_and_for_no_other_pod
         assert_eq!(acting(&mut world), None, "{index}");
         world.create("db-2", "a");
         assert_eq!(acting(&mut world), None, "{index}");
-        world.pod("db-2").member.health = Health::Ready;
+        world.pod("db-2").member.health = MemberHealth::Ready;
         assert_eq!(acting(&mut world), Some("db-0"), "{index}");
     }
 }
@@ -55,7 +55,7 @@ fn a_replica_waits_for_the_replacement_of_the_one_before_it_and_for_no_other_pod
 fn a_slot_awaits_no_more_pods_than_the_replica_set_wants() {
     let mut world = two_replicas();
     world.pod("db-1").member.is_surged = true;
-    world.create("db-2", "a").health = Health::Ready;
+    world.create("db-2", "a").health = MemberHealth::Ready;
     assert_eq!(acting(&mut world), Some("db-1"));
     world.finish(Progress::Succeeded);
     world.remove("db-1");
@@ -81,13 +81,13 @@ fn a_replacement_that_is_evicted_before_it_is_ready_is_still_awaited() {
     acting(&mut world);
     world.finish(Progress::Succeeded);
     world.remove("db-1");
-    world.create("db-2", "a").health = Health::Pending;
+    world.create("db-2", "a").health = MemberHealth::Pending;
     world.request("db-2");
     assert_eq!(acting(&mut world), None);
     world.remove("db-2");
     world.create("db-3", "a");
     assert_eq!(acting(&mut world), None);
-    world.pod("db-3").member.health = Health::Ready;
+    world.pod("db-3").member.health = MemberHealth::Ready;
     assert_eq!(acting(&mut world), Some("db-0"));
 }
 
@@ -96,12 +96,12 @@ fn the_pending_pod_of_a_failed_surge_is_no_replacement() {
     for surged in ["db-0", "db-1"] {
         let mut world = two_replicas();
         world.pod(surged).member.is_surged = true;
-        world.create("db-2", "a").health = Health::Pending;
+        world.create("db-2", "a").health = MemberHealth::Pending;
         assert_eq!(acting(&mut world), Some("db-1"));
         world.finish(Progress::Succeeded);
         world.remove("db-1");
         assert_eq!(acting(&mut world), None, "{surged}");
-        world.pod("db-2").member.health = Health::Ready;
+        world.pod("db-2").member.health = MemberHealth::Ready;
         assert_eq!(acting(&mut world), Some("db-0"), "{surged}");
     }
 }
@@ -111,7 +111,7 @@ fn a_stuck_pod_of_the_same_replica_set_keeps_no_slot_after_a_surge() {
     let mut world = two_replicas();
     world.replicas = Some(3);
     world.create("stuck", "a");
-    world.create("db-2", "a").health = Health::Ready;
+    world.create("db-2", "a").health = MemberHealth::Ready;
     let first = &mut world.pod("db-1").member;
     (first.is_surged, first.is_replaced) = (true, true);
     assert_eq!(acting(&mut world), Some("db-1"));

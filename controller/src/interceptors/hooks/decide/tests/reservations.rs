@@ -73,11 +73,11 @@ fn nothing_is_started_or_undone_if_the_action_is_no_longer_wanted() {
         (|world| world.cancel("db-0"), false),
         (|world| world.pod("db-0").member.is_selected = false, true),
         (
-            |world| world.pod("db-0").evaluation = Evaluation::NotApplicable,
+            |world| world.pod("db-0").evaluation = HookEvaluation::NotApplicable,
             true,
         ),
         (
-            |world| world.pod("db-0").member.health = Health::Terminating,
+            |world| world.pod("db-0").member.health = MemberHealth::Terminating,
             true,
         ),
         // A deadline has skipped the hook.

@@ -58,9 +58,9 @@ fn no_action_starts_for_a_pod_that_the_eviction_api_would_not_evict() {
 #[test]
 fn only_an_action_on_a_ready_pod_is_a_hand_over() {
     for (spec, health, expected) in [
-        (http(), Health::Ready, true),
-        (http(), Health::Unready, false),
-        (json!({"wait": {}, "group": {}}), Health::Ready, false),
+        (http(), MemberHealth::Ready, true),
+        (http(), MemberHealth::Unready, false),
+        (json!({"wait": {}, "group": {}}), MemberHealth::Ready, false),
     ] {
         let mut world = requested(1, spec, &["db-0"]);
         world.pod("db-0").member.health = health;
@@ -75,7 +75,7 @@ fn the_pods_that_a_surge_adds_cost_no_slot_and_a_running_replacement_frees_one()
     for name in ["db-0", "db-1"] {
         world.pod(name).member.is_surged = true;
     }
-    world.create("new-0", "a").health = Health::Ready;
+    world.create("new-0", "a").health = MemberHealth::Ready;
     world.create("new-1", "a");
     world.settle();
     assert_eq!(world.slots(), [("db-1", Phase::Running)]);
@@ -116,7 +116,7 @@ fn a_pod_that_ends_anyway_waits_for_no_budget_and_for_other_members_only_half_of
 fn a_job_without_a_running_pod_is_deleted_when_its_pod_leaves() {
     let leaves: [Step; 3] = [
         |world| world.pod("db-0").turn.as_mut().unwrap().0 = 1,
-        |world| world.pod("db-0").member.health = Health::Terminating,
+        |world| world.pod("db-0").member.health = MemberHealth::Terminating,
         |world| world.remove("db-0"),
     ];
     let stuck = Progress::Stuck("0/1 nodes are available.".to_owned());
@@ -132,7 +132,7 @@ fn a_job_without_a_running_pod_is_deleted_when_its_pod_leaves() {
         assert_eq!((world.jobs.len(), world.stopping.len()), (0, 1));
         world.stopping.clear();
         world.remove("db-0");
-        world.create("db-0", "a").health = Health::Ready;
+        world.create("db-0", "a").health = MemberHealth::Ready;
         world.settle();
         assert_eq!((world.jobs.len(), world.slots()), (0, vec![]));
     }
@@ -210,7 +210,7 @@ fn the_last_pod_waits_at_a_later_hook_for_a_pod_that_is_on_its_way_and_for_no_ot
         let mut world = World::new(2, &[json!({"wait": {"until": "idle"}}), json!({"group": {}})]);
         world.request("db-0");
         world.request("db-1");
-        (world.pod("db-1").member.rank, world.pod("db-1").evaluation) = (LAST, Evaluation::Over);
+        (world.pod("db-1").member.rank, world.pod("db-1").evaluation) = (LAST, HookEvaluation::WaitIsOver);
         if is_on_its_way {
             world.pod("db-0").member.request.moves_until = jiff::Timestamp::MAX;
         }

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use drydock_drain::hooks::{Rank, slots};
+use drydock_drain::hooks::{EvictionRank, slots};
 use fastrand::Rng;
 use serde_json::{Value, json};
 
 use super::world::{Crash, World};
-use crate::interceptors::hooks::model::{Evaluation, Health, Progress};
+use crate::interceptors::hooks::model::{HookEvaluation, MemberHealth, Progress};
 
 const SEEDS: u64 = 300;
 const STORMY_STEPS: usize = 250;
@@ -58,7 +58,7 @@ impl Run {
             wanted.push((pod.member.name.clone(), zone));
         }
         if rng.bool() {
-            world.pods[0].member.health = Health::Unready;
+            world.pods[0].member.health = MemberHealth::Unready;
         }
         let (limit, has_budget) = (limits.into_iter().min().unwrap(), rng.bool());
         Self {
@@ -76,7 +76,7 @@ impl Run {
         let pods = &self.world.pods;
         let is_ready = |name: &str| {
             pods.iter()
-                .any(|pod| pod.member.name == name && pod.member.health == Health::Ready)
+                .any(|pod| pod.member.name == name && pod.member.health == MemberHealth::Ready)
         };
         self.wanted.iter().filter(|(name, _)| !is_ready(name)).collect()
     }
@@ -95,9 +95,9 @@ impl Run {
             return;
         };
         match pod.member.health {
-            Health::Terminating => self.world.remove(name),
+            MemberHealth::Terminating => self.world.remove(name),
             _ if self.world.has_passed(pod) => {
-                self.world.pod(name).member.health = Health::Terminating;
+                self.world.pod(name).member.health = MemberHealth::Terminating;
                 self.evictions += 1;
                 let unavailable = self.unavailable();
                 let zones: BTreeSet<_> = unavailable.iter().map(|(_, zone)| zone).collect();
@@ -111,7 +111,7 @@ impl Run {
                     "{unavailable:?} are in several zones"
                 );
             }
-            _ => self.world.pod(name).member.health = Health::Ready,
+            _ => self.world.pod(name).member.health = MemberHealth::Ready,
         }
     }
 
@@ -139,7 +139,7 @@ impl Run {
         let place = self.rng.choice(&self.wanted).unwrap().clone();
         let pod = self.world.pods.iter().find(|pod| pod.member.name == place.0);
         let pod = pod
-            .filter(|pod| pod.member.health != Health::Terminating)
+            .filter(|pod| pod.member.health != MemberHealth::Terminating)
             .cloned();
         let index = self.rng.usize(..self.world.hooks.len());
         let is_whole = self.world.pods.len() == self.wanted.len();
@@ -147,15 +147,16 @@ impl Run {
             (..15, Some(pod)) if pod.turn.is_none() => self.world.request(&place.0),
             (15..18, Some(pod)) if !pod.member.request.is_locked => self.world.cancel(&place.0),
             (18..24, Some(_)) => {
-                let error = Evaluation::Error("no such key".to_owned());
+                let error = HookEvaluation::Error("no such key".to_owned());
                 let all = [
-                    Evaluation::Applies,
-                    Evaluation::NotApplicable,
-                    Evaluation::Over,
+                    HookEvaluation::Applies,
+                    HookEvaluation::NotApplicable,
+                    HookEvaluation::WaitIsOver,
                     error,
                 ];
                 let pod = self.world.pod(&place.0);
-                (pod.evaluation, pod.member.rank) = (self.rng.choice(all).unwrap(), Rank(self.rng.u128(..3)));
+                (pod.evaluation, pod.member.rank) =
+                    (self.rng.choice(all).unwrap(), EvictionRank(self.rng.u128(..3)));
             }
             (24, _) => self.world.change(&action(&mut self.rng)),
             (25, None) if self.wanted.len() > 1 => {
@@ -184,7 +185,7 @@ impl Run {
             self.live(&place);
         }
         for pod in &mut self.world.pods {
-            pod.evaluation = Evaluation::Over;
+            pod.evaluation = HookEvaluation::WaitIsOver;
         }
         self.end_actions(&Progress::Succeeded, 100);
         for index in 0..self.world.hooks.len() {

@@ -13,7 +13,7 @@ use crate::controllers::evictionrequest::budget::Budget;
 use crate::fixtures::{merge, typed};
 use crate::interceptors::hooks::decide::decide;
 use crate::interceptors::hooks::model::{
-    Claim, Effect, Evaluation, Health, Member, Progress, Stage, Verdict, View, is_reserved,
+    Claim, Effect, HookEvaluation, Member, MemberHealth, Progress, Stage, Verdict, View, is_reserved,
 };
 
 pub(super) const OWNER: &str = "owner";
@@ -46,7 +46,7 @@ pub(super) struct Pod {
     pub(super) member: Member,
     /// The index of the active hook and since when. Past the last one, the pod is evicted.
     pub(super) turn: Option<(usize, Timestamp)>,
-    pub(super) evaluation: Evaluation,
+    pub(super) evaluation: HookEvaluation,
 }
 
 #[derive(Debug)]
@@ -103,7 +103,7 @@ impl World {
             uids: 0,
         };
         for index in 0..pods {
-            world.create(&format!("db-{index}"), "a").health = Health::Ready;
+            world.create(&format!("db-{index}"), "a").health = MemberHealth::Ready;
         }
         world.pass(60);
         world
@@ -117,14 +117,14 @@ impl World {
             owner: OWNER.to_owned(),
             zone: Some(zone.to_owned()),
             created: self.now,
-            health: Health::Unready,
+            health: MemberHealth::Unready,
             is_selected: true,
             ..Member::default()
         };
         self.pods.push(Pod {
             member,
             turn: None,
-            evaluation: Evaluation::Applies,
+            evaluation: HookEvaluation::Applies,
         });
         &mut self.pods.last_mut().unwrap().member
     }
@@ -225,7 +225,7 @@ impl World {
             member.request.passed.extend((0..index).map(interceptor));
             member.request.active = pod.turn.map(|turn| interceptor(turn.0)).unwrap_or_default();
             member.request.is_evicting = self.has_passed(pod);
-            let room = self.room.filter(|_| member.health == Health::Ready);
+            let room = self.room.filter(|_| member.health == MemberHealth::Ready);
             member.budgets.extend(room.map(|room| budget("pdb", room)));
             member
         };

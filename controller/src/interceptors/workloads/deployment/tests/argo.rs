@@ -1,6 +1,6 @@
 //! The decision for an Argo Rollout in the middle of a canary.
 
-use drydock_drain::surge::{Deployment, Detachment, Method, Owner, Skip};
+use drydock_drain::surge::{Deployment, Detachment, NoSurgeReason, ReplicaSetOwner, SurgeMethod};
 
 use super::super::decide::decide;
 use super::super::update::{Revision, source};
@@ -12,7 +12,7 @@ const ACTIVE: Stage = Stage::Active(jiff::Timestamp::UNIX_EPOCH);
 
 fn rollout() -> Deployment {
     Deployment {
-        kind: Owner::Rollout,
+        kind: ReplicaSetOwner::Rollout,
         replicas: 4,
         max_surge: 2,
         is_observed: true,
@@ -51,7 +51,7 @@ fn outcome(
     sizes: [usize; 2],
     members: &[Member],
     now: i64,
-    method: &Result<Method, Skip>,
+    method: &Result<SurgeMethod, NoSurgeReason>,
 ) -> Vec<String> {
     let revisions = [("stable", sizes[0]), ("canary", sizes[1])].map(|(uid, replicas)| Revision {
         uid,
@@ -86,7 +86,7 @@ fn outcome(
 }
 
 fn surge(sizes: [usize; 2], members: &[Member]) -> String {
-    outcome(&rollout(), sizes, members, 1, &Ok(Method::Surge)).join(", ")
+    outcome(&rollout(), sizes, members, 1, &Ok(SurgeMethod::Surge)).join(", ")
 }
 
 #[test]
@@ -129,7 +129,10 @@ fn a_replica_set_that_shrinks_gets_its_pods_back_unless_it_has_enough() {
 #[test]
 fn a_pod_is_reattached_if_its_surge_turns_out_to_do_harm() {
     let pods = [detached("c", Some(1), ACTIVE), starting("new", "canary")];
-    for skip in [Skip::DoubleCount("web".to_owned()), Skip::RoutedCanary] {
+    for skip in [
+        NoSurgeReason::DoubleCount("web".to_owned()),
+        NoSurgeReason::RoutedCanary,
+    ] {
         assert_eq!(
             outcome(&rollout(), [0, 1], &pods, 1, &Err(skip)),
             ["reattach c", "evict c"]
@@ -151,7 +154,7 @@ fn a_pod_behind_another_service_does_not_stand_in_for_the_last_replica() {
             ..rollout()
         };
         assert_eq!(
-            outcome(&rollout, [1, 1], &pods, 30, &Ok(Method::Surge)).join(", "),
+            outcome(&rollout, [1, 1], &pods, 30, &Ok(SurgeMethod::Surge)).join(", "),
             expected
         );
     }

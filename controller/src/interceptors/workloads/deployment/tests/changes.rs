@@ -1,8 +1,8 @@
 //! What changes between the start of a turn and its end: readiness, a policy, a PDB.
 
 use drydock_client::reason::Reason;
-use drydock_drain::hooks::Rank;
-use drydock_drain::surge::{Method, Owner, Skip};
+use drydock_drain::hooks::EvictionRank;
+use drydock_drain::surge::{NoSurgeReason, ReplicaSetOwner, SurgeMethod};
 use serde_json::json;
 
 use super::super::decide::decide;
@@ -13,7 +13,7 @@ use crate::interceptors::workloads::model::fixtures::{at, hold};
 use crate::interceptors::workloads::model::{Member, Stage, Verdict};
 
 /// What is decided about each pod whose turn it is, if `method` says how it can be replaced.
-fn outcome(world: &World, method: impl Fn(&Member) -> Result<Method, Skip>) -> String {
+fn outcome(world: &World, method: impl Fn(&Member) -> Result<SurgeMethod, NoSurgeReason>) -> String {
     let current = world.current();
     let decision = decide(&world.view(&world.deployment, &current, &world.pods), method);
     let words = decision.verdicts.iter().map(|(uid, verdict)| match verdict {
@@ -28,7 +28,7 @@ fn outcome(world: &World, method: impl Fn(&Member) -> Result<Method, Skip>) -> S
 }
 
 fn surge(world: &World) -> String {
-    outcome(world, |_| Ok(Method::Surge))
+    outcome(world, |_| Ok(SurgeMethod::Surge))
 }
 
 /// All replicas are requested at 0, and a policy denies the detach of each.
@@ -42,8 +42,8 @@ fn denied(replicas: usize) -> World {
     world
 }
 
-fn second_writer() -> Skip {
-    Skip::SecondWriter(Owner::Deployment, "data".to_owned())
+fn second_writer() -> NoSurgeReason {
+    NoSurgeReason::SecondWriter(ReplicaSetOwner::Deployment, "data".to_owned())
 }
 
 #[test]
@@ -77,14 +77,14 @@ fn a_surge_without_consent_to_a_second_writer_is_undone_unless_its_replacement_i
 #[test]
 fn behind_a_pdb_a_reason_that_may_pass_keeps_the_turn_without_a_timeout() {
     for (skip, has_pdb, expected) in [
-        (Skip::NotReady, true, "keep"),
-        (Skip::NodeUnreachable, true, "keep"),
-        (Skip::NoNode, true, "keep"),
-        (Skip::ClosedBudget("web".to_owned()), true, "keep"),
+        (NoSurgeReason::NotReady, true, "keep"),
+        (NoSurgeReason::NodeUnreachable, true, "keep"),
+        (NoSurgeReason::NoNode, true, "keep"),
+        (NoSurgeReason::BudgetNeverAllows("web".to_owned()), true, "keep"),
         (second_writer(), true, "keep"),
         (second_writer(), false, "go"),
-        (Skip::Recreate, true, "go"),
-        (Skip::NotReady, false, "go"),
+        (NoSurgeReason::Recreate, true, "go"),
+        (NoSurgeReason::NotReady, false, "go"),
     ] {
         let mut world = World::new(1, 1);
         world.request(0);
@@ -98,12 +98,12 @@ fn behind_a_pdb_a_reason_that_may_pass_keeps_the_turn_without_a_timeout() {
 fn a_kept_turn_delays_no_sibling_and_its_wait_in_the_queue_counts_from_its_end() {
     let mut world = World::new(2, 1);
     (0..2).for_each(|index| world.request(index));
-    (world.pods[0].hold, world.pods[1].rank) = (Some(hold()), Rank(1));
+    (world.pods[0].hold, world.pods[1].rank) = (Some(hold()), EvictionRank(1));
     let first_cannot = |pod: &Member| {
-        if pod.rank == Rank::FIRST {
-            Err(Skip::NoNode)
+        if pod.rank == EvictionRank::FIRST {
+            Err(NoSurgeReason::NoNode)
         } else {
-            Ok(Method::Surge)
+            Ok(SurgeMethod::Surge)
         }
     };
     assert_eq!(outcome(&world, first_cannot), "keep detach");
@@ -121,7 +121,7 @@ fn a_denied_detach_is_retried_and_the_last_replica_waits_for_the_timeout() {
     world.now = 30;
     let current = world.current();
     let decision = decide(&world.view(&world.deployment, &current, &world.pods), |_| {
-        Ok(Method::Surge)
+        Ok(SurgeMethod::Surge)
     });
     let Verdict::Wait(reason, message) = &decision.verdicts["web-1"] else {
         panic!("it waits")

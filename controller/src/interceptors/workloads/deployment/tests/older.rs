@@ -54,7 +54,7 @@ fn one_that_its_hook_has_made_unready_is_awaited_no_longer() {
         let [early, late] = [1029, 1030].map(|now| {
             world.now = now;
             let view = world.view(&world.deployment, "rs-0", &world.pods);
-            decide(&view, |_| Ok(Method::Surge)).verdicts["web-1"].clone()
+            decide(&view, |_| Ok(SurgeMethod::Surge)).verdicts["web-1"].clone()
         });
         assert!(format!("{early:?}").contains("older replica web-3"), "{early:?}");
         assert!(matches!(late, Verdict::Complete(End::Surged, _)), "{late:?}");
@@ -86,7 +86,7 @@ fn an_unready_replacement_is_made_the_one_to_delete() {
         let mut world = failing(1000, false);
         (world.pods[0].stage, world.now) = (stage, 1600);
         let decision = decide(&world.view(&world.deployment, "rs-0", &world.pods), |_| {
-            Ok(Method::Surge)
+            Ok(SurgeMethod::Surge)
         });
         let lowered = surplus(&world.pods, &decision.reattach, |_| Some(3));
         assert_eq!(lowered.iter().map(|pod| &pod.name).collect::<Vec<_>>(), ["web-5"]);

@@ -6,7 +6,7 @@ type Change = fn(&mut World);
 
 fn spread(replicas: usize, requested: usize) -> World {
     let mut world = World::new(replicas, 2);
-    (world.obstacle, world.now) = (Some(Obstacle::SoftSpread), 100);
+    (world.obstacle, world.now) = (Some(SchedulingObstacle::SoftSpread), 100);
     (0..requested).for_each(|index| world.request(index));
     world
 }

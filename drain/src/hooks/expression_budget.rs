@@ -17,35 +17,35 @@ const COMPILE_PER_BYTE: Duration = Duration::from_micros(10);
 
 /// The time spent so far and the compiled expressions, by namespace.
 #[derive(Debug, Default)]
-pub struct Allowance(RefCell<BTreeMap<String, Account>>);
+pub struct ExpressionBudget(RefCell<BTreeMap<String, NamespaceUsage>>);
 
 #[derive(Debug, Default)]
-struct Account {
+struct NamespaceUsage {
     spent: Duration,
     /// By the name of the hook.
     compiled: BTreeMap<String, Result<Conditions, InvalidHook>>,
 }
 
-impl Allowance {
+impl ExpressionBudget {
     /// Evaluates the expressions of a hook, which are compiled once. `None` if its namespace has used up the allowance.
     pub fn spend<T>(
         &self,
         hook: &EvictionHook,
         evaluate: impl FnOnce(&Result<Conditions, InvalidHook>) -> T,
     ) -> Option<T> {
-        let mut accounts = self.0.borrow_mut();
-        let account = accounts.entry(super::namespace(hook).to_owned()).or_default();
-        if account.spent >= LIMIT {
+        let mut usages = self.0.borrow_mut();
+        let usage = usages.entry(super::namespace(hook).to_owned()).or_default();
+        if usage.spent >= LIMIT {
             return None;
         }
-        let compiled = account.compiled.entry(super::name(hook).to_owned());
+        let compiled = usage.compiled.entry(super::name(hook).to_owned());
         let conditions = &*compiled.or_insert_with(|| {
             let bytes = hook.spec.when.len() + hook.spec.wait.as_ref().map_or(0, |wait| wait.until.len());
-            account.spent += COMPILE_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX);
+            usage.spent += COMPILE_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX);
             Conditions::compile(&hook.spec)
         });
         let result = evaluate(conditions);
-        account.spent += conditions
+        usage.spent += conditions
             .as_ref()
             .map_or(Duration::ZERO, Conditions::take_effort);
         Some(result)
@@ -56,12 +56,12 @@ impl Allowance {
 mod tests {
     use serde_json::{from_value, json};
 
-    use super::super::Evaluation;
+    use super::super::HookEvaluation;
     use super::*;
 
     #[test]
     fn compiling_counts_against_the_allowance() {
-        let (allowance, when) = (Allowance::default(), format!("true{}", " ".repeat(16_000)));
+        let (allowance, when) = (ExpressionBudget::default(), format!("true{}", " ".repeat(16_000)));
         let compile = |number: usize| {
             let hook = json!({"metadata": {"name": number.to_string()}, "spec": {"when": when}});
             allowance.spend(&from_value(hook).unwrap(), |_| ())
@@ -71,14 +71,14 @@ mod tests {
 
     #[test]
     fn costly_expressions_use_up_the_allowance_of_their_own_namespace() {
-        let (allowance, pod) = (Allowance::default(), json!({"x": "ab".repeat(50_000)}));
+        let (allowance, pod) = (ExpressionBudget::default(), json!({"x": "ab".repeat(50_000)}));
         for (namespace, when, expected) in [
             ("greedy", "pod.x.matches('[ab]{500}c')", 4),
             ("other", "has(pod.x)", 100),
         ] {
             let hook =
                 from_value(json!({"metadata": {"namespace": namespace}, "spec": {"when": when}})).unwrap();
-            let evaluate = |_| allowance.spend(&hook, |conditions| Evaluation::of(conditions, &pod));
+            let evaluate = |_| allowance.spend(&hook, |conditions| HookEvaluation::of(conditions, &pod));
             assert_eq!((0..100).filter_map(evaluate).count(), expected);
         }
     }

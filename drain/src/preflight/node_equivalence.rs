@@ -10,7 +10,7 @@ use drydock_machinery::placement::{Volumes, claims, is_node_ready};
 use k8s_openapi::api::core::v1::{Node, NodeSelector, Pod, Taint};
 
 use super::index::pairs;
-use super::memo::Memo;
+use super::memo::LruMemo;
 use super::node_groups::NodeGroups;
 use crate::leaves_last::nodes_of;
 use crate::node_criteria::NodeCriteria;
@@ -20,7 +20,7 @@ pub(super) fn name(node: &Node) -> &str {
 }
 
 /// Whether the node is ready and not cordoned.
-pub(super) fn is_open(node: &Node) -> bool {
+pub(super) fn is_schedulable(node: &Node) -> bool {
     is_node_ready(node) && node.spec.iter().all(|spec| spec.unschedulable != Some(true))
 }
 
@@ -36,7 +36,7 @@ pub(super) fn volume_selectors<'v>(
     claims(pod).filter_map(|claim| nodes_of(volumes.get(&claim)?))
 }
 
-pub(super) struct Alike<'a> {
+pub(super) struct NodeEquivalence<'a> {
     /// All nodes, sorted by name.
     nodes: Vec<&'a Node>,
     /// The label keys that do not identify a node: several nodes share a value, or a value is a number.
@@ -44,10 +44,10 @@ pub(super) struct Alike<'a> {
     /// The positions of nodes, by the values that identify them.
     identified: HashMap<&'a str, Vec<usize>>,
     /// The cached groups, by the label keys that a pod selects on.
-    groupings: Memo<Vec<String>, NodeGroups>,
+    groupings: LruMemo<Vec<String>, NodeGroups>,
 }
 
-impl<'a> Alike<'a> {
+impl<'a> NodeEquivalence<'a> {
     /// `nodes` are sorted by name.
     pub(super) fn new(nodes: Vec<&'a Node>) -> Self {
         let (mut seen, mut shared) = (HashSet::new(), HashSet::new());
@@ -68,7 +68,7 @@ impl<'a> Alike<'a> {
             nodes,
             shared,
             identified,
-            groupings: Memo::new(),
+            groupings: LruMemo::new(),
         }
     }
 
@@ -98,7 +98,7 @@ impl<'a> Alike<'a> {
                 (
                     labels.collect::<Vec<_>>(),
                     taints.collect::<Vec<_>>(),
-                    is_open(node),
+                    is_schedulable(node),
                 )
             }))
         })

@@ -6,7 +6,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{FieldsV1, ManagedFieldsEntr
 use serde_json::json;
 
 use super::drainers::{
-    AZURE_NOTICE_CONDITIONS, AZURE_OTHER_EVENTS, DRAINERS, Mark, OTHER_CLOUDS, PLANNING_MANAGERS, SPOT_LABELS,
+    AZURE_NOTICE_CONDITIONS, AZURE_OTHER_EVENTS, DRAINERS, DrainSign, OTHER_CLOUDS, PLANNING_MANAGERS,
+    SPOT_LABELS,
 };
 use crate::node_record::is_under_maintenance;
 use crate::nodes::AUTOSCALER_TAINT;
@@ -15,7 +16,7 @@ use crate::times::timestamp;
 /// The taint that Kubernetes adds shortly after a cordon.
 const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
 
-impl Mark {
+impl DrainSign {
     pub(super) fn is_on(self, node: &Node) -> bool {
         match self {
             Self::Taint(key, _) => taint(node, key).is_some_and(|taint| self.is(taint)),
@@ -37,15 +38,15 @@ impl Mark {
 
 /// Whether another program marks its drains with this taint.
 pub(crate) fn is_drainer_taint(taint: &Taint) -> bool {
-    let mut marks = DRAINERS.iter().flat_map(|drainer| drainer.marks);
-    marks.any(|mark| mark.is(taint))
+    let mut signs = DRAINERS.iter().flat_map(|drainer| drainer.signs);
+    signs.any(|sign| sign.is(taint))
 }
 
 /// Whether the node was cordoned by a program that does so only for a planned drain.
 pub(super) fn has_planned_cordon(node: &Node) -> bool {
     PLANNING_MANAGERS
         .into_iter()
-        .any(|name| Mark::CordonBy(name).is_on(node))
+        .any(|name| DrainSign::CordonBy(name).is_on(node))
 }
 
 pub(super) fn taint<'a>(node: &'a Node, key: &str) -> Option<&'a Taint> {
@@ -106,7 +107,7 @@ pub(super) fn scale_down_time(node: &Node) -> Option<Timestamp> {
 /// Whether the node was cordoned, or tainted by Cluster Autoscaler, at or after a pod's creation time `created`. A cordon or
 /// taint of unknown time counts as later.
 #[must_use]
-pub fn is_marked_after(node: &Node, created: Option<Timestamp>) -> bool {
+pub fn is_cordoned_or_tainted_after(node: &Node, created: Option<Timestamp>) -> bool {
     let is_later = |since: Option<Timestamp>| since.is_none() || since >= created;
     (is_cordoned(node) && is_later(cordon_time(node)))
         || (taint(node, AUTOSCALER_TAINT).is_some() && is_later(scale_down_time(node)))

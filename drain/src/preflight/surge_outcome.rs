@@ -7,21 +7,22 @@ use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
-use super::admission::Admission;
-use super::disruptions::Disruptions;
-use super::facts::Facts;
-use super::found_pod::FoundPod;
+use super::admission::QuotaAdmission;
+use super::disruptions::SimulatedDisruptions;
+use super::facts::ClusterFacts;
+use super::parsed_pod::ParsedPod;
 use super::report::Finding;
 use super::report::Severity::{Notes, Warns};
-use super::room::Room;
-use super::scope::Drain;
+use super::scheduler::ReplacementScheduler;
+use super::scope::SimulatedDrain;
 use crate::checks::Check;
-use crate::interceptors::Declared;
+use crate::interceptors::DeclaredInterceptors;
 use crate::surge::{
-    self, ABORT_AFTER, Consent, Counts, Deployment, DoubleCount, FullWait, InvalidAnnotation, Method, Mode,
-    Obstacle, Owner, PodFacts, Skip, Template,
+    self, ABORT_AFTER, Deployment, DoubleCount, FullTimeoutReason, InvalidAnnotation, NoSurgeReason,
+    PodFacts, ReplicaCounts, ReplicaSetOwner, SchedulingObstacle, SurgeMethod, SurgeMode, SurgeOptIn,
+    TemplateFacts,
 };
-use crate::workloads::Workload;
+use crate::workloads::WorkloadSummary;
 use crate::{budgets, karpenter, pod_fields, pods};
 
 const ONLY_DEPLOYMENTS: &str = "only Deployments and Argo Rollouts get a replacement first";
@@ -30,17 +31,17 @@ const ONLY_DEPLOYMENTS: &str = "only Deployments and Argo Rollouts get a replace
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum SurgeOutcome {
     /// The interceptor starts a replacement and waits for it, perhaps in spite of a scheduling obstacle.
-    Surged(Option<Obstacle>),
+    Surged(Option<SchedulingObstacle>),
     /// The interceptor raises `minReplicas` of the HPA, and waits for the extra pod.
     Raised,
     /// The interceptor releases a few pods at a time for eviction, without an extra pod.
-    Paced(Option<Obstacle>),
+    Paced(Option<SchedulingObstacle>),
     /// The interceptor aborts the surge, since the replacement cannot start for this reason.
     Aborted(String),
     /// The interceptor waits for the whole timeout, although the replacement cannot start for this reason.
-    TimesOut(String, Option<FullWait>),
+    TimesOut(String, Option<FullTimeoutReason>),
     /// The pod belongs to a Deployment or Rollout, but gets no surge.
-    Skipped(Skip),
+    Skipped(NoSurgeReason),
     /// No workload interceptor acts, for this reason.
     None(String),
     /// Another program drains, without Drydock.
@@ -53,12 +54,14 @@ impl SurgeOutcome {
     }
 
     /// Whether pods of this workload wait until a new one is ready. Paced ones do, unless all may go at once.
-    pub(super) fn awaits_replacement(&self, workload: Option<&Workload>) -> bool {
+    pub(super) fn awaits_replacement(&self, workload: Option<&WorkloadSummary>) -> bool {
         match self {
             Self::Skipped(_) | Self::None(_) | Self::WithoutDrydock => false,
             Self::Paced(None) | Self::TimesOut(_, None) => workload.is_some_and(|workload| {
                 let deployment = workload.deployment.as_ref();
-                deployment.map_or(workload.replicas > 1, |one| Method::Paced.keeps_a_replica(one))
+                deployment.map_or(workload.replicas > 1, |one| {
+                    SurgeMethod::Paced.keeps_a_replica(one)
+                })
             }),
             Self::Surged(_) | Self::Raised | Self::Paced(_) | Self::Aborted(_) | Self::TimesOut(..) => true,
         }
@@ -83,7 +86,7 @@ impl SurgeOutcome {
             }
             Self::Surged(obstacle) => {
                 let message = "The pod can only move if its replacement starts first, which may leave the topology spread skewed.";
-                let skew = (*obstacle == Some(Obstacle::Spread))
+                let skew = (*obstacle == Some(SchedulingObstacle::Spread))
                     .then(|| Warns.finding(Check::SpreadAtRisk, message));
                 skew.into_iter().chain(missing_pre_stop(pod, service)).collect()
             }
@@ -95,8 +98,8 @@ impl SurgeOutcome {
 }
 
 /// The annotations about surge that the controller ignores, on the pod, its workload and its namespace.
-pub(super) fn invalid_annotations(facts: &Facts, pod: &Pod) -> Vec<Finding> {
-    let Some(workload) = facts.workloads.of(pod).filter(|_| facts.surge != Mode::Off) else {
+pub(super) fn invalid_annotations(facts: &ClusterFacts, pod: &Pod) -> Vec<Finding> {
+    let Some(workload) = facts.workloads.of(pod).filter(|_| facts.surge != SurgeMode::Off) else {
         return Vec::new();
     };
     let mut faults = vec![
@@ -119,7 +122,7 @@ pub(super) fn invalid_annotations(facts: &Facts, pod: &Pod) -> Vec<Finding> {
     let is_left_out = workload
         .deployment
         .as_ref()
-        .is_some_and(|one| facts.leaves_out(one.kind));
+        .is_some_and(|one| facts.is_kind_not_surged(one.kind));
     let ignored = (is_left_out && surge::opt_in(&workload.metadata) == Ok(Some(true))).then(|| {
         Warns.finding(
             Check::InvalidAnnotation,
@@ -134,7 +137,7 @@ pub(super) fn invalid_annotations(facts: &Facts, pod: &Pod) -> Vec<Finding> {
         .collect()
 }
 
-fn names_hpa(declared: &Declared) -> bool {
+fn names_hpa(declared: &DeclaredInterceptors) -> bool {
     declared
         .interceptors
         .iter()
@@ -142,8 +145,15 @@ fn names_hpa(declared: &Declared) -> bool {
 }
 
 /// Warns if the pod gets no surge, and Drydock ignores the opt-in of its HPA.
-pub(super) fn ignored_raise(facts: &Facts, pod: &Pod, declared: &Declared) -> Option<Finding> {
-    let workload = facts.workloads.of(pod).filter(|_| facts.surge != Mode::Off)?;
+pub(super) fn ignored_raise(
+    facts: &ClusterFacts,
+    pod: &Pod,
+    declared: &DeclaredInterceptors,
+) -> Option<Finding> {
+    let workload = facts
+        .workloads
+        .of(pod)
+        .filter(|_| facts.surge != SurgeMode::Off)?;
     let why = workload.ignored_raise(names_hpa(declared))?;
     let message = format!(
         "Drydock does not raise minReplicas in the HPA of {}: {why}.",
@@ -169,7 +179,7 @@ fn missing_pre_stop(pod: &Pod, service: Option<&Service>) -> Option<Finding> {
 
 /// The replicas of a workload as the drain evicts them.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Replicas {
+pub(super) struct SimulatedReplicas {
     pub(super) ready: usize,
     /// How many replicas were evicted and got no running replacement.
     pub(super) lost: usize,
@@ -179,19 +189,19 @@ pub(super) struct Replicas {
 
 /// The simulated cluster at the moment when the drain reaches a pod.
 pub(super) struct SurgeContext<'s, 'a> {
-    pub(super) facts: &'a Facts,
-    pub(super) drain: &'a Drain<'a>,
-    pub(super) room: &'s Room<'a>,
-    pub(super) admission: &'s Admission<'a>,
-    pub(super) disruptions: &'s Disruptions<'a>,
+    pub(super) facts: &'a ClusterFacts,
+    pub(super) drain: &'a SimulatedDrain<'a>,
+    pub(super) scheduler: &'s ReplacementScheduler<'a>,
+    pub(super) admission: &'s QuotaAdmission<'a>,
+    pub(super) disruptions: &'s SimulatedDisruptions<'a>,
     /// Namespace and name of the claims that only one node can mount.
-    pub(super) exclusive: &'s BTreeSet<(&'a str, &'a str)>,
-    pub(super) replicas: Replicas,
+    pub(super) exclusive_claims: &'s BTreeSet<(&'a str, &'a str)>,
+    pub(super) replicas: SimulatedReplicas,
     pub(super) node: Option<&'s Node>,
 }
 
 impl SurgeContext<'_, '_> {
-    pub(super) fn handover(&self, found: &FoundPod, declared: &Declared) -> SurgeOutcome {
+    pub(super) fn surge_outcome(&self, found: &ParsedPod, declared: &DeclaredInterceptors) -> SurgeOutcome {
         if self.drain.is_plain {
             return SurgeOutcome::WithoutDrydock;
         }
@@ -202,48 +212,51 @@ impl SurgeContext<'_, '_> {
             {
                 SurgeOutcome::Raised
             }
-            handover => handover,
+            outcome => outcome,
         }
     }
 
     /// Whether an interceptor asks for an extra pod, whether or not that can start.
-    pub(super) fn would_surge(&self, found: &FoundPod, declared: &Declared) -> bool {
+    pub(super) fn would_surge(&self, found: &ParsedPod, declared: &DeclaredInterceptors) -> bool {
         let is_named = declared
             .interceptors
             .iter()
             .any(|interceptor| interceptor.name == DEPLOYMENT_INTERCEPTOR);
-        let surges = |(deployment, consent): (Deployment, Consent)| {
-            surge::method(consent, &deployment, &self.pod_facts(found, &deployment)) == Ok(Method::Surge)
+        let surges = |(deployment, consent): (Deployment, SurgeOptIn)| {
+            surge::method(consent, &deployment, &self.pod_facts(found, &deployment)) == Ok(SurgeMethod::Surge)
         };
         (is_named && self.facts.surging_deployment(found).is_some_and(surges))
             || self.is_raised(&found.pod, declared)
     }
 
     /// Whether the interceptor of HPAs asks for an extra pod.
-    fn is_raised(&self, pod: &Pod, declared: &Declared) -> bool {
+    fn is_raised(&self, pod: &Pod, declared: &DeclaredInterceptors) -> bool {
         let facts = self.facts;
         let Some(workload) = facts.workloads.of(pod) else {
             return false;
         };
         let is_named = names_hpa(declared);
-        let is_skipped =
-            facts.surge == Mode::Off || self.drain.escalation().skip_interceptors_after_seconds == Some(0);
-        let (deployment, unknown) = (workload.deployment.as_ref(), Template::default());
+        let is_skipped = facts.surge == SurgeMode::Off
+            || self.drain.escalation().skip_interceptors_after_seconds == Some(0);
+        let (deployment, unknown) = (workload.deployment.as_ref(), TemplateFacts::default());
         let obstacle = surge::rules_out_extra_pod(
             deployment.map_or(&unknown, |deployment| &deployment.template),
             deployment.and_then(|deployment| self.exclusive_claim(pod, deployment)),
-            surge::closed_budget(self.disruptions.of(pod)),
+            surge::never_allowing_budget(self.disruptions.of(pod)),
         );
         workload.is_raised(is_named) && !is_skipped && pod_fields::is_ready(pod) && obstacle.is_none()
     }
 
     fn exclusive_claim<'d>(&self, pod: &Pod, deployment: &'d Deployment) -> Option<&'d str> {
         let mut claims = deployment.template.claims.iter().map(String::as_str);
-        claims.find(|claim| self.exclusive.contains(&(pod_fields::namespace(pod), *claim)))
+        claims.find(|claim| {
+            self.exclusive_claims
+                .contains(&(pod_fields::namespace(pod), *claim))
+        })
     }
 
     /// Whether a surge of the pod's Argo Rollout would make the PDB count the replicas twice, and so reject the eviction.
-    fn is_doubled(&self, budget: &PodDisruptionBudget, pod: &Pod, deployment: &Deployment) -> bool {
+    fn is_double_counted(&self, budget: &PodDisruptionBudget, pod: &Pod, deployment: &Deployment) -> bool {
         let status = budget.status.as_ref();
         let count = |count: Option<i32>| usize::try_from(count.unwrap_or_default()).unwrap_or_default();
         let counts = DoubleCount {
@@ -253,17 +266,19 @@ impl SurgeContext<'_, '_> {
                 .saturating_sub(self.replicas.lost),
         };
         // If the pod is already detached, the PDB's status already counts the replicas twice.
-        deployment.kind == Owner::Rollout && !surge::is_marked(&pod.metadata) && counts.would_close(budget)
+        deployment.kind == ReplicaSetOwner::Rollout
+            && !surge::has_detachment_metadata(&pod.metadata)
+            && counts.would_block(budget)
     }
 
     /// What the interceptor of the pod's controller does.
-    fn of_controller(&self, found: &FoundPod, declared: &Declared) -> SurgeOutcome {
+    fn of_controller(&self, found: &ParsedPod, declared: &DeclaredInterceptors) -> SurgeOutcome {
         let (facts, pod) = (self.facts, &found.pod);
         let has = |name: &str| declared.interceptors.iter().any(|one| one.name == name);
         let none = |why: &str| SurgeOutcome::None(why.to_owned());
         let kind = pods::workload(&pod.metadata).map(|(kind, _)| kind);
         if self.drain.escalation().skip_interceptors_after_seconds == Some(0) {
-            return none(if kind.and_then(Owner::named).is_some() {
+            return none(if kind.and_then(ReplicaSetOwner::named).is_some() {
                 "the drain skips interceptors"
             } else {
                 ONLY_DEPLOYMENTS
@@ -271,28 +286,29 @@ impl SurgeContext<'_, '_> {
         }
         let deployment = facts.workloads.of(pod).and_then(|one| one.deployment.as_ref());
         let skipped = SurgeOutcome::Skipped;
-        match (deployment.zip(facts.consent(found)), kind) {
-            (None, Some("StatefulSet")) if has(STATEFUL_SET_INTERCEPTOR) && facts.surge != Mode::Off => self
-                .no_replacement(pod, false)
-                .map_or(SurgeOutcome::Paced(None), |why| SurgeOutcome::TimesOut(why, None)),
-            (None, Some(kind)) if Owner::named(kind).is_some() => SurgeOutcome::None(format!(
+        match (deployment.zip(facts.surge_opt_in(found)), kind) {
+            (None, Some("StatefulSet")) if has(STATEFUL_SET_INTERCEPTOR) && facts.surge != SurgeMode::Off => {
+                self.no_replacement(pod, false)
+                    .map_or(SurgeOutcome::Paced(None), |why| SurgeOutcome::TimesOut(why, None))
+            }
+            (None, Some(kind)) if ReplicaSetOwner::named(kind).is_some() => SurgeOutcome::None(format!(
                 "this is an assumption, since the pod's {kind} could not be read"
             )),
             (None, _) => none(ONLY_DEPLOYMENTS),
             // If the annotation would not help, or would permit a second writer, report that instead of the missing annotation.
-            (Some((deployment, Err(skip @ Skip::NotAnnotated(_)))), _) => {
-                match self.of_deployment(found, deployment, Consent::Explicit) {
+            (Some((deployment, Err(skip @ NoSurgeReason::NotAnnotated(_)))), _) => {
+                match self.of_deployment(found, deployment, SurgeOptIn::Explicit) {
                     Err(
-                        lasting @ (Skip::Recreate
-                        | Skip::Pinned
-                        | Skip::ExclusiveClaim(_)
-                        | Skip::SecondWriter(..)),
+                        lasting @ (NoSurgeReason::Recreate
+                        | NoSurgeReason::Pinned
+                        | NoSurgeReason::ExclusiveClaim(_)
+                        | NoSurgeReason::SecondWriter(..)),
                     ) => skipped(lasting),
                     _ => skipped(skip),
                 }
             }
             (Some((_, Err(skip))), _) => skipped(skip),
-            _ if !has(DEPLOYMENT_INTERCEPTOR) => skipped(Skip::OtherController),
+            _ if !has(DEPLOYMENT_INTERCEPTOR) => skipped(NoSurgeReason::OtherController),
             (Some((deployment, Ok(consent))), _) => {
                 // The controller's --max-surge is never 0, so it changes the speed and not the outcome.
                 let deployment =
@@ -303,40 +319,40 @@ impl SurgeContext<'_, '_> {
         }
     }
 
-    fn pod_facts<'f>(&'f self, found: &FoundPod, deployment: &'f Deployment) -> PodFacts<'f> {
+    fn pod_facts<'f>(&'f self, found: &ParsedPod, deployment: &'f Deployment) -> PodFacts<'f> {
         let (pod, workload) = (&found.pod, self.facts.workloads.of(&found.pod));
         let selecting = self.disruptions.of(pod);
         PodFacts {
             is_ready: pod_fields::is_ready(pod),
             is_terminating: false,
             is_node_ready: self.node.is_none_or(is_node_ready),
-            has_schedulable_node: self.room.has_schedulable_node(pod),
+            has_schedulable_node: self.scheduler.has_schedulable_node(pod),
             is_in_pool: self.node.and_then(karpenter::node_pool).is_some(),
             template: &deployment.template,
             is_routed_canary: deployment.is_routed_canary(&pod.metadata),
-            doubled_budget: selecting
+            double_counting_budget: selecting
                 .iter()
-                .find(|one| self.is_doubled(one, pod, deployment))
+                .find(|one| self.is_double_counted(one, pod, deployment))
                 .map(|one| budgets::name(one)),
             exclusive_claim: self.exclusive_claim(pod, deployment),
             allows_second_writer: workload.is_some_and(|one| one.allows_second_writer(found.names_surge())),
-            closed_budget: surge::closed_budget(selecting.iter().copied()),
+            never_allowing_budget: surge::never_allowing_budget(selecting.iter().copied()),
             is_needed_by_budget: selecting
                 .iter()
                 .any(|one| surge::needs_every_replica(one, deployment.replicas, 0)),
-            obstacle: self.room.obstacle(pod),
+            obstacle: self.scheduler.obstacle(pod),
         }
     }
 
     fn of_deployment(
         &self,
-        found: &FoundPod,
+        found: &ParsedPod,
         deployment: &Deployment,
-        consent: Consent,
-    ) -> Result<SurgeOutcome, Skip> {
+        consent: SurgeOptIn,
+    ) -> Result<SurgeOutcome, NoSurgeReason> {
         let (pod, facts, replicas) = (&found.pod, self.pod_facts(found, deployment), &self.replicas);
         let available = replicas.ready.saturating_sub(replicas.lost + 1);
-        let others = Counts {
+        let others = ReplicaCounts {
             wanted: deployment.replicas,
             available,
             serving: available,
@@ -344,22 +360,26 @@ impl SurgeContext<'_, '_> {
         let method = surge::method(consent, deployment, &facts)?;
         let budget_allows = self.disruptions.check(pod, false).is_none();
         let method = others.resolve(method, budget_allows, deployment);
-        let may_go = others.may_go_unsurged(method, deployment);
+        let may_evict = others.may_evict_without_surge(method, deployment);
         let why = match method {
-            Method::Paced if may_go => return Ok(SurgeOutcome::Paced(None)),
-            Method::EvictFirst(obstacle) if may_go => return Ok(SurgeOutcome::Paced(Some(obstacle))),
-            Method::Paced | Method::EvictFirst(_) if replicas.lost > 0 => replicas.cause.clone(),
-            Method::Paced | Method::EvictFirst(_) if method == Method::Paced || !others.is_last() => {
+            SurgeMethod::Paced if may_evict => return Ok(SurgeOutcome::Paced(None)),
+            SurgeMethod::EvictFirst(obstacle) if may_evict => return Ok(SurgeOutcome::Paced(Some(obstacle))),
+            SurgeMethod::Paced | SurgeMethod::EvictFirst(_) if replicas.lost > 0 => replicas.cause.clone(),
+            SurgeMethod::Paced | SurgeMethod::EvictFirst(_)
+                if method == SurgeMethod::Paced || !others.is_last() =>
+            {
                 let (ready, wanted) = (replicas.ready, deployment.replicas);
                 let why = format!(
                     "only {ready} of {wanted} replicas are ready, so maxUnavailable allows no further eviction"
                 );
                 return Ok(SurgeOutcome::TimesOut(why, None));
             }
-            Method::Paced | Method::EvictFirst(_) | Method::Surge => match self.no_replacement(pod, true) {
-                Some(why) => why,
-                None => return Ok(SurgeOutcome::Surged(facts.obstacle)),
-            },
+            SurgeMethod::Paced | SurgeMethod::EvictFirst(_) | SurgeMethod::Surge => {
+                match self.no_replacement(pod, true) {
+                    Some(why) => why,
+                    None => return Ok(SurgeOutcome::Surged(facts.obstacle)),
+                }
+            }
         };
         Ok(match others.full_wait(budget_allows, deployment) {
             None => SurgeOutcome::Aborted(why),
@@ -369,7 +389,12 @@ impl SurgeContext<'_, '_> {
 
     /// Why a replacement cannot start, as a clause.
     fn no_replacement(&self, pod: &Pod, is_surge: bool) -> Option<String> {
-        let unschedulable = || self.room.find(pod, is_surge).err().map(|cause| cause.to_string());
+        let unschedulable = || {
+            self.scheduler
+                .find(pod, is_surge)
+                .err()
+                .map(|cause| cause.to_string())
+        };
         self.admission.rejection(pod, is_surge).or_else(unschedulable)
     }
 }

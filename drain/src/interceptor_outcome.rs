@@ -9,7 +9,7 @@ use drydock_client::evictionrequest::{EvictionRequest, InterceptorStatus};
 
 /// How a built-in interceptor or a hook ended. Only the outcomes that other code depends on have a variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ending {
+pub enum InterceptorOutcome {
     /// The surge has a replacement for the pod.
     Replaced,
     /// The HPA whose `minReplicas` was raised for the pod has a ready extra pod.
@@ -34,7 +34,7 @@ pub enum Ending {
     Skipped,
 }
 
-impl Ending {
+impl InterceptorOutcome {
     /// All endings, in the order in which messages are matched. `Skipped` is last, because its words are a prefix of three
     /// others.
     const ALL: [Self; 11] = [
@@ -53,7 +53,7 @@ impl Ending {
 
     /// How its message begins. For an ending without a cause, that is the whole message.
     #[must_use]
-    pub const fn words(self) -> &'static str {
+    pub const fn message_prefix(self) -> &'static str {
         match self {
             Self::Replaced => "Replaced:",
             Self::ExtraPodIsReady => "An extra pod is ready.",
@@ -72,13 +72,15 @@ impl Ending {
     /// The interceptor's last message for this ending. `rest` completes the first sentence, and has no period.
     #[must_use]
     pub fn message(self, rest: impl Display) -> String {
-        format!("{} {rest}.", self.words())
+        format!("{} {rest}.", self.message_prefix())
     }
 
     /// The ending that a last message stores; `None` for any other text.
     #[must_use]
     pub fn of_message(message: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|one| message.starts_with(one.words()))
+        Self::ALL
+            .into_iter()
+            .find(|one| message.starts_with(one.message_prefix()))
     }
 
     /// The ending in an interceptor's entry of a request.
@@ -114,13 +116,17 @@ mod tests {
             serde_json::from_str(include_str!("../../tests/fixtures/0.4.0/endings.json")).unwrap();
         for (expected, messages) in &stored {
             for message in messages {
-                let read = Ending::of_message(message).map_or("other".to_owned(), |one| format!("{one:?}"));
+                let read = InterceptorOutcome::of_message(message)
+                    .map_or("other".to_owned(), |one| format!("{one:?}"));
                 assert_eq!(read, *expected, "{message}");
             }
         }
-        for ending in Ending::ALL {
+        for ending in InterceptorOutcome::ALL {
             assert!(stored.contains_key(&format!("{ending:?}")), "{ending:?}");
-            assert_eq!(Ending::of_message(&ending.message("a cause")), Some(ending));
+            assert_eq!(
+                InterceptorOutcome::of_message(&ending.message("a cause")),
+                Some(ending)
+            );
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use k8s_openapi::api::core::v1::ObjectReference;
 
-use super::outcome::Account;
-use super::record::{Drain, Effect, Harm, History};
-use super::workload::Workload;
+use super::outcome::PodOutcome;
+use super::record::{DrainRecord, Harm, History, WorkloadEffect};
+use super::workload::WorkloadRef;
 
 impl History {
     /// Takes up to `limit` Events that are due. Of a workload's harms in one drain, the worst gets one.
-    pub fn notices(&mut self, limit: usize) -> Vec<Notice> {
+    pub fn take_due_events(&mut self, limit: usize) -> Vec<HarmEvent> {
         let mut notices = Vec::new();
         for drain in &mut self.drains {
             let is_due = |harm: &Harm| harm.regarding.is_some() && !harm.is_unconfirmed;
@@ -19,7 +19,7 @@ impl History {
                 let harm = harm.clone();
                 let is_worse = |other: &Harm| other.workload == harm.workload && other.effect < harm.effect;
                 if !drain.harms.iter().any(is_worse) {
-                    notices.push(Notice::new(*regarding, harm, drain));
+                    notices.push(HarmEvent::new(*regarding, harm, drain));
                 }
             }
         }
@@ -29,9 +29,9 @@ impl History {
 
 /// A Warning Event for the owners of a workload.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Notice {
+pub struct HarmEvent {
     /// The workload.
-    pub workload: Workload,
+    pub workload: WorkloadRef,
     /// A reference to the workload. It may lack the UID.
     pub regarding: ObjectReference,
     /// The Event's reason.
@@ -40,14 +40,15 @@ pub struct Notice {
     pub note: String,
 }
 
-impl Notice {
-    fn new(regarding: ObjectReference, harm: Harm, drain: &Drain) -> Self {
+impl HarmEvent {
+    fn new(regarding: ObjectReference, harm: Harm, drain: &DrainRecord) -> Self {
         let (reason, consequence) = match harm.effect {
-            Effect::Down => ("DownInDrain", ", and the workload had no ready pod"),
-            Effect::Interrupted => ("HookLostInDrain", ""),
+            WorkloadEffect::Down => ("DownInDrain", ", and the workload had no ready pod"),
+            WorkloadEffect::Interrupted => ("HookLostInDrain", ""),
             _ => ("SurgeLostInDrain", ""),
         };
-        let (Drain { node, drainer, .. }, Account { outcome, message, .. }) = (drain, &harm.account);
+        let (DrainRecord { node, drainer, .. }, PodOutcome { outcome, message, .. }) =
+            (drain, &harm.pod_outcome);
         let cause = harm.cause();
         let event = if harm.is_indirect() {
             format!(

@@ -6,20 +6,20 @@
 use drydock_client::reason::Reason;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
-use super::Skip;
-use crate::budgets::{self, Health};
+use super::NoSurgeReason;
+use crate::budgets::{self, EvictionHealth};
 
-impl Skip {
+impl NoSurgeReason {
     /// Whether the reason can go away without a change of the workload's spec.
     #[must_use]
-    pub const fn may_pass(&self) -> bool {
+    pub const fn may_be_temporary(&self) -> bool {
         matches!(
             self,
             Self::NotReady
                 | Self::NodeUnreachable
                 | Self::NoNode
                 | Self::SecondWriter(..)
-                | Self::ClosedBudget(_)
+                | Self::BudgetNeverAllows(_)
                 | Self::DoubleCount(_)
                 | Self::RoutedCanary
         )
@@ -39,17 +39,17 @@ pub struct Peers {
 
 /// A PDB that would reject the eviction of a pod now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Hold {
+pub struct BlockingPdb {
     /// The reason of the request's condition `Blocked`.
     pub reason: Reason,
     /// The name of the PDB.
     pub budget: String,
 }
 
-impl Hold {
+impl BlockingPdb {
     /// `None` if the eviction API would admit the eviction of a pod that these PDBs select.
     #[must_use]
-    pub fn of(health: Health, selecting: &[&PodDisruptionBudget], peers: Peers) -> Option<Self> {
+    pub fn of(health: EvictionHealth, selecting: &[&PodDisruptionBudget], peers: Peers) -> Option<Self> {
         let first = selecting.iter().min_by_key(|budget| budgets::name(budget))?;
         let reason = budgets::rejection(health, selecting)
             .or_else(|| will_reject(first, health, peers).then_some(Reason::Budget))?;
@@ -68,7 +68,7 @@ impl Hold {
 }
 
 /// Whether the PDB rejects the eviction once its status has caught up with the peers.
-fn will_reject(budget: &PodDisruptionBudget, health: Health, peers: Peers) -> bool {
+fn will_reject(budget: &PodDisruptionBudget, health: EvictionHealth, peers: Peers) -> bool {
     let Some(status) = &budget.status else {
         return false;
     };
@@ -81,15 +81,15 @@ fn will_reject(budget: &PodDisruptionBudget, health: Health, peers: Peers) -> bo
     let of_other_workloads = expected.saturating_sub(peers.all);
     let healthy = healthy.min(peers.ready + of_other_workloads);
     match health {
-        Health::NotRunning => false,
-        Health::Unready => {
+        EvictionHealth::NotRunning => false,
+        EvictionHealth::Unready => {
             let policy = budget
                 .spec
                 .as_ref()
                 .and_then(|spec| spec.unhealthy_pod_eviction_policy.as_deref());
             policy != Some("AlwaysAllow") && healthy < desired
         }
-        Health::Ready => healthy <= desired + peers.leaving,
+        EvictionHealth::Ready => healthy <= desired + peers.leaving,
     }
 }
 
@@ -106,71 +106,75 @@ mod tests {
         for (case, health, status, peers, expected) in [
             (
                 "the only replica",
-                Health::Ready,
+                EvictionHealth::Ready,
                 counts(1, 1, 1, 0),
                 peers(1, 1, 0),
                 true,
             ),
             (
                 "it is unready",
-                Health::Unready,
+                EvictionHealth::Unready,
                 counts(0, 1, 1, 0),
                 peers(1, 0, 0),
                 true,
             ),
             (
                 "the status lags",
-                Health::Unready,
+                EvictionHealth::Unready,
                 counts(1, 1, 1, 0),
                 peers(1, 0, 0),
                 true,
             ),
             (
                 "the others suffice",
-                Health::Unready,
+                EvictionHealth::Unready,
                 counts(2, 2, 3, 0),
                 peers(3, 2, 1),
                 false,
             ),
             (
                 "another workload's suffice",
-                Health::Unready,
+                EvictionHealth::Unready,
                 counts(2, 2, 3, 0),
                 peers(1, 0, 0),
                 false,
             ),
             (
                 "it has not started",
-                Health::NotRunning,
+                EvictionHealth::NotRunning,
                 counts(0, 1, 1, 0),
                 peers(1, 0, 0),
                 false,
             ),
             (
                 "one can go",
-                Health::Ready,
+                EvictionHealth::Ready,
                 counts(3, 2, 3, 1),
                 peers(3, 3, 0),
                 false,
             ),
             (
                 "a peer takes that",
-                Health::Ready,
+                EvictionHealth::Ready,
                 counts(3, 2, 3, 1),
                 peers(3, 3, 1),
                 true,
             ),
             (
                 "peers are unknown",
-                Health::Ready,
+                EvictionHealth::Ready,
                 counts(3, 2, 3, 1),
                 Peers::default(),
                 false,
             ),
         ] {
             let budget = budget("web", &json!({}), &status);
-            assert_eq!(Hold::of(health, &[&budget], peers).is_some(), expected, "{case}");
+            assert_eq!(
+                BlockingPdb::of(health, &[&budget], peers).is_some(),
+                expected,
+                "{case}"
+            );
         }
-        assert_eq!(Hold::of(Health::Ready, &[], peers(1, 1, 0)), None);
+        assert_eq!(BlockingPdb::of(EvictionHealth::Ready, &[], peers(1, 1, 0)), None);
     }
 }

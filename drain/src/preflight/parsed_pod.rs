@@ -11,12 +11,12 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::names::{MAX_NAME_BYTES, shown};
+use crate::names::{MAX_NAME_BYTES, truncated};
 use crate::trim;
 
 /// A pod with all its fields, also those that typed clients do not know.
 #[derive(Debug, Clone, Default)]
-pub struct FoundPod {
+pub struct ParsedPod {
     /// The pod without the large fields that no rule reads.
     pub pod: Pod,
     /// The whole pod but for the lists in its managed fields, as text: parsed, it would take ten times the memory.
@@ -39,7 +39,7 @@ struct NewerSpec {
     scheduling_group: Value,
 }
 
-impl FoundPod {
+impl ParsedPod {
     /// Reads the JSON of a pod.
     ///
     /// # Errors
@@ -90,7 +90,7 @@ impl FoundPod {
     }
 }
 
-impl<'de> Deserialize<'de> for FoundPod {
+impl<'de> Deserialize<'de> for ParsedPod {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let raw = Box::<RawValue>::deserialize(deserializer)?;
         Self::parse(raw.get()).map_err(D::Error::custom)
@@ -112,7 +112,7 @@ fn trim_metadata(metadata: &mut ObjectMeta) {
             .iter_mut()
             .flat_map(|owner| [&mut owner.kind, &mut owner.name]);
         for text in texts.filter(|text| text.len() > MAX_NAME_BYTES) {
-            *text = shown(text).into_owned();
+            *text = truncated(text).into_owned();
         }
         owners.shrink_to_fit();
     }
@@ -168,7 +168,7 @@ mod tests {
             ]);
             json!({"metadata": {"managedFields": managers, "name": "ä"}, "spec": {"nodeName": "a"}})
         };
-        let found = FoundPod::parse(&format!("{:#}", pod(json!({"f:status": {}})))).unwrap();
+        let found = ParsedPod::parse(&format!("{:#}", pod(json!({"f:status": {}})))).unwrap();
         assert_eq!(found.object(), pod(json!({})));
         assert_eq!(found.pod.metadata.managed_fields.unwrap().len(), 1);
     }

@@ -11,11 +11,11 @@ use k8s_openapi::api::core::v1::{Node, Taint};
 use serde_json::{Map, Value, json};
 
 use super::trigger;
-use crate::scale_down::Protector;
+use crate::scale_down::ScaleDownProtector;
 
 /// The taint and the annotations that rollouts keep on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Marks<'a> {
+pub struct RolloutNodeMetadata<'a> {
     /// Whether it has the taint.
     pub is_pending: bool,
     /// Whether a rollout protects it from autoscalers.
@@ -26,13 +26,13 @@ pub struct Marks<'a> {
     pub triggers: BTreeMap<&'a str, Cow<'a, str>>,
 }
 
-impl<'a> Marks<'a> {
+impl<'a> RolloutNodeMetadata<'a> {
     /// The marks that the node has.
     #[must_use]
     pub fn of(node: &'a Node) -> Self {
         Self {
             is_pending: taints(node).any(|taint| taint.key == PENDING_TAINT),
-            is_protected: Protector::Rollout.protects(node),
+            is_protected: ScaleDownProtector::Rollout.protects(node),
             finished: finished(node).collect(),
             triggers: trigger::annotations(node)
                 .map(|(uid, text)| (uid, text.into()))
@@ -49,7 +49,7 @@ impl<'a> Marks<'a> {
     /// The merge patch that gives the node these marks, with its resource version as a precondition. `None` if it has them.
     #[must_use]
     pub fn patch(&self, node: &Node) -> Option<Value> {
-        let current = Marks::of(node);
+        let current = RolloutNodeMetadata::of(node);
         if current == *self {
             return None;
         }
@@ -66,7 +66,7 @@ impl<'a> Marks<'a> {
                 annotations.insert(format!("{TRIGGER_ANNOTATION_PREFIX}{uid}"), json!(value));
             }
         }
-        annotations.extend(Protector::Rollout.changes(node, self.is_protected));
+        annotations.extend(ScaleDownProtector::Rollout.changes(node, self.is_protected));
         let mut spec = Map::new();
         if self.is_pending != current.is_pending {
             let others = taints(node).filter(|taint| taint.key != PENDING_TAINT).cloned();

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::drainers::KARPENTER;
 
 /// The timeout that many drainers have for a node. Drydock assumes it for a drainer whose limit it does not know.
-pub const USUAL_PATIENCE: SignedDuration = SignedDuration::from_mins(5);
+pub const USUAL_DRAINER_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 
 /// The annotation of a request with the names of the interceptors that ended without success, separated by commas.
 pub const GAVE_UP_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/gave-up";
@@ -22,7 +22,7 @@ pub const GAVE_UP_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/gave-u
 /// fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Terms {
+pub struct DrainDeadlines {
     /// The name of the node's drainer. `None` for a single eviction from a node that is not being drained.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drainer: Option<String>,
@@ -38,7 +38,7 @@ pub struct Terms {
     /// When it was announced that the machine will be shut down.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub notice: Option<Timestamp>,
-    /// Whether the drainer is known to wait for more than [`USUAL_PATIENCE`].
+    /// Whether the drainer is known to wait for more than [`USUAL_DRAINER_TIMEOUT`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_long_limit: bool,
     /// Whether the caller may never retry its eviction, so that the controller has to evict the pod itself.
@@ -63,7 +63,7 @@ pub struct Terms {
     pub awaited_until: Option<Timestamp>,
 }
 
-impl Terms {
+impl DrainDeadlines {
     /// Parses the bridge's annotation, if the bridge is among the request's requesters.
     #[must_use]
     pub fn of(request: &EvictionRequest) -> Option<Self> {
@@ -73,12 +73,12 @@ impl Terms {
 
     /// As [`Self::of`], but only what is in force. If a maintenance also requests the pod, the caller's deadlines are ignored,
     /// since that drainer may have stopped long ago. They do apply if the machine has a shutdown notice.
-    fn binding(request: &EvictionRequest) -> Self {
-        let terms = Self::of(request).unwrap_or_default();
-        if terms.notice.is_none() && has_requester(request, NODE_MAINTENANCE_REQUESTER) {
+    fn in_force(request: &EvictionRequest) -> Self {
+        let deadlines = Self::of(request).unwrap_or_default();
+        if deadlines.notice.is_none() && has_requester(request, NODE_MAINTENANCE_REQUESTER) {
             return Self::default();
         }
-        terms
+        deadlines
     }
 }
 
@@ -99,40 +99,49 @@ fn earliest(times: [Option<Timestamp>; 2]) -> Option<Timestamp> {
 /// drainer's.
 #[must_use]
 pub fn deadline(request: &EvictionRequest) -> Option<Timestamp> {
-    earliest([request.spec.deadline(), Terms::binding(request).deadline])
+    earliest([
+        request.spec.deadline(),
+        DrainDeadlines::in_force(request).deadline,
+    ])
 }
 
 /// The deadline from which the end of a surge is computed. It is never later than [`deadline`].
 #[must_use]
 pub fn surge_deadline(request: &EvictionRequest) -> Option<Timestamp> {
-    earliest([deadline(request), Terms::binding(request).surge_deadline])
+    earliest([
+        deadline(request),
+        DrainDeadlines::in_force(request).surge_deadline,
+    ])
 }
 
 /// The soft deadline by which a surge should be done. The surge is not ended at that time.
 #[must_use]
 pub fn hurry_until(request: &EvictionRequest) -> Option<Timestamp> {
-    Terms::binding(request).hurry_until
+    DrainDeadlines::in_force(request).hurry_until
 }
 
 /// Whether the bridge is the only requester, and its caller may time out if the eviction takes long. That caller has not asked
 /// for a surge, so a surge without a prospect of success must not use up the caller's time.
 #[must_use]
-pub fn has_impatient_caller(request: &EvictionRequest) -> bool {
-    let is_patient = |terms: &Terms| terms.has_long_limit || terms.drainer.as_deref() == Some(KARPENTER.name);
-    request.spec.requesters.len() == 1 && Terms::of(request).is_some_and(|terms| !is_patient(&terms))
+pub fn caller_may_time_out(request: &EvictionRequest) -> bool {
+    let waits_long = |deadlines: &DrainDeadlines| {
+        deadlines.has_long_limit || deadlines.drainer.as_deref() == Some(KARPENTER.name)
+    };
+    request.spec.requesters.len() == 1
+        && DrainDeadlines::of(request).is_some_and(|deadlines| !waits_long(&deadlines))
 }
 
 /// Whether the request is part of a drain of its pod's node, by a maintenance or by another program.
 #[must_use]
 pub fn is_for_drain(request: &EvictionRequest) -> bool {
     has_requester(request, NODE_MAINTENANCE_REQUESTER)
-        || Terms::of(request).is_some_and(|terms| terms.drainer.is_some())
+        || DrainDeadlines::of(request).is_some_and(|deadlines| deadlines.drainer.is_some())
 }
 
 /// The bridge's annotation, if the bridge is the only requester and its caller retries evictions. When such a caller stops
 /// retrying, it may no longer want the pod evicted.
-fn of_retrying_caller(request: &EvictionRequest) -> Option<Terms> {
-    Terms::of(request).filter(|terms| !terms.asks_once && request.spec.requesters.len() == 1)
+fn of_retrying_caller(request: &EvictionRequest) -> Option<DrainDeadlines> {
+    DrainDeadlines::of(request).filter(|deadlines| !deadlines.asks_once && request.spec.requesters.len() == 1)
 }
 
 /// Whether the bridge is the only requester and its caller retries evictions. After an interceptor fails, such a request waits
@@ -145,7 +154,7 @@ pub fn has_retrying_caller(request: &EvictionRequest) -> bool {
 /// Whether an interceptor has failed since the caller's last attempt, so that the request waits until the caller retries.
 #[must_use]
 pub fn awaits_caller(request: &EvictionRequest) -> bool {
-    of_retrying_caller(request).is_some_and(|terms| terms.asked_after.as_deref() != gave_up(request))
+    of_retrying_caller(request).is_some_and(|deadlines| deadlines.asked_after.as_deref() != gave_up(request))
 }
 
 /// Whether the controller must not evict the pod itself, and leaves that to the caller's next attempt.

@@ -6,14 +6,14 @@ use std::hash::{BuildHasher, RandomState};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::workload::{Workload, names};
+use super::workload::{WorkloadRef, names};
 
 /// How long all pods of a workload must have been ready, without a change, for it to be stable.
-pub(super) const STABLE: SignedDuration = SignedDuration::from_mins(1);
+pub(super) const STABLE_AFTER: SignedDuration = SignedDuration::from_mins(1);
 
 /// A pod that is neither terminating nor finished.
 #[derive(Debug, Clone, Copy)]
-pub struct Member<'a> {
+pub struct LivePod<'a> {
     /// Its metadata.
     pub metadata: &'a ObjectMeta,
     /// See [`is_replica`](super::is_replica).
@@ -24,7 +24,7 @@ pub struct Member<'a> {
 
 /// The pods of one workload.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Availability {
+pub struct WorkloadAvailability {
     /// How many are neither terminating nor finished.
     pub pods: u32,
     /// How many of them are ready.
@@ -38,13 +38,13 @@ pub struct Availability {
     was_disrupted: bool,
     /// When a pod last came, went, or changed its readiness.
     changed: Timestamp,
-    /// When it last stopped being [stable](STABLE).
+    /// When it last stopped being [stable](STABLE_AFTER).
     pub unstable_since: Timestamp,
 }
 
-impl Availability {
+impl WorkloadAvailability {
     fn begin_change(&mut self, now: Timestamp) {
-        if self.ready == self.pods && now.duration_since(self.changed) >= STABLE {
+        if self.ready == self.pods && now.duration_since(self.changed) >= STABLE_AFTER {
             self.unstable_since = now;
         }
         self.changed = now;
@@ -53,7 +53,7 @@ impl Availability {
 
 /// What the loss of a pod means for its workload.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Impact {
+pub struct WorkloadImpact {
     /// Since when the workload has been down because of this pod. `None` if the workload is up, or was already down.
     pub down_since: Option<Timestamp>,
     /// When the workload last came up.
@@ -66,22 +66,22 @@ pub struct Impact {
 
 /// The availability of all workloads.
 #[derive(Debug, Default)]
-pub struct Census {
+pub struct AvailabilityTracker {
     /// Keyed by a hash of the workload's name. The hasher has a random seed, so that nobody can craft a collision.
-    workloads: HashMap<u64, Availability>,
+    workloads: HashMap<u64, WorkloadAvailability>,
     hasher: RandomState,
 }
 
-impl Census {
+impl AvailabilityTracker {
     /// The pods of a workload.
     #[must_use]
-    pub fn of(&self, workload: &Workload) -> Availability {
+    pub fn of(&self, workload: &WorkloadRef) -> WorkloadAvailability {
         let names = (&*workload.namespace, &*workload.kind, &*workload.name);
         let found = self.workloads.get(&self.hasher.hash_one(names));
         found.copied().unwrap_or_default()
     }
 
-    fn key(&self, pod: Member<'_>) -> Option<u64> {
+    fn key(&self, pod: LivePod<'_>) -> Option<u64> {
         pod.is_replica.then(|| self.hasher.hash_one(names(pod.metadata)))
     }
 
@@ -92,19 +92,19 @@ impl Census {
     /// since the cause may be observed later than its effect.
     pub fn observe(
         &mut self,
-        (old, new): (Option<Member<'_>>, Option<Member<'_>>),
+        (old, new): (Option<LivePod<'_>>, Option<LivePod<'_>>),
         is_disrupted: impl Fn() -> bool,
         now: Timestamp,
-    ) -> Option<Impact> {
+    ) -> Option<WorkloadImpact> {
         let stays = old
             .zip(new)
             .is_some_and(|(old, new)| old.metadata.uid == new.metadata.uid);
-        let state = |pod: Member<'_>| Some((self.key(pod)?, pod.ready_since.is_some()));
+        let state = |pod: LivePod<'_>| Some((self.key(pod)?, pod.ready_since.is_some()));
         let (before, after) = (old.and_then(state), new.and_then(state));
         if stays && before == after {
             return None;
         }
-        let mut impact = Impact::default();
+        let mut impact = WorkloadImpact::default();
         if let Some((key, was_ready)) = before {
             let own = self.workloads.entry(key).or_default();
             own.begin_change(now);
@@ -118,7 +118,7 @@ impl Census {
             let lost = own.lost.take_if(|(_, lost)| !stays && *lost == pod);
             let lost = lost.filter(|_| own.was_disrupted || is_disrupted());
             let has_failed = was_last && stays && after == Some((key, false));
-            impact = Impact {
+            impact = WorkloadImpact {
                 down_since: lost.map(|(since, _)| since).or(has_failed.then_some(now)),
                 up_since: own.up_since,
                 is_served: own.ready > 0,

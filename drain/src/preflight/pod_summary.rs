@@ -8,20 +8,20 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::found_pod::FoundPod;
+use super::parsed_pod::ParsedPod;
 use super::resources::{Amounts, priority, requests};
-use crate::budgets::Health;
-use crate::packed::{Packed, Packer};
+use crate::budgets::EvictionHealth;
+use crate::packed::{PackedText, TextPacker};
 use crate::pods::{MIRROR_ANNOTATION, NO_LABELS};
 use crate::readiness::stuck_after;
 use crate::scheduling_gate::GATE;
-use crate::surge::{self, DETACHED_MARK};
+use crate::surge::{self, DETACHED_KEY};
 use crate::{busy, pod_fields, trim};
 
 /// The summary of a pod that matters for the eviction of other pods: its resource requests, its labels, its owner and its health.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub struct Resident {
+pub struct PodSummary {
     /// Its name.
     pub name: Box<str>,
     /// Empty before it is scheduled.
@@ -34,7 +34,7 @@ pub struct Resident {
     pub(super) created: Timestamp,
     pub(super) priority: i32,
     pub(super) requests: Arc<Amounts>,
-    pub(super) health: Health,
+    pub(super) health: EvictionHealth,
     pub(super) is_ready: bool,
     pub(super) is_pending: bool,
     pub(super) is_gated: bool,
@@ -44,7 +44,7 @@ pub struct Resident {
     stuck_after: Timestamp,
 }
 
-impl Resident {
+impl PodSummary {
     /// Its namespace.
     #[must_use]
     pub fn namespace(&self) -> &str {
@@ -79,21 +79,21 @@ pub(super) fn is_probed(pod: &Pod) -> bool {
 #[derive(Debug, Clone)]
 pub struct PackedPod {
     /// What is known of it without unpacking.
-    pub resident: Resident,
-    json: Packed,
+    pub summary: PodSummary,
+    json: PackedText,
 }
 
 impl PackedPod {
     /// Parses it again.
     #[must_use]
-    pub fn unpack(&self) -> FoundPod {
+    pub fn unpack(&self) -> ParsedPod {
         // The same text has been parsed before.
-        FoundPod::parse(&self.json.text()).unwrap_or_default()
+        ParsedPod::parse(&self.json.text()).unwrap_or_default()
     }
 
-    /// The text of [`FoundPod::object`].
+    /// The text of [`ParsedPod::object`].
     #[must_use]
-    pub fn json(&self) -> Packed {
+    pub fn json(&self) -> PackedText {
         self.json.clone()
     }
 }
@@ -101,22 +101,22 @@ impl PackedPod {
 /// Compacts the pods of a list, one after another. Lists are sorted by name, so replicas are adjacent and can share their metadata.
 #[derive(Debug, Default)]
 pub struct PodPacker {
-    texts: Packer,
+    texts: TextPacker,
     last: Arc<ObjectMeta>,
     requests: HashSet<Arc<Amounts>>,
 }
 
 impl PodPacker {
     /// For a pod to drain.
-    pub fn pack(&mut self, found: &FoundPod) -> PackedPod {
+    pub fn pack(&mut self, found: &ParsedPod) -> PackedPod {
         PackedPod {
-            resident: self.resident(&found.pod),
+            summary: self.summarize(&found.pod),
             json: self.texts.pack(&found.json),
         }
     }
 
     /// For a pod that stays.
-    pub fn resident(&mut self, pod: &Pod) -> Resident {
+    pub fn summarize(&mut self, pod: &Pod) -> PodSummary {
         let whole = &pod.metadata;
         let metadata = ObjectMeta {
             namespace: whole.namespace.clone(),
@@ -124,9 +124,12 @@ impl PodPacker {
             owner_references: whole.owner_references.clone(),
             deletion_timestamp: whole.deletion_timestamp.clone(),
             annotations: trim::entries(whole.annotations.as_ref(), |key| {
-                [DETACHED_MARK, MIRROR_ANNOTATION].contains(&key)
+                [DETACHED_KEY, MIRROR_ANNOTATION].contains(&key)
             }),
-            uid: whole.uid.clone().filter(|_| surge::is_marked(whole)),
+            uid: whole
+                .uid
+                .clone()
+                .filter(|_| surge::has_detachment_metadata(whole)),
             ..ObjectMeta::default()
         };
         if *self.last != metadata {
@@ -143,7 +146,7 @@ impl PodPacker {
             .spec
             .iter()
             .flat_map(|spec| spec.scheduling_gates.iter().flatten());
-        Resident {
+        PodSummary {
             name: pod_fields::name(pod).into(),
             node: pod_fields::node(pod).into(),
             metadata: Arc::clone(&self.last),
@@ -156,7 +159,7 @@ impl PodPacker {
                 .unwrap_or_default(),
             priority: priority(pod),
             requests,
-            health: Health::of(pod),
+            health: EvictionHealth::of(pod),
             is_ready: pod_fields::is_ready(pod),
             is_pending: pod_fields::phase(pod) == "Pending",
             is_gated: gates.any(|gate| gate.name == GATE),
@@ -182,9 +185,9 @@ mod tests {
                 "metadata": {"name": name, "uid": name, "labels": {"app": app}, "annotations": {"address": name}},
                 "spec": {"containers": [{"env": [{"name": name}]}], "unknown": 1},
             });
-            let pod = packer.pack(&FoundPod::parse(&object.to_string()).unwrap());
+            let pod = packer.pack(&ParsedPod::parse(&object.to_string()).unwrap());
             assert_eq!(pod.unpack().object(), object);
-            pod.resident
+            pod.summary
         });
         assert!(
             Arc::ptr_eq(&first.metadata, &second.metadata) && Arc::ptr_eq(&first.requests, &other.requests)

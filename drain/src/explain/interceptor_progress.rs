@@ -10,12 +10,12 @@ use drydock_client::evictionrequest::{
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 
-use crate::node_drain::terms;
+use crate::node_drain::deadlines;
 use crate::times::timestamp;
 
 /// How far an interceptor has got with a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub enum TurnState {
+pub enum InterceptorPhase {
     /// The interceptor has not been activated yet.
     Waiting,
     /// The interceptor is active.
@@ -33,14 +33,14 @@ pub enum TurnState {
 /// The progress of one interceptor on one request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Turn {
+pub struct InterceptorProgress {
     /// The name of the interceptor.
     pub name: String,
     /// Whether it is a hook, whose `expected_finish` is its timeout or its next attempt.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_hook: bool,
     /// The interceptor's state.
-    pub state: TurnState,
+    pub state: InterceptorPhase,
     /// When it began.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
@@ -74,7 +74,10 @@ pub fn is_postponed(status: &EvictionRequestStatus) -> bool {
         })
 }
 
-pub(super) fn turns(request: &EvictionRequest, status: &EvictionRequestStatus) -> Vec<Turn> {
+pub(super) fn interceptor_progress(
+    request: &EvictionRequest,
+    status: &EvictionRequestStatus,
+) -> Vec<InterceptorProgress> {
     let window = request
         .spec
         .heartbeat_deadline_seconds
@@ -95,14 +98,14 @@ pub(super) fn turns(request: &EvictionRequest, status: &EvictionRequestStatus) -
             let is_active = status.active_interceptors.contains(&target.name);
             let ended = timestamp(report.completion_time.as_ref());
             let state = match Some(index).cmp(&current) {
-                Ordering::Greater => TurnState::Waiting,
-                _ if ended.is_some() && !is_active && terms::has_given_up(request, &target.name) => {
-                    TurnState::Failed
+                Ordering::Greater => InterceptorPhase::Waiting,
+                _ if ended.is_some() && !is_active && deadlines::has_given_up(request, &target.name) => {
+                    InterceptorPhase::Failed
                 }
-                _ if ended.is_some() && !is_active => TurnState::Done,
-                Ordering::Equal if status.is_condition_true(CANCELED) => TurnState::Canceled,
-                Ordering::Equal if is_active || status.is_finished() => TurnState::Active,
-                _ => TurnState::PassedOver,
+                _ if ended.is_some() && !is_active => InterceptorPhase::Done,
+                Ordering::Equal if status.is_condition_true(CANCELED) => InterceptorPhase::Canceled,
+                Ordering::Equal if is_active || status.is_finished() => InterceptorPhase::Active,
+                _ => InterceptorPhase::PassedOver,
             };
             let since =
                 timestamp(report.activation_time.as_ref()).or_else(|| timestamp(report.start_time.as_ref()));
@@ -118,12 +121,12 @@ pub(super) fn turns(request: &EvictionRequest, status: &EvictionRequestStatus) -
             let is_hook = hook_name(&target.name).is_some();
             // Missed heartbeats do not end a hook.
             let deadline = deadline.and_then(|own| {
-                terms::deadline(request)
+                deadlines::deadline(request)
                     .into_iter()
                     .chain((!is_hook).then_some(own))
                     .min()
             });
-            Turn {
+            InterceptorProgress {
                 name: target.name.clone(),
                 is_hook,
                 state,

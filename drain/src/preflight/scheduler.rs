@@ -9,19 +9,19 @@ use drydock_machinery::placement::{Pinned, Placement};
 use k8s_openapi::api::core::v1::{Affinity, Node, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::alike::{is_open, name, volume_selectors};
-use super::capacity::{Capacity, OpenNode};
-use super::counted::Counted;
+use super::capacity::{ClusterCapacity, SchedulableNode};
+use super::counted::CountedPods;
+use super::node_equivalence::{is_schedulable, name, volume_selectors};
 use super::pools::{NEW_NODE, next_of_pool, spare};
 use super::resources::{Amounts, priority, requests};
-use super::scope::{Drain, Scarce, SchedulingOrder};
+use super::scope::{ContendedResources, SchedulingOrder, SimulatedDrain};
 use crate::node_criteria::NodeCriteria;
-use crate::surge::{Constraints, Layout, Obstacle, Topology, selects_one_node};
+use crate::surge::{ClusterLayout, Constraints, SchedulingObstacle, Topology, selects_one_node};
 use crate::{pod_fields, pods};
 
 /// Why a replacement fits nowhere. Later variants are closer to a fit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-pub(super) enum NoRoom {
+pub(super) enum Unschedulable {
     #[error("no other node is schedulable")]
     NoNode,
     #[error("the pod's node selector, node affinity or tolerations rule out the other schedulable nodes")]
@@ -36,7 +36,7 @@ pub(super) enum NoRoom {
     Resource(String),
 }
 
-impl NoRoom {
+impl Unschedulable {
     /// The message without the name of a claim, so that equal causes can be grouped.
     pub(super) fn cause(&self) -> String {
         match self {
@@ -63,7 +63,11 @@ fn constraints(pod: &Pod) -> Constraints {
 }
 
 /// What the pod's rules and volumes read of a node.
-fn criteria<'c>(capacity: &'c Capacity<'_>, pod: &Pod, constraints: &'c Constraints) -> NodeCriteria<'c> {
+fn criteria<'c>(
+    capacity: &'c ClusterCapacity<'_>,
+    pod: &Pod,
+    constraints: &'c Constraints,
+) -> NodeCriteria<'c> {
     let mut criteria = constraints.node_criteria();
     for nodes in volume_selectors(pod, &capacity.volumes) {
         criteria.add_selector(nodes);
@@ -72,7 +76,7 @@ fn criteria<'c>(capacity: &'c Capacity<'_>, pod: &Pod, constraints: &'c Constrai
 }
 
 /// The lowest priority of the pods that this one cannot preempt.
-fn lowest_staying(pod: &Pod) -> i32 {
+fn lowest_unpreemptable_priority(pod: &Pod) -> i32 {
     let preempts = pod
         .spec
         .iter()
@@ -107,13 +111,15 @@ fn replacement(pod: &Pod) -> Pod {
 }
 
 /// Whether its volume, its node selector or its node affinity would rule out even a new node like its own.
-pub(super) fn is_tied_to_node(capacity: &Capacity<'_>, pod: &Pod) -> bool {
+pub(super) fn is_tied_to_node(capacity: &ClusterCapacity<'_>, pod: &Pod) -> bool {
     let Some(node) = capacity.node_of(pod) else {
         return pod.spec.as_ref().is_some_and(selects_one_node);
     };
-    let named = capacity.alike.named(&criteria(capacity, pod, &constraints(pod)));
+    let named = capacity
+        .equivalence
+        .named(&criteria(capacity, pod, &constraints(pod)));
     if capacity
-        .alike
+        .equivalence
         .position(name(node))
         .is_none_or(|own| !named.contains(&own))
     {
@@ -134,9 +140,9 @@ pub(super) fn other_scheduler(pod: &Pod) -> Option<&str> {
 }
 
 /// The nodes as one pod's rules see them, at this point of the drain.
-struct View {
+struct NodeView {
     constraints: Constraints,
-    counted: Rc<Counted>,
+    counted: Rc<CountedPods>,
     /// The nodes that the pod or its volumes name.
     named: BTreeSet<usize>,
     /// The nodes that are evaluated individually: those in `named`, and others that differ from the rest of their group.
@@ -145,11 +151,11 @@ struct View {
     min_domains: usize,
 }
 
-/// What the drain changes of the [`Capacity`].
-pub(super) struct Room<'a> {
-    capacity: &'a Capacity<'a>,
-    drain: &'a Drain<'a>,
-    spares: Vec<OpenNode<'a>>,
+/// What the drain changes of the [`ClusterCapacity`].
+pub(super) struct ReplacementScheduler<'a> {
+    capacity: &'a ClusterCapacity<'a>,
+    drain: &'a SimulatedDrain<'a>,
+    spares: Vec<SchedulableNode<'a>>,
     /// The positions of the drained nodes.
     drained: BTreeSet<usize>,
     /// The positions of the nodes on which replacements use up capacity.
@@ -158,12 +164,12 @@ pub(super) struct Room<'a> {
     added: BTreeMap<&'a str, Vec<(&'a Pod, Amounts)>>,
     /// Where the replacements of evicted pods run, by namespace and name.
     moved: BTreeMap<(&'a str, &'a str), Option<&'a Node>>,
-    pub(super) scarce: RefCell<Scarce>,
+    pub(super) scarce: RefCell<ContendedResources>,
 }
 
-impl<'a> Room<'a> {
-    pub(super) fn new(capacity: &'a Capacity<'a>, drain: &'a Drain<'a>) -> Self {
-        let mut spares: Vec<_> = drain.spares.iter().map(OpenNode::new).collect();
+impl<'a> ReplacementScheduler<'a> {
+    pub(super) fn new(capacity: &'a ClusterCapacity<'a>, drain: &'a SimulatedDrain<'a>) -> Self {
+        let mut spares: Vec<_> = drain.spares.iter().map(SchedulableNode::new).collect();
         for spare in &mut spares {
             for pod in drain.pods.iter().map(|found| &found.pod) {
                 if pods::is_daemon_set_pod(&pod.metadata) && !pod_fields::is_terminal(pod) {
@@ -178,12 +184,12 @@ impl<'a> Room<'a> {
             drained: drain
                 .nodes
                 .iter()
-                .filter_map(|node| capacity.alike.position(node))
+                .filter_map(|node| capacity.equivalence.position(node))
                 .collect(),
             filled: match drain.order {
                 SchedulingOrder::Last(taken) => taken
                     .keys()
-                    .filter_map(|node| capacity.alike.position(node))
+                    .filter_map(|node| capacity.equivalence.position(node))
                     .collect(),
                 SchedulingOrder::InTurn | SchedulingOrder::First => BTreeSet::new(),
             },
@@ -197,35 +203,35 @@ impl<'a> Room<'a> {
         let constraints = constraints(pod);
         let nodes = self
             .capacity
-            .alike
+            .equivalence
             .sample(&constraints.node_criteria(), &self.drained);
         let open = nodes
             .into_iter()
-            .filter(|node| is_open(node))
+            .filter(|node| is_schedulable(node))
             .chain(self.drain.spares);
         self.capacity.nodes.is_empty() || constraints.allow_any(open, self.capacity.node_of(pod))
     }
 
     /// The scheduling constraint, if any, that keeps a replacement from running while the pod still runs.
-    pub(super) fn obstacle(&self, pod: &Pod) -> Option<Obstacle> {
+    pub(super) fn obstacle(&self, pod: &Pod) -> Option<SchedulingObstacle> {
         let (host, view) = (self.capacity.node_of(pod)?, self.view(pod));
         Topology::new(&view.constraints, &pod.metadata, &self.layout(pod, &view, true)?).obstacle(host)
     }
 
-    fn view(&self, pod: &Pod) -> View {
+    fn view(&self, pod: &Pod) -> NodeView {
         let (capacity, constraints) = (self.capacity, constraints(pod));
         let criteria = criteria(capacity, pod, &constraints);
         let counted = capacity
             .pods
-            .counted_for(pod, &constraints, &criteria, &capacity.alike);
-        let (named, min_domains) = (capacity.alike.named(&criteria), criteria.min_domains.max(1));
+            .counted_for(pod, &constraints, &criteria, &capacity.equivalence);
+        let (named, min_domains) = (capacity.equivalence.named(&criteria), criteria.min_domains.max(1));
         let special = self
             .drained
             .iter()
             .chain(&self.filled)
             .chain(&named)
             .chain(&counted.special);
-        View {
+        NodeView {
             special: special.copied().collect(),
             constraints,
             counted,
@@ -236,19 +242,19 @@ impl<'a> Room<'a> {
 
     /// A sample of the cluster: the special nodes and a few nodes of each group, with the pods that the pod's constraints count.
     /// `None` if the constraints do not depend on other pods. In a surge, the pod itself is counted too.
-    fn layout(&self, pod: &Pod, view: &View, is_surge: bool) -> Option<Layout<'a>> {
+    fn layout(&self, pod: &Pod, view: &NodeView, is_surge: bool) -> Option<ClusterLayout<'a>> {
         if !view.constraints.depend_on_pods() {
             return None;
         }
-        let (capacity, alike) = (self.capacity, &self.capacity.alike);
+        let (capacity, equivalence) = (self.capacity, &self.capacity.equivalence);
         let (mut layout, mut shown) = (
-            Layout::default(),
+            ClusterLayout::default(),
             view.special.iter().copied().collect::<Vec<_>>(),
         );
         for (mut nodes, count) in view.counted.groups.ordinary(&view.special) {
             shown.extend(nodes.by_ref().take(view.min_domains));
-            if let Some(like) = nodes.next().and_then(|node| alike.at(node))
-                && let Some(last) = shown.last().and_then(|node| alike.at(*node))
+            if let Some(like) = nodes.next().and_then(|node| equivalence.at(node))
+                && let Some(last) = shown.last().and_then(|node| equivalence.at(*node))
             {
                 layout
                     .omitted
@@ -256,10 +262,13 @@ impl<'a> Room<'a> {
             }
         }
         for position in shown.into_iter().map(Some).chain([None]) {
-            let node = position.and_then(|node| alike.at(node));
-            layout
-                .nodes
-                .extend(node.map(|node| (node, is_open(node) && !self.drain.nodes.contains(name(node)))));
+            let node = position.and_then(|node| equivalence.at(node));
+            layout.nodes.extend(node.map(|node| {
+                (
+                    node,
+                    is_schedulable(node) && !self.drain.nodes.contains(name(node)),
+                )
+            }));
             for other in capacity.pods.on(&view.counted, position) {
                 if (is_surge || other.key() != (pod_fields::namespace(pod), pod_fields::name(pod)))
                     && let Some(node) = self.moved.get(&other.key()).copied().unwrap_or(node)
@@ -290,10 +299,16 @@ impl<'a> Room<'a> {
             return;
         };
         let spare = || self.spares.iter().find(|spare| spare.name == node);
-        let Some(node) = self.capacity.open.get(node).or_else(spare).map(|open| open.node) else {
+        let Some(node) = self
+            .capacity
+            .schedulable
+            .get(node)
+            .or_else(spare)
+            .map(|open| open.node)
+        else {
             return;
         };
-        self.filled.extend(self.capacity.alike.position(name(node)));
+        self.filled.extend(self.capacity.equivalence.position(name(node)));
         self.added
             .entry(name(node))
             .or_default()
@@ -303,7 +318,7 @@ impl<'a> Room<'a> {
     }
 
     /// Where the replacement fits. In a surge the pod itself is still there.
-    pub(super) fn find(&self, pod: &Pod, is_surge: bool) -> Result<Destination<'a>, NoRoom> {
+    pub(super) fn find(&self, pod: &Pod, is_surge: bool) -> Result<Destination<'a>, Unschedulable> {
         let capacity = self.capacity;
         if other_scheduler(pod).is_some() && !is_tied_to_node(capacity, pod) {
             return Ok(Destination::OtherScheduler);
@@ -312,15 +327,15 @@ impl<'a> Room<'a> {
             // A pod that names its node has no other, whatever the nodes are.
             let is_pinned = pod.spec.as_ref().is_some_and(selects_one_node);
             return if is_pinned {
-                Err(NoRoom::Constraints)
+                Err(Unschedulable::Constraints)
             } else {
                 Ok(Destination::Unknown)
             };
         }
         let (replacement, needed) = (replacement(pod), requests(pod));
         let placement = Placement::new(&[], &[], &[], &capacity.volumes);
-        let (mut view, lowest) = (self.view(pod), lowest_staying(pod));
-        let lacks = |node| capacity.open_at(node)?.lacks(&needed, lowest, &[]);
+        let (mut view, lowest) = (self.view(pod), lowest_unpreemptable_priority(pod));
+        let lacks = |node| capacity.schedulable_at(node)?.lacks(&needed, lowest, &[]);
         let tried = view
             .counted
             .groups
@@ -335,20 +350,23 @@ impl<'a> Room<'a> {
             .map(|layout| Topology::new(&view.constraints, &pod.metadata, layout))
             .unwrap_or_default();
         let next = capacity.node_of(pod).and_then(next_of_pool);
-        let next = next.as_ref().map(OpenNode::new);
+        let next = next.as_ref().map(SchedulableNode::new);
         let existing = view.special.difference(&self.drained).filter_map(|node| {
-            let (open, group) = (capacity.open_at(*node)?, view.counted.groups.of_node.get(*node));
+            let (open, group) = (
+                capacity.schedulable_at(*node)?,
+                view.counted.groups.of_node.get(*node),
+            );
             Some((open.name, open, group.filter(|_| !view.named.contains(node))))
         });
         let open = existing.chain(self.spares.iter().map(|spare| (spare.name, spare, None)));
-        let (mut closest, mut scarce) = (NoRoom::NoNode, Scarce::new());
+        let (mut closest, mut scarce) = (Unschedulable::NoNode, ContendedResources::new());
         // By group of nodes, whether its labels and taints suit the pod and its volumes.
         let mut suits = BTreeMap::new();
         for (name, open, group) in open.chain(next.iter().map(|next| (NEW_NODE, next, None))) {
             let mut check = || {
                 let cause = match placement.fits(&replacement, open.node) {
-                    Err(Pinned::NoNode) => NoRoom::Constraints,
-                    Err(Pinned::Volume(claim)) => NoRoom::Volume(claim),
+                    Err(Pinned::NoNode) => Unschedulable::Constraints,
+                    Err(Pinned::Volume(claim)) => Unschedulable::Volume(claim),
                     _ => return true,
                 };
                 closest = cause.max(closest.clone());
@@ -362,11 +380,11 @@ impl<'a> Room<'a> {
                 continue;
             }
             let cause = if taken.contains(open.node) {
-                NoRoom::AntiAffinity
+                Unschedulable::AntiAffinity
             } else if !topology.spread_allows(open.node) {
-                NoRoom::Spread
+                Unschedulable::Spread
             } else if let Some(resource) = self.lacks(open, pod, &needed, &mut scarce) {
-                NoRoom::Resource(resource.to_owned())
+                Unschedulable::Resource(resource.to_owned())
             } else if name == NEW_NODE {
                 return Ok(Destination::NewNode);
             } else {
@@ -381,12 +399,12 @@ impl<'a> Room<'a> {
     /// A resource that the node lacks for the pod. Adds it to `scarce` if only other workloads' replacements have taken it.
     fn lacks<'n>(
         &self,
-        open: &OpenNode<'_>,
+        open: &SchedulableNode<'_>,
         pod: &Pod,
         needed: &'n Amounts,
-        scarce: &mut Scarce,
+        scarce: &mut ContendedResources,
     ) -> Option<&'n str> {
-        let lowest = lowest_staying(pod);
+        let lowest = lowest_unpreemptable_priority(pod);
         let is_replica = |other: &Pod| {
             other.metadata.namespace == pod.metadata.namespace
                 && pods::workload(&other.metadata) == pods::workload(&pod.metadata)

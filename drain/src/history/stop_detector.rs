@@ -1,0 +1,166 @@
+//! Detects a drainer that gave up while the eviction bridge was delaying its evictions.
+//!
+//! No drainer announces that it gives up. It uncordons the node, or stops retrying while the bridge still blocks pods. Once all
+//! pods are terminating, a drainer makes no attempts anyway, so then only the elapsed time suggests a failure.
+
+use std::collections::HashMap;
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::drained_node::DrainedNode;
+use super::occupancy::NodeOccupancy;
+use super::progress::NodeDrainProgress;
+use super::record::History;
+use super::stop::DrainerStop;
+use crate::node_drain::drainers::RetryBehavior;
+
+/// After this long without a recorded attempt, a drainer that retries promptly counts as stopped. The bridge records an attempt
+/// only if the last record is 10 s old, so such a drainer's records are up to 20 s apart.
+const STOPPED_AFTER: SignedDuration = SignedDuration::from_secs(25);
+/// The timeout that many drainers have for a node. A drainer that is not known to retry promptly may pause for almost as long.
+const COMMON_DRAINER_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
+/// How many short pauses show that an unknown drainer retries promptly.
+const MIN_SHORT_PAUSES: u32 = 2;
+/// An uncordon causes the withdrawal of the requests, but may be seen up to this much later than the withdrawal.
+const MAX_UNCORDON_LAG: SignedDuration = SignedDuration::from_secs(3);
+
+/// One run of a drainer whose evictions the bridge delays, or has delayed.
+#[derive(Debug)]
+struct DelayedDrainerRun {
+    drained_node: DrainedNode,
+    /// The first attempt, and the last that was recorded.
+    since: Timestamp,
+    last: Option<Timestamp>,
+    /// When this replica first saw the record of the last attempt.
+    last_seen_at: Timestamp,
+    /// How many pauses the drainer has made between attempts; `None` once a pause was long.
+    short_pauses: Option<u32>,
+    delayed_until: Timestamp,
+    has_deadline: bool,
+    is_reported: bool,
+}
+
+impl DelayedDrainerRun {
+    fn new(progress: &NodeDrainProgress, since: Timestamp, now: Timestamp) -> Self {
+        let is_prompt = progress.drainer.retries == RetryBehavior::Promptly;
+        Self {
+            drained_node: progress.drained_node.clone(),
+            since,
+            last: None,
+            last_seen_at: now,
+            short_pauses: Some(if is_prompt { MIN_SHORT_PAUSES } else { 0 }),
+            delayed_until: now,
+            has_deadline: false,
+            is_reported: false,
+        }
+    }
+
+    fn record_attempt(&mut self, last: Option<Timestamp>, now: Timestamp) {
+        if last <= self.last {
+            return;
+        }
+        if self.last.is_some() {
+            let is_short = now.duration_since(self.last_seen_at) < STOPPED_AFTER;
+            let count = self.short_pauses.filter(|_| is_short);
+            self.short_pauses = count.map(|count| count.saturating_add(1));
+        }
+        (self.last, self.last_seen_at, self.is_reported) = (last, now, false);
+    }
+
+    /// The drainer's last attempt, if it has since been silent for longer than it normally pauses.
+    fn stopped_at(&self, now: Timestamp) -> Option<Timestamp> {
+        let is_prompt = self.short_pauses >= Some(MIN_SHORT_PAUSES);
+        let timeout = if is_prompt {
+            STOPPED_AFTER
+        } else {
+            COMMON_DRAINER_TIMEOUT
+        };
+        self.last
+            .filter(|_| now.duration_since(self.last_seen_at) >= timeout)
+    }
+
+    /// Whether the drainer has probably timed out while waiting for pods that the bridge let it evict late. An attempt after
+    /// `COMMON_DRAINER_TIMEOUT` would show that the drainer has no such timeout.
+    fn is_overdue(&self, now: Timestamp) -> bool {
+        !self.has_deadline
+            && now.duration_since(self.since) >= COMMON_DRAINER_TIMEOUT
+            && now.duration_since(self.last_seen_at) >= STOPPED_AFTER
+            && self.delayed_until.duration_since(self.since) >= STOPPED_AFTER
+            && self
+                .last
+                .is_some_and(|last| last.duration_since(self.since) < COMMON_DRAINER_TIMEOUT)
+    }
+
+    fn seconds(&self, until: Timestamp) -> u64 {
+        until
+            .duration_since(self.since)
+            .as_secs()
+            .try_into()
+            .unwrap_or_default()
+    }
+
+    fn report_once(&mut self, at: Timestamp, is_presumed: bool) -> Option<(DrainedNode, DrainerStop)> {
+        let stop = DrainerStop {
+            since: self.since,
+            seconds: self.seconds(at),
+            held_seconds: is_presumed.then(|| self.seconds(self.delayed_until)),
+        };
+        (!std::mem::replace(&mut self.is_reported, true)).then(|| (self.drained_node.clone(), stop))
+    }
+}
+
+/// The runs of drainers, by node.
+#[derive(Debug, Default)]
+pub struct DrainerStopDetector(HashMap<String, DelayedDrainerRun>);
+
+impl DrainerStopDetector {
+    /// Updates the runs from all nodes that are being drained; call it about once a second. Returns the drainers newly found to
+    /// have stopped.
+    pub fn observe(
+        &mut self,
+        nodes: &[NodeDrainProgress],
+        occupancy: &NodeOccupancy,
+        now: Timestamp,
+    ) -> Vec<(DrainedNode, DrainerStop)> {
+        let (mut before, mut stops) = (std::mem::take(&mut self.0), Vec::new());
+        for progress in nodes {
+            let (node, attempts) = (&progress.drained_node.node, progress.attempts.as_ref());
+            let known = before.remove(node).filter(|run| {
+                let is_same = run.last.is_some() && attempts.is_some_and(|one| one.since == run.since);
+                run.drained_node.drainer == progress.drained_node.drainer && (is_same || attempts.is_none())
+            });
+            let begun = progress
+                .delayed_since
+                .map(|delayed_since| attempts.map_or(delayed_since, |one| one.since));
+            let Some(mut run) = known.or_else(|| Some(DelayedDrainerRun::new(progress, begun?, now))) else {
+                continue;
+            };
+            run.record_attempt(attempts.and_then(|one| one.last), now);
+            if progress.delayed_since.is_some() {
+                (run.delayed_until, run.has_deadline) = (now, progress.has_deadline);
+                stops.extend(run.stopped_at(now).and_then(|last| run.report_once(last, false)));
+            } else if occupancy.has_terminating(node) && run.is_overdue(now) {
+                stops.extend(run.report_once(now, true));
+            }
+            self.0.insert(node.clone(), run);
+        }
+        // These nodes are back in service, or deleted.
+        for (node, mut run) in before {
+            if now.duration_since(run.delayed_until) <= MAX_UNCORDON_LAG
+                && !occupancy.was_empty(&node, run.delayed_until)
+            {
+                let was_silent = now.duration_since(run.last_seen_at) >= STOPPED_AFTER;
+                stops.extend(run.report_once(run.last.filter(|_| was_silent).unwrap_or(now), false));
+            }
+        }
+        stops
+    }
+}
+
+impl History {
+    /// Records that a drainer has stopped. Returns whether that is new, since the previous recorder may have seen it too.
+    pub fn add_stop(&mut self, site: &DrainedNode, stop: &DrainerStop, now: Timestamp) -> bool {
+        let drain = self.drain_entry(site, now);
+        drain.is_some_and(|drain| drain.stop.replace(stop.clone()).as_ref() != Some(stop))
+    }
+}
