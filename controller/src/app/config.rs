@@ -286,7 +286,7 @@ fn from_file(
     };
     let mut arguments = Vec::new();
     for (flag, value) in members {
-        if environment(&variable_of(&flag)).is_some() {
+        if environment(&env_var_of(&flag)).is_some() {
             continue;
         }
         let value = match value {
@@ -309,7 +309,7 @@ fn from_file(
     Ok(arguments)
 }
 
-fn variable_of(flag: &str) -> String {
+fn env_var_of(flag: &str) -> String {
     format!("DRYDOCK_{}", flag.replace('-', "_").to_uppercase())
 }
 
@@ -434,7 +434,7 @@ mod tests {
         );
         for argument in command.get_arguments() {
             let flag = argument.get_long().unwrap();
-            assert_eq!(argument.get_env(), Some(variable_of(flag).as_ref()));
+            assert_eq!(argument.get_env(), Some(env_var_of(flag).as_ref()));
             assert!(argument.get_help().is_some(), "{flag}");
         }
     }

@@ -24,7 +24,7 @@ impl Respond for Endpoints {
     async fn respond(&self, request: Request<Incoming>, peer: &Peer) -> Response<Full<Bytes>> {
         match self.port.route(request.uri().path()) {
             Some(handler) => {
-                self.health.note_review();
+                self.health.note_admission_review();
                 handler(request, peer.clone()).await
             }
             None => self.health.handle(&request).await,
@@ -32,7 +32,7 @@ impl Respond for Endpoints {
     }
 
     fn is_in_service(&self) -> bool {
-        self.health.not_ready().is_none() && !self.pod.is_terminating()
+        self.health.why_not_ready().is_none() && !self.pod.is_terminating()
     }
 }
 

@@ -55,7 +55,7 @@ impl Health {
     }
 
     /// Why the process is not ready.
-    pub(super) fn not_ready(&self) -> Option<String> {
+    pub(super) fn why_not_ready(&self) -> Option<String> {
         if self.shutdown.is_cancelled() {
             return Some("shutting down".to_owned());
         }
@@ -64,7 +64,7 @@ impl Health {
     }
 
     /// Notes that a webhook is called.
-    pub(super) fn note_review(&self) {
+    pub(super) fn note_admission_review(&self) {
         self.stores.note_review();
     }
 
@@ -75,7 +75,7 @@ impl Health {
         }
         match path {
             "/livez" => (StatusCode::OK, TEXT, "ok".to_owned()),
-            "/readyz" | "/healthz" => match self.not_ready() {
+            "/readyz" | "/healthz" => match self.why_not_ready() {
                 None => (StatusCode::OK, TEXT, "ok".to_owned()),
                 Some(text) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{text}\n")),
             },
@@ -198,10 +198,10 @@ mod tests {
             .health()
             .failed("unavailable (503)".to_owned());
         tokio::time::advance(Duration::from_hours(1)).await;
-        assert_eq!(health.not_ready(), None);
+        assert_eq!(health.why_not_ready(), None);
         stores.namespaces.health().failed("forbidden (403)".to_owned());
         tokio::time::advance(grace.get()).await;
-        assert!(health.not_ready().unwrap().contains("namespaces"));
+        assert!(health.why_not_ready().unwrap().contains("namespaces"));
     }
 
     #[tokio::test(start_paused = true)]

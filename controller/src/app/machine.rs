@@ -17,7 +17,7 @@ use crate::runtime::listener::{Listener, ListenerError, TlsFiles};
 use crate::runtime::transport::TransportLayer;
 
 /// A bound port. It serves the endpoints until it is cancelled.
-pub type Port = Box<dyn FnOnce(Arc<Endpoints>, CancellationToken) -> BoxFuture<'static, ()> + Send>;
+pub type BoundPort = Box<dyn FnOnce(Arc<Endpoints>, CancellationToken) -> BoxFuture<'static, ()> + Send>;
 
 /// The surroundings of a process.
 pub trait Machine {
@@ -40,7 +40,11 @@ pub trait Machine {
     ) -> LocalBoxFuture<'a, Result<(Connections, Client), connections::Error>>;
 
     /// Binds the secure port.
-    fn bind(&self, address: SocketAddr, tls: TlsFiles) -> BoxFuture<'static, Result<Port, ListenerError>>;
+    fn bind(
+        &self,
+        address: SocketAddr,
+        tls: TlsFiles,
+    ) -> BoxFuture<'static, Result<BoundPort, ListenerError>>;
 }
 
 /// The operating system.
@@ -72,10 +76,14 @@ impl Machine for System {
         Box::pin(Connections::new(host, direct, transport, election))
     }
 
-    fn bind(&self, address: SocketAddr, tls: TlsFiles) -> BoxFuture<'static, Result<Port, ListenerError>> {
+    fn bind(
+        &self,
+        address: SocketAddr,
+        tls: TlsFiles,
+    ) -> BoxFuture<'static, Result<BoundPort, ListenerError>> {
         Box::pin(async move {
             let listener = Listener::bind(address, &tls).await?;
-            let port: Port = Box::new(|endpoints, cancel| Box::pin(listener.serve(endpoints, cancel)));
+            let port: BoundPort = Box::new(|endpoints, cancel| Box::pin(listener.serve(endpoints, cancel)));
             Ok(port)
         })
     }

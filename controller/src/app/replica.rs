@@ -23,11 +23,11 @@ use crate::runtime::watch_health::{READY_GRACE, WatchFailure};
 use crate::runtime::work_queue;
 
 /// How long an exiting replica waits for kube-apiserver to answer. The fault may be in this process, and then a restart cures it.
-const SILENCE_TIMEOUT: Duration = Duration::from_mins(10);
+const NO_RESPONSE_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Why a replica exits by choice.
 #[derive(Debug, thiserror::Error)]
-pub enum Exit {
+pub enum ExitReason {
     /// Another replica has been the leader, or may have been, so this replica's in-memory state is stale.
     #[error("leadership was lost")]
     LeadershipLost,
@@ -43,7 +43,7 @@ pub enum Exit {
     },
     /// A background task ended before shutdown.
     #[error("a background task ended unexpectedly")]
-    PartEnded,
+    TaskEnded,
 }
 
 /// One process of the controller.
@@ -67,15 +67,15 @@ impl Replica {
         &self,
         candidate: Option<Election>,
         controllers: Vec<Task>,
-        part_ended: impl Future,
-    ) -> Result<(), Exit> {
+        task_ended: impl Future,
+    ) -> Result<(), ExitReason> {
         let stop = self.shutdown.child_token();
         let mut leading = Box::pin(self.lead(candidate, controllers, &stop));
         let ended = tokio::select! {
             ended = &mut leading => ended,
-            _ = part_ended => {
+            _ = task_ended => {
                 stop.cancel();
-                leading.await.and(Err(Exit::PartEnded))
+                leading.await.and(Err(ExitReason::TaskEnded))
             }
         };
         self.unready.cancel();
@@ -96,7 +96,7 @@ impl Replica {
         candidate: Option<Election>,
         controllers: Vec<Task>,
         stop: &CancellationToken,
-    ) -> Result<(), Exit> {
+    ) -> Result<(), ExitReason> {
         let (stores, work) = (&self.context.stores, stop.child_token());
         let Some(mut election) = candidate else {
             self.context.metrics.set_leader(true);
@@ -122,7 +122,7 @@ impl Replica {
             let is_leader = election.acquire(|| watched.not_ready(READY_GRACE), &cancel).await;
             is_leader.then_some(election)
         }));
-        let Some(mut election) = acquiring.await.map_err(|_| Exit::PartEnded)? else {
+        let Some(mut election) = acquiring.await.map_err(|_| ExitReason::TaskEnded)? else {
             return Ok(());
         };
         tracing::info!("became the leader");
@@ -132,10 +132,10 @@ impl Replica {
             let ended = tokio::select! {
                 end = election.hold(|| watched.is_current(), &cancel) => match end {
                     LeadershipEnd::Cancelled => Ok(()),
-                    LeadershipEnd::Lost => Err(Exit::LeadershipLost),
+                    LeadershipEnd::Lost => Err(ExitReason::LeadershipLost),
                 },
                 (kind, WatchFailure { lasting, cause }) = watched.watch_failed_for(deadline) => {
-                    Err(Exit::WatchFailed { kind, lasting, cause })
+                    Err(ExitReason::WatchFailed { kind, lasting, cause })
                 }
             };
             drop(stop_work);
@@ -146,11 +146,11 @@ impl Replica {
             never = self.report_pauses() => match never {},
         }
         self.context.metrics.set_leader(false);
-        let (mut election, ended) = renewing.await.map_err(|_| Exit::PartEnded)?;
+        let (mut election, ended) = renewing.await.map_err(|_| ExitReason::TaskEnded)?;
         // Until kube-apiserver is back, no kubelet can take this pod out of the Service, and the next process could not list.
         if self.has_webhook && !self.shutdown.is_cancelled() {
             tracing::warn!("work has stopped; exiting once kube-apiserver answers");
-            let answered = timeout(SILENCE_TIMEOUT, election.until_answered());
+            let answered = timeout(NO_RESPONSE_TIMEOUT, election.until_answered());
             self.shutdown.run_until_cancelled(answered).await;
         }
         election.release().await;

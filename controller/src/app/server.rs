@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 use crate::app::config::{Config, ElectionConfig, LogConfig, LogFormat};
 use crate::app::endpoints::Endpoints;
 use crate::app::health::Health;
-use crate::app::machine::{Machine, Port, System};
-pub use crate::app::replica::Exit;
+use crate::app::machine::{BoundPort, Machine, System};
+pub use crate::app::replica::ExitReason;
 use crate::app::replica::Replica;
 use crate::cache::context::Context;
 use crate::cache::own_pod::{LAST_REVIEWS, OwnPod};
@@ -56,7 +56,7 @@ pub enum Error {
     Signals(#[source] std::io::Error),
     /// The replica cannot go on.
     #[error(transparent)]
-    Exit(#[from] Exit),
+    Exit(#[from] ExitReason),
     /// The log level cannot be parsed.
     #[error("--log-level is invalid")]
     LogLevel(#[source] tracing_subscriber::filter::ParseError),
@@ -179,7 +179,7 @@ pub async fn run_until(
         client_authority: registry.secure_port.client_authority.clone(),
     };
     let bound = secure_port.spawn(machine.bind(config.address, tls));
-    let serve = bound.await.map_err(|_| Exit::PartEnded)??;
+    let serve = bound.await.map_err(|_| ExitReason::TaskEnded)??;
 
     registry.in_background(|cancel| events::write_queued(unfenced.host, queued_events, cancel));
     let replica = Replica {
@@ -198,19 +198,19 @@ pub async fn run_until(
         Election::new(lease_client, &namespace, identity, timing, clock, fence).following(annotations)
     });
     let watches = connections.watches;
-    let running = run_parts(replica, candidate, registry, &watches, serve, secure_port);
+    let running = run_registered(replica, candidate, registry, &watches, serve, secure_port);
     Ok(Box::pin(running).await?)
 }
 
 /// Starts what was registered, and stops it when the replica has ended.
-async fn run_parts(
+async fn run_registered(
     replica: Replica,
     candidate: Option<Election>,
     registry: Registry,
     watches: &Clients,
-    serve: Port,
+    serve: BoundPort,
     secure_port: &Handle,
-) -> Result<(), Exit> {
+) -> Result<(), ExitReason> {
     // Tasks that need no leadership. They end last: reviews need the watches, and Events are still to be written.
     let (mut tasks, background) = (JoinSet::new(), CancellationToken::new());
     let (port, controllers) = registry.start(watches, &background, &mut tasks);
@@ -221,7 +221,7 @@ async fn run_parts(
     );
     let ended = tokio::select! {
         ended = replica.run(candidate, controllers, tasks.join_next()) => ended,
-        _ = serving.join_next() => Err(Exit::PartEnded),
+        _ = serving.join_next() => Err(ExitReason::TaskEnded),
     };
     // A replica that exits without a signal has already waited to leave its Service, so only the reviews in flight remain.
     let limit = if replica.shutdown.is_cancelled() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use drydock_controller::app::config::Config;
-use drydock_controller::app::machine::{Machine, Port};
+use drydock_controller::app::machine::{BoundPort, Machine};
 use drydock_controller::app::server::run_until;
 use drydock_controller::runtime::api::Clients;
 use drydock_controller::runtime::connections::{self, Connections};
@@ -239,9 +239,9 @@ impl Machine for Process {
     }
 
     /// The port joins the Service when the process is ready.
-    fn bind(&self, _: SocketAddr, _: TlsFiles) -> BoxFuture<'static, Result<Port, ListenerError>> {
+    fn bind(&self, _: SocketAddr, _: TlsFiles) -> BoxFuture<'static, Result<BoundPort, ListenerError>> {
         let this = self.clone();
-        let port: Port = Box::new(move |endpoints, cancel| {
+        let port: BoundPort = Box::new(move |endpoints, cancel| {
             let port = pipe(move |request| {
                 let endpoints = Arc::clone(&endpoints);
                 async move {

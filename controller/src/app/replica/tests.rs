@@ -60,7 +60,7 @@ impl Scene {
     }
 
     /// Plays the events from second 1. Returns the end, and the seconds at which work stopped, readiness failed, and the port closed.
-    async fn play(&self, candidate: Election, events: impl Future) -> (Result<(), Exit>, [u64; 3]) {
+    async fn play(&self, candidate: Election, events: impl Future) -> (Result<(), ExitReason>, [u64; 3]) {
         let stopped = CancellationToken::new();
         let guard = stopped.clone().drop_guard();
         let work: Task = Box::new(|cancel| cancel.cancelled_owned().map(|()| drop(guard)).boxed());
@@ -146,7 +146,7 @@ async fn a_replaced_leader_serves_until_it_has_left_its_service() {
         scene.replica.pod = OwnPod::new(&scene.replica.context, "system", pod);
         scene.replica.has_webhook = has_webhook;
         let (ended, times) = scene.play(candidate, async { scene.lose_lease() }).await;
-        assert!(matches!(ended, Err(Exit::LeadershipLost)), "{ended:?}");
+        assert!(matches!(ended, Err(ExitReason::LeadershipLost)), "{ended:?}");
         assert_eq!((times, &*scene.api.holder()), ([2, 2, closed_at], "other"));
     }
 }
@@ -160,7 +160,7 @@ async fn a_task_that_ends_leads_to_the_same_exit() {
         assert_eq!(scene.api.holder(), "");
     };
     let (ended, times) = scene.play(candidate, events).await;
-    assert!(matches!(ended, Err(Exit::PartEnded)), "{ended:?}");
+    assert!(matches!(ended, Err(ExitReason::TaskEnded)), "{ended:?}");
     assert_eq!(times, [1, 1, 22]);
 }
 
@@ -174,7 +174,7 @@ async fn a_leader_that_gives_up_stays_ready_until_kube_apiserver_answers_or_for_
             scene.api.set_away(false);
         };
         let (ended, [stopped, unready, closed]) = scene.play(candidate, events).await;
-        assert!(matches!(ended, Err(Exit::WatchFailed { .. })), "{ended:?}");
+        assert!(matches!(ended, Err(ExitReason::WatchFailed { .. })), "{ended:?}");
         assert!((120..140).contains(&stopped), "{stopped}");
         assert!(
             unready.abs_diff((outage + 2).min(stopped + 600)) <= 1,
