@@ -12,9 +12,9 @@ const MAX_RULE_BYTES: usize = 4096;
 
 /// A selector or an affinity as JSON text. It is seldom read, and takes a fraction of the memory that way.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Packed(Option<Box<str>>);
+pub struct PackedJson(Option<Box<str>>);
 
-impl Packed {
+impl PackedJson {
     fn of(rule: Option<impl Serialize>) -> Self {
         let text = rule.and_then(|rule| serde_json::to_string(&rule).ok());
         Self(text.filter(|text| text.len() <= MAX_RULE_BYTES).map(Box::from))
@@ -25,8 +25,8 @@ impl Packed {
     }
 }
 
-pub(super) fn packed_labels<'de, D: Deserializer<'de>>(labels: D) -> Result<Packed, D::Error> {
-    Option::<BTreeMap<String, String>>::deserialize(labels).map(Packed::of)
+pub(super) fn packed_labels<'de, D: Deserializer<'de>>(labels: D) -> Result<PackedJson, D::Error> {
+    Option::<BTreeMap<String, String>>::deserialize(labels).map(PackedJson::of)
 }
 
 /// The affinity of a pod.
@@ -36,7 +36,7 @@ pub struct Affinity {
     /// The node for which a DaemonSet created the pod. Until the pod is bound, only its affinity names that node.
     pub pinned_node: Option<Box<str>>,
     /// Its required affinity to nodes and to pods.
-    pub(super) required: Packed,
+    pub(super) required: PackedJson,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ impl From<Option<SentAffinity>> for Affinity {
         let is_required = nodes.is_some() || sent.pod_affinity.iter().any(|one| one.rule.is_some());
         Self {
             pinned_node: nodes.and_then(|nodes| pinned_node(&nodes.node_selector_terms).map(Box::from)),
-            required: Packed::of(is_required.then_some(&sent)),
+            required: PackedJson::of(is_required.then_some(&sent)),
         }
     }
 }

@@ -11,9 +11,9 @@ use crate::runtime::sync::lock;
 
 /// The `minReadySeconds` of the ReplicaSets and StatefulSets that have any, by UID. It is empty with `--surge=off`.
 #[derive(Debug, Default)]
-pub struct MinReady(Mutex<HashMap<String, i32>>);
+pub struct MinReadySeconds(Mutex<HashMap<String, i32>>);
 
-impl MinReady {
+impl MinReadySeconds {
     /// Records the `minReadySeconds` of the owner with this UID. 0 removes the entry.
     pub fn set(&self, owner: &str, seconds: i32) {
         if seconds > 0 {

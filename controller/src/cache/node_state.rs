@@ -13,19 +13,19 @@ use serde_json::{Map, Value, json};
 
 /// What is out of date in the metadata of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct Untidy {
+pub struct OutdatedMetadata {
     /// The node has `HELD_LABEL` without a maintenance record or the reverse, or its exclusion from load balancers or its
     /// protection from autoscalers is outdated.
     pub label: bool,
     /// `RELEASED_ANNOTATION` is obsolete: the maintenances from which the node was released by force have ended.
-    pub mark: bool,
+    pub released_annotation: bool,
 }
 
 /// What to do with a node.
 #[derive(Debug, Clone, PartialEq)]
 pub enum NodeAction {
     /// Keep it unschedulable, with this record.
-    Hold {
+    Cordon {
         /// The record.
         record: NodeRecord,
         /// Whether it has the drain taint.
@@ -34,12 +34,12 @@ pub enum NodeAction {
         is_restored: bool,
     },
     /// Write this record and change nothing else.
-    Note {
+    WriteRecord {
         /// The record.
         record: NodeRecord,
     },
     /// Correct the outdated metadata and change nothing else.
-    Tidy(Untidy),
+    FixMetadata(OutdatedMetadata),
     /// Remove record, taint and labels, and restore its schedulability.
     Release {
         /// Whether it was unschedulable before its first maintenance.
@@ -70,7 +70,7 @@ pub fn is_tainted(node: &Node) -> bool {
 /// The record that the action writes, if it restores what somebody undid: the annotation, the cordon or the taint.
 #[must_use]
 pub fn repaired_record<'a>(node: &Node, action: &'a NodeAction) -> Option<&'a NodeRecord> {
-    let NodeAction::Hold {
+    let NodeAction::Cordon {
         record: after,
         is_restored,
         ..
@@ -102,9 +102,13 @@ pub fn patch(node: &Node, action: &NodeAction) -> Value {
         all
     };
     let (written, is_tainted, unschedulable) = match action {
-        NodeAction::Tidy(untidy) => {
+        NodeAction::FixMetadata(outdated) => {
             let mut annotations = protection_changes(node, record(node).as_ref());
-            annotations.extend(untidy.mark.then(|| (RELEASED_ANNOTATION.to_owned(), Value::Null)));
+            annotations.extend(
+                outdated
+                    .released_annotation
+                    .then(|| (RELEASED_ANNOTATION.to_owned(), Value::Null)),
+            );
             let mut labels = exclusion_changes(node, is_excluded(node));
             labels.insert(HELD_LABEL, is_under_maintenance(node).then_some("true"));
             return json!({
@@ -115,7 +119,7 @@ pub fn patch(node: &Node, action: &NodeAction) -> Value {
                 },
             });
         }
-        NodeAction::Note { record } => {
+        NodeAction::WriteRecord { record } => {
             return json!({
                 "metadata": {
                     "resourceVersion": node.metadata.resource_version,
@@ -123,7 +127,7 @@ pub fn patch(node: &Node, action: &NodeAction) -> Value {
                 },
             });
         }
-        NodeAction::Hold {
+        NodeAction::Cordon {
             record, is_tainted, ..
         } => (Some(record), *is_tainted, Value::Bool(true)),
         NodeAction::Release {
@@ -135,7 +139,7 @@ pub fn patch(node: &Node, action: &NodeAction) -> Value {
     if is_tainted != self::is_tainted(node) {
         spec.insert("taints".to_owned(), patched_taints(node, is_tainted));
     }
-    let excludes = matches!(action, NodeAction::Hold { record, .. } if record.is_excluded);
+    let excludes = matches!(action, NodeAction::Cordon { record, .. } if record.is_excluded);
     let mut labels = exclusion_changes(node, excludes);
     labels.insert(HELD_LABEL, written.and(Some("true")));
     json!({
@@ -196,7 +200,7 @@ mod tests {
             was_unschedulable: true,
             ..NodeRecord::default()
         };
-        let hold = |is_tainted| NodeAction::Hold {
+        let hold = |is_tainted| NodeAction::Cordon {
             record: record.clone(),
             is_tainted,
             is_restored: false,
@@ -240,7 +244,7 @@ mod tests {
         use drydock_client::nodemaintenance::Stage;
 
         const DISABLED: &str = "cluster-autoscaler.kubernetes.io/scale-down-disabled";
-        let hold = |stage, message: &str| NodeAction::Hold {
+        let hold = |stage, message: &str| NodeAction::Cordon {
             record: NodeRecord {
                 maintenances: vec![RecordedMaintenance {
                     name: "m".to_owned(),
@@ -257,7 +261,7 @@ mod tests {
         for (action, is_protected) in [
             (hold(Stage::Cordon, ""), false),
             (hold(Stage::Drain, "Draining"), true),
-            (NodeAction::Tidy(Untidy::default()), true),
+            (NodeAction::FixMetadata(OutdatedMetadata::default()), true),
             (hold(Stage::Drain, DRAINED_MESSAGE), false),
             (hold(Stage::Drain, "Draining"), true),
             (
@@ -278,7 +282,7 @@ mod tests {
     #[test]
     fn note_changes_only_the_annotation() {
         let record = NodeRecord::default();
-        let patched = patch(&node(&json!([]), None), &NodeAction::Note { record });
+        let patched = patch(&node(&json!([]), None), &NodeAction::WriteRecord { record });
         assert_eq!(patched["metadata"]["resourceVersion"], "7");
         assert!(patched["metadata"]["annotations"][STATUS_ANNOTATION].is_string());
         assert!(patched.get("spec").is_none());

@@ -14,24 +14,24 @@ use super::pod::Pod;
 use crate::runtime::sync::lock;
 
 /// For how long after the bridge has admitted an eviction the pod's deletion is attributed to that eviction.
-const PASS_WINDOW: SignedDuration = SignedDuration::from_secs(30);
+const ADMITTED_WINDOW: SignedDuration = SignedDuration::from_secs(30);
 /// How many admitted evictions are remembered. Further ones are not counted.
-const MAX_PASSES: usize = 4096;
+const MAX_ADMITTED: usize = 4096;
 
 #[derive(Debug, Default)]
-struct Requested {
+struct RequestedPodState {
     surge: Option<Outcome>,
     is_detached: bool,
-    account: Option<PodOutcome>,
+    pod_outcome: Option<PodOutcome>,
 }
 
 /// The outcomes of pods.
 #[derive(Debug, Default)]
 pub struct Outcomes {
     /// What is known about each pod with a request, until that request is canceled or deleted.
-    requested: Mutex<HashMap<String, Requested>>,
+    requested: Mutex<HashMap<String, RequestedPodState>>,
     /// The evictions that the bridge has admitted without a request.
-    passes: Mutex<HashMap<String, (Outcome, Timestamp)>>,
+    admitted: Mutex<HashMap<String, (Outcome, Timestamp)>>,
     has_bridge: AtomicBool,
 }
 
@@ -47,8 +47,8 @@ impl Outcomes {
         let mut requested = lock(&self.requested);
         let own = requested.entry(request.name_any()).or_default();
         own.is_detached |= pod.is_some_and(|pod| has_detachment_metadata(&pod.metadata));
-        let account = || PodOutcome::of(request, own.surge, own.is_detached, now);
-        own.account.get_or_insert_with(account).clone()
+        let pod_outcome = || PodOutcome::of(request, own.surge, own.is_detached, now);
+        own.pod_outcome.get_or_insert_with(pod_outcome).clone()
     }
 
     /// Recomputes a `Bypassed` outcome from a request that shows the controller's own eviction. The watch of requests can deliver
@@ -56,11 +56,11 @@ impl Outcomes {
     pub fn revise(&self, request: &EvictionRequest, now: Timestamp) {
         if let Some(own) = lock(&self.requested).get_mut(&request.name_any())
             && own
-                .account
+                .pod_outcome
                 .as_ref()
                 .is_some_and(|one| one.outcome == Outcome::Bypassed)
         {
-            own.account = Some(PodOutcome::of(request, own.surge, own.is_detached, now));
+            own.pod_outcome = Some(PodOutcome::of(request, own.surge, own.is_detached, now));
         }
     }
 
@@ -80,26 +80,26 @@ impl Outcomes {
     }
 
     /// Notes why the bridge has admitted an eviction. A PDB may still reject the eviction.
-    pub fn note_pass(&self, uid: &str, outcome: Outcome, now: Timestamp) {
-        let mut passes = lock(&self.passes);
-        if passes.len() >= MAX_PASSES {
-            passes.retain(|_, (_, at)| now.duration_since(*at) < PASS_WINDOW);
+    pub fn note_admitted_eviction(&self, uid: &str, outcome: Outcome, now: Timestamp) {
+        let mut admitted = lock(&self.admitted);
+        if admitted.len() >= MAX_ADMITTED {
+            admitted.retain(|_, (_, at)| now.duration_since(*at) < ADMITTED_WINDOW);
         }
-        if passes.len() < MAX_PASSES {
-            passes.insert(uid.to_owned(), (outcome, now));
+        if admitted.len() < MAX_ADMITTED {
+            admitted.insert(uid.to_owned(), (outcome, now));
         }
     }
 
     /// Why the bridge admitted the pod's eviction, if it did so recently enough to explain a deletion at `now`.
-    pub fn pass(&self, uid: &str, now: Timestamp) -> Option<Outcome> {
-        let (outcome, at) = *lock(&self.passes).get(uid)?;
-        (now.duration_since(at) < PASS_WINDOW).then_some(outcome)
+    pub fn admitted_eviction(&self, uid: &str, now: Timestamp) -> Option<Outcome> {
+        let (outcome, at) = *lock(&self.admitted).get(uid)?;
+        (now.duration_since(at) < ADMITTED_WINDOW).then_some(outcome)
     }
 
-    /// As [`Self::pass`], and forgets the admitted eviction.
-    pub fn take_pass(&self, uid: &str, now: Timestamp) -> Option<Outcome> {
-        let outcome = self.pass(uid, now);
-        lock(&self.passes).remove(uid);
+    /// As [`Self::admitted_eviction`], and forgets the admitted eviction.
+    pub fn take_admitted_eviction(&self, uid: &str, now: Timestamp) -> Option<Outcome> {
+        let outcome = self.admitted_eviction(uid, now);
+        lock(&self.admitted).remove(uid);
         outcome
     }
 }
@@ -112,10 +112,13 @@ mod tests {
     fn a_pass_counts_once_and_only_for_a_deletion_that_follows_it() {
         let (outcomes, now) = (Outcomes::default(), Timestamp::UNIX_EPOCH);
         for uid in ["early", "early", "late"] {
-            outcomes.note_pass(uid, Outcome::BridgeFailed, now);
+            outcomes.note_admitted_eviction(uid, Outcome::BridgeFailed, now);
         }
-        let taken = [(); 2].map(|()| outcomes.take_pass("early", now));
+        let taken = [(); 2].map(|()| outcomes.take_admitted_eviction("early", now));
         assert_eq!(taken, [Some(Outcome::BridgeFailed), None]);
-        assert_eq!(outcomes.take_pass("late", now + PASS_WINDOW), None);
+        assert_eq!(
+            outcomes.take_admitted_eviction("late", now + ADMITTED_WINDOW),
+            None
+        );
     }
 }

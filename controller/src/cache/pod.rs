@@ -17,7 +17,7 @@ use kube::{Api, Client};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
-use crate::cache::affinity::{Affinity, Packed, packed_labels};
+use crate::cache::affinity::{Affinity, PackedJson, packed_labels};
 use crate::cache::pod_condition::{Disruptor, PodCondition};
 use crate::cache::probe::is_probed;
 use crate::cache::scheduling::{Gates, SentFields};
@@ -111,7 +111,7 @@ impl From<SentPod> for Pod {
         let is_evicted = status.conditions.iter().any(is_eviction);
         status.conditions.retain(|condition| {
             condition.is_ready()
-                || condition.is_unready_mark()
+                || condition.is_set_unready_by_drydock()
                 || condition.is_unscheduled()
                 || (condition.is_disruption() && !is_eviction(condition))
         });
@@ -140,7 +140,7 @@ impl From<SentPod> for Pod {
 
 /// Truncates a reference to another object, so that it can be copied into a status. A truncated reference is still too long to
 /// match any object's name.
-fn reference(text: String) -> String {
+fn truncate_reference(text: String) -> String {
     if text.len() <= MAX_NAME_BYTES {
         return text;
     }
@@ -160,10 +160,10 @@ impl SentMetadata {
         let owners = owners.filter(|owner| owner.controller == Some(true));
         let owners: Vec<_> = owners
             .map(|owner| OwnerReference {
-                api_version: reference(owner.api_version),
-                kind: reference(owner.kind),
-                name: reference(owner.name),
-                uid: reference(owner.uid),
+                api_version: truncate_reference(owner.api_version),
+                kind: truncate_reference(owner.kind),
+                name: truncate_reference(owner.name),
+                uid: truncate_reference(owner.uid),
                 ..owner
             })
             .collect();
@@ -228,7 +228,7 @@ pub struct PodSpec {
     pub affinity: Affinity,
     /// Its node selector.
     #[serde(default, deserialize_with = "packed_labels")]
-    pub node_selector: Packed,
+    pub node_selector: PackedJson,
     /// Its scheduling gates.
     #[serde(rename = "schedulingGates", default)]
     pub gates: Gates,
@@ -276,7 +276,7 @@ struct SentVolume {
 impl From<SentVolume> for Volume {
     fn from(sent: SentVolume) -> Self {
         match (sent.persistent_volume_claim, sent.ephemeral, sent.empty_dir) {
-            (Some(source), ..) => Self::Claim(reference(source.claim_name)),
+            (Some(source), ..) => Self::Claim(truncate_reference(source.claim_name)),
             (_, Some(_), _) => Self::Ephemeral(sent.name),
             (.., Some(_)) => Self::EmptyDir,
             _ => Self::Other,
@@ -466,7 +466,10 @@ impl Pod {
     /// Whether Drydock has taken it out of its Services, and is about to evict it.
     #[must_use]
     pub fn has_left_services(&self) -> bool {
-        self.status.conditions.iter().any(PodCondition::is_unready_mark)
+        self.status
+            .conditions
+            .iter()
+            .any(PodCondition::is_set_unready_by_drydock)
     }
 
     /// Since when it has been ready.
@@ -524,18 +527,22 @@ impl Pod {
     /// The pod's do-not-evict annotation, if the pod is at work and its `restartPolicy` lets it finish.
     #[must_use]
     pub fn busy(&self) -> Option<DoNotEvict> {
-        if self.spec.can_finish { self.mark() } else { None }
+        if self.spec.can_finish {
+            self.do_not_evict()
+        } else {
+            None
+        }
     }
 
     /// The pod's do-not-evict annotation, if the pod is at work, whatever its `restartPolicy` is.
     #[must_use]
-    pub fn mark(&self) -> Option<DoNotEvict> {
-        self.mark_by(DoNotEvict::of)
+    pub fn do_not_evict(&self) -> Option<DoNotEvict> {
+        self.do_not_evict_by(DoNotEvict::of)
     }
 
-    /// As [`Self::mark`], but only for the annotations that `read` recognizes.
+    /// As [`Self::do_not_evict`], but only for the annotations that `read` recognizes.
     #[must_use]
-    pub fn mark_by(
+    pub fn do_not_evict_by(
         &self,
         read: fn(&ObjectMeta, Option<jiff::Timestamp>) -> Option<DoNotEvict>,
     ) -> Option<DoNotEvict> {

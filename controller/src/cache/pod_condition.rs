@@ -54,7 +54,7 @@ impl PodCondition {
         self.type_ == "PodScheduled" && self.status == "False"
     }
 
-    pub(super) fn is_unready_mark(&self) -> bool {
+    pub(super) fn is_set_unready_by_drydock(&self) -> bool {
         self.type_ == "Ready" && self.status == "False" && self.message.as_deref() == Some(LEAVES_SERVICES)
     }
 

@@ -17,7 +17,7 @@ use crate::runtime::work_queue::Outcome;
 
 /// How a pod may be disrupted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Disruption {
+pub enum PodGroupDisruption {
     /// On its own.
     #[default]
     Single,
@@ -28,24 +28,26 @@ pub enum Disruption {
 }
 
 #[derive(Debug, Default)]
-struct Group {
+struct CachedPodGroup {
     pods: usize,
-    disruption: Option<Disruption>,
+    disruption: Option<PodGroupDisruption>,
 }
 
 /// The groups that have pods.
 #[derive(Debug, Default)]
-pub struct PodGroups(Mutex<HashMap<ObjectKey, Group>>);
+pub struct PodGroups(Mutex<HashMap<ObjectKey, CachedPodGroup>>);
 
 impl PodGroups {
     /// How the pod may be disrupted.
     #[must_use]
-    pub fn disruption(&self, pod: &Pod) -> Disruption {
+    pub fn disruption(&self, pod: &Pod) -> PodGroupDisruption {
         let Some(key) = group_of(pod) else {
-            return Disruption::Single;
+            return PodGroupDisruption::Single;
         };
         let known = lock(&self.0).get(&key).and_then(|group| group.disruption.clone());
-        known.unwrap_or_else(|| Disruption::Unknown(format!("PodGroup {} has not been read yet", key.1)))
+        known.unwrap_or_else(|| {
+            PodGroupDisruption::Unknown(format!("PodGroup {} has not been read yet", key.1))
+        })
     }
 
     /// Whether a pod names this group.
@@ -92,7 +94,8 @@ impl PodGroups {
         } else {
             Outcome::Retry
         };
-        let unknown = |error| Disruption::Unknown(format!("PodGroup {} cannot be read: {error}", key.1));
+        let unknown =
+            |error| PodGroupDisruption::Unknown(format!("PodGroup {} cannot be read: {error}", key.1));
         group.disruption = Some(found.unwrap_or_else(unknown));
         outcome
     }
@@ -103,21 +106,21 @@ fn group_of(pod: &Pod) -> Option<ObjectKey> {
         .map(|name| (pod.namespace().to_owned(), name.to_owned()))
 }
 
-async fn get(host: &Client, (namespace, name): &ObjectKey) -> Result<Disruption, Error> {
+async fn get(host: &Client, (namespace, name): &ObjectKey) -> Result<PodGroupDisruption, Error> {
     for version in VERSIONS {
         let resource =
             ApiResource::from_gvk(&GroupVersionKind::gvk("scheduling.k8s.io", version, "PodGroup"));
         let groups: Api<DynamicObject> = Api::namespaced_with(host.clone(), namespace, &resource);
         match call(groups.get(name)).await {
             Ok(group) if group.data.get("spec").is_some_and(is_disrupted_together) => {
-                return Ok(Disruption::Together);
+                return Ok(PodGroupDisruption::Together);
             }
             Ok(_) => break,
             Err(error) if error.status().is_some_and(|status| status.code == 404) => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(Disruption::Single)
+    Ok(PodGroupDisruption::Single)
 }
 
 #[cfg(test)]
@@ -146,14 +149,16 @@ mod tests {
         });
         let groups = PodGroups::default();
         for (name, expected) in [
-            ("all", Some(Disruption::Together)),
-            ("single", Some(Disruption::Single)),
-            ("missing", Some(Disruption::Single)),
+            ("all", Some(PodGroupDisruption::Together)),
+            ("single", Some(PodGroupDisruption::Single)),
+            ("missing", Some(PodGroupDisruption::Single)),
             ("forbidden", None),
         ] {
             let member = Arc::new(pod(&json!({"spec": {"schedulingGroup": {"podGroupName": name}}})));
-            let known =
-                || Some(groups.disruption(&member)).filter(|found| !matches!(found, Disruption::Unknown(_)));
+            let known = || {
+                Some(groups.disruption(&member))
+                    .filter(|found| !matches!(found, PodGroupDisruption::Unknown(_)))
+            };
             let key = groups
                 .observe(&Change {
                     old: None,

@@ -58,13 +58,13 @@ fn requirements(selector: Option<&LabelSelector>) -> impl Iterator<Item = Vec<Te
 }
 
 /// Indexes a selector under just one of its requirements. That is enough, since a selected pod meets every requirement.
-fn selector_terms(selector: Option<&LabelSelector>, add: &mut dyn FnMut(Term<'_>)) {
+fn selector_index_keys(selector: Option<&LabelSelector>, add: &mut dyn FnMut(Term<'_>)) {
     let terms = requirements(selector).last().unwrap_or_else(|| vec![UNLABELED]);
     terms.into_iter().for_each(add);
 }
 
 /// The terms of the selectors that may select any of these pods.
-fn terms_of<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> Vec<Term<'a>> {
+fn index_keys_of<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> Vec<Term<'a>> {
     let labels = pods.into_iter().flat_map(Pod::labels);
     let labels: BTreeSet<_> = labels.map(|(key, value)| Term::Label(key, value)).collect();
     labels.into_iter().chain([UNLABELED]).collect()
@@ -123,7 +123,7 @@ impl Indexed for Node {
 
 impl Indexed for PodDisruptionBudget {
     fn terms(&self, add: &mut dyn FnMut(Term<'_>)) {
-        selector_terms(self.spec.as_ref().and_then(|spec| spec.selector.as_ref()), add);
+        selector_index_keys(self.spec.as_ref().and_then(|spec| spec.selector.as_ref()), add);
         if is_controller_budget(self) {
             add(Term::Everywhere(CONTROLLER));
         }
@@ -132,7 +132,7 @@ impl Indexed for PodDisruptionBudget {
 
 impl Indexed for EvictionHook {
     fn terms(&self, add: &mut dyn FnMut(Term<'_>)) {
-        selector_terms(self.spec.pod_selector.as_ref(), add);
+        selector_index_keys(self.spec.pod_selector.as_ref(), add);
         add(Term::Label(NAME_LABEL, hooks::name(self)));
         for slot in slots(self) {
             add(Term::Pod(&slot.uid));
@@ -329,7 +329,7 @@ impl Stores {
         if self.budgets.len_in(namespace) == 0 {
             return Vec::new();
         }
-        let mut budgets = self.budgets.find(namespace, &terms_of(pods.iter().copied()));
+        let mut budgets = self.budgets.find(namespace, &index_keys_of(pods.iter().copied()));
         budgets.retain(|budget| pods.iter().any(|pod| self.selectors.budget_selects(budget, pod)));
         budgets.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
         budgets
@@ -337,11 +337,14 @@ impl Stores {
 
     /// The hooks that may concern a pod in any of these states: by its labels, by its slot, or by a slot of its owner.
     #[must_use]
-    pub fn hooks_near(&self, states: &[&Pod]) -> Vec<Arc<EvictionHook>> {
+    pub fn hooks_concerning(&self, states: &[&Pod]) -> Vec<Arc<EvictionHook>> {
         let Some(pod) = states.last().filter(|pod| self.hooks.len_in(pod.namespace()) > 0) else {
             return Vec::new();
         };
-        let (mut terms, owner) = (terms_of(states.iter().copied()), controller_of(&pod.metadata));
+        let (mut terms, owner) = (
+            index_keys_of(states.iter().copied()),
+            controller_of(&pod.metadata),
+        );
         terms.push(Term::Pod(pod.uid()));
         terms.extend(owner.iter().map(|owner| Term::Owner(&owner.uid)));
         self.hooks.find(pod.namespace(), &terms)
@@ -349,7 +352,7 @@ impl Stores {
 
     /// The hooks in which the pod has a slot.
     #[must_use]
-    pub fn hooks_holding(&self, pod: &Pod) -> Vec<Arc<EvictionHook>> {
+    pub fn hooks_with_slot_for(&self, pod: &Pod) -> Vec<Arc<EvictionHook>> {
         self.hooks.find(pod.namespace(), &[Term::Pod(pod.uid())])
     }
 
@@ -402,7 +405,7 @@ mod tests {
             let found = [
                 stores.budgets_of(&web).len(),
                 stores.pods_of_budget(&budget).len(),
-                stores.hooks_near(&[&web]).len(),
+                stores.hooks_concerning(&[&web]).len(),
             ];
             assert_eq!(found, [usize::from(is_met); 3], "{namespace}: {selector}");
         }

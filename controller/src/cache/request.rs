@@ -44,7 +44,7 @@ const LASTING_ANNOTATIONS: [&str; 5] = [
     EVICTION_BRIDGE_ANNOTATION,
 ];
 /// The annotations that controllers read only until a request has finished.
-const PASSING_ANNOTATIONS: [&str; 4] = [
+const UNTIL_FINISHED_ANNOTATIONS: [&str; 4] = [
     RESTORED_ANNOTATION,
     EVACUATORS_ANNOTATION,
     NOMINATIONS_ANNOTATION,
@@ -128,7 +128,7 @@ fn trim_metadata(metadata: &mut ObjectMeta, is_finished: bool) {
     let annotations: BTreeMap<_, _> = annotations
         .filter(|(key, _)| {
             let is_read =
-                || PASSING_ANNOTATIONS.contains(&key.as_str()) || request_labels::is_annotation(key);
+                || UNTIL_FINISHED_ANNOTATIONS.contains(&key.as_str()) || request_labels::is_annotation(key);
             key == DROPPED_REQUESTERS
                 || LASTING_ANNOTATIONS.contains(&key.as_str())
                 || (!is_finished && is_read())
@@ -236,7 +236,7 @@ mod tests {
         let mut sent = request("Blocked");
         sent["metadata"]["labels"] = Value::Null;
         let mut read = request_labels::annotations();
-        let keys = LASTING_ANNOTATIONS.into_iter().chain(PASSING_ANNOTATIONS);
+        let keys = LASTING_ANNOTATIONS.into_iter().chain(UNTIL_FINISHED_ANNOTATIONS);
         read.extend(keys.map(|key| (key.to_owned(), "x".to_owned())));
         sent["metadata"]["annotations"] = json!(read);
         sent["metadata"]["annotations"]["nodemaintenance.coordination.k8s.io/other"] = json!("x");

@@ -12,14 +12,18 @@ use crate::runtime::store_index::Term;
 /// The label `app.kubernetes.io/name` of the server's pods.
 pub(crate) const SERVER: &str = "drydock-apiserver";
 /// How long evictions wait for drydock-apiserver, and for a cluster whose watches fail.
-pub(crate) const PATIENCE: SignedDuration = SignedDuration::from_secs(60);
+pub(crate) const FAIL_OPEN_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
 /// How long evictions wait for a leader, and for a drydock-apiserver that is recovering, whose volume may have to move first.
-pub(crate) const LONG_PATIENCE: SignedDuration = SignedDuration::from_mins(5);
+pub(crate) const RECOVERY_FAIL_OPEN_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 const NAME_LABEL: &str = "app.kubernetes.io/name";
 
 /// How long evictions wait in an outage.
-pub(crate) const fn patience(is_recovering: bool) -> SignedDuration {
-    if is_recovering { LONG_PATIENCE } else { PATIENCE }
+pub(crate) const fn fail_open_timeout(is_recovering: bool) -> SignedDuration {
+    if is_recovering {
+        RECOVERY_FAIL_OPEN_TIMEOUT
+    } else {
+        FAIL_OPEN_TIMEOUT
+    }
 }
 
 /// Which of Drydock's programs the pod runs, if it is in Drydock's namespace.
@@ -30,7 +34,7 @@ pub(crate) fn component(pod: &Pod) -> Option<&str> {
 /// Whether the pod is unready, or became ready so recently that kube-apiserver may not reach it yet.
 fn may_be_unreachable(pod: &Pod, now: Timestamp) -> bool {
     pod.ready_since()
-        .is_none_or(|since| now.duration_since(since) < PATIENCE)
+        .is_none_or(|since| now.duration_since(since) < FAIL_OPEN_TIMEOUT)
 }
 
 impl Stores {

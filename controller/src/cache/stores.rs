@@ -25,14 +25,14 @@ use kube::ResourceExt;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::cache::availability::MinReady;
+use crate::cache::availability::MinReadySeconds;
 pub use crate::cache::decoding::Cached;
 use crate::cache::decoding::Decoded;
+use crate::cache::namespace_quotas::NamespaceQuotas;
 use crate::cache::outcomes::Outcomes;
 use crate::cache::pod::Pod;
 use crate::cache::request;
 use crate::cache::selectors::Selectors;
-use crate::cache::shares::Shares;
 use crate::runtime::api::Clients;
 use crate::runtime::informer::{Informer, Object, Store, Watch};
 use crate::runtime::recovery::{Need, Recovery};
@@ -44,10 +44,10 @@ const SYNC_POLL: Duration = Duration::from_millis(50);
 /// How often to check whether a watch fails.
 const FAILURE_POLL: Duration = Duration::from_secs(1);
 /// How long the list of an optional kind is waited for without progress.
-const LIST_PATIENCE: Duration = Duration::from_mins(1);
+const LIST_STALL_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long the cached PDBs are used while their watch makes no progress. A stale PDB that allows no disruption must not block a
 /// hook for ever.
-const STALE_BUDGETS: Duration = Duration::from_mins(5);
+const STALE_BUDGETS_TIMEOUT: Duration = Duration::from_mins(5);
 /// The annotations of a node that controllers read.
 const NODE_ANNOTATIONS: [&str; 7] = [
     STATUS_ANNOTATION,
@@ -209,7 +209,7 @@ impl Stores {
                     .stall()
                     .map_or(Duration::ZERO, |stall| stall.lasting)
             };
-            !watch.is_listed() && watch.state().failure().is_none() && stall() < LIST_PATIENCE
+            !watch.is_listed() && watch.state().failure().is_none() && stall() < LIST_STALL_TIMEOUT
         };
         !self
             .collect(|watch, _| is_listing(watch).then_some(()))
@@ -232,7 +232,7 @@ impl Stores {
                     && watch
                         .state()
                         .stall()
-                        .is_none_or(|stall| stall.lasting < LIST_PATIENCE)
+                        .is_none_or(|stall| stall.lasting < LIST_STALL_TIMEOUT)
             }
         };
         self.collect(|watch, need| is_behind(watch, need).then_some(()))
@@ -340,7 +340,7 @@ impl Stores {
     pub fn unusable_budgets(&self) -> Option<String> {
         self.unwatched_budgets().filter(|_| {
             let stall = self.stall_of(&self.budgets);
-            !self.budgets.is_synced() || stall.is_some_and(|stall| stall.lasting >= STALE_BUDGETS)
+            !self.budgets.is_synced() || stall.is_some_and(|stall| stall.lasting >= STALE_BUDGETS_TIMEOUT)
         })
     }
 }

@@ -374,7 +374,7 @@ impl Observer {
             is_preempted: status.conditions.iter().any(PodCondition::is_preempted)
                 || request.as_deref().and_then(Preemption::of).is_some(),
             request,
-            pass: stores.outcomes.pass(pod.uid(), now),
+            pass: stores.outcomes.admitted_eviction(pod.uid(), now),
             is_evicted: pod.is_evicted || last.is_some_and(|last| last.is_evicted),
             was_stopped,
             has_ended,

@@ -9,7 +9,7 @@ use drydock_machinery::names::AllowedNames;
 use kube::Client;
 
 use crate::cache::pod::Pod;
-use crate::cache::pod_groups::{Disruption, PodGroups};
+use crate::cache::pod_groups::{PodGroupDisruption, PodGroups};
 use crate::cache::stores::Stores;
 use crate::controllers::evictioninterceptor::rules::Rules;
 use crate::controllers::evictionrequest::interceptors::{NoOrder, Orders};
@@ -53,7 +53,7 @@ impl Lookup {
     /// request waits.
     #[must_use]
     pub fn is_grouped(&self, pod: &Pod) -> bool {
-        matches!(self.groups.disruption(pod), Disruption::Together)
+        matches!(self.groups.disruption(pod), PodGroupDisruption::Together)
     }
 
     /// The interceptors that a new request of the pod would get.

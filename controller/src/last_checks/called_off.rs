@@ -45,7 +45,7 @@ pub fn is_called_off(
 }
 
 fn has_begun(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
-    let hooks = stores.hooks_holding(pod);
+    let hooks = stores.hooks_with_slot_for(pod);
     let mut slots = hooks
         .iter()
         .filter(|hook| calls_or_runs_job(&hook.spec))

@@ -32,7 +32,7 @@ pub fn has_unstarted_job(stores: &Stores, pod: &Pod) -> bool {
             && !slot.job.is_empty()
             && matches!(slot.phase, Phase::Running | Phase::Canceling)
     };
-    stores.hooks_holding(pod).iter().any(|hook| {
+    stores.hooks_with_slot_for(pod).iter().any(|hook| {
         slots(hook)
             .iter()
             .find(|slot| may_start(slot))
@@ -99,7 +99,7 @@ impl<'a> HandOver<'a> {
     #[must_use]
     pub fn of(stores: &Stores, pod: &'a Pod) -> Self {
         let (mut progress, mut job_hooks) = (Progress::NotBegun, Vec::new());
-        for hook in stores.hooks_holding(pod) {
+        for hook in stores.hooks_with_slot_for(pod) {
             for slot in slots(&hook).iter().filter(|slot| slot.uid == pod.uid()) {
                 progress = progress.max(match slot.hand_over_time {
                     Some(_) if slot.phase == Phase::Evicting => Progress::Done,

@@ -222,7 +222,7 @@ fn new_mark(
     pod: &Pod,
     now: Timestamp,
 ) -> Option<DoNotEvict> {
-    let mark = pod.mark()?;
+    let mark = pod.do_not_evict()?;
     let is_since_surge = Detachment::of(&pod.metadata).is_some_and(|detachment| detachment.was_unmarked)
         || memory.has_new_mark(&request.uid().unwrap_or_default());
     let node = stores.node_of(pod)?;
@@ -236,7 +236,7 @@ fn new_mark(
         let drains_alone = request.spec.requesters.len() == 1 && !node_state::is_unschedulable(&node);
         let counts = is_karpenters && (is_since_surge || drains_alone) && deadlines::is_for_drain(request);
         return pod
-            .mark_by(DoNotEvict::for_karpenter)
+            .do_not_evict_by(DoNotEvict::for_karpenter)
             .filter(|mark| counts && mark.lasts(now));
     }
     let record = node_state::record(&node).filter(|_| is_since_surge)?;

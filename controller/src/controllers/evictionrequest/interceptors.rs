@@ -97,7 +97,7 @@ impl Orders {
     async fn hooks(&self, stores: &Stores, pod: &Pod) -> Result<(Vec<Hook>, Option<String>), Error> {
         let (hooks, failure) = match self.clients.get().filter(|_| !stores.hooks.is_synced()) {
             // The cached hooks still apply while their watch fails, as it does whenever the server restarts.
-            None => (stores.hooks_near(&[pod]), None),
+            None => (stores.hooks_concerning(&[pod]), None),
             // The watch has not synced, perhaps only because of its backoff. List the hooks directly, so that the pod does not
             // bypass them.
             Some(clients) => {

@@ -23,7 +23,7 @@ use super::suspension::suspension;
 use super::{Options, status};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::cache::pod_groups::Disruption;
+use crate::cache::pod_groups::PodGroupDisruption;
 use crate::cache::request::{digest, label_digest};
 use crate::cache::stores::{Stores, is_ready};
 use crate::controllers::evictioninterceptor::rules::Rules;
@@ -243,7 +243,7 @@ impl Observer {
             name: pod.name().to_owned(),
             is_terminal: pod.is_terminal(),
             deletion: self.deletion(pod),
-            disruption: Disruption::Single,
+            disruption: PodGroupDisruption::Single,
             exemption: if pod.is_mirror() {
                 Some(EvictionExemption::StaticPod)
             } else {

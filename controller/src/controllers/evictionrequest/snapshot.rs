@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use super::budget::{Budget, Known};
 use super::interceptors::{InterceptorOrder, NoOrder};
 use super::refusal::Refusal;
-use crate::cache::pod_groups::Disruption;
+use crate::cache::pod_groups::PodGroupDisruption;
 use crate::runtime::conditions::whole_seconds;
 
 /// The input of a decision.
@@ -186,7 +186,7 @@ pub struct TargetPod {
     /// Set while it is being deleted.
     pub deletion: Option<PodDeletion>,
     /// Whether this request may evict the pod alone, or the pod's group must be disrupted together.
-    pub disruption: Disruption,
+    pub disruption: PodGroupDisruption,
     /// Why it is exempt from the eviction API.
     pub exemption: Option<EvictionExemption>,
     /// The budgets that select it.

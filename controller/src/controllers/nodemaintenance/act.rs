@@ -246,7 +246,7 @@ impl PlanExecutor {
         let Some(node) = observed.nodes.get(index) else {
             return Ok(Node::default());
         };
-        if let NodeAction::Hold { record, .. } = action
+        if let NodeAction::Cordon { record, .. } = action
             && node_state::record(node).is_none()
             && !freshness::is_still_held(&self.context.stores, record)
         {
@@ -257,7 +257,7 @@ impl PlanExecutor {
         let written = Box::pin(node_write::write(&self.context.clients.host, node, &patch)).await?;
         log::node_change(node, action);
         let content = match action {
-            NodeAction::Hold {
+            NodeAction::Cordon {
                 record,
                 is_restored: true,
                 ..
@@ -272,11 +272,11 @@ impl PlanExecutor {
                 );
                 EventContent::warning("RecordRestored", "Cordon", text)
             }
-            NodeAction::Note { record } => {
+            NodeAction::WriteRecord { record } => {
                 let text = record.message.clone();
                 EventContent::warning("MaintenanceVanished", "Cordon", text)
             }
-            NodeAction::Hold { record, .. } if node_state::record(node).is_none() => {
+            NodeAction::Cordon { record, .. } if node_state::record(node).is_none() => {
                 let first = record.maintenances.first();
                 let reason = first
                     .and_then(|first| find_maintenance(observed, &first.name))
@@ -287,7 +287,7 @@ impl PlanExecutor {
                 let text = format!("Cordoned for maintenance {}{reason}.", record.names());
                 EventContent::normal("MaintenanceStarted", "Cordon", text)
             }
-            NodeAction::Hold { .. } | NodeAction::Tidy(_) => return Ok(written),
+            NodeAction::Cordon { .. } | NodeAction::FixMetadata(_) => return Ok(written),
             NodeAction::Release { was_unschedulable } => {
                 let text = if *was_unschedulable {
                     "Maintenance ended; the node stays unschedulable, because it was cordoned before the \

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use super::request_facts::has_maintenance_requester;
 use super::successor::Life;
 use crate::cache::pod::Pod;
-use crate::cache::pod_groups::{Disruption, PodGroups};
+use crate::cache::pod_groups::{PodGroupDisruption, PodGroups};
 use crate::runtime::informer::{Change, ObjectKey, key_of};
 use crate::runtime::sync::lock;
 
@@ -106,9 +106,9 @@ impl ClusterIndex {
         let indexes = lock(&self.indexes);
         let groups = indexes.groups.iter().filter_map(|(name, pods)| {
             let unread = match modes.disruption(&pods.iter().next()?.0) {
-                Disruption::Single => return None,
-                Disruption::Together => None,
-                Disruption::Unknown(cause) => Some(cause),
+                PodGroupDisruption::Single => return None,
+                PodGroupDisruption::Together => None,
+                PodGroupDisruption::Unknown(cause) => Some(cause),
             };
             let nodes = pods
                 .iter()

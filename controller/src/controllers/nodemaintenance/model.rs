@@ -18,7 +18,7 @@ pub use self::event::MaintenanceEvent;
 use super::own_pods::fates::Fates;
 use super::shared::Shared;
 use super::successor::Life;
-use crate::cache::node_state::{NodeAction, NodeRecord, Untidy};
+use crate::cache::node_state::{NodeAction, NodeRecord, OutdatedMetadata};
 
 /// Whether static pods count against the `Drained` condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -194,7 +194,7 @@ pub struct NodeFacts {
     /// The UIDs or names of the maintenances from which a user has released the node by force.
     pub released_from: Vec<String>,
     /// What is out of date in its metadata.
-    pub untidy: Untidy,
+    pub untidy: OutdatedMetadata,
     /// Whether its condition Ready is not True.
     pub is_unready: bool,
     /// The volumes that are attached to it and that none of its pods uses.

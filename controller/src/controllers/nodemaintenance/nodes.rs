@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
 use super::model::{LoadBalancing, NodeFacts, RecordSource};
-use crate::cache::node_state::{self, Untidy};
+use crate::cache::node_state::{self, OutdatedMetadata};
 use crate::cache::stores::is_ready;
 use crate::runtime::informer::Change;
 
@@ -128,9 +128,9 @@ fn facts_of(object: &Node) -> NodeFacts {
         || !node_state::protection_changes(object, record.as_ref()).is_empty();
     NodeFacts {
         released_from: released_from(object).map(str::to_owned).collect(),
-        untidy: Untidy {
+        untidy: OutdatedMetadata {
             label: is_labeled != node_state::is_under_maintenance(object) || is_outdated,
-            mark: false,
+            released_annotation: false,
         },
         record_source: if record.is_none() && node_state::is_under_maintenance(object) {
             RecordSource::Damaged

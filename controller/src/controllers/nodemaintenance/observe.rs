@@ -33,7 +33,7 @@ use super::shared::Shared;
 use super::successor::Life;
 use super::volumes::Volumes;
 use super::withheld::withhold;
-use crate::cache::node_state::Untidy;
+use crate::cache::node_state::OutdatedMetadata;
 use crate::cache::pod::{Pod, Volume};
 use crate::cache::pod_groups::PodGroups;
 use crate::cache::stores::Stores;
@@ -503,7 +503,7 @@ fn maintenance(object: &NodeMaintenance, cached: &CachedMaintenance) -> Maintena
 fn has_traces(node: &NodeFacts) -> bool {
     node.record.is_some()
         || node.is_tainted
-        || node.untidy != Untidy::default()
+        || node.untidy != OutdatedMetadata::default()
         || node.record_source == RecordSource::Damaged
         || node.load_balancing == LoadBalancing::Excluded
 }

@@ -24,7 +24,7 @@ pub(super) fn withhold(maintenances: &mut [Maintenance], nodes: &mut [NodeFacts]
         let mut unfinished = maintenances
             .iter()
             .filter(|one| one.has_finalizer || !one.is_ending());
-        node.untidy.mark = !unfinished.any(|one| is_released(node, one));
+        node.untidy.released_annotation = !unfinished.any(|one| is_released(node, one));
     }
 }
 

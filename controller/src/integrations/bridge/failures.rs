@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::PATIENCE;
+use super::FAIL_OPEN_TIMEOUT;
 use crate::runtime::sync::lock;
 
 /// How many pods are tracked at most. Further pods share the timer of the pod that has been failing longest.
@@ -48,7 +48,7 @@ impl Failures {
         let since = self.get(key, now).map_or(now, |failing| failing.since);
         let mut pods = lock(&self.0);
         if !pods.contains_key(key) && pods.len() >= MOST {
-            pods.retain(|_, failing| now.duration_since(failing.last) < PATIENCE);
+            pods.retain(|_, failing| now.duration_since(failing.last) < FAIL_OPEN_TIMEOUT);
             if pods.len() >= MOST {
                 return pods.values().map(|failing| failing.since).min().unwrap_or(now);
             }

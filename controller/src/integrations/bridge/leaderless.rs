@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::LONG_PATIENCE;
+use super::RECOVERY_FAIL_OPEN_TIMEOUT;
 use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::sync::lock;
 
@@ -36,6 +36,6 @@ impl Leaderless {
         }
         let mut first = lock(&self.first_review);
         first.take_if(|at| lasting < at.elapsed());
-        first.get_or_insert_with(Instant::now).elapsed() >= LONG_PATIENCE.unsigned_abs()
+        first.get_or_insert_with(Instant::now).elapsed() >= RECOVERY_FAIL_OPEN_TIMEOUT.unsigned_abs()
     }
 }

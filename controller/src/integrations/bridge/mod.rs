@@ -74,7 +74,7 @@ use self::server::Server;
 use self::verdict::{Pass, Verdict, Wait, by_last_checks, passes_anyway};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::cache::server_pods::{LONG_PATIENCE, PATIENCE};
+use crate::cache::server_pods::{FAIL_OPEN_TIMEOUT, RECOVERY_FAIL_OPEN_TIMEOUT};
 use crate::integrations::lookup::Lookup;
 use crate::integrations::shares::Shares;
 use crate::integrations::temporary_requests::Party;
@@ -158,9 +158,9 @@ enum Failure {
     NotReady,
     #[error("the eviction request could not be written: {0}")]
     Unavailable(String),
-    #[error("the eviction request is deleted, and has been held by its finalizers for {} s", PATIENCE.as_secs())]
+    #[error("the eviction request is deleted, and has been held by its finalizers for {} s", FAIL_OPEN_TIMEOUT.as_secs())]
     Held,
-    #[error("no controller has been the leader for {} s", LONG_PATIENCE.as_secs())]
+    #[error("no controller has been the leader for {} s", RECOVERY_FAIL_OPEN_TIMEOUT.as_secs())]
     NoLeader,
 }
 
@@ -398,7 +398,7 @@ impl Bridge {
         let (name, now) = (name_of(pod), self.context.clock.now());
         if let Some(deleted) = eviction.request.and_then(EvictionRequest::aborted_at) {
             // No new request can be created until the deleted request is gone, and a finalizer may block that for ever.
-            if now.duration_since(deleted) >= PATIENCE {
+            if now.duration_since(deleted) >= FAIL_OPEN_TIMEOUT {
                 return Err(Failure::Held);
             }
             let message = format!("the eviction request of pod {name} is being deleted");
@@ -442,10 +442,11 @@ impl Bridge {
     /// requested the pod, the outcome comes from the request instead.
     fn note_pass(&self, eviction: &Eviction<'_>, outcome: Outcome) {
         if !eviction.is_requested() && !eviction.review.is_dry_run {
-            self.context
-                .stores
-                .outcomes
-                .note_pass(eviction.pod.uid(), outcome, self.context.clock.now());
+            self.context.stores.outcomes.note_admitted_eviction(
+                eviction.pod.uid(),
+                outcome,
+                self.context.clock.now(),
+            );
         }
     }
 }

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::review::{Answer, Review};
 use super::verdict::{Verdict, by_declaration, by_request, passes_anyway};
-use super::{Bridge, PATIENCE, Reply, later};
+use super::{Bridge, FAIL_OPEN_TIMEOUT, Reply, later};
 use crate::cache::pod::Pod;
 use crate::integrations::lookup::Declared;
 use crate::last_checks::last_replica::has_become_last;
@@ -82,7 +82,7 @@ impl Bridge {
         };
         let (stores, now) = (&self.context.stores, self.context.clock.now());
         let is_watched = stores.pods.state().is_current() && stores.nodes.state().is_current();
-        let patience = if is_watched { WATCH_LAG } else { PATIENCE };
+        let patience = if is_watched { WATCH_LAG } else { FAIL_OPEN_TIMEOUT };
         let since = self.doubts.record(&key, doubt, now);
         (now.duration_since(since) < patience).then(|| ("refused", later(doubt)))
     }
@@ -156,7 +156,7 @@ impl Bridge {
             return self.declared_verdict(pod, reads).await;
         };
         let now = self.context.clock.now();
-        if now.duration_since(self.unread_owners.record(pod.uid(), &cause, now)) < PATIENCE {
+        if now.duration_since(self.unread_owners.record(pod.uid(), &cause, now)) < FAIL_OPEN_TIMEOUT {
             return Verdict::Reject(format!("its owner cannot be read: {cause}"));
         }
         verdict

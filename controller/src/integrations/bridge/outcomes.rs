@@ -41,7 +41,7 @@ pub(super) fn register(registry: &mut Registry) {
             return;
         }
         let (now, outcomes) = (context.clock.now(), &context.stores.outcomes);
-        let unrequested = outcomes.take_pass(pod.uid(), now);
+        let unrequested = outcomes.take_admitted_eviction(pod.uid(), now);
         if pod.is_terminating() {
             return;
         }

@@ -15,10 +15,10 @@ use kube::Api;
 use kube::api::{ListParams, PostParams};
 
 use super::failures::Failures;
-use super::{PATIENCE, READY_GRACE};
+use super::{FAIL_OPEN_TIMEOUT, READY_GRACE};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::cache::server_pods::patience;
+use crate::cache::server_pods::fail_open_timeout;
 use crate::registry::ReadyGrace;
 use crate::runtime::api::{Clients, Error, call};
 use crate::runtime::sync::lock;
@@ -41,7 +41,7 @@ pub(super) struct Outage {
 
 impl Outage {
     pub(super) fn is_too_long(&self) -> bool {
-        self.lasting >= patience(self.is_recovering)
+        self.lasting >= fail_open_timeout(self.is_recovering)
     }
 }
 
@@ -139,7 +139,7 @@ impl Server {
         let lasting = server.catching_up()?.try_into().ok()?;
         let makes_progress = server
             .list_stall()
-            .is_some_and(|stall| stall < PATIENCE.unsigned_abs());
+            .is_some_and(|stall| stall < FAIL_OPEN_TIMEOUT.unsigned_abs());
         Some(Outage {
             lasting,
             is_recovering: makes_progress || self.is_starting(),

@@ -155,7 +155,7 @@ fn request_changed(reconciler: &Reconciler, change: &Change<EvictionRequest>) {
 fn pod_changed(reconciler: &Reconciler, change: &Change<Pod>) {
     let Some(pod) = change.latest() else { return };
     let (stores, owner) = (&reconciler.actor.context.stores, owner(pod));
-    for hook in stores.hooks_near(&change.states().map(Arc::as_ref).collect::<Vec<_>>()) {
+    for hook in stores.hooks_concerning(&change.states().map(Arc::as_ref).collect::<Vec<_>>()) {
         let mut slots_of_pod = slots(&hook).iter();
         let is_concerned = change.states().any(|pod| selects(&stores.selectors, &hook, pod))
             || job_of(&hook, pod).is_some()

@@ -269,7 +269,7 @@ impl Reconciler {
                     return Verdict::Complete(End::Placement, InterceptorOutcome::Skipped.message(TIED));
                 }
                 let key = self.key(&pod);
-                let is_unmarked = pod.mark().is_none_or(|mark| !mark.lasts(turn.now()));
+                let is_unmarked = pod.do_not_evict().is_none_or(|mark| !mark.lasts(turn.now()));
                 let (ticket, verdict) =
                     Ticket::new(turn.clone(), self.interceptor.declaration.name, is_unmarked);
                 self.update(&key, |busy| {
@@ -537,7 +537,7 @@ impl Reconciler {
     fn note_new_mark(&self, workload: &Workload, member: &Member, ticket: &Ticket) {
         let stores = &self.cluster.context.stores;
         let was_unmarked = member.was_unmarked || member.detachment.iter().any(|record| record.was_unmarked);
-        let mark = workload.pods.get(&member.uid).and_then(|pod| pod.mark());
+        let mark = workload.pods.get(&member.uid).and_then(|pod| pod.do_not_evict());
         if self.interceptor.yields_to.is_some()
             && was_unmarked
             && mark.is_some_and(|mark| mark.lasts(ticket.turn.now()))

@@ -134,7 +134,8 @@ fn may_await(stores: &Stores, theirs: &EvictionRequest, pod: &Pod) -> bool {
         && theirs.metadata.namespace == pod.metadata.namespace
     {
         let mut hooks = order(&own).filter_map(|name| stores.hooks.get(pod.namespace(), hook_name(name)?));
-        return !stores.hooks_holding(pod).is_empty() || hooks.any(|hook| EvictionRanking::includes(&hook));
+        return !stores.hooks_with_slot_for(pod).is_empty()
+            || hooks.any(|hook| EvictionRanking::includes(&hook));
     }
     // Both pods may share an operator's interceptor, and the operator may move its pods one at a time.
     let mut foreign =

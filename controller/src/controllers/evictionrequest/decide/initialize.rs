@@ -10,7 +10,7 @@ use super::super::blocked::{self, Blocked, Hold};
 use super::super::interceptors::{InterceptorOrder, NoOrder};
 use super::super::snapshot::{Request, Snapshot, TargetPod};
 use super::{Decision, FinishReason, RequestWarning, Step, Supervision, after, evictor, may_evict};
-use crate::cache::pod_groups::Disruption;
+use crate::cache::pod_groups::PodGroupDisruption;
 
 /// How often a blocked request rechecks whether an EvictionInterceptor can be evaluated, or whether the pod's `PodGroup` has been
 /// read.
@@ -33,14 +33,14 @@ pub(super) fn initialize(snapshot: &Snapshot<'_>, pod: &TargetPod) -> Decision {
         })
     };
     match &pod.disruption {
-        Disruption::Single => {}
-        Disruption::Together => {
+        PodGroupDisruption::Single => {}
+        PodGroupDisruption::Together => {
             return invalid(
                 "the pods of its PodGroup can only be disrupted together. Drain its node instead",
             );
         }
-        Disruption::Unknown(_) if is_new => return Decision::wait_until(after(now, GROUP_RETRY)),
-        Disruption::Unknown(cause) => {
+        PodGroupDisruption::Unknown(_) if is_new => return Decision::wait_until(after(now, GROUP_RETRY)),
+        PodGroupDisruption::Unknown(cause) => {
             return hold(Hold::By(Blocked {
                 reason: Reason::EvictionFailed,
                 message: format!("It is unknown whether the pod can be evicted on its own: {cause}."),

@@ -3,7 +3,7 @@ use super::super::budget::Budget;
 use super::super::interceptors::{InterceptorOrder, NoOrder, TooManyInterceptors};
 use super::super::snapshot::{Attempt, PodDeletion, StoredBlock};
 use super::*;
-use crate::cache::pod_groups::Disruption;
+use crate::cache::pod_groups::PodGroupDisruption;
 use crate::controllers::evictioninterceptor::rules::UnusableRule;
 
 mod caller;
@@ -123,7 +123,7 @@ fn replaced() -> Target {
 #[test]
 fn missing_pod_fails_validation_before_initialization_and_finishes_the_request_after_it() {
     let grouped = Target::Present(TargetPod {
-        disruption: Disruption::Together,
+        disruption: PodGroupDisruption::Together,
         ..pod()
     });
     let ended = Target::Present(TargetPod {

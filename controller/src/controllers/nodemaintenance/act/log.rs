@@ -14,11 +14,11 @@ use crate::runtime::events::EventContent;
 pub(super) fn node_change(node: &Node, action: &NodeAction) {
     let before = node_state::record(node);
     let (record, content) = match action {
-        NodeAction::Hold { record, .. } if before.is_none() => (
+        NodeAction::Cordon { record, .. } if before.is_none() => (
             Some(record),
             EventContent::normal("MaintenanceStarted", "Cordon", "The node is cordoned."),
         ),
-        NodeAction::Hold { record, .. } if !is_unschedulable(node) => {
+        NodeAction::Cordon { record, .. } if !is_unschedulable(node) => {
             let message = "The node was uncordoned during its maintenance, and is cordoned again.";
             (
                 Some(record),

@@ -116,7 +116,7 @@ fn record() -> NodeRecord {
 }
 
 fn hold() -> NodeAction {
-    NodeAction::Hold {
+    NodeAction::Cordon {
         record: record(),
         is_tainted: false,
         is_restored: false,

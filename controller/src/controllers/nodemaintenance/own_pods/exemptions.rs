@@ -25,7 +25,7 @@ use serde_json::json;
 
 use crate::cache::pod::Pod;
 use crate::cache::related::{is_controller, is_controller_budget};
-use crate::cache::server_pods::{SERVER, component, patience};
+use crate::cache::server_pods::{SERVER, component, fail_open_timeout};
 use crate::cache::stores::{Informers, Stores};
 use crate::registry::Registry;
 use crate::runtime::api::merge_patch;
@@ -196,7 +196,7 @@ fn is_stuck(pod: &Pod) -> bool {
 /// down, no EvictionRequest can show that.
 fn may_await_server(stores: &Stores, node: &Node, own_namespace: &str, now: Timestamp) -> bool {
     let attempts = Attempts::all(node, now).into_values().map(|one| one.since);
-    let patience = patience(stores.is_server_starting(own_namespace, now));
+    let patience = fail_open_timeout(stores.is_server_starting(own_namespace, now));
     let began = attempts.min().or_else(|| signaled_at(node));
     began.is_some_and(|since| now.duration_since(since) < patience)
         && stores

@@ -10,7 +10,7 @@ use super::holds::Hold;
 use super::progress::Progress;
 use super::taint::{self, Taint};
 use super::{own_pods, report, volumes};
-use crate::cache::node_state::{NodeAction, NodeRecord, Untidy, vanished_message};
+use crate::cache::node_state::{NodeAction, NodeRecord, OutdatedMetadata, vanished_message};
 use crate::controllers::nodemaintenance::model::{LoadBalancing, MaintenanceEvent, RecordSource};
 use crate::runtime::conditions::whole_seconds;
 
@@ -21,7 +21,7 @@ pub(super) fn plan(
     taint: &Taint,
     is_excluded: bool,
 ) -> (Option<NodeAction>, Vec<MaintenanceEvent>) {
-    let tidy = (node.untidy != Untidy::default()).then_some(NodeAction::Tidy(node.untidy));
+    let tidy = (node.untidy != OutdatedMetadata::default()).then_some(NodeAction::FixMetadata(node.untidy));
     if hold.active.is_empty() {
         return (plan_unheld(node, hold).or(tidy), Vec::new());
     }
@@ -52,7 +52,7 @@ pub(super) fn plan(
     {
         return (tidy, events);
     }
-    let action = NodeAction::Hold {
+    let action = NodeAction::Cordon {
         record,
         is_tainted,
         is_restored,
@@ -135,7 +135,7 @@ fn plan_unheld(node: &Node<'_>, hold: &Hold) -> Option<NodeAction> {
         vanished: hold.vanished.clone(),
         ..record.clone()
     };
-    (noted != *record).then_some(NodeAction::Note { record: noted })
+    (noted != *record).then_some(NodeAction::WriteRecord { record: noted })
 }
 
 /// An Event for each maintenance that begins to drain a node that is already past the maintenance's current entry.

@@ -139,7 +139,7 @@ async fn a_write_that_hangs_is_sent_once_and_counts_when_it_fails() {
         .context
         .stores
         .outcomes
-        .take_pass("uid-1", bridge.context.clock.now());
+        .take_admitted_eviction("uid-1", bridge.context.clock.now());
     assert_eq!(counted, Some(Outcome::BridgeFailed));
 }
 

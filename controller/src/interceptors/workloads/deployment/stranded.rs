@@ -38,7 +38,7 @@ pub(super) fn request(stores: &Stores, pod: &Pod, now: Timestamp) -> Option<OwnR
                     && now.duration_since(one.last_transition_time.0) >= PAUSE_AFTER_CANCELLATION
             })
     });
-    let is_busy = pod.mark().is_some_and(|mark| mark.lasts(now));
+    let is_busy = pod.do_not_evict().is_some_and(|mark| mark.lasts(now));
     let replaces = ended.and_then(|request| request.metadata.uid.clone());
     (is_due && !is_busy && stores.requests.failure().is_none()).then(|| OwnRequest {
         pod: pod.metadata.clone(),

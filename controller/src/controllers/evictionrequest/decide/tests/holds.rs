@@ -62,7 +62,7 @@ fn a_new_request_waits_for_its_group_to_be_read() {
         ..fresh()
     };
     let grouped = Target::Present(TargetPod {
-        disruption: Disruption::Unknown("forbidden".to_owned()),
+        disruption: PodGroupDisruption::Unknown("forbidden".to_owned()),
         ..pod()
     });
     check(&aged(29), &grouped, &Step::Wait, in_seconds(1));

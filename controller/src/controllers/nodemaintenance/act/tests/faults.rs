@@ -238,7 +238,7 @@ async fn progress_of_a_drain_and_releases_do_not_wait_for_repairs() {
             message: message.to_owned(),
             ..record()
         };
-        let action = NodeAction::Hold {
+        let action = NodeAction::Cordon {
             record,
             is_tainted: false,
             is_restored: false,

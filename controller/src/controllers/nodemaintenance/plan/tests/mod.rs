@@ -17,7 +17,7 @@ mod withheld;
 mod worked_example;
 
 use super::plan;
-use crate::cache::node_state::{NodeAction, NodeRecord, Untidy};
+use crate::cache::node_state::{NodeAction, NodeRecord, OutdatedMetadata};
 use crate::controllers::nodemaintenance::model::{
     ClusterState, Controller, Maintenance, MaintenanceAction, MaintenanceEvent, NodeFacts, Plan, PodFacts,
     PodProperties, RecordSource, RequestAction, RequestFacts, RequestState, StaticPods,
@@ -138,7 +138,7 @@ impl Cluster {
         for (index, action) in &plan.nodes {
             let node = &mut self.state.nodes[*index];
             match action.clone() {
-                NodeAction::Hold {
+                NodeAction::Cordon {
                     record, is_tainted, ..
                 } => {
                     node.record = Some(record);
@@ -146,8 +146,8 @@ impl Cluster {
                     node.is_tainted = is_tainted;
                     node.is_unschedulable = true;
                 }
-                NodeAction::Tidy(_) => node.untidy = Untidy::default(),
-                NodeAction::Note { record } => node.record = Some(record),
+                NodeAction::FixMetadata(_) => node.untidy = OutdatedMetadata::default(),
+                NodeAction::WriteRecord { record } => node.record = Some(record),
                 NodeAction::Release { was_unschedulable } => {
                     node.record = None;
                     node.record_source = RecordSource::Annotation;

@@ -173,7 +173,7 @@ fn lost_annotation_is_restored_with_level_and_original_state() {
         let [
             (
                 _,
-                NodeAction::Hold {
+                NodeAction::Cordon {
                     is_restored: true, ..
                 },
             ),

@@ -33,10 +33,10 @@ const CREDIT: Duration = Duration::from_secs(5);
 
 /// The workers in use and the debt of each namespace.
 #[derive(Debug, Default)]
-pub struct Shares(Mutex<HashMap<String, Share>>);
+pub struct NamespaceQuotas(Mutex<HashMap<String, NamespaceQuota>>);
 
 #[derive(Debug, Default)]
-struct Share {
+struct NamespaceQuota {
     workers: usize,
     /// The names of the hooks that wait for a worker, each once.
     parked: VecDeque<String>,
@@ -46,7 +46,7 @@ struct Share {
     paid_at: Option<Instant>,
 }
 
-impl Share {
+impl NamespaceQuota {
     fn debt(&self) -> Duration {
         self.paid_at
             .map(|at| at.saturating_duration_since(Instant::now()))
@@ -57,13 +57,13 @@ impl Share {
         self.paid_at = Some(Instant::now() + self.debt() + price);
     }
 
-    fn must_rest(&self) -> bool {
+    fn is_throttled(&self) -> bool {
         self.debt() > CREDIT
     }
 
     /// A throttled namespace keeps one worker, which sleeps until the debt is paid.
     fn free_workers(&self) -> usize {
-        let limit = if self.must_rest() { 1 } else { WORKERS };
+        let limit = if self.is_throttled() { 1 } else { WORKERS };
         limit.saturating_sub(self.workers)
     }
 
@@ -73,7 +73,7 @@ impl Share {
     }
 }
 
-impl Shares {
+impl NamespaceQuotas {
     /// Runs `reconcile` if the hook's namespace has a free worker. Otherwise the key is parked, and queued when a worker becomes
     /// free.
     pub async fn admit(
@@ -83,22 +83,22 @@ impl Shares {
         queue: impl Fn(ObjectKey),
     ) -> Outcome {
         let (namespace, name) = key;
-        let Some(rest) = self.with(namespace, |share| enter(share, name)) else {
+        let Some(pause) = self.with(namespace, |quota| take_worker(quota, name)) else {
             return Outcome::Wait(None);
         };
-        if !rest.is_zero() {
-            tokio::time::sleep(rest).await;
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
         }
         let mut reconcile = pin!(reconcile);
         // Charge only the time in which the reconcile occupies the thread, not its waits for servers.
         let charged = poll_fn(|context| {
             let began = Instant::now();
             let polled = reconcile.as_mut().poll(context);
-            self.with(namespace, |share| share.charge(began.elapsed() * RECONCILE_PRICE));
+            self.with(namespace, |quota| quota.charge(began.elapsed() * RECONCILE_PRICE));
             polled
         });
         let outcome = charged.await;
-        for name in self.with(namespace, leave) {
+        for name in self.with(namespace, release_worker) {
             queue((namespace.clone(), name));
         }
         outcome
@@ -128,9 +128,9 @@ impl Shares {
         pod: Value,
     ) -> Option<HookEvaluation> {
         let payer = namespace.to_owned();
-        let evaluate = move |shares: &Self| {
+        let evaluate = move |quotas: &Self| {
             let expressions = expressions?;
-            Some(shares.charged(&payer, &expressions, || HookEvaluation::of(&expressions, &pod)))
+            Some(quotas.charged(&payer, &expressions, || HookEvaluation::of(&expressions, &pod)))
         };
         let evaluated = self.on_thread(namespace, evaluate).await.flatten();
         evaluated.unwrap_or_else(|| Some(HookEvaluation::Error("it panicked".to_owned())))
@@ -144,8 +144,8 @@ impl Shares {
         pod: Arc<Value>,
     ) -> Option<bool> {
         let payer = namespace.to_owned();
-        let evaluate = move |shares: &Self| {
-            shares.charged(&payer, &expressions, || wait_hooks::applies(&expressions, &pod))
+        let evaluate = move |quotas: &Self| {
+            quotas.charged(&payer, &expressions, || wait_hooks::applies(&expressions, &pod))
         };
         self.on_thread(namespace, evaluate).await.flatten()
     }
@@ -157,11 +157,11 @@ impl Shares {
         namespace: &str,
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Option<T> {
-        let thread = self.with(namespace, |share| Arc::clone(&share.thread));
-        let (turn, shares) = (thread.lock_owned().await, Arc::clone(self));
+        let thread = self.with(namespace, |quota| Arc::clone(&quota.thread));
+        let (guard, quotas) = (thread.lock_owned().await, Arc::clone(self));
         let done = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
-            work(&shares)
+            let _guard = guard;
+            work(&quotas)
         });
         done.await.ok()
     }
@@ -173,49 +173,49 @@ impl Shares {
         expressions: &Result<Conditions, InvalidHook>,
         evaluate: impl FnOnce() -> T,
     ) -> Option<T> {
-        if self.with(namespace, |share| share.must_rest()) {
+        if self.with(namespace, |quota| quota.is_throttled()) {
             return None;
         }
         let result = evaluate();
         let effort = expressions
             .as_ref()
             .map_or(Duration::ZERO, Conditions::take_effort);
-        self.with(namespace, |share| share.charge(effort * EVALUATION_PRICE));
+        self.with(namespace, |quota| quota.charge(effort * EVALUATION_PRICE));
         Some(result)
     }
 
-    fn with<T>(&self, namespace: &str, change: impl FnOnce(&mut Share) -> T) -> T {
+    fn with<T>(&self, namespace: &str, change: impl FnOnce(&mut NamespaceQuota) -> T) -> T {
         let mut all = lock(&self.0);
-        if let Some(share) = all.get_mut(namespace) {
-            return change(share);
+        if let Some(quota) = all.get_mut(namespace) {
+            return change(quota);
         }
-        all.retain(|_, share| !share.is_idle());
+        all.retain(|_, quota| !quota.is_idle());
         change(all.entry(namespace.to_owned()).or_default())
     }
 }
 
 /// Takes a worker and returns how long that worker must sleep first. Without a free worker, parks the hook and returns `None`.
-fn enter(share: &mut Share, hook: &str) -> Option<Duration> {
-    if share.free_workers() == 0 {
-        if !share.parked.iter().any(|parked| parked == hook) {
-            share.parked.push_back(hook.to_owned());
+fn take_worker(quota: &mut NamespaceQuota, hook: &str) -> Option<Duration> {
+    if quota.free_workers() == 0 {
+        if !quota.parked.iter().any(|parked| parked == hook) {
+            quota.parked.push_back(hook.to_owned());
         }
         return None;
     }
-    share.parked.retain(|parked| parked != hook);
-    share.workers += 1;
-    Some(if share.must_rest() {
-        share.debt()
+    quota.parked.retain(|parked| parked != hook);
+    quota.workers += 1;
+    Some(if quota.is_throttled() {
+        quota.debt()
     } else {
         Duration::ZERO
     })
 }
 
 /// Releases a worker, and returns the parked hooks that can get a worker now.
-fn leave(share: &mut Share) -> Vec<String> {
-    share.workers = share.workers.saturating_sub(1);
-    let count = share.free_workers().min(share.parked.len());
-    share.parked.drain(..count).collect()
+fn release_worker(quota: &mut NamespaceQuota) -> Vec<String> {
+    quota.workers = quota.workers.saturating_sub(1);
+    let count = quota.free_workers().min(quota.parked.len());
+    quota.parked.drain(..count).collect()
 }
 
 #[cfg(test)]
@@ -233,13 +233,13 @@ mod tests {
     }
 
     /// Whether a reconcile of the hook would start now. It is left running.
-    fn starts(shares: &Shares, key: &ObjectKey) -> bool {
-        shares.admit(key, pending(), drop).now_or_never().is_none()
+    fn starts(quotas: &NamespaceQuotas, key: &ObjectKey) -> bool {
+        quotas.admit(key, pending(), drop).now_or_never().is_none()
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_reconcile_pays_for_the_time_that_it_has_the_thread_and_not_for_its_waits() {
-        let shares = Shares::default();
+        let quotas = NamespaceQuotas::default();
         for (namespace, computes) in [("waits", false), ("computes", true)] {
             let reconcile = async {
                 if computes {
@@ -250,28 +250,28 @@ mod tests {
                 }
                 Outcome::Retry
             };
-            shares.admit(&key(namespace, 0), reconcile, drop).await;
-            assert_eq!(shares.with(namespace, |share| share.must_rest()), computes);
+            quotas.admit(&key(namespace, 0), reconcile, drop).await;
+            assert_eq!(quotas.with(namespace, |quota| quota.is_throttled()), computes);
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_namespace_has_a_few_workers_and_its_other_hooks_follow_in_order() {
-        let (shares, queued) = (Shares::default(), Mutex::new(Vec::new()));
-        assert!((1..WORKERS).all(|number| starts(&shares, &key("greedy", number))));
+        let (quotas, queued) = (NamespaceQuotas::default(), Mutex::new(Vec::new()));
+        assert!((1..WORKERS).all(|number| starts(&quotas, &key("greedy", number))));
         let reconcile = async {
             assert!(
                 [100, 101, 100]
                     .iter()
-                    .all(|number| !starts(&shares, &key("greedy", *number)))
+                    .all(|number| !starts(&quotas, &key("greedy", *number)))
             );
-            assert!(starts(&shares, &key("other", 0)));
+            assert!(starts(&quotas, &key("other", 0)));
             Outcome::Retry
         };
         let (last, queue) = (key("greedy", 0), |key| lock(&queued).push(key));
-        assert_eq!(shares.admit(&last, reconcile, queue).await, Outcome::Retry);
+        assert_eq!(quotas.admit(&last, reconcile, queue).await, Outcome::Retry);
         assert_eq!(*lock(&queued), [key("greedy", 100)]);
-        shares
+        quotas
             .admit(&key("greedy", 100), ready(Outcome::Retry), queue)
             .await;
         assert_eq!(*lock(&queued), [key("greedy", 100), key("greedy", 101)]);
@@ -279,13 +279,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn costly_expressions_make_their_own_namespace_rest_and_no_other() {
-        let (shares, selectors) = (Arc::new(Shares::default()), Selectors::default());
+        let (quotas, selectors) = (Arc::new(NamespaceQuotas::default()), Selectors::default());
         let compile =
-            |when: &str| shares.compile(&selectors, Arc::new(typed(json!({"spec": {"when": when}}))));
+            |when: &str| quotas.compile(&selectors, Arc::new(typed(json!({"spec": {"when": when}}))));
         let costly = compile("pod.x.matches('[ab]{500}c')").await;
         let pod = json!({"x": "ab".repeat(50_000)});
         let mut count = 0;
-        while shares
+        while quotas
             .evaluate("greedy", costly.clone(), pod.clone())
             .await
             .is_some()
@@ -294,23 +294,23 @@ mod tests {
             assert!(count <= 8);
         }
         let cheap = compile("pod.x != ''").await;
-        let thread = shares.with("greedy", |share| Arc::clone(&share.thread));
+        let thread = quotas.with("greedy", |quota| Arc::clone(&quota.thread));
         let held = thread.lock().await;
-        let other = shares.evaluate("other", cheap.clone(), pod.clone()).await;
+        let other = quotas.evaluate("other", cheap.clone(), pod.clone()).await;
         assert_eq!(other, Some(HookEvaluation::Applies));
         drop(held);
 
         let reconcile = async {
             assert_eq!(
-                shares.evaluate("greedy", cheap, pod).await,
+                quotas.evaluate("greedy", cheap, pod).await,
                 Some(HookEvaluation::Applies)
             );
             Outcome::Retry
         };
         let (first, began) = (key("greedy", 0), Instant::now());
-        let mut resting = Box::pin(shares.admit(&first, reconcile, drop));
+        let mut resting = Box::pin(quotas.admit(&first, reconcile, drop));
         assert!(resting.as_mut().now_or_never().is_none());
-        assert!(!starts(&shares, &key("greedy", 1)));
+        assert!(!starts(&quotas, &key("greedy", 1)));
         assert_eq!(resting.await, Outcome::Retry);
         assert!(began.elapsed() > CREDIT);
     }
