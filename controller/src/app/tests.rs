@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::config::Config;
 use crate::cache::stores::Cached;
-use crate::controllers::evictionrequest::interceptors::Orders;
+use crate::controllers::evictionrequest::interceptors::InterceptorOrderer;
 use crate::fixtures::{ReceivedRequest, api_double, clock_at, context, failure, registry, typed};
 use crate::integrations::bridge;
 use crate::integrations::descheduler::nominations;
@@ -206,7 +206,7 @@ async fn an_interceptor_is_off_until_the_verb_intercept_is_granted() {
         (201, json!({"spec": {}, "status": {"allowed": allowed}}))
     });
     let mut registry = registered(&clients, &[]);
-    let (orders, mut tasks) = (registry.shared::<Orders>(), JoinSet::new());
+    let (orders, mut tasks) = (registry.shared::<InterceptorOrderer>(), JoinSet::new());
     registry.start(&clients, &CancellationToken::new(), &mut tasks);
     for is_off in [true, false] {
         // The paused clock advances only when every task is idle.

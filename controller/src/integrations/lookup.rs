@@ -11,8 +11,8 @@ use kube::Client;
 use crate::cache::pod::Pod;
 use crate::cache::pod_groups::{PodGroupDisruption, PodGroups};
 use crate::cache::stores::Stores;
-use crate::controllers::evictioninterceptor::rules::Rules;
-use crate::controllers::evictionrequest::interceptors::{NoOrder, Orders};
+use crate::controllers::evictioninterceptor::rules::InterceptorRuleCache;
+use crate::controllers::evictionrequest::interceptors::{InterceptorOrderer, OrderError};
 use crate::registry::Registry;
 use crate::runtime::api::Error;
 
@@ -32,8 +32,8 @@ pub enum Declared {
 /// Finds a pod's interceptors, from the same sources as the EvictionRequest controller.
 #[derive(Debug, Default)]
 pub struct Lookup {
-    rules: Arc<Rules>,
-    orders: Arc<Orders>,
+    rules: Arc<InterceptorRuleCache>,
+    orders: Arc<InterceptorOrderer>,
     groups: Arc<PodGroups>,
     allowed: AllowedNames,
 }
@@ -68,14 +68,14 @@ impl Lookup {
         Ok(
             match self
                 .orders
-                .of(&self.rules, stores, host, &self.allowed, pod)
+                .order_of(&self.rules, stores, host, &self.allowed, pod)
                 .await?
             {
                 Ok(mut order) if order.unreadable.is_empty() => {
                     order.names.retain(|name| !self.orders.is_off(name));
                     Declared::Known(order.names)
                 }
-                Err(NoOrder::TooMany(excess)) => Declared::TooMany(excess),
+                Err(OrderError::TooMany(excess)) => Declared::TooMany(excess),
                 Ok(_) | Err(_) => Declared::Unknown,
             },
         )

@@ -7,7 +7,7 @@ use drydock_drain::agent::INTERCEPTOR;
 
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
-use crate::controllers::evictionrequest::interceptors::{BuiltIn, Orders, RuleSource};
+use crate::controllers::evictionrequest::interceptors::{BuiltInInterceptor, InterceptorOrderer, RuleSource};
 use crate::registry::{Register, Registry};
 
 /// The flags.
@@ -18,14 +18,14 @@ pub struct Flags {}
 impl Register for Flags {
     fn register(self, registry: &mut Registry) {
         let source = StoppedByAgent(registry.context.stores.clone());
-        registry.shared::<Orders>().add(Arc::new(source));
+        registry.shared::<InterceptorOrderer>().add(Arc::new(source));
     }
 }
 
 #[derive(Debug)]
 struct StoppedByAgent(Stores);
 
-impl BuiltIn for StoppedByAgent {
+impl BuiltInInterceptor for StoppedByAgent {
     fn declaration(&self) -> RuleSource<'static> {
         INTERCEPTOR
     }

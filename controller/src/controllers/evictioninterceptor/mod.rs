@@ -19,12 +19,12 @@ use crate::runtime::api::{Error, call, merge_patch_status, status_patch};
 use crate::runtime::conditions::{set_condition, whole_seconds};
 use crate::runtime::informer::Change;
 use crate::runtime::work_queue::{Outcome, WorkQueue};
-use rules::{Rule, Rules, blocking};
+use rules::{InterceptorRuleCache, Rule, blocking};
 
 /// How often matched pods are counted.
 const COUNT_INTERVAL: Duration = Duration::from_mins(1);
 /// How often matched pods are counted for a rule with conditions, which needs complete pods from the API.
-const COMPLETE_COUNT_INTERVAL: Duration = Duration::from_mins(5);
+const API_COUNT_INTERVAL: Duration = Duration::from_mins(5);
 /// How many complete pods are listed per page.
 const PAGE_SIZE: u32 = 500;
 
@@ -32,13 +32,13 @@ const PAGE_SIZE: u32 = 500;
 #[derive(Debug)]
 pub struct Controller {
     context: Arc<Context>,
-    rules: Arc<Rules>,
+    rules: Arc<InterceptorRuleCache>,
 }
 
 impl Controller {
     /// A controller. It shares the compiled rules with the evictionrequest controller.
     #[must_use]
-    pub fn new(context: Arc<Context>, rules: Arc<Rules>) -> Self {
+    pub fn new(context: Arc<Context>, rules: Arc<InterceptorRuleCache>) -> Self {
         Self { context, rules }
     }
 
@@ -63,9 +63,7 @@ impl Controller {
         };
         let rule = self.rules.get_or_compile(&object);
         let (matched, next, error) = match &*rule {
-            Ok(rule) if rule.has_conditions() => {
-                (self.count_complete(rule).await?, COMPLETE_COUNT_INTERVAL, None)
-            }
+            Ok(rule) if rule.has_conditions() => (self.count_from_api(rule).await?, API_COUNT_INTERVAL, None),
             Ok(rule) => (self.count(rule), COUNT_INTERVAL, None),
             Err(error) => (0, COUNT_INTERVAL, Some(error.to_string())),
         };
@@ -121,7 +119,7 @@ impl Controller {
 
     /// Counts the pods that match a rule with conditions, by listing complete pods. Skips the list if the rule's selectors match
     /// no cached pod.
-    async fn count_complete(&self, rule: &Arc<Rule>) -> Result<i32, Error> {
+    async fn count_from_api(&self, rule: &Arc<Rule>) -> Result<i32, Error> {
         if self.count(rule) == 0 {
             return Ok(0);
         }
@@ -156,7 +154,11 @@ impl Controller {
 }
 
 /// Queues an EvictionInterceptor when its rule changes. Changes of the status are ignored, because this controller writes it.
-pub fn add_handlers(informers: &mut Informers, rules: &Arc<Rules>, queue: &Arc<WorkQueue<String>>) {
+pub fn add_handlers(
+    informers: &mut Informers,
+    rules: &Arc<InterceptorRuleCache>,
+    queue: &Arc<WorkQueue<String>>,
+) {
     let (queue, rules) = (Arc::clone(queue), Arc::clone(rules));
     informers
         .interceptors

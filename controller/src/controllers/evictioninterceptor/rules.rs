@@ -26,7 +26,7 @@ pub struct MatchedInterceptor {
 
 /// The interceptors that rules register for a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Matching {
+pub enum RuleMatches {
     /// Every rule could be evaluated, and these interceptors match.
     Known(Vec<MatchedInterceptor>),
     /// This rule cannot be evaluated for the pod. The pod waits, so that no interceptor is skipped by mistake.
@@ -43,18 +43,18 @@ pub struct UnusableRule {
     pub why: String,
 }
 
-type Compiled = Arc<Result<Arc<Rule>, InvalidRule>>;
+type CompiledRule = Arc<Result<Arc<Rule>, InvalidRule>>;
 
 /// Compiled rules by the UID of their object, with the generation they were compiled from.
 #[derive(Debug, Default)]
-pub struct Rules {
-    compiled: Mutex<HashMap<String, (Option<i64>, Compiled)>>,
+pub struct InterceptorRuleCache {
+    compiled: Mutex<HashMap<String, (Option<i64>, CompiledRule)>>,
 }
 
-impl Rules {
+impl InterceptorRuleCache {
     /// The rule of the object. It is compiled when its generation is new.
     #[must_use]
-    pub fn get_or_compile(&self, object: &EvictionInterceptor) -> Compiled {
+    pub fn get_or_compile(&self, object: &EvictionInterceptor) -> CompiledRule {
         let uid = object.metadata.uid.clone().unwrap_or_default();
         let generation = object.metadata.generation;
         if let Some((known, rule)) = lock(&self.compiled).get(&uid)
@@ -78,14 +78,14 @@ impl Rules {
     /// # Errors
     ///
     /// [`Error`] of reading the complete pod, which only rules with conditions need.
-    pub async fn matching(&self, stores: &Stores, host: &Client, pod: &Pod) -> Result<Matching, Error> {
+    pub async fn matching(&self, stores: &Stores, host: &Client, pod: &Pod) -> Result<RuleMatches, Error> {
         let namespace = stores.namespaces.get("", pod.namespace());
         let mut complete_pod: Option<Arc<Value>> = None;
         let mut matching = Vec::new();
         for object in stores.interceptors.all() {
             let unknown = |why: String| {
                 let name = object.metadata.name.clone().unwrap_or_default();
-                Ok(Matching::Unknown(UnusableRule { name, why }))
+                Ok(RuleMatches::Unknown(UnusableRule { name, why }))
             };
             // The watch of namespaces may be behind that of pods.
             if namespace.is_none() && object.spec.namespace_selector.is_some() {
@@ -112,8 +112,9 @@ impl Rules {
                     continue;
                 };
                 let (complete_pod, namespace) = (Arc::clone(complete_pod), namespace.clone());
-                let holds = blocking(move || rule.conditions_hold(&complete_pod, namespace.as_deref())).await;
-                match holds {
+                let is_match =
+                    blocking(move || rule.conditions_hold(&complete_pod, namespace.as_deref())).await;
+                match is_match {
                     Some(Ok(true)) => {}
                     Some(Ok(false)) => continue,
                     Some(Err(error)) => return unknown(error.to_string()),
@@ -126,7 +127,7 @@ impl Rules {
                 is_controller: object.spec.role == Some(InterceptorRole::Controller),
             });
         }
-        Ok(Matching::Known(matching))
+        Ok(RuleMatches::Known(matching))
     }
 }
 
@@ -148,7 +149,7 @@ mod tests {
 
     #[test]
     fn rule_is_compiled_once_per_generation() {
-        let rules = Rules::default();
+        let rules = InterceptorRuleCache::default();
         let object = |generation| -> EvictionInterceptor {
             serde_json::from_value(json!({"metadata": {"name": "r", "uid": "1", "generation": generation}}))
                 .unwrap()

@@ -82,10 +82,10 @@ async fn rule_for_namespaces_makes_pods_of_an_unknown_namespace_wait() {
     let pod = pod(&json!({"metadata": {"labels": {"app": "db"}}}));
     stores.interceptors = Store::synced_with(vec![object]);
     let context = context(stores, clients, &clock_at(0));
-    let rules = Rules::default();
+    let rules = InterceptorRuleCache::default();
     let matching = rules.matching(&context.stores, &context.clients.host, &pod);
     let matching = matching.await.unwrap();
-    assert!(matches!(matching, rules::Matching::Unknown(_)), "{matching:?}");
+    assert!(matches!(matching, rules::RuleMatches::Unknown(_)), "{matching:?}");
 }
 
 #[tokio::test]
@@ -97,12 +97,12 @@ async fn rule_that_cannot_be_compiled_is_reported_and_makes_its_pods_wait() {
     let pod = pod(&json!({"metadata": {"labels": {"app": "db"}}}));
     stores.pods = Store::synced_with(vec![pod.clone()]);
     stores.interceptors = Store::synced_with(vec![object]);
-    let rules = Arc::<Rules>::default();
+    let rules = Arc::<InterceptorRuleCache>::default();
     let context = context(stores, clients, &clock_at(0));
     let matching = rules.matching(&context.stores, &context.clients.host, &pod);
     let matching = matching.await.unwrap();
     assert!(
-        matches!(&matching, rules::Matching::Unknown(rule) if rule.name == "a.example.com"),
+        matches!(&matching, rules::RuleMatches::Unknown(rule) if rule.name == "a.example.com"),
         "{matching:?}"
     );
     let controller = Controller::new(context, rules);

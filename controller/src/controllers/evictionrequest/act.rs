@@ -17,12 +17,12 @@ use kube::api::{DeleteParams, ListParams};
 use serde_json::{Map, json};
 
 use super::announcements::Announcer;
-use super::budget::Known;
+use super::budget::KnownBudgets;
 use super::cause::cause;
 use super::decide::{FinishReason, RequestWarning, Step};
-use super::handed_over::Deletions;
 use super::refusal::Refusal;
 use super::status;
+use super::unready_deletions::UnreadyPodDeletions;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::request::trim;
@@ -48,7 +48,7 @@ pub enum EvictionOutcome {
 #[derive(Debug)]
 pub struct RequestWriter {
     context: Arc<Context>,
-    deletions: Deletions,
+    unready_deletions: UnreadyPodDeletions,
 }
 
 impl RequestWriter {
@@ -57,7 +57,7 @@ impl RequestWriter {
     pub fn new(context: Arc<Context>) -> Self {
         Self {
             context,
-            deletions: Deletions::default(),
+            unready_deletions: UnreadyPodDeletions::default(),
         }
     }
 
@@ -136,7 +136,7 @@ impl RequestWriter {
         } else {
             self.write_status(request, &after).await?
         };
-        self.announce(request, pod).step(step, &cause);
+        self.announcer(request, pod).step(step, &cause);
         Ok(Some(written))
     }
 
@@ -177,7 +177,12 @@ impl RequestWriter {
     }
 
     /// Evicts the pod, or deletes it after `ignoreBudgetsAfter`, and publishes the result. The intent must have been written before.
-    pub async fn evict(&self, request: &EvictionRequest, pod: &Pod, budgets: Known<'_>) -> EvictionOutcome {
+    pub async fn evict(
+        &self,
+        request: &EvictionRequest,
+        pod: &Pod,
+        budgets: KnownBudgets<'_>,
+    ) -> EvictionOutcome {
         let now = self.context.clock.now();
         let ignores_budgets = request.spec.ignore_budgets_after().is_some_and(|at| at <= now);
         let grace_period = request.spec.grace_period_seconds();
@@ -204,7 +209,7 @@ impl RequestWriter {
                 } else {
                     EventContent::normal("Evicted", "Evict", format!("Evicted {subject}.{cause}"))
                 };
-                self.announce(request, Some(pod)).everywhere(&content);
+                self.announcer(request, Some(pod)).log_and_publish(&content);
                 return EvictionOutcome::Accepted;
             }
             Err(error) => error,
@@ -216,13 +221,13 @@ impl RequestWriter {
         if Reason::is_by_budget(refusal.reason.as_str())
             && HandOver::of(&self.context.stores, pod).may_keep_unready()
         {
-            match Box::pin(self.delete_handed_over(request, pod)).await {
+            match Box::pin(self.delete_unready_pod(request, pod)).await {
                 Ok(true) => return EvictionOutcome::Accepted,
                 Ok(false) => {}
-                Err(error) => return self.refused(request, pod, Refusal::from_error(&error, budgets)),
+                Err(error) => return self.report_refusal(request, pod, Refusal::from_error(&error, budgets)),
             }
         }
-        self.refused(request, pod, refusal)
+        self.report_refusal(request, pod, refusal)
     }
 
     /// Whether the pod has run to completion since its last eviction was rejected. The completion makes the pod's PDB allow a
@@ -241,17 +246,17 @@ impl RequestWriter {
         current.is_ok_and(|current| current.uid() == pod.uid() && current.is_terminal())
     }
 
-    /// Deletes a pod that its hook has made unready, if [`Deletions::admit`] allows the deletion. Returns whether the pod was
+    /// Deletes a pod that its hook has made unready, if [`UnreadyPodDeletions::admit`] allows the deletion. Returns whether the pod was
     /// deleted.
     ///
     /// Admission webhooks and policies have already accepted the pod's eviction, because kube-apiserver checks the PDB last:
     /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>
-    async fn delete_handed_over(&self, request: &EvictionRequest, pod: &Pod) -> Result<bool, Error> {
+    async fn delete_unready_pod(&self, request: &EvictionRequest, pod: &Pod) -> Result<bool, Error> {
         let api: Api<PodDisruptionBudget> =
             Api::namespaced(self.context.clients.host.clone(), pod.namespace());
         let mut budgets = call(api.list(&ListParams::default())).await?.items;
         budgets.retain(|budget| selects(budget, pod.namespace(), pod.labels()));
-        if !matches!(budgets.as_slice(), [budget] if self.deletions.admit(&self.context.stores, budget, pod))
+        if !matches!(budgets.as_slice(), [budget] if self.unready_deletions.admit(&self.context.stores, budget, pod))
         {
             return Ok(false);
         }
@@ -266,27 +271,28 @@ impl RequestWriter {
             pod.name(),
             name(request)
         );
-        self.announce(request, Some(pod))
-            .everywhere(&EventContent::normal("Evicted", "Delete", note));
+        self.announcer(request, Some(pod))
+            .log_and_publish(&EventContent::normal("Evicted", "Delete", note));
         Ok(true)
     }
 
     /// Posts a dry run of the eviction, and returns why it failed. Returns `None` also if the pod is gone: the real eviction
     /// handles that case.
-    pub async fn dry_run_eviction(&self, pod: &Pod, budgets: Known<'_>) -> Option<Refusal> {
+    pub async fn dry_run_eviction(&self, pod: &Pod, budgets: KnownBudgets<'_>) -> Option<Refusal> {
         let error = self.post_eviction(pod, None, true).await.err()?;
         (!self.is_pod_gone(pod, &error).await).then(|| Refusal::from_error(&error, budgets))
     }
 
     /// Counts and publishes a refusal.
     #[must_use]
-    pub fn refused(&self, request: &EvictionRequest, pod: &Pod, refusal: Refusal) -> EvictionOutcome {
+    pub fn report_refusal(&self, request: &EvictionRequest, pod: &Pod, refusal: Refusal) -> EvictionOutcome {
         self.context
             .metrics
             .of::<RequestMetrics>()
             .count_eviction(refusal.result);
         let note = format!("Could not evict pod {}: {}.", pod.name(), refusal.cause);
-        self.announce(request, Some(pod)).block(refusal.reason, &note);
+        self.announcer(request, Some(pod))
+            .report_blocked(refusal.reason, &note);
         EvictionOutcome::Refused(refusal)
     }
 
@@ -350,10 +356,10 @@ impl RequestWriter {
 
     /// Publishes the Events of a warning.
     pub fn publish_warning(&self, request: &EvictionRequest, pod: Option<&Pod>, warning: &RequestWarning) {
-        self.announce(request, pod).warning(warning);
+        self.announcer(request, pod).warning(warning);
     }
 
-    fn announce<'a>(&'a self, request: &'a EvictionRequest, pod: Option<&'a Pod>) -> Announcer<'a> {
+    fn announcer<'a>(&'a self, request: &'a EvictionRequest, pod: Option<&'a Pod>) -> Announcer<'a> {
         Announcer {
             context: &self.context,
             request,

@@ -8,7 +8,7 @@ use drydock_drain::node_drain::deadlines::has_given_up;
 use drydock_drain::plain_names;
 use drydock_drain::pods::is_application_interceptor;
 
-use super::blocked::{Blocked, Hold};
+use super::blocked::{Blocked, BlockedUpdate};
 use super::decide::{ActivationReason, FinishReason, RequestWarning, Step};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
@@ -25,7 +25,7 @@ pub(super) struct Announcer<'a> {
 impl Announcer<'_> {
     pub(super) fn step(&self, step: &Step, cause: &str) {
         match step {
-            Step::Finish { reason, message } => self.everywhere(&match reason {
+            Step::Finish { reason, message } => self.log_and_publish(&match reason {
                 FinishReason::PodDeleted => EventContent::normal("PodDeleted", "Finish", message),
                 FinishReason::PodTerminal => EventContent::normal("PodTerminal", "Finish", message),
                 FinishReason::NoRequesters => EventContent::normal("NoRequesters", "Cancel", message),
@@ -41,8 +41,8 @@ impl Announcer<'_> {
                 let content = activation(self.request, *index, reason.as_ref(), cause);
                 self.activated(interceptor(self.request, *index), &content);
             }
-            Step::RecordHold(Hold::By(blocked)) if self.deserves_warning(blocked) => {
-                self.block(blocked.reason, &blocked.message);
+            Step::RecordBlocked(BlockedUpdate::Set(blocked)) if self.deserves_warning(blocked) => {
+                self.report_blocked(blocked.reason, &blocked.message);
             }
             _ => {}
         }
@@ -50,12 +50,12 @@ impl Announcer<'_> {
 
     pub(super) fn warning(&self, warning: &RequestWarning) {
         match warning {
-            RequestWarning::Unresponsive(interceptor) => self.everywhere(&unresponsive(interceptor)),
+            RequestWarning::Unresponsive(interceptor) => self.log_and_publish(&unresponsive(interceptor)),
             RequestWarning::DeadlinePassed => self.activated("", &deadline_passed()),
             RequestWarning::FaultyDeclarations(declarations) => {
                 for declaration in declarations {
                     let note = format!("Faulty {declaration}.");
-                    self.everywhere(&EventContent::warning("InvalidInterceptor", "Declare", note));
+                    self.log_and_publish(&EventContent::warning("InvalidInterceptor", "Declare", note));
                 }
             }
         }
@@ -63,14 +63,14 @@ impl Announcer<'_> {
 
     /// Logs and publishes that the eviction is blocked. Repeats are detected by `reason`, not by `note`, because the note changes
     /// with each hook Job and with each pod ahead in a queue.
-    pub(super) fn block(&self, reason: Reason, note: &str) {
+    pub(super) fn report_blocked(&self, reason: Reason, note: &str) {
         let content = EventContent::warning("EvictionBlocked", "Evict", note);
         self.log((active_interceptor(self.request), reason), &content);
         self.publish(reason, &content);
     }
 
     /// Logs the Event, and publishes it on both the request and the pod.
-    pub(super) fn everywhere(&self, content: &EventContent) {
+    pub(super) fn log_and_publish(&self, content: &EventContent) {
         self.log(&content.note, content);
         self.publish(&content.note, content);
     }
@@ -177,7 +177,7 @@ fn activation(
             let note = format!("Step done: {ended}. Next step: {begun}.");
             EventContent::normal("InterceptorActivated", "Activate", note)
         }
-        Some(ActivationReason::PreviousPassedOver { message, .. }) => {
+        Some(ActivationReason::PreviousSkipped { message, .. }) => {
             let note = format!("Step skipped: {ended}. {message} Next step: {begun}.");
             EventContent::warning("InterceptorPassedOver", "Activate", note)
         }

@@ -88,20 +88,22 @@ pub fn next_attempt(snapshot: &Snapshot<'_>, pod: &TargetPod) -> NextAttempt {
     let has_changed = snapshot
         .attempt
         .is_none_or(|attempt| attempt.budgets != pod.budgets);
-    match protecting(&pod.budgets).as_slice() {
+    match protecting_budgets(&pod.budgets).as_slice() {
         [] if has_changed => NextAttempt::Now,
-        [budget] if has_changed && budget.places() > 0 => NextAttempt::ByBudget(budget.name.clone()),
+        [budget] if has_changed && budget.allowed_disruptions() > 0 => {
+            NextAttempt::ByBudget(budget.name.clone())
+        }
         [budget] => due(next, now, Some(&budget.name)),
         _ => due(next, now, None),
     }
 }
 
 /// The budgets that protect the pod.
-fn protecting(budgets: &[Budget]) -> Vec<&Budget> {
+fn protecting_budgets(budgets: &[Budget]) -> Vec<&Budget> {
     match budgets {
         // Only a single PDB can exempt an unhealthy pod. The eviction API rejects a pod with several PDBs before it checks the
         // pod's health: <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>
-        [only] if only.lets_pod_go => Vec::new(),
+        [only] if only.exempts_pod => Vec::new(),
         budgets => budgets.iter().collect(),
     }
 }

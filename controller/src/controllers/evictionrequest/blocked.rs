@@ -10,8 +10,8 @@ use drydock_client::reason::Reason;
 use drydock_drain::pods::STUCK_TERMINATING_AFTER;
 use jiff::Timestamp;
 
-use super::refusal::cut;
-use super::snapshot::{EvictionExemption, InterceptorState, PodDeletion, StoredBlock};
+use super::refusal::truncate_cause;
+use super::snapshot::{EvictionExemption, InterceptorState, PodDeletion, StoredCondition};
 use crate::controllers::evictioninterceptor::rules::UnusableRule;
 
 /// How long an active interceptor may take to send its first heartbeat before the request is `Blocked`.
@@ -36,23 +36,23 @@ pub struct Blocked {
 
 /// The desired state of the condition `Blocked`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Hold {
+pub enum BlockedUpdate {
     /// Leave the stored condition unchanged. A rejected eviction, for example, stays reported until the next attempt.
-    AsStored,
+    Keep,
     /// Nothing blocks the eviction, so the condition must not be True.
-    Nothing,
+    Clear,
     /// The condition is True, for this cause.
-    By(Blocked),
+    Set(Blocked),
 }
 
-impl Hold {
+impl BlockedUpdate {
     /// Whether the stored condition differs.
     #[must_use]
-    pub fn differs_from(&self, stored: Option<&StoredBlock>) -> bool {
+    pub fn differs_from(&self, stored: Option<&StoredCondition>) -> bool {
         match (self, stored) {
-            (Self::AsStored, _) | (Self::Nothing, None) => false,
-            (Self::Nothing, Some(_)) | (Self::By(_), None) => true,
-            (Self::By(blocked), Some(stored)) => {
+            (Self::Keep, _) | (Self::Clear, None) => false,
+            (Self::Clear, Some(_)) | (Self::Set(_), None) => true,
+            (Self::Set(blocked), Some(stored)) => {
                 blocked.reason.as_str() != stored.reason || blocked.message != stored.message
             }
         }
@@ -60,18 +60,18 @@ impl Hold {
 }
 
 /// The desired state of `Blocked`, and when the passing of time alone may change that state.
-pub type HoldUntil = (Hold, Option<Timestamp>);
+pub type TimedBlockedUpdate = (BlockedUpdate, Option<Timestamp>);
 
 /// The condition `Blocked` for a terminating pod.
 #[must_use]
-pub fn by_deletion(deletion: &PodDeletion, now: Timestamp) -> HoldUntil {
+pub fn by_deletion(deletion: &PodDeletion, now: Timestamp) -> TimedBlockedUpdate {
     if let Some(node) = &deletion.unready_node {
         let blocked = Blocked {
             reason: Reason::NodeUnreachable,
             message: format!("The pod cannot finish terminating, because its node {node} is not ready."),
             since: deletion.ends_at.min(now),
         };
-        return (Hold::By(blocked), None);
+        return (BlockedUpdate::Set(blocked), None);
     }
     let (delay, reason, message) = if deletion.finalizers.is_empty() {
         let message = format!(
@@ -82,15 +82,15 @@ pub fn by_deletion(deletion: &PodDeletion, now: Timestamp) -> HoldUntil {
     } else {
         let message = format!(
             "The pod's deletion is blocked by its finalizers: {}.",
-            cut(&deletion.finalizers.join(", "))
+            truncate_cause(&deletion.finalizers.join(", "))
         );
         (FINALIZERS_AFTER, Reason::Finalizers, message)
     };
     let since = deletion.ends_at;
     match since.checked_add(delay) {
-        Ok(due) if due > now => (Hold::Nothing, Some(due)),
+        Ok(due) if due > now => (BlockedUpdate::Clear, Some(due)),
         _ => (
-            Hold::By(Blocked {
+            BlockedUpdate::Set(Blocked {
                 reason,
                 message,
                 since,
@@ -103,26 +103,26 @@ pub fn by_deletion(deletion: &PodDeletion, now: Timestamp) -> HoldUntil {
 /// Converts the active interceptor's condition `InterceptorBlocked` to `Blocked`. Returns `None` if its reason is not valid for
 /// `Blocked`.
 #[must_use]
-pub fn by_interceptor(reported: &StoredBlock) -> Option<Hold> {
+pub fn by_interceptor(reported: &StoredCondition) -> Option<BlockedUpdate> {
     // An interceptor cannot report `Restored`: the controller would clear that reason at once, since the request is not from a
     // backup.
     let is_valid = |reason: &Reason| Reason::OF_REQUESTS.contains(reason) && *reason != Reason::Restored;
-    Some(Hold::By(Blocked {
+    Some(BlockedUpdate::Set(Blocked {
         reason: Reason::parse(&reported.reason).filter(is_valid)?,
-        message: cut(&reported.message).to_owned(),
+        message: truncate_cause(&reported.message).to_owned(),
         since: reported.since,
     }))
 }
 
 /// Reports `Blocked` if the active interceptor is overdue with its first heartbeat.
 #[must_use]
-pub fn by_silence(active: &InterceptorState, now: Timestamp) -> HoldUntil {
+pub fn by_missing_heartbeat(active: &InterceptorState, now: Timestamp) -> TimedBlockedUpdate {
     let (None, None, Some(activated_at)) = (active.heartbeat_at, active.completed_at, active.activated_at)
     else {
-        return (Hold::Nothing, None);
+        return (BlockedUpdate::Clear, None);
     };
     match activated_at.checked_add(UNRESPONSIVE_AFTER) {
-        Ok(due) if due > now => (Hold::Nothing, Some(due)),
+        Ok(due) if due > now => (BlockedUpdate::Clear, Some(due)),
         _ => {
             let blocked = Blocked {
                 reason: Reason::InterceptorSilent,
@@ -132,7 +132,7 @@ pub fn by_silence(active: &InterceptorState, now: Timestamp) -> HoldUntil {
                 ),
                 since: activated_at,
             };
-            (Hold::By(blocked), None)
+            (BlockedUpdate::Set(blocked), None)
         }
     }
 }
@@ -140,16 +140,20 @@ pub fn by_silence(active: &InterceptorState, now: Timestamp) -> HoldUntil {
 /// The condition `Blocked` for a static pod or a DaemonSet pod, which this controller never evicts. A DaemonSet pod gets some
 /// time first, because a maintenance of its node usually evicts it soon.
 #[must_use]
-pub fn by_exemption(exemption: EvictionExemption, active: &InterceptorState, now: Timestamp) -> HoldUntil {
+pub fn by_exemption(
+    exemption: EvictionExemption,
+    active: &InterceptorState,
+    now: Timestamp,
+) -> TimedBlockedUpdate {
     let since = active.activated_at.unwrap_or(now);
     if exemption == EvictionExemption::DaemonSetPod {
         if active.heartbeat_at.is_some() {
-            return (Hold::Nothing, None);
+            return (BlockedUpdate::Clear, None);
         }
         if let Ok(due) = since.checked_add(DAEMON_SET_POD_AFTER)
             && due > now
         {
-            return (Hold::Nothing, Some(due));
+            return (BlockedUpdate::Clear, Some(due));
         }
     }
     let reason = match exemption {
@@ -161,17 +165,21 @@ pub fn by_exemption(exemption: EvictionExemption, active: &InterceptorState, now
         message: exemption.message().to_owned(),
         since,
     };
-    (Hold::By(blocked), None)
+    (BlockedUpdate::Set(blocked), None)
 }
 
 /// The condition `Blocked` for a pod that is not terminating, although its eviction at `attempt` was accepted or has an unknown
 /// result.
 #[must_use]
-pub fn by_missing_deletion(attempt: Timestamp, stored: Option<&StoredBlock>, now: Timestamp) -> HoldUntil {
+pub fn by_missing_deletion(
+    attempt: Timestamp,
+    stored: Option<&StoredCondition>,
+    now: Timestamp,
+) -> TimedBlockedUpdate {
     let before = stored.filter(|stored| stored.reason == Reason::NotDeleting.as_str());
     match attempt.checked_add(NOT_DELETING_AFTER) {
         // Keep the previous cause until the result of the attempt is known.
-        Ok(due) if due > now => (Hold::AsStored, Some(due)),
+        Ok(due) if due > now => (BlockedUpdate::Keep, Some(due)),
         _ => {
             let blocked = Blocked {
                 reason: Reason::NotDeleting,
@@ -181,15 +189,15 @@ pub fn by_missing_deletion(attempt: Timestamp, stored: Option<&StoredBlock>, now
                 ),
                 since: before.map_or(attempt, |before| before.since),
             };
-            (Hold::By(blocked), None)
+            (BlockedUpdate::Set(blocked), None)
         }
     }
 }
 
 /// The condition `Blocked` for a request that was restored from a backup.
 #[must_use]
-pub fn by_restore(now: Timestamp) -> Hold {
-    Hold::By(Blocked {
+pub fn by_restore(now: Timestamp) -> BlockedUpdate {
+    BlockedUpdate::Set(Blocked {
         reason: Reason::Restored,
         message: format!(
             "The request was restored from a backup. Delete it, or remove its annotation {RESTORED_ANNOTATION} to confirm it."
@@ -200,8 +208,8 @@ pub fn by_restore(now: Timestamp) -> Hold {
 
 /// The condition `Blocked` for a pod whose interceptors are unknown, because an EvictionInterceptor cannot be evaluated.
 #[must_use]
-pub fn by_rule(rule: &UnusableRule, stored: Option<&StoredBlock>, now: Timestamp) -> Hold {
-    Hold::By(Blocked {
+pub fn by_rule(rule: &UnusableRule, stored: Option<&StoredCondition>, now: Timestamp) -> BlockedUpdate {
+    BlockedUpdate::Set(Blocked {
         reason: Reason::InterceptorRule,
         message: rule.to_string(),
         since: stored.map_or(now, |stored| stored.since),
@@ -210,8 +218,8 @@ pub fn by_rule(rule: &UnusableRule, stored: Option<&StoredBlock>, now: Timestamp
 
 /// The condition `Blocked` for a pod whose declarations of interceptors cannot be parsed.
 #[must_use]
-pub fn by_annotation(faults: &[String], since: Timestamp, until: Timestamp) -> Hold {
-    Hold::By(Blocked {
+pub fn by_annotation(faults: &[String], since: Timestamp, until: Timestamp) -> BlockedUpdate {
+    BlockedUpdate::Set(Blocked {
         reason: Reason::InterceptorAnnotation,
         message: format!(
             "Faulty {}. Correct it on the pod before {until:.0}. After that, the eviction continues \

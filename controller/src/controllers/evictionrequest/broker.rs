@@ -28,8 +28,8 @@ const LONGEST_DELAY: Duration = Duration::from_mins(15);
 
 /// The broker's answer to a request that wants to attempt its eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Admission {
-    /// The request may attempt its eviction now. [`Broker::settle`] must follow.
+pub enum AttemptPermission {
+    /// The request may attempt its eviction now. [`PdbBroker::settle`] must follow.
     Now,
     /// The request must wait until this time, unless the broker wakes it earlier.
     NotBefore(Timestamp),
@@ -37,7 +37,7 @@ pub enum Admission {
 
 /// How an admitted attempt ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Settlement {
+pub enum AttemptResult {
     /// The eviction was accepted, and has used one allowed disruption.
     Used,
     /// The PDB rejected the eviction, so assume that it allows no disruption until it changes.
@@ -49,28 +49,28 @@ pub enum Settlement {
 
 /// The requests that wait for budgets.
 #[derive(Debug, Default)]
-pub struct Broker {
+pub struct PdbBroker {
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    budgets: HashMap<ObjectKey, Waiters>,
+    budgets: HashMap<ObjectKey, PdbWaiters>,
     /// For each request, the PDB that it waits for or has a grant from, and its sequence number in that PDB's queue.
     requests: HashMap<ObjectKey, (ObjectKey, u64)>,
     /// The sequence number that was assigned last.
-    serial: u64,
+    last_sequence: u64,
 }
 
 /// The requests of one budget.
 #[derive(Debug, Default)]
-struct Waiters {
+struct PdbWaiters {
     /// The waiting requests, by sequence number.
     waiting: BTreeMap<u64, ObjectKey>,
     /// The requests that may attempt their eviction, or are attempting it.
     granted: HashSet<ObjectKey>,
     /// How many disruptions the PDB allowed when it was last observed.
-    places: u32,
+    allowed_disruptions: u32,
     /// How many of those disruptions have been used since then.
     used: u32,
     /// How many attempts for the closed budget have failed.
@@ -79,13 +79,13 @@ struct Waiters {
     next_try: Option<Timestamp>,
 }
 
-impl Waiters {
+impl PdbWaiters {
     /// Grants the unused disruptions to the requests that have waited longest, and returns those requests.
     fn grant(&mut self) -> Vec<ObjectKey> {
         let taken = self
             .used
             .saturating_add(u32::try_from(self.granted.len()).unwrap_or(u32::MAX));
-        let free = self.places.saturating_sub(taken);
+        let free = self.allowed_disruptions.saturating_sub(taken);
         let mut granted = Vec::new();
         for _ in 0..free {
             let Some((_, request)) = self.waiting.pop_first() else {
@@ -102,33 +102,33 @@ impl Waiters {
     }
 }
 
-impl Broker {
+impl PdbBroker {
     /// Lets a request wait for a budget, at the end of its queue unless it waits already.
     pub fn wait(&self, budget: &ObjectKey, request: &ObjectKey) {
         lock(&self.state).enqueue(budget, request);
     }
 
-    /// Decides whether the request may attempt its eviction now, and queues it otherwise. `places` is how many disruptions the
+    /// Decides whether the request may attempt its eviction now, and queues it otherwise. `allowed` is how many disruptions the
     /// PDB allows now. Also returns the other requests that got a grant, which must be reconciled.
     pub fn admit(
         &self,
         budget: &ObjectKey,
         request: &ObjectKey,
-        places: u32,
+        allowed: u32,
         now: Timestamp,
-    ) -> (Admission, Vec<ObjectKey>) {
+    ) -> (AttemptPermission, Vec<ObjectKey>) {
         let mut state = lock(&self.state);
         state.enqueue(budget, request);
-        let mut others = state.observe(budget, places);
+        let mut others = state.observe(budget, allowed);
         others.retain(|other| other != request);
         let Some(waiters) = state.budgets.get_mut(budget) else {
-            return (Admission::Now, others);
+            return (AttemptPermission::Now, others);
         };
         if waiters.granted.contains(request) {
-            return (Admission::Now, others);
+            return (AttemptPermission::Now, others);
         }
         match waiters.next_try {
-            Some(at) if at > now => return (Admission::NotBefore(at), others),
+            Some(at) if at > now => return (AttemptPermission::NotBefore(at), others),
             _ => {}
         }
         // No disruption is left, and the shared backoff is over. This request makes one attempt on behalf of all waiting
@@ -141,11 +141,11 @@ impl Broker {
         if let (Some(number), Some(waiters)) = (number, state.budgets.get_mut(budget)) {
             waiters.waiting.remove(&number);
         }
-        (Admission::Now, others)
+        (AttemptPermission::Now, others)
     }
 
     /// Records how a granted attempt ended, and does nothing if the request has no grant. Returns the requests to reconcile.
-    pub fn settle(&self, request: &ObjectKey, settlement: Settlement) -> Vec<ObjectKey> {
+    pub fn settle(&self, request: &ObjectKey, result: AttemptResult) -> Vec<ObjectKey> {
         let mut state = lock(&self.state);
         let state = &mut *state;
         let Some((budget, _)) = state.requests.get(request).cloned() else {
@@ -158,16 +158,16 @@ impl Broker {
             return Vec::new();
         }
         state.requests.remove(request);
-        let woken = match settlement {
-            Settlement::Used => {
+        let woken = match result {
+            AttemptResult::Used => {
                 waiters.used = waiters.used.saturating_add(1);
                 Vec::new()
             }
-            Settlement::Refused => {
-                waiters.used = waiters.places;
+            AttemptResult::Refused => {
+                waiters.used = waiters.allowed_disruptions;
                 Vec::new()
             }
-            Settlement::Unused => waiters.grant(),
+            AttemptResult::Unused => waiters.grant(),
         };
         if waiters.is_idle() {
             state.budgets.remove(&budget);
@@ -177,18 +177,18 @@ impl Broker {
 
     /// Removes a request that does not wait any more. Returns the requests to reconcile.
     pub fn forget(&self, request: &ObjectKey) -> Vec<ObjectKey> {
-        let woken = self.settle(request, Settlement::Unused);
+        let woken = self.settle(request, AttemptResult::Unused);
         lock(&self.state).leave(request);
         woken
     }
 
-    /// Records that a PDB has changed, and now allows `places` disruptions. Returns the requests to reconcile.
-    pub fn changed(&self, budget: &ObjectKey, places: u32) -> Vec<ObjectKey> {
+    /// Records that a PDB has changed, and now allows `allowed` disruptions. Returns the requests to reconcile.
+    pub fn changed(&self, budget: &ObjectKey, allowed: u32) -> Vec<ObjectKey> {
         let mut state = lock(&self.state);
         let Some(waiters) = state.budgets.get_mut(budget) else {
             return Vec::new();
         };
-        waiters.places = places;
+        waiters.allowed_disruptions = allowed;
         waiters.used = 0;
         waiters.grant()
     }
@@ -202,21 +202,21 @@ impl State {
             Some(_) => self.leave(request),
             None => {}
         }
-        self.serial = self.serial.saturating_add(1);
+        self.last_sequence = self.last_sequence.saturating_add(1);
         self.requests
-            .insert(request.clone(), (budget.clone(), self.serial));
+            .insert(request.clone(), (budget.clone(), self.last_sequence));
         let waiters = self.budgets.entry(budget.clone()).or_default();
-        waiters.waiting.insert(self.serial, request.clone());
+        waiters.waiting.insert(self.last_sequence, request.clone());
     }
 
     /// Adopts the number of allowed disruptions that a request has observed, and grants the unused ones. The broker does not
     /// track a PDB while no request waits for it, so its own number may be too low.
-    fn observe(&mut self, budget: &ObjectKey, places: u32) -> Vec<ObjectKey> {
+    fn observe(&mut self, budget: &ObjectKey, allowed: u32) -> Vec<ObjectKey> {
         let Some(waiters) = self.budgets.get_mut(budget) else {
             return Vec::new();
         };
-        if places != waiters.places {
-            waiters.places = places;
+        if allowed != waiters.allowed_disruptions {
+            waiters.allowed_disruptions = allowed;
             waiters.used = 0;
         }
         waiters.grant()
@@ -249,8 +249,8 @@ mod tests {
     }
 
     /// A closed budget `db` with these waiting requests.
-    fn closed(waiting: &[&str]) -> Broker {
-        let broker = Broker::default();
+    fn closed(waiting: &[&str]) -> PdbBroker {
+        let broker = PdbBroker::default();
         for name in waiting {
             broker.wait(&key("db"), &key(name));
         }
@@ -263,27 +263,27 @@ mod tests {
         assert_eq!(broker.changed(&key("db"), 2), [key("a"), key("b")]);
         for name in ["a", "b"] {
             let (admission, others) = broker.admit(&key("db"), &key(name), 2, at(0));
-            assert_eq!((admission, others), (Admission::Now, vec![]));
+            assert_eq!((admission, others), (AttemptPermission::Now, vec![]));
         }
-        broker.settle(&key("a"), Settlement::Used);
+        broker.settle(&key("a"), AttemptResult::Used);
         assert_eq!(broker.changed(&key("db"), 1), [], "b uses the place that is left");
         assert_eq!(
-            broker.settle(&key("b"), Settlement::Unused),
+            broker.settle(&key("b"), AttemptResult::Unused),
             [key("c")],
             "a webhook refused b, so that its place is free"
         );
-        broker.settle(&key("c"), Settlement::Refused);
+        broker.settle(&key("c"), AttemptResult::Refused);
         assert_eq!(broker.changed(&key("db"), 0), []);
         assert_eq!(broker.changed(&key("db"), 1), [key("d")]);
     }
 
     #[test]
     fn open_budget_admits_as_many_as_it_has_places() {
-        let broker = Broker::default();
+        let broker = PdbBroker::default();
         let admitted = (0..10).filter(|number| {
             let request = key(&number.to_string());
             broker.wait(&key("db"), &request);
-            broker.admit(&key("db"), &request, 3, at(0)).0 == Admission::Now
+            broker.admit(&key("db"), &request, 3, at(0)).0 == AttemptPermission::Now
         });
         // Three places, and one attempt after the back-off of the budget.
         assert_eq!(admitted.count(), 4);
@@ -306,9 +306,9 @@ mod tests {
         for second in 0..100 {
             for name in ["a", "b", "c"] {
                 broker.wait(&key("db"), &key(name));
-                if broker.admit(&key("db"), &key(name), 0, at(second)).0 == Admission::Now {
+                if broker.admit(&key("db"), &key(name), 0, at(second)).0 == AttemptPermission::Now {
                     tries.push(second);
-                    broker.settle(&key(name), Settlement::Refused);
+                    broker.settle(&key(name), AttemptResult::Refused);
                     broker.wait(&key("db"), &key(name));
                 }
             }
@@ -320,14 +320,14 @@ mod tests {
     /// back-off were always over.
     #[test]
     fn thousand_waiting_requests_cause_few_attempts_per_freed_place() {
-        let broker = Broker::default();
+        let broker = PdbBroker::default();
         let mut waiting: Vec<ObjectKey> = (0..1_000).map(|number| key(&number.to_string())).collect();
         let mut attempts = waiting.len();
         for request in &waiting {
             broker.wait(&key("db"), request);
         }
-        let places = waiting.len();
-        for second in 0..i64::try_from(places).unwrap() {
+        let allowed = waiting.len();
+        for second in 0..i64::try_from(allowed).unwrap() {
             let woken = broker.changed(&key("db"), 1);
             assert!(woken.len() <= 1, "{woken:?}");
             let mut is_free = true;
@@ -336,22 +336,25 @@ mod tests {
                     || broker
                         .admit(&key("db"), request, u32::from(is_free), at(second))
                         .0
-                        != Admission::Now
+                        != AttemptPermission::Now
                 {
                     continue;
                 }
                 attempts += 1;
                 if std::mem::take(&mut is_free) {
-                    broker.settle(request, Settlement::Used);
+                    broker.settle(request, AttemptResult::Used);
                     waiting.retain(|other| other != request);
                     broker.changed(&key("db"), 0);
                 } else {
-                    broker.settle(request, Settlement::Refused);
+                    broker.settle(request, AttemptResult::Refused);
                     broker.wait(&key("db"), request);
                 }
             }
         }
         assert!(waiting.is_empty(), "{} requests are left", waiting.len());
-        assert!(attempts <= 3 * places, "{attempts} attempts for {places} places");
+        assert!(
+            attempts <= 3 * allowed,
+            "{attempts} attempts for {allowed} places"
+        );
     }
 }

@@ -19,12 +19,12 @@ pub struct Budget {
     pub sync_failure: Option<String>,
     /// Whether the eviction API skips this PDB for the pod: the pod is pending, or it is unhealthy and the PDB allows evicting
     /// such pods.
-    pub lets_pod_go: bool,
+    pub exempts_pod: bool,
 }
 
 /// What is known about the budgets of a pod.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Known<'a> {
+pub struct KnownBudgets<'a> {
     /// The PDBs that select the pod.
     pub budgets: &'a [Budget],
     /// Why PDBs cannot be watched, if they cannot. `budgets` is then empty.
@@ -34,7 +34,7 @@ pub struct Known<'a> {
 impl Budget {
     /// How many disruptions the PDB allows now. Zero while its status is behind its spec.
     #[must_use]
-    pub fn places(&self) -> u32 {
+    pub fn allowed_disruptions(&self) -> u32 {
         if self.is_observed {
             u32::try_from(self.disruptions_allowed).unwrap_or_default()
         } else {

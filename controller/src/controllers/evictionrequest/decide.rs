@@ -27,7 +27,7 @@ use jiff::Timestamp;
 
 use self::initialize::initialize;
 use super::attempts::{self, NextAttempt};
-use super::blocked::{self, Hold};
+use super::blocked::{self, BlockedUpdate};
 use super::refusal::Refusal;
 use super::snapshot::{
     EvictionExemption, InterceptorState, Request, Snapshot, Suspension, Target, TargetPod,
@@ -59,7 +59,7 @@ pub enum ActivationReason {
     /// A requester's deadline has passed, so all interceptors before this one are skipped.
     DeadlinePassed,
     /// The previous interceptor is skipped, because it does not apply, is turned off, or has missed its heartbeat deadline.
-    PreviousPassedOver {
+    PreviousSkipped {
         /// Why the interceptor is skipped. This becomes its status message.
         message: String,
         /// Whether to set the skipped interceptor's completion time. The server knows only the request's heartbeat deadline, not
@@ -122,7 +122,7 @@ pub enum Step {
         delay: Duration,
     },
     /// Write the condition `Blocked`.
-    RecordHold(Hold),
+    RecordBlocked(BlockedUpdate),
     /// Write what the eviction waits for, although nothing blocks it.
     RecordWait(String),
     /// Write `status.observedGeneration`.
@@ -202,31 +202,31 @@ impl Decision {
 }
 
 /// A decision, with the desired state of the condition `Blocked`.
-struct Supervision {
+struct DecisionWithBlocked {
     decision: Decision,
-    hold: Hold,
+    blocked_update: BlockedUpdate,
 }
 
-impl Supervision {
-    fn wait(hold: Hold, next: impl IntoIterator<Item = Timestamp>) -> Self {
+impl DecisionWithBlocked {
+    fn wait(update: BlockedUpdate, next: impl IntoIterator<Item = Timestamp>) -> Self {
         Self {
             decision: Decision::wait_until(next.into_iter().min()),
-            hold,
+            blocked_update: update,
         }
     }
 
     fn step(step: Step) -> Self {
         Self {
             decision: Decision::now(step),
-            hold: Hold::AsStored,
+            blocked_update: BlockedUpdate::Keep,
         }
     }
 
     /// The final decision. The condition `Blocked` is updated only if there is no other step to take.
     fn decide(self, request: &Request) -> Decision {
         let mut decision = self.decision;
-        if decision.step == Step::Wait && self.hold.differs_from(request.blocked.as_ref()) {
-            decision.step = Step::RecordHold(self.hold);
+        if decision.step == Step::Wait && self.blocked_update.differs_from(request.blocked.as_ref()) {
+            decision.step = Step::RecordBlocked(self.blocked_update);
         } else if decision.step == Step::Wait && request.observed_generation < request.generation {
             decision.step = Step::ObserveGeneration;
         }
@@ -278,24 +278,26 @@ fn decide_unfinished(snapshot: &Snapshot<'_>) -> Decision {
         });
     }
     if let Some(suspension) = request.suspension {
-        let hold = match suspension {
+        let update = match suspension {
             Suspension::Restored => blocked::by_restore(snapshot.now),
-            Suspension::Released => Hold::AsStored,
+            Suspension::Released => BlockedUpdate::Keep,
         };
-        return Supervision::wait(hold, after(snapshot.now, SUSPENSION_RETRY)).decide(request);
+        return DecisionWithBlocked::wait(update, after(snapshot.now, SUSPENSION_RETRY)).decide(request);
     }
     if request
         .blocked
         .as_ref()
         .is_some_and(|stored| stored.reason == Reason::Restored.as_str())
     {
-        return Decision::now(Step::RecordHold(Hold::Nothing));
+        return Decision::now(Step::RecordBlocked(BlockedUpdate::Clear));
     }
     if request.interceptors.is_empty() {
         return initialize(snapshot, pod);
     }
     let supervision = match request.active {
-        None if request.processed >= request.interceptors.len() => Supervision::wait(Hold::Nothing, None),
+        None if request.processed >= request.interceptors.len() => {
+            DecisionWithBlocked::wait(BlockedUpdate::Clear, None)
+        }
         None => activate(snapshot, pod, request.processed, None),
         Some(index) => supervise_active(snapshot, pod, index),
     };
@@ -369,14 +371,14 @@ fn activate(
     pod: &TargetPod,
     index: usize,
     reason: Option<ActivationReason>,
-) -> Supervision {
+) -> DecisionWithBlocked {
     let request = snapshot.request;
     let next = request.interceptors.get(index).map(|next| next.name.as_str());
     if request.caller.is_awaited && next.is_some_and(delays_eviction) {
-        return Supervision::wait(Hold::Nothing, None);
+        return DecisionWithBlocked::wait(BlockedUpdate::Clear, None);
     }
     let is_imperative = next == Some(IMPERATIVE_EVICTION);
-    Supervision::step(Step::Activate {
+    DecisionWithBlocked::step(Step::Activate {
         index,
         reason,
         evict: is_imperative && request.last_attempt_at.is_none() && may_evict(request, pod),
@@ -384,10 +386,10 @@ fn activate(
 }
 
 /// Waits for the active interceptor, moves on to the next one, or evicts when imperative eviction is active.
-fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> Supervision {
+fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> DecisionWithBlocked {
     let (request, now) = (snapshot.request, snapshot.now);
     let Some(active) = request.interceptors.get(index) else {
-        return Supervision::wait(Hold::Nothing, None);
+        return DecisionWithBlocked::wait(BlockedUpdate::Clear, None);
     };
     if active.name == IMPERATIVE_EVICTION {
         return decide_eviction(snapshot, pod, active);
@@ -406,29 +408,29 @@ fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> S
         .interceptor_blocked
         .as_ref()
         .and_then(blocked::by_interceptor);
-    let (hold, changes_at) = match (&pod.deletion, reported, daemon_set_exemption(pod, active)) {
+    let (update, changes_at) = match (&pod.deletion, reported, daemon_set_exemption(pod, active)) {
         (Some(deletion), ..) => blocked::by_deletion(deletion, now),
-        (None, Some(hold), _) => (hold, None),
+        (None, Some(update), _) => (update, None),
         (None, None, Some(exemption)) => blocked::by_exemption(exemption, active, now),
-        (None, None, None) => blocked::by_silence(active, now),
+        (None, None, None) => blocked::by_missing_heartbeat(active, now),
     };
     let is_last = index + 1 >= request.interceptors.len();
     // After the DaemonSet interceptor would come imperative eviction, which never evicts pods of DaemonSets.
     if is_last || daemon_set_exemption(pod, active).is_some() {
-        return Supervision::wait(hold, changes_at);
+        return DecisionWithBlocked::wait(update, changes_at);
     }
     let activate_next = |reason| activate(snapshot, pod, index + 1, Some(reason));
     if active.completed_at.is_some() {
         return activate_next(ActivationReason::PreviousCompleted);
     }
     if active.name == DAEMON_SET_INTERCEPTOR {
-        return activate_next(ActivationReason::PreviousPassedOver {
+        return activate_next(ActivationReason::PreviousSkipped {
             message: InterceptorOutcome::Skipped.message("no DaemonSet controls the pod"),
             complete: true,
         });
     }
     if active.is_off {
-        return activate_next(ActivationReason::PreviousPassedOver {
+        return activate_next(ActivationReason::PreviousSkipped {
             message: InterceptorOutcome::Skipped.message("this built-in interceptor is turned off"),
             complete: true,
         });
@@ -436,7 +438,7 @@ fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> S
     // Never skip a hook for a missed heartbeat. Hooks run in this process, so they miss heartbeats only while the controller is
     // down, and they have their own timeouts.
     if hook_name(&active.name).is_some() {
-        return Supervision::wait(hold, changes_at);
+        return DecisionWithBlocked::wait(update, changes_at);
     }
     let window = active
         .rule_deadline
@@ -445,19 +447,19 @@ fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> S
         });
     let base = active.activated_at.max(active.heartbeat_at);
     let Some(deadline) = base.and_then(|base| after(base, window.saturating_add(DEADLINE_MARGIN))) else {
-        return Supervision::wait(hold, changes_at);
+        return DecisionWithBlocked::wait(update, changes_at);
     };
     if deadline <= now {
-        if let Some(names) = &request.caller.give_up {
-            return Supervision::step(Step::recording_give_up(names.clone()));
+        if let Some(names) = &request.caller.gave_up_annotation {
+            return DecisionWithBlocked::step(Step::recording_give_up(names.clone()));
         }
-        return activate_next(ActivationReason::PreviousPassedOver {
+        return activate_next(ActivationReason::PreviousSkipped {
             message: timeout_message(active, window),
             complete: window < request.heartbeat_deadline,
         });
     }
-    let mut supervision = Supervision::wait(hold, changes_at.into_iter().chain([deadline]));
-    if let Hold::By(blocked) = &supervision.hold
+    let mut supervision = DecisionWithBlocked::wait(update, changes_at.into_iter().chain([deadline]));
+    if let BlockedUpdate::Set(blocked) = &supervision.blocked_update
         && blocked.reason == Reason::InterceptorSilent
     {
         let warning = RequestWarning::Unresponsive(active.name.clone());
@@ -484,37 +486,44 @@ fn timeout_message(interceptor: &InterceptorState, window: Duration) -> String {
     }
 }
 
-fn decide_eviction(snapshot: &Snapshot<'_>, pod: &TargetPod, imperative: &InterceptorState) -> Supervision {
+fn decide_eviction(
+    snapshot: &Snapshot<'_>,
+    pod: &TargetPod,
+    imperative: &InterceptorState,
+) -> DecisionWithBlocked {
     let (request, now) = (snapshot.request, snapshot.now);
     if let Some(deletion) = &pod.deletion {
-        let (hold, changes_at) = blocked::by_deletion(deletion, now);
-        return Supervision::wait(hold, changes_at);
+        let (update, changes_at) = blocked::by_deletion(deletion, now);
+        return DecisionWithBlocked::wait(update, changes_at);
     }
     if let Some(exemption) = pod.exemption {
-        let (hold, changes_at) = blocked::by_exemption(exemption, imperative, now);
-        return Supervision::wait(hold, changes_at);
+        let (update, changes_at) = blocked::by_exemption(exemption, imperative, now);
+        return DecisionWithBlocked::wait(update, changes_at);
     }
     if request.caller.evicts {
-        return Supervision::wait(Hold::Nothing, None);
+        return DecisionWithBlocked::wait(BlockedUpdate::Clear, None);
     }
-    if let Some(refusal) = snapshot.attempt.and_then(|attempt| attempt.unwritten.clone()) {
+    if let Some(refusal) = snapshot
+        .attempt
+        .and_then(|attempt| attempt.unwritten_refusal.clone())
+    {
         let delay = attempts::delay_after(&refusal, snapshot);
-        return Supervision::step(Step::RecordRefusal { refusal, delay });
+        return DecisionWithBlocked::step(Step::RecordRefusal { refusal, delay });
     }
     // An attempt has no stored result if the eviction was accepted, or if the controller restarted before it could store the
     // result.
-    let hold = match (snapshot.last_attempt_at(), request.next_attempt_at) {
+    let update = match (snapshot.last_attempt_at(), request.next_attempt_at) {
         (Some(last), None) => blocked::by_missing_deletion(last, request.blocked.as_ref(), now).0,
-        _ => Hold::AsStored,
+        _ => BlockedUpdate::Keep,
     };
-    if hold.differs_from(request.blocked.as_ref()) {
-        return Supervision::wait(hold, Some(now));
+    if update.differs_from(request.blocked.as_ref()) {
+        return DecisionWithBlocked::wait(update, Some(now));
     }
     match attempts::next_attempt(snapshot, pod) {
-        NextAttempt::Now => Supervision::step(Step::Evict { budget: None }),
-        NextAttempt::ByBudget(budget) => Supervision::step(Step::Evict { budget: Some(budget) }),
+        NextAttempt::Now => DecisionWithBlocked::step(Step::Evict { budget: None }),
+        NextAttempt::ByBudget(budget) => DecisionWithBlocked::step(Step::Evict { budget: Some(budget) }),
         NextAttempt::At { at, budget } => {
-            let mut supervision = Supervision::wait(hold, Some(at));
+            let mut supervision = DecisionWithBlocked::wait(update, Some(at));
             supervision.decision.budget = budget;
             supervision
         }

@@ -9,7 +9,7 @@ use drydock_drain::budgets::{EvictionHealth, exempts};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
-use super::broker::Broker;
+use super::broker::PdbBroker;
 use super::gone_pods::GonePods;
 use super::observe::{budget_of, selector_of, selects};
 use super::undelivered_writes::UndeliveredWrites;
@@ -23,7 +23,7 @@ pub fn add_handlers(
     informers: &mut Informers,
     stores: &Stores,
     queue: &Arc<WorkQueue<ObjectKey>>,
-    broker: &Arc<Broker>,
+    broker: &Arc<PdbBroker>,
     gone_pods: &Arc<GonePods>,
     writes: &Arc<UndeliveredWrites>,
 ) {
@@ -79,7 +79,7 @@ pub fn add_handlers(
         let (queue, requests) = (Arc::clone(queue), stores.requests.clone());
         move |change: &Change<EvictionInterceptor>| {
             for request in requests.all() {
-                if concerns(change, &request) {
+                if affects_request(change, &request) {
                     queue.add(key_of(&*request));
                 }
             }
@@ -89,7 +89,7 @@ pub fn add_handlers(
 
 /// Whether a change of an EvictionInterceptor can affect the request. It can if the request's interceptors are not ordered yet,
 /// or if the object names the request's active interceptor, whose heartbeat deadline it can set.
-pub(super) fn concerns(change: &Change<EvictionInterceptor>, request: &EvictionRequest) -> bool {
+pub(super) fn affects_request(change: &Change<EvictionInterceptor>, request: &EvictionRequest) -> bool {
     // Ignore updates of the status alone, which changes whenever the number of matching pods does.
     let specs: Vec<_> = change.states().map(|object| &object.spec).collect();
     if matches!(specs.as_slice(), [old, new] if old == new) || request.is_finished() {
@@ -122,7 +122,7 @@ pub(super) fn queue_deleted_pods_of(queue: &WorkQueue<ObjectKey>, stores: &Store
 pub(super) fn on_budget_change(
     queue: &WorkQueue<ObjectKey>,
     stores: &Stores,
-    broker: &Broker,
+    broker: &PdbBroker,
     change: &Change<PodDisruptionBudget>,
 ) {
     let Some(latest) = change.latest() else { return };
@@ -138,8 +138,8 @@ pub(super) fn on_budget_change(
         {
             queue_blocked(queue, stores, change, |pod| !pod.is_ready());
         }
-        let places = budget_of(latest, &Pod::default()).places();
-        for request in broker.changed(&key_of(&**latest), places) {
+        let allowed = budget_of(latest, &Pod::default()).allowed_disruptions();
+        for request in broker.changed(&key_of(&**latest), allowed) {
             queue.add(request);
         }
     }

@@ -17,7 +17,7 @@ use kube::{Api, Client, ResourceExt};
 use crate::cache::hooks::intercepts;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
-use crate::controllers::evictioninterceptor::rules::{Matching, Rules, UnusableRule};
+use crate::controllers::evictioninterceptor::rules::{InterceptorRuleCache, RuleMatches, UnusableRule};
 use crate::runtime::api::{Clients, Error, call};
 use crate::runtime::sync::lock;
 
@@ -30,7 +30,7 @@ const OPTIONAL: [&str; 4] = [
 ];
 
 /// An interceptor of this program that adds itself to pods.
-pub trait BuiltIn: Send + Sync + Debug {
+pub trait BuiltInInterceptor: Send + Sync + Debug {
     /// Its name, priority and role.
     fn declaration(&self) -> RuleSource<'static>;
 
@@ -59,7 +59,7 @@ pub struct InterceptorOrder {
 
 /// Why there is no order of interceptors.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NoOrder {
+pub enum OrderError {
     /// The pod declares too many.
     TooMany(TooManyInterceptors),
     /// An EvictionInterceptor cannot be evaluated, so it is unknown whether its interceptor applies to the pod.
@@ -69,7 +69,7 @@ pub enum NoOrder {
 }
 
 /// A hook as an interceptor.
-struct Hook {
+struct HookInterceptor {
     name: String,
     priority: i32,
     acts: bool,
@@ -77,14 +77,14 @@ struct Hook {
 
 /// Orders the interceptors of pods.
 #[derive(Debug, Default)]
-pub struct Orders {
-    built_in: Mutex<Vec<Arc<dyn BuiltIn>>>,
+pub struct InterceptorOrderer {
+    built_in: Mutex<Vec<Arc<dyn BuiltInInterceptor>>>,
     clients: OnceLock<Clients>,
 }
 
-impl Orders {
+impl InterceptorOrderer {
     /// Adds a built-in interceptor that is turned on.
-    pub fn add(&self, source: Arc<dyn BuiltIn>) {
+    pub fn add(&self, source: Arc<dyn BuiltInInterceptor>) {
         lock(&self.built_in).push(source);
     }
 
@@ -94,7 +94,11 @@ impl Orders {
     }
 
     /// The pod's hooks, and a warning if some may be missing.
-    async fn hooks(&self, stores: &Stores, pod: &Pod) -> Result<(Vec<Hook>, Option<String>), Error> {
+    async fn hooks(
+        &self,
+        stores: &Stores,
+        pod: &Pod,
+    ) -> Result<(Vec<HookInterceptor>, Option<String>), Error> {
         let (hooks, failure) = match self.clients.get().filter(|_| !stores.hooks.is_synced()) {
             // The cached hooks still apply while their watch fails, as it does whenever the server restarts.
             None => (stores.hooks_concerning(&[pod]), None),
@@ -113,7 +117,7 @@ impl Orders {
         let own = hooks
             .iter()
             .filter(|hook| intercepts(&stores.selectors, hook, pod));
-        let own = own.map(|hook| Hook {
+        let own = own.map(|hook| HookInterceptor {
             name: interceptor_name(&hook.name_any()),
             priority: hook.spec.effective_priority(),
             acts: calls_or_runs_job(&hook.spec),
@@ -138,17 +142,17 @@ impl Orders {
     /// # Errors
     ///
     /// [`Error`] of reading the complete pod, which only rules with conditions need, or of listing hooks that are not watched.
-    pub async fn of(
+    pub async fn order_of(
         &self,
-        rules: &Rules,
+        rules: &InterceptorRuleCache,
         stores: &Stores,
         host: &Client,
         allowed: &AllowedNames,
         pod: &Pod,
-    ) -> Result<Result<InterceptorOrder, NoOrder>, Error> {
+    ) -> Result<Result<InterceptorOrder, OrderError>, Error> {
         Ok(match rules.matching(stores, host, pod).await? {
-            Matching::Unknown(rule) => Err(NoOrder::Unknown(rule)),
-            Matching::Known(matched) => {
+            RuleMatches::Unknown(rule) => Err(OrderError::Unknown(rule)),
+            RuleMatches::Known(matched) => {
                 let rules = matched.iter().map(|rule| RuleSource {
                     name: &rule.name,
                     priority: rule.priority,
@@ -157,11 +161,13 @@ impl Orders {
                 let (hooks, warning) = self.hooks(stores, pod).await?;
                 let acting = hooks.iter().filter(|hook| hook.acts);
                 let acting: Vec<_> = acting.map(|hook| hook.name.as_str()).collect();
-                let hooks = hooks.iter().map(|Hook { name, priority, .. }| RuleSource {
-                    name,
-                    priority: *priority,
-                    is_controller: false,
-                });
+                let hooks = hooks
+                    .iter()
+                    .map(|HookInterceptor { name, priority, .. }| RuleSource {
+                        name,
+                        priority: *priority,
+                        is_controller: false,
+                    });
                 let mut declared = Declarations {
                     rules: rules.chain(hooks).collect(),
                     ..declarations(pod)
@@ -178,26 +184,26 @@ impl Orders {
         })
     }
 
-    /// As [`Self::of`], for the order that is stored in a request and cannot change later. It also reads the pod's owners that
+    /// As [`Self::order_of`], for the order that is stored in a request and cannot change later. It also reads the pod's owners that
     /// are missing from the caches, and returns no order while a workload interceptor would need such an owner.
     ///
     /// # Errors
     ///
-    /// As [`Self::of`].
-    pub async fn to_store(
+    /// As [`Self::order_of`].
+    pub async fn order_to_store(
         &self,
-        rules: &Rules,
+        rules: &InterceptorRuleCache,
         stores: &Stores,
         host: &Client,
         allowed: &AllowedNames,
         pod: &Pod,
-    ) -> Result<Result<InterceptorOrder, NoOrder>, Error> {
+    ) -> Result<Result<InterceptorOrder, OrderError>, Error> {
         let Ok(is_unlisted) = stores.fetch_owners(host, pod).await else {
-            return Ok(Err(NoOrder::UnlistedOwner));
+            return Ok(Err(OrderError::UnlistedOwner));
         };
         let needs_owner = |name: &String| OPTIONAL.contains(&name.as_str());
-        Ok(match self.of(rules, stores, host, allowed, pod).await? {
-            Ok(order) if is_unlisted && order.names.iter().any(needs_owner) => Err(NoOrder::UnlistedOwner),
+        Ok(match self.order_of(rules, stores, host, allowed, pod).await? {
+            Ok(order) if is_unlisted && order.names.iter().any(needs_owner) => Err(OrderError::UnlistedOwner),
             order => order,
         })
     }
@@ -208,7 +214,7 @@ impl Orders {
         mut declared: Declarations<'_>,
         acting_hooks: &[&str],
         allowed: &AllowedNames,
-    ) -> Result<InterceptorOrder, NoOrder> {
+    ) -> Result<InterceptorOrder, OrderError> {
         let sources = lock(&self.built_in).clone();
         for source in sources {
             if !declared.names(source.declaration().name) && source.applies_to(pod) {
@@ -223,7 +229,7 @@ impl Orders {
             evacuators: resolved.evacuators,
         };
         match resolved.excess {
-            Some(excess) => Err(NoOrder::TooMany(excess)),
+            Some(excess) => Err(OrderError::TooMany(excess)),
             None => Ok(order),
         }
     }
@@ -266,10 +272,16 @@ mod tests {
                 hooks: Informers::new().1.hooks,
                 ..empty_stores()
             };
-            let (orders, rules, allowed) = (Orders::default(), Rules::default(), AllowedNames::default());
+            let (orders, rules, allowed) = (
+                InterceptorOrderer::default(),
+                InterceptorRuleCache::default(),
+                AllowedNames::default(),
+            );
             orders.list_hooks_with(clients.clone());
             let pod = pod(&json!({}));
-            let order = orders.of(&rules, &stores, &clients.host, &allowed, &pod).await;
+            let order = orders
+                .order_of(&rules, &stores, &clients.host, &allowed, &pod)
+                .await;
             let order = order.unwrap().unwrap();
             assert_eq!(order.names, [IMPERATIVE_EVICTION]);
             assert_eq!(order.warnings.len(), warnings);
@@ -287,7 +299,10 @@ mod tests {
         ));
         stores.hooks.health().failed("unavailable (503)".to_owned());
         tokio::time::advance(std::time::Duration::from_mins(1)).await;
-        let (hooks, warning) = Orders::default().hooks(&stores, &pod(&json!({}))).await.unwrap();
+        let (hooks, warning) = InterceptorOrderer::default()
+            .hooks(&stores, &pod(&json!({})))
+            .await
+            .unwrap();
         assert_eq!((hooks.len(), warning), (1, None));
     }
 
@@ -312,7 +327,7 @@ mod tests {
             let pod = pod(object);
             let mut declared = declarations(&pod);
             declared.rules.push(rule);
-            Orders::default().merge(&pod, declared, &[], &AllowedNames::default())
+            InterceptorOrderer::default().merge(&pod, declared, &[], &AllowedNames::default())
         };
         let found = order(&all).unwrap();
         let expected = [
@@ -338,10 +353,10 @@ mod tests {
 
         let list: Vec<_> = (0..16).map(|index| format!("i{index}.example.com")).collect();
         all["metadata"]["annotations"][LIST_ANNOTATION] = json!(list.join(","));
-        assert!(matches!(order(&all), Err(NoOrder::TooMany(excess)) if excess.count == 20));
+        assert!(matches!(order(&all), Err(OrderError::TooMany(excess)) if excess.count == 20));
     }
 
-    impl BuiltIn for bool {
+    impl BuiltInInterceptor for bool {
         fn declaration(&self) -> RuleSource<'static> {
             RuleSource {
                 name: HPA_INTERCEPTOR,
@@ -358,7 +373,7 @@ mod tests {
     #[test]
     fn built_in_interceptors_are_asked_unless_the_pod_names_them() {
         for (applies, count) in [(true, Some(2)), (false, Some(1))] {
-            let orders = Orders::default();
+            let orders = InterceptorOrderer::default();
             assert!(orders.is_off(HPA_INTERCEPTOR) && !orders.is_off("a.example.com"));
             orders.add(Arc::new(applies));
             assert!(!orders.is_off(HPA_INTERCEPTOR));

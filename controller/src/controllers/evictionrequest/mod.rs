@@ -16,7 +16,6 @@ pub mod budget;
 mod cause;
 pub mod decide;
 pub mod gone_pods;
-mod handed_over;
 pub mod handlers;
 pub mod interceptors;
 pub mod metrics;
@@ -29,6 +28,7 @@ pub mod status;
 mod suspension;
 pub mod undelivered_writes;
 pub mod unready;
+mod unready_deletions;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -43,7 +43,7 @@ use drydock_machinery::names::AllowedNames;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::pod_groups::PodGroups;
-use crate::controllers::evictioninterceptor::rules::Rules;
+use crate::controllers::evictioninterceptor::rules::InterceptorRuleCache;
 use crate::last_checks::{Cause, LastChecks, Stay, WayOut};
 use crate::runtime::api::Error;
 use crate::runtime::informer::ObjectKey;
@@ -51,15 +51,15 @@ use crate::runtime::sync::lock;
 use crate::runtime::work_queue::{Outcome, WorkQueue};
 
 use act::{EvictionOutcome, RequestWriter};
-use blocked::{Blocked, Hold};
-use broker::{Admission, Broker, Settlement};
+use blocked::{Blocked, BlockedUpdate};
+use broker::{AttemptPermission, AttemptResult, PdbBroker};
 use decide::{Decision, Step, decide};
 use gone_pods::GonePods;
-use interceptors::Orders;
+use interceptors::InterceptorOrderer;
 use observe::{ObservedRequest, Observer};
-use snapshot::{Attempt, Snapshot, Target};
+use snapshot::{LastEvictionAttempt, Snapshot, Target};
 use undelivered_writes::UndeliveredWrites;
-use unready::{Clearance, Marker};
+use unready::{EvictionClearance, UnreadySetter};
 
 /// How many steps one reconciliation takes at most. A request without declared interceptors needs four.
 const MAX_STEPS: usize = 8;
@@ -76,13 +76,13 @@ pub struct Options {
     /// How long finished requests without a TTL are kept; zero keeps them.
     pub default_ttl: Duration,
     /// Orders the interceptors of pods.
-    pub orders: Arc<Orders>,
+    pub orders: Arc<InterceptorOrderer>,
     /// The disruption modes of pod groups.
     pub groups: Arc<PodGroups>,
     /// The checks that run just before each eviction.
     pub last_checks: Arc<LastChecks>,
     /// Whether surged pods are marked unready before their eviction.
-    pub unready: Option<unready::Settings>,
+    pub unready: Option<unready::UnreadySettings>,
 }
 
 /// The evictionrequest controller.
@@ -91,18 +91,18 @@ pub struct Controller {
     context: Arc<Context>,
     observer: Observer,
     writer: RequestWriter,
-    marker: Marker,
+    unready_setter: UnreadySetter,
     last_checks: Arc<LastChecks>,
     default_ttl: Duration,
     queue: Arc<WorkQueue<ObjectKey>>,
-    broker: Arc<Broker>,
+    broker: Arc<PdbBroker>,
     writes: Arc<UndeliveredWrites>,
     /// The last eviction attempt of each request. It only saves API calls: losing it does not change decisions.
-    attempts: Mutex<HashMap<ObjectKey, Attempt>>,
+    attempts: Mutex<HashMap<ObjectKey, LastEvictionAttempt>>,
 }
 
 /// What a step leads to.
-enum Taken {
+enum StepResult {
     /// The step has written the request. Decide again from this new version.
     Next(Arc<EvictionRequest>),
     /// The reconcile ends with this outcome.
@@ -114,17 +114,17 @@ impl Controller {
     #[must_use]
     pub fn new(
         context: Arc<Context>,
-        rules: Arc<Rules>,
+        rules: Arc<InterceptorRuleCache>,
         options: Options,
         queue: Arc<WorkQueue<ObjectKey>>,
-        broker: Arc<Broker>,
+        broker: Arc<PdbBroker>,
         gone_pods: Arc<GonePods>,
         writes: Arc<UndeliveredWrites>,
     ) -> Self {
         Self {
             default_ttl: options.default_ttl,
             last_checks: Arc::clone(&options.last_checks),
-            marker: Marker::new(Arc::clone(&context), options.unready.clone()),
+            unready_setter: UnreadySetter::new(Arc::clone(&context), options.unready.clone()),
             observer: Observer::new(Arc::clone(&context), rules, options, gone_pods),
             writer: RequestWriter::new(Arc::clone(&context)),
             context,
@@ -181,11 +181,11 @@ impl Controller {
                     .publish_warning(&request, observed.pod.as_deref(), warning);
             }
             match self.take_step(key, &request, &observed, decision).await? {
-                Taken::Next(written) => {
-                    self.remember(key, &request, &written);
+                StepResult::Next(written) => {
+                    self.record_write(key, &request, &written);
                     request = written;
                 }
-                Taken::End(outcome) => return Ok(outcome),
+                StepResult::End(outcome) => return Ok(outcome),
             }
         }
         // Another writer may be reverting the steps, so the next attempt is delayed.
@@ -198,26 +198,26 @@ impl Controller {
         request: &Arc<EvictionRequest>,
         observed: &ObservedRequest,
         decision: Decision,
-    ) -> Result<Taken, Error> {
+    ) -> Result<StepResult, Error> {
         let pod = observed.pod.as_deref();
         match &decision.step {
-            Step::Wait => Ok(Taken::End(self.wait(key, observed, &decision))),
+            Step::Wait => Ok(StepResult::End(self.wait(key, observed, &decision))),
             Step::DeleteRequest => {
                 Box::pin(self.writer.delete(request)).await?;
-                Ok(Taken::End(Outcome::Wait(None)))
+                Ok(StepResult::End(Outcome::Wait(None)))
             }
             // Boxed, because the futures of API calls take kilobytes, and most reconciles make no call.
             step if step.evicts() => Box::pin(self.evict(key, request, observed, step)).await,
             step => {
                 let Some(written) = Box::pin(self.writer.write(request, pod, step)).await? else {
-                    return Ok(Taken::End(self.after_conflict()));
+                    return Ok(StepResult::End(self.after_conflict()));
                 };
                 if matches!(step, Step::RecordRefusal { .. })
                     && let Some(attempt) = lock(&self.attempts).get_mut(key)
                 {
-                    attempt.unwritten = None;
+                    attempt.unwritten_refusal = None;
                 }
-                Ok(Taken::Next(written))
+                Ok(StepResult::Next(written))
             }
         }
     }
@@ -225,12 +225,12 @@ impl Controller {
     /// Waits for a change, a deadline, or the budget that the decision names.
     fn wait(&self, key: &ObjectKey, observed: &ObservedRequest, decision: &Decision) -> Outcome {
         let now = self.context.clock.now();
-        self.marker.forget(key);
+        self.unready_setter.forget(key);
         if let Some(budget) = decision.budget.as_ref().map(|name| (key.0.clone(), name.clone())) {
             // If the request has a grant from the broker and still waits, it has found that the PDB would reject the eviction.
-            self.wake(self.broker.settle(key, Settlement::Refused));
+            self.wake(self.broker.settle(key, AttemptResult::Refused));
             self.broker.wait(&budget, key);
-            if self.has_changed(&budget, observed) {
+            if self.has_budget_changed(&budget, observed) {
                 return Outcome::Wait(Some(now));
             }
         } else {
@@ -248,7 +248,7 @@ impl Controller {
 
     /// Whether the cached PDB has changed since it was observed. The change may have come before the request joined the broker's
     /// queue, and the broker would then not wake the request.
-    fn has_changed(&self, budget: &ObjectKey, observed: &ObservedRequest) -> bool {
+    fn has_budget_changed(&self, budget: &ObjectKey, observed: &ObservedRequest) -> bool {
         let current = self.context.stores.budgets.get(&budget.0, &budget.1);
         let version = current.and_then(|current| current.metadata.resource_version.clone());
         let Target::Present(pod) = &observed.target else {
@@ -272,9 +272,9 @@ impl Controller {
         request: &Arc<EvictionRequest>,
         observed: &ObservedRequest,
         step: &Step,
-    ) -> Result<Taken, Error> {
+    ) -> Result<StepResult, Error> {
         let (Some(pod), Target::Present(target)) = (&observed.pod, &observed.target) else {
-            return Ok(Taken::End(self.after_conflict()));
+            return Ok(StepResult::End(self.after_conflict()));
         };
         let checked = self
             .last_checks
@@ -284,73 +284,75 @@ impl Controller {
         }
         let _in_flight = self.last_checks.in_flight(&self.context, pod);
         if let Step::Evict { budget: Some(name) } = step
-            && !self.marker.has_marked(key)
+            && !self.unready_setter.has_set_unready(key)
         {
             let budget = (key.0.clone(), name.clone());
             let known = target.budgets.iter().find(|budget| budget.name == *name);
-            let places = known.map_or(0, budget::Budget::places);
+            let allowed = known.map_or(0, budget::Budget::allowed_disruptions);
             let now = self.context.clock.now();
-            let (admission, others) = self.broker.admit(&budget, key, places, now);
+            let (admission, others) = self.broker.admit(&budget, key, allowed, now);
             self.wake(others);
-            if let Admission::NotBefore(at) = admission {
-                return Ok(Taken::End(Outcome::Wait(Some(at))));
+            if let AttemptPermission::NotBefore(at) = admission {
+                return Ok(StepResult::End(Outcome::Wait(Some(at))));
             }
         }
         let settle = |settlement| self.wake(self.broker.settle(key, settlement));
         let clearance = if observed.request.ignores_budgets(self.context.clock.now()) {
-            Clearance::Now
+            EvictionClearance::Now
         } else {
-            let cleared = self.marker.clear(key, pod, target.known_budgets(), &self.writer);
+            let cleared =
+                self.unready_setter
+                    .prepare_eviction(key, pod, target.known_budgets(), &self.writer);
             Box::pin(cleared)
                 .await
-                .inspect_err(|_| settle(Settlement::Unused))?
+                .inspect_err(|_| settle(AttemptResult::Unused))?
         };
-        if let Clearance::NotBefore(at) = clearance {
-            settle(Settlement::Used);
-            return Ok(Taken::End(Outcome::Wait(Some(at))));
+        if let EvictionClearance::NotBefore(at) = clearance {
+            settle(AttemptResult::Used);
+            return Ok(StepResult::End(Outcome::Wait(Some(at))));
         }
         let written = match self.writer.write(request, Some(pod), step).await {
             Ok(Some(written)) => written,
             Ok(None) => {
-                settle(Settlement::Unused);
-                return Ok(Taken::End(self.after_conflict()));
+                settle(AttemptResult::Unused);
+                return Ok(StepResult::End(self.after_conflict()));
             }
             Err(error) => {
-                settle(Settlement::Unused);
+                settle(AttemptResult::Unused);
                 return Err(error);
             }
         };
-        self.remember(key, request, &written);
+        self.record_write(key, request, &written);
         let ignored_budgets = observed.request.ignores_budgets(self.context.clock.now());
         let outcome = match clearance {
-            Clearance::Refused(refusal) => self.writer.refused(&written, pod, refusal),
+            EvictionClearance::Refused(refusal) => self.writer.report_refusal(&written, pod, refusal),
             _ => self.writer.evict(&written, pod, target.known_budgets()).await,
         };
-        self.marker.forget(key);
-        let mut attempt = Attempt {
+        self.unready_setter.forget(key);
+        let mut attempt = LastEvictionAttempt {
             budgets: target.budgets.clone(),
-            unwritten: None,
+            unwritten_refusal: None,
             ignored_budgets,
             ended_at: self.context.clock.now(),
         };
         match outcome {
-            EvictionOutcome::Accepted => settle(Settlement::Used),
+            EvictionOutcome::Accepted => settle(AttemptResult::Used),
             EvictionOutcome::PodGone => {
-                settle(Settlement::Unused);
+                settle(AttemptResult::Unused);
                 // The watch will deliver the deletion.
-                return Ok(Taken::End(self.after_conflict()));
+                return Ok(StepResult::End(self.after_conflict()));
             }
             EvictionOutcome::Refused(refusal) => {
                 settle(if Reason::is_by_budget(refusal.reason.as_str()) {
-                    Settlement::Refused
+                    AttemptResult::Refused
                 } else {
-                    Settlement::Unused
+                    AttemptResult::Unused
                 });
-                attempt.unwritten = Some(refusal);
+                attempt.unwritten_refusal = Some(refusal);
             }
         }
         lock(&self.attempts).insert(key.clone(), attempt);
-        Ok(Taken::Next(written))
+        Ok(StepResult::Next(written))
     }
 
     /// Handles an eviction that a pre-eviction check has stopped: runs the rest of the step, or records why the pod stays.
@@ -361,18 +363,18 @@ impl Controller {
         pod: &Pod,
         step: &Step,
         Stay { cause, next }: Stay,
-    ) -> Result<Taken, Error> {
+    ) -> Result<StepResult, Error> {
         // A request that waits for a rolling update keeps its grant from the broker, since the PDB's other requests would be
         // stopped too.
         if cause != Cause::RollingUpdate {
-            self.marker.forget(key);
+            self.unready_setter.forget(key);
             self.wake(self.broker.forget(key));
         }
         let (now, message) = (self.context.clock.now(), cause.to_string());
         let (instead, next) = match (step.clone().without_eviction(), cause.reason()) {
-            (Some(rest), _) => (rest, now),
+            (Some(remaining_step), _) => (remaining_step, now),
             (_, None) => match cause {
-                _ if cause.is_brief() => return Ok(Taken::End(Outcome::Wait(Some(next)))),
+                _ if cause.is_brief() => return Ok(StepResult::End(Outcome::Wait(Some(next)))),
                 Cause::UnconfirmedFailure(interceptor) => {
                     let names = deadlines::with_give_up(deadlines::gave_up(request), &interceptor);
                     (Step::recording_give_up(names), next)
@@ -380,31 +382,31 @@ impl Controller {
                 _ => (Step::RecordWait(message), next),
             },
             (_, Some(reason)) => {
-                let hold = Hold::By(Blocked {
+                let update = BlockedUpdate::Set(Blocked {
                     reason,
                     message,
                     since: now,
                 });
-                let stored = status::model(request, &HashMap::new()).blocked;
-                if !hold.differs_from(stored.as_ref()) {
-                    return Ok(Taken::End(Outcome::Wait(Some(next))));
+                let stored = status::to_model(request, &HashMap::new()).blocked;
+                if !update.differs_from(stored.as_ref()) {
+                    return Ok(StepResult::End(Outcome::Wait(Some(next))));
                 }
-                (Step::RecordHold(hold), next)
+                (Step::RecordBlocked(update), next)
             }
         };
         if let Some(written) = self.writer.write(request, Some(pod), &instead).await?
             && written.metadata.resource_version != request.metadata.resource_version
         {
-            self.remember(key, request, &written);
+            self.record_write(key, request, &written);
         }
-        Ok(Taken::End(Outcome::Wait(Some(next))))
+        Ok(StepResult::End(Outcome::Wait(Some(next))))
     }
 
     /// Reports in `Blocked` that the server rejects this controller's timestamps. The server does not check the timestamps of
     /// this write.
     async fn record_clock_skew(&self, key: &ObjectKey) {
         let Some(request) = self.latest(key) else { return };
-        let step = Step::RecordHold(Hold::By(Blocked {
+        let step = Step::RecordBlocked(BlockedUpdate::Set(Blocked {
             reason: Reason::ClockSkew,
             message: "drydock-apiserver rejects the times that drydock-controller writes: their clocks differ by more \
                       than 10 s."
@@ -413,7 +415,7 @@ impl Controller {
         }));
         let pod = self.context.stores.pod_of_request(&request);
         match self.writer.write(&request, pod.as_deref(), &step).await {
-            Ok(Some(written)) => self.remember(key, &request, &written),
+            Ok(Some(written)) => self.record_write(key, &request, &written),
             Ok(None) => {}
             Err(error) => tracing::debug!(%error, "recording the clock skew failed"),
         }
@@ -423,7 +425,7 @@ impl Controller {
     fn forget(&self, key: &ObjectKey) {
         lock(&self.attempts).remove(key);
         self.writes.forget(key);
-        self.marker.forget(key);
+        self.unready_setter.forget(key);
         self.observer.forget(key);
         self.wake(self.broker.forget(key));
     }
@@ -434,7 +436,7 @@ impl Controller {
         Some(self.writes.latest(key, stored))
     }
 
-    fn remember(&self, key: &ObjectKey, before: &EvictionRequest, latest: &Arc<EvictionRequest>) {
+    fn record_write(&self, key: &ObjectKey, before: &EvictionRequest, latest: &Arc<EvictionRequest>) {
         let stored = self.context.stores.requests.get(&key.0, &key.1);
         self.writes.written(key, before, latest, stored.as_deref());
     }

@@ -14,7 +14,7 @@ use crate::cache::pod::Pod;
 
 /// Whether this user is the evictor of Kubernetes 1.38. No other controller of kube-controller-manager calls the eviction API.
 #[must_use]
-pub fn is_evictor(user: &str) -> bool {
+pub fn is_native_evictor(user: &str) -> bool {
     [
         "system:serviceaccount:kube-system:imperative-eviction-responder-controller",
         "system:kube-controller-manager",
@@ -30,7 +30,12 @@ pub(super) fn without_asked_responders<'a>(pod: &'a Pod, request: &EvictionReque
     let is_native = requesters.any(|requester| requester.name == EVICTION_BRIDGE_REQUESTER)
         && asked
             .and_then(|asked| serde_json::from_str::<Value>(asked).ok())
-            .is_some_and(|asked| asked.get("by").and_then(Value::as_str).is_some_and(is_evictor));
+            .is_some_and(|asked| {
+                asked
+                    .get("by")
+                    .and_then(Value::as_str)
+                    .is_some_and(is_native_evictor)
+            });
     let mut pod = Cow::Borrowed(pod);
     if is_native {
         let responders = &mut pod.to_mut().spec.eviction_responders;

@@ -17,8 +17,8 @@ use kube::{Api, ResourceExt as _};
 
 use super::budget::Budget;
 use super::gone_pods::GonePods;
-use super::interceptors::{InterceptorOrder, NoOrder};
-use super::snapshot::{Caller, EvictionExemption, PodDeletion, Request, Target, TargetPod};
+use super::interceptors::{InterceptorOrder, OrderError};
+use super::snapshot::{CallerDependency, EvictionExemption, PodDeletion, Request, Target, TargetPod};
 use super::suspension::suspension;
 use super::{Options, status};
 use crate::cache::context::Context;
@@ -26,7 +26,7 @@ use crate::cache::pod::Pod;
 use crate::cache::pod_groups::PodGroupDisruption;
 use crate::cache::request::{digest, label_digest};
 use crate::cache::stores::{Stores, is_ready};
-use crate::controllers::evictioninterceptor::rules::Rules;
+use crate::controllers::evictioninterceptor::rules::InterceptorRuleCache;
 use crate::last_checks::caller::{awaits_caller, is_left_to_caller};
 use crate::runtime::api::{Error, call, find};
 use crate::runtime::informer::{ObjectKey, key_of};
@@ -34,11 +34,11 @@ use crate::runtime::sync::lock;
 
 /// The TTL of a canceled request that Drydock had made. It is short because a canceled request is final, and no other requester
 /// can ask for the pod's eviction until the request is deleted.
-const CALLED_OFF_TTL: Duration = Duration::from_mins(1);
+const WITHDRAWN_TTL: Duration = Duration::from_mins(1);
 
-fn caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Caller {
+fn caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> CallerDependency {
     if !deadlines::has_retrying_caller(request) {
-        return Caller::default();
+        return CallerDependency::default();
     }
     let active = request
         .status
@@ -46,10 +46,10 @@ fn caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Caller {
         .and_then(|status| status.active_interceptors.first());
     let before = deadlines::gave_up(request);
     let give_up = active.map(|name| deadlines::with_give_up(before, name));
-    Caller {
+    CallerDependency {
         is_awaited: awaits_caller(stores, request, pod),
         evicts: is_left_to_caller(stores, request, pod),
-        give_up: give_up.filter(|after| Some(after.as_str()) != before),
+        gave_up_annotation: give_up.filter(|after| Some(after.as_str()) != before),
     }
 }
 
@@ -61,7 +61,7 @@ pub struct ObservedRequest {
     /// Its pod, reduced to what decisions read.
     pub target: Target,
     /// The order of its interceptors, until they are initialized.
-    pub order: Option<Result<InterceptorOrder, NoOrder>>,
+    pub order: Option<Result<InterceptorOrder, OrderError>>,
     /// The pod, if its UID is that of the request.
     pub pod: Option<Arc<Pod>>,
 }
@@ -70,7 +70,7 @@ pub struct ObservedRequest {
 #[derive(Debug)]
 pub struct Observer {
     context: Arc<Context>,
-    rules: Arc<Rules>,
+    rules: Arc<InterceptorRuleCache>,
     options: Options,
     gone_pods: Arc<GonePods>,
     /// The requests whose labels differ from their pod's only by labels that this controller may not remove. Each entry has the
@@ -82,7 +82,12 @@ pub struct Observer {
 impl Observer {
     /// An observer.
     #[must_use]
-    pub fn new(context: Arc<Context>, rules: Arc<Rules>, options: Options, gone_pods: Arc<GonePods>) -> Self {
+    pub fn new(
+        context: Arc<Context>,
+        rules: Arc<InterceptorRuleCache>,
+        options: Options,
+        gone_pods: Arc<GonePods>,
+    ) -> Self {
         Self {
             context,
             rules,
@@ -98,7 +103,7 @@ impl Observer {
     ///
     /// [`Error`] of a call.
     pub async fn observe(&self, request: &EvictionRequest) -> Result<ObservedRequest, Error> {
-        let mut model = status::model(request, &self.rule_deadlines());
+        let mut model = status::to_model(request, &self.rule_deadlines());
         let reference = request.spec.target.pod.clone().unwrap_or_default();
         let without_pod = |request, target| {
             Ok(ObservedRequest {
@@ -110,9 +115,9 @@ impl Observer {
         };
         if model.finished_at.is_some() {
             let default_ttl = self.options.default_ttl;
-            let stays_longer = model.ttl.is_none() && (default_ttl.is_zero() || default_ttl > CALLED_OFF_TTL);
-            if stays_longer && self.is_called_off(request).await? {
-                model.ttl = Some(CALLED_OFF_TTL);
+            let stays_longer = model.ttl.is_none() && (default_ttl.is_zero() || default_ttl > WITHDRAWN_TTL);
+            if stays_longer && self.is_withdrawn(request).await? {
+                model.ttl = Some(WITHDRAWN_TTL);
             }
             return without_pod(model, Target::Absent { name: reference.name });
         }
@@ -173,16 +178,16 @@ impl Observer {
         })
     }
 
-    async fn order(&self, pod: &Pod) -> Result<Result<InterceptorOrder, NoOrder>, Error> {
+    async fn order(&self, pod: &Pod) -> Result<Result<InterceptorOrder, OrderError>, Error> {
         let Context { stores, clients, .. } = &*self.context;
         let Options { orders, allowed, .. } = &self.options;
         orders
-            .to_store(&self.rules, stores, &clients.host, allowed, pod)
+            .order_to_store(&self.rules, stores, &clients.host, allowed, pod)
             .await
     }
 
     /// Whether the request is canceled, and Drydock is among the requesters that have all withdrawn.
-    async fn is_called_off(&self, request: &EvictionRequest) -> Result<bool, Error> {
+    async fn is_withdrawn(&self, request: &EvictionRequest) -> Result<bool, Error> {
         Ok(request.spec.requesters.is_empty()
             && request
                 .status
@@ -325,7 +330,7 @@ pub fn budget_of(budget: &PodDisruptionBudget, pod: &Pod) -> Budget {
             PdbVerdict::NotComputable(cause) => Some(cause),
             _ => None,
         },
-        lets_pod_go: exempts(budget, health),
+        exempts_pod: exempts(budget, health),
     }
 }
 

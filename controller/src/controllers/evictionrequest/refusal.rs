@@ -6,7 +6,7 @@ use drydock_client::evictionrequest::MAX_MESSAGE_BYTES;
 use drydock_client::reason::Reason;
 use drydock_drain::budgets::shortfall_message;
 
-use super::budget::{Budget, Known};
+use super::budget::{Budget, KnownBudgets};
 use crate::controllers::rejection;
 use crate::runtime::api::Error;
 
@@ -31,7 +31,7 @@ pub struct Refusal {
 impl Refusal {
     /// Classifies the error of an eviction call, given the pod's PDBs.
     #[must_use]
-    pub fn from_error(error: &Error, known: Known<'_>) -> Self {
+    pub fn from_error(error: &Error, known: KnownBudgets<'_>) -> Self {
         let Some(status) = error.status() else {
             let cause = error.cause().map(|cause| format!(": {cause}"));
             let text = format!("{error}{}", cause.unwrap_or_default());
@@ -70,7 +70,7 @@ impl Refusal {
     /// The refusal that the eviction API would give for a ready pod of this PDB.
     #[must_use]
     pub fn by_budget(budget: &Budget) -> Self {
-        let known = Known {
+        let known = KnownBudgets {
             budgets: std::slice::from_ref(budget),
             unwatched: None,
         };
@@ -78,7 +78,7 @@ impl Refusal {
     }
 
     fn of_text(reason: Reason, text: &str, result: &'static str, retry_after: Option<Duration>) -> Self {
-        let cause = cut(text).to_owned();
+        let cause = truncate_cause(text).to_owned();
         Self {
             reason,
             message: format!("{cause}."),
@@ -88,13 +88,18 @@ impl Refusal {
         }
     }
 
-    fn by_budgets(known: Known<'_>, has_several: bool, text: &str, retry_after: Option<Duration>) -> Self {
+    fn by_budgets(
+        known: KnownBudgets<'_>,
+        has_several: bool,
+        text: &str,
+        retry_after: Option<Duration>,
+    ) -> Self {
         if let Some(cause) = known.unwatched {
             let message = format!(
                 "{text}. PodDisruptionBudgets cannot be watched, so it is not known when the pod can be evicted: {cause}."
             );
             return Self {
-                message: cut(&message).to_owned(),
+                message: truncate_cause(&message).to_owned(),
                 ..Self::of_text(Reason::BudgetNotObserved, text, "budget", retry_after)
             };
         }
@@ -153,8 +158,8 @@ impl Refusal {
         };
         Self {
             reason,
-            message: cut(&message).to_owned(),
-            cause: cut(&blocked_by).to_owned(),
+            message: truncate_cause(&message).to_owned(),
+            cause: truncate_cause(&blocked_by).to_owned(),
             result: "budget",
             retry_after,
         }
@@ -175,7 +180,7 @@ fn is_by_webhook(text: &str) -> bool {
         || text.starts_with("ValidatingAdmissionPolicy '")
 }
 
-pub(super) fn cut(text: &str) -> &str {
+pub(super) fn truncate_cause(text: &str) -> &str {
     text.get(..text.floor_char_boundary(MAX_CAUSE_BYTES))
         .unwrap_or_default()
 }
@@ -189,14 +194,14 @@ mod tests {
         refusal_of(status, selected_by(budgets))
     }
 
-    fn selected_by(budgets: &[Budget]) -> Known<'_> {
-        Known {
+    fn selected_by(budgets: &[Budget]) -> KnownBudgets<'_> {
+        KnownBudgets {
             budgets,
             unwatched: None,
         }
     }
 
-    fn refusal_of(status: Value, known: Known<'_>) -> Refusal {
+    fn refusal_of(status: Value, known: KnownBudgets<'_>) -> Refusal {
         let error = Error::Status(Box::new(serde_json::from_value(status).unwrap()));
         Refusal::from_error(&error, known)
     }
@@ -284,7 +289,7 @@ mod tests {
             &[],
         );
         assert_eq!(unknown.reason, Reason::BudgetNotObserved);
-        let unwatched = Known {
+        let unwatched = KnownBudgets {
             budgets: &[],
             unwatched: Some("forbidden (403)"),
         };

@@ -121,7 +121,7 @@ impl Register for Flags {
         });
         let delay = self.surge_unready_delay.0;
         let options = Options {
-            unready: (!delay.is_zero()).then(|| unready::Settings {
+            unready: (!delay.is_zero()).then(|| unready::UnreadySettings {
                 delay,
                 services: registry.watch().store(),
             }),

@@ -6,8 +6,8 @@ use std::time::Duration;
 use drydock_drain::request_labels::LabelChanges;
 use jiff::Timestamp;
 
-use super::budget::{Budget, Known};
-use super::interceptors::{InterceptorOrder, NoOrder};
+use super::budget::{Budget, KnownBudgets};
+use super::interceptors::{InterceptorOrder, OrderError};
 use super::refusal::Refusal;
 use crate::cache::pod_groups::PodGroupDisruption;
 use crate::runtime::conditions::whole_seconds;
@@ -20,9 +20,9 @@ pub struct Snapshot<'a> {
     /// Its pod.
     pub target: &'a Target,
     /// The order of the pod's interceptors; `None` once they are initialized.
-    pub order: Option<&'a Result<InterceptorOrder, NoOrder>>,
+    pub order: Option<&'a Result<InterceptorOrder, OrderError>>,
     /// The last attempt of this process.
-    pub attempt: Option<&'a Attempt>,
+    pub attempt: Option<&'a LastEvictionAttempt>,
     /// The time.
     pub now: Timestamp,
     /// A random number from 0 to 1 that spreads attempts.
@@ -78,17 +78,17 @@ pub struct Request {
     /// When the eviction API may be called again after a rejection. `None` after a call whose result is not stored.
     pub next_attempt_at: Option<Timestamp>,
     /// The condition `Blocked`, if it is True.
-    pub blocked: Option<StoredBlock>,
+    pub blocked: Option<StoredCondition>,
     /// Why it must not proceed now.
     pub suspension: Option<Suspension>,
     /// The condition `InterceptorBlocked`, if it is True.
-    pub interceptor_blocked: Option<StoredBlock>,
+    pub interceptor_blocked: Option<StoredCondition>,
     /// The earliest deadline among the requesters, after which the remaining interceptors are skipped.
     pub deadline: Option<Timestamp>,
     /// `ignoreBudgetsAfter`: the time after which the pod is deleted directly, bypassing its PDBs.
     pub ignore_budgets_after: Option<Timestamp>,
     /// Which steps must wait for the program whose eviction the bridge has rejected.
-    pub caller: Caller,
+    pub caller: CallerDependency,
 }
 
 /// What a request leaves to its *caller*: the program, such as `kubectl drain`, whose eviction the bridge has turned into the
@@ -97,14 +97,14 @@ pub struct Request {
 /// The caller may have stopped, and the pod must not lose its protection for an eviction that nobody wants. So after an
 /// interceptor has failed, a request that only the bridge has made continues only when the caller retries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Caller {
+pub struct CallerDependency {
     /// Whether the next interceptor has to wait for the caller's next attempt.
     pub is_awaited: bool,
     /// Whether only the caller's next attempt may evict the pod, so that the controller must not.
     pub evicts: bool,
     /// The new value of the annotation `gave-up`, should the active interceptor fail. `None` if the request has no caller that
     /// retries, or if the annotation already names that interceptor.
-    pub give_up: Option<String>,
+    pub gave_up_annotation: Option<String>,
 }
 
 impl Request {
@@ -133,7 +133,7 @@ pub enum Suspension {
 
 /// The condition `Blocked` as it is stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct StoredBlock {
+pub struct StoredCondition {
     /// Its reason.
     pub reason: String,
     /// Its message.
@@ -198,8 +198,8 @@ pub struct TargetPod {
 impl TargetPod {
     /// What is known about its budgets.
     #[must_use]
-    pub fn known_budgets(&self) -> Known<'_> {
-        Known {
+    pub fn known_budgets(&self) -> KnownBudgets<'_> {
+        KnownBudgets {
             budgets: &self.budgets,
             unwatched: self.unwatched_budgets.as_deref(),
         }
@@ -246,11 +246,11 @@ impl EvictionExemption {
 
 /// The last attempt of this process.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Attempt {
+pub struct LastEvictionAttempt {
     /// The pod's PDBs at the time of the attempt. While they are unchanged, another attempt would have the same result.
     pub budgets: Vec<Budget>,
     /// A refusal that is not written yet.
-    pub unwritten: Option<Refusal>,
+    pub unwritten_refusal: Option<Refusal>,
     /// Whether it was a deletion instead of an eviction.
     pub ignored_budgets: bool,
     /// When the API responded.

@@ -1,4 +1,4 @@
-//! Pure translations between the API object and the model of [`mod@super::decide`]: [`model`] reads an object, the other
+//! Pure translations between the API object and the model of [`mod@super::decide`]: [`to_model`] reads an object, the other
 //! functions return the status to write. Every write is a status transition that the server accepts.
 
 use std::collections::HashMap;
@@ -17,10 +17,10 @@ use drydock_drain::request_labels::{self, LabelChanges};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-use super::blocked::Hold;
+use super::blocked::BlockedUpdate;
 use super::decide::{ActivationReason, FinishReason, Step};
 use super::refusal::Refusal;
-use super::snapshot::{Caller, InterceptorState, Request, StoredBlock};
+use super::snapshot::{CallerDependency, InterceptorState, Request, StoredCondition};
 use crate::runtime::conditions::{set_condition, whole_seconds};
 
 /// The server rejects heartbeats that are closer together.
@@ -31,7 +31,7 @@ const PROGRESSING: &str = "Nothing is known to block the eviction.";
 /// Converts the API object to the input of a decision. `rule_deadlines` has the heartbeat deadlines that EvictionInterceptors
 /// set, by interceptor.
 #[must_use]
-pub fn model<S: std::hash::BuildHasher>(
+pub fn to_model<S: std::hash::BuildHasher>(
     request: &EvictionRequest,
     rule_deadlines: &HashMap<String, Duration, S>,
 ) -> Request {
@@ -90,19 +90,19 @@ pub fn model<S: std::hash::BuildHasher>(
         }),
         last_attempt_at: attempts.and_then(|attempts| time(attempts.last_attempt_time.as_ref())),
         next_attempt_at: attempts.and_then(|attempts| time(attempts.next_attempt_time.as_ref())),
-        blocked: stored_block(status, BLOCKED),
-        interceptor_blocked: stored_block(status, INTERCEPTOR_BLOCKED),
+        blocked: stored_condition(status, BLOCKED),
+        interceptor_blocked: stored_condition(status, INTERCEPTOR_BLOCKED),
         deadline: request.spec.deadline(),
         ignore_budgets_after: request.spec.ignore_budgets_after(),
-        caller: Caller::default(),
+        caller: CallerDependency::default(),
         interceptors,
     }
 }
 
-fn stored_block(status: &EvictionRequestStatus, type_: &str) -> Option<StoredBlock> {
+fn stored_condition(status: &EvictionRequestStatus, type_: &str) -> Option<StoredCondition> {
     let mut conditions = status.conditions.iter();
     let condition = conditions.find(|condition| condition.type_ == type_ && condition.status == "True")?;
-    Some(StoredBlock {
+    Some(StoredCondition {
         reason: condition.reason.clone(),
         message: condition.message.clone(),
         since: condition.last_transition_time.0,
@@ -119,7 +119,7 @@ pub fn after_step(request: &EvictionRequest, step: &Step, now: Timestamp) -> Opt
         Step::Finish { reason, message } => finish(&mut status, *reason, message, at),
         Step::Initialize { names, .. } => initialize(&mut status, names, at)?,
         Step::Activate { index, reason, .. } => {
-            if let Some(ActivationReason::PreviousPassedOver { message, complete }) = reason {
+            if let Some(ActivationReason::PreviousSkipped { message, complete }) = reason {
                 let previous = active_entry(&mut status)?;
                 previous.message.clone_from(message);
                 if *complete {
@@ -135,10 +135,10 @@ pub fn after_step(request: &EvictionRequest, step: &Step, now: Timestamp) -> Opt
             activate(&mut status, *index, at)?;
         }
         Step::RecordRefusal { refusal, delay } => record_refusal(&mut status, refusal, *delay, now)?,
-        Step::RecordHold(hold) => set_hold(&mut status, hold, &at),
+        Step::RecordBlocked(update) => set_blocked(&mut status, update, &at),
         Step::RecordWait(message) => {
             active_entry(&mut status)?.message.clone_from(message);
-            set_hold(&mut status, &Hold::Nothing, &at);
+            set_blocked(&mut status, &BlockedUpdate::Clear, &at);
         }
         Step::Evict { .. } | Step::ObserveGeneration => {}
         Step::Wait | Step::DeleteRequest | Step::RemoveRequesters | Step::CopyLabels { .. } => return None,
@@ -178,7 +178,7 @@ fn activate(status: &mut EvictionRequestStatus, index: usize, now: Time) -> Opti
         let progressing = progressing(status, &now);
         status.conditions.push(progressing);
     }
-    set_hold(status, &Hold::Nothing, &now);
+    set_blocked(status, &BlockedUpdate::Clear, &now);
     entry(status, &name)?.activation_time = Some(now);
     Some(())
 }
@@ -258,17 +258,17 @@ fn record_refusal(
 }
 
 /// Sets the condition `Blocked`.
-fn set_hold(status: &mut EvictionRequestStatus, hold: &Hold, now: &Time) {
-    match hold {
-        Hold::AsStored => {}
-        Hold::Nothing => {
+fn set_blocked(status: &mut EvictionRequestStatus, update: &BlockedUpdate, now: &Time) {
+    match update {
+        BlockedUpdate::Keep => {}
+        BlockedUpdate::Clear => {
             let is_blocked = |condition: &Condition| condition.type_ == BLOCKED && condition.status == "True";
             if status.conditions.iter().any(is_blocked) {
                 let condition = progressing(status, now);
                 set_condition(&mut status.conditions, condition);
             }
         }
-        Hold::By(blocked) => {
+        BlockedUpdate::Set(blocked) => {
             let since = whole_seconds(blocked.since);
             let reason = blocked.reason.as_str();
             let condition = condition(BLOCKED, true, reason, &blocked.message, status, since);
@@ -292,9 +292,9 @@ pub fn add_cause(status: &mut EvictionRequestStatus, cause: &str) {
 }
 
 /// Appends how the pod left to the message of a request that has evicted it.
-pub fn add_outcome(status: &mut EvictionRequestStatus, account: &PodOutcome) {
+pub fn add_outcome(status: &mut EvictionRequestStatus, outcome: &PodOutcome) {
     for condition in status.conditions.iter_mut().filter(|one| one.type_ == EVICTED) {
-        condition.message = format!("{} {}", condition.message, account.sentence());
+        condition.message = format!("{} {}", condition.message, outcome.sentence());
     }
 }
 
@@ -343,7 +343,7 @@ fn finish(status: &mut EvictionRequestStatus, reason: FinishReason, message: &st
         message.clone_into(&mut entry.message);
     }
     deactivate(status);
-    set_hold(status, &Hold::Nothing, &now);
+    set_blocked(status, &BlockedUpdate::Clear, &now);
     let condition = condition(type_, true, reason, message, status, now);
     set_condition(&mut status.conditions, condition);
 }

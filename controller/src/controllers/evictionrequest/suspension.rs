@@ -20,7 +20,7 @@ use crate::last_checks::called_off::{ends_with_its_requester, is_called_off};
 pub(super) fn suspension(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Suspension> {
     let node = stores.node_of(pod);
     let is_over = node.as_ref().is_some_and(|node| {
-        let drainer = DrainDeadlines::of(request).and_then(|terms| terms.drainer);
+        let drainer = DrainDeadlines::of(request).and_then(|deadlines| deadlines.drainer);
         is_for_removed_taint(request, node)
             || drainer.is_some_and(|drainer| is_called_off(stores, request, pod, node, &drainer))
     });

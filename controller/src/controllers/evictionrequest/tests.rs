@@ -1,4 +1,4 @@
-use super::handlers::{add_handlers, concerns, on_budget_change, queue_deleted_pods_of};
+use super::handlers::{add_handlers, affects_request, on_budget_change, queue_deleted_pods_of};
 use super::*;
 use crate::cache::request::trim;
 use crate::cache::stores::{Informers, Stores};
@@ -13,10 +13,10 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+mod blocked;
 mod faults;
 mod hand_over;
 mod herd;
-mod holds;
 mod reporting;
 mod requesters;
 mod unready;

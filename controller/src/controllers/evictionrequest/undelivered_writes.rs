@@ -11,17 +11,17 @@ use crate::runtime::sync::lock;
 
 /// Written requests until the watch delivers them.
 #[derive(Debug, Default)]
-pub struct UndeliveredWrites(Mutex<HashMap<ObjectKey, Written>>);
+pub struct UndeliveredWrites(Mutex<HashMap<ObjectKey, WrittenRequest>>);
 
 /// A written request.
 #[derive(Debug)]
-struct Written {
+struct WrittenRequest {
     /// The resource versions before each write.
     superseded: HashSet<String>,
     latest: Arc<EvictionRequest>,
 }
 
-impl Written {
+impl WrittenRequest {
     fn supersedes(&self, request: &EvictionRequest) -> bool {
         let version = request.metadata.resource_version.as_deref();
         self.superseded.contains(version.unwrap_or_default())
@@ -41,7 +41,7 @@ impl UndeliveredWrites {
             return;
         }
         let mut writes = lock(&self.0);
-        let written = writes.entry(key.clone()).or_insert_with(|| Written {
+        let written = writes.entry(key.clone()).or_insert_with(|| WrittenRequest {
             superseded: HashSet::new(),
             latest: Arc::clone(latest),
         });

@@ -23,7 +23,7 @@ use kube::api::{ListParams, Patch, PatchParams};
 use serde_json::json;
 
 use super::act::RequestWriter;
-use super::budget::{Budget, Known};
+use super::budget::{Budget, KnownBudgets};
 use super::refusal::Refusal;
 use crate::cache::context::Context;
 use crate::cache::decoding::decode_parts;
@@ -38,7 +38,7 @@ use crate::runtime::sync::lock;
 /// The reason of the condition Ready on a marked pod.
 const REASON: &str = "EvictionPending";
 /// How often one pod is marked, if its kubelet keeps resetting the condition.
-const MAX_MARKS: u8 = 3;
+const MAX_UNREADY_WRITES: u8 = 3;
 
 impl Indexed for Service {
     /// Indexes a Service by one label of its selector. That is enough, since each of its pods has every label of the selector.
@@ -74,7 +74,7 @@ impl Cached for Service {
 
 /// The settings for marking pods unready. Without them, no pod is marked.
 #[derive(Debug, Clone)]
-pub struct Settings {
+pub struct UnreadySettings {
     /// The time between the mark and the eviction.
     pub delay: Duration,
     /// The Services of the cluster.
@@ -83,7 +83,7 @@ pub struct Settings {
 
 /// What becomes of an eviction that is due.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Clearance {
+pub(super) enum EvictionClearance {
     /// The eviction may be posted now.
     Now,
     /// The pod has been marked unready, and its eviction waits until this time.
@@ -94,9 +94,9 @@ pub(super) enum Clearance {
 
 /// A pod that this process has marked, or is about to mark.
 #[derive(Debug, Clone, Copy, Default)]
-struct Mark {
+struct UnreadyPod {
     /// A sequence number. When the PDB is checked for this pod, pods with a lower number count as gone.
-    order: u64,
+    sequence: u64,
     count: u8,
     /// The end of the delay, once the pod is marked.
     until: Option<Timestamp>,
@@ -105,95 +105,97 @@ struct Mark {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Readiness {
     Ready,
-    Marked,
+    MadeUnready,
     /// The kubelet reports the pod as unready, or the pod is terminating.
     Unready,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Next {
+enum NextStep {
     /// Evict without checking the PDB here. The pod is not marked, so the eviction API sees its true readiness.
     Evict,
-    Mark,
+    SetUnready,
     Wait(Timestamp),
     EvictWithinBudget,
 }
 
 /// Marks pods, and remembers the marks by the key of their requests. After a restart the delay begins again.
 #[derive(Debug)]
-pub(super) struct Marker {
+pub(super) struct UnreadySetter {
     context: Arc<Context>,
-    settings: Option<Settings>,
-    marks: Mutex<BTreeMap<ObjectKey, Mark>>,
-    next_order: AtomicU64,
+    settings: Option<UnreadySettings>,
+    unready_pods: Mutex<BTreeMap<ObjectKey, UnreadyPod>>,
+    next_sequence: AtomicU64,
 }
 
-impl Marker {
-    pub(super) fn new(context: Arc<Context>, settings: Option<Settings>) -> Self {
+impl UnreadySetter {
+    pub(super) fn new(context: Arc<Context>, settings: Option<UnreadySettings>) -> Self {
         Self {
             context,
             settings,
-            marks: Mutex::default(),
-            next_order: AtomicU64::new(0),
+            unready_pods: Mutex::default(),
+            next_sequence: AtomicU64::new(0),
         }
     }
 
-    pub(super) fn has_marked(&self, key: &ObjectKey) -> bool {
-        lock(&self.marks)
+    pub(super) fn has_set_unready(&self, key: &ObjectKey) -> bool {
+        lock(&self.unready_pods)
             .get(key)
-            .is_some_and(|mark| mark.until.is_some())
+            .is_some_and(|record| record.until.is_some())
     }
 
     /// Forgets the pod's mark, once its eviction was posted or is no longer due.
     pub(super) fn forget(&self, key: &ObjectKey) {
-        lock(&self.marks).remove(key);
+        lock(&self.unready_pods).remove(key);
     }
 
     /// Decides whether a due eviction may be posted now, and first marks the pod unready if needed. Makes API calls only for a
     /// surged pod behind a Service.
-    pub(super) async fn clear(
+    pub(super) async fn prepare_eviction(
         &self,
         key: &ObjectKey,
         pod: &Pod,
-        budgets: Known<'_>,
+        budgets: KnownBudgets<'_>,
         writer: &RequestWriter,
-    ) -> Result<Clearance, Error> {
-        let Some(Settings { delay, services }) = &self.settings else {
-            return Ok(Clearance::Now);
+    ) -> Result<EvictionClearance, Error> {
+        let Some(UnreadySettings { delay, services }) = &self.settings else {
+            return Ok(EvictionClearance::Now);
         };
-        let mark = lock(&self.marks).get(key).copied();
-        if mark.is_none() && !(Detachment::of(&pod.metadata).is_some() && self.helps(services, pod)) {
-            return Ok(Clearance::Now);
+        let record = lock(&self.unready_pods).get(key).copied();
+        if record.is_none()
+            && !(Detachment::of(&pod.metadata).is_some() && self.is_worth_setting_unready(services, pod))
+        {
+            return Ok(EvictionClearance::Now);
         }
         let pods: Api<core::Pod> = Api::namespaced(self.context.clients.host.clone(), pod.namespace());
         let live = find(&pods, pod.name()).await?;
         let Some(live) = live.filter(|live| live.metadata.uid == pod.metadata.uid && lacks_pre_stop(live))
         else {
-            return Ok(Clearance::Now);
+            return Ok(EvictionClearance::Now);
         };
         let now = self.context.clock.now();
-        match next(readiness(&live), mark.unwrap_or_default(), now) {
-            Next::Evict => Ok(Clearance::Now),
-            Next::Wait(until) => Ok(Clearance::NotBefore(until)),
-            Next::EvictWithinBudget => {
+        match next_step(readiness(&live), record.unwrap_or_default(), now) {
+            NextStep::Evict => Ok(EvictionClearance::Now),
+            NextStep::Wait(until) => Ok(EvictionClearance::NotBefore(until)),
+            NextStep::EvictWithinBudget => {
                 let refusal = self.check_budgets(key, &live).await?;
-                Ok(refusal.map_or(Clearance::Now, Clearance::Refused))
+                Ok(refusal.map_or(EvictionClearance::Now, EvictionClearance::Refused))
             }
-            Next::Mark => {
+            NextStep::SetUnready => {
                 if let Some(refusal) = writer.dry_run_eviction(pod, budgets).await {
-                    return Ok(Clearance::Refused(refusal));
+                    return Ok(EvictionClearance::Refused(refusal));
                 }
                 if let Some(refusal) = self.check_budgets(key, &live).await? {
-                    return Ok(Clearance::Refused(refusal));
+                    return Ok(EvictionClearance::Refused(refusal));
                 }
-                Ok(self.mark(key, &pods, pod, *delay).await)
+                Ok(self.set_unready(key, &pods, pod, *delay).await)
             }
         }
     }
 
     /// Whether marking the pod unready removes it from at least one Service, and leaves no node-local Service without an endpoint
     /// on the pod's node.
-    fn helps(&self, services: &Store<Service>, pod: &Pod) -> bool {
+    fn is_worth_setting_unready(&self, services: &Store<Service>, pod: &Pod) -> bool {
         let labels: Vec<_> = pod
             .labels()
             .iter()
@@ -201,12 +203,13 @@ impl Marker {
             .collect();
         let mut services = services.find(pod.namespace(), &labels);
         services.retain(|service| drops_when_unready(service, pod));
-        let is_cut_off = |service: &Arc<Service>| is_node_local(service) && !self.has_neighbor(service, pod);
+        let is_cut_off =
+            |service: &Arc<Service>| is_node_local(service) && !self.has_other_local_endpoint(service, pod);
         !services.is_empty() && !services.iter().any(is_cut_off)
     }
 
     /// Whether the Service has another ready pod on the same node, which is not about to be evicted too.
-    fn has_neighbor(&self, service: &Service, pod: &Pod) -> bool {
+    fn has_other_local_endpoint(&self, service: &Service, pod: &Pod) -> bool {
         let stores = &self.context.stores;
         let neighbors = stores.pods_on(pod.spec.node_name.as_deref().unwrap_or_default());
         neighbors.iter().any(|other| {
@@ -220,7 +223,13 @@ impl Marker {
         })
     }
 
-    async fn mark(&self, key: &ObjectKey, pods: &Api<core::Pod>, pod: &Pod, delay: Duration) -> Clearance {
+    async fn set_unready(
+        &self,
+        key: &ObjectKey,
+        pods: &Api<core::Pod>,
+        pod: &Pod,
+        delay: Duration,
+    ) -> EvictionClearance {
         let patch = json!({
             "metadata": {"uid": pod.uid()},
             "status": {"conditions": [{
@@ -234,15 +243,15 @@ impl Marker {
         if let Err(error) = call(pods.patch_status(pod.name(), &PatchParams::default(), &patch)).await {
             // A plain eviction is no worse than kubectl drain, and a missing permission must not stop the drain.
             tracing::warn!(namespace = pod.namespace(), pod = pod.name(), %error, "cannot mark the pod unready; evicting it at once");
-            return Clearance::Now;
+            return EvictionClearance::Now;
         }
         let now = self.context.clock.now();
         let until = now.checked_add(delay).unwrap_or(now);
-        if let Some(mark) = lock(&self.marks).get_mut(key) {
-            mark.count += 1;
-            mark.until = Some(until);
+        if let Some(record) = lock(&self.unready_pods).get_mut(key) {
+            record.count += 1;
+            record.until = Some(until);
         }
-        Clearance::NotBefore(until)
+        EvictionClearance::NotBefore(until)
     }
 
     /// Records that the pod is about to be evicted, and returns a refusal if one of its PDBs cannot spare the pod.
@@ -266,28 +275,28 @@ impl Marker {
     /// Records that this pod is about to be evicted. Returns its UID, and those of the pods in its namespace that were recorded
     /// earlier.
     fn leaving_up_to(&self, key: &ObjectKey) -> HashSet<String> {
-        let mut marks = lock(&self.marks);
-        let own = marks.entry(key.clone()).or_insert_with(|| Mark {
-            order: self.next_order.fetch_add(1, Ordering::Relaxed),
-            ..Mark::default()
+        let mut unready_pods = lock(&self.unready_pods);
+        let own = unready_pods.entry(key.clone()).or_insert_with(|| UnreadyPod {
+            sequence: self.next_sequence.fetch_add(1, Ordering::Relaxed),
+            ..UnreadyPod::default()
         });
-        let order = own.order;
-        marks
+        let sequence = own.sequence;
+        unready_pods
             .range((key.0.clone(), String::new())..)
             .take_while(|(other, _)| other.0 == key.0)
-            .filter(|(_, mark)| mark.order <= order)
+            .filter(|(_, record)| record.sequence <= sequence)
             .map(|(other, _)| other.1.clone())
             .collect()
     }
 }
 
-fn next(readiness: Readiness, mark: Mark, now: Timestamp) -> Next {
-    match (readiness, mark.until) {
-        (Readiness::Unready, _) => Next::Evict,
-        (Readiness::Ready, _) if mark.count >= MAX_MARKS => Next::Evict,
-        (Readiness::Marked, Some(until)) if until > now => Next::Wait(until),
-        (Readiness::Marked, Some(_)) => Next::EvictWithinBudget,
-        (Readiness::Ready, _) | (Readiness::Marked, None) => Next::Mark,
+fn next_step(readiness: Readiness, record: UnreadyPod, now: Timestamp) -> NextStep {
+    match (readiness, record.until) {
+        (Readiness::Unready, _) => NextStep::Evict,
+        (Readiness::Ready, _) if record.count >= MAX_UNREADY_WRITES => NextStep::Evict,
+        (Readiness::MadeUnready, Some(until)) if until > now => NextStep::Wait(until),
+        (Readiness::MadeUnready, Some(_)) => NextStep::EvictWithinBudget,
+        (Readiness::Ready, _) | (Readiness::MadeUnready, None) => NextStep::SetUnready,
     }
 }
 
@@ -299,7 +308,7 @@ fn readiness(pod: &core::Pod) -> Readiness {
     match conditions.find(|condition| condition.type_ == "Ready") {
         _ if pod.metadata.deletion_timestamp.is_some() => Readiness::Unready,
         Some(ready) if ready.status == "True" => Readiness::Ready,
-        Some(ready) if ready.reason.as_deref() == Some(REASON) => Readiness::Marked,
+        Some(ready) if ready.reason.as_deref() == Some(REASON) => Readiness::MadeUnready,
         _ => Readiness::Unready,
     }
 }

@@ -9,7 +9,7 @@ use kube::client::Body;
 use kube::core::Request;
 use kube::{Api, Resource, ResourceExt};
 
-use super::{Unusable, pod_security};
+use super::{JobTemplateError, pod_security};
 use crate::cache::context::Context;
 use crate::runtime::api::{self, Error, error_status};
 
@@ -22,15 +22,15 @@ const DRY_RUN: PostParams = PostParams {
 ///
 /// # Errors
 ///
-/// [`Unusable`].
-pub async fn dry_run(context: &Context, job: &Job) -> Result<(), Unusable> {
+/// [`JobTemplateError`].
+pub async fn dry_run(context: &Context, job: &Job) -> Result<(), JobTemplateError> {
     let (host, namespace) = (
         &context.clients.host,
         job.metadata.namespace.as_deref().unwrap_or_default(),
     );
     let jobs: Api<Job> = Api::namespaced(host.clone(), namespace);
-    let admitted = Box::pin(api::write(&jobs, admit(&jobs, job))).await;
-    let (pod, warnings) = admitted.map_err(Unusable::Rejected)?;
+    let admitted = Box::pin(api::write(&jobs, dry_run_job(&jobs, job))).await;
+    let (pod, warnings) = admitted.map_err(JobTemplateError::Rejected)?;
     let pods: Api<Pod> = Api::namespaced(host.clone(), namespace);
     let Err(error) = Box::pin(api::write(&pods, pods.create(&DRY_RUN, &pod))).await else {
         return Ok(());
@@ -40,25 +40,27 @@ pub async fn dry_run(context: &Context, job: &Job) -> Result<(), Unusable> {
     let namespace = context.stores.namespaces.get("", namespace);
     let rejection = |warning: &String| pod_security::rejection(warning, namespace.as_ref()?.labels());
     match warnings.iter().find_map(rejection) {
-        Some(rejection) => Err(Unusable::Pod(format!("it {rejection}"))),
-        None => conclusion(error),
+        Some(rejection) => Err(JobTemplateError::PodRejected(format!("it {rejection}"))),
+        None => classify_pod_error(error),
     }
 }
 
 /// Decides whether a failed dry run of the pod means that the real pod would be rejected.
-fn conclusion(error: Error) -> Result<(), Unusable> {
+fn classify_pod_error(error: Error) -> Result<(), JobTemplateError> {
     match error.status() {
         // A custom role written for an earlier release lets the controller create Jobs, but not pods. That says nothing about
         // admission.
         Some(status) if status.code == 403 && status.message.contains("cannot create resource") => Ok(()),
-        Some(status) if matches!(status.code, 400 | 403 | 422) => Err(Unusable::Pod(status.message.clone())),
-        _ => Err(Unusable::Rejected(error)),
+        Some(status) if matches!(status.code, 400 | 403 | 422) => {
+            Err(JobTemplateError::PodRejected(status.message.clone()))
+        }
+        _ => Err(JobTemplateError::Rejected(error)),
     }
 }
 
 /// Creates the Job in a dry run. Returns the pod that the admitted Job would create, and the response's warnings, which
 /// `kube::Api` does not expose.
-async fn admit(jobs: &Api<Job>, job: &Job) -> kube::Result<(Box<Pod>, Vec<String>)> {
+async fn dry_run_job(jobs: &Api<Job>, job: &Job) -> kube::Result<(Box<Pod>, Vec<String>)> {
     let body = serde_json::to_vec(job).map_err(kube::Error::SerdeError)?;
     let request = Request::new(jobs.resource_url()).create(&DRY_RUN, body);
     let request = request.map_err(kube::Error::BuildRequest)?.map(Body::from);
@@ -102,7 +104,7 @@ mod tests {
     #[test]
     fn only_a_missing_permission_lets_a_failed_dry_run_pass() {
         let conclude = |code: u16, message: &str| {
-            conclusion(Error::Status(typed(json!({"code": code, "message": message}))))
+            classify_pod_error(Error::Status(typed(json!({"code": code, "message": message}))))
         };
         assert!(
             conclude(
@@ -116,11 +118,13 @@ mod tests {
             (400, "webhook denied"),
             (422, "policy denied"),
         ] {
-            assert!(matches!(conclude(code, message), Err(Unusable::Pod(cause)) if cause == message));
+            assert!(
+                matches!(conclude(code, message), Err(JobTemplateError::PodRejected(cause)) if cause == message)
+            );
         }
         assert!(matches!(
             conclude(500, "failed calling webhook"),
-            Err(Unusable::Rejected(_))
+            Err(JobTemplateError::Rejected(_))
         ));
     }
 }

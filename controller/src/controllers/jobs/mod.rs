@@ -28,7 +28,7 @@ const MAX_CAUSE_BYTES: usize = 1024;
 
 /// Why no Job can be made from a CronJob.
 #[derive(Debug)]
-pub enum Unusable {
+pub enum JobTemplateError {
     /// The CronJob cannot be read.
     Unreadable(Error),
     /// The CronJob is not suspended, so it would also run on its schedule.
@@ -36,14 +36,14 @@ pub enum Unusable {
     /// The API rejects the Job.
     Rejected(Error),
     /// Admission would reject the pod, for this cause.
-    Pod(String),
+    PodRejected(String),
 }
 
-impl Unusable {
+impl JobTemplateError {
     /// Whether a resource quota rejects the pod, so that the pod only has to wait until other pods have ended.
     #[must_use]
     pub fn exceeds_quota(&self) -> bool {
-        matches!(self, Self::Pod(cause) if cause.contains("exceeded quota"))
+        matches!(self, Self::PodRejected(cause) if cause.contains("exceeded quota"))
     }
 
     /// The message about the CronJob `NAMESPACE/NAME`. `remedy` is added if the controller lacks a permission.
@@ -54,7 +54,7 @@ impl Unusable {
             Self::Unreadable(error) => describe(error, &format!("{name} cannot be read"), remedy),
             Self::NotSuspended => format!("{name} is not suspended. Set its spec.suspend to true."),
             Self::Rejected(error) => describe(error, &format!("A Job cannot be created from {name}"), remedy),
-            Self::Pod(cause) => {
+            Self::PodRejected(cause) => {
                 let cause = cut(cause, MAX_CAUSE_BYTES);
                 format!("The namespace {REJECTS_POD} of {name}: {cause}.")
             }
@@ -144,13 +144,17 @@ pub fn cause(failure: &JobCondition) -> &str {
 ///
 /// # Errors
 ///
-/// [`Unusable`].
-pub async fn template(host: &Client, namespace: &str, name: &str) -> Result<JobTemplateSpec, Unusable> {
+/// [`JobTemplateError`].
+pub async fn template(
+    host: &Client,
+    namespace: &str,
+    name: &str,
+) -> Result<JobTemplateSpec, JobTemplateError> {
     let cron_jobs: Api<CronJob> = Api::namespaced(host.clone(), namespace);
     let read = Box::pin(call(cron_jobs.get(name))).await;
-    let spec = read.map_err(Unusable::Unreadable)?.spec;
+    let spec = read.map_err(JobTemplateError::Unreadable)?.spec;
     if spec.suspend != Some(true) {
-        return Err(Unusable::NotSuspended);
+        return Err(JobTemplateError::NotSuspended);
     }
     Ok(spec.job_template)
 }

@@ -27,9 +27,11 @@ use kube::Api;
 use kube::api::Preconditions;
 use serde_json::{Value, json};
 
-use super::model::{MaintenanceAction, MaintenanceEvent, Obstacle, Plan, PodFacts, RequestAction, Terms};
+use super::model::{
+    MaintenanceAction, MaintenanceEvent, Plan, PodFacts, RequestAction, RequestObstacle, RequesterDeadlines,
+};
 use super::observe::ObservedCluster;
-use super::pace::{Item, Pace};
+use super::write_backoff::{WriteBackoff, WriteTarget};
 use crate::cache::context::Context;
 use crate::cache::node_state::{self, NodeAction, NodeRecord};
 use crate::controllers::nodemaintenance::metrics::MaintenanceMetrics;
@@ -37,9 +39,9 @@ use crate::runtime::api::{Error, delete, merge_patch, merge_patch_status, status
 use crate::runtime::events::{EventContent, node_reference, object_reference};
 use crate::runtime::sync::lock;
 
-use announcements::{content_of, fight};
+use announcements::{content_of, cordon_conflict_event};
 pub use requests::DeletedRequests;
-use requests::{Requester, Written};
+use requests::{MaintenanceRequestWriter, RequestWriteResult};
 
 /// How many calls are in flight at a time.
 const CONCURRENT_CALLS: usize = 32;
@@ -48,22 +50,22 @@ const MAX_REQUESTS_PER_PLAN: usize = 2000;
 /// How long nodes and requests are changed before the cluster is observed again.
 const MAX_ROUND: Duration = Duration::from_secs(5);
 /// How often Drydock restores a node's cordon, taint or annotation before it warns that another client keeps removing them.
-const REPAIRS_UNTIL_FIGHT: u32 = 3;
+const REPAIRS_UNTIL_WARNING: u32 = 3;
 /// The delay after a partially executed plan.
 const PARTIAL_PLAN_DELAY: Duration = Duration::from_millis(500);
 
 /// The time limit for executing one plan.
 #[derive(Debug)]
-struct Round {
+struct RoundDeadline {
     until: Timestamp,
     /// Whether the time limit has deferred a write to the next plan.
-    is_cut: AtomicBool,
+    has_deferred: AtomicBool,
 }
 
-impl Round {
+impl RoundDeadline {
     fn is_over(&self, now: Timestamp) -> bool {
         let is_over = now >= self.until;
-        self.is_cut.fetch_or(is_over, Ordering::Relaxed);
+        self.has_deferred.fetch_or(is_over, Ordering::Relaxed);
         is_over
     }
 }
@@ -72,9 +74,9 @@ impl Round {
 #[derive(Debug)]
 pub struct PlanExecutor {
     context: Arc<Context>,
-    requester: Requester,
+    request_writer: MaintenanceRequestWriter,
     deleted: Arc<DeletedRequests>,
-    pace: Mutex<Pace>,
+    backoff: Mutex<WriteBackoff>,
 }
 
 impl PlanExecutor {
@@ -82,35 +84,35 @@ impl PlanExecutor {
     #[must_use]
     pub fn new(context: Arc<Context>, deleted: Arc<DeletedRequests>) -> Self {
         Self {
-            requester: Requester::new(Arc::clone(&context)),
+            request_writer: MaintenanceRequestWriter::new(Arc::clone(&context)),
             context,
             deleted,
-            pace: Mutex::default(),
+            backoff: Mutex::default(),
         }
     }
 
     /// Why requests could not be written, by the UID of their pod.
     #[must_use]
-    pub fn refusals(&self) -> HashMap<String, Obstacle> {
-        self.requester.refusals()
+    pub fn refusals(&self) -> HashMap<String, RequestObstacle> {
+        self.request_writer.refusals()
     }
 
     /// Executes the plan. A failed write is retried later, and other writes go on, except the requests for a node whose write
     /// failed. Returns when to plan again for the writes that are left.
     pub async fn execute(&self, observed: &ObservedCluster, plan: &Plan) -> Option<Timestamp> {
         let begun = self.context.clock.now();
-        let round = Round {
+        let round = RoundDeadline {
             until: begun.checked_add(MAX_ROUND).unwrap_or(begun),
-            is_cut: AtomicBool::new(false),
+            has_deferred: AtomicBool::new(false),
         };
-        lock(&self.pace).begin(begun);
+        lock(&self.backoff).begin(begun);
         self.publish_events(observed, plan);
         let nodes = plan.nodes.iter().map(|(index, action)| {
             let round = &round;
             async move {
                 (
                     *index,
-                    self.hold_or_release(observed, *index, action, round).await,
+                    self.cordon_or_release(observed, *index, action, round).await,
                 )
             }
         });
@@ -126,10 +128,10 @@ impl PlanExecutor {
             let Some(pod) = observed.state.pods.get(*index) else {
                 continue;
             };
-            let item = Item::Request(pod.uid.clone());
-            let cause = plan.leaving_for.get(index).copied().unwrap_or(pod.node);
+            let item = WriteTarget::Request(pod.uid.clone());
+            let cause = plan.causing_nodes.get(index).copied().unwrap_or(pod.node);
             let has_failed_node = failed_nodes.contains(&cause) && !matches!(action, RequestAction::Withdraw);
-            if has_failed_node || !lock(&self.pace).is_due(&item, begun) {
+            if has_failed_node || !lock(&self.backoff).is_due(&item, begun) {
                 continue;
             }
             if due.len() >= MAX_REQUESTS_PER_PLAN {
@@ -137,26 +139,26 @@ impl PlanExecutor {
                 break;
             }
             is_partial |= matches!(action, RequestAction::Replace { .. });
-            let terms = plan.terms.get(index).copied().unwrap_or_default();
-            due.push((item, pod, cause, *action, terms));
+            let deadlines = plan.deadlines.get(index).copied().unwrap_or_default();
+            due.push((item, pod, cause, *action, deadlines));
         }
-        let requests = due.into_iter().map(|(item, pod, cause, action, terms)| {
-            let change = self.change_request(observed, pod, cause, action, terms);
-            self.paced(item, Some(&round), change)
+        let requests = due.into_iter().map(|(item, pod, cause, action, deadlines)| {
+            let change = self.change_request(observed, pod, cause, action, deadlines);
+            self.with_backoff(item, Some(&round), change)
         });
         Box::pin(run_concurrently(requests)).await;
         // Maintenances are written even after the time limit: they are few, and people wait for their status.
         let maintenances = plan.maintenances.iter().map(|(index, action)| {
-            let item = Item::Maintenance(maintenance_name(observed, *index).to_owned());
-            self.paced(item, None, self.change_maintenance(observed, *index, action))
+            let item = WriteTarget::Maintenance(maintenance_name(observed, *index).to_owned());
+            self.with_backoff(item, None, self.change_maintenance(observed, *index, action))
         });
         Box::pin(run_concurrently(maintenances)).await;
         let known: HashSet<&str> = observed.state.pods.iter().map(|pod| pod.uid.as_str()).collect();
-        self.requester.forget(|uid| known.contains(uid));
+        self.request_writer.forget(|uid| known.contains(uid));
 
         let now = self.context.clock.now();
-        let next = lock(&self.pace).next(now);
-        let is_partial = is_partial || round.is_cut.load(Ordering::Relaxed);
+        let next = lock(&self.backoff).next(now);
+        let is_partial = is_partial || round.has_deferred.load(Ordering::Relaxed);
         let again = is_partial
             .then(|| now.checked_add(PARTIAL_PLAN_DELAY).ok())
             .flatten();
@@ -165,20 +167,20 @@ impl PlanExecutor {
 
     /// Runs the write, unless the item is in backoff or the plan's time limit has passed. `None` if the write was skipped or
     /// failed.
-    async fn paced<T>(
+    async fn with_backoff<T>(
         &self,
-        item: Item,
-        round: Option<&Round>,
+        item: WriteTarget,
+        round: Option<&RoundDeadline>,
         write: impl Future<Output = Result<T, Error>>,
     ) -> Option<T> {
         let now = self.context.clock.now();
-        if !lock(&self.pace).is_due(&item, now) || round.is_some_and(|round| round.is_over(now)) {
+        if !lock(&self.backoff).is_due(&item, now) || round.is_some_and(|round| round.is_over(now)) {
             return None;
         }
         match write.await {
             Ok(written) => {
-                if !matches!(item, Item::Repair(_)) {
-                    lock(&self.pace).succeeded(&item);
+                if !matches!(item, WriteTarget::Repair(_)) {
+                    lock(&self.backoff).succeeded(&item);
                 }
                 Some(written)
             }
@@ -189,7 +191,7 @@ impl PlanExecutor {
                     tracing::warn!(?item, %error, cause, "a write for node maintenances failed");
                 }
                 let now = self.context.clock.now();
-                lock(&self.pace).failed(item, is_conflict, now, fastrand::f64());
+                lock(&self.backoff).failed(item, is_conflict, now, fastrand::f64());
                 None
             }
         }
@@ -197,25 +199,27 @@ impl PlanExecutor {
 
     /// Applies the action to a node. If another client keeps undoing Drydock's change, it is restored with a growing backoff.
     /// `None` if the write was skipped or failed.
-    async fn hold_or_release(
+    async fn cordon_or_release(
         &self,
         observed: &ObservedCluster,
         index: usize,
         action: &NodeAction,
-        round: &Round,
+        round: &RoundDeadline,
     ) -> Option<()> {
         let name = node_name(observed, index);
         let change = self.change_node(observed, index, action);
         let before = observed.nodes.get(index);
         let Some(record) = before.and_then(|node| node_state::repaired_record(node, action)) else {
-            let changed = self.paced(Item::Node(name.to_owned()), Some(round), change).await;
+            let changed = self
+                .with_backoff(WriteTarget::Node(name.to_owned()), Some(round), change)
+                .await;
             return changed.map(drop);
         };
-        let item = Item::Repair(name.to_owned());
-        let node = self.paced(item.clone(), Some(round), change).await?;
-        let repairs = lock(&self.pace).repaired(item, self.context.clock.now(), fastrand::f64());
-        if repairs >= REPAIRS_UNTIL_FIGHT {
-            let content = fight(&node, &record.names());
+        let item = WriteTarget::Repair(name.to_owned());
+        let node = self.with_backoff(item.clone(), Some(round), change).await?;
+        let repairs = lock(&self.backoff).repaired(item, self.context.clock.now(), fastrand::f64());
+        if repairs >= REPAIRS_UNTIL_WARNING {
+            let content = cordon_conflict_event(&node, &record.names());
             self.publish_about(observed, name, record, &content);
         }
         Some(())
@@ -248,7 +252,7 @@ impl PlanExecutor {
         };
         if let NodeAction::Cordon { record, .. } = action
             && node_state::record(node).is_none()
-            && !freshness::is_still_held(&self.context.stores, record)
+            && !freshness::is_cordon_still_wanted(&self.context.stores, record)
         {
             return Ok((**node).clone());
         }
@@ -310,29 +314,32 @@ impl PlanExecutor {
         pod: &PodFacts,
         cause: usize,
         action: RequestAction,
-        terms: Terms,
+        deadlines: RequesterDeadlines,
     ) -> Result<(), Error> {
         let is_asked = matches!(action, RequestAction::Create { .. } | RequestAction::Join { .. })
-            || (action == RequestAction::Amend && terms != Terms::default());
-        if is_asked && !freshness::is_still_drained(&self.context.stores, observed, pod, cause) {
+            || (action == RequestAction::Amend && deadlines != RequesterDeadlines::default());
+        if is_asked && !freshness::is_eviction_still_wanted(&self.context.stores, observed, pod, cause) {
             return Ok(());
         }
         let node = node_name(observed, pod.node);
         let request = observed.state.requests.get(&pod.uid).map(|request| &**request);
-        let written = self.requester.write(node, pod, request, action, terms).await?;
-        if written == Written::Requested {
+        let written = self
+            .request_writer
+            .write(node, pod, request, action, deadlines)
+            .await?;
+        if written == RequestWriteResult::Requested {
             self.context.metrics.of::<MaintenanceMetrics>().count_request();
             if let RequestAction::Create { .. } = action
                 && self.deleted.take(&pod.uid)
             {
-                self.publish_renewal(observed, pod);
+                self.publish_recreation(observed, pod);
             }
         }
         Ok(())
     }
 
     /// Publishes Events that say that the pod's request was deleted and has been created again.
-    fn publish_renewal(&self, observed: &ObservedCluster, pod: &PodFacts) {
+    fn publish_recreation(&self, observed: &ObservedCluster, pod: &PodFacts) {
         let note = format!(
             "The eviction request of pod {}/{} was deleted before it was finished. Drydock requests the \
              eviction again, because the pod's node is still being drained.",
@@ -381,7 +388,7 @@ impl PlanExecutor {
             MaintenanceAction::WriteStatus(status) => {
                 let now = self.context.clock.now();
                 let is_urgent = is_urgent(maintenance.status.as_ref(), status);
-                if !is_urgent && !lock(&self.pace).may_write_status(name, now) {
+                if !is_urgent && !lock(&self.backoff).may_write_status(name, now) {
                     return Ok(());
                 }
                 if let Some(patch) = status_patch(resource_version, maintenance.status.as_ref(), &**status) {
@@ -389,7 +396,7 @@ impl PlanExecutor {
                     self.context.report_status_write(&**maintenance, &written);
                     written?;
                     log::blockers(&self.context.log, maintenance, status);
-                    lock(&self.pace).wrote_status(name, now);
+                    lock(&self.backoff).wrote_status(name, now);
                 }
                 return Ok(());
             }
@@ -464,20 +471,20 @@ impl PlanExecutor {
             return Ok(true);
         }
         let name = maintenance.metadata.name.clone().unwrap_or_default();
-        let item = Item::Completion(name);
-        if !lock(&self.pace).is_due(&item, self.context.clock.now()) {
+        let item = WriteTarget::Completion(name);
+        if !lock(&self.backoff).is_due(&item, self.context.clock.now()) {
             return Ok(false);
         }
-        let held = completion::held_nodes(&self.context.clients.host, maintenance).await?;
-        if held.is_empty() {
-            lock(&self.pace).succeeded(&item);
+        let unreleased = completion::unreleased_nodes(&self.context.clients.host, maintenance).await?;
+        if unreleased.is_empty() {
+            lock(&self.backoff).succeeded(&item);
             return Ok(true);
         }
         let now = self.context.clock.now();
-        lock(&self.pace).failed(item, false, now, fastrand::f64());
+        lock(&self.backoff).failed(item, false, now, fastrand::f64());
         let note = format!(
             "The maintenance is not complete yet, because Drydock has not released these nodes: {}.",
-            held.join(", ")
+            unreleased.join(", ")
         );
         let content = EventContent::warning("CompletionDelayed", "Complete", note);
         self.context

@@ -1,15 +1,15 @@
 //! Restricts a maintenance to the Node object that it is bound to by UID. Node names are reused, so otherwise the maintenance of
 //! a machine that was shut down for good would cordon the next machine of that name. A pure function.
 
-use super::model::{Binding, Maintenance, NodeFacts};
+use super::model::{Maintenance, NodeBinding, NodeFacts};
 
 /// Removes all other nodes from the selection of each bound maintenance, and notes when its node is missing.
 pub(super) fn bind(maintenances: &mut [Maintenance], nodes: &[NodeFacts]) {
     for maintenance in maintenances {
-        if maintenance.binding == Binding::Selected && maintenance.nodes.is_empty() {
-            maintenance.binding = Binding::Missing;
+        if maintenance.binding == NodeBinding::Selected && maintenance.nodes.is_empty() {
+            maintenance.binding = NodeBinding::Missing;
         }
-        let Binding::Node(uid) = &maintenance.binding else {
+        let NodeBinding::Node(uid) = &maintenance.binding else {
             continue;
         };
         let is_bound = |node: &NodeFacts| node.uid == *uid;
@@ -17,7 +17,7 @@ pub(super) fn bind(maintenances: &mut [Maintenance], nodes: &[NodeFacts]) {
             .nodes
             .retain(|index| nodes.get(*index).is_some_and(is_bound));
         if maintenance.nodes.is_empty() && !nodes.iter().any(is_bound) {
-            maintenance.binding = Binding::Missing;
+            maintenance.binding = NodeBinding::Missing;
         }
     }
 }

@@ -17,9 +17,9 @@ pub(super) struct Component {
 }
 
 /// A union-find structure: the parent of each element.
-struct Sets(Vec<usize>);
+struct UnionFind(Vec<usize>);
 
-impl Sets {
+impl UnionFind {
     /// The element that represents the set.
     fn root(&mut self, element: usize) -> usize {
         let mut root = element;
@@ -76,7 +76,7 @@ pub(super) fn components(
     is_relevant: impl Fn(usize) -> bool,
 ) -> Vec<Component> {
     let count = nodes.len();
-    let mut sets = Sets((0..count + maintenances.len()).collect());
+    let mut sets = UnionFind((0..count + maintenances.len()).collect());
     let mut numbers: HashMap<&str, usize> = HashMap::new();
     for (index, maintenance) in maintenances.iter().enumerate() {
         let number = count + index;

@@ -21,11 +21,12 @@ use kube::Api;
 use kube::api::ListParams;
 
 use super::model::{
-    Binding, ClusterState, MaintenanceAction, MaintenanceEvent, Plan, RequestAction, Vacancy, is_drained,
+    ClusterState, EmptyNodeAssumption, MaintenanceAction, MaintenanceEvent, NodeBinding, Plan, RequestAction,
+    is_drained,
 };
 use super::observe::ObservedCluster;
-use super::reads::{self, Extent};
-use super::volumes::{Attachments, Volumes};
+use super::reads::{self, NodeReadScope};
+use super::volumes::{Attachments, VolumeCache};
 use crate::cache::context::Context;
 use crate::cache::node_state;
 use crate::runtime::api::call;
@@ -45,7 +46,7 @@ const KEPT_FOR: Duration = Duration::from_mins(10);
 
 /// What is read.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Subject {
+enum ReadSubject {
     /// The pods and volumes of the node of this name.
     Contents(String),
     /// The maintenance of this name.
@@ -56,39 +57,39 @@ enum Subject {
 
 /// The result of the last read of a subject.
 #[derive(Debug, Clone)]
-enum Finding {
-    /// The read agreed with the cache. The result stays valid while the plan's `Premises` are the same.
-    Confirmed(Premises),
+enum ReadResult {
+    /// The read agreed with the cache. The result stays valid while the plan's `ConfirmationScope` are the same.
+    Confirmed(ConfirmationScope),
     /// The read failed or contradicted the cache, `failures` times in a row.
-    Doubted { cause: String, failures: u32 },
+    Unconfirmed { cause: String, failures: u32 },
 }
 
 /// The circumstances in which a node's pods and volumes were read. Every step of a drain writes the node, so a confirmation for
 /// one `node_version` cannot be reused for a later step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Premises {
+struct ConfirmationScope {
     node_version: Option<String>,
     maintenances: Vec<String>,
-    vacancy: Vacancy,
+    assumption: EmptyNodeAssumption,
 }
 
 /// What the reads did not confirm. The steps that depend on it have to wait. Numbers are indexes into the lists of
 /// [`ClusterState`].
 #[derive(Debug, Default)]
-pub(super) struct Doubts {
+pub(super) struct UnconfirmedSteps {
     /// The nodes that may have more pods or volumes than the cache shows, each with the cause.
     nodes: BTreeMap<usize, String>,
     /// The nodes of maintenances that may have changed.
-    of_outdated: HashSet<usize>,
+    outdated_nodes: HashSet<usize>,
     /// The maintenances whose nodes may differ from the cached ones.
     selections: HashSet<usize>,
     /// When to read again.
     retry: Option<Timestamp>,
 }
 
-impl Doubts {
+impl UnconfirmedSteps {
     /// Sets `unconfirmed` on the affected nodes. Returns whether there are any, in which case the caller must plan again.
-    pub(super) fn mark(&self, state: &mut ClusterState) -> bool {
+    pub(super) fn flag_nodes(&self, state: &mut ClusterState) -> bool {
         for (index, cause) in &self.nodes {
             if let Some(node) = state.nodes.get_mut(*index) {
                 node.unconfirmed = Some(cause.clone());
@@ -102,7 +103,9 @@ impl Doubts {
     pub(super) fn restrict(&self, state: &ClusterState, plan: &mut Plan) {
         let requests = std::mem::take(&mut plan.requests).into_iter();
         plan.requests = requests
-            .filter(|one| !evicts_for(state, plan, *one).is_some_and(|node| self.of_outdated.contains(&node)))
+            .filter(|one| {
+                !causing_node(state, plan, *one).is_some_and(|node| self.outdated_nodes.contains(&node))
+            })
             .collect();
         plan.maintenances
             .retain(|(index, _)| !self.selections.contains(index));
@@ -118,40 +121,40 @@ impl Doubts {
 }
 
 /// If this change of a request can lead to an eviction: the node whose drain causes the eviction.
-fn evicts_for(state: &ClusterState, plan: &Plan, (pod, action): (usize, RequestAction)) -> Option<usize> {
+fn causing_node(state: &ClusterState, plan: &Plan, (pod, action): (usize, RequestAction)) -> Option<usize> {
     let evicts = matches!(action, RequestAction::Create { .. } | RequestAction::Join { .. })
-        || (action == RequestAction::Amend && plan.terms.contains_key(&pod));
+        || (action == RequestAction::Amend && plan.deadlines.contains_key(&pod));
     let own_node = state.pods.get(pod).filter(|_| evicts)?.node;
-    Some(plan.leaving_for.get(&pod).copied().unwrap_or(own_node))
+    Some(plan.causing_nodes.get(&pod).copied().unwrap_or(own_node))
 }
 
 /// Makes the consistent reads, and remembers their results. Losing the results only costs more reads.
 #[derive(Debug)]
 pub(super) struct Confirmer {
     context: Arc<Context>,
-    volumes: Arc<Volumes>,
+    volumes: Arc<VolumeCache>,
     /// The last result for each subject, with the time at which the result expires.
-    findings: Mutex<HashMap<Subject, (Finding, Timestamp)>>,
+    last_results: Mutex<HashMap<ReadSubject, (ReadResult, Timestamp)>>,
 }
 
 impl Confirmer {
-    pub(super) fn new(context: Arc<Context>, volumes: Arc<Volumes>) -> Self {
+    pub(super) fn new(context: Arc<Context>, volumes: Arc<VolumeCache>) -> Self {
         Self {
             context,
             volumes,
-            findings: Mutex::default(),
+            last_results: Mutex::default(),
         }
     }
 
     /// Reads what the plan relies on, and returns what the reads do not confirm.
-    pub(super) async fn check(&self, observed: &ObservedCluster, plan: &Plan) -> Doubts {
+    pub(super) async fn check(&self, observed: &ObservedCluster, plan: &Plan) -> UnconfirmedSteps {
         self.forget_obsolete(observed, plan);
-        let mut doubts = Doubts {
+        let mut unconfirmed = UnconfirmedSteps {
             nodes: self.check_contents(observed, plan).await,
-            ..Doubts::default()
+            ..UnconfirmedSteps::default()
         };
-        self.check_maintenances(observed, plan, &mut doubts).await;
-        doubts.selections = self.check_selections(observed, plan, &doubts).await;
+        self.check_maintenances(observed, plan, &mut unconfirmed).await;
+        unconfirmed.selections = self.check_selections(observed, plan, &unconfirmed).await;
         // A node that only waits for its cordon needs no timer, because the watch reports the cordon. No event says when to
         // repeat a read.
         let is_cordoned = |index: &usize| {
@@ -161,65 +164,69 @@ impl Confirmer {
                 .get(*index)
                 .is_some_and(|node| node.is_unschedulable)
         };
-        if doubts.nodes.keys().any(is_cordoned)
-            || !doubts.of_outdated.is_empty()
-            || !doubts.selections.is_empty()
+        if unconfirmed.nodes.keys().any(is_cordoned)
+            || !unconfirmed.outdated_nodes.is_empty()
+            || !unconfirmed.selections.is_empty()
         {
-            doubts.retry = self.context.clock.now().checked_add(FIRST_RETRY).ok();
+            unconfirmed.retry = self.context.clock.now().checked_add(FIRST_RETRY).ok();
         }
-        doubts
+        unconfirmed
     }
 
     fn forget_obsolete(&self, observed: &ObservedCluster, plan: &Plan) {
-        let mut findings = lock(&self.findings);
-        if findings.is_empty() {
+        let mut last_results = lock(&self.last_results);
+        if last_results.is_empty() {
             return;
         }
         // Keep expired results a little longer, so that the count of failures survives until the next read.
         let oldest = self.context.clock.now().checked_sub(LONGEST_RETRY).ok();
-        findings.retain(|_, (_, expiry)| Some(*expiry) > oldest);
+        last_results.retain(|_, (_, expiry)| Some(*expiry) > oldest);
         for (index, node) in observed.state.nodes.iter().enumerate() {
-            if !plan.vacancies.contains_key(&index) {
-                findings.remove(&Subject::Contents(node.name.clone()));
+            if !plan.assumed_empty.contains_key(&index) {
+                last_results.remove(&ReadSubject::Contents(node.name.clone()));
             }
         }
     }
 
     /// The nodes whose pods or volumes are not confirmed.
     async fn check_contents(&self, observed: &ObservedCluster, plan: &Plan) -> BTreeMap<usize, String> {
-        let mut doubted = BTreeMap::new();
+        let mut unconfirmed_by_index = BTreeMap::new();
         let mut due = Vec::new();
-        for (index, premises) in premises(observed, plan) {
+        for (index, scope) in confirmation_scopes(observed, plan) {
             let Some(node) = observed.state.nodes.get(index) else {
                 continue;
             };
-            match self.finding(&Subject::Contents(node.name.clone())) {
+            match self.last_result(&ReadSubject::Contents(node.name.clone())) {
                 // Pods can still be scheduled to the node until it is cordoned, so an earlier read would prove nothing.
-                _ if !node.is_unschedulable => drop(doubted.insert(index, "it is not cordoned".to_owned())),
-                Some(Finding::Doubted { cause, .. }) => drop(doubted.insert(index, cause)),
-                Some(Finding::Confirmed(known)) if known == premises => {}
-                _ => due.push((index, node.name.clone(), premises)),
+                _ if !node.is_unschedulable => {
+                    drop(unconfirmed_by_index.insert(index, "it is not cordoned".to_owned()))
+                }
+                Some(ReadResult::Unconfirmed { cause, .. }) => {
+                    drop(unconfirmed_by_index.insert(index, cause))
+                }
+                Some(ReadResult::Confirmed(known)) if known == scope => {}
+                _ => due.push((index, node.name.clone(), scope)),
             }
         }
         if due.is_empty() {
-            return doubted;
+            return unconfirmed_by_index;
         }
         // The API cannot select VolumeAttachments by node, so all nodes of a round share one list.
         let mut listed = None;
         let pods = observed.state.pods.iter().chain(&observed.job_pods);
         let cached: CachedPods<'_> = pods.map(|pod| (pod.uid.as_str(), &pod.labels)).collect();
         let mut reads = Vec::new();
-        for (index, name, premises) in due {
-            let attached = if premises.vacancy.includes_volumes {
+        for (index, name, scope) in due {
+            let attached = if scope.assumption.includes_volumes {
                 self.attached_to(&name, &mut listed).await
             } else {
                 Ok(Vec::new())
             };
             let read = self.read_contents(name.clone(), &cached, attached);
-            reads.push((index, Subject::Contents(name), Some(premises), read));
+            reads.push((index, ReadSubject::Contents(name), Some(scope), read));
         }
-        doubted.extend(self.read_all(reads).await);
-        doubted
+        unconfirmed_by_index.extend(self.read_all(reads).await);
+        unconfirmed_by_index
     }
 
     /// The volumes attached to the node, from the cache if the cache has caught up. Otherwise all attachments are listed, and
@@ -264,30 +271,35 @@ impl Confirmer {
     }
 
     /// Reads each maintenance that the plan advances or evicts for. If it has changed or cannot be read, adds its nodes to
-    /// `doubts`.
-    async fn check_maintenances(&self, observed: &ObservedCluster, plan: &Plan, doubts: &mut Doubts) {
+    /// `unconfirmed`.
+    async fn check_maintenances(
+        &self,
+        observed: &ObservedCluster,
+        plan: &Plan,
+        unconfirmed: &mut UnconfirmedSteps,
+    ) {
         let state = &observed.state;
-        let advancing = plan.vacancies.keys().copied();
+        let advancing = plan.assumed_empty.keys().copied();
         let evicting = plan
             .requests
             .iter()
-            .filter_map(|one| evicts_for(state, plan, *one));
+            .filter_map(|one| causing_node(state, plan, *one));
         let acting: HashSet<usize> = advancing
-            .filter(|node| !doubts.nodes.contains_key(node))
+            .filter(|node| !unconfirmed.nodes.contains_key(node))
             .chain(evicting)
             .collect();
         let mut reads = Vec::new();
         for (index, (one, object)) in state.maintenances.iter().zip(&observed.maintenances).enumerate() {
             if one.is_draining() && one.nodes.iter().any(|node| acting.contains(node)) {
-                let subject = Subject::Maintenance(one.name.clone());
+                let subject = ReadSubject::Maintenance(one.name.clone());
                 reads.push((index, subject, None, self.read_maintenance(object)));
             }
         }
         for (index, cause) in self.read_all(reads).await {
             for node in state.maintenances.get(index).iter().flat_map(|one| &one.nodes) {
-                doubts.of_outdated.insert(*node);
-                if plan.vacancies.contains_key(node) {
-                    doubts.nodes.entry(*node).or_insert_with(|| cause.clone());
+                unconfirmed.outdated_nodes.insert(*node);
+                if plan.assumed_empty.contains_key(node) {
+                    unconfirmed.nodes.entry(*node).or_insert_with(|| cause.clone());
                 }
             }
         }
@@ -315,7 +327,7 @@ impl Confirmer {
         &self,
         observed: &ObservedCluster,
         plan: &Plan,
-        doubts: &Doubts,
+        unconfirmed: &UnconfirmedSteps,
     ) -> HashSet<usize> {
         let mut reads = Vec::new();
         for (index, action) in &plan.maintenances {
@@ -323,12 +335,12 @@ impl Confirmer {
             let Some((one, object)) = found.zip(observed.maintenances.get(*index)) else {
                 continue;
             };
-            let subject = Subject::Selection(one.name.clone());
+            let subject = ReadSubject::Selection(one.name.clone());
             if *action == MaintenanceAction::CompleteWithoutNode {
                 reads.push((*index, subject, None, self.read_absence(object).left_future()));
             } else if matches!(action, MaintenanceAction::WriteStatus(status) if is_drained(status))
                 && !is_drained(&one.status)
-                && !one.nodes.iter().any(|node| doubts.nodes.contains_key(node))
+                && !one.nodes.iter().any(|node| unconfirmed.nodes.contains_key(node))
             {
                 let nodes = one.nodes.iter().filter_map(|node| observed.nodes.get(*node));
                 let uids = nodes.map(|node| node.metadata.uid.clone()).collect();
@@ -340,15 +352,15 @@ impl Confirmer {
                 ));
             }
         }
-        let doubted = self.read_all(reads).await;
-        doubted.into_iter().map(|(index, _)| index).collect()
+        let unconfirmed_by_index = self.read_all(reads).await;
+        unconfirmed_by_index.into_iter().map(|(index, _)| index).collect()
     }
 
     /// Confirms that the node that the maintenance is bound to does not exist.
     async fn read_absence(&self, maintenance: &NodeMaintenance) -> Result<(), String> {
-        let (binding, mut exists) = (Binding::of(maintenance), false);
+        let (binding, mut exists) = (NodeBinding::of(maintenance), false);
         let host = &self.context.clients.host;
-        reads::visit_nodes(host, maintenance, Extent::EverSelected, |node, _| {
+        reads::visit_nodes(host, maintenance, NodeReadScope::EverSelected, |node, _| {
             exists |= binding.allows(node.metadata.uid.as_deref().unwrap_or_default());
         })
         .await
@@ -367,7 +379,7 @@ impl Confirmer {
     ) -> Result<(), String> {
         let (mut selected, mut are_cordoned) = (BTreeSet::new(), true);
         let host = &self.context.clients.host;
-        reads::visit_nodes(host, maintenance, Extent::Selected, |node, is_selected| {
+        reads::visit_nodes(host, maintenance, NodeReadScope::Selected, |node, is_selected| {
             if is_selected {
                 selected.insert(node.metadata.uid.clone());
                 are_cordoned &= node_state::is_unschedulable(node);
@@ -382,20 +394,23 @@ impl Confirmer {
     }
 
     /// Awaits the reads that are due, and returns the indexes that are not confirmed, each with the cause.
-    async fn read_all<F>(&self, reads: Vec<(usize, Subject, Option<Premises>, F)>) -> Vec<(usize, String)>
+    async fn read_all<F>(
+        &self,
+        reads: Vec<(usize, ReadSubject, Option<ConfirmationScope>, F)>,
+    ) -> Vec<(usize, String)>
     where
         F: Future<Output = Result<(), String>>,
     {
         let until = self.context.clock.now().checked_add(MAX_ROUND).ok();
         let mut attempts = Vec::new();
-        for (index, subject, premises, read) in reads {
+        for (index, subject, scope, read) in reads {
             attempts.push(async move {
-                let result = match self.finding(&subject) {
-                    Some(Finding::Doubted { cause, .. }) => Err(cause),
+                let result = match self.last_result(&subject) {
+                    Some(ReadResult::Unconfirmed { cause, .. }) => Err(cause),
                     _ if Some(self.context.clock.now()) >= until => {
                         Err("it has not been read yet".to_owned())
                     }
-                    _ => self.remember(subject, premises, read.await),
+                    _ => self.remember(subject, scope, read.await),
                 };
                 result.err().map(|cause| (index, cause))
             });
@@ -408,26 +423,26 @@ impl Confirmer {
     }
 
     /// The result of the last read, unless it has expired.
-    fn finding(&self, subject: &Subject) -> Option<Finding> {
-        let (finding, expiry) = lock(&self.findings).get(subject).cloned()?;
-        (expiry > self.context.clock.now()).then_some(finding)
+    fn last_result(&self, subject: &ReadSubject) -> Option<ReadResult> {
+        let (last, expiry) = lock(&self.last_results).get(subject).cloned()?;
+        (expiry > self.context.clock.now()).then_some(last)
     }
 
-    /// Stores a failure with its backoff, or a confirmation if it has `premises`. Returns `result` unchanged.
+    /// Stores a failure with its backoff, or a confirmation if it has `scope`. Returns `result` unchanged.
     fn remember(
         &self,
-        subject: Subject,
-        premises: Option<Premises>,
+        subject: ReadSubject,
+        scope: Option<ConfirmationScope>,
         result: Result<(), String>,
     ) -> Result<(), String> {
-        let mut findings = lock(&self.findings);
-        let failures = match findings.remove(&subject) {
-            Some((Finding::Doubted { failures, .. }, _)) => failures.saturating_add(1),
+        let mut last_results = lock(&self.last_results);
+        let failures = match last_results.remove(&subject) {
+            Some((ReadResult::Unconfirmed { failures, .. }, _)) => failures.saturating_add(1),
             _ => 1,
         };
-        let (finding, lifetime) = match (&result, premises) {
+        let (last, lifetime) = match (&result, scope) {
             (Ok(()), None) => return result,
-            (Ok(()), Some(premises)) => (Finding::Confirmed(premises), KEPT_FOR),
+            (Ok(()), Some(scope)) => (ReadResult::Confirmed(scope), KEPT_FOR),
             (Err(cause), _) => {
                 // A cache is often a moment behind, so only a repeated failure is worth a warning.
                 if failures > 1 {
@@ -435,11 +450,11 @@ impl Confirmer {
                 }
                 let cause = cause.clone();
                 let delay = backoff(failures, FIRST_RETRY, LONGEST_RETRY, 0.0);
-                (Finding::Doubted { cause, failures }, delay)
+                (ReadResult::Unconfirmed { cause, failures }, delay)
             }
         };
         let now = self.context.clock.now();
-        findings.insert(subject, (finding, now.checked_add(lifetime).unwrap_or(now)));
+        last_results.insert(subject, (last, now.checked_add(lifetime).unwrap_or(now)));
         result
     }
 }
@@ -447,21 +462,21 @@ impl Confirmer {
 /// The labels of the pods that the plan knew, by UID.
 type CachedPods<'a> = HashMap<&'a str, &'a BTreeMap<String, String>>;
 
-/// The `Premises` of each node on which the plan relies on the absence of pods.
-fn premises(observed: &ObservedCluster, plan: &Plan) -> BTreeMap<usize, Premises> {
-    let of_node = |(index, vacancy): (&usize, &Vacancy)| {
-        let premises = Premises {
+/// The `ConfirmationScope` of each node on which the plan relies on the absence of pods.
+fn confirmation_scopes(observed: &ObservedCluster, plan: &Plan) -> BTreeMap<usize, ConfirmationScope> {
+    let of_node = |(index, assumption): (&usize, &EmptyNodeAssumption)| {
+        let scope = ConfirmationScope {
             node_version: observed.nodes.get(*index)?.metadata.resource_version.clone(),
             maintenances: Vec::new(),
-            vacancy: *vacancy,
+            assumption: *assumption,
         };
-        Some((*index, premises))
+        Some((*index, scope))
     };
-    let mut all: BTreeMap<usize, Premises> = plan.vacancies.iter().filter_map(of_node).collect();
+    let mut all: BTreeMap<usize, ConfirmationScope> = plan.assumed_empty.iter().filter_map(of_node).collect();
     for maintenance in observed.state.maintenances.iter().filter(|one| one.is_draining()) {
         for node in &maintenance.nodes {
-            if let Some(premises) = all.get_mut(node) {
-                premises.maintenances.push(maintenance.uid.clone());
+            if let Some(scope) = all.get_mut(node) {
+                scope.maintenances.push(maintenance.uid.clone());
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Indexes by node that the informers keep up to date: the node's pods, the evictions of pods that may come back to it (`Life`),
+//! Indexes by node that the informers keep up to date: the node's pods, the evictions of pods that may come back to it (`RecordedEviction`),
 //! and which of its pods have an unfinished request from a maintenance. Each change that concerns a node gives the node a new
 //! version, so a round reads only what has changed instead of the whole cluster.
 
@@ -11,7 +11,7 @@ use drydock_client::evictionrequest::EvictionRequest;
 use jiff::Timestamp;
 
 use super::request_facts::has_maintenance_requester;
-use super::successor::Life;
+use super::successor::RecordedEviction;
 use crate::cache::pod::Pod;
 use crate::cache::pod_groups::{PodGroupDisruption, PodGroups};
 use crate::runtime::informer::{Change, ObjectKey, key_of};
@@ -26,13 +26,13 @@ pub struct ClusterIndex {
 #[derive(Debug, Default)]
 struct Indexes {
     /// By the name of the node.
-    nodes: HashMap<String, OnNode>,
+    nodes: HashMap<String, NodeEntry>,
     /// The pods that are bound to a node.
-    pods: HashSet<ByUid>,
+    pods: HashSet<PodByUid>,
     /// The bound pods that belong to a pod group, by [`group_of`].
-    groups: HashMap<String, HashSet<ByUid>>,
+    groups: HashMap<String, HashSet<PodByUid>>,
     /// The bound pods that can finish, and have a do-not-evict annotation or label.
-    busy: HashSet<ByUid>,
+    busy: HashSet<PodByUid>,
     /// Unfinished requests with the requester of maintenances.
     active_requests: HashSet<ObjectKey>,
     /// The version that was last given to a node. Every change increments it.
@@ -41,11 +41,11 @@ struct Indexes {
 
 /// What the indexes have for one node.
 #[derive(Debug, Default)]
-struct OnNode {
+struct NodeEntry {
     /// The node's pods, with at most one for each UID.
     pods: Vec<Arc<Pod>>,
     /// The evictions of pods that may come back to the node, by the key of their request.
-    lives: HashMap<ObjectKey, Life>,
+    evictions: HashMap<ObjectKey, RecordedEviction>,
     /// The UIDs of its pods that have an unfinished request for maintenances.
     requested: HashSet<String>,
     version: u64,
@@ -53,27 +53,27 @@ struct OnNode {
 
 /// A pod that is found by its UID.
 #[derive(Debug)]
-struct ByUid(Arc<Pod>);
+struct PodByUid(Arc<Pod>);
 
-impl Borrow<str> for ByUid {
+impl Borrow<str> for PodByUid {
     fn borrow(&self) -> &str {
         self.0.uid()
     }
 }
 
-impl Hash for ByUid {
+impl Hash for PodByUid {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.0.uid().hash(state);
     }
 }
 
-impl PartialEq for ByUid {
+impl PartialEq for PodByUid {
     fn eq(&self, other: &Self) -> bool {
         self.0.uid() == other.0.uid()
     }
 }
 
-impl Eq for ByUid {}
+impl Eq for PodByUid {}
 
 /// A copy of what the indexes have for a node, at one version.
 #[derive(Debug, Clone, Default)]
@@ -83,7 +83,7 @@ pub struct NodeContents {
     /// Its pods.
     pub pods: Vec<Arc<Pod>>,
     /// The evictions of pods that may come back to the node.
-    pub lives: Vec<Life>,
+    pub evictions: Vec<RecordedEviction>,
 }
 
 /// The group of a pod, as `NAMESPACE/NAME`.
@@ -96,7 +96,7 @@ pub(super) fn group_of(pod: &Pod) -> Option<String> {
 pub(super) struct PodGroup {
     pub(super) name: String,
     /// Why the disruption mode is unknown; `None` if it is known.
-    pub(super) unread: Option<String>,
+    pub(super) why_unknown: Option<String>,
     /// The nodes of its members.
     pub(super) nodes: Vec<String>,
 }
@@ -105,7 +105,7 @@ impl ClusterIndex {
     pub(super) fn groups(&self, modes: &PodGroups) -> Vec<PodGroup> {
         let indexes = lock(&self.indexes);
         let groups = indexes.groups.iter().filter_map(|(name, pods)| {
-            let unread = match modes.disruption(&pods.iter().next()?.0) {
+            let why_unknown = match modes.disruption(&pods.iter().next()?.0) {
                 PodGroupDisruption::Single => return None,
                 PodGroupDisruption::Together => None,
                 PodGroupDisruption::Unknown(cause) => Some(cause),
@@ -116,7 +116,7 @@ impl ClusterIndex {
                 .collect();
             Some(PodGroup {
                 name: name.clone(),
-                unread,
+                why_unknown,
                 nodes,
             })
         });
@@ -139,17 +139,17 @@ impl ClusterIndex {
         let mut indexes = lock(&self.indexes);
         if let Some(old) = &change.old {
             let key = key_of(&**old);
-            if let Some(life) = Life::of(old) {
-                indexes.change_node(&life.origin.node, |node| drop(node.lives.remove(&key)));
+            if let Some(eviction) = RecordedEviction::of(old) {
+                indexes.change_node(&eviction.origin.node, |node| drop(node.evictions.remove(&key)));
             }
             indexes.active_requests.remove(&key);
             indexes.request_of_pod_changed(&key, false);
         }
         if let Some(new) = &change.new {
             let key = key_of(&**new);
-            if let Some(life) = Life::of(new) {
-                let name = life.origin.node.clone();
-                indexes.change_node(&name, |node| drop(node.lives.insert(key.clone(), life)));
+            if let Some(eviction) = RecordedEviction::of(new) {
+                let name = eviction.origin.node.clone();
+                indexes.change_node(&name, |node| drop(node.evictions.insert(key.clone(), eviction)));
             }
             let is_active = has_maintenance_requester(new) && !new.is_finished();
             indexes.request_of_pod_changed(&key, is_active);
@@ -162,7 +162,7 @@ impl ClusterIndex {
     /// Gives a new version to each node with a pod of the namespace, so that those pods are observed again.
     pub fn namespace_changed(&self, namespace: &str) {
         let mut indexes = lock(&self.indexes);
-        let has_pods = |node: &OnNode| node.pods.iter().any(|pod| pod.namespace() == namespace);
+        let has_pods = |node: &NodeEntry| node.pods.iter().any(|pod| pod.namespace() == namespace);
         let names: Vec<String> = indexes
             .nodes
             .iter()
@@ -187,7 +187,7 @@ impl ClusterIndex {
         let contents = indexes.nodes.get(node).map(|node| NodeContents {
             version: node.version,
             pods: node.pods.clone(),
-            lives: node.lives.values().cloned().collect(),
+            evictions: node.evictions.values().cloned().collect(),
         });
         contents.unwrap_or_default()
     }
@@ -203,14 +203,14 @@ impl ClusterIndex {
         nodes.map(|(name, _)| name.clone()).collect()
     }
 
-    /// The nodes with a pod for which `is_meant` returns true.
+    /// The nodes with a pod for which `predicate` returns true.
     #[must_use]
-    pub fn nodes_with(&self, is_meant: impl Fn(&Pod) -> bool) -> BTreeSet<String> {
+    pub fn nodes_with(&self, predicate: impl Fn(&Pod) -> bool) -> BTreeSet<String> {
         let indexes = lock(&self.indexes);
         let nodes = indexes
             .nodes
             .iter()
-            .filter(|(_, node)| node.pods.iter().any(|pod| is_meant(pod)));
+            .filter(|(_, node)| node.pods.iter().any(|pod| predicate(pod)));
         nodes.map(|(name, _)| name.clone()).collect()
     }
 
@@ -236,7 +236,7 @@ impl ClusterIndex {
 
 impl Indexes {
     /// Applies a change to the node's entry, and gives it a new version. Removes an entry that has become empty.
-    fn change_node(&mut self, name: &str, change: impl FnOnce(&mut OnNode)) {
+    fn change_node(&mut self, name: &str, change: impl FnOnce(&mut NodeEntry)) {
         self.version += 1;
         let version = self.version;
         let node = match self.nodes.get_mut(name) {
@@ -245,7 +245,7 @@ impl Indexes {
         };
         node.version = version;
         change(node);
-        if node.pods.is_empty() && node.lives.is_empty() {
+        if node.pods.is_empty() && node.evictions.is_empty() {
             self.nodes.remove(name);
         }
     }
@@ -265,12 +265,12 @@ impl Indexes {
             self.groups
                 .entry(group)
                 .or_default()
-                .replace(ByUid(Arc::clone(pod)));
+                .replace(PodByUid(Arc::clone(pod)));
         }
         if pod.busy().is_some() {
-            self.busy.replace(ByUid(Arc::clone(pod)));
+            self.busy.replace(PodByUid(Arc::clone(pod)));
         }
-        self.pods.replace(ByUid(Arc::clone(pod)));
+        self.pods.replace(PodByUid(Arc::clone(pod)));
     }
 
     fn remove_pod(&mut self, pod: &Pod) {
@@ -313,7 +313,7 @@ impl Indexes {
     }
 }
 
-/// A node's name, the UIDs of its pods, the UIDs of its pods with an unfinished request, and the keys of `lives`.
+/// A node's name, the UIDs of its pods, the UIDs of its pods with an unfinished request, and the keys of `evictions`.
 #[cfg(test)]
 pub(crate) type DumpedNode = (String, Vec<String>, Vec<String>, Vec<ObjectKey>);
 
@@ -354,7 +354,7 @@ impl ClusterIndex {
                 name.clone(),
                 sorted(node.pods.iter().map(|pod| pod.uid().to_owned())),
                 sorted(node.requested.iter().cloned()),
-                sorted(node.lives.keys().cloned()),
+                sorted(node.evictions.keys().cloned()),
             )
         }))
     }
@@ -421,7 +421,7 @@ mod tests {
         let state = || {
             (
                 index.nodes_with_requested_pods().contains("one"),
-                index.contents_of("one").lives.len(),
+                index.contents_of("one").evictions.len(),
             )
         };
         let ours = || request("nodemaintenance.k8s.io", "False");

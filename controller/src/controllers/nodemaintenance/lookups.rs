@@ -18,8 +18,8 @@ use crate::cache::context::Context;
 use crate::cache::hooks::intercepts;
 use crate::cache::pod::Pod;
 use crate::cache::pod::complete_pods;
-use crate::controllers::evictioninterceptor::rules::Rules;
-use crate::controllers::evictionrequest::interceptors::{InterceptorOrder, NoOrder, Orders};
+use crate::controllers::evictioninterceptor::rules::InterceptorRuleCache;
+use crate::controllers::evictionrequest::interceptors::{InterceptorOrder, InterceptorOrderer, OrderError};
 use crate::registry::Registry;
 use crate::runtime::api::call;
 use crate::runtime::sync::lock;
@@ -67,16 +67,16 @@ struct Answer {
 
 /// The lookups.
 #[derive(Debug)]
-pub(super) struct Lookups {
+pub(super) struct InterceptorLookups {
     context: Arc<Context>,
-    orders: Arc<Orders>,
-    rules: Arc<Rules>,
+    orders: Arc<InterceptorOrderer>,
+    rules: Arc<InterceptorRuleCache>,
     allowed: AllowedNames,
     /// By the UID of the pod.
     answers: Mutex<HashMap<(String, Question), Answer>>,
 }
 
-impl Lookups {
+impl InterceptorLookups {
     pub(super) fn new(registry: &mut Registry) -> Self {
         Self {
             context: Arc::clone(&registry.context),
@@ -166,12 +166,12 @@ impl Lookups {
             Question::ApplicationInterceptor => match self.order(pod).await {
                 Some(Ok(order)) => Some(order.names.iter().any(|name| is_application_interceptor(name))),
                 // Built-in interceptors alone never exceed the limit, so the pod has an application's interceptor.
-                Some(Err(NoOrder::TooMany(_))) => Some(true),
-                Some(Err(NoOrder::Unknown(_) | NoOrder::UnlistedOwner)) | None => None,
+                Some(Err(OrderError::TooMany(_))) => Some(true),
+                Some(Err(OrderError::Unknown(_) | OrderError::UnlistedOwner)) | None => None,
             },
             Question::TooManyInterceptors => {
                 let order = self.order(pod).await;
-                order.map(|order| matches!(order, Err(NoOrder::TooMany(_))))
+                order.map(|order| matches!(order, Err(OrderError::TooMany(_))))
             }
             Question::WaitHook => self.has_wait_hook(pod).await,
         };
@@ -187,11 +187,14 @@ impl Lookups {
     }
 
     /// The order of the pod's interceptors; `None` if a read has failed.
-    async fn order(&self, pod: &Pod) -> Option<Result<InterceptorOrder, NoOrder>> {
+    async fn order(&self, pod: &Pod) -> Option<Result<InterceptorOrder, OrderError>> {
         let (stores, host) = (&self.context.stores, &self.context.clients.host);
-        Box::pin(self.orders.of(&self.rules, stores, host, &self.allowed, pod))
-            .await
-            .ok()
+        Box::pin(
+            self.orders
+                .order_of(&self.rules, stores, host, &self.allowed, pod),
+        )
+        .await
+        .ok()
     }
 
     /// Whether a `wait` hook applies to the pod. `None` if a read has failed, or the namespace has used up its time for

@@ -75,22 +75,22 @@ pub(super) fn counts(stores: &Stores) -> Vec<Counts> {
         "drained",
         "Nodes under maintenance by whether they are drained",
     );
-    let mut held = Counts::new(
+    let mut orphaned = Counts::new(
         "nodemaintenance_controller_held_nodes",
         "cause",
         "Nodes that stay cordoned because their maintenance vanished without having been completed",
     );
     // Export the series even at zero, because an alert reads it.
-    held.samples.insert("vanished".to_owned(), 0);
+    orphaned.samples.insert("vanished".to_owned(), 0);
     for node in stores.nodes.all() {
         if let Some(record) = node_state::record(&node) {
             if !record.vanished.is_empty() {
-                held.count("vanished");
+                orphaned.count("vanished");
             }
             nodes.count(if record.is_drained() { "true" } else { "false" });
         }
     }
-    vec![maintenances, nodes, held, blocked]
+    vec![maintenances, nodes, orphaned, blocked]
 }
 
 fn blocked_since(maintenance: &NodeMaintenance) -> Option<i64> {

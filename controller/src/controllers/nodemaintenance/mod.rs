@@ -15,7 +15,6 @@ mod node_conditions;
 mod nodes;
 pub mod observe;
 pub mod own_pods;
-pub mod pace;
 pub mod plan;
 mod reads;
 pub mod recovery;
@@ -24,11 +23,12 @@ pub mod replacement;
 pub mod request_facts;
 mod rollout_jobs;
 pub mod shared;
+mod skipped_nodes;
 pub mod successor;
 #[cfg(test)]
 mod tests;
 mod volumes;
-mod withheld;
+pub mod write_backoff;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,11 +56,11 @@ use act::PlanExecutor;
 use confirm::Confirmer;
 use debounce::Debounce;
 pub use index::ClusterIndex;
-use lookups::Lookups;
+use lookups::InterceptorLookups;
 use model::Plan;
 use nodes::is_unchanged;
 use observe::{Observation, ObservedCluster, Observer};
-use own_pods::inventory::{self, Lookup};
+use own_pods::inventory::{self, OwnPodLookup};
 use plan::plan;
 
 /// How often to retry an unavailable drydock-apiserver while a node waits to be cordoned again.
@@ -74,8 +74,8 @@ pub struct Controller {
     confirmer: Confirmer,
     executor: PlanExecutor,
     debounce: Arc<Debounce>,
-    own_pods: Arc<Lookup>,
-    lookups: Lookups,
+    own_pods: Arc<OwnPodLookup>,
+    lookups: InterceptorLookups,
 }
 
 impl Controller {
@@ -111,7 +111,7 @@ impl Controller {
             return Outcome::Retry;
         };
         plan.next = plan.next.into_iter().chain(expiry).min();
-        self.observer.planned(&observation, &plan, begun);
+        self.observer.record_plan(&observation, &plan, begun);
         if !self.may_execute(&observation.cluster, &plan).await {
             return Outcome::Wait(self.context.clock.now().checked_add(SERVER_RETRY).ok());
         }
@@ -129,12 +129,12 @@ impl Controller {
         let planned =
             |observation: Observation| compute(move || (plan(&observation.cluster.state, now), observation));
         let (mut plan, mut observation) = planned(observation).await?;
-        let doubts = self.confirmer.check(&observation.cluster, &plan).await;
+        let unconfirmed = self.confirmer.check(&observation.cluster, &plan).await;
         // Flagging a node as unconfirmed only keeps it from advancing, so the second plan has no step that the first plan lacked.
-        if doubts.mark(&mut observation.cluster.state) {
+        if unconfirmed.flag_nodes(&mut observation.cluster.state) {
             (plan, observation) = planned(observation).await?;
         }
-        doubts.restrict(&observation.cluster.state, &mut plan);
+        unconfirmed.restrict(&observation.cluster.state, &mut plan);
         Some((plan, observation))
     }
 

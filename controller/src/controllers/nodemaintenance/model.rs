@@ -15,9 +15,9 @@ use drydock_drain::pods::{CordonBypass, PodProfile};
 use jiff::Timestamp;
 
 pub use self::event::MaintenanceEvent;
-use super::own_pods::fates::Fates;
-use super::shared::Shared;
-use super::successor::Life;
+use super::own_pods::decisions::OwnPodDecisions;
+use super::shared::CowArc;
+use super::successor::RecordedEviction;
 use crate::cache::node_state::{NodeAction, NodeRecord, OutdatedMetadata};
 
 /// Whether static pods count against the `Drained` condition.
@@ -56,14 +56,14 @@ pub struct Maintenance {
     /// Whether it was restored from a backup, and no user has confirmed yet that it should continue.
     pub is_restored: bool,
     /// The nodes that its selector matches and that it leaves alone, by name. They are not in `nodes`.
-    pub withheld: BTreeMap<String, Withheld>,
+    pub skipped_nodes: BTreeMap<String, SkippedNodeReason>,
     /// Whether it is restricted to one Node object.
-    pub binding: Binding,
+    pub binding: NodeBinding,
 }
 
 /// Whether a maintenance is bound to one Node object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub enum Binding {
+pub enum NodeBinding {
     /// Its selector alone decides.
     #[default]
     Unbound,
@@ -75,7 +75,7 @@ pub enum Binding {
     Missing,
 }
 
-impl Binding {
+impl NodeBinding {
     pub(super) fn of(maintenance: &NodeMaintenance) -> Self {
         let annotations = maintenance.metadata.annotations.as_ref();
         let uid = |key| annotations?.get(key).filter(|uid| !uid.is_empty());
@@ -103,7 +103,7 @@ impl Binding {
 
 /// Why a maintenance leaves a selected node alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Withheld {
+pub enum SkippedNodeReason {
     /// The maintenance was restored from a backup, and the node's record does not name it.
     Restored,
     /// A user has released the node from the maintenance by force.
@@ -194,7 +194,7 @@ pub struct NodeFacts {
     /// The UIDs or names of the maintenances from which a user has released the node by force.
     pub released_from: Vec<String>,
     /// What is out of date in its metadata.
-    pub untidy: OutdatedMetadata,
+    pub stale_metadata: OutdatedMetadata,
     /// Whether its condition Ready is not True.
     pub is_unready: bool,
     /// The volumes that are attached to it and that none of its pods uses.
@@ -229,7 +229,7 @@ pub enum RecordSource {
     #[default]
     Annotation,
     /// There is no record, because the annotation cannot be read.
-    Damaged,
+    Corrupt,
     /// The annotation was lost, and the record was rebuilt from the status of the node's maintenances.
     Recovered,
 }
@@ -242,7 +242,7 @@ pub struct PodFacts {
     /// The `deletionTimestamp` of its namespace. Such a pod is deleted with the namespace, so no eviction request is created.
     pub namespace_deleted: Option<Timestamp>,
     /// The properties that depend only on the pod itself.
-    pub pod: Shared<PodProperties>,
+    pub pod: CowArc<PodProperties>,
 }
 
 impl Deref for PodFacts {
@@ -280,7 +280,7 @@ pub struct PodProperties {
     /// When it was created.
     pub created: Option<Timestamp>,
     /// The controller that owns it.
-    pub controller: Option<Controller>,
+    pub controller: Option<PodController>,
     /// Whether its DaemonSet would recreate it despite the drain taint. Such a pod is evicted only with the scheduling gate.
     pub is_tolerant_daemon_set_pod: bool,
     /// Whether it has opted in to the scheduling gate for DaemonSet pods.
@@ -294,7 +294,7 @@ pub struct PodProperties {
     /// Whether it has an emptyDir volume.
     pub has_empty_dir: bool,
     /// Whether it has a persistent volume.
-    pub has_claims: bool,
+    pub has_pvcs: bool,
     /// Whether it has an application's interceptor. Set only for pods that a `Block` option would otherwise keep.
     pub has_application_interceptor: bool,
     /// Whether it has more interceptors than a request can have. Set only for pods whose request was canceled again.
@@ -307,7 +307,7 @@ pub struct PodProperties {
 
 /// The controller that owns a pod, in the namespace of the pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Controller {
+pub struct PodController {
     /// Its kind.
     pub kind: String,
     /// Its name.
@@ -351,24 +351,24 @@ pub struct RequestFacts {
     /// Whether it is finished, and how.
     pub state: RequestState,
     /// Why the request has not evicted its pod: it is blocked, or was canceled.
-    pub obstacle: Option<Obstacle>,
+    pub obstacle: Option<RequestObstacle>,
     /// When it finished.
     pub ended: Option<Timestamp>,
     /// How many earlier requests for the same pod were replaced before this one.
     pub replaced: u32,
     /// Set while the request is being deleted, but finalizers still block the deletion.
-    pub deletion: Option<Deletion>,
+    pub deletion: Option<BlockedDeletion>,
     /// The name in its target, if that is not the name of the pod with the target's UID.
     pub other_pod: Option<String>,
     /// Whether the request has no node agent among its interceptors, or has already moved on to the final eviction.
     pub has_missed_agent: bool,
     /// The grace period and deadlines of the maintenance requester, or of the first requester if no maintenance has joined.
-    pub terms: Terms,
+    pub deadlines: RequesterDeadlines,
 }
 
 /// The grace period and the escalation deadlines in a requester's entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Terms {
+pub struct RequesterDeadlines {
     /// Overrides the pod's grace period.
     pub grace_period_seconds: Option<i64>,
     /// From when interceptors are skipped.
@@ -379,7 +379,7 @@ pub struct Terms {
 
 /// A deletion that finalizers block.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Deletion {
+pub struct BlockedDeletion {
     /// Since when.
     pub since: Timestamp,
     /// The finalizers.
@@ -388,7 +388,7 @@ pub struct Deletion {
 
 /// Why a request does not evict its pod, or cannot be written.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Obstacle {
+pub struct RequestObstacle {
     /// Since when.
     pub since: Timestamp,
     /// The reason, in one word.
@@ -427,18 +427,18 @@ pub struct ClusterState {
     /// The pods of these nodes.
     pub pods: Vec<PodFacts>,
     /// Requests by the UID of their pod; there may be some of other pods.
-    pub requests: Shared<HashMap<String, Shared<RequestFacts>>>,
+    pub requests: CowArc<HashMap<String, CowArc<RequestFacts>>>,
     /// The evictions of pods that may come back to these nodes, as their requests record them.
-    pub lives: Vec<Life>,
+    pub evictions: Vec<RecordedEviction>,
     /// Why requests could not be written, by the UID of their pod.
-    pub refused: HashMap<String, Obstacle>,
+    pub refused: HashMap<String, RequestObstacle>,
     /// Whether static pods count against `Drained`.
     pub static_pods: StaticPods,
     /// Whether each of Drydock's own pods is evicted, waits or stays.
-    pub own_pods: Fates,
+    pub own_pods: OwnPodDecisions,
     /// The pod groups that the drains affect and that can only be disrupted as a whole. A value is `Some` if the group's
     /// disruption mode is unknown, and says why. All members that are bound to a node are in `pods`.
-    pub together: BTreeMap<String, Option<String>>,
+    pub atomic_groups: BTreeMap<String, Option<String>>,
     /// Why it is not known which volumes are attached.
     pub volumes_unknown: Option<String>,
     /// How many nodes of the whole cluster are a [`LoadBalancing::Target`].
@@ -459,7 +459,7 @@ impl ClusterState {
     }
 
     /// Whether it is a static pod that no node agent is going to stop.
-    pub(super) fn is_unstoppable(&self, pod: &PodFacts) -> bool {
+    pub(super) fn is_unstoppable_static_pod(&self, pod: &PodFacts) -> bool {
         pod.profile().is(&PodType::Static)
             && (self
                 .agent(pod)
@@ -518,7 +518,7 @@ pub enum MaintenanceAction {
 
 /// A plan's assumption that a node has no pods besides the cached ones. A consistent read must confirm it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Vacancy {
+pub struct EmptyNodeAssumption {
     /// Whether the plan also relies on the volumes of its evicted pods being detached.
     pub includes_volumes: bool,
 }
@@ -527,15 +527,15 @@ pub struct Vacancy {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Plan {
     /// What has to be confirmed before anything is executed, by node.
-    pub vacancies: BTreeMap<usize, Vacancy>,
+    pub assumed_empty: BTreeMap<usize, EmptyNodeAssumption>,
     /// Changes of nodes.
     pub nodes: Vec<(usize, NodeAction)>,
     /// Changes of the requests of pods.
     pub requests: Vec<(usize, RequestAction)>,
     /// The grace period and deadlines that those changes write, by pod. Pods with none are left out.
-    pub terms: BTreeMap<usize, Terms>,
+    pub deadlines: BTreeMap<usize, RequesterDeadlines>,
     /// For each pod that is evicted only because of its pod group: the node whose drain causes the eviction.
-    pub leaving_for: BTreeMap<usize, usize>,
+    pub causing_nodes: BTreeMap<usize, usize>,
     /// Changes of maintenances.
     pub maintenances: Vec<(usize, MaintenanceAction)>,
     /// Events to publish.

@@ -113,14 +113,14 @@ fn patch(node: &Node, now: Timestamp) -> Option<Value> {
     let now = whole_seconds(now);
     let changes: Vec<_> = wanted
         .into_iter()
-        .filter(|(type_, holds)| match find(node, type_) {
+        .filter(|(type_, is_wanted)| match find(node, type_) {
             // Take over kubectl's condition even if it is correctly True, so that it is removed when the maintenance ends.
-            Some(condition) if is_draining && is_kubectls(condition) => *holds || is_true(type_),
-            condition => condition.is_none_or(is_ours) && *holds != is_true(type_),
+            Some(condition) if is_draining && is_kubectls(condition) => *is_wanted || is_true(type_),
+            condition => condition.is_none_or(is_ours) && *is_wanted != is_true(type_),
         })
-        .map(|(type_, holds)| {
+        .map(|(type_, is_wanted)| {
             json!({
-                "type": type_, "status": if holds { "True" } else { "False" }, "reason": REASON,
+                "type": type_, "status": if is_wanted { "True" } else { "False" }, "reason": REASON,
                 "message": format!("NodeMaintenance {}", record.names()),
                 "lastTransitionTime": now, "lastHeartbeatTime": now,
             })

@@ -17,7 +17,7 @@ use crate::runtime::informer::Change;
 
 /// The nodes, sorted by name.
 #[derive(Debug, Default)]
-pub(super) struct Nodes {
+pub(super) struct SortedNodes {
     pub(super) objects: Vec<Arc<Node>>,
     /// The facts of each node, with the same indexes as `objects`.
     pub(super) facts: Vec<NodeFacts>,
@@ -30,7 +30,7 @@ pub(super) fn position(nodes: &[NodeFacts], name: &str) -> Option<usize> {
     nodes.binary_search_by(|node| node.name.as_str().cmp(name)).ok()
 }
 
-impl Nodes {
+impl SortedNodes {
     /// Replaces the nodes with the store's current list. Returns the indexes of the nodes whose labels have changed, or `None` if
     /// the list had to be rebuilt, as when a node is added or removed, which changes the indexes.
     pub(super) fn update(&mut self, listed: Vec<Arc<Node>>) -> Option<Vec<usize>> {
@@ -128,12 +128,12 @@ fn facts_of(object: &Node) -> NodeFacts {
         || !node_state::protection_changes(object, record.as_ref()).is_empty();
     NodeFacts {
         released_from: released_from(object).map(str::to_owned).collect(),
-        untidy: OutdatedMetadata {
+        stale_metadata: OutdatedMetadata {
             label: is_labeled != node_state::is_under_maintenance(object) || is_outdated,
             released_annotation: false,
         },
         record_source: if record.is_none() && node_state::is_under_maintenance(object) {
-            RecordSource::Damaged
+            RecordSource::Corrupt
         } else {
             RecordSource::Annotation
         },

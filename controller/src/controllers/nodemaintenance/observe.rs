@@ -20,19 +20,19 @@ use super::binding::bind;
 use super::components::{Component, components, group_nodes};
 use super::index::{ClusterIndex, group_of};
 use super::model::{
-    Binding, ClusterState, Controller, LoadBalancing, Maintenance, NodeFacts, Plan, PodFacts, PodProperties,
-    RecordSource, RequestFacts, StaticPods,
+    ClusterState, LoadBalancing, Maintenance, NodeBinding, NodeFacts, Plan, PodController, PodFacts,
+    PodProperties, RecordSource, RequestFacts, StaticPods,
 };
-use super::nodes::Nodes;
-use super::own_pods::fates::Fates;
-use super::own_pods::inventory::Inventory;
+use super::nodes::SortedNodes;
+use super::own_pods::decisions::OwnPodDecisions;
+use super::own_pods::inventory::OwnPodInventory;
 use super::recovery::recover_records;
 use super::request_facts::{has_maintenance_requester, request_facts};
 use super::rollout_jobs::RolloutJobs;
-use super::shared::Shared;
-use super::successor::Life;
-use super::volumes::Volumes;
-use super::withheld::withhold;
+use super::shared::CowArc;
+use super::skipped_nodes::skip_nodes;
+use super::successor::RecordedEviction;
+use super::volumes::VolumeCache;
 use crate::cache::node_state::OutdatedMetadata;
 use crate::cache::pod::{Pod, Volume};
 use crate::cache::pod_groups::PodGroups;
@@ -74,7 +74,7 @@ pub struct Observer {
     static_pods: StaticPods,
     cache: Mutex<Cache>,
     /// `None` if volumes are not watched.
-    pub(super) volumes: Option<Arc<Volumes>>,
+    pub(super) volumes: Option<Arc<VolumeCache>>,
     pub(super) pod_groups: Arc<PodGroups>,
     pub(super) gate: Arc<DaemonSetGate>,
 }
@@ -96,11 +96,11 @@ struct Cache {
     /// By UID.
     maintenances: HashMap<String, CachedMaintenance>,
     /// The nodes that the selectors of the maintenances were matched against.
-    nodes: Nodes,
+    nodes: SortedNodes,
     /// By the name of the node.
     contents: HashMap<String, CachedContents>,
     /// The requests of all pods in `contents`, by the UID of the pod.
-    requests: Shared<HashMap<String, Shared<RequestFacts>>>,
+    requests: CowArc<HashMap<String, CowArc<RequestFacts>>>,
     /// For each group whose last plan had nothing to do, by its fingerprint: when the group must be planned again.
     settled: HashMap<u64, Timestamp>,
 }
@@ -118,15 +118,15 @@ struct CachedMaintenance {
 struct CachedContents {
     version: u64,
     pods: Vec<CachedPod>,
-    lives: Vec<Life>,
+    evictions: Vec<RecordedEviction>,
 }
 
 #[derive(Debug)]
 struct CachedPod {
     pod: Arc<Pod>,
-    facts: Shared<PodProperties>,
+    facts: CowArc<PodProperties>,
     namespace_deleted: Option<Timestamp>,
-    request: Option<(Arc<EvictionRequest>, Shared<RequestFacts>)>,
+    request: Option<(Arc<EvictionRequest>, CowArc<RequestFacts>)>,
 }
 
 /// The spec of a maintenance, compiled.
@@ -155,7 +155,7 @@ impl Observer {
     /// Reads the current state of what has to be planned at this time. Idle maintenances are left out, unless they are
     /// being deleted, and so are nodes that no maintenance concerns.
     #[must_use]
-    pub fn observe(&self, own: &Inventory, now: Timestamp) -> Observation {
+    pub fn observe(&self, own: &OwnPodInventory, now: Timestamp) -> Observation {
         let mut objects = self.stores.maintenances.all();
         objects.retain(|maintenance| {
             maintenance.spec.stage != Stage::Idle || maintenance.metadata.deletion_timestamp.is_some()
@@ -166,15 +166,15 @@ impl Observer {
         let has_gate = self.gate.0.load(Ordering::Relaxed);
         let mut maintenances = cache.update_maintenances(&objects, relabeled.as_deref(), has_gate);
         bind(&mut maintenances, &cache.nodes.facts);
-        withhold(&mut maintenances, &mut cache.nodes.facts);
+        skip_nodes(&mut maintenances, &mut cache.nodes.facts);
         let nodes = &cache.nodes.facts;
-        let fates = self.fates(own, &maintenances, &cache.nodes);
+        let own_decisions = self.decide_own_pods(own, &maintenances, &cache.nodes);
         let pod_groups = self.index.groups(&self.pod_groups);
         let links = group_nodes(&pod_groups, &maintenances, nodes);
         let pod_groups: BTreeMap<_, _> = pod_groups
             .into_iter()
             .filter(|group| links.contains_key(&group.name))
-            .map(|group| (group.name, group.unread))
+            .map(|group| (group.name, group.why_unknown))
             .collect();
         let volumes_unknown = self.volumes.as_ref().and_then(|volumes| volumes.unavailable());
         let targets = nodes
@@ -182,7 +182,7 @@ impl Observer {
             .filter(|node| node.load_balancing == LoadBalancing::Target)
             .count();
         // For a group with nothing to do, it only matters whether none, one or more load balancer targets are left.
-        let shared = (&fates, &pod_groups, &volumes_unknown, targets.min(2));
+        let shared = (&own_decisions, &pod_groups, &volumes_unknown, targets.min(2));
         let shared = BuildHasherDefault::<DefaultHasher>::default().hash_one(shared);
         let requested = self.index.nodes_with_requested_pods();
         let is_relevant = |index: usize| {
@@ -201,12 +201,12 @@ impl Observer {
                 .maintenances
                 .iter()
                 .filter_map(|index| maintenances.get(*index))
-                .map(|one| (&one.withheld, &one.binding))
+                .map(|one| (&one.skipped_nodes, &one.binding))
                 .collect();
             let untidy: Vec<_> = group
                 .nodes
                 .iter()
-                .filter_map(|index| Some(cache.nodes.facts.get(*index)?.untidy))
+                .filter_map(|index| Some(cache.nodes.facts.get(*index)?.stale_metadata))
                 .collect();
             let fingerprint = self.fingerprint(&group, &objects, &cache.nodes, &(shared, withheld, untidy));
             if let Some(due) = settled.remove(&fingerprint).filter(|due| *due > now) {
@@ -219,8 +219,8 @@ impl Observer {
             chosen.nodes.extend(group.nodes);
         }
         observation.cluster = self.read(chosen, &objects, maintenances, &mut cache);
-        observation.cluster.state.own_pods = fates;
-        observation.cluster.state.together = pod_groups;
+        observation.cluster.state.own_pods = own_decisions;
+        observation.cluster.state.atomic_groups = pod_groups;
         observation.cluster.state.volumes_unknown = volumes_unknown;
         observation.cluster.state.load_balancer_targets = targets;
         observation
@@ -228,7 +228,12 @@ impl Observer {
 
     /// Decides which of Drydock's own pods may be evicted. A node that a maintenance is about to cordon does not count as a place
     /// to move to.
-    fn fates(&self, own: &Inventory, maintenances: &[Maintenance], nodes: &Nodes) -> Fates {
+    fn decide_own_pods(
+        &self,
+        own: &OwnPodInventory,
+        maintenances: &[Maintenance],
+        nodes: &SortedNodes,
+    ) -> OwnPodDecisions {
         let closing: Vec<&str> = maintenances
             .iter()
             .filter(|one| one.is_active() || one.is_new())
@@ -236,7 +241,7 @@ impl Observer {
             .filter_map(|index| Some(nodes.facts.get(*index)?.name.as_str()))
             .collect();
         let nodes: Vec<&Node> = nodes.objects.iter().map(Arc::as_ref).collect();
-        Fates::judge(own, &own.placement(&nodes, &closing), |pod| {
+        OwnPodDecisions::decide(own, &own.placement(&nodes, &closing), |pod| {
             let key = pod.metadata.namespace.as_deref().zip(pod.metadata.uid.as_deref());
             let request = key.and_then(|(namespace, uid)| self.stores.requests.get(namespace, uid));
             request.is_some_and(|request| has_maintenance_requester(&request) && !request.is_finished())
@@ -244,7 +249,7 @@ impl Observer {
     }
 
     /// If the plan has nothing to do, remembers its groups, so that they are skipped until they change or their next plan is due.
-    pub fn planned(&self, observation: &Observation, plan: &Plan, now: Timestamp) {
+    pub fn record_plan(&self, observation: &Observation, plan: &Plan, now: Timestamp) {
         if !plan.nodes.is_empty() || !plan.requests.is_empty() || !plan.maintenances.is_empty() {
             return;
         }
@@ -262,7 +267,7 @@ impl Observer {
         &self,
         group: &Component,
         objects: &[Arc<NodeMaintenance>],
-        nodes: &Nodes,
+        nodes: &SortedNodes,
         derived: &impl Hash,
     ) -> u64 {
         let mut hasher = DefaultHasher::new();
@@ -324,9 +329,9 @@ impl Observer {
                 let pods = contents.pods.iter().map(|cached| &*cached.pod);
                 node.unused_volumes = volumes.unused(volumes.attached_to(&node.name), pods);
             }
-            state.lives.extend(contents.lives.iter().cloned());
+            state.evictions.extend(contents.evictions.iter().cloned());
             for cached in &contents.pods {
-                let pods = if jobs.own(index, &cached.pod) {
+                let pods = if jobs.contains(index, &cached.pod) {
                     &mut observed.job_pods
                 } else {
                     &mut state.pods
@@ -396,13 +401,13 @@ impl Observer {
         CachedContents {
             version: contents.version,
             pods: pods.collect(),
-            lives: contents.lives,
+            evictions: contents.evictions,
         }
     }
 }
 
 impl Cache {
-    /// Updates the cached maintenances, and returns them as the planner sees them. `relabeled` is from [`Nodes::update`].
+    /// Updates the cached maintenances, and returns them as the planner sees them. `relabeled` is from [`SortedNodes::update`].
     fn update_maintenances(
         &mut self,
         objects: &[Arc<NodeMaintenance>],
@@ -494,8 +499,8 @@ fn maintenance(object: &NodeMaintenance, cached: &CachedMaintenance) -> Maintena
             .annotations
             .iter()
             .any(|all| all.contains_key(RESTORED_ANNOTATION)),
-        withheld: BTreeMap::new(),
-        binding: Binding::of(object),
+        skipped_nodes: BTreeMap::new(),
+        binding: NodeBinding::of(object),
     }
 }
 
@@ -503,8 +508,8 @@ fn maintenance(object: &NodeMaintenance, cached: &CachedMaintenance) -> Maintena
 fn has_traces(node: &NodeFacts) -> bool {
     node.record.is_some()
         || node.is_tainted
-        || node.untidy != OutdatedMetadata::default()
-        || node.record_source == RecordSource::Damaged
+        || node.stale_metadata != OutdatedMetadata::default()
+        || node.record_source == RecordSource::Corrupt
         || node.load_balancing == LoadBalancing::Excluded
 }
 
@@ -526,7 +531,7 @@ pub fn pod_properties(pod: &Pod) -> PodProperties {
         labels: pod.labels().clone(),
         is_terminal: pod.is_terminal(),
         created: pod.metadata.creation_timestamp.as_ref().map(|time| time.0),
-        controller: surge::controller_of(&pod.metadata).map(|owner| Controller {
+        controller: surge::controller_of(&pod.metadata).map(|owner| PodController {
             kind: owner.kind.clone(),
             name: owner.name.clone(),
             uid: owner.uid.clone(),
@@ -538,7 +543,7 @@ pub fn pod_properties(pod: &Pod) -> PodProperties {
             .and_then(|(kind, name)| (kind == "Deployment").then(|| name.to_owned())),
         deleted: pod.metadata.deletion_timestamp.as_ref().map(|time| time.0),
         has_empty_dir: pod.spec.volumes.contains(&Volume::EmptyDir),
-        has_claims: pod.claims().next().is_some(),
+        has_pvcs: pod.claims().next().is_some(),
         has_application_interceptor: false,
         has_too_many_interceptors: false,
         group: group_of(pod),

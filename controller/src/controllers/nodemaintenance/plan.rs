@@ -7,17 +7,18 @@
 //! | --- | --- |
 //! | `cluster` | Which maintenances drain each node, and which pods are on it? |
 //! | `progress` | What is left on each node, which entry has it reached, and which pods are to be evicted now? |
-//! | `holds`, `taint`, `load_balancers` | Who keeps each node cordoned, and which taint and label does it need? |
+//! | `cordon_owners`, `taint`, `load_balancers` | Who keeps each node cordoned, and which taint and label does it need? |
 //! | `nodes`, `requests`, `maintenances` | What is written? |
-//! | `vacancies` | Which nodes have to be read first? |
+//! | `assumed_empty` | Which nodes have to be read first? |
 
+mod assumed_empty;
 mod blockers;
 mod cluster;
+mod cordon_owners;
 mod entries;
 mod escalation;
 mod events;
 mod groups;
-mod holds;
 mod ids;
 mod load_balancers;
 mod maintenances;
@@ -32,7 +33,6 @@ mod status;
 mod taint;
 mod targets;
 mod timer;
-mod vacancies;
 mod volumes;
 mod waits;
 
@@ -51,10 +51,10 @@ use timer::Timer;
 pub fn plan(state: &ClusterState, now: Timestamp) -> Plan {
     let (cluster, timer) = (Cluster::new(state), Timer::new(now));
     let progress = Progress::new(&cluster, &timer);
-    let holds = holds::find(&cluster);
+    let cordon_owners = cordon_owners::find(&cluster);
     let taints = cluster
         .nodes
-        .map(|node| taint::decide(progress.node(node.id), &holds[node.id], &timer));
+        .map(|node| taint::decide(progress.node(node.id), &cordon_owners[node.id], &timer));
     let excluded = load_balancers::labels(&cluster, |node| progress.remaining[node.id].exclusion.is_some());
     let blockers = blockers::find(&progress);
 
@@ -63,7 +63,7 @@ pub fn plan(state: &ClusterState, now: Timestamp) -> Plan {
         let (action, events) = nodes::plan(
             &progress,
             node,
-            &holds[node.id],
+            &cordon_owners[node.id],
             &taints[node.id],
             excluded[node.id],
         );
@@ -72,22 +72,23 @@ pub fn plan(state: &ClusterState, now: Timestamp) -> Plan {
         plan.events.extend(events);
     }
     for pod in cluster.pods.iter() {
-        if let Some((action, terms)) = requests::plan(&progress, &holds, &taints, *pod) {
+        if let Some((action, deadlines)) = requests::plan(&progress, &cordon_owners, &taints, *pod) {
             plan.requests.push((pod.position, action));
-            plan.terms.extend(terms.map(|terms| (pod.position, terms)));
+            plan.deadlines
+                .extend(deadlines.map(|deadlines| (pod.position, deadlines)));
         }
     }
     for maintenance in cluster.maintenances.iter() {
-        let (action, events) = maintenances::plan(&progress, &holds, &blockers, maintenance);
+        let (action, events) = maintenances::plan(&progress, &cordon_owners, &blockers, maintenance);
         plan.maintenances
             .extend(action.map(|action| (maintenance.position, action)));
         plan.events.extend(events);
     }
-    let leaving = progress.groups.leaving_for.iter();
-    plan.leaving_for = leaving
+    let leaving = progress.groups.causing_nodes.iter();
+    plan.causing_nodes = leaving
         .map(|(pod, node)| (cluster.pods[*pod].position, node.position()))
         .collect();
-    plan.vacancies = vacancies::find(&progress);
+    plan.assumed_empty = assumed_empty::find(&progress);
     plan.next = timer.next();
     plan
 }

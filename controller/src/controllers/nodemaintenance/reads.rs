@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::api::ListParams;
 use kube::{Api, Client};
 
-use super::model::Binding;
+use super::model::NodeBinding;
 use super::nodes::is_selected;
 use crate::cache::pod::Pod;
 use crate::runtime::api::{Error, call, for_each_listed};
@@ -19,18 +19,18 @@ const MAX_SINGLE_READS: usize = 10;
 
 /// Which nodes a read has to return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Extent {
+pub(super) enum NodeReadScope {
     /// The nodes that the maintenance selects now.
     Selected,
     /// Also the nodes that it may have selected before their labels changed.
     EverSelected,
 }
 
-/// Calls `visit` for at least the nodes of `extent`, each with whether the maintenance selects it.
+/// Calls `visit` for at least the nodes of `scope`, each with whether the maintenance selects it.
 pub(super) async fn visit_nodes(
     host: &Client,
     maintenance: &NodeMaintenance,
-    extent: Extent,
+    scope: NodeReadScope,
     mut visit: impl FnMut(&Node, bool),
 ) -> Result<(), Error> {
     let selector = maintenance.spec.node_selector.as_ref();
@@ -45,13 +45,13 @@ pub(super) async fn visit_nodes(
         }
         _ => vec![ListParams {
             label_selector: selector
-                .filter(|_| extent == Extent::Selected)
+                .filter(|_| scope == NodeReadScope::Selected)
                 .and_then(required_label),
             ..ListParams::default()
         }],
     };
     let nodes: Api<Node> = Api::all(host.clone());
-    let binding = Binding::of(maintenance);
+    let binding = NodeBinding::of(maintenance);
     for list in lists {
         for_each_listed(&nodes, list, |node| {
             let is_allowed = binding.allows(node.metadata.uid.as_deref().unwrap_or_default());

@@ -30,8 +30,8 @@ pub fn recover_records(state: &mut ClusterState) {
             let Some(index) = lost.get(name).copied() else {
                 continue;
             };
-            if maintenance.withheld.contains_key(name)
-                || !has_touched(state, maintenance, &cordoned_before, index)
+            if maintenance.skipped_nodes.contains_key(name)
+                || !should_recover(state, maintenance, &cordoned_before, index)
             {
                 continue;
             }
@@ -62,7 +62,7 @@ pub fn recover_records(state: &mut ClusterState) {
 
 /// Whether to recover the record of a node that the maintenance lists: an active maintenance must still select the node, and a
 /// completing one must have left its cordon or taint there.
-fn has_touched(
+fn should_recover(
     state: &ClusterState,
     maintenance: &Maintenance,
     cordoned_before: &HashSet<&str>,

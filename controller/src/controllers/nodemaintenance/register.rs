@@ -5,9 +5,9 @@ use std::sync::Arc;
 use super::confirm::Confirmer;
 use super::metrics::{MaintenanceMetrics, counts};
 use super::model::StaticPods;
-use super::own_pods::{inventory::Lookup, node_labels, rescue};
-use super::volumes::Volumes;
-use super::{Controller, Lookups, Observer, PlanExecutor, add_handlers, node_conditions};
+use super::own_pods::{inventory::OwnPodLookup, node_labels, rescue};
+use super::volumes::VolumeCache;
+use super::{Controller, InterceptorLookups, Observer, PlanExecutor, add_handlers, node_conditions};
 use crate::cache::node_state;
 use crate::registry::{Register, Registry};
 use crate::runtime::work_queue::WorkQueue;
@@ -63,7 +63,7 @@ pub(super) fn controller(
         &deleted,
         &debounce,
     );
-    let volumes = Volumes::watch(registry, {
+    let volumes = VolumeCache::watch(registry, {
         let (queue, nodes) = (Arc::clone(queue), context.stores.nodes.clone());
         move |node| {
             if nodes
@@ -82,8 +82,8 @@ pub(super) fn controller(
         observer: Arc::new(observer),
         confirmer: Confirmer::new(Arc::clone(&context), volumes),
         executor: PlanExecutor::new(Arc::clone(&context), deleted),
-        lookups: Lookups::new(registry),
-        own_pods: Arc::new(Lookup::new(
+        lookups: InterceptorLookups::new(registry),
+        own_pods: Arc::new(OwnPodLookup::new(
             registry.unfenced.host.clone(),
             context.stores.pods.clone(),
             registry.own_namespace.clone(),

@@ -16,7 +16,7 @@ const LONGEST_PAUSE: Duration = Duration::from_mins(5);
 
 /// How long to wait after a request has ended before replacing it. `count` is the number of earlier replacements.
 #[must_use]
-pub fn pause(count: u32) -> Duration {
+pub fn replacement_backoff(count: u32) -> Duration {
     if count == 0 {
         return Duration::ZERO;
     }
@@ -30,7 +30,7 @@ mod tests {
     #[test]
     fn first_replacement_is_immediate_and_pauses_grow() {
         let pauses: Vec<u64> = (0..MAX_REPLACEMENTS)
-            .map(|count| pause(count).as_secs())
+            .map(|count| replacement_backoff(count).as_secs())
             .collect();
         assert_eq!(pauses, [0, 5, 10, 20, 40]);
     }

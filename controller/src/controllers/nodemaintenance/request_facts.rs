@@ -7,7 +7,7 @@ use drydock_client::reason::Reason;
 use drydock_drain::agent;
 use jiff::Timestamp;
 
-use super::model::{Deletion, Obstacle, RequestFacts, RequestState, Terms};
+use super::model::{BlockedDeletion, RequestFacts, RequestObstacle, RequestState, RequesterDeadlines};
 use super::replacement::REPLACED_ANNOTATION;
 
 /// Whether node maintenances are among the requesters.
@@ -23,7 +23,7 @@ pub fn has_maintenance_requester(request: &EvictionRequest) -> bool {
 /// The index of the requester entry that gets a drain's deadlines: the maintenance requester, or else the first requester, for
 /// when the cancellation policy `Forbid` keeps the drain from joining.
 #[must_use]
-pub fn entry_for_terms(request: &EvictionRequest) -> usize {
+pub fn entry_for_deadlines(request: &EvictionRequest) -> usize {
     let mut requesters = request.spec.requesters.iter();
     requesters
         .position(|one| one.name == NODE_MAINTENANCE_REQUESTER)
@@ -31,7 +31,7 @@ pub fn entry_for_terms(request: &EvictionRequest) -> usize {
 }
 
 /// Why the request has not evicted its pod, from its condition `Blocked` or `Canceled`.
-fn obstacle(object: &EvictionRequest) -> Option<Obstacle> {
+fn obstacle(object: &EvictionRequest) -> Option<RequestObstacle> {
     let status = object.status.as_ref()?;
     let condition = |wanted: &str| {
         let mut conditions = status.conditions.iter();
@@ -39,14 +39,14 @@ fn obstacle(object: &EvictionRequest) -> Option<Obstacle> {
     };
     if object.is_finished() {
         let canceled = condition(CANCELED)?;
-        return Some(Obstacle {
+        return Some(RequestObstacle {
             since: canceled.last_transition_time.0,
             reason: Reason::RequestObstructed.to_string(),
             message: format!("{}: {}", canceled.reason, canceled.message),
         });
     }
     let blocked = condition(BLOCKED)?;
-    Some(Obstacle {
+    Some(RequestObstacle {
         since: blocked.last_transition_time.0,
         reason: blocked.reason.clone(),
         message: blocked.message.clone(),
@@ -63,9 +63,9 @@ pub fn request_facts(object: &EvictionRequest, pod: &str) -> RequestFacts {
     let metadata = &object.metadata;
     let annotation = |key: &str| metadata.annotations.as_ref().and_then(|all| all.get(key));
     let target = object.spec.target.pod.as_ref();
-    let ours = object.spec.requesters.get(entry_for_terms(object));
+    let ours = object.spec.requesters.get(entry_for_deadlines(object));
     RequestFacts {
-        terms: ours.map_or_else(Terms::default, |ours| Terms {
+        deadlines: ours.map_or_else(RequesterDeadlines::default, |ours| RequesterDeadlines {
             grace_period_seconds: ours.grace_period_seconds,
             deadline: ours.deadline.as_ref().map(|time| time.0),
             ignore_budgets_after: ours.ignore_budgets_after.as_ref().map(|time| time.0),
@@ -88,7 +88,7 @@ pub fn request_facts(object: &EvictionRequest, pod: &str) -> RequestFacts {
         replaced: annotation(REPLACED_ANNOTATION)
             .and_then(|count| count.parse().ok())
             .unwrap_or_default(),
-        deletion: object.aborted_at().map(|since| Deletion {
+        deletion: object.aborted_at().map(|since| BlockedDeletion {
             since,
             finalizers: metadata.finalizers.clone().unwrap_or_default(),
         }),

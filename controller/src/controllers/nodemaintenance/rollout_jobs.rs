@@ -31,7 +31,7 @@ impl<'a> RolloutJobs<'a> {
     }
 
     /// Whether the pod belongs to the Job of the node with this index.
-    pub(super) fn own(&self, node: usize, pod: &Pod) -> bool {
+    pub(super) fn contains(&self, node: usize, pod: &Pod) -> bool {
         let job = pod.controller_owner().filter(|(kind, _)| *kind == "Job");
         job.is_some_and(|(_, name)| self.0.contains(&(node, pod.namespace(), name)))
     }

@@ -18,13 +18,13 @@ use crate::runtime::backoff::backoff;
 /// How long finished requests of successors are kept, in seconds.
 pub const KEPT_SECONDS: i32 = 86_400;
 /// After this many recreations, a controller is reported as a blocker, and its successors are evicted with a backoff.
-pub const LIVES_UNTIL_PAUSE: u32 = 3;
+pub const RECREATIONS_UNTIL_BACKOFF: u32 = 3;
 /// The first backoff before a successor is evicted.
 const FIRST_PAUSE: Duration = Duration::from_mins(1);
 /// The upper limit of that backoff.
 const LONGEST_PAUSE: Duration = Duration::from_mins(15);
 /// How long after a successor has ended its node does not count as drained, because another successor may follow.
-pub const SETTLING: Duration = Duration::from_secs(15);
+pub const SETTLING_TIME: Duration = Duration::from_secs(15);
 
 /// Where a successor was created, and by which controller.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +51,7 @@ pub struct Origin {
 
 /// The requested eviction of a successor, or of an original pod that may get one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Life {
+pub struct RecordedEviction {
     /// Its node and controller.
     pub origin: Origin,
     /// Its namespace.
@@ -62,7 +62,7 @@ pub struct Life {
     pub ended_at: Option<Timestamp>,
 }
 
-impl Life {
+impl RecordedEviction {
     /// The eviction that a request records; `None` if the request lacks a valid successor annotation, or was canceled.
     #[must_use]
     pub fn of(request: &EvictionRequest) -> Option<Self> {
@@ -84,13 +84,15 @@ impl Life {
     }
 }
 
-/// The backoff before the next successor's eviction is requested, after `lives` recreations.
+/// The backoff before the next successor's eviction is requested, after `recreations` recreations.
 #[must_use]
-pub fn pause(lives: u32) -> Duration {
-    if lives < LIVES_UNTIL_PAUSE {
+pub fn eviction_backoff(recreations: u32) -> Duration {
+    if recreations < RECREATIONS_UNTIL_BACKOFF {
         return Duration::ZERO;
     }
-    let paused = lives.saturating_sub(LIVES_UNTIL_PAUSE).saturating_add(1);
+    let paused = recreations
+        .saturating_sub(RECREATIONS_UNTIL_BACKOFF)
+        .saturating_add(1);
     backoff(paused, FIRST_PAUSE, LONGEST_PAUSE, 0.0)
 }
 
@@ -103,10 +105,14 @@ mod tests {
     #[test]
     fn pause_grows_from_a_minute_after_three_lives_to_fifteen() {
         let minutes = [0, 0, 0, 1, 2, 4, 8, 15, 15];
-        for (lives, minutes) in (0..).zip(minutes) {
-            assert_eq!(pause(lives), Duration::from_mins(minutes), "{lives}");
+        for (recreations, minutes) in (0..).zip(minutes) {
+            assert_eq!(
+                eviction_backoff(recreations),
+                Duration::from_mins(minutes),
+                "{recreations}"
+            );
         }
-        assert_eq!(pause(u32::MAX), LONGEST_PAUSE);
+        assert_eq!(eviction_backoff(u32::MAX), LONGEST_PAUSE);
     }
 
     #[test]
@@ -131,16 +137,16 @@ mod tests {
             ..Origin::default()
         };
         let annotation = json!({SUCCESSOR_ANNOTATION: serde_json::to_string(&origin).unwrap()});
-        let life = Life::of(&request(annotation.clone(), "Evicted")).unwrap();
+        let life = RecordedEviction::of(&request(annotation.clone(), "Evicted")).unwrap();
         assert_eq!((life.origin, life.namespace.as_str()), (origin, "shop"));
         let ended_at = life.ended_at.map(Timestamp::as_second);
         assert_eq!((life.requested_at.as_second(), ended_at), (5, Some(9)));
-        let unfinished = Life::of(&request(annotation.clone(), "Blocked")).unwrap();
+        let unfinished = RecordedEviction::of(&request(annotation.clone(), "Blocked")).unwrap();
         assert_eq!(unfinished.ended_at, None);
-        assert_eq!(Life::of(&request(annotation, "Canceled")), None);
-        assert_eq!(Life::of(&request(json!({}), "Evicted")), None);
+        assert_eq!(RecordedEviction::of(&request(annotation, "Canceled")), None);
+        assert_eq!(RecordedEviction::of(&request(json!({}), "Evicted")), None);
         assert_eq!(
-            Life::of(&request(json!({SUCCESSOR_ANNOTATION: "{"}), "Evicted")),
+            RecordedEviction::of(&request(json!({SUCCESSOR_ANNOTATION: "{"}), "Evicted")),
             None
         );
     }

@@ -62,14 +62,14 @@ impl Attachments {
 /// A watch delivers changes in order. Once it shows a detach that began after the node's last pod with a PVC began to terminate,
 /// it has shown all attachments of the node's pods. The detach of that pod's own volume is such a proof.
 #[derive(Debug, Default)]
-struct Progress {
+struct AttachmentWatchProgress {
     /// The latest `deletionTimestamp` of an attachment that the watch has delivered.
     last_detach: Option<Timestamp>,
     /// By node: when the controller last saw a pod with a PVC begin to terminate, finish or disappear there.
     departures: HashMap<String, Timestamp>,
 }
 
-impl Progress {
+impl AttachmentWatchProgress {
     fn pod_changed(&mut self, change: &Change<Pod>, now: Timestamp) {
         let is_staying = |pod: &&Arc<Pod>| !pod.is_terminating() && !pod.is_terminal();
         if let Some(old) = change.old.as_ref().filter(is_staying)
@@ -93,14 +93,14 @@ impl Progress {
 
 /// The attached volumes, and the PVCs that are bound to them.
 #[derive(Debug)]
-pub(super) struct Volumes {
+pub(super) struct VolumeCache {
     attachments: Store<VolumeAttachment>,
     claims: Store<PersistentVolumeClaim>,
     attached: Mutex<Attachments>,
-    progress: Mutex<Progress>,
+    progress: Mutex<AttachmentWatchProgress>,
 }
 
-impl Volumes {
+impl VolumeCache {
     /// Watches both kinds. `changed` gets the node of each attachment that changes.
     pub(super) fn watch(
         registry: &mut Registry,

@@ -28,7 +28,7 @@ const MAX_NODE_PATCHES: usize = 256;
 
 /// The outcome of a round's writes.
 #[derive(Debug, Default)]
-pub(super) struct Executed {
+pub(super) struct WriteResults {
     /// Why a maintenance or Job was not created, by its name.
     pub(super) rejections: HashMap<String, String>,
     /// By node name: the resource version that a successful patch replaced. Patching that version again would only conflict.
@@ -39,8 +39,8 @@ pub(super) struct Executed {
     pub(super) has_failed: bool,
 }
 
-impl Executed {
-    fn note(&mut self, error: &Error, what: &str, name: &str) {
+impl WriteResults {
+    fn record_error(&mut self, error: &Error, what: &str, name: &str) {
         if error.is_conflict() || error.is_not_found() {
             self.is_unfinished = true;
         } else {
@@ -50,13 +50,13 @@ impl Executed {
     }
 }
 
-/// Executes the plan. `patched` is the last round's `Executed::patched`.
+/// Executes the plan. `patched` is the last round's `WriteResults::patched`.
 pub(super) async fn execute(
     context: &Context,
     plan: Plan<'_>,
     patched: &HashMap<String, Option<String>>,
-) -> Executed {
-    let mut executed = Executed::default();
+) -> WriteResults {
+    let mut executed = WriteResults::default();
     for rollout in plan.rollouts {
         execute_rollout(context, rollout, &mut executed).await;
     }
@@ -75,7 +75,7 @@ pub(super) async fn execute(
         let (name, version) = (name_of(*node), &node.metadata.resource_version);
         match result {
             Ok(()) => drop(executed.patched.insert(name.to_owned(), version.clone())),
-            Err(error) => executed.note(&error, "the marks of rollouts on a node", name),
+            Err(error) => executed.record_error(&error, "the marks of rollouts on a node", name),
         }
     }
     executed
@@ -88,7 +88,7 @@ async fn patch_node(nodes: &Api<Node>, node: &Node, patch: &Value) -> Result<(),
         .map(drop)
 }
 
-async fn execute_rollout(context: &Context, plan: RolloutPlan<'_>, executed: &mut Executed) {
+async fn execute_rollout(context: &Context, plan: RolloutPlan<'_>, executed: &mut WriteResults) {
     let rollout = plan.rollout;
     let version = rollout.metadata.resource_version.as_deref();
     let patch = plan
@@ -99,7 +99,7 @@ async fn execute_rollout(context: &Context, plan: RolloutPlan<'_>, executed: &mu
         let written = merge_patch_status(&rollouts, name_of(rollout), &patch).await;
         context.report_status_write(rollout, &written);
         if let Err(error) = written {
-            return executed.note(&error, "the status of a rollout", name_of(rollout));
+            return executed.record_error(&error, "the status of a rollout", name_of(rollout));
         }
     }
     for event in plan.events {
@@ -131,7 +131,7 @@ async fn execute_rollout(context: &Context, plan: RolloutPlan<'_>, executed: &mu
         if let Some(name) = created.filter(|_| is_rejected) {
             executed.rejections.insert(name.to_owned(), error.to_string());
         }
-        executed.note(&error, "an object of a rollout", name_of(rollout));
+        executed.record_error(&error, "an object of a rollout", name_of(rollout));
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use super::model::{Details, Read};
+use super::model::{NodeDetails, Read};
 
 /// With more heartbeats than this, run a full round instead, which reads the nodes in batches.
 const MAX_HEARTBEATS: usize = 256;
@@ -33,7 +33,7 @@ impl Changes {
 
     /// The node reads that would show whether the last plan is still valid; `None` if a full round is needed anyway. Nodes that
     /// are not in `known` are skipped, because no plan has depended on their details.
-    pub(super) fn reads(self, known: &HashMap<String, Details>) -> Option<BTreeSet<Read>> {
+    pub(super) fn reads(self, known: &HashMap<String, NodeDetails>) -> Option<BTreeSet<Read>> {
         let nodes = self
             .heartbeats
             .into_iter()
@@ -45,15 +45,15 @@ impl Changes {
 /// Replaces the `known` details with the ones just read. Returns whether all `requested` nodes were read, and their gates and
 /// triggers have the same results as before.
 pub(super) fn refresh(
-    known: &mut HashMap<String, Details>,
-    read: HashMap<String, Details>,
+    known: &mut HashMap<String, NodeDetails>,
+    read: HashMap<String, NodeDetails>,
     requested: usize,
 ) -> bool {
     let mut is_same = read.len() == requested;
     for (name, new) in read {
         is_same &= known
             .get(&name)
-            .is_some_and(|old| old.closed == new.closed && old.triggers == new.triggers);
+            .is_some_and(|old| old.closed_gates == new.closed_gates && old.triggers == new.triggers);
         known.insert(name, new);
     }
     is_same
@@ -64,22 +64,22 @@ mod tests {
     use drydock_client::noderollout::GateTime;
     use drydock_drain::rollout::TriggerRecord;
 
-    use super::super::evaluator::Evaluation;
+    use super::super::evaluator::TriggerEvaluation;
     use super::*;
 
-    fn n1(version: &str, is_triggered: bool, closed: Option<&str>) -> HashMap<String, Details> {
-        let details = Details {
+    fn n1(version: &str, is_triggered: bool, closed: Option<&str>) -> HashMap<String, NodeDetails> {
+        let details = NodeDetails {
             version: Some(version.to_owned()),
-            closed: closed
+            closed_gates: closed
                 .map(|gate| (("r".to_owned(), GateTime::Before), gate.into()))
                 .into_iter()
                 .collect(),
-            triggers: vec![Evaluation {
+            triggers: vec![TriggerEvaluation {
                 rollout: "r".to_owned(),
                 result: Ok(is_triggered),
                 record: TriggerRecord::default(),
             }],
-            ..Details::default()
+            ..NodeDetails::default()
         };
         [("n1".to_owned(), details)].into()
     }

@@ -114,14 +114,14 @@ pub fn ended_since(child: &NodeMaintenance) -> Option<&Time> {
 
 /// Whether the maintenance still has its finalizer, so that its node may be cordoned.
 #[must_use]
-pub fn is_holding(child: &NodeMaintenance) -> bool {
+pub fn has_finalizer(child: &NodeMaintenance) -> bool {
     child.finalizers().iter().any(|one| one == COMPLETION_FINALIZER)
 }
 
 /// Whether the maintenance has ended and released its node.
 #[must_use]
 pub fn is_released(child: &NodeMaintenance) -> bool {
-    is_ended(child) && !is_holding(child)
+    is_ended(child) && !has_finalizer(child)
 }
 
 /// Since when the node is drained. A completed maintenance keeps the condition.

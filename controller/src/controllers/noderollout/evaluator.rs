@@ -10,7 +10,7 @@ use super::children::uid_of;
 
 /// The result of one rollout's trigger on one version of a node.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Evaluation {
+pub struct TriggerEvaluation {
     /// The UID of the rollout.
     pub rollout: String,
     /// Whether the trigger is true, or why that is unknown.
@@ -20,33 +20,33 @@ pub struct Evaluation {
 }
 
 /// The triggers of rollouts, each with the UID of its rollout.
-pub(super) type Sources = Vec<(String, Trigger)>;
+pub(super) type TriggerSources = Vec<(String, Trigger)>;
 
 /// The compiled triggers of all rollouts.
 #[derive(Debug, Default)]
-pub(super) struct Evaluator {
-    pub(super) sources: Sources,
+pub(super) struct TriggerEvaluator {
+    pub(super) sources: TriggerSources,
     compiled: Vec<Result<CompiledTrigger, String>>,
 }
 
 /// The triggers that these rollouts have.
-pub(super) fn sources<'a>(rollouts: impl IntoIterator<Item = &'a NodeRollout>) -> Sources {
+pub(super) fn sources<'a>(rollouts: impl IntoIterator<Item = &'a NodeRollout>) -> TriggerSources {
     let source = |one: &NodeRollout| Some((uid_of(one).to_owned(), one.spec.trigger.clone()?));
     rollouts.into_iter().filter_map(source).collect()
 }
 
-impl Evaluator {
+impl TriggerEvaluator {
     /// Compiles the triggers. Blocks.
-    pub(super) fn compile(sources: Sources) -> Self {
+    pub(super) fn compile(sources: TriggerSources) -> Self {
         let compile = |trigger| CompiledTrigger::compile(trigger).map_err(|errors| errors.to_string());
         let compiled = sources.iter().map(|(_, trigger)| compile(trigger)).collect();
         Self { sources, compiled }
     }
 
     /// Evaluates every trigger on the node, which `value` gives as JSON. Blocks.
-    pub(super) fn evaluate<'a>(&self, node: &Node, value: impl Fn() -> &'a Value) -> Vec<Evaluation> {
+    pub(super) fn evaluate<'a>(&self, node: &Node, value: impl Fn() -> &'a Value) -> Vec<TriggerEvaluation> {
         let all = self.sources.iter().zip(&self.compiled);
-        all.map(|((uid, _), compiled)| Evaluation {
+        all.map(|((uid, _), compiled)| TriggerEvaluation {
             rollout: uid.clone(),
             result: match compiled {
                 Ok(trigger) => trigger.evaluate(value()).map_err(|error| error.to_string()),

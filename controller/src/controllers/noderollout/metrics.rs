@@ -107,9 +107,9 @@ fn state(rollout: &NodeRollout) -> &'static str {
 /// The gauges that name each rollout and its started nodes, for notifications. Label values need no escaping, because
 /// drydock-apiserver validates them.
 #[derive(Debug)]
-pub(super) struct Named(pub(super) Store<NodeRollout>);
+pub(super) struct RolloutInfoGauges(pub(super) Store<NodeRollout>);
 
-impl Collector for Named {
+impl Collector for RolloutInfoGauges {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let rollouts = self.0.all();
         if rollouts.is_empty() {
@@ -186,7 +186,7 @@ mod tests {
         let rollout = typed(json!({"metadata": {"name": "kernel"},
             "status": {"nodes": [{"name": "n1", "phase": "Draining"}], "conditions": [blocked], "stillTriggeredNodes": ["n2"]}}));
         let (mut registry, mut text) = (Registry::default(), String::new());
-        registry.register_collector(Box::new(Named(Store::synced_with(vec![rollout]))));
+        registry.register_collector(Box::new(RolloutInfoGauges(Store::synced_with(vec![rollout]))));
         prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
         let samples: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
         assert_eq!(

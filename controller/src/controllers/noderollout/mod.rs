@@ -6,6 +6,7 @@ mod changes;
 pub mod children;
 pub mod evaluator;
 mod gates;
+mod handlers;
 pub mod metrics;
 pub mod model;
 mod node_watch;
@@ -13,7 +14,6 @@ pub mod plan;
 mod read;
 pub mod register;
 pub mod surges;
-mod triggers;
 pub mod workloads;
 
 use std::collections::HashMap;
@@ -31,17 +31,17 @@ use kube::api::ListParams;
 
 use self::changes::Changes;
 use self::children::uid_of;
-use self::evaluator::Evaluator;
+use self::evaluator::TriggerEvaluator;
 use self::gates::ClusterGates;
-use self::model::{Cluster, CompiledGates, Details, Live};
+use self::model::{Cluster, CompiledGates, LiveReads, NodeDetails};
 use self::node_watch::DoneWrites;
 use self::plan::Planner;
 use self::read::Reader;
-use self::surges::Surges;
-use self::workloads::Tally;
+use self::surges::SurgePredictor;
+use self::workloads::WorkloadPodCounts;
 use crate::cache::context::Context;
 use crate::controllers::nodemaintenance::ClusterIndex;
-use crate::controllers::nodemaintenance::own_pods::inventory::Lookup;
+use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodLookup;
 use crate::runtime::api::call;
 use crate::runtime::sync::lock;
 use crate::runtime::work_queue::Outcome;
@@ -63,9 +63,9 @@ const MAX_PASSES: usize = 12;
 pub struct Controller {
     context: Arc<Context>,
     pods: Arc<ClusterIndex>,
-    workloads: Arc<Tally>,
-    surges: Arc<Surges>,
-    own_pods: Lookup,
+    workloads: Arc<WorkloadPodCounts>,
+    surges: Arc<SurgePredictor>,
+    own_pods: OwnPodLookup,
     cluster_gates: ClusterGates,
     changes: Arc<Mutex<Changes>>,
     memory: Mutex<Memory>,
@@ -75,9 +75,9 @@ pub struct Controller {
 #[derive(Debug, Default)]
 struct Memory {
     gates: Arc<CompiledGates>,
-    evaluator: Arc<Evaluator>,
-    details: HashMap<String, Details>,
-    last: act::Executed,
+    evaluator: Arc<TriggerEvaluator>,
+    details: HashMap<String, NodeDetails>,
+    last: act::WriteResults,
     /// How many nodes the last round visited.
     nodes: usize,
     done_writes: DoneWrites,
@@ -96,7 +96,7 @@ impl Controller {
     }
 
     async fn round(&self) -> Outcome {
-        if let Some(next) = Box::pin(self.last_plan_holds_until()).await {
+        if let Some(next) = Box::pin(self.last_plan_valid_until()).await {
             return Outcome::Wait(Some(next));
         }
         let Context { stores, clock, .. } = &*self.context;
@@ -111,7 +111,7 @@ impl Controller {
             Arc::default()
         };
         let mut memory = take(&mut *lock(&self.memory));
-        memory.compile(&rollouts).await;
+        memory.compile_gates(&rollouts).await;
         memory.compile_triggers(&rollouts).await;
         let now = clock.now();
         self.cluster_gates.observe(&rollouts, now);
@@ -137,10 +137,10 @@ impl Controller {
             now,
         };
         let reader = self.reader(&memory, &rollouts, now);
-        let mut live = Live {
+        let mut live = LiveReads {
             details: take(&mut memory.details),
             rejections: take(&mut memory.last.rejections),
-            ..Live::default()
+            ..LiveReads::default()
         };
         let planner = Planner::new(&cluster);
         let mut passes = 0;
@@ -178,7 +178,7 @@ impl Controller {
 
     /// `Some` if this round can be skipped, with the time at which the next is due. That requires that only heartbeats have
     /// arrived since the last round, and that they change no gate or trigger.
-    async fn last_plan_holds_until(&self) -> Option<Timestamp> {
+    async fn last_plan_valid_until(&self) -> Option<Timestamp> {
         let (changes, now) = (take(&mut *lock(&self.changes)), self.context.clock.now());
         let (next, reads, reader) = {
             let mut memory = lock(&self.memory);
@@ -189,7 +189,7 @@ impl Controller {
                 self.reader(&memory, &[], now),
             )
         };
-        let (requested, mut live) = (reads.len(), Live::default());
+        let (requested, mut live) = (reads.len(), LiveReads::default());
         reader.read(reads, &mut live).await;
         let mut memory = lock(&self.memory);
         memory.next = changes::refresh(&mut memory.details, live.details, requested).then_some(next);
@@ -228,14 +228,14 @@ impl Memory {
     async fn compile_triggers(&mut self, rollouts: &[NodeRollout]) {
         let sources = evaluator::sources(rollouts);
         if sources != self.evaluator.sources {
-            let compiled = tokio::task::spawn_blocking(move || Evaluator::compile(sources));
+            let compiled = tokio::task::spawn_blocking(move || TriggerEvaluator::compile(sources));
             self.evaluator = Arc::new(compiled.await.unwrap_or_default());
             self.details.clear();
         }
     }
 
     /// Keeps the results of a round's writes. `done` names the nodes that the round planned to annotate as done.
-    fn note_writes(&mut self, executed: act::Executed, done: Vec<String>, sent: Timestamp) {
+    fn note_writes(&mut self, executed: act::WriteResults, done: Vec<String>, sent: Timestamp) {
         for name in done {
             // `patched` also repeats the patches of earlier rounds. Those are not recent writes, so skip them.
             let replaced = executed
@@ -250,7 +250,7 @@ impl Memory {
     }
 
     /// Recompiles the gates if any rollout's gates have changed, and then drops the cached results for nodes.
-    async fn compile(&mut self, rollouts: &[NodeRollout]) {
+    async fn compile_gates(&mut self, rollouts: &[NodeRollout]) {
         let with_gates = rollouts
             .iter()
             .filter(|one| !one.spec.gates.is_empty() && !is_complete(one));

@@ -17,13 +17,13 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
-use super::evaluator::{Evaluation, Evaluator};
-use super::surges::Surges;
-use super::workloads::{Tally, WorkloadKey};
+use super::evaluator::{TriggerEvaluation, TriggerEvaluator};
+use super::surges::SurgePredictor;
+use super::workloads::{WorkloadKey, WorkloadPodCounts};
 use crate::cache::pod::Pod;
 use crate::cache::selectors::Selectors;
 use crate::controllers::nodemaintenance::ClusterIndex;
-use crate::controllers::nodemaintenance::own_pods::inventory::Inventory;
+use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodInventory;
 use crate::runtime::events::EventContent;
 use crate::runtime::informer::Store;
 
@@ -43,15 +43,15 @@ pub struct Cluster<'a> {
     /// The cached PDBs.
     pub budgets: &'a Store<PodDisruptionBudget>,
     /// Tells which pods would be surged.
-    pub surges: &'a Surges,
+    pub surges: &'a SurgePredictor,
     /// The compiled selectors of hooks and PDBs.
     pub selectors: &'a Selectors,
     /// The cached hooks.
     pub hooks: &'a Store<EvictionHook>,
     /// The cached pods, by workload.
-    pub workloads: &'a Tally,
+    pub workloads: &'a WorkloadPodCounts,
     /// Drydock's own pods.
-    pub own: &'a Inventory,
+    pub own: &'a OwnPodInventory,
     /// Why the watch of nodes or pods fails.
     pub watch_failure: Option<String>,
     /// Whether the cache of nodes is known to be current, so that no list has to confirm it.
@@ -164,7 +164,7 @@ pub enum Read {
 
 /// The results of [`Read`]s in this round. A failed read has no entry.
 #[derive(Debug, Default)]
-pub struct Live {
+pub struct LiveReads {
     /// All reads that were attempted or given up in this round, including the failed ones.
     pub tried: BTreeSet<Read>,
     /// The error of the last failed read.
@@ -192,14 +192,14 @@ pub struct Live {
     /// The first closed gate; `None` if all are open.
     pub gates: HashMap<GateSet, Option<Explanation>>,
     /// The details of each node, by name. Unlike the other results, these are kept across rounds.
-    pub details: HashMap<String, Details>,
+    pub details: HashMap<String, NodeDetails>,
     /// Why the last round could not create a maintenance or Job, by its name.
     pub rejections: HashMap<String, String>,
 }
 
 /// The facts about one version of a node that the node cache drops.
 #[derive(Debug, Clone, Default)]
-pub struct Details {
+pub struct NodeDetails {
     /// The resource version.
     pub version: Option<String>,
     /// The boot ID of its kernel.
@@ -211,12 +211,12 @@ pub struct Details {
     /// When that condition last changed.
     pub ready_since: Option<Timestamp>,
     /// The first gate that the node fails, by the rollout's UID and the gate's time.
-    pub closed: HashMap<(String, GateTime), Explanation>,
+    pub closed_gates: HashMap<(String, GateTime), Explanation>,
     /// The result of each rollout's trigger on the node.
-    pub triggers: Vec<Evaluation>,
+    pub triggers: Vec<TriggerEvaluation>,
 }
 
-impl Details {
+impl NodeDetails {
     /// The boot ID that the rollout's action has to change. The agent's reboot is for a new kernel, so a soft reboot does not count.
     #[must_use]
     pub fn boot_id(&self, rollout: &NodeRollout) -> &str {
@@ -231,20 +231,20 @@ impl Details {
     pub(super) fn of<'a>(
         node: &Node,
         gates: impl IntoIterator<Item = (&'a str, &'a Result<Gates, String>)>,
-        triggers: &Evaluator,
+        triggers: &TriggerEvaluator,
     ) -> Self {
-        let mut closed = HashMap::new();
+        let mut closed_gates = HashMap::new();
         let value = LazyCell::new(|| json!(node));
         for (uid, gates) in gates {
             for when in [GateTime::Before, GateTime::After] {
                 let cause = match gates {
                     Ok(gates) => {
-                        let closed = gates.check(&when, &value).err();
-                        closed.map(|gate| Explanation::of_gate(&gate.name, gate.to_string()))
+                        let closed_gates = gates.check(&when, &value).err();
+                        closed_gates.map(|gate| Explanation::of_gate(&gate.name, gate.to_string()))
                     }
                     Err(error) => Some(format!("the gates do not compile: {error}").into()),
                 };
-                closed.extend(cause.map(|cause| ((uid.to_owned(), when), cause)));
+                closed_gates.extend(cause.map(|cause| ((uid.to_owned(), when), cause)));
             }
         }
         let ready = node_conditions::find(node, "Ready");
@@ -255,7 +255,7 @@ impl Details {
             userspace_boot_id: userspace_boot_id(node),
             heartbeat: ready.and_then(|ready| Some(ready.last_heartbeat_time.as_ref()?.0)),
             ready_since: ready.and_then(|ready| Some(ready.last_transition_time.as_ref()?.0)),
-            closed,
+            closed_gates,
             triggers: triggers.evaluate(node, || &*value),
         }
     }

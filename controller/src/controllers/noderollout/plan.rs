@@ -1,7 +1,7 @@
 //! Plans all rollouts together: a pure function of the caches, live reads and the time. Start at [`Planner::plan`].
 //!
 //! For each rollout, `advance` moves the started nodes through their phases, and `admit` starts the waiting nodes that `trigger`
-//! and `breaker` allow. `effects` derives the writes from the new status, and `report` sets the conditions. Then `marks` computes
+//! and `breaker` allow. `effects` derives the writes from the new status, and `report` sets the conditions. Then `node_metadata` computes
 //! the taints and annotations of all nodes.
 //!
 //! # Invariants
@@ -22,7 +22,7 @@ mod effects;
 mod health;
 mod index;
 mod limits;
-mod marks;
+mod node_metadata;
 mod pass;
 mod queue;
 mod quorum;
@@ -43,14 +43,14 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use serde_json::Value;
 
-use self::admit::Admission;
+use self::admit::StartDecision;
 use self::breaker::BreakerState;
 use self::index::{Index, owner_of};
 use self::limits::Limits;
-use self::pass::{NeedsRead, Pass};
+use self::pass::{NeedsRead, PlannerPass};
 use self::report::Report;
 use super::children::{template_hash, uid_of};
-use super::model::{Cluster, Live, Plan, RolloutPlan, Write};
+use super::model::{Cluster, LiveReads, Plan, RolloutPlan, Write};
 use crate::runtime::conditions::whole_seconds;
 use crate::runtime::events::EventContent;
 
@@ -70,21 +70,21 @@ impl<'a> Planner<'a> {
 
     /// Plans with the reads so far. If the plan asks for more, read them and plan again.
     #[must_use]
-    pub fn plan<'b>(&'b self, live: &'b Live) -> Plan<'b> {
+    pub fn plan<'b>(&'b self, live: &'b LiveReads) -> Plan<'b> {
         let index: &Index<'b> = &self.0;
-        let pass = Pass::new(index, live);
+        let pass = PlannerPass::new(index, live);
         // The limits are computed on first use, because that visits every node, and most rounds start no node.
         let mut limits = None;
         let mut plan = Plan::default();
         let mut verified = HashMap::new();
-        for pool in index.pools.iter().filter(|pool| !marks::is_over(pool)) {
+        for pool in index.pools.iter().filter(|pool| !node_metadata::is_over(pool)) {
             pass.poll(RESYNC);
             plan.rollouts.push(run(&pass, &mut limits, pool, &mut verified));
         }
         if pass.requested.borrow().is_empty() {
-            plan.nodes = marks::patches(&pass, &verified);
+            plan.nodes = node_metadata::patches(&pass, &verified);
             plan.done = verified.into_keys().collect();
-            let over = index.pools.iter().filter(|pool| marks::is_over(pool));
+            let over = index.pools.iter().filter(|pool| node_metadata::is_over(pool));
             plan.rollouts
                 .extend(over.map(|pool| clean_up(&pass, pool, &plan.nodes)));
             let complete = index.cluster.rollouts.iter().filter(|one| is_complete(one));
@@ -126,7 +126,7 @@ fn set_finalizer(rollout: &NodeRollout, is_wanted: bool) -> Option<Write> {
 
 /// Plans a rollout that still has nodes to start or to finish.
 fn run<'a>(
-    pass: &Pass<'a>,
+    pass: &PlannerPass<'a>,
     limits: &mut Option<Limits<'a>>,
     pool: &'a RolloutPool<'a>,
     verified: &mut HashMap<String, &'a str>,
@@ -183,7 +183,7 @@ fn run<'a>(
         for entry in &status.nodes {
             plan.writes.extend(effects::for_entry(pass, pool, entry));
         }
-        effects::sweep(pass, rollout, &status.nodes, &mut plan.writes);
+        effects::delete_leftovers(pass, rollout, &status.nodes, &mut plan.writes);
     }
     Report {
         rollout,
@@ -201,19 +201,19 @@ fn run<'a>(
 
 /// Admits nodes as far as the breaker allows, and updates its state.
 fn start_nodes<'a>(
-    pass: &Pass<'a>,
+    pass: &PlannerPass<'a>,
     limits: &mut Option<Limits<'a>>,
     pool: &'a RolloutPool<'a>,
     status: &mut NodeRolloutStatus,
     events: &mut Vec<EventContent>,
-) -> Result<Admission, NeedsRead> {
-    let survey = trigger::survey(pass, pool)?;
+) -> Result<StartDecision, NeedsRead> {
+    let survey = trigger::collect_results(pass, pool)?;
     let mut breaker = BreakerState::of(pass, pool.rollout);
     if let Some(breaker) = &mut breaker {
         breaker.count_triggered(pool, &survey);
     }
     let mut admission = if breaker.as_ref().is_some_and(BreakerState::is_tripped) {
-        Admission::default()
+        StartDecision::default()
     } else {
         admit::admit(pass, limits, pool, &status.nodes)?
     };
@@ -230,20 +230,24 @@ fn start_nodes<'a>(
 
 /// Completes a rollout, or removes its finalizer so that it can be deleted, once its Jobs, ended maintenances, taints and
 /// annotations are gone.
-fn clean_up<'a>(pass: &Pass<'a>, pool: &RolloutPool<'a>, patches: &[(&Node, Value)]) -> RolloutPlan<'a> {
+fn clean_up<'a>(
+    pass: &PlannerPass<'a>,
+    pool: &RolloutPool<'a>,
+    patches: &[(&Node, Value)],
+) -> RolloutPlan<'a> {
     let rollout = pool.rollout;
     let mut plan = unchanged(rollout);
-    let is_marked = |node: &Node| {
-        let marks = RolloutNodeMetadata::of(node);
-        marks
+    let is_annotated = |node: &Node| {
+        let metadata = RolloutNodeMetadata::of(node);
+        metadata
             .finished
             .iter()
-            .any(|mark| owner_of(mark) == uid_of(rollout))
-            || marks.triggers.contains_key(uid_of(rollout))
-            || ((marks.is_pending || marks.is_protected) && pool.selection.contains(node))
+            .any(|value| owner_of(value) == uid_of(rollout))
+            || metadata.triggers.contains_key(uid_of(rollout))
+            || ((metadata.is_pending || metadata.is_protected) && pool.selection.contains(node))
     };
-    let is_swept = effects::sweep(pass, rollout, &[], &mut plan.writes);
-    if !is_swept || patches.iter().any(|(node, _)| is_marked(node)) {
+    let is_swept = effects::delete_leftovers(pass, rollout, &[], &mut plan.writes);
+    if !is_swept || patches.iter().any(|(node, _)| is_annotated(node)) {
         pass.poll(1);
     } else if is_finished(rollout) {
         let mut status = stored_status(rollout);

@@ -20,13 +20,13 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::children::{self, uid_of};
-use super::evaluator::Evaluator;
-use super::gates::{ClusterGates, Round};
-use super::model::{CompiledGates, Details, Explanation, Live, PodScope, Read};
+use super::evaluator::TriggerEvaluator;
+use super::gates::{ClusterGates, GateContext};
+use super::model::{CompiledGates, Explanation, LiveReads, NodeDetails, PodScope, Read};
 use super::workloads::WorkloadKey;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::controllers::jobs::{self, Unusable, describe};
+use crate::controllers::jobs::{self, JobTemplateError, describe};
 use crate::runtime::api::{Clients, Error, call, for_each_listed};
 
 /// How many reads are made at a time.
@@ -39,7 +39,7 @@ pub(super) struct Reader<'a> {
     pub(super) context: &'a Context,
     pub(super) rollouts: &'a [NodeRollout],
     pub(super) gates: Arc<CompiledGates>,
-    pub(super) evaluator: Arc<Evaluator>,
+    pub(super) evaluator: Arc<TriggerEvaluator>,
     pub(super) cluster_gates: &'a ClusterGates,
     pub(super) now: Timestamp,
 }
@@ -63,7 +63,7 @@ struct ListedCondition {
 
 impl Reader<'_> {
     /// Adds the results to `live`.
-    pub(super) async fn read(&self, reads: BTreeSet<Read>, live: &mut Live) {
+    pub(super) async fn read(&self, reads: BTreeSet<Read>, live: &mut LiveReads) {
         live.tried.extend(reads.iter().cloned());
         let calls: Vec<_> = reads.into_iter().map(|read| Box::pin(self.one(read))).collect();
         let mut results = stream::iter(calls).buffer_unordered(CONCURRENCY);
@@ -92,9 +92,9 @@ impl Reader<'_> {
         }
     }
 
-    async fn one(&self, read: Read) -> Result<Live, Error> {
+    async fn one(&self, read: Read) -> Result<LiveReads, Error> {
         let Clients { host, drydock } = &self.context.clients;
-        let mut found = Live::default();
+        let mut found = LiveReads::default();
         match read {
             Read::Node(name) => return Box::pin(self.node(name)).await,
             Read::Maintenance(name) => {
@@ -155,7 +155,7 @@ impl Reader<'_> {
             }
             Read::Gates(set) => {
                 if let Some(rollout) = self.rollout(&set.rollout) {
-                    let round = Round {
+                    let round = GateContext {
                         host,
                         compiled: &self.gates,
                         now: self.now,
@@ -168,16 +168,16 @@ impl Reader<'_> {
         Ok(found)
     }
 
-    async fn node(&self, name: String) -> Result<Live, Error> {
+    async fn node(&self, name: String) -> Result<LiveReads, Error> {
         let node: Option<Node> = get(&Api::all(self.context.clients.host.clone()), &name).await?;
         let (gates, evaluator) = (Arc::clone(&self.gates), Arc::clone(&self.evaluator));
         // Evaluating gates can take long, so it runs on the blocking pool.
         let evaluated = tokio::task::spawn_blocking(move || {
             let gates = gates.iter().map(|(uid, (_, gates))| (uid.as_str(), gates));
-            let details = node.as_ref().map(|node| Details::of(node, gates, &evaluator));
+            let details = node.as_ref().map(|node| NodeDetails::of(node, gates, &evaluator));
             (details, node)
         });
-        let mut found = Live::default();
+        let mut found = LiveReads::default();
         if let Ok((details, node)) = evaluated.await {
             found
                 .details
@@ -228,9 +228,9 @@ impl Reader<'_> {
             from_cron_job,
             ..
         } = action;
-        let describe = |unusable: Unusable| {
+        let describe = |unusable: JobTemplateError| {
             let cause = match unusable {
-                Unusable::Pod(_) => Cause::PodRejected,
+                JobTemplateError::PodRejected(_) => Cause::PodRejected,
                 _ => Cause::JobNotCreated,
             };
             Explanation::of_cause(

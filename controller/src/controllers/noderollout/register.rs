@@ -7,10 +7,10 @@ use std::sync::Arc;
 use http::{HeaderName, HeaderValue};
 
 use super::Controller;
-use super::gates::{ClusterGates, Source, Sources};
-use super::metrics::{Named, RolloutMetrics, counts};
-use super::triggers::add_handlers;
-use crate::controllers::nodemaintenance::own_pods::inventory::Lookup;
+use super::gates::{ClusterGates, PrometheusSource, PrometheusSources};
+use super::handlers::add_handlers;
+use super::metrics::{RolloutInfoGauges, RolloutMetrics, counts};
+use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodLookup;
 use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
 
 /// The flags.
@@ -53,12 +53,12 @@ fn parse_source(text: &str) -> Result<(String, PathBuf), &'static str> {
 }
 
 impl Flags {
-    fn sources(&self) -> Result<Sources, InvalidFlag> {
+    fn sources(&self) -> Result<PrometheusSources, InvalidFlag> {
         let mut by_name = BTreeMap::new();
         for (name, file) in &self.prometheus_sources {
-            let source = Source {
+            let source = PrometheusSource {
                 kubeconfig: file.clone(),
-                ..Source::default()
+                ..PrometheusSource::default()
             };
             if by_name.insert(name.clone(), source).is_some() {
                 return Err(InvalidFlag::new(
@@ -81,7 +81,7 @@ impl Flags {
                 return Err(invalid("a source can have only one selector"));
             }
         }
-        Ok(Sources {
+        Ok(PrometheusSources {
             by_name,
             warm_up: self.prometheus_warm_up.0,
         })
@@ -90,9 +90,9 @@ impl Flags {
 
 /// The source that `NAME=VALUE` is about, and the value.
 fn setting_of<'s, 't>(
-    sources: &'s mut BTreeMap<String, Source>,
+    sources: &'s mut BTreeMap<String, PrometheusSource>,
     text: &'t str,
-) -> Result<(&'s mut Source, &'t str), &'static str> {
+) -> Result<(&'s mut PrometheusSource, &'t str), &'static str> {
     const EXPECTED: &str = "expected the name of a --prometheus-source, = and a value";
     match text.split_once('=') {
         Some((name, value)) if !value.trim().is_empty() => {
@@ -119,10 +119,12 @@ impl Register for Flags {
         let changes = Arc::default();
         let rollouts = add_handlers(registry, &queue, &workloads, &changes);
         context.metrics.of::<RolloutMetrics>();
-        context.metrics.register_collector(Named(rollouts.clone()));
+        context
+            .metrics
+            .register_collector(RolloutInfoGauges(rollouts.clone()));
         context.metrics.add_counts(move || counts(&rollouts));
         let controller = Controller {
-            own_pods: Lookup::new(
+            own_pods: OwnPodLookup::new(
                 context.clients.host.clone(),
                 context.stores.pods.clone(),
                 registry.own_namespace.clone(),
@@ -154,7 +156,7 @@ mod tests {
         flags: Flags,
     }
 
-    fn sources(more: &[&str]) -> Option<Sources> {
+    fn sources(more: &[&str]) -> Option<PrometheusSources> {
         let arguments = ["controller", "--prometheus-source=a=/a,b=/b"].iter().chain(more);
         Program::try_parse_from(arguments).unwrap().flags.sources().ok()
     }

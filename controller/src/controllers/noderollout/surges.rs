@@ -6,18 +6,18 @@ use std::sync::{Arc, OnceLock};
 use crate::cache::pod::Pod;
 
 /// An interceptor that surges pods.
-pub trait Surging: Debug + Send + Sync {
+pub trait SurgingInterceptor: Debug + Send + Sync {
     /// Whether the interceptor would create a replacement for this pod before its eviction.
     fn would_surge(&self, pod: &Arc<Pod>) -> bool;
 }
 
 /// The surging interceptor. While the workload interceptors are off, it is unset, and no pod counts as surged.
 #[derive(Debug, Default)]
-pub struct Surges(OnceLock<Arc<dyn Surging>>);
+pub struct SurgePredictor(OnceLock<Arc<dyn SurgingInterceptor>>);
 
-impl Surges {
+impl SurgePredictor {
     /// Sets the interceptor to ask. Only the first call has an effect.
-    pub fn ask(&self, surging: Arc<dyn Surging>) {
+    pub fn set_interceptor(&self, surging: Arc<dyn SurgingInterceptor>) {
         self.0.get_or_init(|| surging);
     }
 

@@ -24,7 +24,7 @@ pub type WorkloadKey = (String, String, String);
 
 /// The pods of a workload that are neither terminating nor finished.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Count {
+pub struct PodCount {
     /// How many pods are ready.
     pub ready: i32,
     /// How many pods are not ready.
@@ -35,10 +35,10 @@ pub struct Count {
 
 /// The counts of all workloads.
 #[derive(Debug, Default)]
-pub struct Tally {
+pub struct WorkloadPodCounts {
     hasher: RandomState,
     /// Keyed by the hash of the workload, because most clusters never run a rollout, and should not spend memory on the names.
-    counts: Mutex<HashMap<u64, Count>>,
+    counts: Mutex<HashMap<u64, PodCount>>,
 }
 
 /// The key of a workload in a status.
@@ -77,7 +77,7 @@ fn is_name(text: &str, max_bytes: usize) -> bool {
             .all(|byte| byte.is_ascii_alphanumeric() || b"-._:".contains(&byte))
 }
 
-impl Tally {
+impl WorkloadPodCounts {
     /// Applies the change of a pod. Returns whether a count changed.
     pub fn pod_changed(&self, change: &Change<Pod>) -> bool {
         let counted = |pod: &Arc<Pod>| {
@@ -103,7 +103,7 @@ impl Tally {
                 count.unready += step;
                 count.unscheduled += if has_node { 0 } else { step };
             }
-            if *count == Count::default() {
+            if *count == PodCount::default() {
                 counts.remove(&key);
             }
         }
@@ -112,7 +112,7 @@ impl Tally {
 
     /// The pods of the workload of this namespace, kind and name.
     #[must_use]
-    pub fn count(&self, workload: (&str, &str, &str)) -> Count {
+    pub fn count(&self, workload: (&str, &str, &str)) -> PodCount {
         let key = self.hasher.hash_one(workload);
         lock(&self.counts).get(&key).copied().unwrap_or_default()
     }

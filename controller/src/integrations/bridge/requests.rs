@@ -44,7 +44,7 @@ impl Options {
     pub(super) fn lifetime_of(&self, review: &Review) -> Duration {
         if review.is_by_descheduler {
             self.descheduler_lifetime
-        } else if native::is_evictor(&review.user) {
+        } else if native::is_native_evictor(&review.user) {
             self.lifetime.max(NATIVE_LIFETIME)
         } else {
             self.lifetime

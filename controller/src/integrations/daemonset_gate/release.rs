@@ -13,7 +13,7 @@ use super::decide::{Fate, fate};
 use super::metrics::GateMetrics;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::controllers::nodemaintenance::own_pods::rescue::Rescued;
+use crate::controllers::nodemaintenance::own_pods::rescue::RescuedNodes;
 use crate::runtime::action_log::{self, Subject};
 use crate::runtime::api;
 use crate::runtime::events::{EventContent, object_reference};
@@ -28,7 +28,7 @@ const BACKOFF: Duration = Duration::from_secs(10);
 pub(super) struct Releaser {
     pub(super) context: Arc<Context>,
     pub(super) host: Client,
-    pub(super) rescued: Arc<Rescued>,
+    pub(super) rescued: Arc<RescuedNodes>,
     /// While the gate is turned off, every gate is removed.
     pub(super) is_on: bool,
 }

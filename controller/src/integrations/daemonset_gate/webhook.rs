@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::decide::needs_gate;
 use super::metrics::GateMetrics;
 use crate::cache::context::Context;
-use crate::controllers::nodemaintenance::own_pods::rescue::Rescued;
+use crate::controllers::nodemaintenance::own_pods::rescue::RescuedNodes;
 use crate::integrations::admission::{Endpoint, Review, allowed};
 
 /// The path that the webhook configuration names.
@@ -19,7 +19,7 @@ pub(super) const PATH: &str = "/admit/daemonset-pods";
 pub(super) struct Webhook {
     pub(super) endpoint: Endpoint,
     pub(super) context: Arc<Context>,
-    pub(super) rescued: Arc<Rescued>,
+    pub(super) rescued: Arc<RescuedNodes>,
 }
 
 impl Webhook {

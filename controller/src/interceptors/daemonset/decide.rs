@@ -52,7 +52,7 @@ impl Attempt {
     fn is_outdated(&self, budgets: &[Budget]) -> bool {
         match (self.budgets.as_slice(), budgets) {
             ([before], [now]) => {
-                (before != now && (now.places() > 0 || now.lets_pod_go))
+                (before != now && (now.allowed_disruptions() > 0 || now.exempts_pod))
                     || before.is_observed != now.is_observed
                     || before.sync_failure.is_some() != now.sync_failure.is_some()
             }

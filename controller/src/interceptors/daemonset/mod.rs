@@ -27,7 +27,7 @@ use crate::cache::pod::Pod;
 use crate::cache::stores::Informers;
 use crate::controllers::evictionrequest::act::{EvictionOutcome, RequestWriter};
 use crate::controllers::evictionrequest::blocked::DAEMON_SET_POD_AFTER;
-use crate::controllers::evictionrequest::budget::{Budget, Known};
+use crate::controllers::evictionrequest::budget::{Budget, KnownBudgets};
 use crate::controllers::evictionrequest::observe::budget_of;
 use crate::controllers::evictionrequest::snapshot::EvictionExemption;
 use crate::controllers::nodemaintenance::drain_reason;
@@ -144,7 +144,7 @@ impl Interceptor {
             Err(_) => return Outcome::Retry,
         }
         let (fenced, at, unwatched) = (turn.request(), turn.now(), stores.budgets.unavailable());
-        let known = Known {
+        let known = KnownBudgets {
             budgets: &budgets,
             unwatched: unwatched.as_deref(),
         };

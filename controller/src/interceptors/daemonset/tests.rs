@@ -450,7 +450,10 @@ async fn two_unready_pods_do_not_each_rely_on_the_other_to_satisfy_their_pdb() {
         })));
         if is_peer_deleted {
             let request = stores.request_of(&peer).unwrap();
-            let evicted = scene.interceptor.writer.evict(&request, &peer, Known::default());
+            let evicted = scene
+                .interceptor
+                .writer
+                .evict(&request, &peer, KnownBudgets::default());
             assert_eq!(evicted.await, EvictionOutcome::Accepted);
         }
         let calls = scene.calls().await;

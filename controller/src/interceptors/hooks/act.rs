@@ -24,7 +24,7 @@ use crate::cache::pod::Pod;
 use crate::cache::pod::complete_pods;
 use crate::cache::request::requester_names;
 use crate::controllers::evictionrequest::status::{begin_hook_job, end_hook_job};
-use crate::controllers::jobs::{self, Unusable};
+use crate::controllers::jobs::{self, JobTemplateError};
 use crate::runtime::api::{self, Error, find, merge_patch_status, status_patch};
 use crate::runtime::dialer::Dialer;
 use crate::runtime::lease_fence::LeaseFence;
@@ -56,9 +56,11 @@ pub(super) fn is_permanent(error: &Error) -> bool {
 }
 
 /// The message that explains why the hook's CronJob cannot be used. A transient API error is returned as `Err` instead.
-pub(super) fn explain(cause: Unusable, hook: &EvictionHook) -> Result<String, Error> {
+pub(super) fn explain(cause: JobTemplateError, hook: &EvictionHook) -> Result<String, Error> {
     match cause {
-        Unusable::Unreadable(error) | Unusable::Rejected(error) if !is_permanent(&error) => Err(error),
+        JobTemplateError::Unreadable(error) | JobTemplateError::Rejected(error) if !is_permanent(&error) => {
+            Err(error)
+        }
         cause => Ok(cause.describe(cron_job(hook), REMEDY)),
     }
 }
@@ -167,7 +169,7 @@ impl Actor {
         let job = Box::new(job::of(hook, (slot, address), &template, labels, nodes));
         let api: Api<Job> = Api::namespaced(clients.host.clone(), namespace);
         match Box::pin(api::write(&api, api.create(&PostParams::default(), &job))).await {
-            Err(error) if !error.is_conflict() => explain(Unusable::Rejected(error), hook).map(Some),
+            Err(error) if !error.is_conflict() => explain(JobTemplateError::Rejected(error), hook).map(Some),
             _ => Ok(None),
         }
     }

@@ -14,7 +14,7 @@ use super::job;
 use super::model::Progress;
 use super::observe::Observed;
 use crate::controllers::evictionrequest::observe::selects;
-use crate::controllers::jobs::{self, Unusable};
+use crate::controllers::jobs::{self, JobTemplateError};
 use crate::runtime::api::Error;
 use crate::runtime::conditions::whole_seconds;
 
@@ -48,14 +48,18 @@ pub(super) async fn check(
 
 async fn check_job(actor: &Actor, hook: &EvictionHook, observed: &Observed) -> Result<Option<Fault>, Error> {
     let context = &*actor.context;
-    let fault = |cause: Unusable| {
+    let fault = |cause: JobTemplateError| {
         let reason = match &cause {
-            Unusable::Unreadable(error) | Unusable::Rejected(error) if error.is_forbidden() => {
+            JobTemplateError::Unreadable(error) | JobTemplateError::Rejected(error)
+                if error.is_forbidden() =>
+            {
                 AcceptedReason::Forbidden
             }
-            Unusable::Unreadable(_) => AcceptedReason::CronJobNotFound,
-            Unusable::NotSuspended => AcceptedReason::CronJobNotSuspended,
-            Unusable::Rejected(_) | Unusable::Pod(_) => AcceptedReason::InvalidJobTemplate,
+            JobTemplateError::Unreadable(_) => AcceptedReason::CronJobNotFound,
+            JobTemplateError::NotSuspended => AcceptedReason::CronJobNotSuspended,
+            JobTemplateError::Rejected(_) | JobTemplateError::PodRejected(_) => {
+                AcceptedReason::InvalidJobTemplate
+            }
         };
         Ok(Some((reason, explain(cause, hook)?)))
     };

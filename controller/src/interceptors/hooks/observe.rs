@@ -290,7 +290,7 @@ impl Observer<'_> {
             .map(|((budget, _), count)| (budget, || *count.get_or_init(|| self.stores.healthy_pods(budget))))
             .collect();
         if let [(only, healthy)] = selecting.as_slice()
-            && (budget_of(&Stores::budget_for(only, pod, healthy), pod).lets_pod_go
+            && (budget_of(&Stores::budget_for(only, pod, healthy), pod).exempts_pod
                 || (requires_no_pod(only) && HandOver::of(self.stores, pod).has_ended_readiness()))
         {
             return Vec::new();

@@ -16,7 +16,7 @@ use super::observe::owner;
 use super::reconciler::Reconciler;
 use crate::cache::hooks::{job_of, selects};
 use crate::cache::pod::Pod;
-use crate::controllers::evictionrequest::interceptors::Orders;
+use crate::controllers::evictionrequest::interceptors::InterceptorOrderer;
 use crate::interceptors::turns::Turns;
 use crate::registry::{Register, Registry};
 use crate::runtime::informer::{Change, ObjectKey, key_of};
@@ -37,7 +37,7 @@ impl Register for Flags {
         let stores = context.stores.clone();
         context.metrics.add_counts(move || counts(&stores));
         registry
-            .shared::<Orders>()
+            .shared::<InterceptorOrderer>()
             .list_hooks_with(context.clients.clone());
 
         let hooks = context.stores.hooks.clone();

@@ -492,7 +492,13 @@ async fn a_surge_in_the_order_does_not_by_itself_excuse_a_closed_budget() {
 async fn a_budget_is_judged_as_the_eviction_api_will_judge_it() {
     let mut scene = Scene::new();
     let _verdict = scene.request("db-0", &[DB], &json!({})).await;
-    let allowed = || -> Vec<u32> { scene.members()[0].budgets.iter().map(Budget::places).collect() };
+    let allowed = || -> Vec<u32> {
+        scene.members()[0]
+            .budgets
+            .iter()
+            .map(Budget::allowed_disruptions)
+            .collect()
+    };
     let unready = json!({"status": {"conditions": []}});
     scene.budget("pdb", 2, 1);
     assert_eq!(allowed(), [1]);

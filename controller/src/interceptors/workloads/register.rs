@@ -15,8 +15,8 @@ use super::replicas::Replicas;
 use super::source::{Source, review_patch};
 use super::{deployment, hpa, replicaset, statefulset, unreplaced};
 use crate::cache::index::Key;
-use crate::controllers::evictionrequest::interceptors::Orders;
-use crate::controllers::noderollout::surges::Surges;
+use crate::controllers::evictionrequest::interceptors::InterceptorOrderer;
+use crate::controllers::noderollout::surges::SurgePredictor;
 use crate::interceptors::turns::Turns;
 use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
 use crate::runtime::work_queue::WorkQueue;
@@ -97,7 +97,9 @@ impl Register for Flags {
             until_done(cancel, move || review_patch(Arc::clone(&reviewed), host.clone()))
         });
         registry.shared::<Replicas>().read_from(&cluster);
-        registry.shared::<Surges>().ask(cluster.clone());
+        registry
+            .shared::<SurgePredictor>()
+            .set_interceptor(cluster.clone());
         add(registry, &cluster, &statefulset::INTERCEPTOR);
         let queue = add(registry, &cluster, &hpa::INTERCEPTOR);
         registry.watch::<Slim<Autoscaler>>().add_handler(move |change| {
@@ -143,7 +145,7 @@ fn add(
     }
 
     let source = Arc::new(Source::new(interceptor, Arc::clone(cluster)));
-    registry.shared::<Orders>().add(source.clone());
+    registry.shared::<InterceptorOrderer>().add(source.clone());
     let host = registry.unfenced.host.clone();
     registry.in_background(|cancel| until_done(cancel, move || Arc::clone(&source).review(host.clone())));
 

@@ -18,7 +18,7 @@ use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 use crate::controllers::evictionrequest::interceptors::is_named;
-use crate::controllers::noderollout::surges::Surging;
+use crate::controllers::noderollout::surges::SurgingInterceptor;
 
 /// Answers other components' questions about workloads. It has no data while the workload interceptors are off.
 #[derive(Debug, Default)]
@@ -170,7 +170,7 @@ fn may_be_counted(stores: &Stores, pod: &Pod, replicas: &[Arc<Pod>]) -> bool {
     })
 }
 
-impl Surging for Cluster {
+impl SurgingInterceptor for Cluster {
     fn would_surge(&self, pod: &Arc<Pod>) -> bool {
         deployment::would_surge(self, pod)
             || ((hpa::INTERCEPTOR.applies)(self, pod) && hpa::would_surge(self, pod))

@@ -12,7 +12,7 @@ use kube::{Api, Client};
 use super::cluster::Cluster;
 use super::reconciler::Interceptor;
 use crate::cache::pod::Pod;
-use crate::controllers::evictionrequest::interceptors::BuiltIn;
+use crate::controllers::evictionrequest::interceptors::BuiltInInterceptor;
 use crate::runtime::api::call;
 
 #[derive(Debug)]
@@ -81,7 +81,7 @@ async fn is_allowed(host: Client, attributes: ResourceAttributes) -> Option<bool
     Some(response.ok()?.status?.allowed)
 }
 
-impl BuiltIn for Source {
+impl BuiltInInterceptor for Source {
     fn declaration(&self) -> RuleSource<'static> {
         self.interceptor.declaration.clone()
     }

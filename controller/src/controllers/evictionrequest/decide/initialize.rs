@@ -6,10 +6,10 @@ use std::time::Duration;
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
 use drydock_client::reason::Reason;
 
-use super::super::blocked::{self, Blocked, Hold};
-use super::super::interceptors::{InterceptorOrder, NoOrder};
+use super::super::blocked::{self, Blocked, BlockedUpdate};
+use super::super::interceptors::{InterceptorOrder, OrderError};
 use super::super::snapshot::{Request, Snapshot, TargetPod};
-use super::{Decision, FinishReason, RequestWarning, Step, Supervision, after, evictor, may_evict};
+use super::{Decision, DecisionWithBlocked, FinishReason, RequestWarning, Step, after, evictor, may_evict};
 use crate::cache::pod_groups::PodGroupDisruption;
 
 /// How often a blocked request rechecks whether an EvictionInterceptor can be evaluated, or whether the pod's `PodGroup` has been
@@ -25,7 +25,7 @@ const OWNER_RETRY: Duration = Duration::from_secs(2);
 pub(super) fn initialize(snapshot: &Snapshot<'_>, pod: &TargetPod) -> Decision {
     let (request, now) = (snapshot.request, snapshot.now);
     let is_new = after(request.created_at, GROUP_LAG).is_some_and(|until| until > now);
-    let hold = |hold| Supervision::wait(hold, after(now, RETRY)).decide(request);
+    let update = |update| DecisionWithBlocked::wait(update, after(now, RETRY)).decide(request);
     let invalid = |cause: &str| {
         Decision::now(Step::Finish {
             reason: FinishReason::ValidationFailed,
@@ -41,7 +41,7 @@ pub(super) fn initialize(snapshot: &Snapshot<'_>, pod: &TargetPod) -> Decision {
         }
         PodGroupDisruption::Unknown(_) if is_new => return Decision::wait_until(after(now, GROUP_RETRY)),
         PodGroupDisruption::Unknown(cause) => {
-            return hold(Hold::By(Blocked {
+            return update(BlockedUpdate::Set(Blocked {
                 reason: Reason::EvictionFailed,
                 message: format!("It is unknown whether the pod can be evicted on its own: {cause}."),
                 since: now,
@@ -63,9 +63,9 @@ pub(super) fn initialize(snapshot: &Snapshot<'_>, pod: &TargetPod) -> Decision {
     match snapshot.order {
         None => Decision::wait_until(None),
         Some(Ok(order)) => start_if_readable(snapshot, pod, order),
-        Some(Err(NoOrder::UnlistedOwner)) => Decision::wait_until(after(now, OWNER_RETRY)),
-        Some(Err(NoOrder::TooMany(error))) => invalid(&error.to_string()),
-        Some(Err(NoOrder::Unknown(rule))) => hold(blocked::by_rule(rule, request.blocked.as_ref(), now)),
+        Some(Err(OrderError::UnlistedOwner)) => Decision::wait_until(after(now, OWNER_RETRY)),
+        Some(Err(OrderError::TooMany(error))) => invalid(&error.to_string()),
+        Some(Err(OrderError::Unknown(rule))) => update(blocked::by_rule(rule, request.blocked.as_ref(), now)),
     }
 }
 
@@ -78,8 +78,8 @@ fn start_if_readable(snapshot: &Snapshot<'_>, pod: &TargetPod, order: &Intercept
         && pod.deletion.is_none()
         && let Some(until) = after(since, request.heartbeat_deadline).filter(|until| *until > now)
     {
-        let hold = blocked::by_annotation(&order.unreadable, since, until);
-        return Supervision::wait(hold, Some(until)).decide(request);
+        let update = blocked::by_annotation(&order.unreadable, since, until);
+        return DecisionWithBlocked::wait(update, Some(until)).decide(request);
     }
     let faults = [order.unreadable.as_slice(), &order.warnings].concat();
     let warning = (!faults.is_empty()).then_some(RequestWarning::FaultyDeclarations(faults));

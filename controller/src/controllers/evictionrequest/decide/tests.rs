@@ -1,15 +1,15 @@
 use super::super::blocked::Blocked;
 use super::super::budget::Budget;
-use super::super::interceptors::{InterceptorOrder, NoOrder, TooManyInterceptors};
-use super::super::snapshot::{Attempt, PodDeletion, StoredBlock};
+use super::super::interceptors::{InterceptorOrder, OrderError, TooManyInterceptors};
+use super::super::snapshot::{LastEvictionAttempt, PodDeletion, StoredCondition};
 use super::*;
 use crate::cache::pod_groups::PodGroupDisruption;
 use crate::controllers::evictioninterceptor::rules::UnusableRule;
 
+mod blocked;
 mod caller;
 mod escalation;
 mod eviction;
-mod holds;
 mod steps;
 
 const NOW: i64 = 1_000_000;
@@ -70,7 +70,7 @@ fn fresh() -> Request {
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "passed where an order may have failed")]
-fn order() -> Result<InterceptorOrder, NoOrder> {
+fn order() -> Result<InterceptorOrder, OrderError> {
     Ok(InterceptorOrder {
         names: vec!["a.example.com".to_owned(), IMPERATIVE_EVICTION.to_owned()],
         ..InterceptorOrder::default()
@@ -88,7 +88,7 @@ fn snapshot<'a>(request: &'a Request, target: &'a Target) -> Snapshot<'a> {
     }
 }
 
-fn decided(request: &Request, target: &Target, attempt: Option<&Attempt>) -> Decision {
+fn decided(request: &Request, target: &Target, attempt: Option<&LastEvictionAttempt>) -> Decision {
     let order = order();
     let snapshot = Snapshot {
         order: Some(&order),
@@ -228,7 +228,7 @@ fn interceptors_are_initialized_and_the_first_is_activated() {
 
 #[test]
 fn unusable_rule_lets_the_request_wait_with_a_reason() {
-    let unknown = Err(NoOrder::Unknown(UnusableRule {
+    let unknown = Err(OrderError::Unknown(UnusableRule {
         name: "guard".to_owned(),
         why: "matchConditions[c]: no such key".to_owned(),
     }));
@@ -240,7 +240,7 @@ fn unusable_rule_lets_the_request_wait_with_a_reason() {
         };
         decide(&snapshot, DAY)
     };
-    let Step::RecordHold(Hold::By(blocked)) = decide_with(&fresh()).step else {
+    let Step::RecordBlocked(BlockedUpdate::Set(blocked)) = decide_with(&fresh()).step else {
         panic!("not blocked")
     };
     assert_eq!((blocked.reason, blocked.since), (Reason::InterceptorRule, ago(0)));
@@ -259,7 +259,7 @@ fn unusable_rule_lets_the_request_wait_with_a_reason() {
 
 #[test]
 fn too_many_interceptors_fail_validation() {
-    let order = Err(NoOrder::TooMany(TooManyInterceptors {
+    let order = Err(OrderError::TooMany(TooManyInterceptors {
         count: 16,
         beyond: "z.example.com".to_owned(),
     }));
@@ -302,7 +302,7 @@ fn deadline_counts_from_the_later_of_activation_and_heartbeat() {
         });
         let decision = decided(&request, &present(), None);
         assert_eq!(decision.next, in_seconds(next), "{activated} {heartbeat:?}");
-        assert!(matches!(decision.step, Step::Wait | Step::RecordHold(_)));
+        assert!(matches!(decision.step, Step::Wait | Step::RecordBlocked(_)));
     }
 }
 
@@ -312,7 +312,7 @@ fn passed_over(request: &Request, next: usize, evict: bool) -> (String, bool) {
     let decision = decided(request, &present(), None);
     let Step::Activate {
         index,
-        reason: Some(ActivationReason::PreviousPassedOver { message, complete }),
+        reason: Some(ActivationReason::PreviousSkipped { message, complete }),
         evict: evicts,
     } = decision.step
     else {
@@ -375,7 +375,7 @@ fn missing_first_heartbeat_is_reported_after_two_minutes() {
             is_reported,
             "{activated}"
         );
-        let Step::RecordHold(Hold::By(blocked)) = decision.step else {
+        let Step::RecordBlocked(BlockedUpdate::Set(blocked)) = decision.step else {
             assert!(!is_reported);
             continue;
         };
@@ -392,8 +392,8 @@ fn missing_first_heartbeat_is_reported_after_two_minutes() {
     }
 }
 
-fn stored(blocked: &Blocked) -> StoredBlock {
-    StoredBlock {
+fn stored(blocked: &Blocked) -> StoredCondition {
+    StoredCondition {
         reason: blocked.reason.as_str().to_owned(),
         message: blocked.message.clone(),
         since: blocked.since,
@@ -428,7 +428,7 @@ fn daemon_set_interceptor_does_not_time_out() {
         EvictionExemption::TolerantDaemonSetPod,
     ] {
         let target = Target::Present(exempt(exemption));
-        let Step::RecordHold(Hold::By(blocked)) = decided(&request, &target, None).step else {
+        let Step::RecordBlocked(BlockedUpdate::Set(blocked)) = decided(&request, &target, None).step else {
             panic!("not blocked")
         };
         assert_eq!(blocked.reason, Reason::DaemonSetPod);
@@ -439,7 +439,12 @@ fn daemon_set_interceptor_does_not_time_out() {
         if exemption == EvictionExemption::DaemonSetPod {
             // A maintenance of the node acts on it.
             recorded.interceptors[1].heartbeat_at = Some(ago(1));
-            check(&recorded, &target, &Step::RecordHold(Hold::Nothing), None);
+            check(
+                &recorded,
+                &target,
+                &Step::RecordBlocked(BlockedUpdate::Clear),
+                None,
+            );
             // It may act soon.
             let new = with(request.clone(), 1, |one| one.activated_at = Some(ago(10)));
             check(&new, &target, &Step::Wait, in_seconds(20));

@@ -119,7 +119,7 @@ fn passed_over_interceptor_gets_its_message_in_the_write_that_activates_the_next
         before["conditions"] = silent.clone();
         let step = Step::Activate {
             index: 1,
-            reason: Some(ActivationReason::PreviousPassedOver {
+            reason: Some(ActivationReason::PreviousSkipped {
                 message: "Passed over.".to_owned(),
                 complete,
             }),
@@ -159,7 +159,7 @@ fn a_finished_request_has_no_active_interceptor() {
         status: Some(again),
         ..request(&json!({}))
     };
-    assert_eq!(model(&again, &HashMap::new()).finished_at, Some(at(1_000)));
+    assert_eq!(to_model(&again, &HashMap::new()).finished_at, Some(at(1_000)));
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn refusals_are_counted_and_heartbeats_keep_the_minimum_interval() {
             format!("Could not evict the pod: blocked by budget \"b\", number of retries: {retries}.")
         );
         request.status = Some(status);
-        let model = model(&request, &HashMap::new());
+        let model = to_model(&request, &HashMap::new());
         assert_eq!(model.failed_evictions, retries);
         assert_eq!(model.next_attempt_at, Some(at(second + 2)), "rounded up");
         let blocked = model.blocked.unwrap();
@@ -190,7 +190,7 @@ fn refusals_are_counted_and_heartbeats_keep_the_minimum_interval() {
 #[test]
 fn blocked_begins_when_its_cause_did_and_keeps_that_while_the_reason_changes() {
     let hold = |reason, since| {
-        Step::RecordHold(Hold::By(Blocked {
+        Step::RecordBlocked(BlockedUpdate::Set(Blocked {
             reason,
             message: "m".to_owned(),
             since: at(since),
@@ -202,7 +202,7 @@ fn blocked_begins_when_its_cause_did_and_keeps_that_while_the_reason_changes() {
     let other = status_after(&silent, &hold(Reason::Finalizers, 990));
     assert_eq!(other["conditions"][0]["reason"], "Finalizers");
     assert_eq!(other["conditions"][0]["lastTransitionTime"], since);
-    let ended = status_after(&other, &Step::RecordHold(Hold::Nothing));
+    let ended = status_after(&other, &Step::RecordBlocked(BlockedUpdate::Clear));
     assert_eq!(ended["conditions"][0]["status"], "False");
     assert_eq!(ended["conditions"][0]["lastTransitionTime"], NOW);
 }
@@ -211,7 +211,7 @@ fn blocked_begins_when_its_cause_did_and_keeps_that_while_the_reason_changes() {
 fn exemption_is_also_the_message_of_the_built_in_interceptor() {
     let message = EvictionExemption::StaticPod.message();
     let hold = |active| {
-        let step = Step::RecordHold(Hold::By(Blocked {
+        let step = Step::RecordBlocked(BlockedUpdate::Set(Blocked {
             reason: Reason::StaticPod,
             message: message.to_owned(),
             since: at(1),
@@ -232,7 +232,7 @@ fn model_contains_what_is_stored() {
     status["podEvictionStatus"] =
         json!({"failedAPIEvictionCounter": 2, "lastAttemptTime": "1970-01-01T00:01:10Z"});
     let rule_deadlines = HashMap::from([(NAMES[0].to_owned(), Duration::from_secs(9))]);
-    let model = model(&request(&status), &rule_deadlines);
+    let model = to_model(&request(&status), &rule_deadlines);
     assert_eq!((model.active, model.processed, model.generation), (Some(1), 1, 3));
     assert_eq!(model.interceptors[1].activated_at, Some(at(60)));
     assert_eq!(model.interceptors[0].rule_deadline, Some(Duration::from_secs(9)));
@@ -252,7 +252,7 @@ fn model_contains_what_keeps_an_interceptor_from_being_cut_short() {
     let mut request = request(&status);
     let requester = json!({"name": "a.example.com", "deadline": at(20), "ignoreBudgetsAfter": at(30)});
     request.spec.requesters = vec![serde_json::from_value(requester).unwrap()];
-    let model = model(&request, &HashMap::new());
+    let model = to_model(&request, &HashMap::new());
     let active = &model.interceptors[0];
     assert_eq!(
         [active.heartbeat_at, model.deadline, model.ignore_budgets_after],

@@ -29,7 +29,7 @@ async fn a_pod_that_has_handed_over_is_deleted_only_if_its_budget_requires_no_po
         });
         let writer = RequestWriter::new(context(stores, clients, &clock_at(0)));
         let unready = fixtures::pod(&json!({"metadata": {"labels": {"app": "web"}}}));
-        let known = crate::controllers::evictionrequest::budget::Known::default();
+        let known = crate::controllers::evictionrequest::budget::KnownBudgets::default();
         let outcome = writer
             .evict(&cached(&request(&evicting())), &unready, known)
             .await;
@@ -64,7 +64,7 @@ async fn a_retry_does_not_evict_a_pod_that_has_finished_meanwhile() {
             .get_or_insert_default();
         attempts.failed_api_eviction_counter = 1;
         let job = fixtures::pod(&json!({"spec": {"restartPolicy": "Never"}}));
-        let known = crate::controllers::evictionrequest::budget::Known::default();
+        let known = crate::controllers::evictionrequest::budget::KnownBudgets::default();
         assert_eq!(writer.evict(&retried, &job, known).await, expected);
     }
 }

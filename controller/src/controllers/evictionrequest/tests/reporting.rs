@@ -63,7 +63,7 @@ async fn each_request_has_one_line_while_events_are_rate_limited() {
             request: &request,
             pod: Some(&pod),
         };
-        announcer.everywhere(&EventContent::normal("Evicted", "Evict", "Evicted."));
+        announcer.log_and_publish(&EventContent::normal("Evicted", "Evict", "Evicted."));
     }
     assert_eq!((log.take().len(), events.len()), (300, 100));
 }
@@ -91,7 +91,7 @@ async fn a_block_warns_on_the_request_and_the_pod_unless_a_replacement_is_only_s
     ] {
         let (context, events) = recording(pods.clone());
         let message = format!("Waiting for the replacement {awaited} to become ready.");
-        let step = Step::RecordHold(Hold::By(Blocked {
+        let step = Step::RecordBlocked(BlockedUpdate::Set(Blocked {
             reason,
             message,
             since: context.clock.now(),
@@ -121,7 +121,7 @@ async fn a_block_whose_message_keeps_changing_warns_once_for_each_object_and_rea
         (Reason::HookSlot, 4),
     ] {
         for ahead in 0..11 {
-            announcer.block(reason, &format!("Waiting for db-{ahead}."));
+            announcer.report_blocked(reason, &format!("Waiting for db-{ahead}."));
         }
         assert_eq!(events.len(), total, "{reason}");
     }

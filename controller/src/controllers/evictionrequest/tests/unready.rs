@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Service;
 
 use super::*;
 use crate::cache::stores::Cached as _;
-use crate::controllers::evictionrequest::unready::Settings;
+use crate::controllers::evictionrequest::unready::UnreadySettings;
 
 const DELAY: Duration = Duration::from_secs(2);
 
@@ -122,7 +122,7 @@ impl Surge {
             typed(json!({"metadata": {"name": "web", "namespace": "shop"}, "spec": service}));
         service.trim();
         let options = Options {
-            unready: Some(Settings {
+            unready: Some(UnreadySettings {
                 delay: DELAY,
                 services: Store::synced_with(vec![service]),
             }),

@@ -87,7 +87,7 @@ pub(super) fn content_of(event: &MaintenanceEvent) -> (Vec<&str>, EventContent) 
 }
 
 /// The Event about a node that another client keeps uncordoning or untainting. `node` is the result of Drydock's last write.
-pub(super) fn fight(node: &Node, maintenances: &str) -> EventContent {
+pub(super) fn cordon_conflict_event(node: &Node, maintenances: &str) -> EventContent {
     let others = node.metadata.managed_fields.iter().flatten();
     let last = others
         .filter(|entry| entry.manager.as_deref() != Some(MANAGER))

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::Client;
 
 use crate::cache::node_state;
-use crate::controllers::nodemaintenance::reads::{Extent, visit_nodes};
+use crate::controllers::nodemaintenance::reads::{NodeReadScope, visit_nodes};
 use crate::runtime::api::Error;
 
 /// How many node names are returned at most.
@@ -17,20 +17,28 @@ const MAX_NAMED: usize = 10;
 /// # Errors
 ///
 /// [`Error`] of a call.
-pub(super) async fn held_nodes(host: &Client, maintenance: &NodeMaintenance) -> Result<Vec<String>, Error> {
-    let mut held = Vec::new();
-    visit_nodes(host, maintenance, Extent::EverSelected, |node, is_selected| {
-        if held.len() < MAX_NAMED && is_held(node, maintenance, is_selected) {
-            held.extend(node.metadata.name.clone());
-        }
-    })
+pub(super) async fn unreleased_nodes(
+    host: &Client,
+    maintenance: &NodeMaintenance,
+) -> Result<Vec<String>, Error> {
+    let mut unreleased = Vec::new();
+    visit_nodes(
+        host,
+        maintenance,
+        NodeReadScope::EverSelected,
+        |node, is_selected| {
+            if unreleased.len() < MAX_NAMED && is_unreleased(node, maintenance, is_selected) {
+                unreleased.extend(node.metadata.name.clone());
+            }
+        },
+    )
     .await?;
-    Ok(held)
+    Ok(unreleased)
 }
 
 /// Whether the node's record, its status annotation, names the maintenance. A selected node without the annotation counts if it
 /// has the drain taint, which only Drydock sets. A cordon alone does not count, because anybody may have set it.
-fn is_held(node: &Node, maintenance: &NodeMaintenance, is_selected: bool) -> bool {
+fn is_unreleased(node: &Node, maintenance: &NodeMaintenance, is_selected: bool) -> bool {
     let of = |text: &Option<String>| text.clone().unwrap_or_default();
     let (name, uid) = (of(&maintenance.metadata.name), of(&maintenance.metadata.uid));
     if let Some(record) = node_state::record(node) {

@@ -11,7 +11,7 @@ use crate::controllers::nodemaintenance::observe::ObservedCluster;
 
 /// Whether the pod still exists, and a maintenance that drained the node at planning time still drains it. A new spec of any such
 /// maintenance, or a forced release of the node, makes this false.
-pub(super) fn is_still_drained(
+pub(super) fn is_eviction_still_wanted(
     stores: &Stores,
     observed: &ObservedCluster,
     pod: &PodFacts,
@@ -43,10 +43,10 @@ pub(super) fn is_still_drained(
 }
 
 /// Whether one of the maintenances in the record still keeps its nodes unschedulable.
-pub(super) fn is_still_held(stores: &Stores, record: &NodeRecord) -> bool {
-    let is_held = |stage: &Stage| matches!(stage, Stage::Cordon | Stage::Drain);
+pub(super) fn is_cordon_still_wanted(stores: &Stores, record: &NodeRecord) -> bool {
+    let cordons = |stage: &Stage| matches!(stage, Stage::Cordon | Stage::Drain);
     let mut named = record.maintenances.iter();
-    named.any(|one| is_in_stage(stores, &one.name, &one.uid, is_held))
+    named.any(|one| is_in_stage(stores, &one.name, &one.uid, cordons))
 }
 
 /// Whether the cached maintenance with this name and UID is in a stage that `is_wanted` accepts, and is not being deleted.

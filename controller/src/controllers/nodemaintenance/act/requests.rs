@@ -15,9 +15,11 @@ use serde_json::{Value, json};
 
 use crate::cache::context::Context;
 use crate::cache::request::has_all_requesters;
-use crate::controllers::nodemaintenance::model::{Obstacle, PodFacts, RequestAction, RequestFacts, Terms};
+use crate::controllers::nodemaintenance::model::{
+    PodFacts, RequestAction, RequestFacts, RequestObstacle, RequesterDeadlines,
+};
 use crate::controllers::nodemaintenance::replacement::REPLACED_ANNOTATION;
-use crate::controllers::nodemaintenance::request_facts::entry_for_terms;
+use crate::controllers::nodemaintenance::request_facts::entry_for_deadlines;
 use crate::controllers::nodemaintenance::successor::{KEPT_SECONDS, Origin, SUCCESSOR_ANNOTATION};
 use crate::runtime::api::{self, Error, call, find, merge_patch};
 use crate::runtime::sync::lock;
@@ -29,7 +31,7 @@ const MAX_REMEMBERED: usize = 100_000;
 
 /// Writes the EvictionRequests of maintenances.
 #[derive(Debug)]
-pub(super) struct Requester {
+pub(super) struct MaintenanceRequestWriter {
     context: Arc<Context>,
     memory: Mutex<Memory>,
 }
@@ -40,12 +42,12 @@ struct Memory {
     /// By pod UID: how many requests have been replaced, for the annotation of the pod's next request.
     replaced: HashMap<String, u32>,
     /// By the UID of the pod: why its request could not be written.
-    refused: HashMap<String, Obstacle>,
+    refused: HashMap<String, RequestObstacle>,
 }
 
 /// What the write of a request did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Written {
+pub(super) enum RequestWriteResult {
     /// The request was created, or the maintenance requester was added to it.
     Requested,
     /// The maintenance requester was removed.
@@ -56,7 +58,7 @@ pub(super) enum Written {
     Nothing,
 }
 
-impl Requester {
+impl MaintenanceRequestWriter {
     /// A writer.
     #[must_use]
     pub(super) fn new(context: Arc<Context>) -> Self {
@@ -68,7 +70,7 @@ impl Requester {
 
     /// Why requests could not be written, by the UID of their pod.
     #[must_use]
-    pub(super) fn refusals(&self) -> HashMap<String, Obstacle> {
+    pub(super) fn refusals(&self) -> HashMap<String, RequestObstacle> {
         lock(&self.memory).refused.clone()
     }
 
@@ -84,9 +86,9 @@ impl Requester {
         pod: &PodFacts,
         request: Option<&RequestFacts>,
         action: RequestAction,
-        terms: Terms,
-    ) -> Result<Written, Error> {
-        let written = self.try_write(node, pod, request, action, terms).await;
+        deadlines: RequesterDeadlines,
+    ) -> Result<RequestWriteResult, Error> {
+        let written = self.try_write(node, pod, request, action, deadlines).await;
         let mut memory = lock(&self.memory);
         match &written {
             Err(error) => {
@@ -100,7 +102,7 @@ impl Requester {
                         .get(&pod.uid)
                         .filter(|known| known.reason == reason);
                     let since = known.map_or(now, |known| known.since);
-                    let obstacle = Obstacle {
+                    let obstacle = RequestObstacle {
                         since,
                         reason: reason.to_owned(),
                         message,
@@ -110,7 +112,7 @@ impl Requester {
             }
             Ok(written) => {
                 memory.refused.remove(&pod.uid);
-                if *written == Written::Requested {
+                if *written == RequestWriteResult::Requested {
                     memory.replaced.remove(&pod.uid);
                 }
             }
@@ -131,43 +133,48 @@ impl Requester {
         pod: &PodFacts,
         request: Option<&RequestFacts>,
         action: RequestAction,
-        terms: Terms,
-    ) -> Result<Written, Error> {
+        deadlines: RequesterDeadlines,
+    ) -> Result<RequestWriteResult, Error> {
         let requests: Api<EvictionRequest> =
             Api::namespaced(self.context.clients.drydock.clone(), &pod.namespace);
         match action {
             RequestAction::Create { origin } => {
                 let origin = origin.and_then(|is_first| origin_of(node, pod, is_first));
-                self.create(pod, origin.as_deref(), terms).await
+                self.create(pod, origin.as_deref(), deadlines).await
             }
             RequestAction::Join { origin } => {
                 let origin = origin.and_then(|is_first| origin_of(node, pod, is_first));
                 let uid = request.map(|request| request.uid.as_str());
-                let config = joining(pod, uid, origin.as_deref(), terms);
+                let config = join_apply_config(pod, uid, origin.as_deref(), deadlines);
                 api::apply(&requests, &pod.uid, FIELD_MANAGER, &config).await?;
-                Ok(Written::Requested)
+                Ok(RequestWriteResult::Requested)
             }
-            RequestAction::Amend => self.amend(&requests, pod, request, terms).await,
+            RequestAction::Amend => self.amend(&requests, pod, request, deadlines).await,
             RequestAction::Withdraw => self.withdraw(&requests, pod, request).await,
             RequestAction::Replace { count } => self.replace(&requests, pod, count).await,
         }
     }
 
     /// Creates the request, or joins it when somebody else created it meanwhile.
-    async fn create(&self, pod: &PodFacts, origin: Option<&str>, terms: Terms) -> Result<Written, Error> {
+    async fn create(
+        &self,
+        pod: &PodFacts,
+        origin: Option<&str>,
+        deadlines: RequesterDeadlines,
+    ) -> Result<RequestWriteResult, Error> {
         let requests: &Api<Lean<EvictionRequest>> =
             &Api::namespaced(self.context.clients.drydock.clone(), &pod.namespace);
         let replaced = lock(&self.memory).replaced.get(&pod.uid).copied();
-        let config = complete(&self.context.labels, pod, origin, replaced, Some(terms));
+        let config = full_apply_config(&self.context.labels, pod, origin, replaced, Some(deadlines));
         match api::apply(requests, &pod.uid, FIELD_MANAGER, &config).await {
             // Another requester created the request with other labels or another TTL. Join it, and keep those values.
             Err(error) if error.is_conflict() => {
-                let config = joining(pod, None, origin, terms);
+                let config = join_apply_config(pod, None, origin, deadlines);
                 api::apply(requests, &pod.uid, FIELD_MANAGER, &config).await?;
             }
             created => drop(created?),
         }
-        Ok(Written::Requested)
+        Ok(RequestWriteResult::Requested)
     }
 
     /// Changes the grace period and the deadlines in a requester's entry. It uses a merge patch, because an apply would have to
@@ -177,30 +184,30 @@ impl Requester {
         requests: &Api<EvictionRequest>,
         pod: &PodFacts,
         observed: Option<&RequestFacts>,
-        terms: Terms,
-    ) -> Result<Written, Error> {
+        deadlines: RequesterDeadlines,
+    ) -> Result<RequestWriteResult, Error> {
         if let Some(mut request) = self.context.stores.requests.get(&pod.namespace, &pod.uid) {
             if !has_all_requesters(&request) {
                 let whole = call(requests.get(&pod.uid)).await?;
                 // The cache is behind. The watch will deliver the newer version, and cause a new plan.
                 if whole.metadata.resource_version != request.metadata.resource_version {
-                    return Ok(Written::Nothing);
+                    return Ok(RequestWriteResult::Nothing);
                 }
                 request = Arc::new(whole);
             }
             let mut requesters = request.spec.requesters.clone();
-            let Some(amended) = requesters.get_mut(entry_for_terms(&request)) else {
-                return Ok(Written::Nothing);
+            let Some(amended) = requesters.get_mut(entry_for_deadlines(&request)) else {
+                return Ok(RequestWriteResult::Nothing);
             };
             // Deadlines that were planned for our entry must not be written to another requester's entry, nor the reverse.
             if observed.map(|it| it.has_maintenance_requester)
                 != Some(amended.name == NODE_MAINTENANCE_REQUESTER)
             {
-                return Ok(Written::Nothing);
+                return Ok(RequestWriteResult::Nothing);
             }
             *amended = evictionrequest::Requester {
                 name: amended.name.clone(),
-                ..entry(terms)
+                ..requester_entry(deadlines)
             };
             let patch = json!({
                 "metadata": { "resourceVersion": request.metadata.resource_version },
@@ -208,7 +215,7 @@ impl Requester {
             });
             merge_patch(requests, &pod.uid, &patch).await?;
         }
-        Ok(Written::Nothing)
+        Ok(RequestWriteResult::Nothing)
     }
 
     /// Removes the maintenance requester.
@@ -217,7 +224,7 @@ impl Requester {
         requests: &Api<EvictionRequest>,
         pod: &PodFacts,
         request: Option<&RequestFacts>,
-    ) -> Result<Written, Error> {
+    ) -> Result<RequestWriteResult, Error> {
         // An apply removes the omitted fields that only this field manager owns. The UID keeps the apply from recreating a
         // deleted request.
         let with_uid = |mut config: Value| {
@@ -226,12 +233,12 @@ impl Requester {
             }
             config
         };
-        let config = with_uid(complete(&self.context.labels, pod, None, None, None));
+        let config = with_uid(full_apply_config(&self.context.labels, pod, None, None, None));
         let applied = api::apply(requests, &pod.uid, FIELD_MANAGER, &config).await;
         let mut left: EvictionRequest = match applied {
             // Another client has changed the request's labels or annotations. Apply without them, to keep those values.
             Err(error) if error.is_conflict() => {
-                let config = with_uid(described(pod));
+                let config = with_uid(minimal_apply_config(pod));
                 api::apply(requests, &pod.uid, FIELD_MANAGER, &config).await?
             }
             applied => applied?,
@@ -252,7 +259,7 @@ impl Requester {
             });
             merge_patch(requests, &pod.uid, &patch).await?;
         }
-        Ok(Written::Withdrawn)
+        Ok(RequestWriteResult::Withdrawn)
     }
 
     /// Deletes a finished request whose pod still exists, so that the next plan can create a new request.
@@ -261,10 +268,10 @@ impl Requester {
         requests: &Api<EvictionRequest>,
         pod: &PodFacts,
         count: u32,
-    ) -> Result<Written, Error> {
+    ) -> Result<RequestWriteResult, Error> {
         let request = find(requests, &pod.uid).await?;
         let Some(request) = request.filter(EvictionRequest::is_finished) else {
-            return Ok(Written::Nothing);
+            return Ok(RequestWriteResult::Nothing);
         };
         let preconditions = Preconditions {
             uid: request.metadata.uid,
@@ -276,7 +283,7 @@ impl Requester {
             memory.replaced.clear();
         }
         memory.replaced.insert(pod.uid.clone(), count);
-        Ok(Written::Deleted)
+        Ok(RequestWriteResult::Deleted)
     }
 }
 
@@ -302,17 +309,17 @@ fn refusal(error: &Error) -> Option<(&'static str, String)> {
 }
 
 /// The entry of the maintenance requester.
-fn entry(terms: Terms) -> evictionrequest::Requester {
+fn requester_entry(deadlines: RequesterDeadlines) -> evictionrequest::Requester {
     evictionrequest::Requester {
         name: NODE_MAINTENANCE_REQUESTER.to_owned(),
-        grace_period_seconds: terms.grace_period_seconds,
-        deadline: terms.deadline.map(Time),
-        ignore_budgets_after: terms.ignore_budgets_after.map(Time),
+        grace_period_seconds: deadlines.grace_period_seconds,
+        deadline: deadlines.deadline.map(Time),
+        ignore_budgets_after: deadlines.ignore_budgets_after.map(Time),
     }
 }
 
 /// The smallest apply configuration for the pod's request: its name and its target.
-fn described(pod: &PodFacts) -> Value {
+fn minimal_apply_config(pod: &PodFacts) -> Value {
     json!({
         "apiVersion": EvictionRequest::api_version(&()),
         "kind": EvictionRequest::kind(&()),
@@ -323,14 +330,14 @@ fn described(pod: &PodFacts) -> Value {
 
 /// The full apply configuration of a request that a maintenance creates. It includes the pod's labels, which saves a later write.
 /// Without `requested`, it omits the maintenance requester.
-fn complete(
+fn full_apply_config(
     rules: &RequestLabels,
     pod: &PodFacts,
     origin: Option<&str>,
     replaced: Option<u32>,
-    requested: Option<Terms>,
+    requested: Option<RequesterDeadlines>,
 ) -> Value {
-    let mut config = described(pod);
+    let mut config = minimal_apply_config(pod);
     let labels = rules.of_pod(&pod.labels);
     let mut annotations = request_labels::annotations();
     annotations.extend(origin.map(|origin| (SUCCESSOR_ANNOTATION.to_owned(), origin.to_owned())));
@@ -340,8 +347,8 @@ fn complete(
         metadata["annotations"] = json!(annotations);
     }
     if let Some(spec) = config.get_mut("spec") {
-        if let Some(terms) = requested {
-            spec["requesters"] = json!([entry(terms)]);
+        if let Some(deadlines) = requested {
+            spec["requesters"] = json!([requester_entry(deadlines)]);
         }
         if origin.is_some() {
             spec["ttlSecondsAfterFinished"] = json!(KEPT_SECONDS);
@@ -351,8 +358,13 @@ fn complete(
 }
 
 /// The apply configuration that adds the maintenance requester to a request. With `uid`, the apply cannot create the request.
-fn joining(pod: &PodFacts, uid: Option<&str>, origin: Option<&str>, terms: Terms) -> Value {
-    let mut config = described(pod);
+fn join_apply_config(
+    pod: &PodFacts,
+    uid: Option<&str>,
+    origin: Option<&str>,
+    deadlines: RequesterDeadlines,
+) -> Value {
+    let mut config = minimal_apply_config(pod);
     if let Some(metadata) = config.get_mut("metadata") {
         if let Some(uid) = uid {
             metadata["uid"] = json!(uid);
@@ -362,7 +374,7 @@ fn joining(pod: &PodFacts, uid: Option<&str>, origin: Option<&str>, terms: Terms
         }
     }
     if let Some(spec) = config.get_mut("spec") {
-        spec["requesters"] = json!([entry(terms)]);
+        spec["requesters"] = json!([requester_entry(deadlines)]);
     }
     config
 }
@@ -410,7 +422,7 @@ mod tests {
     use crate::cache::request::trim;
     use crate::controllers::nodemaintenance::model::PodProperties;
     use crate::controllers::nodemaintenance::request_facts::request_facts;
-    use crate::controllers::nodemaintenance::shared::Shared;
+    use crate::controllers::nodemaintenance::shared::CowArc;
     use crate::fixtures::{ReceivedRequest, api_double, clock_at, context, empty_stores, typed};
 
     #[tokio::test]
@@ -431,18 +443,18 @@ mod tests {
         let pod = PodFacts {
             node: 0,
             namespace_deleted: None,
-            pod: Shared::from(PodProperties {
+            pod: CowArc::from(PodProperties {
                 uid: "uid-1".to_owned(),
                 namespace: "shop".to_owned(),
                 ..PodProperties::default()
             }),
         };
-        let terms = Terms {
+        let deadlines = RequesterDeadlines {
             grace_period_seconds: Some(3),
-            ..Terms::default()
+            ..RequesterDeadlines::default()
         };
-        let requester = Requester::new(context(stores, clients, &clock_at(0)));
-        let written = requester.write("one", &pod, Some(&facts), RequestAction::Amend, terms);
+        let requester = MaintenanceRequestWriter::new(context(stores, clients, &clock_at(0)));
+        let written = requester.write("one", &pod, Some(&facts), RequestAction::Amend, deadlines);
         written.await.unwrap();
         requesters[20]["gracePeriodSeconds"] = json!(3);
         let patch = received.lock().unwrap().pop().unwrap().body;

@@ -7,7 +7,7 @@ use crate::controllers::nodemaintenance::model::{
     ClusterState, Maintenance, NodeFacts, PodProperties, RequestFacts,
 };
 use crate::controllers::nodemaintenance::replacement::REPLACED_ANNOTATION;
-use crate::controllers::nodemaintenance::shared::Shared;
+use crate::controllers::nodemaintenance::shared::CowArc;
 use crate::controllers::nodemaintenance::successor::SUCCESSOR_ANNOTATION;
 use crate::fixtures::{
     Received, ReceivedRequest, api_double, clock_at, context, empty_stores, failure, pod, typed,
@@ -37,7 +37,7 @@ fn pod_facts(number: usize, node: usize) -> PodFacts {
     PodFacts {
         node,
         namespace_deleted: None,
-        pod: Shared::from(PodProperties {
+        pod: CowArc::from(PodProperties {
             uid: format!("uid-{number}"),
             namespace: "shop".to_owned(),
             name: format!("web-{number}"),
@@ -191,7 +191,7 @@ async fn request_of_a_successor_records_its_origin_and_is_kept() {
             }
             object(request)
         });
-        observed.state.pods[0].controller = Some(crate::controllers::nodemaintenance::model::Controller {
+        observed.state.pods[0].controller = Some(crate::controllers::nodemaintenance::model::PodController {
             kind: "ReplicaSet".to_owned(),
             name: "web".to_owned(),
             uid: "rs-1".to_owned(),

@@ -122,13 +122,13 @@ fn names(observation: &Observation) -> Vec<&str> {
 
 /// Observes and takes note of a plan with nothing to do.
 fn settle(observer: &Observer, next: Option<Timestamp>) {
-    let observation = observer.observe(&Inventory::default(), at(1));
+    let observation = observer.observe(&OwnPodInventory::default(), at(1));
     let plan = Plan {
         next,
         ..Plan::default()
     };
-    observer.planned(&observation, &plan, at(1));
-    assert!(names(&observer.observe(&Inventory::default(), at(1))).is_empty());
+    observer.record_plan(&observation, &plan, at(1));
+    assert!(names(&observer.observe(&OwnPodInventory::default(), at(1))).is_empty());
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn no_drain_sees_the_pods_of_the_job_that_the_maintenance_of_a_rollout_names() {
             let new = Some(Arc::new(new));
             cluster.index.pod_changed(&Change { old: None, new });
         }
-        let observation = cluster.observer().observe(&Inventory::default(), at(1));
+        let observation = cluster.observer().observe(&OwnPodInventory::default(), at(1));
         let pods = observation.cluster.state.pods.iter();
         let mut names: Vec<_> = pods.map(|pod| pod.name.clone()).collect();
         names.sort();
@@ -172,27 +172,39 @@ fn no_drain_sees_the_pods_of_the_job_that_the_maintenance_of_a_rollout_names() {
 fn change_of_one_node_leads_to_a_plan_of_its_maintenances_alone() {
     let mut cluster = Cluster::new();
     let observer = cluster.observer();
-    assert_eq!(names(&observer.observe(&Inventory::default(), at(1))), ["a", "b"]);
+    assert_eq!(
+        names(&observer.observe(&OwnPodInventory::default(), at(1))),
+        ["a", "b"]
+    );
     settle(&observer, None);
     cluster.put_pod(1, Some(3), "Running");
-    let observation = observer.observe(&Inventory::default(), at(1));
+    let observation = observer.observe(&OwnPodInventory::default(), at(1));
     assert_eq!(names(&observation), ["b"]);
     assert_eq!(observation.cluster.state.nodes.len(), 1);
     assert_eq!(observation.cluster.state.maintenances[0].nodes, [0]);
     assert_eq!(observation.cluster.state.pods[0].node, 0);
     settle(&observer, None);
     cluster.put_request(1, "nodemaintenance.k8s.io", "Blocked");
-    assert_eq!(names(&observer.observe(&Inventory::default(), at(1))), ["b"]);
+    assert_eq!(
+        names(&observer.observe(&OwnPodInventory::default(), at(1))),
+        ["b"]
+    );
     settle(&observer, None);
     cluster.put_node(0, "a");
-    assert_eq!(names(&observer.observe(&Inventory::default(), at(1))), ["a"]);
+    assert_eq!(
+        names(&observer.observe(&OwnPodInventory::default(), at(1))),
+        ["a"]
+    );
     settle(&observer, None);
     cluster.put_maintenance("b", "Complete");
-    assert_eq!(names(&observer.observe(&Inventory::default(), at(1))), ["b"]);
+    assert_eq!(
+        names(&observer.observe(&OwnPodInventory::default(), at(1))),
+        ["b"]
+    );
     settle(&observer, None);
     // The pod is on a node that no maintenance concerns.
     cluster.put_pod(2, Some(9), "Running");
-    assert!(names(&observer.observe(&Inventory::default(), at(1))).is_empty());
+    assert!(names(&observer.observe(&OwnPodInventory::default(), at(1))).is_empty());
 }
 
 #[test]
@@ -201,7 +213,7 @@ fn nodes_of_a_vanished_maintenance_are_planned() {
     let observer = cluster.observer();
     settle(&observer, None);
     cluster.stores.maintenances.delete("", "b");
-    let state = observer.observe(&Inventory::default(), at(1)).cluster.state;
+    let state = observer.observe(&OwnPodInventory::default(), at(1)).cluster.state;
     assert!(state.maintenances.is_empty());
     assert_eq!(state.nodes.len(), 1);
     assert_eq!(state.nodes[0].name, "node-3");
@@ -212,18 +224,24 @@ fn groups_are_planned_again_when_their_plan_is_due_or_had_something_to_do() {
     let cluster = Cluster::new();
     let observer = cluster.observer();
     settle(&observer, Some(at(5)));
-    assert_eq!(observer.observe(&Inventory::default(), at(4)).next, Some(at(5)));
-    let observation = observer.observe(&Inventory::default(), at(5));
+    assert_eq!(
+        observer.observe(&OwnPodInventory::default(), at(4)).next,
+        Some(at(5))
+    );
+    let observation = observer.observe(&OwnPodInventory::default(), at(5));
     assert_eq!(names(&observation), ["a", "b"]);
     let planned = plan(&observation.cluster.state, at(5));
     assert!(!planned.maintenances.is_empty(), "{planned:?}");
-    observer.planned(&observation, &planned, at(5));
-    assert_eq!(names(&observer.observe(&Inventory::default(), at(5))), ["a", "b"]);
+    observer.record_plan(&observation, &planned, at(5));
+    assert_eq!(
+        names(&observer.observe(&OwnPodInventory::default(), at(5))),
+        ["a", "b"]
+    );
     settle(&observer, None);
-    let resync = observer.observe(&Inventory::default(), at(1)).next.unwrap();
+    let resync = observer.observe(&OwnPodInventory::default(), at(1)).next.unwrap();
     assert_eq!(resync, at(601));
     assert_eq!(
-        names(&observer.observe(&Inventory::default(), resync)),
+        names(&observer.observe(&OwnPodInventory::default(), resync)),
         ["a", "b"]
     );
 }
@@ -238,7 +256,7 @@ fn pod_that_is_requested_to_leave_another_node_is_observed() {
     let observer = cluster.observer();
     let pods = |observer: &Observer| {
         observer
-            .observe(&Inventory::default(), at(1))
+            .observe(&OwnPodInventory::default(), at(1))
             .cluster
             .state
             .pods
@@ -312,11 +330,11 @@ proptest! {
                 Event::NodeDeleted(node) => cluster.stores.nodes.delete("", &format!("node-{node}")),
                 Event::Maintenance(pool, stage) => cluster.put_maintenance(pool, stage),
             }
-            let whole = cluster.observer().observe(&Inventory::default(), at(1));
-            prop_assert_eq!(facts(&observer.observe(&Inventory::default(), at(1))), facts(&whole));
-            let observation = skipping.observe(&Inventory::default(), at(1));
+            let whole = cluster.observer().observe(&OwnPodInventory::default(), at(1));
+            prop_assert_eq!(facts(&observer.observe(&OwnPodInventory::default(), at(1))), facts(&whole));
+            let observation = skipping.observe(&OwnPodInventory::default(), at(1));
             let planned = plan(&observation.cluster.state, at(1));
-            skipping.planned(&observation, &planned, at(1));
+            skipping.record_plan(&observation, &planned, at(1));
             let all = plan(&whole.cluster.state, at(1));
             prop_assert_eq!(
                 (planned.nodes.len(), planned.requests.len(), planned.maintenances.len()),

@@ -196,9 +196,9 @@ fn is_stuck(pod: &Pod) -> bool {
 /// down, no EvictionRequest can show that.
 fn may_await_server(stores: &Stores, node: &Node, own_namespace: &str, now: Timestamp) -> bool {
     let attempts = Attempts::all(node, now).into_values().map(|one| one.since);
-    let patience = fail_open_timeout(stores.is_server_starting(own_namespace, now));
+    let fail_open_timeout = fail_open_timeout(stores.is_server_starting(own_namespace, now));
     let began = attempts.min().or_else(|| signaled_at(node));
-    began.is_some_and(|since| now.duration_since(since) < patience)
+    began.is_some_and(|since| now.duration_since(since) < fail_open_timeout)
         && stores
             .pods_on(&node.name_any())
             .iter()

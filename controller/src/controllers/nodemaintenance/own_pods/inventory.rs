@@ -29,7 +29,7 @@ const DEFAULT_NAMESPACE: &str = "drydock-system";
 
 /// Which pods are Drydock's.
 #[derive(Debug, Clone, Default, Hash)]
-pub struct Scope {
+pub struct OwnPodScope {
     /// Drydock's namespaces, each with the selector of the server's Service, or an empty selector if the Service is elsewhere or
     /// unknown.
     pub namespaces: BTreeMap<String, BTreeMap<String, String>>,
@@ -37,7 +37,7 @@ pub struct Scope {
     pub has_dns: bool,
 }
 
-impl Scope {
+impl OwnPodScope {
     /// Whether a pod with this namespace and these labels is Drydock's.
     #[must_use]
     pub fn contains(&self, namespace: &str, labels: &BTreeMap<String, String>) -> bool {
@@ -56,9 +56,9 @@ pub fn is_dns(namespace: &str, labels: &BTreeMap<String, String>) -> bool {
 
 /// The result of a lookup.
 #[derive(Debug, Default)]
-pub struct Inventory {
+pub struct OwnPodInventory {
     /// Which pods are Drydock's.
-    pub scope: Scope,
+    pub scope: OwnPodScope,
     /// Drydock's pods that have neither succeeded nor failed.
     pub pods: Vec<Pod>,
     /// The volumes that could be read.
@@ -69,38 +69,38 @@ pub struct Inventory {
     pub is_incomplete: bool,
 }
 
-impl Inventory {
+impl OwnPodInventory {
     /// How long this result may be reused while none of Drydock's pods changes.
     #[must_use]
     pub fn max_age(&self) -> Duration {
         if self.is_incomplete { RETRY } else { MAX_AGE }
     }
 
-    /// A view of where Drydock's pods can run among `nodes`. `closing` names the nodes that are about to be cordoned.
+    /// A view of where Drydock's pods can run among `nodes`. `about_to_cordon` names the nodes that are about to be cordoned.
     #[must_use]
-    pub fn placement<'a>(&'a self, nodes: &[&'a Node], closing: &[&'a str]) -> Placement<'a> {
-        Placement::new(nodes, closing, &self.pods, &self.volumes)
+    pub fn placement<'a>(&'a self, nodes: &[&'a Node], about_to_cordon: &[&'a str]) -> Placement<'a> {
+        Placement::new(nodes, about_to_cordon, &self.pods, &self.volumes)
     }
 }
 
 /// The UIDs and resource versions of pods.
-type Versions = BTreeSet<(String, Option<String>)>;
+type PodVersions = BTreeSet<(String, Option<String>)>;
 
 /// Looks up the inventory.
-pub struct Lookup {
+pub struct OwnPodLookup {
     host: Client,
     pods: Store<crate::cache::pod::Pod>,
     namespace: Option<String>,
-    last: Mutex<Option<(Instant, Versions, Arc<Inventory>)>>,
+    last: Mutex<Option<(Instant, PodVersions, Arc<OwnPodInventory>)>>,
 }
 
-impl std::fmt::Debug for Lookup {
+impl std::fmt::Debug for OwnPodLookup {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Lookup")
     }
 }
 
-impl Lookup {
+impl OwnPodLookup {
     /// `namespace` is that of this process, if it is a pod.
     #[must_use]
     pub fn new(host: Client, pods: Store<crate::cache::pod::Pod>, namespace: Option<String>) -> Self {
@@ -113,9 +113,9 @@ impl Lookup {
     }
 
     /// The inventory, at least as new as the cache of pods.
-    pub async fn read(&self) -> Arc<Inventory> {
+    pub async fn read(&self) -> Arc<OwnPodInventory> {
         let last = lock(&self.last).clone();
-        let mut scope = Scope::default();
+        let mut scope = OwnPodScope::default();
         if let Some((at, versions, inventory)) = last {
             if at.elapsed() < inventory.max_age() && versions == self.versions(&inventory.scope) {
                 return inventory;
@@ -123,7 +123,7 @@ impl Lookup {
             scope.clone_from(&inventory.scope);
         }
         // On an error, keep the scope of the last lookup: the APIService may be missing while the server is down.
-        if let Err(error) = bounded(self.locate(&mut scope)).await {
+        if let Err(error) = with_deadline(self.locate(&mut scope)).await {
             tracing::debug!(%error, "cannot read Drydock's APIService or Service");
         }
         let assumed = scope.namespaces.is_empty().then_some(DEFAULT_NAMESPACE);
@@ -131,9 +131,9 @@ impl Lookup {
             scope.namespaces.entry(namespace.to_owned()).or_default();
         }
         let versions = self.versions(&scope);
-        let mut inventory = Inventory {
+        let mut inventory = OwnPodInventory {
             scope,
-            ..Inventory::default()
+            ..OwnPodInventory::default()
         };
         if !versions.is_empty() {
             self.fill(&mut inventory).await;
@@ -143,7 +143,7 @@ impl Lookup {
         inventory
     }
 
-    fn versions(&self, scope: &Scope) -> Versions {
+    fn versions(&self, scope: &OwnPodScope) -> PodVersions {
         let namespaces = scope.namespaces.keys().map(String::as_str);
         namespaces
             .chain(scope.has_dns.then_some(DNS_NAMESPACE))
@@ -158,7 +158,7 @@ impl Lookup {
             .collect()
     }
 
-    async fn locate(&self, scope: &mut Scope) -> Result<(), Error> {
+    async fn locate(&self, scope: &mut OwnPodScope) -> Result<(), Error> {
         let registered = call(Api::<APIService>::all(self.host.clone()).get(API_SERVICE)).await?;
         let reference = registered.spec.and_then(|spec| spec.service);
         let Some((namespace, name)) = reference.and_then(|service| service.namespace.zip(service.name))
@@ -176,8 +176,8 @@ impl Lookup {
         Ok(())
     }
 
-    async fn fill(&self, inventory: &mut Inventory) {
-        match bounded(self.list(&mut inventory.scope)).await {
+    async fn fill(&self, inventory: &mut OwnPodInventory) {
+        match with_deadline(self.list(&mut inventory.scope)).await {
             Ok(pods) => inventory.pods = pods,
             Err(error) => {
                 tracing::warn!(%error, "cannot read Drydock's own pods; drains leave them in place");
@@ -187,7 +187,10 @@ impl Lookup {
             }
         }
         let claims: BTreeSet<_> = inventory.pods.iter().flat_map(claims).collect();
-        let reads: Vec<_> = claims.iter().map(|claim| bounded(self.volume(claim))).collect();
+        let reads: Vec<_> = claims
+            .iter()
+            .map(|claim| with_deadline(self.volume(claim)))
+            .collect();
         let volumes = futures_util::future::join_all(reads).await;
         for (claim, volume) in claims.into_iter().zip(volumes) {
             match volume {
@@ -200,7 +203,7 @@ impl Lookup {
         }
     }
 
-    async fn list(&self, scope: &mut Scope) -> Result<Vec<Pod>, Error> {
+    async fn list(&self, scope: &mut OwnPodScope) -> Result<Vec<Pod>, Error> {
         let api = |namespace: &str| Api::<Pod>::namespaced(self.host.clone(), namespace);
         let mut pods = Vec::new();
         for (namespace, selector) in &scope.namespaces {
@@ -239,7 +242,7 @@ fn is_permanent(error: &Error) -> bool {
         .is_some_and(|status| matches!(status.code, 403 | 404))
 }
 
-fn bounded<T>(calls: impl Future<Output = Result<T, Error>>) -> impl Future<Output = Result<T, Error>> {
+fn with_deadline<T>(calls: impl Future<Output = Result<T, Error>>) -> impl Future<Output = Result<T, Error>> {
     let calls = timeout(DEADLINE, Box::pin(calls));
     async { calls.await.unwrap_or(Err(Error::Timeout(DEADLINE))) }
 }

@@ -1,13 +1,13 @@
 //! Drydock's own pods: no drain may leave Drydock unable to finish or undo it. See `docs/concepts/own-pods.md`.
 //!
-//! [`inventory`] reads those pods, [`fates`] says which may be evicted, and the planner says when. [`rescue`] helps a pod that a
+//! [`inventory`] reads those pods, [`decisions`] says which may be evicted, and the planner says when. [`rescue`] helps a pod that a
 //! maintenance keeps from being scheduled.
 //!
 //! When another program drains a node, [`node_labels`] keeps the controller's pods from returning to it, and [`exemptions`] keeps
 //! their PDB from blocking the drain.
 
+pub mod decisions;
 pub mod exemptions;
-pub mod fates;
 pub mod inventory;
 pub mod node_labels;
 pub mod rescue;

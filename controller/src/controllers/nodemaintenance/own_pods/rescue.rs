@@ -16,7 +16,7 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::inventory::{Lookup, MAX_AGE, is_dns};
+use super::inventory::{MAX_AGE, OwnPodLookup, is_dns};
 use crate::cache::context::Context;
 use crate::cache::node_state;
 use crate::runtime::api::merge_patch;
@@ -26,16 +26,16 @@ use crate::runtime::sync::lock;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How long to wait before adding tolerations to an unschedulable pod that seems to fit on a node in service. The scheduler may
 /// be preempting other pods for it.
-const GRACE: SignedDuration = SignedDuration::from_secs(45);
+const SCHEDULING_GRACE: SignedDuration = SignedDuration::from_secs(45);
 /// How long a replica that turned unready still counts as serving, before tolerations are added to a pod that a drain has
 /// evicted.
-const RECOVERY: SignedDuration = SignedDuration::from_secs(20);
+const READINESS_GRACE: SignedDuration = SignedDuration::from_secs(20);
 
 /// The nodes on which a pod that Drydock needs may be waiting for a CSI or CNI DaemonSet pod.
 #[derive(Debug, Default)]
-pub struct Rescued(Mutex<BTreeSet<String>>);
+pub struct RescuedNodes(Mutex<BTreeSet<String>>);
 
-impl Rescued {
+impl RescuedNodes {
     /// Whether such a pod may be waiting on this node.
     #[must_use]
     pub fn contains(&self, node: &str) -> bool {
@@ -47,8 +47,8 @@ impl Rescued {
 pub async fn run(
     context: Arc<Context>,
     host: Client,
-    lookup: Arc<Lookup>,
-    rescued: Arc<Rescued>,
+    lookup: Arc<OwnPodLookup>,
+    rescued: Arc<RescuedNodes>,
     cancel: CancellationToken,
 ) {
     let rounds = async {
@@ -61,11 +61,11 @@ pub async fn run(
 }
 
 /// Returns the delay before the next round.
-async fn round(context: &Context, host: &Client, lookup: &Lookup, rescued: &Rescued) -> Duration {
+async fn round(context: &Context, host: &Client, lookup: &OwnPodLookup, rescued: &RescuedNodes) -> Duration {
     let mut delay = INTERVAL;
     let nodes = context.stores.nodes.all();
     let nodes: Vec<&Node> = nodes.iter().map(Arc::as_ref).collect();
-    if !nodes.iter().copied().any(is_held) {
+    if !nodes.iter().copied().any(is_in_maintenance) {
         lock(&rescued.0).clear();
         return delay;
     }
@@ -74,21 +74,21 @@ async fn round(context: &Context, host: &Client, lookup: &Lookup, rescued: &Resc
     let waiting = inventory.pods.iter().filter_map(|pod| waits_on(pod, &placement));
     *lock(&rescued.0) = waiting.map(ResourceExt::name_any).collect();
     for pod in &inventory.pods {
-        let (written, action, reason, note) = if let Some(patch) = patch(pod, &placement, context.clock.now())
-        {
-            let pods: Api<Pod> = Api::namespaced(host.clone(), &pod.namespace().unwrap_or_default());
-            let written = merge_patch(&pods, &pod.name_any(), &patch).await.map(drop);
-            let note = "Drydock needs this pod, so it may now run on a node under maintenance.";
-            (written, "add tolerations", "TolerationsAdded", note)
-        } else if let Some((node, patch)) = untaint(pod, &placement) {
-            let written = merge_patch(&Api::<Node>::all(host.clone()), &node, &patch)
-                .await
-                .map(drop);
-            let note = "Drydock needs this pod, so DaemonSet pods may run on its node again.";
-            (written, "remove the drain taint", "DrainTaintRemoved", note)
-        } else {
-            continue;
-        };
+        let (written, action, reason, note) =
+            if let Some(patch) = tolerations_patch(pod, &placement, context.clock.now()) {
+                let pods: Api<Pod> = Api::namespaced(host.clone(), &pod.namespace().unwrap_or_default());
+                let written = merge_patch(&pods, &pod.name_any(), &patch).await.map(drop);
+                let note = "Drydock needs this pod, so it may now run on a node under maintenance.";
+                (written, "add tolerations", "TolerationsAdded", note)
+            } else if let Some((node, patch)) = untaint_patch(pod, &placement) {
+                let written = merge_patch(&Api::<Node>::all(host.clone()), &node, &patch)
+                    .await
+                    .map(drop);
+                let note = "Drydock needs this pod, so DaemonSet pods may run on its node again.";
+                (written, "remove the drain taint", "DrainTaintRemoved", note)
+            } else {
+                continue;
+            };
         let event = match written {
             Ok(()) => EventContent::normal(reason, "Recover", note),
             // Another replica was faster.
@@ -108,7 +108,7 @@ async fn round(context: &Context, host: &Client, lookup: &Lookup, rescued: &Resc
     delay
 }
 
-fn is_held(node: &Node) -> bool {
+fn is_in_maintenance(node: &Node) -> bool {
     node_state::is_under_maintenance(node) || node_state::is_tainted(node)
 }
 
@@ -135,11 +135,11 @@ fn may_recover(pod: &Pod, placement: &Placement<'_>, now: Timestamp) -> bool {
         .filter_map(|one| one.last_transition_time.as_ref());
     pod.metadata.deletion_timestamp.is_none()
         && placement.node_of(pod).is_some_and(is_node_ready)
-        && changes.any(|since| (SignedDuration::ZERO..RECOVERY).contains(&now.duration_since(since.0)))
+        && changes.any(|since| (SignedDuration::ZERO..READINESS_GRACE).contains(&now.duration_since(since.0)))
 }
 
 /// Whether the pod is needed and has no node.
-pub(super) fn is_missed(pod: &Pod, placement: &Placement<'_>) -> bool {
+pub(super) fn is_needed_and_unscheduled(pod: &Pod, placement: &Placement<'_>) -> bool {
     node_name(pod).is_none()
         && !is_dns(&pod.namespace().unwrap_or_default(), pod.labels())
         && is_needed(pod, placement)
@@ -152,7 +152,7 @@ fn waits_on<'a>(pod: &'a Pod, placement: &'a Placement<'_>) -> Option<&'a Node> 
 }
 
 /// If the pod may be waiting for a DaemonSet pod on a tainted node: the node's name, and the patch that removes the drain taint.
-pub(super) fn untaint(pod: &Pod, placement: &Placement<'_>) -> Option<(String, Value)> {
+pub(super) fn untaint_patch(pod: &Pod, placement: &Placement<'_>) -> Option<(String, Value)> {
     let node = waits_on(pod, placement)?;
     node_state::is_tainted(node).then(|| {
         let patch = json!({
@@ -169,23 +169,29 @@ fn would_keep_returning(pod: &Pod, placement: &Placement<'_>) -> bool {
     let mut spreads = specs.flat_map(|spec| spec.topology_spread_constraints.iter().flatten());
     let mut nodes = placement.nodes.values();
     spreads.any(|spread| spread.when_unsatisfiable == "DoNotSchedule")
-        && other_replicas(pod, placement.pods).any(|other| placement.node_of(other).is_some_and(is_held))
-        && nodes.any(|node| is_being_drained(node) && !is_held(node) && placement.fits(pod, node).is_ok())
+        && other_replicas(pod, placement.pods)
+            .any(|other| placement.node_of(other).is_some_and(is_in_maintenance))
+        && nodes.any(|node| {
+            is_being_drained(node) && !is_in_maintenance(node) && placement.fits(pod, node).is_ok()
+        })
 }
 
 /// The patch that adds tolerations for the cordon and the drain taint, if the pod needs them.
-pub(super) fn patch(pod: &Pod, placement: &Placement<'_>, now: Timestamp) -> Option<Value> {
+pub(super) fn tolerations_patch(pod: &Pod, placement: &Placement<'_>, now: Timestamp) -> Option<Value> {
     let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
     let rejected = conditions
         .find(|one| one.type_ == "PodScheduled" && one.reason.as_deref() == Some("Unschedulable"))?;
     let is_recent = rejected
         .last_transition_time
         .as_ref()
-        .is_some_and(|since| now.duration_since(since.0) < GRACE);
-    let mut held = placement.nodes.values().filter(|node| is_held(node));
-    let would_help =
-        held.any(|node| matches!(placement.fits(pod, node), Ok(()) | Err(Pinned::UnknownVolume(_))));
-    if !would_help || !is_missed(pod, placement) || (is_recent && placement.elsewhere(pod).is_ok()) {
+        .is_some_and(|since| now.duration_since(since.0) < SCHEDULING_GRACE);
+    let mut in_maintenance = placement.nodes.values().filter(|node| is_in_maintenance(node));
+    let would_help = in_maintenance
+        .any(|node| matches!(placement.fits(pod, node), Ok(()) | Err(Pinned::UnknownVolume(_))));
+    if !would_help
+        || !is_needed_and_unscheduled(pod, placement)
+        || (is_recent && placement.elsewhere(pod).is_ok())
+    {
         return None;
     }
     // Tolerations cannot be removed, so the pod would stay on a node that was reported as drained. Hence also count the replicas

@@ -5,8 +5,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
-use super::fates::{Fate, Fates};
-use super::inventory::{Inventory, Lookup};
+use super::decisions::{OwnPodDecision, OwnPodDecisions};
+use super::inventory::{OwnPodInventory, OwnPodLookup};
 use super::rescue;
 use crate::fixtures::{api_double, failure, merge, silent_api, typed};
 use crate::runtime::informer::Store;
@@ -51,18 +51,18 @@ fn replica(name: &str, node: &str, patch: &Value) -> Value {
 }
 
 /// Replicas `0`, `1`, … on these nodes.
-fn replicas(nodes: &[&str], patch: &Value) -> Inventory {
+fn replicas(nodes: &[&str], patch: &Value) -> OwnPodInventory {
     let pods = nodes.iter().enumerate();
-    Inventory {
+    OwnPodInventory {
         pods: pods
             .map(|(index, node)| typed(replica(&index.to_string(), node, patch)))
             .collect(),
-        ..Inventory::default()
+        ..OwnPodInventory::default()
     }
 }
 
 /// The same with volumes on `a`, `b`, ….
-fn pinned(nodes: &[&str]) -> Inventory {
+fn pinned(nodes: &[&str]) -> OwnPodInventory {
     let mut own = replicas(nodes, &json!({}));
     for (pod, home) in own.pods.iter_mut().zip(ALL) {
         pod.spec.as_mut().unwrap().volumes =
@@ -73,20 +73,20 @@ fn pinned(nodes: &[&str]) -> Inventory {
     own
 }
 
-fn fates_on(nodes: &[Node], own: &Inventory, closing: &[&str], requested: &str) -> Vec<&'static str> {
+fn fates_on(nodes: &[Node], own: &OwnPodInventory, closing: &[&str], requested: &str) -> Vec<&'static str> {
     let nodes: Vec<&Node> = nodes.iter().collect();
-    let fates = Fates::judge(own, &own.placement(&nodes, closing), |pod| {
+    let fates = OwnPodDecisions::decide(own, &own.placement(&nodes, closing), |pod| {
         pod.metadata.name.as_deref() == Some(requested)
     });
-    let word = |fate: &Fate| match fate {
-        Fate::Go(_) => "go",
-        Fate::Wait(_) => "wait",
-        Fate::Stay(_) => "stay",
+    let word = |fate: &OwnPodDecision| match fate {
+        OwnPodDecision::Evict(_) => "go",
+        OwnPodDecision::Wait(_) => "wait",
+        OwnPodDecision::Stay(_) => "stay",
     };
     fates.pods.values().map(word).collect()
 }
 
-fn fates(own: &Inventory, closing: &[&str], requested: &str) -> Vec<&'static str> {
+fn fates(own: &OwnPodInventory, closing: &[&str], requested: &str) -> Vec<&'static str> {
     fates_on(&ALL.map(|name| node(name, &json!({}))), own, closing, requested)
 }
 
@@ -140,7 +140,7 @@ fn two_controllers_go_one_after_the_other_and_only_with_somewhere_to_go() {
 
 #[test]
 fn of_three_replicas_that_cannot_move_one_at_most_is_out_of_service() {
-    fn apart(nodes: &[&str]) -> Inventory {
+    fn apart(nodes: &[&str]) -> OwnPodInventory {
         let term =
             json!({"topologyKey": "host", "labelSelector": {"matchLabels": {"app.kubernetes.io/name": "x"}}});
         let affinity = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
@@ -166,9 +166,9 @@ fn of_three_replicas_that_cannot_move_one_at_most_is_out_of_service() {
 }
 
 /// The patch of the first replica, this long after it was found unschedulable.
-fn rescued(own: &Inventory, a: &Value, second: i64) -> Option<Value> {
+fn rescued(own: &OwnPodInventory, a: &Value, second: i64) -> Option<Value> {
     let nodes = [&node("a", a), &node("b", &json!({})), &node("c", &json!({}))];
-    rescue::patch(
+    rescue::tolerations_patch(
         &own.pods[0],
         &own.placement(&nodes, &[]),
         Timestamp::from_second(second).unwrap(),
@@ -218,7 +218,8 @@ fn a_second_installer_is_not_spread_onto_a_node_that_another_program_drains() {
     ] {
         let own = replicas(&["", other], patch);
         let nodes = [&node("a", &held()), &node("b", b)];
-        let found = rescue::patch(&own.pods[0], &own.placement(&nodes, &[]), Timestamp::UNIX_EPOCH);
+        let found =
+            rescue::tolerations_patch(&own.pods[0], &own.placement(&nodes, &[]), Timestamp::UNIX_EPOCH);
         assert_eq!(found.is_some(), is_rescued, "{patch} {other} {b}");
     }
 }
@@ -235,16 +236,16 @@ fn a_spare_replica_is_not_rescued_for_a_short_loss_of_readiness() {
 #[tokio::test(start_paused = true)]
 async fn when_lookups_fail_own_pods_are_not_evicted_and_a_tenant_gains_nothing_by_their_labels() {
     let forbidden = api_double(|_| failure(403, "Forbidden", "no", json!({}))).0.host;
-    let stay = Fate::Stay("it could not be read: no (403)".to_owned());
-    for (host, fate) in [(forbidden, stay), (silent_api().0, Fate::Wait(None))] {
+    let stay = OwnPodDecision::Stay("it could not be read: no (403)".to_owned());
+    for (host, fate) in [(forbidden, stay), (silent_api().0, OwnPodDecision::Wait(None))] {
         let pod: crate::cache::pod::Pod = typed(replica("0", "a", &json!({})));
-        let lookup = Lookup::new(
+        let lookup = OwnPodLookup::new(
             host,
             Store::synced_with(vec![pod.clone()]),
             Some("ours".to_owned()),
         );
         let own = lookup.read().await;
-        let fates = Fates::judge(&own, &own.placement(&[], &[]), |_| false);
+        let fates = OwnPodDecisions::decide(&own, &own.placement(&[], &[]), |_| false);
         assert_eq!(fates.of("ours", pod.labels(), "0"), Some(fate));
         assert_eq!(fates.of("shop", pod.labels(), "1"), None);
         assert_eq!(fates.of("ours", &[].into(), "2"), None);
@@ -271,7 +272,7 @@ async fn servers_are_found_by_the_service_and_dns_counts_only_with_etcd() {
             };
             (200, body)
         });
-        let lookup = Lookup::new(clients.host, store.clone(), None);
+        let lookup = OwnPodLookup::new(clients.host, store.clone(), None);
         assert_eq!(lookup.read().await.pods.len(), count);
         received.lock().unwrap().clear();
         lookup.read().await;
@@ -294,7 +295,7 @@ async fn a_transient_failure_to_read_a_volume_is_waited_for_and_retried_soon() {
                 failure(code, "", "", json!({}))
             }
         });
-        let lookup = Lookup::new(clients.host, store, Some("ours".to_owned()));
+        let lookup = OwnPodLookup::new(clients.host, store, Some("ours".to_owned()));
         let own = lookup.read().await;
         assert_eq!(fates(&own, &["a"], ""), [fate], "{code}");
         received.lock().unwrap().clear();
@@ -321,7 +322,7 @@ fn the_drain_taint_is_removed_for_a_needed_pod_that_is_not_ready() {
         let nodes = [&node("a", a), &node("b", &held()), &node("c", &held())];
         let patch = json!({"metadata": {"resourceVersion": null}, "spec": {"taints": [foreign]}});
         assert_eq!(
-            rescue::untaint(&own.pods[0], &own.placement(&nodes, &[])),
+            rescue::untaint_patch(&own.pods[0], &own.placement(&nodes, &[])),
             is_removed.then(|| ("a".to_owned(), patch)),
             "{a} {count} {is_ready}"
         );
@@ -365,9 +366,9 @@ fn a_surged_pod_stays_requested_while_its_replacement_starts() {
         "metadata": {"ownerReferences": owner("ReplicaSet"), "creationTimestamp": time},
         "status": {"conditions": []},
     });
-    let own = Inventory {
+    let own = OwnPodInventory {
         pods: vec![typed(replica("0", "a", &old)), typed(replica("1", "b", &new))],
-        ..Inventory::default()
+        ..OwnPodInventory::default()
     };
     assert_eq!(fates(&own, &["a"], "")[0], "wait");
     assert_eq!(fates(&own, &["a"], "0")[0], "go");

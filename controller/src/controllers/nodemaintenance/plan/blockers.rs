@@ -13,16 +13,16 @@ use jiff::Timestamp;
 
 use super::cluster::{Maintenance, Pod};
 use super::entries::NodeProgress;
-use super::escalation::{Ignored, ignored};
+use super::escalation::{IgnoredPodReason, ignored};
 use super::ids::{ByNode, NodeId};
 use super::progress::Progress;
 use super::report;
-use super::targets::Protected;
+use super::targets::ProtectionReason;
 use super::timer::Timer;
 use crate::controllers::nodemaintenance::model::{
-    ClusterState, Obstacle, RequestFacts, RequestState, StaticPods, Withheld,
+    ClusterState, RequestFacts, RequestObstacle, RequestState, SkippedNodeReason, StaticPods,
 };
-use crate::controllers::nodemaintenance::own_pods::fates::Fate;
+use crate::controllers::nodemaintenance::own_pods::decisions::OwnPodDecision;
 use crate::controllers::nodemaintenance::replacement::LONGEST_DELETION;
 use crate::runtime::conditions::whole_seconds;
 
@@ -45,10 +45,10 @@ pub(super) struct NodeBlocker<'a> {
 }
 
 /// Since when something blocks, its reason, and its message.
-type Cause<'a> = (Timestamp, &'a str, Cow<'a, str>);
+type BlockerCause<'a> = (Timestamp, &'a str, Cow<'a, str>);
 
 impl<'a> NodeBlocker<'a> {
-    fn new(node: &'a str, pod: Option<Pod<'a>>, (since, reason, message): Cause<'a>) -> Self {
+    fn new(node: &'a str, pod: Option<Pod<'a>>, (since, reason, message): BlockerCause<'a>) -> Self {
         Self {
             since,
             node,
@@ -111,7 +111,7 @@ fn of_node<'a>(progress: &Progress<'a>, one: NodeProgress<'a>) -> Vec<NodeBlocke
     blockers
 }
 
-fn of_pod<'a>(progress: &Progress<'a>, one: NodeProgress<'a>, pod: Pod<'a>) -> Option<Cause<'a>> {
+fn of_pod<'a>(progress: &Progress<'a>, one: NodeProgress<'a>, pod: Pod<'a>) -> Option<BlockerCause<'a>> {
     let (node, timer) = (one.node, progress.timer);
     if let Some(protected) = progress.targets.protected.get(&pod.id) {
         // The first plan of a drain has not recorded its start yet.
@@ -120,20 +120,20 @@ fn of_pod<'a>(progress: &Progress<'a>, one: NodeProgress<'a>, pod: Pod<'a>) -> O
         Some(of_protected(*protected, since))
     } else if progress.is_targeted(pod) {
         let cause = of_targeted(progress.cluster.state, pod, timer);
-        cause.filter(|_| ignored(node, pod, timer) != Some(Ignored::Terminating))
+        cause.filter(|_| ignored(node, pod, timer) != Some(IgnoredPodReason::Terminating))
     } else if node.drains.is_empty() {
         of_forbidden_cancellation(pod)
     } else {
-        let fate = one.remaining.own.fates.get(&pod.id)?;
+        let decision = one.remaining.own.decisions.get(&pod.id)?;
         // A pod of Drydock that the drain does not select is a blocker only if selected DaemonSet pods have to stay for it.
         let matters = node.targeted_from(pod).is_some() || one.remaining.keeps_daemon_set_pods;
-        of_own_pod(fate, node.drain_start.unwrap_or(timer.now)).filter(|_| matters)
+        of_own_pod(decision, node.drain_start.unwrap_or(timer.now)).filter(|_| matters)
     }
 }
 
-fn of_protected(protected: Protected<'_>, since: Timestamp) -> Cause<'_> {
+fn of_protected(protected: ProtectionReason<'_>, since: Timestamp) -> BlockerCause<'_> {
     match protected {
-        Protected::ByOption(protection, maintenance) => {
+        ProtectionReason::ByOption(protection, maintenance) => {
             let loss = match protection {
                 Protection::Unmanaged => "No controller would recreate the pod",
                 Protection::EmptyDir => "The pod's emptyDir data would be lost",
@@ -143,9 +143,9 @@ fn of_protected(protected: Protected<'_>, since: Timestamp) -> Cause<'_> {
                 format!("{loss}. To evict it, set spec.{field} of maintenance {maintenance} to Evict.");
             (since, protection.reason().as_str(), message.into())
         }
-        Protected::Finishing(wait) => (since, wait.reason().as_str(), wait.describe().into()),
-        Protected::GroupUnknown(cause) => (since, Reason::PodGroup.as_str(), cause.into()),
-        Protected::GroupMember { group, member } => {
+        ProtectionReason::Finishing(wait) => (since, wait.reason().as_str(), wait.describe().into()),
+        ProtectionReason::GroupUnknown(cause) => (since, Reason::PodGroup.as_str(), cause.into()),
+        ProtectionReason::GroupMember { group, member } => {
             let message = format!(
                 "PodGroup {group} can only be disrupted together, and the drain's options do not allow \
                  the eviction of its pod {member}."
@@ -156,7 +156,7 @@ fn of_protected(protected: Protected<'_>, since: Timestamp) -> Cause<'_> {
 }
 
 /// The blocker for a request that cannot be withdrawn.
-fn of_forbidden_cancellation(pod: Pod<'_>) -> Option<Cause<'static>> {
+fn of_forbidden_cancellation(pod: Pod<'_>) -> Option<BlockerCause<'static>> {
     let request = pod
         .request
         .filter(|request| pod.is_requested() && request.is_cancellation_forbidden)?;
@@ -170,19 +170,19 @@ fn of_forbidden_cancellation(pod: Pod<'_>) -> Option<Cause<'static>> {
 }
 
 /// Why one of Drydock's own pods is not evicted.
-fn of_own_pod(fate: &Fate, since: Timestamp) -> Option<Cause<'static>> {
-    let (reason, message) = match fate {
-        Fate::Stay(cause) => (
+fn of_own_pod(decision: &OwnPodDecision, since: Timestamp) -> Option<BlockerCause<'static>> {
+    let (reason, message) = match decision {
+        OwnPodDecision::Stay(cause) => (
             OWN_POD,
             format!(
                 "Drydock needs this pod, and {cause}. The drain evicts neither this pod nor the node's DaemonSet pods."
             ),
         ),
-        Fate::Wait(Some(replica)) => (
+        OwnPodDecision::Wait(Some(replica)) => (
             OWN_POD_WAITING,
             format!("Drydock needs this pod until replica {replica} is ready or has been replaced."),
         ),
-        Fate::Wait(None) | Fate::Go(_) => return None,
+        OwnPodDecision::Wait(None) | OwnPodDecision::Evict(_) => return None,
     };
     Some((since, reason, message.into()))
 }
@@ -194,10 +194,10 @@ pub(super) fn of_drain(
     blockers: &Blockers<'_>,
     maintenance: &Maintenance<'_>,
 ) -> Vec<Blocker> {
-    if maintenance.nodes.is_empty() && maintenance.withheld.is_empty() {
+    if maintenance.nodes.is_empty() && maintenance.skipped_nodes.is_empty() {
         return vec![no_node_selected(progress, maintenance)];
     }
-    let mut all = withheld(maintenance, progress.timer.now);
+    let mut all = of_skipped_nodes(maintenance, progress.timer.now);
     all.extend(oldest(blockers, maintenance.nodes.iter().copied()));
     all.truncate(MAX_BLOCKERS);
     all.sort_by_key(|blocker| blocker.since.clone());
@@ -230,11 +230,11 @@ fn no_node_selected(progress: &Progress<'_>, maintenance: &Maintenance<'_>) -> B
 }
 
 /// The blockers for the nodes that the maintenance leaves alone.
-pub(super) fn withheld(maintenance: &Maintenance<'_>, now: Timestamp) -> Vec<Blocker> {
+pub(super) fn of_skipped_nodes(maintenance: &Maintenance<'_>, now: Timestamp) -> Vec<Blocker> {
     let name = &maintenance.name;
-    let blocker = |(node, why): (&String, &Withheld)| {
+    let blocker = |(node, why): (&String, &SkippedNodeReason)| {
         let (reason, message) = match why {
-            Withheld::Restored => (
+            SkippedNodeReason::Restored => (
                 RESTORED,
                 format!(
                     "The maintenance was restored from a backup, and node {node} has no record of it. \
@@ -242,7 +242,7 @@ pub(super) fn withheld(maintenance: &Maintenance<'_>, now: Timestamp) -> Vec<Blo
                      nodemaintenance {name} {RESTORED_ANNOTATION}-"
                 ),
             ),
-            Withheld::Released => (
+            SkippedNodeReason::Released => (
                 RELEASED,
                 format!(
                     "Node {node} was released by force. Complete the maintenance, or put the node under \
@@ -261,7 +261,7 @@ pub(super) fn withheld(maintenance: &Maintenance<'_>, now: Timestamp) -> Vec<Blo
         }
     };
     maintenance
-        .withheld
+        .skipped_nodes
         .iter()
         .take(MAX_BLOCKERS)
         .map(blocker)
@@ -269,8 +269,8 @@ pub(super) fn withheld(maintenance: &Maintenance<'_>, now: Timestamp) -> Vec<Blo
 }
 
 /// Why a targeted pod is not evicted; `None` when nothing is known to block it.
-fn of_targeted<'a>(state: &'a ClusterState, pod: Pod<'a>, timer: &Timer) -> Option<Cause<'a>> {
-    if state.is_unstoppable(&pod) {
+fn of_targeted<'a>(state: &'a ClusterState, pod: Pod<'a>, timer: &Timer) -> Option<BlockerCause<'a>> {
+    if state.is_unstoppable_static_pod(&pod) {
         let message = Cow::Borrowed("This is a static pod, which only the kubelet of its node can stop.");
         // A pod without a request is reported only if its namespace is being deleted.
         let since = pod
@@ -294,7 +294,7 @@ fn of_targeted<'a>(state: &'a ClusterState, pod: Pod<'a>, timer: &Timer) -> Opti
 }
 
 /// Why the request has not evicted its pod.
-fn of_request<'a>(pod: Pod<'_>, request: &'a RequestFacts, timer: &Timer) -> Option<Cause<'a>> {
+fn of_request<'a>(pod: Pod<'_>, request: &'a RequestFacts, timer: &Timer) -> Option<BlockerCause<'a>> {
     if let Some(deletion) = &request.deletion {
         let is_late = timer.has_passed(deletion.since, LONGEST_DELETION);
         let message = format!(
@@ -326,7 +326,7 @@ fn of_request<'a>(pod: Pod<'_>, request: &'a RequestFacts, timer: &Timer) -> Opt
     }
 }
 
-fn of_obstacle(obstacle: &Obstacle) -> Cause<'_> {
+fn of_obstacle(obstacle: &RequestObstacle) -> BlockerCause<'_> {
     (
         obstacle.since,
         obstacle.reason.as_str(),

@@ -172,7 +172,7 @@ impl<'a> Node<'a> {
     }
 
     /// The maintenances that drain the node, and either evict the pod or are blocked by it.
-    pub(super) fn takers(&self, pod: Pod<'a>) -> impl Iterator<Item = &'a model::Maintenance> {
+    pub(super) fn drains_covering(&self, pod: Pod<'a>) -> impl Iterator<Item = &'a model::Maintenance> {
         let drains = self.drains.iter().map(|drain| drain.facts);
         drains.filter(move |one| one.rules.must_remove(&pod.profile()))
     }

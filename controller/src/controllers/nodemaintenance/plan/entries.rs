@@ -110,14 +110,14 @@ impl NodeProgress<'_> {
 
 /// How far each node and each maintenance has advanced through the drain plans.
 #[derive(Debug)]
-pub(super) struct Entries<'a> {
+pub(super) struct EntryProgress<'a> {
     cluster: &'a Cluster<'a>,
     reached: ByNode<Option<&'a PlanPosition>>,
     /// How many entries all nodes of a maintenance have passed.
     passed: ByMaintenance<usize>,
 }
 
-impl<'a> Entries<'a> {
+impl<'a> EntryProgress<'a> {
     /// Advances the nodes from their recorded entries until none can go further.
     pub(super) fn advance(
         cluster: &'a Cluster<'a>,

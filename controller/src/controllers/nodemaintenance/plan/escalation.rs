@@ -7,12 +7,12 @@ use jiff::Timestamp;
 
 use super::cluster::{Node, Pod};
 use super::timer::Timer;
-use crate::controllers::nodemaintenance::model::{Maintenance, Terms};
+use crate::controllers::nodemaintenance::model::{Maintenance, RequesterDeadlines};
 use crate::runtime::conditions::whole_seconds;
 
 /// Why a targeted pod does not count against `Drained`. It keeps its request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ignored {
+pub(super) enum IgnoredPodReason {
     /// It has been terminating for longer than its maintenances wait.
     Terminating,
     /// It is a DaemonSet pod under a PDB that cannot be computed, so no eviction of it can succeed.
@@ -24,11 +24,11 @@ pub(super) fn start_of(maintenance: &Maintenance, now: Timestamp) -> Timestamp {
     maintenance.drain_start().unwrap_or(whole_seconds(now).0)
 }
 
-pub(super) fn terms_of(maintenance: &Maintenance, now: Timestamp) -> Terms {
+pub(super) fn deadlines_of(maintenance: &Maintenance, now: Timestamp) -> RequesterDeadlines {
     let start = start_of(maintenance, now);
     let spec = &maintenance.rules.spec;
     let escalation = spec.escalation.clone().unwrap_or_default();
-    Terms {
+    RequesterDeadlines {
         grace_period_seconds: spec.grace_period_seconds,
         deadline: after(start, escalation.skip_interceptors_after_seconds),
         ignore_budgets_after: after(start, escalation.ignore_budgets_after_seconds),
@@ -36,30 +36,32 @@ pub(super) fn terms_of(maintenance: &Maintenance, now: Timestamp) -> Terms {
 }
 
 /// The shortest grace period and the earliest deadlines among the maintenances that evict the pod or are blocked by it.
-pub(super) fn terms<'a>(node: &Node<'a>, pod: Pod<'a>, now: Timestamp) -> Terms {
+pub(super) fn pod_deadlines<'a>(node: &Node<'a>, pod: Pod<'a>, now: Timestamp) -> RequesterDeadlines {
     fn least<T: Ord>(a: Option<T>, b: Option<T>) -> Option<T> {
         a.into_iter().chain(b).min()
     }
-    let all = node.takers(pod).map(|one| terms_of(one, now));
-    all.fold(Terms::default(), |a, b| Terms {
+    let all = node.drains_covering(pod).map(|one| deadlines_of(one, now));
+    all.fold(RequesterDeadlines::default(), |a, b| RequesterDeadlines {
         grace_period_seconds: least(a.grace_period_seconds, b.grace_period_seconds),
         deadline: least(a.deadline, b.deadline),
         ignore_budgets_after: least(a.ignore_budgets_after, b.ignore_budgets_after),
     })
 }
 
-pub(super) fn ignored<'a>(node: &Node<'a>, pod: Pod<'a>, timer: &Timer) -> Option<Ignored> {
+pub(super) fn ignored<'a>(node: &Node<'a>, pod: Pod<'a>, timer: &Timer) -> Option<IgnoredPodReason> {
     if pod.deleted.is_some() {
         // The node is drained for all of its maintenances or for none, so all must have stopped waiting.
         let mut ends = node
-            .takers(pod)
+            .drains_covering(pod)
             .map(|one| one.rules.waits_until(&pod.profile()))
             .peekable();
         ends.peek()?;
-        return ends.all(|end| timer.is_due(end)).then_some(Ignored::Terminating);
+        return ends
+            .all(|end| timer.is_due(end))
+            .then_some(IgnoredPodReason::Terminating);
     }
     let stays = pod.profile().is(&PodType::DaemonSet)
         && pod.blocked_reason() == Some(Reason::BudgetNotComputable.as_str())
-        && !timer.is_due(terms(node, pod, timer.now).ignore_budgets_after);
-    stays.then_some(Ignored::BudgetNotComputable)
+        && !timer.is_due(pod_deadlines(node, pod, timer.now).ignore_budgets_after);
+    stays.then_some(IgnoredPodReason::BudgetNotComputable)
 }

@@ -4,7 +4,7 @@ use drydock_client::nodemaintenance::{Blocker, NodeMaintenanceStatus};
 
 use super::cluster::Maintenance;
 use super::entries::NodeProgress;
-use super::escalation::{Ignored, terms_of};
+use super::escalation::{IgnoredPodReason, deadlines_of};
 use super::progress::Progress;
 use super::report;
 use crate::controllers::nodemaintenance::model::{MaintenanceEvent, is_drained};
@@ -116,7 +116,7 @@ fn ended_waits(
         if remaining
             .ignored
             .iter()
-            .any(|(_, reason)| *reason == Ignored::Terminating)
+            .any(|(_, reason)| *reason == IgnoredPodReason::Terminating)
         {
             let note = format!("The drain no longer waits for terminating pods on node {name}.");
             ended.push(("TerminatingPodsIgnored", note));
@@ -133,12 +133,12 @@ fn ended_waits(
     let has_pods = nodes
         .iter()
         .any(|one| one.remaining.pending > 0 || one.remaining.requested > 0);
-    let terms = terms_of(maintenance, progress.timer.now);
-    if has_pods && progress.timer.is_due(terms.deadline) {
+    let deadlines = deadlines_of(maintenance, progress.timer.now);
+    if has_pods && progress.timer.is_due(deadlines.deadline) {
         let note = "The remaining pods are evicted without waiting for their interceptors.";
         ended.push(("InterceptorsSkipped", note.to_owned()));
     }
-    if has_pods && progress.timer.is_due(terms.ignore_budgets_after) {
+    if has_pods && progress.timer.is_due(deadlines.ignore_budgets_after) {
         let note = "The remaining pods are deleted regardless of their PDBs.";
         ended.push(("BudgetsIgnored", note.to_owned()));
     }

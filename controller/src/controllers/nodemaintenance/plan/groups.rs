@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::cluster::{Cluster, Node, Pod};
 use super::ids::{ByNode, NodeId, PodId};
 use super::remaining::Remaining;
-use super::targets::{Protected, Targets};
+use super::targets::{ProtectionReason, Targets};
 use super::timer::Timer;
 use super::waits;
 
@@ -18,21 +18,21 @@ const UNREAD_RETRY_SECONDS: i32 = 1;
 
 /// The groups whose eviction has begun.
 #[derive(Debug)]
-pub(super) struct Groups {
+pub(super) struct GroupEvictions {
     /// For each node's record: the groups that the node's drain evicts, each with the creation time of its youngest member.
     pub(super) begun: ByNode<BTreeMap<String, Time>>,
     /// For each pod that is evicted only because of its group: the node whose drain causes the eviction.
-    pub(super) leaving_for: BTreeMap<PodId, NodeId>,
+    pub(super) causing_nodes: BTreeMap<PodId, NodeId>,
 }
 
 /// Targets all members of a group once one member is targeted. If any member must stay, protects the targeted members instead.
-pub(super) fn spread<'a>(
+pub(super) fn target_whole_groups<'a>(
     cluster: &Cluster<'a>,
     remaining: &ByNode<Remaining<'a>>,
     mut targets: Targets<'a>,
     timer: &Timer,
-) -> (Targets<'a>, Groups) {
-    let together = &cluster.state.together;
+) -> (Targets<'a>, GroupEvictions) {
+    let together = &cluster.state.atomic_groups;
     let mut groups: BTreeMap<&'a str, Vec<Pod<'a>>> = BTreeMap::new();
     for pod in cluster.pods.iter().filter(|pod| !pod.is_terminal) {
         if let Some(group) = pod
@@ -59,7 +59,7 @@ pub(super) fn spread<'a>(
                 targets
                     .protected
                     .entry(pod.id)
-                    .or_insert(Protected::GroupUnknown(cause));
+                    .or_insert(ProtectionReason::GroupUnknown(cause));
             }
             continue;
         }
@@ -91,7 +91,7 @@ pub(super) fn spread<'a>(
                 targets
                     .protected
                     .entry(pod.id)
-                    .or_insert(Protected::GroupMember { group, member });
+                    .or_insert(ProtectionReason::GroupMember { group, member });
             } else if begun[node.id]
                 .get(group)
                 .is_none_or(|known| pod.created > Some(known.0))
@@ -100,15 +100,15 @@ pub(super) fn spread<'a>(
             }
         }
     }
-    let leaving_for = followers(cluster, &groups, &begun, &targets);
-    for pod in leaving_for.keys() {
+    let causing_nodes = evicted_with_group(cluster, &groups, &begun, &targets);
+    for pod in causing_nodes.keys() {
         targets.is_targeted[*pod] = true;
     }
-    (targets, Groups { begun, leaving_for })
+    (targets, GroupEvictions { begun, causing_nodes })
 }
 
 /// The pods that are evicted only because their group's eviction has begun, each with the node whose drain causes it.
-fn followers(
+fn evicted_with_group(
     cluster: &Cluster<'_>,
     groups: &BTreeMap<&str, Vec<Pod<'_>>>,
     begun: &ByNode<BTreeMap<String, Time>>,

@@ -6,22 +6,23 @@ use jiff::Timestamp;
 
 use super::blockers::Blockers;
 use super::cluster::{Cluster, Maintenance, Pod};
-use super::holds::Hold;
+use super::cordon_owners::CordonOwners;
 use super::ids::ByNode;
 use super::progress::Progress;
 use super::{events, status};
-use crate::controllers::nodemaintenance::model::{Binding, MaintenanceAction, MaintenanceEvent};
+use crate::controllers::nodemaintenance::model::{MaintenanceAction, MaintenanceEvent, NodeBinding};
 use crate::runtime::conditions::whole_seconds;
 
 pub(super) fn plan(
     progress: &Progress<'_>,
-    holds: &ByNode<Hold>,
+    cordon_owners: &ByNode<CordonOwners>,
     blockers: &Blockers<'_>,
     maintenance: &Maintenance<'_>,
 ) -> (Option<MaintenanceAction>, Vec<MaintenanceEvent>) {
     let only = |action| (action, Vec::new());
     let first_node = maintenance.nodes.first();
-    let is_uncordoned = first_node.is_some_and(|node| holds[*node].uncordoned.contains(&maintenance.id));
+    let is_uncordoned =
+        first_node.is_some_and(|node| cordon_owners[*node].uncordoned.contains(&maintenance.id));
     let (mut status, mut events) = match maintenance.stage {
         Stage::Cordon | Stage::Drain if maintenance.is_deleting => {
             return only(
@@ -30,7 +31,7 @@ pub(super) fn plan(
                     .then_some(MaintenanceAction::SetStageComplete),
             );
         }
-        Stage::Cordon | Stage::Drain if maintenance.binding == Binding::Missing => {
+        Stage::Cordon | Stage::Drain if maintenance.binding == NodeBinding::Missing => {
             return only(Some(MaintenanceAction::CompleteWithoutNode));
         }
         Stage::Cordon | Stage::Drain if !maintenance.has_finalizer => {
@@ -41,12 +42,12 @@ pub(super) fn plan(
             return only(Some(MaintenanceAction::SetStageComplete));
         }
         Stage::Cordon => {
-            let status = status::of_cordon(progress, holds, maintenance);
+            let status = status::of_cordon(progress, cordon_owners, maintenance);
             let events = events::of_new_blockers(maintenance, &status);
             (status, events)
         }
         Stage::Drain => {
-            let status = status::of_drain(progress, holds, blockers, maintenance);
+            let status = status::of_drain(progress, cordon_owners, blockers, maintenance);
             let events = events::of_drain(progress, maintenance, &status);
             (status, events)
         }
@@ -67,7 +68,7 @@ pub(super) fn plan(
             stage: maintenance.stage.clone(),
         });
     }
-    let is_completed = || is_completed(progress.cluster, holds, maintenance);
+    let is_completed = || is_completed(progress.cluster, cordon_owners, maintenance);
     let action = if status != maintenance.status {
         Some(MaintenanceAction::WriteStatus(Box::new(status)))
     } else if maintenance.stage == Stage::Complete && maintenance.has_finalizer && is_completed() {
@@ -94,11 +95,15 @@ fn expiry(maintenance: &Maintenance<'_>) -> Option<Timestamp> {
 
 /// Whether no node's record names the maintenance, and no unfinished maintenance request is left on its nodes. Nodes that another
 /// maintenance still drains or keeps are not checked for requests.
-fn is_completed(cluster: &Cluster<'_>, holds: &ByNode<Hold>, maintenance: &Maintenance<'_>) -> bool {
+fn is_completed(
+    cluster: &Cluster<'_>,
+    cordon_owners: &ByNode<CordonOwners>,
+    maintenance: &Maintenance<'_>,
+) -> bool {
     let records = cluster.nodes.iter().filter_map(|node| node.record.as_ref());
-    let mut holders = records.flat_map(|record| &record.maintenances);
+    let mut recorded = records.flat_map(|record| &record.maintenances);
     let nodes = maintenance.nodes.iter().map(|node| &cluster.nodes[*node]);
-    let free = nodes.filter(|node| node.drains.is_empty() && holds[node.id].kept.is_empty());
-    !holders.any(|one| one.is(&maintenance.name, &maintenance.uid))
+    let free = nodes.filter(|node| node.drains.is_empty() && cordon_owners[node.id].kept.is_empty());
+    !recorded.any(|one| one.is(&maintenance.name, &maintenance.uid))
         && !free.flat_map(|node| &node.pods).any(Pod::is_requested)
 }

@@ -5,10 +5,10 @@ use drydock_drain::plan::DrainRules;
 use jiff::Timestamp;
 
 use super::cluster::Node;
+use super::cordon_owners::CordonOwners;
 use super::entries::NodeProgress;
-use super::holds::Hold;
 use super::progress::Progress;
-use super::taint::{self, Taint};
+use super::taint::{self, TaintDecision};
 use super::{own_pods, report, volumes};
 use crate::cache::node_state::{NodeAction, NodeRecord, OutdatedMetadata, vanished_message};
 use crate::controllers::nodemaintenance::model::{LoadBalancing, MaintenanceEvent, RecordSource};
@@ -17,22 +17,23 @@ use crate::runtime::conditions::whole_seconds;
 pub(super) fn plan(
     progress: &Progress<'_>,
     node: &Node<'_>,
-    hold: &Hold,
-    taint: &Taint,
+    owners: &CordonOwners,
+    taint: &TaintDecision,
     is_excluded: bool,
 ) -> (Option<NodeAction>, Vec<MaintenanceEvent>) {
-    let tidy = (node.untidy != OutdatedMetadata::default()).then_some(NodeAction::FixMetadata(node.untidy));
-    if hold.active.is_empty() {
-        return (plan_unheld(node, hold).or(tidy), Vec::new());
+    let tidy = (node.stale_metadata != OutdatedMetadata::default())
+        .then_some(NodeAction::FixMetadata(node.stale_metadata));
+    if owners.active.is_empty() {
+        return (plan_unselected(node, owners).or(tidy), Vec::new());
     }
-    if hold.is_unrecorded || !hold.uncordoned.is_empty() {
+    if owners.is_unrecorded || !owners.uncordoned.is_empty() {
         return (None, Vec::new());
     }
     let mut events = fast_forwards(progress, node);
     if node.record.is_some() && !node.is_unschedulable {
         events.push(MaintenanceEvent::CordonConflict {
             node: node.name.clone(),
-            maintenances: hold.active.iter().map(|one| one.name.clone()).collect(),
+            maintenances: owners.active.iter().map(|one| one.name.clone()).collect(),
         });
     }
     let mut recorded = node.record.iter();
@@ -42,7 +43,7 @@ pub(super) fn plan(
     let is_lifted =
         was_tainted && !node.is_tainted && !own_pods::running(progress.cluster.state, node).is_empty();
     let is_tainted = taint.is_wanted && !is_lifted;
-    let record = record(progress, node, hold, taint, is_excluded);
+    let record = record(progress, node, owners, taint, is_excluded);
     let is_restored = node.record_source == RecordSource::Recovered;
     if node.record.as_ref() == Some(&record)
         && !is_restored
@@ -64,21 +65,21 @@ pub(super) fn plan(
 fn record(
     progress: &Progress<'_>,
     node: &Node<'_>,
-    hold: &Hold,
-    taint: &Taint,
+    owners: &CordonOwners,
+    taint: &TaintDecision,
     is_excluded: bool,
 ) -> NodeRecord {
     let one = progress.node(node.id);
     let remaining = one.remaining;
     let own = own_pods::running(progress.cluster.state, node).into_iter();
     NodeRecord {
-        maintenances: hold.active.iter().chain(&hold.kept).cloned().collect(),
+        maintenances: owners.active.iter().chain(&owners.kept).cloned().collect(),
         targets: progress.drain_targets[node.id].clone(),
         message: report::node_message(progress, one),
-        was_unschedulable: hold.was_unschedulable,
-        vanished: hold.vanished.clone(),
+        was_unschedulable: owners.was_unschedulable,
+        vanished: owners.vanished.clone(),
         reached: one.reached.cloned(),
-        complete_on_uncordon: !hold.reverts_uncordon,
+        complete_on_uncordon: !owners.reverts_uncordon,
         is_selective: if node.drains.is_empty() {
             node.record.iter().any(|record| record.is_selective)
         } else {
@@ -92,7 +93,7 @@ fn record(
         },
         spared_daemon_sets: taint.spared.clone(),
         stalled_since: stalled_since(one, progress.timer.now).map(whole_seconds),
-        had_claims: remaining.had_claims && volumes::timeout(node).is_some(),
+        had_claims: remaining.had_pvcs && volumes::timeout(node).is_some(),
         detaching_since: remaining
             .detach
             .as_ref()
@@ -120,19 +121,20 @@ fn stalled_since(one: NodeProgress<'_>, now: Timestamp) -> Option<Timestamp> {
 }
 
 /// What to do with a node that no active maintenance selects.
-fn plan_unheld(node: &Node<'_>, hold: &Hold) -> Option<NodeAction> {
-    if hold.kept.is_empty() {
-        let was_unschedulable = hold.was_unschedulable;
-        let is_marked = node.is_tainted || node.load_balancing == LoadBalancing::Excluded;
-        let has_traces = node.record.is_some() || (is_marked && node.record_source != RecordSource::Damaged);
+fn plan_unselected(node: &Node<'_>, owners: &CordonOwners) -> Option<NodeAction> {
+    if owners.kept.is_empty() {
+        let was_unschedulable = owners.was_unschedulable;
+        let is_tainted_or_excluded = node.is_tainted || node.load_balancing == LoadBalancing::Excluded;
+        let has_traces =
+            node.record.is_some() || (is_tainted_or_excluded && node.record_source != RecordSource::Corrupt);
         return has_traces.then_some(NodeAction::Release { was_unschedulable });
     }
-    let record = node.record.as_ref().filter(|_| !hold.vanished.is_empty())?;
+    let record = node.record.as_ref().filter(|_| !owners.vanished.is_empty())?;
     let noted = NodeRecord {
-        maintenances: hold.kept.clone(),
-        message: vanished_message(&hold.vanished),
-        was_unschedulable: hold.was_unschedulable,
-        vanished: hold.vanished.clone(),
+        maintenances: owners.kept.clone(),
+        message: vanished_message(&owners.vanished),
+        was_unschedulable: owners.was_unschedulable,
+        vanished: owners.vanished.clone(),
         ..record.clone()
     };
     (noted != *record).then_some(NodeAction::WriteRecord { record: noted })

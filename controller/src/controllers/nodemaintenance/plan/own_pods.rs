@@ -11,12 +11,12 @@ use super::escalation::ignored;
 use super::ids::PodId;
 use super::timer::Timer;
 use crate::controllers::nodemaintenance::model::ClusterState;
-use crate::controllers::nodemaintenance::own_pods::fates::Fate;
+use crate::controllers::nodemaintenance::own_pods::decisions::OwnPodDecision;
 
 /// Drydock's own pods on one node.
 #[derive(Debug, Default)]
 pub(super) struct OwnPods {
-    pub(super) fates: BTreeMap<PodId, Fate>,
+    pub(super) decisions: BTreeMap<PodId, OwnPodDecision>,
     /// Whether a pod of Drydock that stayed on the drained node is being recreated. The new pod will need the DaemonSet pods
     /// again.
     is_recreated: bool,
@@ -24,34 +24,38 @@ pub(super) struct OwnPods {
 
 impl OwnPods {
     pub(super) fn of(state: &ClusterState, node: &Node<'_>, timer: &Timer) -> Self {
-        let fates = node
+        let decisions = node
             .pods
             .iter()
-            .filter_map(|pod| Some((pod.id, fate(state, node, *pod, timer)?)));
+            .filter_map(|pod| Some((pod.id, decide(state, node, *pod, timer)?)));
         let kept_one = node
             .record
             .as_ref()
             .is_some_and(|record| record.has_own_pods && record.is_drained());
         Self {
-            fates: fates.collect(),
+            decisions: decisions.collect(),
             is_recreated: kept_one && state.own_pods.is_recovering,
         }
     }
 
     /// Whether the node has a pod of Drydock. That pod may need the DaemonSet pods, so they are not evicted meanwhile.
     pub(super) fn any(&self) -> bool {
-        self.is_recreated || !self.fates.is_empty()
+        self.is_recreated || !self.decisions.is_empty()
     }
 
     /// Whether a pod of Drydock stays on the node. The DaemonSet pods then stay too, and do not count against `Drained`.
     pub(super) fn any_stays(&self) -> bool {
-        self.is_recreated || self.fates.values().any(|fate| matches!(fate, Fate::Stay(_)))
+        self.is_recreated
+            || self
+                .decisions
+                .values()
+                .any(|decision| matches!(decision, OwnPodDecision::Stay(_)))
     }
 }
 
 /// Whether the pod is evicted, waits or stays. `None` unless the pod is Drydock's, and a drain of its node has to deal with it.
-fn fate<'a>(state: &ClusterState, node: &Node<'a>, pod: Pod<'a>, timer: &Timer) -> Option<Fate> {
-    let fate = state.own_pods.of(&pod.namespace, &pod.labels, &pod.uid)?;
+fn decide<'a>(state: &ClusterState, node: &Node<'a>, pod: Pod<'a>, timer: &Timer) -> Option<OwnPodDecision> {
+    let decision = state.own_pods.of(&pod.namespace, &pod.labels, &pod.uid)?;
     if !pod.profile().is(&PodType::Default)
         || pod.is_terminal
         || node.drains.is_empty()
@@ -60,18 +64,18 @@ fn fate<'a>(state: &ClusterState, node: &Node<'a>, pod: Pod<'a>, timer: &Timer) 
         return None;
     }
     if node.targeted_from(pod).is_none() {
-        return Some(Fate::Stay("the drain does not select it".to_owned()));
+        return Some(OwnPodDecision::Stay("the drain does not select it".to_owned()));
     }
     let came_back = pod.comes_back.is_some()
         && node.drain_start.is_some()
         && pod.created >= node.drain_start
         && !pod.is_requested();
-    if came_back && !precedes_cordon(node, pod) && !matches!(fate, Fate::Stay(_)) {
-        return Some(Fate::Stay(
+    if came_back && !precedes_cordon(node, pod) && !matches!(decision, OwnPodDecision::Stay(_)) {
+        return Some(OwnPodDecision::Stay(
             "it was scheduled to this node despite the cordon, as its replacement would be".to_owned(),
         ));
     }
-    Some(fate)
+    Some(decision)
 }
 
 /// The last Default entry, which every drain plan has. Drydock's own pods delay no earlier entry, whatever their priority.

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use drydock_client::nodemaintenance::DrainPlanEntry;
 
 use super::cluster::{Cluster, Maintenance, Pod};
-use super::entries::{Entries, NodeProgress};
-use super::groups::{self, Groups};
+use super::entries::{EntryProgress, NodeProgress};
+use super::groups::{self, GroupEvictions};
 use super::ids::{ByMaintenance, ByNode, MaintenanceId, NodeId};
 use super::remaining::Remaining;
 use super::returning;
@@ -18,9 +18,9 @@ pub(super) struct Progress<'a> {
     pub(super) cluster: &'a Cluster<'a>,
     pub(super) timer: &'a Timer,
     pub(super) remaining: ByNode<Remaining<'a>>,
-    pub(super) entries: Entries<'a>,
+    pub(super) entries: EntryProgress<'a>,
     pub(super) targets: Targets<'a>,
-    pub(super) groups: Groups,
+    pub(super) groups: GroupEvictions,
     /// The reached entries as the record and the status show them.
     pub(super) drain_targets: ByNode<Vec<DrainPlanEntry>>,
     /// For each maintenance: the maintenances that it waits for, which may include itself.
@@ -33,9 +33,9 @@ impl<'a> Progress<'a> {
         let remaining = cluster
             .nodes
             .map(|node| Remaining::of(cluster.state, node, returning[node.id].clone(), timer));
-        let entries = Entries::advance(cluster, &remaining, timer);
+        let entries = EntryProgress::advance(cluster, &remaining, timer);
         let targets = Targets::find(cluster, &remaining, &entries, timer);
-        let (targets, groups) = groups::spread(cluster, &remaining, targets, timer);
+        let (targets, groups) = groups::target_whole_groups(cluster, &remaining, targets, timer);
         Self {
             drain_targets: cluster
                 .nodes

@@ -9,14 +9,14 @@ use drydock_drain::plan::{Exemption, PlanPosition, PodTreatment, TargetedFrom};
 use jiff::Timestamp;
 
 use super::cluster::{Node, Pod};
-use super::escalation::{self, Ignored};
+use super::escalation::{self, IgnoredPodReason};
 use super::load_balancers::{self, Exclusion};
 use super::own_pods::{OwnPods, last_default_entry};
 use super::returning::{self, ReturningByController};
 use super::timer::Timer;
-use super::volumes::{self, Detach};
+use super::volumes::{self, DetachWait};
 use crate::controllers::nodemaintenance::model::{ClusterState, StaticPods};
-use crate::controllers::nodemaintenance::own_pods::fates::Fate;
+use crate::controllers::nodemaintenance::own_pods::decisions::OwnPodDecision;
 
 #[derive(Debug, Default)]
 pub(super) struct Remaining<'a> {
@@ -25,7 +25,7 @@ pub(super) struct Remaining<'a> {
     /// Drydock's own pods that are to be evicted, and the DaemonSet pods that wait for them.
     pub(super) deferred: Vec<Pod<'a>>,
     /// The pods in `planned` that do not count against `Drained`.
-    pub(super) ignored: Vec<(Pod<'a>, Ignored)>,
+    pub(super) ignored: Vec<(Pod<'a>, IgnoredPodReason)>,
     /// The earliest entry that still has to wait for a pod or a volume.
     next_entry: Option<TargetedFrom>,
     /// The earliest entry that waits for something that is not stalled. A pod is stalled if a PDB blocks it, or if its eviction
@@ -34,8 +34,8 @@ pub(super) struct Remaining<'a> {
     /// Whether Default pods are left that count against `Drained`.
     pub(super) has_default_pods: bool,
     /// Whether a pod with a persistent volume had to be evicted.
-    pub(super) had_claims: bool,
-    pub(super) detach: Option<Detach<'a>>,
+    pub(super) had_pvcs: bool,
+    pub(super) detach: Option<DetachWait<'a>>,
     pub(super) exclusion: Option<Exclusion>,
     /// How many pods count against `Drained` and have no unfinished request from a maintenance.
     pub(super) pending: i32,
@@ -64,7 +64,7 @@ impl<'a> Remaining<'a> {
         timer: &Timer,
     ) -> Self {
         let mut remaining = Self {
-            had_claims: node.drain_record().is_some_and(|record| record.had_claims),
+            had_pvcs: node.drain_record().is_some_and(|record| record.had_claims),
             own: OwnPods::of(state, node, timer),
             returning,
             ..Self::default()
@@ -77,7 +77,7 @@ impl<'a> Remaining<'a> {
             remaining.add(state, node, *pod, timer);
         }
         if !remaining.has_default_pods {
-            remaining.detach = volumes::detach(state, node, remaining.had_claims, timer);
+            remaining.detach = volumes::detach(state, node, remaining.had_pvcs, timer);
         }
         if remaining
             .detach
@@ -130,8 +130,8 @@ impl<'a> Remaining<'a> {
         let from = node.targeted_from(pod);
         let serves_own_pod = self.own.any() && from.is_some() && pod.profile().is(&PodType::DaemonSet);
         self.keeps_daemon_set_pods |= serves_own_pod;
-        let stays_for_drydock = match self.own.fates.get(&pod.id) {
-            Some(fate) => Some(matches!(fate, Fate::Stay(_))),
+        let stays_for_drydock = match self.own.decisions.get(&pod.id) {
+            Some(decision) => Some(matches!(decision, OwnPodDecision::Stay(_))),
             None => serves_own_pod.then(|| self.own.any_stays()),
         };
         match (stays_for_drydock, from) {
@@ -204,7 +204,7 @@ impl<'a> Remaining<'a> {
                 .or_default() += 1;
             return;
         }
-        if state.is_unstoppable(&pod) && state.static_pods == StaticPods::Reported {
+        if state.is_unstoppable_static_pod(&pod) && state.static_pods == StaticPods::Reported {
             self.static_pods += 1;
             return;
         }
@@ -216,7 +216,7 @@ impl<'a> Remaining<'a> {
         *counter = counter.saturating_add(1);
         if let Some(from) = from {
             self.has_default_pods |= pod.profile().is(&PodType::Default);
-            self.had_claims |= pod.has_claims;
+            self.had_pvcs |= pod.has_pvcs;
             let is_by_budget = pod.blocked_reason().is_some_and(Reason::is_by_budget);
             self.delay(from, is_by_budget || (is_deferred && !pod.is_requested()));
         }

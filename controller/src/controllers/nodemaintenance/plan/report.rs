@@ -13,13 +13,13 @@ use jiff::Timestamp;
 
 use super::cluster::{Cluster, Maintenance};
 use super::entries::NodeProgress;
-use super::escalation::Ignored;
+use super::escalation::IgnoredPodReason;
 use super::ids::MaintenanceId;
 use super::progress::Progress;
-use super::returning::Returning;
-use super::volumes::Detach;
+use super::returning::ReturningController;
+use super::volumes::DetachWait;
 use crate::cache::node_state::DRAINED_MESSAGE;
-use crate::controllers::nodemaintenance::own_pods::fates::Fate;
+use crate::controllers::nodemaintenance::own_pods::decisions::OwnPodDecision;
 use crate::controllers::nodemaintenance::successor::Origin;
 
 /// How many DaemonSets or other controllers a message names.
@@ -83,7 +83,7 @@ pub(super) fn node_message(progress: &Progress<'_>, one: NodeProgress<'_>) -> St
 /// The drain message of a maintenance.
 pub(super) fn maintenance_message(progress: &Progress<'_>, maintenance: &Maintenance<'_>) -> String {
     let (id, nodes) = (maintenance.id, progress.nodes_of(maintenance));
-    if !maintenance.withheld.is_empty() && nodes.iter().all(NodeProgress::is_drained) {
+    if !maintenance.skipped_nodes.is_empty() && nodes.iter().all(NodeProgress::is_drained) {
         return "Waiting for confirmation.".to_owned();
     }
     if nodes.is_empty() {
@@ -177,8 +177,8 @@ fn summarize(
     maintenance: &Maintenance<'_>,
     nodes: &[NodeProgress<'_>],
 ) -> (&'static str, &'static str, String) {
-    if !maintenance.withheld.is_empty() {
-        let names = first_names(maintenance.withheld.keys());
+    if !maintenance.skipped_nodes.is_empty() {
+        let names = first_names(maintenance.skipped_nodes.keys());
         return (
             "False",
             "NodesSkipped",
@@ -222,7 +222,7 @@ fn summarize(
     ("True", "Drained", message)
 }
 
-pub(super) fn describe_detach(node: &str, detach: &Detach<'_>) -> String {
+pub(super) fn describe_detach(node: &str, detach: &DetachWait<'_>) -> String {
     match detach.attached {
         Ok(volumes) => format!(
             "Volumes are still attached to node {node}: {}.",
@@ -251,9 +251,9 @@ fn describe_excluded(nodes: &[NodeProgress<'_>]) -> Vec<String> {
         texts.extend((count > 0).then(|| format!("{count} {what}")));
     }
     for (reason, what) in [
-        (Ignored::Terminating, "pods that are still terminating"),
+        (IgnoredPodReason::Terminating, "pods that are still terminating"),
         (
-            Ignored::BudgetNotComputable,
+            IgnoredPodReason::BudgetNotComputable,
             "DaemonSet pods whose PDB cannot be computed",
         ),
     ] {
@@ -272,8 +272,8 @@ fn describe_excluded(nodes: &[NodeProgress<'_>]) -> Vec<String> {
 
 /// Describes Drydock's own pods that stay on the nodes; `None` if there are none.
 fn describe_own(cluster: &Cluster<'_>, nodes: &[NodeProgress<'_>]) -> Option<String> {
-    let fates = nodes.iter().flat_map(|one| &one.remaining.own.fates);
-    let staying = fates.filter(|(_, fate)| matches!(fate, Fate::Stay(_)));
+    let decisions = nodes.iter().flat_map(|one| &one.remaining.own.decisions);
+    let staying = decisions.filter(|(_, decision)| matches!(decision, OwnPodDecision::Stay(_)));
     let mut names: Vec<&str> = staying.map(|(pod, _)| cluster.pods[*pod].name.as_str()).collect();
     names.sort_unstable();
     (!names.is_empty()).then(|| format!("pods that Drydock needs ({OWN_POD}): {}", first_names(&names)))
@@ -286,7 +286,7 @@ pub(super) fn describe_vanished(cluster: &Cluster<'_>, maintenance: &Maintenance
     let listed = maintenance.status.node_statuses.iter();
     let vanished: Vec<&str> = listed
         .map(|status| status.node_ref.name.as_str())
-        .filter(|name| !selected.contains(name) && !maintenance.withheld.contains_key(*name))
+        .filter(|name| !selected.contains(name) && !maintenance.skipped_nodes.contains_key(*name))
         .collect();
     (!vanished.is_empty()).then(|| first_names(&vanished))
 }
@@ -317,7 +317,7 @@ pub(super) fn describe_all_returning(nodes: &[NodeProgress<'_>], now: Timestamp)
 }
 
 /// What has come back, where and how often, and when it is evicted again.
-pub(super) fn describe_returning(controller: &Returning<'_>, now: Timestamp) -> String {
+pub(super) fn describe_returning(controller: &ReturningController<'_>, now: Timestamp) -> String {
     let Origin {
         node,
         kind,

@@ -5,20 +5,24 @@ use drydock_client::nodemaintenance::PodType;
 use jiff::Timestamp;
 
 use super::cluster::{Node, Pod};
-use super::escalation::terms;
-use super::holds::Hold;
+use super::cordon_owners::CordonOwners;
+use super::escalation::pod_deadlines;
 use super::ids::ByNode;
 use super::progress::Progress;
-use super::taint::{Taint, uses_gate};
+use super::taint::{TaintDecision, uses_gate};
 use super::timer::Timer;
-use crate::controllers::nodemaintenance::model::{RequestAction, RequestFacts, RequestState, Terms};
-use crate::controllers::nodemaintenance::replacement::{LONGEST_DELETION, MAX_REPLACEMENTS, pause};
+use crate::controllers::nodemaintenance::model::{
+    RequestAction, RequestFacts, RequestState, RequesterDeadlines,
+};
+use crate::controllers::nodemaintenance::replacement::{
+    LONGEST_DELETION, MAX_REPLACEMENTS, replacement_backoff,
+};
 
 /// What to do with the request of a targeted pod.
 enum Decision {
     Write(RequestAction),
     /// Write these deadlines and this grace period into another requester's entry.
-    Escalate(Terms),
+    Escalate(RequesterDeadlines),
     /// Do nothing until this time, or until something changes.
     Wait(Option<Timestamp>),
 }
@@ -26,22 +30,22 @@ enum Decision {
 /// The change to the pod's request, with the grace period and deadlines that it writes.
 pub(super) fn plan<'a>(
     progress: &Progress<'a>,
-    holds: &ByNode<Hold>,
-    taints: &ByNode<Taint>,
+    cordon_owners: &ByNode<CordonOwners>,
+    taints: &ByNode<TaintDecision>,
     pod: Pod<'a>,
-) -> Option<(RequestAction, Option<Terms>)> {
+) -> Option<(RequestAction, Option<RequesterDeadlines>)> {
     if !progress.is_targeted(pod) || progress.targets.protected.contains_key(&pod.id) {
-        return plan_untargeted(&holds[pod.node], pod).map(|action| (action, None));
+        return plan_untargeted(&cordon_owners[pod.node], pod).map(|action| (action, None));
     }
     let (node, timer) = (&progress.cluster.nodes[pod.node], progress.timer);
     let cause = progress
         .groups
-        .leaving_for
+        .causing_nodes
         .get(&pod.id)
         .copied()
         .unwrap_or(pod.node);
     let has_to_wait = progress.remaining[node.id].is_in_backoff(node, pod, timer.now)
-        || !holds[cause].uncordoned.is_empty()
+        || !cordon_owners[cause].uncordoned.is_empty()
         || (pod.profile().is(&PodType::DaemonSet)
             && !taints[cause].is_wanted
             && !uses_gate(&progress.cluster.nodes[cause]));
@@ -57,10 +61,13 @@ pub(super) fn plan<'a>(
     };
     match decision {
         Decision::Write(action) => {
-            let terms = terms(node, pod, timer.now);
-            Some((action, (terms != Terms::default()).then_some(terms)))
+            let deadlines = pod_deadlines(node, pod, timer.now);
+            Some((
+                action,
+                (deadlines != RequesterDeadlines::default()).then_some(deadlines),
+            ))
         }
-        Decision::Escalate(terms) => Some((RequestAction::Amend, Some(terms))),
+        Decision::Escalate(deadlines) => Some((RequestAction::Amend, Some(deadlines))),
         Decision::Wait(until) => {
             timer.plan_again(until);
             None
@@ -69,9 +76,9 @@ pub(super) fn plan<'a>(
 }
 
 /// Withdraws a request that no drain needs any more.
-fn plan_untargeted(hold: &Hold, pod: Pod<'_>) -> Option<RequestAction> {
+fn plan_untargeted(owners: &CordonOwners, pod: Pod<'_>) -> Option<RequestAction> {
     // A maintenance that is about to become active still wants the eviction. A maintenance that has vanished does not.
-    let is_kept = hold.kept.len() > hold.vanished.len();
+    let is_kept = owners.kept.len() > owners.vanished.len();
     let request = pod
         .request
         .filter(|_| pod.is_requested() && !pod.is_terminal && !is_kept)?;
@@ -79,7 +86,7 @@ fn plan_untargeted(hold: &Hold, pod: Pod<'_>) -> Option<RequestAction> {
         return Some(RequestAction::Withdraw);
     }
     // The requester cannot be removed, but its deadlines must not outlive the drain, so clear them.
-    (request.terms != Terms::default()).then_some(RequestAction::Amend)
+    (request.deadlines != RequesterDeadlines::default()).then_some(RequestAction::Amend)
 }
 
 /// `Some` if the pod's controller may recreate it on the node, with whether the pod existed before the drain began.
@@ -94,7 +101,7 @@ fn decide<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Tim
     }
     match request.state {
         RequestState::Active if request.has_maintenance_requester => {
-            if request.terms == terms(node, pod, timer.now) {
+            if request.deadlines == pod_deadlines(node, pod, timer.now) {
                 Decision::Wait(None)
             } else {
                 Decision::Write(RequestAction::Amend)
@@ -102,7 +109,7 @@ fn decide<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Tim
         }
         RequestState::Active if request.other_pod.is_some() => Decision::Wait(None),
         RequestState::Active if request.is_cancellation_forbidden => {
-            escalate_without_joining(terms(node, pod, timer.now), request.terms, timer.now)
+            escalate_without_joining(pod_deadlines(node, pod, timer.now), request.deadlines, timer.now)
         }
         RequestState::Active => Decision::Write(RequestAction::Join {
             origin: origin(node, pod),
@@ -124,10 +131,14 @@ fn decide<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Tim
 /// The cancellation policy `Forbid` keeps a drain from joining a request, but must not defeat the drain's escalation. So each
 /// deadline is written into another requester's entry. That happens only once the deadline is due, because it is never removed
 /// from there.
-fn escalate_without_joining(ours: Terms, theirs: Terms, now: Timestamp) -> Decision {
+fn escalate_without_joining(
+    ours: RequesterDeadlines,
+    theirs: RequesterDeadlines,
+    now: Timestamp,
+) -> Decision {
     let earliest =
         |ours: Option<Timestamp>, theirs| ours.filter(|at| *at <= now).into_iter().chain(theirs).min();
-    let due = Terms {
+    let due = RequesterDeadlines {
         deadline: earliest(ours.deadline, theirs.deadline),
         ignore_budgets_after: earliest(ours.ignore_budgets_after, theirs.ignore_budgets_after),
         ..theirs
@@ -141,7 +152,7 @@ fn escalate_without_joining(ours: Terms, theirs: Terms, now: Timestamp) -> Decis
         .into_iter()
         .chain(theirs.grace_period_seconds)
         .min();
-    Decision::Escalate(Terms {
+    Decision::Escalate(RequesterDeadlines {
         grace_period_seconds,
         ..due
     })
@@ -160,13 +171,13 @@ fn replace<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Ti
         return Decision::Wait(None);
     }
     let pause = if has_missed_deadline(node, pod, request, timer) {
-        pause(count.min(1))
+        replacement_backoff(count.min(1))
     } else if count >= MAX_REPLACEMENTS || (count > 0 && pod.has_too_many_interceptors) {
         // With too many interceptors, the next request would be canceled too. Save the remaining replacements until some
         // interceptors are removed.
         return Decision::Wait(None);
     } else {
-        pause(count)
+        replacement_backoff(count)
     };
     if timer.has_passed(ended, pause) {
         return Decision::Write(RequestAction::Replace {
@@ -180,10 +191,10 @@ fn replace<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Ti
 /// next request would skip whatever canceled this one, so the limit on replacements must not apply.
 fn has_missed_deadline<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Timer) -> bool {
     let has_skipped = request
-        .terms
+        .deadlines
         .deadline
         .is_some_and(|deadline| Some(deadline) <= request.ended);
     request.state == RequestState::Canceled
         && !has_skipped
-        && timer.is_due(terms(node, pod, timer.now).deadline)
+        && timer.is_due(pod_deadlines(node, pod, timer.now).deadline)
 }

@@ -11,13 +11,15 @@ use jiff::Timestamp;
 
 use super::cluster::{Cluster, Node, Pod};
 use super::ids::ByNode;
-use crate::controllers::nodemaintenance::successor::{LIVES_UNTIL_PAUSE, Life, SETTLING, pause};
+use crate::controllers::nodemaintenance::successor::{
+    RECREATIONS_UNTIL_BACKOFF, RecordedEviction, SETTLING_TIME, eviction_backoff,
+};
 
 /// The successors of one controller on one node.
 #[derive(Debug, Clone)]
-pub(super) struct Returning<'a> {
+pub(super) struct ReturningController<'a> {
     /// The most recently requested eviction, which has the names for messages.
-    pub(super) last: &'a Life,
+    pub(super) last: &'a RecordedEviction,
     /// When an evicted pod of the controller last ended.
     ended_at: Option<Timestamp>,
     /// When the backoff begins: the latest end of a pod, or the latest request for a pod that has not ended.
@@ -33,25 +35,25 @@ pub(super) struct Returning<'a> {
     pub(super) is_settling: bool,
 }
 
-impl Returning<'_> {
+impl ReturningController<'_> {
     /// Whether the controller has recreated its pod so often that it is reported as a blocker.
     pub(super) fn is_blocking(&self) -> bool {
-        self.recreations >= LIVES_UNTIL_PAUSE && (self.present.is_some() || self.is_settling)
+        self.recreations >= RECREATIONS_UNTIL_BACKOFF && (self.present.is_some() || self.is_settling)
     }
 
     /// From when the node counts as drained if no successor is left.
     pub(super) fn settled_at(&self) -> Option<Timestamp> {
-        self.ended_at?.checked_add(SETTLING).ok()
+        self.ended_at?.checked_add(SETTLING_TIME).ok()
     }
 
     /// Until when no successor's eviction is requested.
     pub(super) fn backoff_end(&self) -> Option<Timestamp> {
-        self.last_at.checked_add(pause(self.recreations)).ok()
+        self.last_at.checked_add(eviction_backoff(self.recreations)).ok()
     }
 }
 
 /// The controllers that come back to one node, by UID.
-pub(super) type ReturningByController<'a> = BTreeMap<&'a str, Returning<'a>>;
+pub(super) type ReturningByController<'a> = BTreeMap<&'a str, ReturningController<'a>>;
 
 /// Until when the pod's eviction is not requested, if it is a successor.
 pub(super) fn backoff_end(
@@ -66,7 +68,7 @@ pub(super) fn backoff_end(
 /// The controllers that have come back since the drain of each node began.
 pub(super) fn find<'a>(cluster: &Cluster<'a>, now: Timestamp) -> ByNode<ReturningByController<'a>> {
     let mut returning = cluster.nodes.map(|_| ReturningByController::new());
-    if cluster.state.lives.is_empty() {
+    if cluster.state.evictions.is_empty() {
         return returning;
     }
     let nodes: HashMap<&str, &Node<'_>> = cluster
@@ -74,31 +76,38 @@ pub(super) fn find<'a>(cluster: &Cluster<'a>, now: Timestamp) -> ByNode<Returnin
         .iter()
         .map(|node| (node.name.as_str(), node))
         .collect();
-    for life in &cluster.state.lives {
-        let node = nodes.get(life.origin.node.as_str());
-        let Some(node) = node.filter(|node| node.drain_start.is_some_and(|start| life.requested_at >= start))
-        else {
+    for eviction in &cluster.state.evictions {
+        let node = nodes.get(eviction.origin.node.as_str());
+        let Some(node) = node.filter(|node| {
+            node.drain_start
+                .is_some_and(|start| eviction.requested_at >= start)
+        }) else {
             continue;
         };
-        let entry = returning[node.id].entry(&life.origin.uid).or_insert(Returning {
-            last: life,
-            ended_at: None,
-            last_at: life.requested_at,
-            recreations: 0,
-            first_requested_at: life.requested_at,
-            present: None,
-            is_settling: false,
-        });
-        if life.requested_at > entry.last.requested_at {
-            entry.last = life;
+        let entry = returning[node.id]
+            .entry(&eviction.origin.uid)
+            .or_insert(ReturningController {
+                last: eviction,
+                ended_at: None,
+                last_at: eviction.requested_at,
+                recreations: 0,
+                first_requested_at: eviction.requested_at,
+                present: None,
+                is_settling: false,
+            });
+        if eviction.requested_at > entry.last.requested_at {
+            entry.last = eviction;
         }
-        entry.last_at = entry.last_at.max(life.ended_at.unwrap_or(life.requested_at));
-        entry.ended_at = entry.ended_at.max(life.ended_at);
-        entry.is_settling |= life.ended_at.is_none() || entry.settled_at().is_some_and(|until| until > now);
-        if !life.origin.is_first {
+        entry.last_at = entry
+            .last_at
+            .max(eviction.ended_at.unwrap_or(eviction.requested_at));
+        entry.ended_at = entry.ended_at.max(eviction.ended_at);
+        entry.is_settling |=
+            eviction.ended_at.is_none() || entry.settled_at().is_some_and(|until| until > now);
+        if !eviction.origin.is_first {
             entry.first_requested_at = match entry.recreations {
-                0 => life.requested_at,
-                _ => entry.first_requested_at.min(life.requested_at),
+                0 => eviction.requested_at,
+                _ => entry.first_requested_at.min(eviction.requested_at),
             };
             entry.recreations = entry.recreations.saturating_add(1);
         }

@@ -9,8 +9,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::blockers::{self, Blockers};
 use super::cluster::{Cluster, Maintenance};
+use super::cordon_owners::CordonOwners;
 use super::entries::NodeProgress;
-use super::holds::Hold;
 use super::ids::ByNode;
 use super::progress::Progress;
 use super::report;
@@ -22,25 +22,25 @@ const MAX_NODE_STATUS_BYTES: usize = 600 * 1024;
 
 pub(super) fn of_cordon(
     progress: &Progress<'_>,
-    holds: &ByNode<Hold>,
+    cordon_owners: &ByNode<CordonOwners>,
     maintenance: &Maintenance<'_>,
 ) -> NodeMaintenanceStatus {
     NodeMaintenanceStatus {
         selected_nodes: Some(selected_nodes(maintenance)),
-        cordoned_before: cordoned_before(progress.cluster, holds, maintenance),
+        cordoned_before: cordoned_before(progress.cluster, cordon_owners, maintenance),
         node_statuses: node_statuses(progress, maintenance),
-        blockers: blockers::withheld(maintenance, progress.timer.now),
+        blockers: blockers::of_skipped_nodes(maintenance, progress.timer.now),
         ..maintenance.status.clone()
     }
 }
 
 pub(super) fn of_drain(
     progress: &Progress<'_>,
-    holds: &ByNode<Hold>,
+    cordon_owners: &ByNode<CordonOwners>,
     blockers: &Blockers<'_>,
     maintenance: &Maintenance<'_>,
 ) -> NodeMaintenanceStatus {
-    let mut status = of_cordon(progress, holds, maintenance);
+    let mut status = of_cordon(progress, cordon_owners, maintenance);
     let nodes = progress.nodes_of(maintenance);
     let slowest = nodes.iter().min_by_key(|one| one.reached);
     status.drained_nodes = Some(wire_count(
@@ -104,7 +104,7 @@ fn lost_nodes<'a>(cluster: &'a Cluster<'_>, maintenance: &Maintenance<'_>) -> Ha
         .nodes
         .iter()
         .filter(|node| {
-            !maintenance.withheld.contains_key(&node.name) && maintenance.binding.allows(&node.uid)
+            !maintenance.skipped_nodes.contains_key(&node.name) && maintenance.binding.allows(&node.uid)
         })
         .filter(|node| node.record.is_none() || node.record_source == RecordSource::Recovered)
         .filter(|node| node.is_tainted || (node.is_unschedulable && !before.contains(node.name.as_str())))
@@ -115,13 +115,13 @@ fn lost_nodes<'a>(cluster: &'a Cluster<'_>, maintenance: &Maintenance<'_>) -> Ha
 /// The selected nodes that were unschedulable before their first maintenance.
 fn cordoned_before(
     cluster: &Cluster<'_>,
-    holds: &ByNode<Hold>,
+    cordon_owners: &ByNode<CordonOwners>,
     maintenance: &Maintenance<'_>,
 ) -> Vec<String> {
     let cordoned = maintenance
         .nodes
         .iter()
-        .filter(|node| holds[**node].was_unschedulable);
+        .filter(|node| cordon_owners[**node].was_unschedulable);
     let names: BTreeSet<&String> = cordoned.map(|node| &cluster.nodes[*node].name).collect();
     names.into_iter().take(MAX_CORDONED_BEFORE).cloned().collect()
 }
@@ -155,7 +155,7 @@ fn node_statuses(progress: &Progress<'_>, maintenance: &Maintenance<'_>) -> Vec<
 }
 
 fn selected_nodes(maintenance: &Maintenance<'_>) -> i32 {
-    wire_count(maintenance.nodes.len() + maintenance.withheld.len())
+    wire_count(maintenance.nodes.len() + maintenance.skipped_nodes.len())
 }
 
 /// A count as the API's int32.

@@ -13,8 +13,8 @@ use drydock_drain::plan::{DrainRules, PlanPosition, after};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::cluster::Node;
+use super::cordon_owners::CordonOwners;
 use super::entries::NodeProgress;
-use super::holds::Hold;
 use super::timer::Timer;
 use crate::runtime::conditions::whole_seconds;
 
@@ -23,11 +23,11 @@ use crate::runtime::conditions::whole_seconds;
 const RECREATION_SECONDS: i32 = 60;
 
 /// How often a DaemonSet's pod may come back without the gate before the drain falls back on the taint.
-const MAX_ESCAPES: u32 = 2;
+const MAX_UNGATED_RECREATIONS: u32 = 2;
 
 /// The decision for one node.
 #[derive(Debug, Default)]
-pub(super) struct Taint {
+pub(super) struct TaintDecision {
     /// Whether the node should have the taint. DaemonSet pods are evicted only with the taint or the scheduling gate.
     pub(super) is_wanted: bool,
     /// For the node's record: the UIDs of the DaemonSets that should stay, each with the time since which its pod is missing.
@@ -57,18 +57,19 @@ fn is_left_to_gate(one: NodeProgress<'_>) -> bool {
             .record
             .iter()
             .all(|record| record.spared_daemon_sets.is_none())
-        && !returning.any(|one| one.last.origin.kind == "DaemonSet" && one.recreations >= MAX_ESCAPES)
+        && !returning
+            .any(|one| one.last.origin.kind == "DaemonSet" && one.recreations >= MAX_UNGATED_RECREATIONS)
 }
 
-pub(super) fn decide(one: NodeProgress<'_>, hold: &Hold, timer: &Timer) -> Taint {
+pub(super) fn decide(one: NodeProgress<'_>, owners: &CordonOwners, timer: &Timer) -> TaintDecision {
     if !is_reached(one.reached) || is_left_to_gate(one) {
-        return Taint::default();
+        return TaintDecision::default();
     }
     let (node, remaining) = (one.node, one.remaining);
     let mut plans = node.rules().filter(|rules| rules.drains_daemon_sets());
-    let is_kept = node.is_tainted && hold.kept.iter().any(|one| one.stage == Stage::Drain);
+    let is_kept = node.is_tainted && owners.kept.iter().any(|one| one.stage == Stage::Drain);
     if is_kept || !plans.clone().all(DrainRules::is_selective) {
-        return Taint {
+        return TaintDecision {
             is_wanted: true,
             spared: None,
         };
@@ -78,7 +79,7 @@ pub(super) fn decide(one: NodeProgress<'_>, hold: &Hold, timer: &Timer) -> Taint
         .as_ref()
         .and_then(|record| record.spared_daemon_sets.clone());
     if plans.next().is_none() || (recorded.is_none() && !remaining.has_daemon_set_pods()) {
-        return Taint::default();
+        return TaintDecision::default();
     }
     let mut spared = recorded.unwrap_or_default();
     spared.retain(|uid, since| {
@@ -95,7 +96,7 @@ pub(super) fn decide(one: NodeProgress<'_>, hold: &Hold, timer: &Timer) -> Taint
             .iter()
             .map(|uid| ((*uid).to_owned(), None)),
     );
-    Taint {
+    TaintDecision {
         is_wanted,
         spared: Some(spared),
     }

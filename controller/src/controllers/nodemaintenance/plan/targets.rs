@@ -7,16 +7,16 @@ use drydock_client::reason::Reason;
 use drydock_drain::plan::{CompletionWait, PodTreatment, Protection};
 
 use super::cluster::{Cluster, Node, Pod};
-use super::entries::Entries;
+use super::entries::EntryProgress;
 use super::ids::{ByNode, ByPod, NodeId, PodId};
 use super::remaining::Remaining;
 use super::timer::Timer;
 use super::waits;
-use crate::controllers::nodemaintenance::own_pods::fates::Fate;
+use crate::controllers::nodemaintenance::own_pods::decisions::OwnPodDecision;
 
 /// Why a pod blocks the drain instead of being evicted.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Protected<'a> {
+pub(super) enum ProtectionReason<'a> {
     /// An option of the maintenance of this name forbids the eviction.
     ByOption(Protection, &'a str),
     /// The drain waits for the pod to finish.
@@ -31,14 +31,14 @@ pub(super) enum Protected<'a> {
 pub(super) struct Targets<'a> {
     /// Whether the drain has reached each pod.
     pub(super) is_targeted: ByPod<bool>,
-    pub(super) protected: BTreeMap<PodId, Protected<'a>>,
+    pub(super) protected: BTreeMap<PodId, ProtectionReason<'a>>,
 }
 
 impl<'a> Targets<'a> {
     pub(super) fn find(
         cluster: &Cluster<'a>,
         remaining: &ByNode<Remaining<'a>>,
-        entries: &Entries<'_>,
+        entries: &EntryProgress<'_>,
         timer: &Timer,
     ) -> Self {
         let mut is_targeted = cluster.pods.map(|_| false);
@@ -64,25 +64,27 @@ impl<'a> Targets<'a> {
 }
 
 /// Why the pod must not be evicted now. If one maintenance's options forbid the eviction, that wins over the other maintenances.
-fn protection<'a>(node: &Node<'a>, pod: Pod<'_>, timer: &Timer) -> Option<Protected<'a>> {
+fn protection<'a>(node: &Node<'a>, pod: Pod<'_>, timer: &Timer) -> Option<ProtectionReason<'a>> {
     node.drains
         .iter()
         .find_map(|drain| match drain.facts.rules.treat(&pod.profile()) {
-            PodTreatment::Block(_, protection) => Some(Protected::ByOption(protection, &drain.facts.name)),
+            PodTreatment::Block(_, protection) => {
+                Some(ProtectionReason::ByOption(protection, &drain.facts.name))
+            }
             _ => None,
         })
-        .or_else(|| waits::of(node, pod, timer).map(Protected::Finishing))
+        .or_else(|| waits::of(node, pod, timer).map(ProtectionReason::Finishing))
 }
 
 /// The state of a node's Default pods other than Drydock's own.
 #[derive(Debug, Clone, Copy, Default)]
-struct Others {
+struct OtherDefaultPods {
     are_leaving: bool,
     are_blocked_by_budget: bool,
     await_later_entry: bool,
 }
 
-impl Others {
+impl OtherDefaultPods {
     fn of(node: &Node<'_>, remaining: &Remaining<'_>, is_targeted: &ByPod<bool>) -> Self {
         let mut others = Self {
             are_leaving: node.unconfirmed.is_some(),
@@ -110,16 +112,17 @@ fn due_own_pods(
     remaining: &ByNode<Remaining<'_>>,
     is_targeted: &ByPod<bool>,
 ) -> Vec<PodId> {
-    let fates: BTreeMap<&PodId, &Fate> = remaining.iter().flat_map(|node| &node.own.fates).collect();
-    if fates.is_empty() {
+    let decisions: BTreeMap<&PodId, &OwnPodDecision> =
+        remaining.iter().flat_map(|node| &node.own.decisions).collect();
+    if decisions.is_empty() {
         return Vec::new();
     }
     let others = cluster
         .nodes
-        .map(|node| Others::of(node, &remaining[node.id], is_targeted));
+        .map(|node| OtherDefaultPods::of(node, &remaining[node.id], is_targeted));
     // Do not wait for pods that a PDB blocks. A storage pod's PDB may be waiting for the server's volume, and later entries wait
     // for that storage pod, which would deadlock.
-    let may_go = |node: NodeId| {
+    let may_evict = |node: NodeId| {
         let drains = cluster.nodes[node].drains.iter();
         let nodes = drains.flat_map(|drain| &cluster.maintenances[drain.id].nodes);
         let mut all = nodes.map(|node| others[*node]);
@@ -128,13 +131,13 @@ fn due_own_pods(
     };
     let mut due = Vec::new();
     let mut waiting_replicas = BTreeSet::new();
-    for (id, fate) in fates {
-        let (Fate::Go(replicas), pod) = (fate, cluster.pods[*id]) else {
+    for (id, decision) in decisions {
+        let (OwnPodDecision::Evict(replicas), pod) = (decision, cluster.pods[*id]) else {
             continue;
         };
         if pod.is_requested() {
             due.push(pod.id);
-        } else if may_go(pod.node) && !waiting_replicas.contains(&pod.facts.uid) {
+        } else if may_evict(pod.node) && !waiting_replicas.contains(&pod.facts.uid) {
             due.push(pod.id);
             waiting_replicas.extend(replicas);
         }

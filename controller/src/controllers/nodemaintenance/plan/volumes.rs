@@ -10,7 +10,7 @@ use crate::controllers::nodemaintenance::model::ClusterState;
 
 /// A node's wait for its volumes.
 #[derive(Debug, Clone)]
-pub(super) struct Detach<'a> {
+pub(super) struct DetachWait<'a> {
     pub(super) since: Timestamp,
     pub(super) has_timed_out: bool,
     /// The volumes, or why they are not known.
@@ -29,12 +29,12 @@ pub(super) fn timeout(node: &Node<'_>) -> Option<i32> {
 pub(super) fn detach<'a>(
     state: &'a ClusterState,
     node: &Node<'a>,
-    had_claims: bool,
+    had_pvcs: bool,
     timer: &Timer,
-) -> Option<Detach<'a>> {
+) -> Option<DetachWait<'a>> {
     let seconds = timeout(node)?;
     let attached = match &state.volumes_unknown {
-        Some(cause) if had_claims => Err(cause.as_str()),
+        Some(cause) if had_pvcs => Err(cause.as_str()),
         None if !node.unused_volumes.is_empty() => Ok(node.facts.unused_volumes.as_slice()),
         _ => return None,
     };
@@ -43,7 +43,7 @@ pub(super) fn detach<'a>(
         .as_ref()
         .and_then(|record| record.detaching_since.as_ref());
     let since = recorded.map_or(timer.now, |since| since.0);
-    Some(Detach {
+    Some(DetachWait {
         since,
         has_timed_out: timer.is_due(after(since, Some(seconds))),
         attached,

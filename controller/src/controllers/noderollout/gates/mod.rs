@@ -24,7 +24,7 @@ use jiff::Timestamp;
 use kube::Client;
 
 use self::fetch::Error;
-pub(super) use self::prometheus::{Source, Sources};
+pub(super) use self::prometheus::{PrometheusSource, PrometheusSources};
 use super::model::{CompiledGates, Explanation, GateSet};
 use crate::runtime::sync::lock;
 
@@ -40,7 +40,7 @@ const MAX_MESSAGE_BYTES: usize = 1024;
 /// The gates on objects and on Prometheus of all rollouts.
 #[derive(Debug)]
 pub(super) struct ClusterGates {
-    sources: Sources,
+    sources: PrometheusSources,
     state: Mutex<State>,
 }
 
@@ -48,11 +48,11 @@ pub(super) struct ClusterGates {
 struct State {
     /// When a node of any rollout last entered the phase Verifying. A Prometheus gate needs a sample from after that.
     last_return: Option<Timestamp>,
-    closed: HashMap<GateSet, Closed>,
+    closed: HashMap<GateSet, CachedClosedGate>,
 }
 
 #[derive(Debug, Clone)]
-struct Closed {
+struct CachedClosedGate {
     /// The generation of the rollout.
     generation: Option<i64>,
     expires: Option<Timestamp>,
@@ -61,14 +61,14 @@ struct Closed {
 
 /// What an evaluation needs from its round.
 #[derive(Clone, Copy)]
-pub(super) struct Round<'a> {
+pub(super) struct GateContext<'a> {
     pub(super) host: &'a Client,
     pub(super) compiled: &'a Arc<CompiledGates>,
     pub(super) now: Timestamp,
 }
 
 impl ClusterGates {
-    pub(super) fn new(sources: Sources) -> Self {
+    pub(super) fn new(sources: PrometheusSources) -> Self {
         Self {
             sources,
             state: Mutex::default(),
@@ -93,7 +93,7 @@ impl ClusterGates {
     /// The first closed gate of the set; `None` if all are open.
     pub(super) async fn first_closed(
         &self,
-        round: Round<'_>,
+        round: GateContext<'_>,
         rollout: &NodeRollout,
         set: &GateSet,
     ) -> Option<Explanation> {
@@ -117,7 +117,7 @@ impl ClusterGates {
                 .unwrap_or_else(|error| Some(format!("Gate {name:?} cannot be evaluated: {error}.")))?;
             Some(Explanation::of_gate(name, cut(&message, MAX_MESSAGE_BYTES)))
         })?;
-        let closed = Closed {
+        let closed = CachedClosedGate {
             generation,
             expires: after(round.now, Some(if is_slow { TIMEOUT_TTL } else { CLOSED_TTL })),
             explanation: explanation.clone(),
@@ -127,7 +127,12 @@ impl ClusterGates {
     }
 
     /// Why the gate is closed; `None` if it is open.
-    async fn evaluate(&self, round: Round<'_>, set: &GateSet, gate: &Gate) -> Result<Option<String>, Error> {
+    async fn evaluate(
+        &self,
+        round: GateContext<'_>,
+        set: &GateSet,
+        gate: &Gate,
+    ) -> Result<Option<String>, Error> {
         let last_return = lock(&self.state).last_return.unwrap_or(round.now);
         let evaluation = async {
             match (&gate.objects, &gate.prometheus) {

@@ -26,15 +26,15 @@ const MAX_SAMPLE_GAP: u32 = 90;
 
 /// The Prometheus servers that gates may name.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Sources {
-    pub(crate) by_name: BTreeMap<String, Source>,
+pub(crate) struct PrometheusSources {
+    pub(crate) by_name: BTreeMap<String, PrometheusSource>,
     /// How long a server must have had data before it is trusted. A server that has just started has no alerts yet.
     pub(crate) warm_up: Duration,
 }
 
 /// One server with the query API of Prometheus.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Source {
+pub(crate) struct PrometheusSource {
     /// The file with its address and credentials.
     pub(crate) kubeconfig: PathBuf,
     /// Sent with each query, such as the tenant for Mimir.
@@ -70,7 +70,7 @@ struct Series {
     value: Option<(f64, String)>,
 }
 
-impl Sources {
+impl PrometheusSources {
     /// Why the gate is closed; `None` if it is open. The newest sample must not be older than `max_age`.
     pub(super) async fn check(
         &self,
@@ -94,7 +94,7 @@ impl Sources {
     pub(super) async fn check_with(
         &self,
         client: &Client,
-        source: &Source,
+        source: &PrometheusSource,
         gate: &str,
         spec: &GatePrometheus,
         max_age: SignedDuration,
@@ -134,7 +134,7 @@ impl Sources {
 
     /// The query for the age of the newest sample in seconds, by the clock of Prometheus. The query returns nothing unless there
     /// were samples at the start and in the middle of the warm-up.
-    fn age_query(&self, source: &Source) -> String {
+    fn age_query(&self, source: &PrometheusSource) -> String {
         let series = source.freshness.as_deref().unwrap_or("up");
         let age = format!("time() - max(timestamp({series}))");
         let had_data =
@@ -165,7 +165,7 @@ impl Series {
     }
 }
 
-impl Source {
+impl PrometheusSource {
     async fn query(&self, client: &Client, query: &str) -> Result<Vec<Series>, Error> {
         let response = get(
             client,

@@ -10,7 +10,7 @@ use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
 
-use super::{ClusterGates, Round, Source, Sources};
+use super::{ClusterGates, GateContext, PrometheusSource, PrometheusSources};
 use crate::controllers::noderollout::model::{CompiledGates, GateSet};
 use crate::fixtures::typed;
 use crate::runtime::sync::lock;
@@ -64,7 +64,7 @@ async fn closed(gates: &ClusterGates, host: &Client, gate: Value, second: i64) -
         "r".to_owned(),
         ((Vec::new(), false), compiled),
     )]));
-    let round = Round {
+    let round = GateContext {
         host,
         compiled: &compiled,
         now: at(second),
@@ -85,7 +85,7 @@ async fn closed(gates: &ClusterGates, host: &Client, gate: Value, second: i64) -
 }
 
 fn gates() -> ClusterGates {
-    ClusterGates::new(Sources::default())
+    ClusterGates::new(PrometheusSources::default())
 }
 
 #[tokio::test]
@@ -230,15 +230,15 @@ async fn a_gate_on_prometheus_is_open_only_for_a_complete_recent_and_empty_resul
                 (200, age.clone())
             }
         });
-        let sources = Sources {
+        let sources = PrometheusSources {
             warm_up: Duration::from_mins(3),
-            ..Sources::default()
+            ..PrometheusSources::default()
         };
         let spec = typed(json!({"source": "main", "query": "ALERTS"}));
         let checked = sources
             .check_with(
                 &client,
-                &Source::default(),
+                &PrometheusSource::default(),
                 "quiet",
                 &spec,
                 SignedDuration::from_secs(since_return),
@@ -253,7 +253,11 @@ async fn a_gate_on_prometheus_is_open_only_for_a_complete_recent_and_empty_resul
 }
 
 /// Why a gate with this query is closed, on a server that has a recent sample for each query of which `has_series` is true.
-async fn closed_by_query(source: &Source, query: &str, has_series: fn(&str, &HeaderMap) -> bool) -> String {
+async fn closed_by_query(
+    source: &PrometheusSource,
+    query: &str,
+    has_series: fn(&str, &HeaderMap) -> bool,
+) -> String {
     let service = tower::service_fn(move |request: Request<Body>| async move {
         let mut parameters = form_urlencoded::parse(request.uri().query().unwrap().as_bytes());
         let is_found = has_series(&parameters.next().unwrap().1, request.headers());
@@ -263,7 +267,7 @@ async fn closed_by_query(source: &Source, query: &str, has_series: fn(&str, &Hea
             json!({"data": {"resultType": "vector", "result": Vec::from_iter(is_found.then_some(series))}});
         Ok::<_, Infallible>(Response::new(Body::from(body.to_string().into_bytes())))
     });
-    let (client, sources) = (Client::new(service, "default"), Sources::default());
+    let (client, sources) = (Client::new(service, "default"), PrometheusSources::default());
     let spec = typed(json!({"source": "main", "query": query}));
     let checked = sources.check_with(&client, source, "quiet", &spec, SignedDuration::from_mins(1));
     checked.await.unwrap().unwrap_or_default()
@@ -273,7 +277,7 @@ async fn closed_by_query(source: &Source, query: &str, has_series: fn(&str, &Hea
 async fn a_query_for_firing_alerts_is_closed_by_a_pending_one() {
     // As the plugin of release 0.2 stored it.
     let query = r#"ALERTS{alertstate="firing",alertname!~"DrydockRollout.*",severity="critical"}"#;
-    let source = Source::default();
+    let source = PrometheusSource::default();
     assert_eq!(
         closed_by_query(&source, query, |asked, _| !asked.contains(r#"="firing""#)).await,
         "Gate \"quiet\" is closed by alert DiskFull (pending)."
@@ -304,7 +308,7 @@ async fn the_alert_that_is_pending_in_every_drain_closes_no_gate_of_an_earlier_p
         // A query of the user's own means what it says.
         (r#"ALERTS{severity="warning"}"#, false),
     ] {
-        let message = closed_by_query(&Source::default(), query, |asked, _| {
+        let message = closed_by_query(&PrometheusSource::default(), query, |asked, _| {
             !asked.contains("DrydockDrainStuck")
         })
         .await;
@@ -314,7 +318,7 @@ async fn the_alert_that_is_pending_in_every_drain_closes_no_gate_of_an_earlier_p
 
 #[tokio::test]
 async fn a_source_has_its_own_headers_and_its_own_proof_of_freshness() {
-    let mut source = Source::default();
+    let mut source = PrometheusSource::default();
     source.headers.insert("x-scope-orgid", "shop".parse().unwrap());
     let has_only_up: fn(&str, &HeaderMap) -> bool = |asked, headers| {
         assert_eq!(headers["x-scope-orgid"], "shop");
@@ -337,13 +341,13 @@ async fn a_source_that_is_not_configured_or_lacks_its_file_closes_the_gate() {
         ("other", "has no Prometheus source \"other\""),
         ("main", "does not exist"),
     ] {
-        let main = Source {
+        let main = PrometheusSource {
             kubeconfig: directory.path().join("missing"),
-            ..Source::default()
+            ..PrometheusSource::default()
         };
-        let gates = ClusterGates::new(Sources {
+        let gates = ClusterGates::new(PrometheusSources {
             by_name: [("main".to_owned(), main)].into(),
-            ..Sources::default()
+            ..PrometheusSources::default()
         });
         let gate = json!({"name": "quiet", "prometheus": {"source": source, "query": "ALERTS"}});
         let message = closed(&gates, &host, gate, 0).await;

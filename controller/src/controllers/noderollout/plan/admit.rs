@@ -16,10 +16,10 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
-use super::limits::{Limits, Obstacle};
-use super::pass::{NeedsRead, Pass, Unmet};
+use super::limits::{Limits, StartObstacle};
+use super::pass::{CheckFailure, NeedsRead, PlannerPass};
 use super::queue::Queue;
-use super::quorum::Quorum;
+use super::quorum::QuorumChecks;
 use super::{confirm, health, trigger};
 use crate::cache::node_state;
 use crate::cache::pod::Pod;
@@ -39,10 +39,10 @@ const POLL: i32 = 2;
 
 /// The result of deciding which nodes start.
 #[derive(Debug, Default)]
-pub(super) struct Admission {
+pub(super) struct StartDecision {
     pub(super) starts: Vec<RolloutNode>,
     /// Why the first waiting member does not start.
-    pub(super) obstacle: Option<Obstacle>,
+    pub(super) obstacle: Option<StartObstacle>,
 }
 
 /// The failed nodes that are not skipped.
@@ -75,14 +75,14 @@ pub(super) fn next_window(rollout: &NodeRollout, now: Timestamp) -> Result<Optio
 
 /// Starts as many members as the limits allow. `entries` are the status entries of the started nodes, as updated in this pass.
 pub(super) fn admit<'a>(
-    pass: &Pass<'a>,
+    pass: &PlannerPass<'a>,
     limits: &mut Option<Limits<'a>>,
     pool: &'a RolloutPool<'a>,
     entries: &[RolloutNode],
-) -> Result<Admission, NeedsRead> {
+) -> Result<StartDecision, NeedsRead> {
     let rollout = pool.rollout;
     let blocked = |obstacle| {
-        Ok(Admission {
+        Ok(StartDecision {
             starts: Vec::new(),
             obstacle,
         })
@@ -137,7 +137,7 @@ pub(super) fn admit<'a>(
         obstacle = obstacle.or(admission.obstacle).filter(|_| active.is_empty());
         if !admission.starts.is_empty() {
             let starts = admission.starts;
-            return Ok(Admission { starts, obstacle });
+            return Ok(StartDecision { starts, obstacle });
         }
     }
     blocked(obstacle)
@@ -146,7 +146,7 @@ pub(super) fn admit<'a>(
 /// The waiting members of the zones to try: the first zone and, if nodes are ordered by window, the first zone of each later
 /// window. A node that cannot start keeps the oldest window, so its zone would otherwise block all other zones for ever.
 fn next_zones<'w, 'a>(
-    pass: &Pass<'a>,
+    pass: &PlannerPass<'a>,
     pool: &RolloutPool<'a>,
     waiting: &'w [&'w RolloutMember<'a>],
 ) -> Vec<&'w [&'w RolloutMember<'a>]> {
@@ -156,7 +156,7 @@ fn next_zones<'w, 'a>(
     zones
 }
 
-fn check_schedule(rollout: &NodeRollout, now: Timestamp) -> Result<(), Obstacle> {
+fn check_schedule(rollout: &NodeRollout, now: Timestamp) -> Result<(), StartObstacle> {
     if rollout.spec.paused == Some(true) {
         return Err((BlockedReason::Paused, "The rollout is paused.".into()));
     }
@@ -175,14 +175,14 @@ fn check_schedule(rollout: &NodeRollout, now: Timestamp) -> Result<(), Obstacle>
 
 /// Starts the waiting members of one zone in order, and skips the members that cannot start.
 fn choose<'a>(
-    pass: &Pass<'a>,
+    pass: &PlannerPass<'a>,
     limits: &mut Limits<'a>,
     pool: &'a RolloutPool<'a>,
     entries: &[RolloutNode],
     waiting: &[&RolloutMember<'a>],
     postponed: &PostponedNodes,
     mut active: usize,
-) -> Result<Admission, NeedsRead> {
+) -> Result<StartDecision, NeedsRead> {
     let is_server =
         |member: &RolloutMember<'_>| member.entry.is_none() && pass.index.own.servers.contains(member.name);
     let follows_others = |server: &RolloutMember<'_>, starts: &[RolloutNode]| {
@@ -190,7 +190,7 @@ fn choose<'a>(
         ahead.any(|other| !is_server(other) && starts.iter().all(|start| start.name != other.name))
     };
     let mut bytes: usize = entries.iter().map(recorded_bytes).sum();
-    let mut admission = Admission::default();
+    let mut admission = StartDecision::default();
     let (mut is_known, mut unread) = (true, 0);
     let mut queue = Queue::new(pass.index, pool, waiting, postponed, &limits.started);
     while let Some(member) = queue.pop() {
@@ -220,13 +220,13 @@ fn choose<'a>(
             continue;
         }
         match check(pass, limits, pool, member, node) {
-            Err(Unmet::NeedsRead) => (is_known, unread) = (false, unread + 1),
+            Err(CheckFailure::NeedsRead) => (is_known, unread) = (false, unread + 1),
             // All members share the Job template, so no other member can start either.
-            Err(Unmet::Because(reason @ BlockedReason::JobTemplate, explanation)) => {
+            Err(CheckFailure::Because(reason @ BlockedReason::JobTemplate, explanation)) => {
                 admission.obstacle = Some((reason, explanation));
                 break;
             }
-            Err(Unmet::Because(reason, explanation)) => {
+            Err(CheckFailure::Because(reason, explanation)) => {
                 admission.obstacle.get_or_insert((reason, explanation));
             }
             Ok(()) => {
@@ -248,7 +248,7 @@ fn choose<'a>(
             }
         }
     }
-    if let Some(name) = queue.held_back.filter(|_| admission.starts.is_empty()) {
+    if let Some(name) = queue.deadlock_risk.filter(|_| admission.starts.is_empty()) {
         let message = format!(
             "Node {name} waits for another drain. That drain uses all the disruptions that PDBs or hook \
              groups allow for two of this node's stateful workloads."
@@ -279,14 +279,14 @@ fn recorded_bytes(entry: &RolloutNode) -> usize {
 
 /// Whether the member may start.
 fn check(
-    pass: &Pass<'_>,
+    pass: &PlannerPass<'_>,
     limits: &Limits<'_>,
     pool: &RolloutPool<'_>,
     member: &RolloutMember<'_>,
     node: &Node,
-) -> Result<(), Unmet<BlockedReason>> {
+) -> Result<(), CheckFailure<BlockedReason>> {
     let (rollout, name) = (pool.rollout, member.name);
-    let obstacle = |reason, explanation| Err(Unmet::Because(reason, explanation));
+    let obstacle = |reason, explanation| Err(CheckFailure::Because(reason, explanation));
     if let Some(other) = other_maintenance(limits, rollout, member, node) {
         return obstacle(
             BlockedReason::OtherMaintenance,
@@ -297,7 +297,7 @@ fn check(
         return obstacle(reason, explanation);
     }
     let activity = &limits.activity;
-    Quorum { pass, pool, activity }.check(node)?;
+    QuorumChecks { pass, pool, activity }.check(node)?;
     if matches!(until(rollout), Some(Until::Deleted | Until::Drained))
         && let Some(cause) = pass.index.pinned(name)
     {
@@ -356,7 +356,7 @@ fn other_maintenance(
     (!record.maintenances.is_empty()).then(|| format!("under maintenance {}", record.names()))
 }
 
-fn can_reboot(pass: &Pass<'_>, node: &Node) -> bool {
+fn can_reboot(pass: &PlannerPass<'_>, node: &Node) -> bool {
     let agent = Agent::of(node, |namespace, name| {
         let is_agent = |pod: &Pod| (pod.namespace(), pod.name()) == (namespace, name) && pod.is_ready();
         pass.index.pods_on(name_of(node)).iter().any(|pod| is_agent(pod))
@@ -367,7 +367,7 @@ fn can_reboot(pass: &Pass<'_>, node: &Node) -> bool {
 
 /// The entry of a member that starts, once live reads have confirmed what the caches say.
 fn start(
-    pass: &Pass<'_>,
+    pass: &PlannerPass<'_>,
     limits: &Limits<'_>,
     pool: &RolloutPool<'_>,
     member: &RolloutMember<'_>,

@@ -18,9 +18,9 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
-use super::attempt::{Attempt, Step};
-use super::pass::{NeedsRead, Pass, Unmet};
-use super::quorum::Quorum;
+use super::attempt::{NodeAttempt, Step};
+use super::pass::{CheckFailure, NeedsRead, PlannerPass};
+use super::quorum::QuorumChecks;
 use super::trigger::has_recovered;
 use super::verify::{replacement, verifying};
 use crate::controllers::jobs;
@@ -42,17 +42,17 @@ const BUSY: &str = Reason::BusyPod.as_str();
 ///
 /// The step is computed from the caches. If it cannot be undone, live reads have to confirm it.
 pub(super) fn advance(
-    pass: &Pass<'_>,
+    pass: &PlannerPass<'_>,
     pool: &RolloutPool<'_>,
     entry: &RolloutNode,
     taken: &HashSet<String>,
 ) -> Step {
     let confirmed = || {
-        let proposed = step(&Attempt::cached(pass, pool, entry), taken)?;
-        if !is_decisive(entry, &proposed) {
+        let proposed = step(&NodeAttempt::cached(pass, pool, entry), taken)?;
+        if !is_irreversible(entry, &proposed) {
             return Ok(proposed);
         }
-        let live = step(&Attempt::live(pass, pool, entry)?, taken)?;
+        let live = step(&NodeAttempt::live(pass, pool, entry)?, taken)?;
         if live.entry.phase == proposed.entry.phase {
             Ok(live)
         } else {
@@ -66,7 +66,7 @@ pub(super) fn advance(
 }
 
 /// Whether the step cannot be taken back.
-fn is_decisive(old: &RolloutNode, step: &Step) -> bool {
+fn is_irreversible(old: &RolloutNode, step: &Step) -> bool {
     let new = &step.entry;
     step.is_verified
         || (&old.phase, &old.maintenance, &old.replacement, &old.boot_id)
@@ -74,7 +74,7 @@ fn is_decisive(old: &RolloutNode, step: &Step) -> bool {
         || (old.reason != new.reason && new.reason == NodeReason::Canceled.as_str())
 }
 
-fn step(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Result<Step, NeedsRead> {
+fn step(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Result<Step, NeedsRead> {
     let rollout = attempt.rollout;
     if is_restored(rollout) && !is_deleting(rollout) {
         return Ok(attempt.stay());
@@ -100,7 +100,7 @@ fn step(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Result<Step, NeedsRea
 ///
 /// A Job or an external action may be what replaces nodes. Such a replacement needs no action: a continuous rollout that
 /// processed it would never end.
-fn deleted(attempt: &Attempt<'_>) -> Result<Step, NeedsRead> {
+fn deleted(attempt: &NodeAttempt<'_>) -> Result<Step, NeedsRead> {
     let (rollout, entry) = (attempt.rollout, &attempt.entry);
     let is_acting = entry.phase == Phase::Acting;
     let mut step = attempt.enter(Phase::Verifying);
@@ -118,7 +118,7 @@ fn deleted(attempt: &Attempt<'_>) -> Result<Step, NeedsRead> {
     Ok(step)
 }
 
-fn draining(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
+fn draining(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     let rollout = attempt.rollout;
     let is_drained = attempt.child.and_then(drained_since).is_some();
     // An external action may have begun as soon as the node was drained.
@@ -136,7 +136,7 @@ fn draining(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
         );
     }
     if attempt.is_child_ended() && (!may_be_acting || until(rollout) == Some(Until::Drained)) {
-        return Ok(ended_early(attempt));
+        return Ok(ended_before_action(attempt));
     }
     if !is_drained && let Some(message) = endangered_quorum(attempt, node)? {
         return Ok(attempt.abort(&NodeReason::MaintenanceEnded, &message));
@@ -180,7 +180,7 @@ fn draining(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
 
 /// If the drain will stop the node's etcd, and a quorum check fails: why the drain must be aborted. The usual check before the
 /// action would come too late.
-fn endangered_quorum(attempt: &Attempt<'_>, node: &Node) -> Result<Option<String>, NeedsRead> {
+fn endangered_quorum(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Option<String>, NeedsRead> {
     let etcd = format!("etcd-{}", name_of(node));
     if !Agent::of(node, |_, _| true).is_some_and(|agent| agent.stops("kube-system", &etcd)) {
         return Ok(None);
@@ -188,9 +188,9 @@ fn endangered_quorum(attempt: &Attempt<'_>, node: &Node) -> Result<Option<String
     let (pass, pool) = (attempt.pass, attempt.pool);
     pass.poll(1);
     let activity = &pass.index.activity;
-    match (Quorum { pass, pool, activity }).check(node) {
+    match (QuorumChecks { pass, pool, activity }).check(node) {
         Ok(()) => Ok(None),
-        Err(Unmet::Because(_, Explanation { message, .. })) => {
+        Err(CheckFailure::Because(_, Explanation { message, .. })) => {
             Ok(Some(format!("The drain would stop this node's etcd. {message}")))
         }
         Err(_) => Err(NeedsRead),
@@ -198,7 +198,7 @@ fn endangered_quorum(attempt: &Attempt<'_>, node: &Node) -> Result<Option<String
 }
 
 /// What the drain waits for.
-fn blocker(attempt: &Attempt<'_>) -> Step {
+fn blocker(attempt: &NodeAttempt<'_>) -> Step {
     let rejection = attempt.pass.live.rejections.get(&attempt.entry.maintenance);
     if let (None, Some(cause)) = (attempt.child, rejection) {
         let message = format!("The maintenance cannot be created: {cause}");
@@ -217,7 +217,7 @@ fn blocker(attempt: &Attempt<'_>) -> Step {
     }
 }
 
-fn begin_action(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
+fn begin_action(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     let (pass, rollout) = (attempt.pass, attempt.rollout);
     let until = until(rollout);
     if matches!(until, Some(Until::Deleted | Until::Drained))
@@ -228,9 +228,9 @@ fn begin_action(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     }
     // An external program that has completed the maintenance has acted already.
     if !attempt.is_child_ended()
-        && let Some(held) = attempt.hold_action()?
+        && let Some(blocked) = attempt.step_if_action_blocked()?
     {
-        return Ok(held);
+        return Ok(blocked);
     }
     if rollout.spec.action.job.is_some() {
         if let Err(explanation) = pass.template(rollout)? {
@@ -255,21 +255,21 @@ fn begin_action(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
         // the drain's end.
         let since = attempt.child.and_then(drained_since);
         // The time that the node waited for a quorum does not count against the action's timeout.
-        let was_held = [NodeReason::ControlPlane, NodeReason::OwnStore]
+        let was_blocked = [NodeReason::ControlPlane, NodeReason::OwnStore]
             .iter()
             .any(|one| attempt.entry.reason == one.as_str());
-        if !was_held {
+        if !was_blocked {
             step.entry.phase_time = since.map(|since| whole_seconds(since.min(pass.now)));
         }
     } else {
         pass.boot_id(attempt.rollout, node)?
             .clone_into(&mut step.entry.boot_id);
     }
-    Ok(step.because(NodeReason::Action.as_str(), awaited(attempt)))
+    Ok(step.because(NodeReason::Action.as_str(), action_wait_message(attempt)))
 }
 
 /// The message that says what the action waits for.
-fn awaited(attempt: &Attempt<'_>) -> String {
+fn action_wait_message(attempt: &NodeAttempt<'_>) -> String {
     let RolloutNode { maintenance, job, .. } = &attempt.entry;
     match (until(attempt.rollout), &attempt.rollout.spec.action.job) {
         (Some(Until::Rebooted), _) | (None, None) => {
@@ -285,7 +285,7 @@ fn awaited(attempt: &Attempt<'_>) -> String {
     }
 }
 
-fn acting(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
+fn acting(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     let rollout = attempt.rollout;
     if let Some(message) = attempt
         .child
@@ -301,7 +301,7 @@ fn acting(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
         (Some(Until::Recovered), _) if has_recovered(attempt.pass, rollout, node)? => {
             attempt.enter(Phase::Verifying)
         }
-        _ if attempt.is_child_ended() => abandoned(attempt, node),
+        _ if attempt.is_child_ended() => ended_during_action(attempt, node),
         (None, None) => await_reboot(attempt, node)?,
         _ => attempt.stay(),
     };
@@ -322,31 +322,31 @@ fn acting(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
 }
 
 /// The step of a node that waits for the node agent to reboot it.
-fn await_reboot(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
+fn await_reboot(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     let is_same_boot = attempt.pass.boot_id(attempt.rollout, node)? == attempt.entry.boot_id;
     if is_same_boot
         && !attempt.is_reboot_requested()
-        && let Some(held) = attempt.hold_action()?
+        && let Some(blocked) = attempt.step_if_action_blocked()?
     {
-        return Ok(held);
+        return Ok(blocked);
     }
     Ok(match reboots::blocker(node).filter(|_| is_same_boot) {
         Some(cause) => attempt.wait(
             &NodeReason::RebootBlocked,
             format!("The reboot is blocked: {cause}."),
         ),
-        None => attempt.wait(&NodeReason::Action, awaited(attempt)),
+        None => attempt.wait(&NodeReason::Action, action_wait_message(attempt)),
     })
 }
 
-fn action_seconds(attempt: &Attempt<'_>) -> i32 {
+fn action_seconds(attempt: &NodeAttempt<'_>) -> i32 {
     let seconds = attempt.rollout.spec.timeouts.action_seconds;
     seconds.unwrap_or(Timeouts::ACTION_SECONDS)
 }
 
 /// The maintenance was ended while the node still waits for its action, such as a reboot or a deletion. The node may be shutting
 /// down, so it keeps its slot for a while. If it stays up, it is left in service.
-fn abandoned(attempt: &Attempt<'_>, node: &Node) -> Step {
+fn ended_during_action(attempt: &NodeAttempt<'_>, node: &Node) -> Step {
     let is_external = until(attempt.rollout).is_some();
     if is_external && is_deleting(attempt.rollout) {
         return attempt.enter(Phase::Verifying);
@@ -361,23 +361,23 @@ fn abandoned(attempt: &Attempt<'_>, node: &Node) -> Step {
             .and_then(ended_since)
             .is_some_and(|since| attempt.pass.has_passed(Some(since), SHUTDOWN_GRACE));
     if was_never_requested || (is_late && is_node_ready(node)) {
-        ended_early(attempt)
+        ended_before_action(attempt)
     } else {
         attempt.wait(
             &NodeReason::Action,
-            format!("The maintenance has ended. {}", awaited(attempt)),
+            format!("The maintenance has ended. {}", action_wait_message(attempt)),
         )
     }
 }
 
-fn ended_early(attempt: &Attempt<'_>) -> Step {
+fn ended_before_action(attempt: &NodeAttempt<'_>) -> Step {
     let name = &attempt.entry.maintenance;
     let message = format!("Maintenance {name} was ended before the rollout's action began on the node.");
     attempt.abort(&NodeReason::MaintenanceEnded, &message)
 }
 
 /// Whether the node has another boot ID, and has reported since the action began that it is ready.
-fn has_rebooted(attempt: &Attempt<'_>, node: &Node) -> Result<bool, NeedsRead> {
+fn has_rebooted(attempt: &NodeAttempt<'_>, node: &Node) -> Result<bool, NeedsRead> {
     let details = attempt.pass.details(node)?;
     let begun = attempt.entry.phase_time.as_ref().map(|time| time.0);
     let boot_id = details.boot_id(attempt.rollout);
@@ -385,7 +385,7 @@ fn has_rebooted(attempt: &Attempt<'_>, node: &Node) -> Result<bool, NeedsRead> {
     Ok(is_new_boot && is_node_ready(node) && details.heartbeat.is_none_or(|at| Some(at) >= begun))
 }
 
-fn run_job(attempt: &Attempt<'_>, node: &Node, action: &JobAction) -> Result<Step, NeedsRead> {
+fn run_job(attempt: &NodeAttempt<'_>, node: &Node, action: &JobAction) -> Result<Step, NeedsRead> {
     let (pass, entry) = (attempt.pass, &attempt.entry);
     pass.poll(JOB_POLL);
     let name = format!("{}/{}", action.namespace, entry.job);
@@ -428,7 +428,7 @@ fn run_job(attempt: &Attempt<'_>, node: &Node, action: &JobAction) -> Result<Ste
                 Explanation::of_cause(Cause::PodRejected, format!("Job {name} {HAS_NO_POD}. {cause}")),
             )
         }
-        _ => attempt.wait(&NodeReason::Action, awaited(attempt)),
+        _ => attempt.wait(&NodeReason::Action, action_wait_message(attempt)),
     };
     if let Some(job) = job {
         uid_of(job).clone_into(&mut step.entry.job_uid);
@@ -444,10 +444,10 @@ fn has_no_pod(job: &Job) -> bool {
     counts.flatten().all(|count| count == 0)
 }
 
-fn before_job(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
+fn before_job(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     let pass = attempt.pass;
     if attempt.is_child_ended() {
-        return Ok(ended_early(attempt));
+        return Ok(ended_before_action(attempt));
     }
     let rejection = pass.live.rejections.get(&attempt.entry.job);
     let rejection = rejection.map(|cause| {
@@ -459,8 +459,8 @@ fn before_job(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     let mut step = match pass.template(attempt.rollout)?.err().or(rejection) {
         Some(explanation) => attempt.wait(&NodeReason::JobTemplate, explanation),
         None => attempt
-            .hold_action()?
-            .unwrap_or_else(|| attempt.wait(&NodeReason::Action, awaited(attempt))),
+            .step_if_action_blocked()?
+            .unwrap_or_else(|| attempt.wait(&NodeReason::Action, action_wait_message(attempt))),
     };
     // Keep the boot ID current, because a reboot before the Job exists does not count as the Job's reboot.
     pass.boot_id(attempt.rollout, node)?
@@ -468,7 +468,7 @@ fn before_job(attempt: &Attempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     Ok(step)
 }
 
-fn failed(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Step {
+fn failed(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Step {
     let (pass, rollout, entry) = (attempt.pass, attempt.rollout, &attempt.entry);
     let is_kept = holds_slot(entry) && attempt.node.is_some() && !entry.maintenance.is_empty();
     let is_settled = if is_kept {

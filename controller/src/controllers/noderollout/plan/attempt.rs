@@ -1,4 +1,4 @@
-//! One started node of a rollout (`Attempt`), and its next state (`Step`).
+//! One started node of a rollout (`NodeAttempt`), and its next state (`Step`).
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{
@@ -10,8 +10,8 @@ use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
-use super::pass::{NeedsRead, Pass, Unmet};
-use super::quorum::Quorum;
+use super::pass::{CheckFailure, NeedsRead, PlannerPass};
+use super::quorum::QuorumChecks;
 use crate::controllers::noderollout::children::{
     child_name, is_ended, is_released, name_of, rollout_of, uid_of,
 };
@@ -53,8 +53,8 @@ impl Step {
 }
 
 /// A started node, from the caches or from live reads.
-pub(super) struct Attempt<'a> {
-    pub(super) pass: &'a Pass<'a>,
+pub(super) struct NodeAttempt<'a> {
+    pub(super) pass: &'a PlannerPass<'a>,
     pub(super) pool: &'a RolloutPool<'a>,
     pub(super) rollout: &'a NodeRollout,
     /// The node's entry in the rollout's status, with the UID of the maintenance added once the maintenance exists.
@@ -65,9 +65,9 @@ pub(super) struct Attempt<'a> {
     pub(super) child: Option<&'a NodeMaintenance>,
 }
 
-impl<'a> Attempt<'a> {
+impl<'a> NodeAttempt<'a> {
     /// The node and its maintenance as the caches show them.
-    pub(super) fn cached(pass: &'a Pass<'a>, pool: &'a RolloutPool<'a>, entry: &RolloutNode) -> Self {
+    pub(super) fn cached(pass: &'a PlannerPass<'a>, pool: &'a RolloutPool<'a>, entry: &RolloutNode) -> Self {
         let nodes = [entry.name.as_str(), node_to_verify(entry)];
         let mut children = nodes
             .into_iter()
@@ -78,7 +78,7 @@ impl<'a> Attempt<'a> {
 
     /// The node and its maintenance as the API has them now.
     pub(super) fn live(
-        pass: &'a Pass<'a>,
+        pass: &'a PlannerPass<'a>,
         pool: &'a RolloutPool<'a>,
         entry: &RolloutNode,
     ) -> Result<Self, NeedsRead> {
@@ -91,7 +91,7 @@ impl<'a> Attempt<'a> {
     }
 
     fn new(
-        pass: &'a Pass<'a>,
+        pass: &'a PlannerPass<'a>,
         pool: &'a RolloutPool<'a>,
         entry: &RolloutNode,
         node: Option<&'a Node>,
@@ -131,7 +131,7 @@ impl<'a> Attempt<'a> {
 
     /// Checks by consistent reads whether the drained node's action may begin. Returns the waiting step if not, and `None` if it
     /// may.
-    pub(super) fn hold_action(&self) -> Result<Option<Step>, NeedsRead> {
+    pub(super) fn step_if_action_blocked(&self) -> Result<Option<Step>, NeedsRead> {
         let (pass, pool) = (self.pass, self.pool);
         let node = pass.node(&self.entry.name)?;
         let node = node
@@ -146,18 +146,18 @@ impl<'a> Attempt<'a> {
             let explanation = Explanation::of_cause(Cause::OwnPodsUnreadable, message);
             return Ok(Some(self.wait(&NodeReason::OwnStore, explanation)));
         }
-        let quorum = Quorum {
+        let quorum = QuorumChecks {
             pass,
             pool,
             activity: &pass.index.activity,
         };
         match quorum.check(node) {
             Ok(()) => Ok(None),
-            Err(Unmet::NeedsRead) => Err(NeedsRead),
-            Err(Unmet::Because(BlockedReason::OwnStore, explanation)) => {
+            Err(CheckFailure::NeedsRead) => Err(NeedsRead),
+            Err(CheckFailure::Because(BlockedReason::OwnStore, explanation)) => {
                 Ok(Some(self.wait(&NodeReason::OwnStore, explanation)))
             }
-            Err(Unmet::Because(_, explanation)) => {
+            Err(CheckFailure::Because(_, explanation)) => {
                 Ok(Some(self.wait(&NodeReason::ControlPlane, explanation)))
             }
         }

@@ -8,8 +8,8 @@ use drydock_drain::rollout::RolloutPool;
 use drydock_machinery::rollout::max_unavailable;
 use jiff::Timestamp;
 
-use super::pass::Pass;
-use super::trigger::Survey;
+use super::pass::PlannerPass;
+use super::trigger::TriggerResults;
 use crate::controllers::nodemaintenance::plan::first_names;
 use crate::controllers::noderollout::children::name_of;
 use crate::runtime::conditions::whole_seconds;
@@ -27,7 +27,7 @@ pub(super) struct BreakerState<'a> {
 
 impl<'a> BreakerState<'a> {
     /// Loads the stored state, applies a reset that is due, and drops the expired starts. `None` if the rollout has no breaker.
-    pub(super) fn of(pass: &Pass<'_>, rollout: &'a NodeRollout) -> Option<Self> {
+    pub(super) fn of(pass: &PlannerPass<'_>, rollout: &'a NodeRollout) -> Option<Self> {
         let (spec, now) = (rollout.spec.breaker.as_ref()?, pass.now);
         let stored = rollout.status.as_ref().and_then(|status| status.breaker.clone());
         let mut status = stored.unwrap_or_default();
@@ -74,13 +74,13 @@ impl<'a> BreakerState<'a> {
     }
 
     /// Trips if more than `maxTriggered` nodes have become triggered since the last reset, and still are.
-    pub(super) fn count_triggered(&mut self, pool: &RolloutPool<'_>, survey: &Survey<'_>) {
+    pub(super) fn count_triggered(&mut self, pool: &RolloutPool<'_>, results: &TriggerResults<'_>) {
         let Some(most) = self.spec.max_triggered.as_ref().filter(|_| !self.is_tripped()) else {
             return;
         };
         let most = max_unavailable(Some(most), pool.selected.len()).unwrap_or(1);
         let (now, reset) = (whole_seconds(self.now), self.status.reset_time.as_ref());
-        let counted = survey
+        let counted = results
             .triggered
             .iter()
             .filter(|(_, since)| Some(since.unwrap_or(&now)) > reset);

@@ -24,24 +24,24 @@ pub(super) struct Budgets {
     /// The nodes with a pod whose PDB allows no disruption, and that would not be surged.
     pub(super) blocked: BTreeSet<String>,
     /// The usage of each PDB and hook group that allows a disruption while all its pods are healthy.
-    pub(super) accounts: Vec<Account>,
+    pub(super) usages: Vec<DisruptionUsage>,
     /// For each node name, the PDBs and hook groups that cover its ready pods.
-    shares: HashMap<String, Shares>,
+    pods_by_node: HashMap<String, PodsByUsage>,
 }
 
-/// For the index of an [`Account`], the number of its ready pods on a node.
-type Shares = BTreeMap<usize, usize>;
+/// For the index of an [`DisruptionUsage`], the number of its ready pods on a node.
+type PodsByUsage = BTreeMap<usize, usize>;
 
 /// A PDB or the group of a hook, and what the active nodes use of it.
 #[derive(Debug, Clone)]
-pub(super) struct Account {
+pub(super) struct DisruptionUsage {
     /// How many disruptions it allows while all its pods are healthy.
-    pub(super) margin: usize,
+    pub(super) max_disruptions: usize,
     /// How many disruptions will be left once the draining nodes are empty.
-    room: usize,
+    disruptions_left: usize,
     /// The namespace and the owner of its pods, if they are stateful. An evicted stateful pod may have to wait for its node, and
     /// uses a disruption until then. One workload can have a PDB and several hooks.
-    pub(super) quorum: Option<(String, String)>,
+    pub(super) stateful_owner: Option<(String, String)>,
     /// Whether a draining node has or had one of its pods.
     pub(super) is_draining: bool,
     /// The topology key of a hook group that disrupts one zone at a time.
@@ -50,15 +50,15 @@ pub(super) struct Account {
     zone: Option<String>,
 }
 
-impl Account {
+impl DisruptionUsage {
     /// Whether a pod on this node would have to wait.
     pub(super) fn is_full_for(&self, node: &Node) -> bool {
-        self.room == 0 || (self.zone.is_some() && self.zone != self.zone_of(node))
+        self.disruptions_left == 0 || (self.zone.is_some() && self.zone != self.zone_of(node))
     }
 
     /// Subtracts `pods` disruptions for a node that is being drained.
     pub(super) fn take(&mut self, node: &Node, pods: usize) {
-        self.room = self.room.saturating_sub(pods);
+        self.disruptions_left = self.disruptions_left.saturating_sub(pods);
         self.is_draining = true;
         if self.zone.is_none() {
             self.zone = self.zone_of(node);
@@ -77,13 +77,13 @@ impl Account {
 
 /// The nodes that rollouts work on.
 #[derive(Default)]
-struct Started<'a> {
+struct StartedNodes<'a> {
     draining: HashSet<&'a str>,
     /// The workloads that those nodes had when they started, each with whether any of its nodes is still draining.
     workloads: HashMap<(&'a str, &'a str, &'a str), bool>,
 }
 
-impl<'a> Started<'a> {
+impl<'a> StartedNodes<'a> {
     fn of(pools: &[RolloutPool<'a>]) -> Self {
         let mut started = Self::default();
         let all = pools.iter().flat_map(|pool| entries(pool.rollout));
@@ -112,7 +112,11 @@ impl<'a> Started<'a> {
 
 impl Budgets {
     pub(super) fn of(cluster: &Cluster<'_>, pools: &[RolloutPool<'_>]) -> Self {
-        let (started, budgets, hooks) = (Started::of(pools), cluster.budgets.all(), cluster.hooks.all());
+        let (started, budgets, hooks) = (
+            StartedNodes::of(pools),
+            cluster.budgets.all(),
+            cluster.hooks.all(),
+        );
         let mut by_namespace: HashMap<&str, (Vec<&PodDisruptionBudget>, Vec<&EvictionHook>)> = HashMap::new();
         for budget in &budgets {
             let namespace = budget.metadata.namespace.as_deref().unwrap_or_default();
@@ -142,7 +146,7 @@ impl Budgets {
                         .is_some_and(|pod| cluster.surges.would_surge(pod))
                 };
                 blocked.add(budget, &guarded, !started.uses(&selected).is_empty(), is_surged);
-                found.add_account(of_budget(budget), &selected, &started, &nodes);
+                found.add_usage(of_budget(budget), &selected, &started, &nodes);
             }
             for hook in hooks {
                 let Ok(selection) = cluster.selectors.of_hook(hook) else {
@@ -151,57 +155,57 @@ impl Budgets {
                 let selected = candidates(hook.spec.pod_selector.as_ref(), &by_label);
                 let mut selected = selected.unwrap_or_else(|| pods.iter().collect());
                 selected.retain(|pod| !pod.is_terminal() && selection.selects(pod.labels()));
-                let account = of_group(hook, &selected, &nodes, |members| {
+                let usage = of_group(hook, &selected, &nodes, |members| {
                     selection.max_unavailable(members)
                 });
-                found.add_account(account, &selected, &started, &nodes);
+                found.add_usage(usage, &selected, &started, &nodes);
             }
         }
         found.blocked = blocked.names;
         found
     }
 
-    /// For each PDB or hook group with ready pods on the node: its index in `accounts`, and the number of those pods.
-    pub(super) fn shares(&self, node: &str) -> impl Iterator<Item = (usize, usize)> {
-        let shares = self.shares.get(node).into_iter().flatten();
-        shares.map(|(account, pods)| (*account, *pods))
+    /// For each PDB or hook group with ready pods on the node: its index in `usages`, and the number of those pods.
+    pub(super) fn pods_by_usage(&self, node: &str) -> impl Iterator<Item = (usize, usize)> {
+        let shares = self.pods_by_node.get(node).into_iter().flatten();
+        shares.map(|(usage, pods)| (*usage, *pods))
     }
 
-    fn add_account(
+    fn add_usage(
         &mut self,
-        account: Option<Account>,
+        usage: Option<DisruptionUsage>,
         selected: &[&Arc<Pod>],
-        started: &Started<'_>,
+        started: &StartedNodes<'_>,
         nodes: &Nodes<'_>,
     ) {
-        let Some(mut account) = account else { return };
+        let Some(mut usage) = usage else { return };
         let quorums = selected.iter().filter(|pod| is_stateful(pod)).map(|pod| {
             let owner = pod.controller_owner().map_or(pod.name(), |(_, name)| name);
             (pod.namespace(), owner)
         });
-        account.quorum = quorums
+        usage.stateful_owner = quorums
             .min()
             .map(|(namespace, owner)| (namespace.to_owned(), owner.to_owned()));
-        account.is_draining = started.uses(selected).contains(&true);
+        usage.is_draining = started.uses(selected).contains(&true);
         let ready = selected.iter().filter(|pod| health(pod) == EvictionHealth::Ready);
         for name in ready.filter_map(|pod| pod.spec.node_name.as_deref()) {
             if let Some(node) = nodes.get(name).filter(|_| started.draining.contains(name)) {
-                account.take(node, 1);
+                usage.take(node, 1);
             }
-            let shares = self.shares.entry(name.to_owned()).or_default();
-            *shares.entry(self.accounts.len()).or_default() += 1;
+            let shares = self.pods_by_node.entry(name.to_owned()).or_default();
+            *shares.entry(self.usages.len()).or_default() += 1;
         }
-        self.accounts.push(account);
+        self.usages.push(usage);
     }
 }
 
 type Nodes<'a> = HashMap<&'a str, &'a Node>;
 
-const fn account(margin: usize, room: usize) -> Account {
-    Account {
-        margin,
-        room,
-        quorum: None,
+const fn new_usage(max_disruptions: usize, disruptions_left: usize) -> DisruptionUsage {
+    DisruptionUsage {
+        max_disruptions,
+        disruptions_left,
+        stateful_owner: None,
         is_draining: false,
         topology_key: None,
         zone: None,
@@ -209,7 +213,7 @@ const fn account(margin: usize, room: usize) -> Account {
 }
 
 /// The usage of a PDB; `None` if the PDB has no status, or never allows a disruption.
-fn of_budget(budget: &PodDisruptionBudget) -> Option<Account> {
+fn of_budget(budget: &PodDisruptionBudget) -> Option<DisruptionUsage> {
     let status = budget.status.as_ref()?;
     let [expected, desired, allowed] = [
         status.expected_pods,
@@ -217,7 +221,7 @@ fn of_budget(budget: &PodDisruptionBudget) -> Option<Account> {
         status.disruptions_allowed,
     ]
     .map(|count| usize::try_from(count.unwrap_or_default()).unwrap_or_default());
-    (expected > desired).then(|| account(expected - desired, allowed))
+    (expected > desired).then(|| new_usage(expected - desired, allowed))
 }
 
 /// The usage of a hook's group. `limit` gives the group's `maxUnavailable` for a number of members.
@@ -226,7 +230,7 @@ fn of_group(
     selected: &[&Arc<Pod>],
     nodes: &Nodes<'_>,
     limit: impl Fn(usize) -> Option<usize>,
-) -> Option<Account> {
+) -> Option<DisruptionUsage> {
     let mut zones: HashMap<&str, usize> = HashMap::new();
     for node in selected
         .iter()
@@ -234,7 +238,7 @@ fn of_group(
     {
         *zones.entry(hooks::group::zone(&hook.spec, node)).or_default() += 1;
     }
-    let margin = limit(zones.into_values().min()?)?.max(1);
+    let max_disruptions = limit(zones.into_values().min()?)?.max(1);
     // The slot of a departed pod and that pod's unready replacement are the same unavailable member, so take the maximum and not
     // the sum.
     let slots = hooks::slots(hook);
@@ -248,13 +252,16 @@ fn of_group(
         .as_ref()
         .map(|group| group.topology_key.clone())
         .filter(|key| !key.is_empty());
-    Some(Account {
+    Some(DisruptionUsage {
         zone: slots
             .first()
             .filter(|_| topology_key.is_some())
             .map(|slot| slot.zone.clone()),
         topology_key,
-        ..account(margin, margin.saturating_sub(gone.count().max(unready.count())))
+        ..new_usage(
+            max_disruptions,
+            max_disruptions.saturating_sub(gone.count().max(unready.count())),
+        )
     })
 }
 

@@ -6,23 +6,23 @@ use std::collections::{BTreeSet, HashSet};
 use drydock_drain::rollout::is_control_plane;
 use k8s_openapi::api::core::v1::Node;
 
-use super::pass::{NeedsRead, Pass};
+use super::pass::{NeedsRead, PlannerPass};
 use crate::cache::pod::Pod;
 use crate::controllers::noderollout::children::{name_of, uid_of};
 use crate::controllers::noderollout::model::PodScope;
 use crate::controllers::noderollout::workloads::workload_of;
 
-fn agrees(is_current: bool) -> Result<(), NeedsRead> {
+fn require_current(is_current: bool) -> Result<(), NeedsRead> {
     is_current.then_some(()).ok_or(NeedsRead)
 }
 
 /// Confirms that the caches are not missing an unready node or a maintenance that would count against a limit.
-pub(super) fn availability(pass: &Pass<'_>) -> Result<(), NeedsRead> {
+pub(super) fn availability(pass: &PlannerPass<'_>) -> Result<(), NeedsRead> {
     let (nodes, maintenances) = (unready_nodes(pass), other_maintenances(pass));
     nodes.and(maintenances)
 }
 
-fn unready_nodes(pass: &Pass<'_>) -> Result<(), NeedsRead> {
+fn unready_nodes(pass: &PlannerPass<'_>) -> Result<(), NeedsRead> {
     let index = pass.index;
     if index.cluster.is_node_cache_current {
         return Ok(());
@@ -33,16 +33,16 @@ fn unready_nodes(pass: &Pass<'_>) -> Result<(), NeedsRead> {
         let cached = index.node(name_of(node));
         cached.is_some_and(|cached| index.activity.unavailable(cached).is_some())
     };
-    agrees(pass.unready_nodes()?.iter().filter(matters).all(is_counted))
+    require_current(pass.unready_nodes()?.iter().filter(matters).all(is_counted))
 }
 
-fn other_maintenances(pass: &Pass<'_>) -> Result<(), NeedsRead> {
+fn other_maintenances(pass: &PlannerPass<'_>) -> Result<(), NeedsRead> {
     let live = pass.other_maintenances()?;
     let cached = pass.index.cluster.maintenances.iter();
     let cached: HashSet<_> = cached
         .map(|one| (uid_of(*one), one.metadata.generation))
         .collect();
-    agrees(
+    require_current(
         live.iter()
             .all(|one| cached.contains(&(one.uid.as_deref().unwrap_or_default(), one.generation))),
     )
@@ -52,10 +52,10 @@ fn other_maintenances(pass: &Pass<'_>) -> Result<(), NeedsRead> {
 ///
 /// The watch of pods delivers changes in order, so the counts of workloads are then at least as new as the last change on this
 /// node. That costs one small list, however many replicas the workloads have.
-pub(super) fn pods(pass: &Pass<'_>, node: &str) -> Result<(), NeedsRead> {
+pub(super) fn pods(pass: &PlannerPass<'_>, node: &str) -> Result<(), NeedsRead> {
     let live = pass.pods(&PodScope::OnNode(node.to_owned()))?;
     let cached = pass.index.pods_on(node);
-    agrees(states(live.iter()) == states(cached.iter().map(|pod| &**pod)))
+    require_current(states(live.iter()) == states(cached.iter().map(|pod| &**pod)))
 }
 
 /// Each pod's UID and since when it is ready, which is what verification uses. The pods of Jobs are ignored, because they may

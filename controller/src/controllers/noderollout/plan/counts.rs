@@ -9,7 +9,7 @@ use drydock_drain::rollout::{
 use k8s_openapi::api::core::v1::Node;
 
 use super::attempt::Step;
-use super::index::{ContinuousMarks, Index};
+use super::index::{ContinuousDoneValues, Index};
 use crate::controllers::noderollout::children::{name_of, uid_of};
 
 fn as_count(count: usize) -> i32 {
@@ -44,12 +44,12 @@ pub(super) fn update<'a>(
     };
     let others = counts.pending + counts.active + counts.failed + counts.skipped;
     let mut uncured = Vec::new();
-    if let Some(marks) = index.continuous_marks(rollout) {
-        let done = done_nodes(&index.cluster.nodes, pool, steps, marks);
+    if let Some(done_values) = index.done_values(rollout) {
+        let done = done_nodes(&index.cluster.nodes, pool, steps, done_values);
         counts.done = as_count(done.len());
         let triggered = done
             .into_iter()
-            .filter(|node| is_still_triggered(pool, node, marks));
+            .filter(|node| is_still_triggered(pool, node, done_values));
         uncured.extend(triggered.map(|node| name_of(node).to_owned()));
     } else {
         // After a restore, the annotations of the nodes are newer than the status. A member that has vanished is gone.
@@ -74,7 +74,7 @@ fn done_nodes<'a>(
     nodes: &[&'a Node],
     pool: &RolloutPool<'_>,
     steps: &[Step],
-    marks: &ContinuousMarks,
+    done_values: &ContinuousDoneValues,
 ) -> Vec<&'a Node> {
     let uid = uid_of(pool.rollout);
     let waiting = pool
@@ -89,7 +89,7 @@ fn done_nodes<'a>(
     // Release 0.2 left only the trigger's record on a node that it had finished.
     let was_done = |node: &Node| {
         RolloutNodeMetadata::is_done(node, uid)
-            || RolloutNodeMetadata::is_done(node, &marks.earlier)
+            || RolloutNodeMetadata::is_done(node, &done_values.earlier)
             || TriggerRecord::has_action(node, uid)
     };
     let nodes = nodes.iter().copied();
@@ -100,9 +100,9 @@ fn done_nodes<'a>(
 
 /// Whether the trigger has stayed true since the node's action. That is expected, and so not reported, if the rollout retires its
 /// nodes.
-fn is_still_triggered(pool: &RolloutPool<'_>, node: &Node, marks: &ContinuousMarks) -> bool {
+fn is_still_triggered(pool: &RolloutPool<'_>, node: &Node, done_values: &ContinuousDoneValues) -> bool {
     let uid = uid_of(pool.rollout);
     TriggerRecord::is_triggered(node, uid)
-        && !RolloutNodeMetadata::is_done(node, &marks.unmatched)
+        && !RolloutNodeMetadata::is_done(node, &done_values.unmatched)
         && until(pool.rollout) != Some(Until::Drained)
 }

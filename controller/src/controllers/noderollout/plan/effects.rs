@@ -8,17 +8,19 @@ use drydock_drain::rollout::{RolloutPool, holds_slot, is_restored, node_to_verif
 use drydock_machinery::placement::is_node_ready;
 use serde_json::json;
 
-use super::attempt::Attempt;
-use super::pass::{NeedsRead, Pass};
-use crate::controllers::noderollout::children::{self, drained_since, is_ended, is_holding, name_of, uid_of};
+use super::attempt::NodeAttempt;
+use super::pass::{NeedsRead, PlannerPass};
+use crate::controllers::noderollout::children::{
+    self, drained_since, has_finalizer, is_ended, name_of, uid_of,
+};
 use crate::controllers::noderollout::model::Write;
 
 /// How often the quorum is checked until a requested reboot begins, in seconds.
 const REBOOT_POLL: i32 = 2;
 
 /// The writes for a started node.
-pub(super) fn for_entry(pass: &Pass<'_>, pool: &RolloutPool<'_>, entry: &RolloutNode) -> Vec<Write> {
-    let attempt = Attempt::cached(pass, pool, entry);
+pub(super) fn for_entry(pass: &PlannerPass<'_>, pool: &RolloutPool<'_>, entry: &RolloutNode) -> Vec<Write> {
+    let attempt = NodeAttempt::cached(pass, pool, entry);
     let rollout = pool.rollout;
     let is_wanted = match entry.phase {
         Phase::Draining => entry.reason != NodeReason::Canceled.as_str(),
@@ -36,7 +38,7 @@ pub(super) fn for_entry(pass: &Pass<'_>, pool: &RolloutPool<'_>, entry: &Rollout
     }
     // Keep the maintenance of a failed attempt until the retry has drained the node, because the retry may never succeed.
     let is_handed_over =
-        entry.phase != Phase::Draining && (!is_wanted || attempt.child.is_some_and(is_holding));
+        entry.phase != Phase::Draining && (!is_wanted || attempt.child.is_some_and(has_finalizer));
     let replacement = Some(node_to_verify(entry)).filter(|name| *name != entry.name);
     for node in [entry.name.as_str()].into_iter().chain(replacement) {
         for child in pass.index.children(rollout, node) {
@@ -68,7 +70,7 @@ pub(super) fn for_entry(pass: &Pass<'_>, pool: &RolloutPool<'_>, entry: &Rollout
 }
 
 /// The write that starts the action on a drained node; `None` if it has started, or is not the controller's to start.
-fn action(attempt: &Attempt<'_>) -> Result<Option<Write>, NeedsRead> {
+fn action(attempt: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
     let (pass, rollout, entry) = (attempt.pass, attempt.rollout, &attempt.entry);
     if let Some(action) = &rollout.spec.action.job {
         let Ok(jobs) = pass.jobs(rollout)? else {
@@ -92,7 +94,7 @@ fn action(attempt: &Attempt<'_>) -> Result<Option<Write>, NeedsRead> {
     // While the agent waits for an inhibitor lock or restarts, another member of a quorum may go down. Withdraw the reboot if so.
     if attempt.node.is_some_and(is_node_ready) {
         pass.poll(REBOOT_POLL);
-        if attempt.hold_action()?.is_some() {
+        if attempt.step_if_action_blocked()?.is_some() {
             return Ok(attempt.child.map(|child| reboot(child, None)));
         }
     }
@@ -100,12 +102,12 @@ fn action(attempt: &Attempt<'_>) -> Result<Option<Write>, NeedsRead> {
 }
 
 /// The node's maintenance, if consistent reads show that the node is still drained and that its action may begin.
-fn confirmed_drain<'a>(cached: &Attempt<'a>) -> Result<Option<&'a NodeMaintenance>, NeedsRead> {
-    let live = Attempt::live(cached.pass, cached.pool, &cached.entry)?;
+fn confirmed_drain<'a>(cached: &NodeAttempt<'a>) -> Result<Option<&'a NodeMaintenance>, NeedsRead> {
+    let live = NodeAttempt::live(cached.pass, cached.pool, &cached.entry)?;
     let drained = live
         .child
         .filter(|child| !is_ended(child) && drained_since(child).is_some());
-    if drained.is_none() || live.node.is_none() || live.hold_action()?.is_some() {
+    if drained.is_none() || live.node.is_none() || live.step_if_action_blocked()?.is_some() {
         return Ok(None);
     }
     Ok(drained)
@@ -133,8 +135,8 @@ fn delete(child: &NodeMaintenance) -> Option<Write> {
 /// Deletes the completed maintenances and the Jobs of nodes that have left the status. Returns whether none is left.
 ///
 /// A maintenance that is not completed stays: its node is retired, or has failed and was skipped.
-pub(super) fn sweep(
-    pass: &Pass<'_>,
+pub(super) fn delete_leftovers(
+    pass: &PlannerPass<'_>,
     rollout: &NodeRollout,
     entries: &[RolloutNode],
     writes: &mut Vec<Write>,

@@ -10,7 +10,7 @@ use drydock_drain::rollout::is_control_plane;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 
-use super::pass::Unmet;
+use super::pass::CheckFailure;
 use crate::cache::pod::Pod;
 use crate::controllers::noderollout::children::name_of;
 use crate::controllers::noderollout::workloads::{DAEMON_SET, MAX_RECORDED, workload_of};
@@ -82,7 +82,7 @@ impl<'a> NodePods<'a> {
     }
 
     /// Checks that each pod is ready, and became ready at `earliest` or later.
-    pub(super) fn check_ready(&self, earliest: Option<Timestamp>) -> Result<(), Unmet<NodeReason>> {
+    pub(super) fn check_ready(&self, earliest: Option<Timestamp>) -> Result<(), CheckFailure<NodeReason>> {
         let unready = self
             .pods
             .iter()
@@ -96,7 +96,7 @@ impl<'a> NodePods<'a> {
             (NodeReason::DaemonSetNotReady, DAEMON_SET)
         };
         let message = format!("{kind} pod {}/{} is not ready.", pod.namespace(), pod.name());
-        Err(Unmet::because(reason, message))
+        Err(CheckFailure::because(reason, message))
     }
 
     /// Describes a static pod that was ready before and is missing now. The replacement of a worker node is not checked, because

@@ -14,7 +14,7 @@ use kube::ResourceExt;
 
 use super::budgets::{Budgets, is_stateful};
 use crate::cache::pod::Pod;
-use crate::controllers::nodemaintenance::own_pods::inventory::Inventory;
+use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodInventory;
 use crate::controllers::noderollout::children::{name_of, node_of, rollout_of, uid_of};
 use crate::controllers::noderollout::model::Cluster;
 use crate::controllers::noderollout::workloads::WorkloadKey;
@@ -25,14 +25,14 @@ const SERVER_LABEL: (&str, &str) = ("app.kubernetes.io/name", "drydock-apiserver
 /// The values that a continuous rollout stores in a node's annotation of finished rollouts, besides its plain UID. Each is the
 /// UID with a suffix.
 #[derive(Debug)]
-pub(super) struct ContinuousMarks {
+pub(super) struct ContinuousDoneValues {
     /// The node stopped matching before it was done.
     pub(super) unmatched: String,
     /// The node was done earlier, and may be processed again.
     pub(super) earlier: String,
 }
 
-impl ContinuousMarks {
+impl ContinuousDoneValues {
     fn of(uid: &str) -> Self {
         Self {
             unmatched: format!("{uid}.unmatched"),
@@ -42,8 +42,8 @@ impl ContinuousMarks {
 }
 
 /// The UID of the rollout that such an annotation value belongs to.
-pub(super) fn owner_of(mark: &str) -> &str {
-    mark.split_once('.').map_or(mark, |(uid, _)| uid)
+pub(super) fn owner_of(value: &str) -> &str {
+    value.split_once('.').map_or(value, |(uid, _)| uid)
 }
 
 /// The UID of a rollout, as the key of an index.
@@ -70,10 +70,10 @@ pub(super) struct Index<'a> {
     exact_own: OnceLock<OwnNodes>,
     budgets: OnceLock<Budgets>,
     /// Drydock's own StatefulSets that have several pods: its etcd.
-    pub(super) stores: Vec<WorkloadKey>,
+    pub(super) own_stores: Vec<WorkloadKey>,
     nodes: HashMap<NodeName<'a>, &'a Node>,
     children: HashMap<RolloutUid<'a>, Children<'a>>,
-    continuous_marks: HashMap<RolloutUid<'a>, ContinuousMarks>,
+    done_values: HashMap<RolloutUid<'a>, ContinuousDoneValues>,
 }
 
 impl<'a> Index<'a> {
@@ -92,8 +92,8 @@ impl<'a> Index<'a> {
         let nodes = cluster.nodes.iter().copied();
         Self {
             cluster,
-            continuous_marks: continuous
-                .map(|one| (RolloutUid(uid_of(*one)), ContinuousMarks::of(uid_of(*one))))
+            done_values: continuous
+                .map(|one| (RolloutUid(uid_of(*one)), ContinuousDoneValues::of(uid_of(*one))))
                 .collect(),
             pools: rollouts
                 .iter()
@@ -103,7 +103,7 @@ impl<'a> Index<'a> {
             own: own_nodes(cluster.own, &[]),
             exact_own: OnceLock::new(),
             budgets: OnceLock::new(),
-            stores: replicated_stores(cluster.own),
+            own_stores: replicated_stores(cluster.own),
             nodes: nodes.map(|node| (NodeName(name_of(node)), node)).collect(),
             children,
         }
@@ -136,8 +136,8 @@ impl<'a> Index<'a> {
     }
 
     /// `None` unless the rollout is continuous.
-    pub(super) fn continuous_marks(&self, rollout: &'a NodeRollout) -> Option<&ContinuousMarks> {
-        self.continuous_marks.get(&RolloutUid(uid_of(rollout)))
+    pub(super) fn done_values(&self, rollout: &'a NodeRollout) -> Option<&ContinuousDoneValues> {
+        self.done_values.get(&RolloutUid(uid_of(rollout)))
     }
 
     /// The cached pods of a node.
@@ -208,7 +208,7 @@ impl<'a> Index<'a> {
     }
 }
 
-fn replicated_stores(inventory: &Inventory) -> Vec<WorkloadKey> {
+fn replicated_stores(inventory: &OwnPodInventory) -> Vec<WorkloadKey> {
     let mut sizes: BTreeMap<WorkloadKey, usize> = BTreeMap::new();
     for pod in &inventory.pods {
         if let Some((kind @ "StatefulSet", name)) = pods::workload(&pod.metadata) {
@@ -222,7 +222,7 @@ fn replicated_stores(inventory: &Inventory) -> Vec<WorkloadKey> {
     sizes.into_keys().collect()
 }
 
-fn own_nodes(inventory: &Inventory, nodes: &[&Node]) -> OwnNodes {
+fn own_nodes(inventory: &OwnPodInventory, nodes: &[&Node]) -> OwnNodes {
     OwnNodes::of(&inventory.placement(nodes, &[]), |pod: &FullPod| {
         let has = |key: &str, value: &str| pod.labels().get(key).is_some_and(|found| found == value);
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();

@@ -9,13 +9,13 @@ use drydock_drain::rollout::{
 
 use k8s_openapi::api::core::v1::Node;
 
-use super::pass::Pass;
+use super::pass::PlannerPass;
 use crate::controllers::nodemaintenance::plan::first_names;
 use crate::controllers::noderollout::children::{name_of, uid_of};
 use crate::controllers::noderollout::model::Explanation;
 
 /// Why no node starts.
-pub(super) type Obstacle = (BlockedReason, Explanation);
+pub(super) type StartObstacle = (BlockedReason, Explanation);
 
 /// The slots in stored statuses, and those taken in this pass. A slot that this pass frees still counts, because the write
 /// that frees it may fail.
@@ -40,7 +40,7 @@ impl Slots<'_> {
 }
 
 impl<'a> Limits<'a> {
-    pub(super) fn of(pass: &Pass<'a>) -> Self {
+    pub(super) fn of(pass: &PlannerPass<'a>) -> Self {
         let mut activity = pass.index.activity.clone();
         activity.add_cordoned(pass.live.cordoned.iter().flatten().map(String::as_str));
         let pools = pass.index.pools.iter();
@@ -70,8 +70,9 @@ impl<'a> Limits<'a> {
     fn full_pool(&self, pool: &RolloutPool<'_>, node: &Node) -> Option<&Slots<'a>> {
         self.pools.iter().find(|slots| {
             let limit = slots.pool.limit();
-            let has_room = slots.unavailable.len() < limit || slots.unavailable.contains_key(name_of(node));
-            (!has_room || slots.active >= limit)
+            let has_capacity =
+                slots.unavailable.len() < limit || slots.unavailable.contains_key(name_of(node));
+            (!has_capacity || slots.active >= limit)
                 && (uid_of(slots.pool.rollout) == uid_of(pool.rollout) || slots.selects(node))
         })
     }
@@ -82,7 +83,7 @@ impl<'a> Limits<'a> {
     }
 
     /// Whether the node may start in the pool.
-    pub(super) fn check(&self, pool: &RolloutPool<'_>, node: &Node) -> Result<(), Obstacle> {
+    pub(super) fn check(&self, pool: &RolloutPool<'_>, node: &Node) -> Result<(), StartObstacle> {
         if let Some(slots) = self.full_pool(pool, node) {
             let (rollout, limit) = (slots.pool.rollout, slots.pool.limit());
             let is_own = uid_of(rollout) == uid_of(pool.rollout);

@@ -17,7 +17,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use super::index::Index;
 use crate::cache::pod::Pod;
 use crate::controllers::noderollout::children::{name_of, template_hash, uid_of};
-use crate::controllers::noderollout::model::{Details, Explanation, GateSet, Live, PodScope, Read};
+use crate::controllers::noderollout::model::{Explanation, GateSet, LiveReads, NodeDetails, PodScope, Read};
 use crate::controllers::noderollout::workloads::WorkloadKey;
 
 /// How often a Job template that cannot be used is read, in seconds.
@@ -31,29 +31,29 @@ pub(super) struct NeedsRead;
 
 /// Why a check has not passed.
 #[derive(Debug)]
-pub(super) enum Unmet<Reason> {
+pub(super) enum CheckFailure<Reason> {
     /// The answer is not known yet.
     NeedsRead,
     /// The check has failed, with what the status says about it.
     Because(Reason, Explanation),
 }
 
-impl<Reason> Unmet<Reason> {
+impl<Reason> CheckFailure<Reason> {
     pub(super) fn because(reason: Reason, explanation: impl Into<Explanation>) -> Self {
         Self::Because(reason, explanation.into())
     }
 }
 
-impl<Reason> From<NeedsRead> for Unmet<Reason> {
+impl<Reason> From<NeedsRead> for CheckFailure<Reason> {
     fn from(NeedsRead: NeedsRead) -> Self {
         Self::NeedsRead
     }
 }
 
 /// One pass of the planner. Its methods answer from live reads; [`Self::index`] answers from the caches.
-pub(super) struct Pass<'a> {
+pub(super) struct PlannerPass<'a> {
     pub(super) index: &'a Index<'a>,
-    pub(super) live: &'a Live,
+    pub(super) live: &'a LiveReads,
     pub(super) now: Timestamp,
     /// The reads to make before the next pass.
     pub(super) requested: RefCell<BTreeSet<Read>>,
@@ -61,8 +61,8 @@ pub(super) struct Pass<'a> {
     pub(super) next: Cell<Option<Timestamp>>,
 }
 
-impl<'a> Pass<'a> {
-    pub(super) fn new(index: &'a Index<'a>, live: &'a Live) -> Self {
+impl<'a> PlannerPass<'a> {
+    pub(super) fn new(index: &'a Index<'a>, live: &'a LiveReads) -> Self {
         Self {
             index,
             live,
@@ -114,14 +114,14 @@ impl<'a> Pass<'a> {
     }
 
     /// The details of this version of the node, or of the version that was read in this round.
-    pub(super) fn details(&self, node: &Node) -> Result<&'a Details, NeedsRead> {
+    pub(super) fn details(&self, node: &Node) -> Result<&'a NodeDetails, NeedsRead> {
         self.require(self.known_details(node), || Read::Node(name_of(node).to_owned()))
     }
 
     /// Like [`Self::details`], but does not request a read if the details are missing.
-    pub(super) fn known_details(&self, node: &Node) -> Option<&'a Details> {
+    pub(super) fn known_details(&self, node: &Node) -> Option<&'a NodeDetails> {
         let name = name_of(node);
-        let is_current = |details: &&Details| match self.live.nodes.get(name) {
+        let is_current = |details: &&NodeDetails| match self.live.nodes.get(name) {
             Some(live) => live.as_ref().is_some_and(|live| uid_of(live) == uid_of(node)),
             None => details.version == node.metadata.resource_version,
         };
@@ -145,7 +145,7 @@ impl<'a> Pass<'a> {
         }
         let closed = self
             .details(node)?
-            .closed
+            .closed_gates
             .get(&(uid_of(rollout).to_owned(), when));
         Ok(closed.map(|closed| {
             Explanation::of_gate(

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use drydock_drain::rollout::{MemberRank, PostponedNodes, RolloutMember, RolloutPool};
 use k8s_openapi::api::core::v1::Node;
 
-use super::budgets::{Account, Budgets};
+use super::budgets::{Budgets, DisruptionUsage};
 use super::index::Index;
 use crate::controllers::noderollout::children::name_of;
 
@@ -20,7 +20,7 @@ struct Priority {
     full_budgets: usize,
     /// How many batches the waiting nodes of the member's largest stateful workload need. More batches go first: left to the end,
     /// those nodes would leave slots idle.
-    turns: Reverse<usize>,
+    batches: Reverse<usize>,
     position: usize,
 }
 
@@ -28,10 +28,10 @@ pub(super) struct Queue<'q, 'a> {
     budgets: &'q Budgets,
     /// The usage of PDBs and hook groups, including the members that have started in this pass. Empty for a sole rollout with one
     /// slot, whose nodes never drain at the same time.
-    accounts: Vec<Account>,
+    usages: Vec<DisruptionUsage>,
     waiting: BTreeMap<Priority, &'q RolloutMember<'a>>,
     /// The first member that was left out because it could deadlock.
-    pub(super) held_back: Option<&'a str>,
+    pub(super) deadlock_risk: Option<&'a str>,
 }
 
 impl<'q, 'a> Queue<'q, 'a> {
@@ -43,27 +43,36 @@ impl<'q, 'a> Queue<'q, 'a> {
         started: &[&Node],
     ) -> Self {
         let budgets = index.budgets();
-        let accounts = if pool.limit() > 1 || index.pools.len() > 1 {
-            budgets.accounts.clone()
+        let usages = if pool.limit() > 1 || index.pools.len() > 1 {
+            budgets.usages.clone()
         } else {
             Vec::new()
         };
         let mut members_of: BTreeMap<usize, usize> = BTreeMap::new();
-        for (account, _) in members.iter().flat_map(|member| budgets.shares(member.name)) {
-            *members_of.entry(account).or_default() += 1;
+        for (usage, _) in members
+            .iter()
+            .flat_map(|member| budgets.pods_by_usage(member.name))
+        {
+            *members_of.entry(usage).or_default() += 1;
         }
         let turns = |(number, _): (usize, usize)| {
-            let quorum = accounts
+            let quorum = usages
                 .get(number)
-                .filter(|account| account.quorum.is_some() && pool.limit() > 1)?;
-            Some(members_of.get(&number)?.div_ceil(quorum.margin))
+                .filter(|usage| usage.stateful_owner.is_some() && pool.limit() > 1)?;
+            Some(members_of.get(&number)?.div_ceil(quorum.max_disruptions))
         };
         let windows = pool.first_windows(&index.own);
         let waiting = members.iter().enumerate().map(|(position, member)| {
             let priority = Priority {
                 rank: MemberRank::of(member, &index.own, postponed, &windows),
                 full_budgets: 0,
-                turns: Reverse(budgets.shares(member.name).filter_map(turns).max().unwrap_or(1)),
+                batches: Reverse(
+                    budgets
+                        .pods_by_usage(member.name)
+                        .filter_map(turns)
+                        .max()
+                        .unwrap_or(1),
+                ),
                 position,
             };
             (priority, *member)
@@ -71,9 +80,9 @@ impl<'q, 'a> Queue<'q, 'a> {
         let waiting = waiting.collect();
         let mut queue = Self {
             budgets,
-            accounts,
+            usages,
             waiting,
-            held_back: None,
+            deadlock_risk: None,
         };
         for node in started {
             queue.start(node);
@@ -85,7 +94,7 @@ impl<'q, 'a> Queue<'q, 'a> {
     /// deadlock.
     pub(super) fn pop(&mut self) -> Option<&'q RolloutMember<'a>> {
         while let Some((priority, member)) = self.waiting.pop_first() {
-            let full_budgets = self.full_accounts(member).count();
+            let full_budgets = self.exhausted_usages(member).count();
             if full_budgets > priority.full_budgets {
                 self.waiting.insert(
                     Priority {
@@ -95,7 +104,7 @@ impl<'q, 'a> Queue<'q, 'a> {
                     member,
                 );
             } else if self.may_deadlock(member) {
-                self.held_back.get_or_insert(member.name);
+                self.deadlock_risk.get_or_insert(member.name);
                 // The members of later ranks must not overtake this member, so they wait too.
                 self.waiting.retain(|other, _| other.rank == priority.rank);
             } else {
@@ -107,25 +116,27 @@ impl<'q, 'a> Queue<'q, 'a> {
 
     /// Subtracts the node's pods from the disruptions that their PDBs and hook groups allow.
     pub(super) fn start(&mut self, node: &Node) {
-        for (number, pods) in self.budgets.shares(name_of(node)) {
-            if let Some(account) = self.accounts.get_mut(number) {
-                account.take(node, pods);
+        for (number, pods) in self.budgets.pods_by_usage(name_of(node)) {
+            if let Some(usage) = self.usages.get_mut(number) {
+                usage.take(node, pods);
             }
         }
     }
 
-    fn full_accounts(&self, member: &RolloutMember<'_>) -> impl Iterator<Item = &Account> {
-        let shares = self.budgets.shares(member.name);
-        let accounts = shares.filter_map(|(number, _)| self.accounts.get(number));
-        accounts.filter(|account| member.node.is_some_and(|node| account.is_full_for(node)))
+    fn exhausted_usages(&self, member: &RolloutMember<'_>) -> impl Iterator<Item = &DisruptionUsage> {
+        let shares = self.budgets.pods_by_usage(member.name);
+        let usages = shares.filter_map(|(number, _)| self.usages.get(number));
+        usages.filter(|usage| member.node.is_some_and(|node| usage.is_full_for(node)))
     }
 
     /// Whether the member competes with draining nodes for two stateful workloads, so that each drain could get the disruption
     /// that the other needs. With local volumes, neither evicted pod runs again before its node is drained, so both drains would
     /// wait until their timeout.
     fn may_deadlock(&self, member: &RolloutMember<'_>) -> bool {
-        let contested = self.full_accounts(member).filter(|account| account.is_draining);
-        let quorums: BTreeSet<_> = contested.filter_map(|account| account.quorum.as_ref()).collect();
+        let contested = self.exhausted_usages(member).filter(|usage| usage.is_draining);
+        let quorums: BTreeSet<_> = contested
+            .filter_map(|usage| usage.stateful_owner.as_ref())
+            .collect();
         quorums.len() > 1
     }
 }

@@ -10,7 +10,7 @@ use drydock_drain::rollout::{
 use k8s_openapi::api::core::v1::Node;
 
 use super::health::{static_pod, was_control_plane};
-use super::pass::{NeedsRead, Pass, Unmet};
+use super::pass::{CheckFailure, NeedsRead, PlannerPass};
 use crate::cache::pod::Pod;
 use crate::controllers::nodemaintenance::plan::first_names;
 use crate::controllers::noderollout::children::name_of;
@@ -25,21 +25,21 @@ const POLL: i32 = 2;
 /// The static pod of a control-plane node that is a member of etcd.
 const ETCD: &str = "kube-system/etcd";
 
-type Check = Result<(), Unmet<BlockedReason>>;
+type Check = Result<(), CheckFailure<BlockedReason>>;
 
 /// The checks for one rollout.
-pub(super) struct Quorum<'a> {
-    pub(super) pass: &'a Pass<'a>,
+pub(super) struct QuorumChecks<'a> {
+    pub(super) pass: &'a PlannerPass<'a>,
     pub(super) pool: &'a RolloutPool<'a>,
     /// The unavailable nodes. During admission, this includes the nodes that have started in this pass.
     pub(super) activity: &'a NodeActivity<'a>,
 }
 
-impl Quorum<'_> {
+impl QuorumChecks<'_> {
     /// Whether the node may go down.
     pub(super) fn check(&self, node: &Node) -> Check {
         let result = self.control_plane(node).and_then(|()| {
-            let mut stores = self.pass.index.stores.iter();
+            let mut stores = self.pass.index.own_stores.iter();
             stores.try_for_each(|store| self.store(store, name_of(node)))
         });
         if result.is_err() {
@@ -69,7 +69,7 @@ impl Quorum<'_> {
             let message = format!(
                 "Only one control-plane node may be unavailable at a time. Unavailable: {other} ({cause})."
             );
-            Err(Unmet::because(BlockedReason::Limit, message))
+            Err(CheckFailure::because(BlockedReason::Limit, message))
         };
         let mut others = pass.index.cluster.nodes.clone();
         others.retain(|other| is_control_plane(other) && name_of(*other) != name);
@@ -115,7 +115,7 @@ impl Quorum<'_> {
                 && has_etcd(pass.pods(&PodScope::OnNode(name.to_owned()))?)
             {
                 let message = format!("The skipped control-plane node {other} has no static pod {ETCD}.");
-                return Err(Unmet::because(BlockedReason::ControlPlane, message));
+                return Err(CheckFailure::because(BlockedReason::ControlPlane, message));
             }
             if let Some(pod) = pods.iter().find(is_broken) {
                 let message = format!(
@@ -123,7 +123,7 @@ impl Quorum<'_> {
                     pod.namespace(),
                     pod.name()
                 );
-                return Err(Unmet::because(BlockedReason::ControlPlane, message));
+                return Err(CheckFailure::because(BlockedReason::ControlPlane, message));
             }
         }
         Ok(())
@@ -166,7 +166,7 @@ impl Quorum<'_> {
         let message = format!(
             "Without node {node}, Drydock's {LOSES_QUORUM}: {available} of {size} members would be left. {cause}"
         );
-        Err(Unmet::because(
+        Err(CheckFailure::because(
             BlockedReason::OwnStore,
             Explanation::of_cause(Cause::StoreQuorum, message),
         ))

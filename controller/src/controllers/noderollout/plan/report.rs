@@ -9,7 +9,7 @@ use drydock_drain::rollout::{is_deleting, is_restored};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
-use super::admit::{Admission, describe_failures, failures, is_stopped};
+use super::admit::{StartDecision, describe_failures, failures, is_stopped};
 use crate::controllers::noderollout::children::name_of;
 use crate::controllers::noderollout::model::Explanation;
 use crate::runtime::conditions::{set_condition, whole_seconds};
@@ -48,7 +48,7 @@ impl Report<'_> {
     }
 
     /// The conditions of a rollout that is not finished. If admission could not decide, `Blocked` stays as it was.
-    pub(super) fn running(&mut self, admission: Option<&Admission>, read_failure: Option<String>) {
+    pub(super) fn running(&mut self, admission: Option<&StartDecision>, read_failure: Option<String>) {
         let (rollout, counts) = (self.rollout, self.status.counts);
         let is_continuous = rollout.spec.continuous == Some(true);
         let has_finished_all = counts.total > 0 && counts.pending == 0 && self.status.nodes.is_empty();

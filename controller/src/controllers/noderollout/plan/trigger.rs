@@ -9,10 +9,10 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::limits::Obstacle;
-use super::pass::{NeedsRead, Pass};
+use super::limits::StartObstacle;
+use super::pass::{NeedsRead, PlannerPass};
 use crate::controllers::noderollout::children::{name_of, uid_of};
-use crate::controllers::noderollout::evaluator::Evaluation;
+use crate::controllers::noderollout::evaluator::TriggerEvaluation;
 use crate::runtime::conditions::whole_seconds;
 
 /// How many nodes one pass asks to read, so that a new rollout of a large pool does not delay the nodes that have started.
@@ -20,7 +20,7 @@ const READ_BATCH: usize = 256;
 
 /// The results of the trigger on all nodes of a pool, except the skipped nodes.
 #[derive(Debug, Default)]
-pub(super) struct Survey<'a> {
+pub(super) struct TriggerResults<'a> {
     /// The triggered nodes, each with the time since which it has been triggered. The time is `None` until the node's annotation
     /// is written.
     pub(super) triggered: Vec<(&'a str, Option<&'a Time>)>,
@@ -36,20 +36,27 @@ enum Delay {
     Backoff(Timestamp),
 }
 
-fn evaluation<'a>(pass: &Pass<'a>, rollout: &NodeRollout, node: &Node) -> Result<&'a Evaluation, NeedsRead> {
+fn evaluation<'a>(
+    pass: &PlannerPass<'a>,
+    rollout: &NodeRollout,
+    node: &Node,
+) -> Result<&'a TriggerEvaluation, NeedsRead> {
     let mut all = pass.details(node)?.triggers.iter();
     all.find(|one| one.rollout == uid_of(rollout)).ok_or(NeedsRead)
 }
 
 /// Collects the trigger's results, and requests reads of the nodes that have changed. No node may start until all results are
 /// known, since any of them could trip the breaker.
-pub(super) fn survey<'a>(pass: &Pass<'a>, pool: &RolloutPool<'a>) -> Result<Survey<'a>, NeedsRead> {
-    let (rollout, mut survey, mut unread) = (pool.rollout, Survey::default(), 0);
+pub(super) fn collect_results<'a>(
+    pass: &PlannerPass<'a>,
+    pool: &RolloutPool<'a>,
+) -> Result<TriggerResults<'a>, NeedsRead> {
+    let (rollout, mut results, mut unread) = (pool.rollout, TriggerResults::default(), 0);
     if rollout.spec.trigger.is_none() {
-        return Ok(survey);
+        return Ok(results);
     }
     for node in pool.selected.iter().copied() {
-        let Ok(Evaluation { result, record, .. }) = evaluation(pass, rollout, node) else {
+        let Ok(TriggerEvaluation { result, record, .. }) = evaluation(pass, rollout, node) else {
             unread += 1;
             if unread == READ_BATCH {
                 break;
@@ -61,25 +68,25 @@ pub(super) fn survey<'a>(pass: &Pass<'a>, pool: &RolloutPool<'a>) -> Result<Surv
             continue;
         }
         if let Err(cause) = result {
-            survey.error = survey.error.into_iter().chain([(name, cause.as_str())]).min();
+            results.error = results.error.into_iter().chain([(name, cause.as_str())]).min();
         }
         if result.is_ok() || record.since.is_some() {
-            survey.triggered.push((name, record.since.as_ref()));
+            results.triggered.push((name, record.since.as_ref()));
         }
     }
     if unread > 0 {
         pass.poll(1);
         return Err(NeedsRead);
     }
-    Ok(survey)
+    Ok(results)
 }
 
 /// Why the trigger delays the member's start. A retry is never delayed, because a user has asked for it.
-fn delay(pass: &Pass<'_>, rollout: &NodeRollout, member: &RolloutMember<'_>) -> Option<Delay> {
+fn delay(pass: &PlannerPass<'_>, rollout: &NodeRollout, member: &RolloutMember<'_>) -> Option<Delay> {
     let trigger = rollout.spec.trigger.as_ref().filter(|_| member.entry.is_none())?;
     let known = member.node.and_then(|node| evaluation(pass, rollout, node).ok());
     let confirmed = known.filter(|one| one.result == Ok(true) && one.record.since.is_some());
-    let Some(Evaluation { record, .. }) = confirmed else {
+    let Some(TriggerEvaluation { record, .. }) = confirmed else {
         return Some(Delay::Unconfirmed);
     };
     if let Some(end) = record.backoff_end().filter(|end| *end > pass.now) {
@@ -91,13 +98,17 @@ fn delay(pass: &Pass<'_>, rollout: &NodeRollout, member: &RolloutMember<'_>) -> 
 }
 
 /// Whether the trigger lets a waiting member start. True if the rollout has none.
-pub(super) fn is_due(pass: &Pass<'_>, rollout: &NodeRollout, member: &RolloutMember<'_>) -> bool {
+pub(super) fn is_due(pass: &PlannerPass<'_>, rollout: &NodeRollout, member: &RolloutMember<'_>) -> bool {
     delay(pass, rollout, member).is_none()
 }
 
 /// Why the trigger keeps nodes from starting: an evaluation error, `forSeconds` or a backoff.
-pub(super) fn obstacle(pass: &Pass<'_>, pool: &RolloutPool<'_>, survey: &Survey<'_>) -> Option<Obstacle> {
-    let error = survey
+pub(super) fn obstacle(
+    pass: &PlannerPass<'_>,
+    pool: &RolloutPool<'_>,
+    results: &TriggerResults<'_>,
+) -> Option<StartObstacle> {
+    let error = results
         .error
         .map(|(name, cause)| format!("On node {name}, the trigger cannot be evaluated: {cause}."));
     let message = error.or_else(|| {
@@ -117,18 +128,22 @@ pub(super) fn obstacle(pass: &Pass<'_>, pool: &RolloutPool<'_>, survey: &Survey<
 }
 
 /// Whether the trigger is known to be false for the node.
-pub(super) fn has_recovered(pass: &Pass<'_>, rollout: &NodeRollout, node: &Node) -> Result<bool, NeedsRead> {
+pub(super) fn has_recovered(
+    pass: &PlannerPass<'_>,
+    rollout: &NodeRollout,
+    node: &Node,
+) -> Result<bool, NeedsRead> {
     Ok(evaluation(pass, rollout, node)?.result == Ok(false))
 }
 
-/// Updates the node's trigger record in `marks`. Returns true if the node does not match the selector, or its trigger is false.
+/// Updates the node's trigger record in `metadata`. Returns true if the node does not match the selector, or its trigger is false.
 /// `is_verified` says that the same patch annotates the node as done, so each action counts once for the backoff.
-pub(super) fn remember<'a>(
-    pass: &Pass<'_>,
+pub(super) fn update_trigger_record<'a>(
+    pass: &PlannerPass<'_>,
     pool: &RolloutPool<'a>,
     node: &Node,
     is_verified: bool,
-    marks: &mut RolloutNodeMetadata<'a>,
+    metadata: &mut RolloutNodeMetadata<'a>,
 ) -> bool {
     let (rollout, now) = (pool.rollout, whole_seconds(pass.now));
     let is_selected = pool.selection.contains(node);
@@ -149,12 +164,12 @@ pub(super) fn remember<'a>(
         (TriggerRecord::of(node, uid), Some(false))
     };
     let mut new = old.observed(is_true, &now);
-    if is_verified && !marks.finished.contains(uid) {
+    if is_verified && !metadata.finished.contains(uid) {
         new.finish(&now);
     }
     if new != old || new == TriggerRecord::default() {
-        marks.triggers.remove(uid);
-        marks
+        metadata.triggers.remove(uid);
+        metadata
             .triggers
             .extend(new.to_annotation().map(|text| (uid, text.into())));
     }

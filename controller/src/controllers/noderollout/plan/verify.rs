@@ -9,10 +9,10 @@ use drydock_drain::rollout::{
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 
-use super::attempt::{Attempt, Step};
+use super::attempt::{NodeAttempt, Step};
 use super::confirm;
 use super::health::{NodePods, was_control_plane};
-use super::pass::{NeedsRead, Unmet};
+use super::pass::{CheckFailure, NeedsRead};
 use crate::controllers::noderollout::children::{name_of, uid_of};
 use crate::controllers::noderollout::model::Explanation;
 use crate::controllers::noderollout::workloads::{DAEMON_SET, key_of, workload_of};
@@ -24,9 +24,9 @@ const CREATION_GRACE: i32 = 30;
 const REPLICAS_POLL: i32 = 5;
 
 /// Whether all is well, or what the node waits for.
-type Check = Result<(), Unmet<NodeReason>>;
+type Check = Result<(), CheckFailure<NodeReason>>;
 
-pub(super) fn verifying(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Result<Step, NeedsRead> {
+pub(super) fn verifying(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Result<Step, NeedsRead> {
     let (pass, rollout, entry) = (attempt.pass, attempt.rollout, &attempt.entry);
     let is_retiring = until(rollout) == Some(Until::Drained);
     let is_settled = (is_retiring && attempt.node.is_some()) || attempt.is_released();
@@ -60,18 +60,18 @@ pub(super) fn verifying(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Resul
     let needs_replacement =
         (until(rollout) == Some(Until::Deleted) && !was_autoscaled) || was_control_plane(entry);
     let check = match attempt.node {
-        _ if is_retiring => cluster(attempt),
-        Some(node) => returned(attempt, node),
+        _ if is_retiring => check_cluster(attempt),
+        Some(node) => check_returned_node(attempt, node),
         None if needs_replacement => {
             let message = "The Node is deleted, and no new node matches the selector.";
-            Err(Unmet::because(NodeReason::NoReplacement, message))
+            Err(CheckFailure::because(NodeReason::NoReplacement, message))
         }
-        None => removed(attempt),
+        None => check_deleted_node(attempt),
     };
     match check {
         Ok(()) => confirm::pods(pass, node_to_verify(entry))?,
-        Err(Unmet::NeedsRead) => return Err(NeedsRead),
-        Err(Unmet::Because(reason, explanation)) => return not_ready(attempt, &reason, explanation),
+        Err(CheckFailure::NeedsRead) => return Err(NeedsRead),
+        Err(CheckFailure::Because(reason, explanation)) => return not_ready(attempt, &reason, explanation),
     }
     let Some(node) = attempt.node else {
         let end = if is_retiring { Phase::Done } else { Phase::Gone };
@@ -101,7 +101,7 @@ pub(super) fn verifying(attempt: &Attempt<'_>, taken: &HashSet<String>) -> Resul
 
 /// Whether the node is a replacement that the rollout still has to process. A reboot or a retirement never replaces a node
 /// itself, so with those actions every replacement is still to be processed.
-fn is_replacement_pending(attempt: &Attempt<'_>) -> bool {
+fn is_replacement_pending(attempt: &NodeAttempt<'_>) -> bool {
     let (spec, entry) = (&attempt.rollout.spec, &attempt.entry);
     let never_replaces = spec.action.reboot.is_some() || until(attempt.rollout) == Some(Until::Drained);
     !entry.replacement.is_empty()
@@ -111,7 +111,7 @@ fn is_replacement_pending(attempt: &Attempt<'_>) -> bool {
 
 /// Waits, or fails the node after its timeout.
 fn not_ready(
-    attempt: &Attempt<'_>,
+    attempt: &NodeAttempt<'_>,
     reason: &NodeReason,
     explanation: Explanation,
 ) -> Result<Step, NeedsRead> {
@@ -136,7 +136,7 @@ fn not_ready(
 
 /// The node that replaces a deleted node: a new node of the same name, or else the oldest selected node that was created after
 /// the attempt started.
-pub(super) fn replacement<'a>(attempt: &Attempt<'a>, taken: &HashSet<String>) -> Option<&'a str> {
+pub(super) fn replacement<'a>(attempt: &NodeAttempt<'a>, taken: &HashSet<String>) -> Option<&'a str> {
     let entry = &attempt.entry;
     let is_new = |node: &&Node| {
         uid_of(*node) != entry.uid && !RolloutNodeMetadata::is_done(node, uid_of(attempt.rollout))
@@ -151,14 +151,14 @@ pub(super) fn replacement<'a>(attempt: &Attempt<'a>, taken: &HashSet<String>) ->
     namesake.or(oldest).map(name_of)
 }
 
-fn returned(attempt: &Attempt<'_>, node: &Node) -> Check {
+fn check_returned_node(attempt: &NodeAttempt<'_>, node: &Node) -> Check {
     let (pass, name) = (attempt.pass, name_of(node));
     if !attempt.is_released() {
         let message = "Waiting for the maintenance to return the node to service.";
-        return Err(Unmet::because(NodeReason::Returning, message));
+        return Err(CheckFailure::because(NodeReason::Returning, message));
     }
     if !is_node_ready(node) {
-        return Err(Unmet::because(
+        return Err(CheckFailure::because(
             NodeReason::NodeNotReady,
             format!("Node {name} is not ready."),
         ));
@@ -176,22 +176,22 @@ fn returned(attempt: &Attempt<'_>, node: &Node) -> Check {
         .map(|time| time.0);
     on_node.check_ready(earliest)?;
     if let Some(message) = on_node.missing_static_pod(node) {
-        return Err(Unmet::because(NodeReason::StaticPodNotReady, message));
+        return Err(CheckFailure::because(NodeReason::StaticPodNotReady, message));
     }
     // Wait only briefly, because the DaemonSet may have been deleted, or may no longer select the node.
     if let Some(message) = on_node.missing_daemon_set()
         && !attempt.is_overdue(CREATION_GRACE)
     {
-        return Err(Unmet::because(NodeReason::DaemonSetNotReady, message));
+        return Err(CheckFailure::because(NodeReason::DaemonSetNotReady, message));
     }
     if let Some(closed) = pass.closed_gate(attempt.rollout, node, GateTime::After)? {
-        return Err(Unmet::because(NodeReason::Gate, closed));
+        return Err(CheckFailure::because(NodeReason::Gate, closed));
     }
-    cluster(attempt)
+    check_cluster(attempt)
 }
 
 /// The checks for a deleted Node. Its pods look ready until the garbage collector removes them, so wait for that first.
-fn removed(attempt: &Attempt<'_>) -> Check {
+fn check_deleted_node(attempt: &NodeAttempt<'_>) -> Check {
     let pods = attempt.pass.index.pods_on(node_to_verify(&attempt.entry));
     let counted = pods
         .iter()
@@ -200,19 +200,19 @@ fn removed(attempt: &Attempt<'_>) -> Check {
     if let Some((namespace, kind, name)) = counted.filter(|(_, kind, _)| *kind != DAEMON_SET).min() {
         attempt.pass.poll(REPLICAS_POLL);
         let message = format!("{kind} {namespace}/{name} still has a pod on the deleted node.");
-        return Err(Unmet::because(NodeReason::WorkloadNotReady, message));
+        return Err(CheckFailure::because(NodeReason::WorkloadNotReady, message));
     }
-    cluster(attempt)
+    check_cluster(attempt)
 }
 
 /// The checks that do not need the node itself.
-fn cluster(attempt: &Attempt<'_>) -> Check {
-    workloads(attempt)?;
+fn check_cluster(attempt: &NodeAttempt<'_>) -> Check {
+    check_workloads(attempt)?;
     match attempt
         .pass
         .closed_cluster_gate(attempt.rollout, &GateTime::After)?
     {
-        Some(closed) => Err(Unmet::because(NodeReason::Gate, closed)),
+        Some(closed) => Err(CheckFailure::because(NodeReason::Gate, closed)),
         None => Ok(()),
     }
 }
@@ -223,7 +223,7 @@ fn parts(workload: &Workload) -> (&str, &str, &str) {
 
 /// How many other nodes are out of service, and had a pod of the workload that `workload.ready` includes. Such a pod may have
 /// nowhere else to run, which must not fail this node.
-fn displaced(attempt: &Attempt<'_>, workload: &Workload) -> i32 {
+fn displaced(attempt: &NodeAttempt<'_>, workload: &Workload) -> i32 {
     let all = attempt
         .pass
         .index
@@ -239,7 +239,7 @@ fn displaced(attempt: &Attempt<'_>, workload: &Workload) -> i32 {
 }
 
 /// Checks that each workload has as many ready pods as before the drain, or as many as it wants now.
-fn workloads(attempt: &Attempt<'_>) -> Check {
+fn check_workloads(attempt: &NodeAttempt<'_>) -> Check {
     let pass = attempt.pass;
     for workload in attempt
         .entry
@@ -269,7 +269,7 @@ fn workloads(attempt: &Attempt<'_>) -> Check {
             "{kind} {namespace}/{name} has fewer ready pods than the {} that it had before the drain.",
             workload.ready
         );
-        return Err(Unmet::because(NodeReason::WorkloadNotReady, message));
+        return Err(CheckFailure::because(NodeReason::WorkloadNotReady, message));
     }
     Ok(())
 }

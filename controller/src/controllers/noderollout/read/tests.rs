@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::controllers::noderollout::gates::Sources;
+use crate::controllers::noderollout::gates::PrometheusSources;
 use crate::fixtures::{ReceivedRequest, api_double, clock_at, context, empty_stores, failure, not_found};
 
 /// The result of a read that gets this response, and the call that it has made.
-async fn read(read: Read, response: (u16, Value)) -> (Live, ReceivedRequest) {
+async fn read(read: Read, response: (u16, Value)) -> (LiveReads, ReceivedRequest) {
     let (clients, received) = api_double(move |_| response.clone());
     let context = context(empty_stores(), clients, &clock_at(0));
     let reader = Reader {
@@ -15,10 +15,10 @@ async fn read(read: Read, response: (u16, Value)) -> (Live, ReceivedRequest) {
         rollouts: &[],
         gates: Arc::default(),
         evaluator: Arc::default(),
-        cluster_gates: &ClusterGates::new(Sources::default()),
+        cluster_gates: &ClusterGates::new(PrometheusSources::default()),
         now: Timestamp::UNIX_EPOCH,
     };
-    let mut live = Live::default();
+    let mut live = LiveReads::default();
     reader.read(BTreeSet::from([read]), &mut live).await;
     let call = received.lock().unwrap().remove(0);
     (live, call)

@@ -7,8 +7,8 @@ use kube::runtime::watcher::Event;
 
 use super::drains::{at, cordoned, cordoned_by, node, replica};
 use super::*;
-use crate::controllers::evictioninterceptor::rules::Rules;
-use crate::controllers::evictionrequest::interceptors::{NoOrder, Orders};
+use crate::controllers::evictioninterceptor::rules::InterceptorRuleCache;
+use crate::controllers::evictionrequest::interceptors::{InterceptorOrderer, OrderError};
 use crate::interceptors::workloads::objects::{ReplicaSet, Slim};
 use crate::interceptors::workloads::register::Flags;
 use crate::registry::{Register as _, Registry};
@@ -98,13 +98,13 @@ async fn the_leader_orders_a_surge_when_the_list_has_its_owners_and_does_not_wai
         let (mut bridge, _, _) = bridge(on_node(&cordoned()), with_owners);
         let mut registry = relisting(&mut bridge, "all");
         let (orders, rules, allowed) = (
-            registry.shared::<Orders>(),
-            Rules::default(),
+            registry.shared::<InterceptorOrderer>(),
+            InterceptorRuleCache::default(),
             AllowedNames::default(),
         );
         let web = pod(&owned_by("ReplicaSet"));
         let order = || {
-            orders.to_store(
+            orders.order_to_store(
                 &rules,
                 &bridge.context.stores,
                 &bridge.clients.host,
@@ -112,7 +112,7 @@ async fn the_leader_orders_a_surge_when_the_list_has_its_owners_and_does_not_wai
                 &web,
             )
         };
-        assert_eq!(order().await.unwrap(), Err(NoOrder::UnlistedOwner));
+        assert_eq!(order().await.unwrap(), Err(OrderError::UnlistedOwner));
         if is_listed {
             registry
                 .watch::<Slim<ReplicaSet>>()

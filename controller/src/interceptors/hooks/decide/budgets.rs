@@ -103,7 +103,7 @@ impl Round<'_> {
 
 /// Why the PDB has no disruption left after the `claimed` ones, which other pods have reserved. `None` if one is left.
 fn closed(budget: &Budget, claimed: usize) -> Option<(Reason, String)> {
-    let allowed = usize::try_from(budget.places()).unwrap_or_default();
+    let allowed = usize::try_from(budget.allowed_disruptions()).unwrap_or_default();
     let (reason, detail) = match &budget.sync_failure {
         Some(failure) => (
             Reason::BudgetNotComputable,

@@ -116,7 +116,9 @@ impl Pass<'_> {
             return false;
         };
         let current = self.read_budget(&cached.name, pod).await;
-        let Some(lower) = current.filter(|budget| budget.places() < cached.places()) else {
+        let Some(lower) =
+            current.filter(|budget| budget.allowed_disruptions() < cached.allowed_disruptions())
+        else {
             return false;
         };
         *cached = lower;
@@ -169,7 +171,7 @@ impl Pass<'_> {
                 let budget = Box::pin(self.read_budget(&claim.budget, pod)).await;
                 allowed.insert(
                     &claim.budget,
-                    budget.and_then(|one| usize::try_from(one.places()).ok()),
+                    budget.and_then(|one| usize::try_from(one.allowed_disruptions()).ok()),
                 );
             }
             if matches!(allowed.get(&claim.budget), Some(Some(allowed)) if allowed < disruptions) {

@@ -1,13 +1,13 @@
 //! What is left to the caller of the eviction bridge.
 
-use super::super::super::snapshot::Caller;
+use super::super::super::snapshot::CallerDependency;
 use super::*;
 
 fn after_failure(request: Request) -> Request {
-    let caller = Caller {
+    let caller = CallerDependency {
         is_awaited: true,
         evicts: true,
-        give_up: None,
+        gave_up_annotation: None,
     };
     Request { caller, ..request }
 }
@@ -28,7 +28,7 @@ fn after_a_failure_no_interceptor_starts_and_nothing_is_evicted_until_the_caller
 #[test]
 fn a_silent_interceptor_is_recorded_as_failed_before_it_is_skipped() {
     let mut silent = with(request(Some(1)), 1, |one| one.activated_at = Some(ago(9000)));
-    silent.caller.give_up = Some("b.example.com".to_owned());
+    silent.caller.gave_up_annotation = Some("b.example.com".to_owned());
     let record = Step::CopyLabels {
         labels: LabelChanges::new(),
         annotations: [(GAVE_UP_ANNOTATION.to_owned(), "b.example.com".to_owned())].into(),

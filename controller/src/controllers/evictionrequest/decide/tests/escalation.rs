@@ -67,7 +67,7 @@ fn a_request_that_starts_after_its_deadline_needs_no_order() {
         unreadable: vec!["typo".to_owned()],
         ..order().unwrap()
     };
-    for order in [order(), Ok(unreadable), Err(NoOrder::Unknown(unknown))] {
+    for order in [order(), Ok(unreadable), Err(OrderError::Unknown(unknown))] {
         let decision = decide(
             &Snapshot {
                 order: Some(&order),
@@ -92,9 +92,9 @@ fn ignoring_budgets_cuts_the_backoff_short_once_and_skips_no_interceptor() {
     // A requester may set a time before the last attempt.
     for seconds_ago in [0, 60] {
         for ignored_budgets in [false, true] {
-            let attempt = Attempt {
+            let attempt = LastEvictionAttempt {
                 ignored_budgets,
-                ..Attempt::default()
+                ..LastEvictionAttempt::default()
             };
             let step = decided(&waiting(2, seconds_ago), &present(), Some(&attempt)).step;
             assert_eq!(step.evicts(), !ignored_budgets);

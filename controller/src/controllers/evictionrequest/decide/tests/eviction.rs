@@ -13,7 +13,7 @@ fn refused(failures: u32, reason: Reason, next: i64) -> Request {
         failed_evictions: failures,
         last_attempt_at: Some(ago(2)),
         next_attempt_at: in_seconds(next),
-        blocked: Some(StoredBlock {
+        blocked: Some(StoredCondition {
             reason: reason.as_str().to_owned(),
             message: "m".to_owned(),
             since: ago(100),
@@ -58,9 +58,9 @@ fn pods_whose_budgets_are_not_watched_are_tried_at_their_own_pace() {
     let mut refused = active();
     refused.last_attempt_at = Some(ago(10));
     refused.next_attempt_at = in_seconds(5);
-    refused.blocked = Some(StoredBlock {
+    refused.blocked = Some(StoredCondition {
         reason: "Budget".to_owned(),
-        ..StoredBlock::default()
+        ..StoredCondition::default()
     });
     // Without the watch no change of the budget wakes it, and what was known of it says nothing.
     check(&refused, &unwatched, &Step::Wait, in_seconds(5));
@@ -71,14 +71,14 @@ fn pods_whose_budgets_are_not_watched_are_tried_at_their_own_pace() {
 #[test]
 fn deleted_and_exempt_pods_are_never_evicted() {
     let step = decided(&active(), &Target::Present(deleted(&[])), None).step;
-    assert!(matches!(step, Step::RecordHold(_)), "{step:?}");
+    assert!(matches!(step, Step::RecordBlocked(_)), "{step:?}");
     for exemption in [
         EvictionExemption::DaemonSetPod,
         EvictionExemption::TolerantDaemonSetPod,
         EvictionExemption::StaticPod,
     ] {
         let target = Target::Present(exempt(exemption));
-        let Step::RecordHold(Hold::By(blocked)) = decided(&active(), &target, None).step else {
+        let Step::RecordBlocked(BlockedUpdate::Set(blocked)) = decided(&active(), &target, None).step else {
             panic!("not blocked")
         };
         assert_eq!(blocked.message, exemption.message());
@@ -93,7 +93,9 @@ fn deleted_and_exempt_pods_are_never_evicted() {
 #[test]
 fn deleted_pod_is_held_by_its_finalizers_or_its_node() {
     let held = |pod: TargetPod| match decided(&active(), &Target::Present(pod), None).step {
-        Step::RecordHold(Hold::By(blocked)) => Some((blocked.reason, blocked.message, blocked.since)),
+        Step::RecordBlocked(BlockedUpdate::Set(blocked)) => {
+            Some((blocked.reason, blocked.message, blocked.since))
+        }
         step => {
             assert_eq!(step, Step::Wait);
             None
@@ -138,10 +140,10 @@ fn refused_attempt_is_repeated_when_it_is_due() {
 #[test]
 fn attempt_that_a_budget_refused_is_repeated_when_the_budget_opens() {
     let by_budget = |next| refused(20, Reason::Budget, next);
-    let seen = |budgets: Vec<Budget>| Attempt {
+    let seen = |budgets: Vec<Budget>| LastEvictionAttempt {
         budgets,
-        unwritten: None,
-        ..Attempt::default()
+        unwritten_refusal: None,
+        ..LastEvictionAttempt::default()
     };
     let closed_then = seen(vec![budget(0)]);
     for (budgets, attempt, step, next) in [
@@ -180,13 +182,13 @@ fn attempt_that_a_budget_refused_is_repeated_when_the_budget_opens() {
 #[test]
 fn budget_that_lets_unhealthy_pods_go_does_not_hold_them() {
     let unhealthy = Budget {
-        lets_pod_go: true,
+        exempts_pod: true,
         ..budget(0)
     };
-    let attempt = Attempt {
+    let attempt = LastEvictionAttempt {
         budgets: vec![budget(0)],
-        unwritten: None,
-        ..Attempt::default()
+        unwritten_refusal: None,
+        ..LastEvictionAttempt::default()
     };
     let request = refused(5, Reason::Budget, 100);
     let decision = decided(&request, &under(vec![unhealthy]), Some(&attempt));
@@ -214,10 +216,10 @@ fn unwritten_refusal_is_written_before_anything_else() {
             retry_after: retry_after.map(Duration::from_secs),
             ..refusal.clone()
         };
-        let attempt = Attempt {
+        let attempt = LastEvictionAttempt {
             budgets: vec![],
-            unwritten: Some(refusal.clone()),
-            ..Attempt::default()
+            unwritten_refusal: Some(refusal.clone()),
+            ..LastEvictionAttempt::default()
         };
         let mut request = active();
         request.failed_evictions = failures;
@@ -247,7 +249,7 @@ fn accepted_eviction_without_a_deletion_is_reported_and_repeated_with_growing_de
                 attempts.push(now);
                 request.last_attempt_at = Some(ago(-now));
             }
-            Step::RecordHold(Hold::By(blocked)) => {
+            Step::RecordBlocked(BlockedUpdate::Set(blocked)) => {
                 assert_eq!((blocked.reason, now), (Reason::NotDeleting, 30));
                 assert_eq!(blocked.since, ago(0), "since the first attempt");
                 request.blocked = Some(stored(&blocked));

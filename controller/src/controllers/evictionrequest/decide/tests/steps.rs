@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::super::super::status::{after_step, model};
+use super::super::super::status::{after_step, to_model};
 use super::*;
 use drydock_client::evictionrequest::EvictionRequest;
 use proptest::prelude::*;
@@ -12,7 +12,7 @@ use serde_json::json;
 #[derive(Debug, Clone)]
 struct World {
     target: Target,
-    order: Result<InterceptorOrder, NoOrder>,
+    order: Result<InterceptorOrder, OrderError>,
     /// What the eviction API answers.
     refusal: Option<Refusal>,
 }
@@ -20,7 +20,7 @@ struct World {
 /// A request as it is stored, and what its process remembers.
 struct Simulation {
     request: EvictionRequest,
-    attempt: Option<Attempt>,
+    attempt: Option<LastEvictionAttempt>,
     evictions: usize,
 }
 
@@ -41,7 +41,7 @@ impl Simulation {
     fn settle(&mut self, world: &World, now: Timestamp) -> Result<Decision, TestCaseError> {
         let mut taken: Vec<Step> = Vec::new();
         loop {
-            let mut request = model(&self.request, &HashMap::new());
+            let mut request = to_model(&self.request, &HashMap::new());
             request.missing_annotations.clear();
             let snapshot = Snapshot {
                 request: &request,
@@ -70,23 +70,23 @@ impl Simulation {
             self.request.status = status;
             if decision.step.evicts() {
                 self.evictions += 1;
-                self.attempt = Some(Attempt {
+                self.attempt = Some(LastEvictionAttempt {
                     budgets: match &world.target {
                         Target::Present(pod) => pod.budgets.clone(),
                         _ => Vec::new(),
                     },
-                    unwritten: world.refusal.clone(),
-                    ..Attempt::default()
+                    unwritten_refusal: world.refusal.clone(),
+                    ..LastEvictionAttempt::default()
                 });
             } else if matches!(decision.step, Step::RecordRefusal { .. }) {
-                self.attempt.as_mut().unwrap().unwritten = None;
+                self.attempt.as_mut().unwrap().unwritten_refusal = None;
             }
             taken.push(decision.step);
         }
     }
 
     fn is_blocked(&self) -> bool {
-        model(&self.request, &HashMap::new()).blocked.is_some()
+        to_model(&self.request, &HashMap::new()).blocked.is_some()
     }
 }
 
@@ -158,7 +158,7 @@ proptest! {
         names.extend(has_daemon_set_interceptor.then(|| DAEMON_SET_INTERCEPTOR.to_owned()));
         names.push(IMPERATIVE_EVICTION.to_owned());
         let order = if is_rule_unusable {
-            Err(NoOrder::Unknown(UnusableRule { name: "r".to_owned(), why: "w".to_owned() }))
+            Err(OrderError::Unknown(UnusableRule { name: "r".to_owned(), why: "w".to_owned() }))
         } else {
             Ok(InterceptorOrder { names, ..InterceptorOrder::default() })
         };
@@ -226,7 +226,7 @@ fn a_suspended_request_does_not_proceed_and_can_still_end() {
         request.suspension = Some(Suspension::Released);
         check(&request, &present(), &Step::Wait, in_seconds(5));
         request.suspension = Some(Suspension::Restored);
-        let hold = Step::RecordHold(blocked::by_restore(ago(0)));
+        let hold = Step::RecordBlocked(blocked::by_restore(ago(0)));
         check(&request, &present(), &hold, in_seconds(5));
         request.has_requesters = false;
         assert!(finishes(

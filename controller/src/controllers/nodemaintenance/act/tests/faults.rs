@@ -260,14 +260,14 @@ fn fight_names_who_wrote_the_node_last() {
         {"manager": "autoscaler", "time": "1970-01-01T00:00:07Z"},
         {"manager": "kubectl", "time": "1970-01-01T00:00:01Z"},
     ]}}));
-    let event = announcements::fight(&node, "m");
+    let event = announcements::cordon_conflict_event(&node, "m");
     assert_eq!(event.reason, "CordonFight");
     assert!(
         event.note.ends_with("changed the node is autoscaler."),
         "{}",
         event.note
     );
-    let text = announcements::fight(&Node::default(), "m").note;
+    let text = announcements::cordon_conflict_event(&Node::default(), "m").note;
     assert!(
         text.contains("maintenance m puts") && text.ends_with("meanwhile."),
         "{text}"

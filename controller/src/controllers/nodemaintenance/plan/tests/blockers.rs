@@ -1,10 +1,10 @@
 use super::*;
-use crate::controllers::nodemaintenance::model::Obstacle;
+use crate::controllers::nodemaintenance::model::RequestObstacle;
 use drydock_client::nodemaintenance::{Blocker, MAX_BLOCKER_MESSAGE_BYTES, MAX_BLOCKERS};
 use proptest::prelude::*;
 
-fn obstacle(since: i64, reason: &str, message: &str) -> Obstacle {
-    Obstacle {
+fn obstacle(since: i64, reason: &str, message: &str) -> RequestObstacle {
+    RequestObstacle {
         since: Timestamp::from_second(since).unwrap(),
         reason: reason.to_owned(),
         message: message.to_owned(),
@@ -13,7 +13,7 @@ fn obstacle(since: i64, reason: &str, message: &str) -> Obstacle {
 
 impl Cluster {
     /// Sets the obstacle of the request of the pod with this number.
-    fn obstruct(&mut self, pod: usize, obstacle: Obstacle) {
+    fn obstruct(&mut self, pod: usize, obstacle: RequestObstacle) {
         let request = self.state.requests.get_mut(&format!("uid-{pod}")).unwrap();
         request.obstacle = Some(obstacle);
     }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::controllers::nodemaintenance::successor::{Life, Origin};
+use crate::controllers::nodemaintenance::successor::{Origin, RecordedEviction};
 
 /// A drained node with DaemonSet pods: one of a low priority, one of a high one, and a tolerant one with and without opt-in.
 fn cluster(has_gate: bool) -> Cluster {
@@ -49,7 +49,7 @@ fn without_the_gate_the_annotation_changes_nothing() {
 fn pods_that_come_back_without_the_gate_bring_the_taint() {
     let mut cluster = cluster(true);
     for is_tainted in [false, true] {
-        cluster.state.lives.push(Life {
+        cluster.state.evictions.push(RecordedEviction {
             origin: Origin {
                 node: "one".to_owned(),
                 kind: "DaemonSet".to_owned(),

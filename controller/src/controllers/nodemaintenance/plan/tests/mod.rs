@@ -11,15 +11,15 @@ mod properties;
 mod recovery;
 mod released_records;
 mod returning;
+mod skipped_nodes;
 mod status;
 mod waits;
-mod withheld;
 mod worked_example;
 
 use super::plan;
 use crate::cache::node_state::{NodeAction, NodeRecord, OutdatedMetadata};
 use crate::controllers::nodemaintenance::model::{
-    ClusterState, Controller, Maintenance, MaintenanceAction, MaintenanceEvent, NodeFacts, Plan, PodFacts,
+    ClusterState, Maintenance, MaintenanceAction, MaintenanceEvent, NodeFacts, Plan, PodController, PodFacts,
     PodProperties, RecordSource, RequestAction, RequestFacts, RequestState, StaticPods,
 };
 use crate::controllers::nodemaintenance::recovery::recover_records;
@@ -123,7 +123,7 @@ impl Cluster {
         self.typed_pods(node, count, &PodType::DaemonSet, 5);
         for pod in &mut self.state.pods[first..] {
             pod.is_tolerant_daemon_set_pod = true;
-            pod.controller = Some(Controller {
+            pod.controller = Some(PodController {
                 kind: "DaemonSet".to_owned(),
                 name: daemon_set.to_owned(),
                 uid: format!("{daemon_set}-uid"),
@@ -146,7 +146,7 @@ impl Cluster {
                     node.is_tainted = is_tainted;
                     node.is_unschedulable = true;
                 }
-                NodeAction::FixMetadata(_) => node.untidy = OutdatedMetadata::default(),
+                NodeAction::FixMetadata(_) => node.stale_metadata = OutdatedMetadata::default(),
                 NodeAction::WriteRecord { record } => node.record = Some(record),
                 NodeAction::Release { was_unschedulable } => {
                     node.record = None;
@@ -161,7 +161,7 @@ impl Cluster {
             let request = self.state.requests.entry(uid.clone()).or_default();
             match action {
                 RequestAction::Create { .. } | RequestAction::Join { .. } | RequestAction::Amend => {
-                    request.terms = plan.terms.get(index).copied().unwrap_or_default();
+                    request.deadlines = plan.deadlines.get(index).copied().unwrap_or_default();
                     request.has_maintenance_requester |= *action != RequestAction::Amend;
                 }
                 RequestAction::Replace { .. } => drop(self.state.requests.remove(&uid)),

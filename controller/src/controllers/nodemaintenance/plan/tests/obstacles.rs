@@ -1,7 +1,7 @@
 //! Requests that ended without their pod, or that cannot be written.
 
 use super::*;
-use crate::controllers::nodemaintenance::model::{Deletion, Obstacle};
+use crate::controllers::nodemaintenance::model::{BlockedDeletion, RequestObstacle};
 
 /// A cluster whose only pod has this request.
 fn with_request(request: RequestFacts) -> Cluster {
@@ -20,7 +20,7 @@ fn canceled(ended: Timestamp, replaced: u32) -> RequestFacts {
         state: RequestState::Canceled,
         ended: Some(ended),
         replaced,
-        obstacle: Some(Obstacle {
+        obstacle: Some(RequestObstacle {
             since: ended,
             reason: "RequestObstructed".to_owned(),
             message: "ValidationFailed: pod web belongs to a group".to_owned(),
@@ -84,7 +84,7 @@ fn skipping_interceptors_replaces_a_request_that_was_canceled_before_whatever_th
         (5, Some(at(60)), 60, false),
     ] {
         let mut request = canceled(at(ended), count);
-        request.terms.deadline = deadline;
+        request.deadlines.deadline = deadline;
         let mut cluster = with_request(request);
         cluster.state.pods[0].has_too_many_interceptors = true;
         let mut spec = cluster.state.maintenances[0].rules.spec.clone();
@@ -160,7 +160,7 @@ fn request_with_the_name_of_another_pod_is_named_and_replaced_when_it_ends() {
 fn request_held_by_a_finalizer_is_named_after_a_minute() {
     let mut cluster = with_request(RequestFacts {
         has_maintenance_requester: true,
-        deletion: Some(Deletion {
+        deletion: Some(BlockedDeletion {
             since: now(),
             finalizers: vec!["a.example.com/hold".to_owned()],
         }),
@@ -216,7 +216,7 @@ fn refused_requests_are_named_and_told_once() {
     let node = cluster.node("one");
     cluster.maintenance("m", &[node], &full_plan());
     cluster.pods(node, 1, 0);
-    let obstacle = Obstacle {
+    let obstacle = RequestObstacle {
         since: now(),
         reason: "RequestRefused".to_owned(),
         message: "The eviction request was rejected: no (403)".to_owned(),

@@ -3,8 +3,8 @@ use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::controllers::nodemaintenance::model::{Obstacle, Terms};
-use crate::controllers::nodemaintenance::successor::{Life, Origin};
+use crate::controllers::nodemaintenance::model::{RequestObstacle, RequesterDeadlines};
+use crate::controllers::nodemaintenance::successor::{Origin, RecordedEviction};
 use crate::fixtures::typed;
 
 const CRITICAL: i32 = 2_000_000_000;
@@ -35,9 +35,9 @@ impl Cluster {
         let pod = self.state.pods.last_mut().unwrap();
         (pod.name, pod.uid) = (name.to_owned(), name.to_owned());
         pod.labels.insert("app".to_owned(), name.to_owned());
-        pod.controller = Some(Controller {
+        pod.controller = Some(PodController {
             uid: name.to_owned(),
-            ..Controller::default()
+            ..PodController::default()
         });
         pod
     }
@@ -48,7 +48,7 @@ impl Cluster {
     }
 
     fn block(&mut self, name: &str, reason: &str) {
-        let obstacle = Obstacle {
+        let obstacle = RequestObstacle {
             since: self.now(),
             reason: reason.to_owned(),
             message: "m".to_owned(),
@@ -221,7 +221,7 @@ fn an_entry_whose_pods_keep_coming_back_times_out_too() {
     cluster.settle();
     cluster.remove("web");
     cluster.app("web", &PodType::Default).created = after(now(), Some(1));
-    let life = Life {
+    let life = RecordedEviction {
         origin: Origin {
             node: "one".to_owned(),
             uid: "web".to_owned(),
@@ -231,7 +231,7 @@ fn an_entry_whose_pods_keep_coming_back_times_out_too() {
         requested_at: now(),
         ended_at: Some(now()),
     };
-    cluster.state.lives = vec![life; 3];
+    cluster.state.evictions = vec![life; 3];
     assert_eq!(cluster.settled(), "ComesBack:web");
     cluster.wake_after(30);
     assert_eq!(cluster.settled(), "vault ComesBack:web");
@@ -247,17 +247,23 @@ fn under_forbid_an_escalation_ends_with_its_drain_and_reaches_other_requests_whe
         request.is_cancellation_forbidden = true;
         request.has_maintenance_requester = name == "ours";
     }
-    cluster.state.requests.get_mut("theirs").unwrap().terms = Terms::default();
+    cluster.state.requests.get_mut("theirs").unwrap().deadlines = RequesterDeadlines::default();
     cluster.wake_after(60);
-    assert_eq!(cluster.state.requests["theirs"].terms, Terms::default());
+    assert_eq!(
+        cluster.state.requests["theirs"].deadlines,
+        RequesterDeadlines::default()
+    );
     cluster.settle();
     assert_eq!(
-        cluster.state.requests["theirs"].terms.ignore_budgets_after,
+        cluster.state.requests["theirs"].deadlines.ignore_budgets_after,
         Some(cluster.now())
     );
     cluster.state.maintenances[0].stage = Stage::Complete;
     cluster.settle();
-    assert_eq!(cluster.state.requests["ours"].terms, Terms::default());
+    assert_eq!(
+        cluster.state.requests["ours"].deadlines,
+        RequesterDeadlines::default()
+    );
 }
 
 #[test]
@@ -304,7 +310,7 @@ fn unreadable_attachments_hold_only_a_node_that_had_volumes() {
     ] {
         let mut cluster = Cluster::with_options(json!({"volumeDetachTimeoutSeconds": seconds}));
         cluster.state.volumes_unknown = Some("forbidden".to_owned());
-        cluster.app("db", &PodType::Default).has_claims = has_claims;
+        cluster.app("db", &PodType::Default).has_pvcs = has_claims;
         cluster.settle();
         cluster.remove("db");
         assert_eq!(cluster.settled(), expected);
@@ -319,30 +325,30 @@ fn requests_carry_the_earliest_terms_of_the_maintenances_that_take_their_pod() {
     cluster.app("web", &PodType::Default);
     cluster.app("db", &PodType::Default);
     cluster.execute();
-    let first = Terms {
+    let first = RequesterDeadlines {
         grace_period_seconds: Some(9),
         deadline: after(now(), Some(60)),
         ignore_budgets_after: None,
     };
-    assert_eq!(cluster.state.requests["web"].terms, first);
+    assert_eq!(cluster.state.requests["web"].deadlines, first);
     cluster.elapsed = 10;
     let mut options = only(&["web"]);
     options["escalation"] = json!({"skipInterceptorsAfterSeconds": 55, "ignoreBudgetsAfterSeconds": 5});
     cluster.join(options);
     cluster.wake_after(5);
     assert_eq!(
-        cluster.state.requests["web"].terms,
-        Terms {
+        cluster.state.requests["web"].deadlines,
+        RequesterDeadlines {
             ignore_budgets_after: Some(cluster.now()),
             ..first
         }
     );
-    assert_eq!(cluster.state.requests["db"].terms, first);
+    assert_eq!(cluster.state.requests["db"].deadlines, first);
     cluster.wake_after(45);
     assert!(cluster.has_warned("BudgetsIgnored") && !cluster.has_warned("InterceptorsSkipped"));
     cluster.state.maintenances[1].stage = Stage::Complete;
     cluster.settle();
-    assert_eq!(cluster.state.requests["web"].terms, first);
+    assert_eq!(cluster.state.requests["web"].deadlines, first);
     assert!(cluster.has_warned("InterceptorsSkipped"));
 }
 
@@ -443,7 +449,7 @@ fn a_group_that_goes_together_leaves_whole_or_not_at_all() {
         let mut cluster = Cluster::with_options(options);
         cluster
             .state
-            .together
+            .atomic_groups
             .insert("shop/g".to_owned(), unread.map(str::to_owned));
         member(&mut cluster, "here", 0, 1);
         member(&mut cluster, "there", 1, 2);
@@ -452,12 +458,15 @@ fn a_group_that_goes_together_leaves_whole_or_not_at_all() {
     assert_eq!(gang(only(&["here"]), None).settled(), "PodGroup:here");
     assert_eq!(gang(json!({}), Some("forbidden")).settled(), "PodGroup:here");
     let mut single = gang(json!({}), None);
-    single.state.together.clear();
+    single.state.atomic_groups.clear();
     assert_eq!(single.settled(), "here");
 
     let mut cluster = gang(json!({"gracePeriodSeconds": 1}), None);
     assert_eq!(cluster.settled(), "here there");
-    assert_eq!(cluster.state.requests["there"].terms, Terms::default());
+    assert_eq!(
+        cluster.state.requests["there"].deadlines,
+        RequesterDeadlines::default()
+    );
     cluster.remove("here");
     member(&mut cluster, "replacement", 1, 3);
     assert_eq!(cluster.settled(), "there tainted drained");
@@ -513,11 +522,11 @@ proptest! {
 
 #[test]
 fn an_own_pod_that_is_not_selected_is_a_blocker_only_if_selected_pods_stay_for_it() {
-    use crate::controllers::nodemaintenance::own_pods::fates::Fate;
+    use crate::controllers::nodemaintenance::own_pods::decisions::OwnPodDecision;
     for (selected, blockers) in [("web", vec![]), ("csi", vec!["OwnPod"])] {
         let mut cluster = Cluster::with_options(only(&[selected]));
         cluster.app("csi", &PodType::DaemonSet);
-        cluster.own_pod(0, "server", Fate::Go(Vec::new()));
+        cluster.own_pod(0, "server", OwnPodDecision::Evict(Vec::new()));
         assert!(cluster.requested_uids().is_empty());
         assert_eq!(cluster.outcome(), ("True", blockers));
     }

@@ -1,11 +1,11 @@
 //! The place of Drydock's own pods in a drain.
 
 use super::*;
-use crate::controllers::nodemaintenance::model::Obstacle;
-use crate::controllers::nodemaintenance::own_pods::fates::Fate;
+use crate::controllers::nodemaintenance::model::RequestObstacle;
+use crate::controllers::nodemaintenance::own_pods::decisions::OwnPodDecision;
 
 impl Cluster {
-    pub(super) fn own_pod(&mut self, node: usize, uid: &str, fate: Fate) {
+    pub(super) fn own_pod(&mut self, node: usize, uid: &str, fate: OwnPodDecision) {
         self.pods(node, 1, 0);
         let pod = self.state.pods.last_mut().unwrap();
         pod.uid = uid.to_owned();
@@ -45,7 +45,7 @@ impl Cluster {
 }
 
 /// A drain of a node with the DaemonSet pod `uid-1` and the server.
-fn drain(fate: Fate) -> Cluster {
+fn drain(fate: OwnPodDecision) -> Cluster {
     let mut cluster = Cluster::default();
     let node = cluster.node("one");
     cluster.typed_pods(node, 1, &PodType::DaemonSet, 0);
@@ -56,7 +56,7 @@ fn drain(fate: Fate) -> Cluster {
 
 #[test]
 fn an_own_pod_goes_after_default_pods_of_any_priority_and_before_daemon_set_pods() {
-    let mut cluster = drain(Fate::Go(Vec::new()));
+    let mut cluster = drain(OwnPodDecision::Evict(Vec::new()));
     cluster.pods(0, 1, 0);
     cluster.pods(0, 1, 2_000_001_000);
     for next in ["uid-3", "uid-4", "server", "uid-1"] {
@@ -70,12 +70,12 @@ fn an_own_pod_goes_after_default_pods_of_any_priority_and_before_daemon_set_pods
 
 #[test]
 fn an_own_pod_does_not_wait_for_what_only_a_pdb_blocks() {
-    let mut cluster = drain(Fate::Go(Vec::new()));
+    let mut cluster = drain(OwnPodDecision::Evict(Vec::new()));
     cluster.pods(0, 1, 0);
     cluster.pods(0, 1, 5000);
     cluster.settle();
     for (reason, goes) in [("Webhook", false), ("Budget", true), ("Webhook", true)] {
-        cluster.state.requests.get_mut("uid-3").unwrap().obstacle = Some(Obstacle {
+        cluster.state.requests.get_mut("uid-3").unwrap().obstacle = Some(RequestObstacle {
             since: now(),
             reason: reason.to_owned(),
             message: String::new(),
@@ -86,13 +86,13 @@ fn an_own_pod_does_not_wait_for_what_only_a_pdb_blocks() {
 
 #[test]
 fn one_that_stays_is_named_and_keeps_the_daemon_set_pods_also_while_it_is_recreated() {
-    let mut cluster = drain(Fate::Go(Vec::new()));
+    let mut cluster = drain(OwnPodDecision::Evict(Vec::new()));
     assert_eq!(cluster.requested_uids(), ["server"]);
     cluster
         .state
         .own_pods
         .pods
-        .insert("server".to_owned(), Fate::Stay("x".to_owned()));
+        .insert("server".to_owned(), OwnPodDecision::Stay("x".to_owned()));
     assert!(cluster.requested_uids().is_empty());
     assert_eq!(cluster.outcome(), ("True", vec!["OwnPod"]));
     cluster.state.pods.pop();
@@ -104,7 +104,7 @@ fn one_that_stays_is_named_and_keeps_the_daemon_set_pods_also_while_it_is_recrea
 
 #[test]
 fn one_that_waits_or_was_not_read_yet_counts_against_drained() {
-    let mut cluster = drain(Fate::Wait(Some("other".to_owned())));
+    let mut cluster = drain(OwnPodDecision::Wait(Some("other".to_owned())));
     assert!(cluster.requested_uids().is_empty());
     assert_eq!(cluster.outcome(), ("False", vec!["OwnPodWaiting"]));
     cluster.state.own_pods.pods.clear();
@@ -117,7 +117,7 @@ fn two_maintenances_request_one_replica_in_a_plan() {
     let mut cluster = Cluster::default();
     for (name, other) in [("a", "b"), ("b", "a")] {
         let node = cluster.node(name);
-        cluster.own_pod(node, name, Fate::Go(vec![other.to_owned()]));
+        cluster.own_pod(node, name, OwnPodDecision::Evict(vec![other.to_owned()]));
         cluster.maintenance(name, &[node], &full_plan());
     }
     assert_eq!(cluster.execute().requests.len(), 1);
@@ -125,10 +125,10 @@ fn two_maintenances_request_one_replica_in_a_plan() {
 
 #[test]
 fn one_that_came_back_by_its_tolerations_is_not_evicted_again() {
-    let mut cluster = drain(Fate::Go(Vec::new()));
+    let mut cluster = drain(OwnPodDecision::Evict(Vec::new()));
     cluster.settle();
     cluster.leave(0, 1);
-    cluster.own_pod(0, "successor", Fate::Go(Vec::new()));
+    cluster.own_pod(0, "successor", OwnPodDecision::Evict(Vec::new()));
     let pod = cluster.state.pods.last_mut().unwrap();
     (pod.comes_back, pod.created) = (Some(CordonBypass::ToleratesCordon), Some(now()));
     assert!(cluster.requested_uids().is_empty());
@@ -137,11 +137,11 @@ fn one_that_came_back_by_its_tolerations_is_not_evicted_again() {
 
 #[test]
 fn one_that_moved_to_a_node_before_that_was_selected_is_evicted() {
-    let mut cluster = drain(Fate::Go(Vec::new()));
+    let mut cluster = drain(OwnPodDecision::Evict(Vec::new()));
     cluster.settle();
     cluster.leave(0, 1);
     let next = cluster.node("two");
-    cluster.own_pod(next, "successor", Fate::Wait(None));
+    cluster.own_pod(next, "successor", OwnPodDecision::Wait(None));
     let pod = cluster.state.pods.last_mut().unwrap();
     (pod.comes_back, pod.created) = (Some(CordonBypass::ToleratesCordon), Some(now()));
     cluster.state.maintenances[0].nodes.push(next);
@@ -150,19 +150,19 @@ fn one_that_moved_to_a_node_before_that_was_selected_is_evicted() {
         .state
         .own_pods
         .pods
-        .insert("successor".to_owned(), Fate::Go(Vec::new()));
+        .insert("successor".to_owned(), OwnPodDecision::Evict(Vec::new()));
     assert_eq!(cluster.requested_uids(), ["successor"]);
 }
 
 #[test]
 fn an_own_pod_does_not_wait_for_an_entry_that_a_pdb_on_another_node_holds_up() {
-    let mut cluster = drain(Fate::Go(Vec::new()));
+    let mut cluster = drain(OwnPodDecision::Evict(Vec::new()));
     let other = cluster.node("two");
     cluster.state.maintenances[0].nodes.push(other);
     cluster.pods(other, 1, 0);
     cluster.pods(0, 1, 5000);
     assert_eq!(cluster.requested_uids(), ["uid-3"]);
-    cluster.state.requests.get_mut("uid-3").unwrap().obstacle = Some(Obstacle {
+    cluster.state.requests.get_mut("uid-3").unwrap().obstacle = Some(RequestObstacle {
         since: now(),
         reason: "Budget".to_owned(),
         message: String::new(),
@@ -172,7 +172,7 @@ fn an_own_pod_does_not_wait_for_an_entry_that_a_pdb_on_another_node_holds_up() {
 
 #[test]
 fn a_removed_drain_taint_returns_only_when_the_own_pod_has_gone() {
-    let mut cluster = drain(Fate::Stay("x".to_owned()));
+    let mut cluster = drain(OwnPodDecision::Stay("x".to_owned()));
     cluster.settle();
     assert!(cluster.state.nodes[0].is_tainted);
     cluster.state.nodes[0].is_tainted = false;

@@ -1,5 +1,5 @@
 use super::*;
-use crate::controllers::nodemaintenance::model::{Deletion, Obstacle};
+use crate::controllers::nodemaintenance::model::{BlockedDeletion, RequestObstacle};
 use crate::controllers::nodemaintenance::plan::blockers::{find, oldest};
 use crate::controllers::nodemaintenance::plan::{cluster, progress::Progress, timer::Timer};
 use drydock_client::nodemaintenance::MAX_BLOCKERS;
@@ -112,7 +112,7 @@ impl Cluster {
         };
         let since = |is_recent: bool| if is_recent { now } else { long_ago };
         let obstacle = |reason: &str| {
-            Some(Obstacle {
+            Some(RequestObstacle {
                 since: long_ago,
                 reason: reason.to_owned(),
                 message: "m".to_owned(),
@@ -121,7 +121,7 @@ impl Cluster {
         match hindrance {
             Hindrance::NamespaceDeleted => {}
             Hindrance::DeletedRequest { is_recent } => {
-                request.deletion = Some(Deletion {
+                request.deletion = Some(BlockedDeletion {
                     since: since(is_recent),
                     finalizers: vec!["f.example.com".to_owned()],
                 });

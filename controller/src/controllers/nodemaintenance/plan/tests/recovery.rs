@@ -264,7 +264,7 @@ fn damaged_annotation_of_no_maintenance_is_left_alone() {
     let node = cluster.node("one");
     cluster.state.nodes[node].is_unschedulable = true;
     cluster.state.nodes[node].is_tainted = true;
-    cluster.state.nodes[node].record_source = RecordSource::Damaged;
+    cluster.state.nodes[node].record_source = RecordSource::Corrupt;
     assert_eq!(cluster.execute(), Plan::default());
 }
 

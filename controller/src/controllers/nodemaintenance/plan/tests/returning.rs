@@ -1,5 +1,7 @@
 use super::*;
-use crate::controllers::nodemaintenance::successor::{Life, Origin, SETTLING, pause};
+use crate::controllers::nodemaintenance::successor::{
+    Origin, RecordedEviction, SETTLING_TIME, eviction_backoff,
+};
 use proptest::prelude::*;
 
 /// A controller that creates a pod on node `one` as soon as the last one is gone.
@@ -29,7 +31,7 @@ impl Scenario {
         self.cluster.pods(0, 1, 0);
         let pod = self.cluster.state.pods.last_mut().unwrap();
         pod.created = Some(created);
-        pod.controller = Some(Controller {
+        pod.controller = Some(PodController {
             kind: "ReplicaSet".to_owned(),
             name: "web".to_owned(),
             uid: "rs-1".to_owned(),
@@ -49,7 +51,7 @@ impl Scenario {
         self.evictions += 1;
         // The first pod was created before the drain began.
         if self.evictions > 1 {
-            self.cluster.state.lives.push(Life {
+            self.cluster.state.evictions.push(RecordedEviction {
                 origin: Origin {
                     node: "one".to_owned(),
                     kind: "ReplicaSet".to_owned(),
@@ -132,7 +134,7 @@ fn pods_that_have_not_ended_yet_count_as_lives() {
         let last = scenario.cluster.state.pods.last().unwrap().clone();
         if scenario.cluster.state.requests.contains_key(&last.uid) {
             if scenario.cluster.state.pods.len() > 1 {
-                scenario.cluster.state.lives.push(Life {
+                scenario.cluster.state.evictions.push(RecordedEviction {
                     origin: Origin {
                         node: "one".to_owned(),
                         kind: "ReplicaSet".to_owned(),
@@ -164,9 +166,9 @@ fn pods_that_have_not_ended_yet_count_as_lives() {
 fn next_plan_is_due_when_the_pause_ends() {
     let mut scenario = Scenario::new();
     scenario.run(4);
-    let ended_at = scenario.cluster.state.lives.last().unwrap().ended_at.unwrap();
+    let ended_at = scenario.cluster.state.evictions.last().unwrap().ended_at.unwrap();
     scenario.cluster.elapsed += 30;
-    let resumed = ended_at.checked_add(pause(3)).unwrap();
+    let resumed = ended_at.checked_add(eviction_backoff(3)).unwrap();
     assert_eq!(scenario.cluster.execute().next, Some(resumed));
 }
 
@@ -187,9 +189,9 @@ fn node_is_drained_when_no_successor_follows() {
         assert!(message.contains("whether evicted pods come back"), "{message}");
     }
     let plan = scenario.cluster.execute();
-    let settled = scenario.cluster.now().checked_add(SETTLING).unwrap();
+    let settled = scenario.cluster.now().checked_add(SETTLING_TIME).unwrap();
     assert_eq!(plan.next, Some(settled));
-    scenario.cluster.elapsed += i64::try_from(SETTLING.as_secs()).unwrap();
+    scenario.cluster.elapsed += i64::try_from(SETTLING_TIME.as_secs()).unwrap();
     scenario.cluster.settle();
     assert!(scenario.is_drained());
     assert_eq!(scenario.cluster.execute().next, None);
@@ -203,7 +205,7 @@ fn first_pod() -> Cluster {
     cluster.pods(node, 1, 0);
     let pod = &mut cluster.state.pods[0];
     pod.comes_back = Some(CordonBypass::NamesNode);
-    pod.controller = Some(Controller {
+    pod.controller = Some(PodController {
         kind: "ReplicaSet".to_owned(),
         name: "web".to_owned(),
         uid: "rs-1".to_owned(),
@@ -211,8 +213,8 @@ fn first_pod() -> Cluster {
     cluster
 }
 
-fn first_life(ended_at: Option<Timestamp>) -> Life {
-    Life {
+fn first_life(ended_at: Option<Timestamp>) -> RecordedEviction {
+    RecordedEviction {
         origin: Origin {
             node: "one".to_owned(),
             kind: "ReplicaSet".to_owned(),
@@ -238,14 +240,14 @@ fn node_is_not_drained_between_the_first_pod_and_its_successor() {
     };
     // The pod is gone, and the request has not noticed it.
     cluster.state.pods.clear();
-    cluster.state.lives = vec![first_life(None)];
+    cluster.state.evictions = vec![first_life(None)];
     assert!(!is_drained(&mut cluster));
-    cluster.state.lives = vec![first_life(Some(now()))];
+    cluster.state.evictions = vec![first_life(Some(now()))];
     assert!(!is_drained(&mut cluster));
     assert_eq!(cluster.status(0).blockers, [], "it is no life of a successor");
-    let settled = now().checked_add(SETTLING).unwrap();
+    let settled = now().checked_add(SETTLING_TIME).unwrap();
     assert_eq!(cluster.execute().next, Some(settled));
-    cluster.elapsed += i64::try_from(SETTLING.as_secs()).unwrap();
+    cluster.elapsed += i64::try_from(SETTLING_TIME.as_secs()).unwrap();
     assert!(is_drained(&mut cluster), "it stays so");
 }
 
@@ -278,7 +280,7 @@ proptest! {
             if scenario.evict() {
                 if scenario.evictions > 1 {
                     if let Some(last) = last {
-                        let due = Timestamp::checked_add(last, pause(lives)).unwrap();
+                        let due = Timestamp::checked_add(last, eviction_backoff(lives)).unwrap();
                         prop_assert!(now >= due, "{now} {due}");
                     }
                     lives += 1;

@@ -75,7 +75,7 @@ fn the_wait_ends_with_the_mark_the_option_or_a_drain_that_does_not_wait() {
 #[test]
 fn a_busy_member_on_another_node_keeps_its_group() {
     let mut cluster = with_busy_pod(json!({"busyPodTimeoutSeconds": 600}), None);
-    cluster.state.together.insert("shop/g".to_owned(), None);
+    cluster.state.atomic_groups.insert("shop/g".to_owned(), None);
     cluster.state.pods[0].node = 1;
     for pod in &mut cluster.state.pods[..2] {
         pod.group = Some("shop/g".to_owned());

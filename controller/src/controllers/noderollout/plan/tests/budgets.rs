@@ -6,14 +6,14 @@ use serde_json::{Value, json};
 
 use super::world::World;
 use crate::cache::pod::Pod;
-use crate::controllers::noderollout::surges::Surging;
+use crate::controllers::noderollout::surges::SurgingInterceptor;
 use crate::fixtures::typed;
 
 /// Surges the pods of `web`.
 #[derive(Debug)]
 struct Web;
 
-impl Surging for Web {
+impl SurgingInterceptor for Web {
     fn would_surge(&self, pod: &Arc<Pod>) -> bool {
         pod.name().starts_with("web")
     }
@@ -91,7 +91,7 @@ fn a_node_goes_last_if_a_pdb_blocks_its_pod_and_no_surge_frees_it() {
         ("agent", "DaemonSet", [1, 1, 1], "n1"),
     ] {
         let mut world = World::new(2, &json!({}));
-        world.surges.ask(Arc::new(Web));
+        world.surges.set_interceptor(Arc::new(Web));
         world.put_object(&member(app, kind, 1));
         world.put_object(&member("cache", "StatefulSet", 2));
         world.put_budget(app, app, counts);
@@ -149,7 +149,7 @@ fn a_pdb_that_the_rollout_uses_up_does_not_let_a_blocked_node_go_earlier() {
 #[test]
 fn a_surge_of_stable_pods_does_not_free_the_node_of_a_canary() {
     let mut world = World::new(2, &json!({}));
-    world.surges.ask(Arc::new(Web));
+    world.surges.set_interceptor(Arc::new(Web));
     world.put_object(&of_rollout("canary", "c", 1));
     world.put_object(&of_rollout("web", "s", 2));
     world.put_budget("web", "web", [2, 2, 2]);

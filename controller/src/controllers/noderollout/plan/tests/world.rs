@@ -23,15 +23,17 @@ use crate::cache::node_state;
 use crate::cache::pod::Pod;
 use crate::cache::selectors::Selectors;
 use crate::controllers::nodemaintenance::ClusterIndex;
-use crate::controllers::nodemaintenance::own_pods::inventory::Inventory;
+use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodInventory;
 use crate::controllers::noderollout::children::{
-    drained_since, is_ended, is_holding, name_of, node_of, rollout_of, uid_of,
+    drained_since, has_finalizer, is_ended, name_of, node_of, rollout_of, uid_of,
 };
-use crate::controllers::noderollout::evaluator::{Evaluator, sources};
-use crate::controllers::noderollout::model::{Cluster, Details, Explanation, Live, Plan, Read, Write};
+use crate::controllers::noderollout::evaluator::{TriggerEvaluator, sources};
+use crate::controllers::noderollout::model::{
+    Cluster, Explanation, LiveReads, NodeDetails, Plan, Read, Write,
+};
 use crate::controllers::noderollout::plan::Planner;
-use crate::controllers::noderollout::surges::Surges;
-use crate::controllers::noderollout::workloads::Tally;
+use crate::controllers::noderollout::surges::SurgePredictor;
+use crate::controllers::noderollout::workloads::WorkloadPodCounts;
 use crate::fixtures::{merge, typed};
 use crate::runtime::informer::{Change, Store};
 
@@ -52,17 +54,17 @@ pub(super) struct World {
     pub(super) pods: Objects<Pod>,
     pub(super) hooks: Vec<EvictionHook>,
     pub(super) budgets: Vec<PodDisruptionBudget>,
-    pub(super) surges: Surges,
+    pub(super) surges: SurgePredictor,
     /// The changes that the watch of pods has not delivered, while it is held back.
     pub(super) held_pod_changes: Option<Vec<Change<Pod>>>,
     pub(super) index: ClusterIndex,
-    pub(super) tally: Tally,
+    pub(super) tally: WorkloadPodCounts,
     labels: RequestLabels,
     /// The closed one of the gates on objects and on Prometheus.
     pub(super) closed_gate: Option<Explanation>,
     /// The message of every Job's Event `FailedCreate`.
     pub(super) pod_rejection: Option<String>,
-    pub(super) own: Inventory,
+    pub(super) own: OwnPodInventory,
     pub(super) watch_failure: Option<String>,
     /// Whether all reads fail.
     pub(super) is_unreadable: bool,
@@ -78,8 +80,8 @@ pub(super) struct World {
     pub(super) writes: usize,
     pub(super) reads: usize,
     /// What the controller keeps of nodes between rounds.
-    details: HashMap<String, Details>,
-    evaluator: Evaluator,
+    details: HashMap<String, NodeDetails>,
+    evaluator: TriggerEvaluator,
 }
 
 /// One write of a plan.
@@ -217,7 +219,7 @@ impl World {
         };
         let node = node_of(&one).unwrap();
         let is_due = one.spec.stage == Stage::Drain && !self.stuck.iter().any(|stuck| stuck == node);
-        let patch = match (is_ended(&one), is_holding(&one)) {
+        let patch = match (is_ended(&one), has_finalizer(&one)) {
             (true, false) => {
                 return one.metadata.deletion_timestamp.is_some() && self.maintenances.remove(name).is_some();
             }
@@ -257,7 +259,7 @@ impl World {
         let holders = self
             .maintenances
             .values()
-            .filter(|one| is_holding(one) && node_of(one) == Some(name));
+            .filter(|one| has_finalizer(one) && node_of(one) == Some(name));
         let holders: Vec<_> = holders
             .map(|one| json!({"name": name_of(&**one), "stage": one.spec.stage}))
             .collect();
@@ -274,7 +276,7 @@ impl World {
     pub(super) fn plan(&mut self) -> (Vec<Call>, Option<i64>) {
         let sources = sources(self.rollouts.values().map(Arc::as_ref));
         if sources != self.evaluator.sources {
-            self.evaluator = Evaluator::compile(sources);
+            self.evaluator = TriggerEvaluator::compile(sources);
         }
         let nodes = self.cached_nodes.as_ref().unwrap_or(&self.nodes);
         let maintenances = self.cached_maintenances.as_ref().unwrap_or(&self.maintenances);
@@ -301,10 +303,10 @@ impl World {
             now: self.time().0,
         };
         let planner = Planner::new(&cluster);
-        let mut live = Live {
+        let mut live = LiveReads {
             rejections: self.rejections.clone(),
             details: self.details.clone(),
-            ..Live::default()
+            ..LiveReads::default()
         };
         loop {
             let plan = planner.plan(&live);
@@ -323,7 +325,7 @@ impl World {
         }
     }
 
-    fn read(&self, read: Read, live: &mut Live) {
+    fn read(&self, read: Read, live: &mut LiveReads) {
         live.tried.insert(read.clone());
         match read {
             _ if self.is_unreadable => live.failure = Some("Forbidden.".to_owned()),
@@ -336,7 +338,7 @@ impl World {
                 let gates = gates.iter().map(|(uid, gates)| (*uid, gates));
                 let details = node
                     .as_ref()
-                    .map(|node| Details::of(node, gates, &self.evaluator));
+                    .map(|node| NodeDetails::of(node, gates, &self.evaluator));
                 live.details
                     .extend(details.map(|details| (name.clone(), details)));
                 live.nodes.insert(name, node);

@@ -15,7 +15,7 @@ use crate::controllers::nodemaintenance::model::RecordSource;
 
 /// The maintenances that keep one node cordoned.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Hold {
+pub(super) struct CordonOwners {
     /// The active maintenances that select the node, the oldest first.
     pub(super) active: Vec<RecordedMaintenance>,
     /// The maintenances in the node's record that are about to become active, or have vanished.
@@ -36,7 +36,7 @@ pub(super) struct Hold {
 
 /// The state of a maintenance that the node's record names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum HoldState {
+enum CordonOwnerState {
     /// The maintenance is active, and selects the node.
     Active,
     /// The maintenance is ending, or no longer selects the node.
@@ -48,7 +48,7 @@ enum HoldState {
 }
 
 /// The maintenances that keep each node cordoned.
-pub(super) fn find(cluster: &Cluster<'_>) -> ByNode<Hold> {
+pub(super) fn find(cluster: &Cluster<'_>) -> ByNode<CordonOwners> {
     let cordoned_before = cluster.maintenances.map(|one| one.cordoned_before());
     let lists = |maintenance: &Maintenance<'_>, node: &Node<'_>| {
         cordoned_before[maintenance.id].contains(node.name.as_str())
@@ -58,26 +58,26 @@ pub(super) fn find(cluster: &Cluster<'_>) -> ByNode<Hold> {
         .iter()
         .map(|one| (one.name.as_str(), one))
         .collect();
-    let mut holds = cluster.nodes.map(|node| recorded(node, &by_name, lists));
+    let mut by_node = cluster.nodes.map(|node| recorded(node, &by_name, lists));
     for maintenance in cluster.maintenances.iter().filter(|one| one.is_active()) {
         for id in &maintenance.nodes {
-            let (node, hold) = (&cluster.nodes[*id], &mut holds[*id]);
-            let has_room = maintenance.status.cordoned_before.len() < MAX_CORDONED_BEFORE;
+            let (node, owners) = (&cluster.nodes[*id], &mut by_node[*id]);
+            let has_capacity = maintenance.status.cordoned_before.len() < MAX_CORDONED_BEFORE;
             let is_new_and_cordoned = node.record.is_none() && node.is_unschedulable;
-            hold.is_unrecorded |= is_new_and_cordoned && !lists(maintenance, node) && has_room;
+            owners.is_unrecorded |= is_new_and_cordoned && !lists(maintenance, node) && has_capacity;
             // The name may belong to a new node now. Remove it from `cordonedBefore` first, or the new node would later stay
             // cordoned.
             let is_recovered = node.record_source == RecordSource::Recovered;
-            hold.is_unrecorded |= is_recovered && !hold.was_unschedulable && lists(maintenance, node);
-            hold.reverts_uncordon |= !maintenance.completes_on_uncordon();
-            hold.active.push(RecordedMaintenance {
+            owners.is_unrecorded |= is_recovered && !owners.was_unschedulable && lists(maintenance, node);
+            owners.reverts_uncordon |= !maintenance.completes_on_uncordon();
+            owners.active.push(RecordedMaintenance {
                 name: maintenance.name.clone(),
                 uid: maintenance.uid.clone(),
                 stage: maintenance.stage.clone(),
             });
         }
     }
-    holds
+    by_node
 }
 
 /// What the record of the node says. `lists` is whether a maintenance has a node in `status.cordonedBefore`.
@@ -85,55 +85,59 @@ fn recorded(
     node: &Node<'_>,
     by_name: &HashMap<&str, &Maintenance<'_>>,
     lists: impl Fn(&Maintenance<'_>, &Node<'_>) -> bool,
-) -> Hold {
+) -> CordonOwners {
     let record = node.record.as_ref();
-    let mut hold = Hold {
+    let mut owners = CordonOwners {
         was_unschedulable: record.map_or(node.is_unschedulable, |record| record.was_unschedulable),
-        ..Hold::default()
+        ..CordonOwners::default()
     };
     for named in record.into_iter().flat_map(|record| &record.maintenances) {
         let maintenance = by_name.get(named.name.as_str()).copied();
         // A recovered record has taken `cordonedBefore` into account, and whether the node is the same one.
         if node.record_source != RecordSource::Recovered {
-            hold.was_unschedulable |= maintenance.is_some_and(|one| lists(one, node));
+            owners.was_unschedulable |= maintenance.is_some_and(|one| lists(one, node));
         }
         let is_uncordoned = !node.is_unschedulable && node.record_source == RecordSource::Annotation;
         if let Some(one) = maintenance
             .filter(|one| is_uncordoned && one.completes_on_uncordon() && named.is(&one.name, &one.uid))
         {
             // The uncordon also ends a cordon from before the maintenance.
-            hold.was_unschedulable = false;
-            hold.uncordoned.extend(one.is_active().then_some(one.id));
+            owners.was_unschedulable = false;
+            owners.uncordoned.extend(one.is_active().then_some(one.id));
         }
-        match hold_state(maintenance, named, node.id) {
-            HoldState::Active | HoldState::Ended => {}
-            HoldState::Starting => hold.kept.push(named.clone()),
-            HoldState::Vanished => {
-                hold.kept.push(named.clone());
-                hold.vanished.push(named.name.clone());
+        match owner_state(maintenance, named, node.id) {
+            CordonOwnerState::Active | CordonOwnerState::Ended => {}
+            CordonOwnerState::Starting => owners.kept.push(named.clone()),
+            CordonOwnerState::Vanished => {
+                owners.kept.push(named.clone());
+                owners.vanished.push(named.name.clone());
             }
         }
     }
-    hold
+    owners
 }
 
-fn hold_state(maintenance: Option<&Maintenance<'_>>, named: &RecordedMaintenance, node: NodeId) -> HoldState {
+fn owner_state(
+    maintenance: Option<&Maintenance<'_>>,
+    named: &RecordedMaintenance,
+    node: NodeId,
+) -> CordonOwnerState {
     let Some(maintenance) = maintenance else {
-        return HoldState::Vanished;
+        return CordonOwnerState::Vanished;
     };
     let is_same = named.is(&maintenance.name, &maintenance.uid);
     let is_ours = is_same || maintenance.selects(node);
     if maintenance.is_active() {
         match (maintenance.selects(node), is_same) {
-            (true, _) => HoldState::Active,
-            (false, true) => HoldState::Ended,
-            (false, false) => HoldState::Vanished,
+            (true, _) => CordonOwnerState::Active,
+            (false, true) => CordonOwnerState::Ended,
+            (false, false) => CordonOwnerState::Vanished,
         }
     } else if maintenance.is_ending() && is_ours {
-        HoldState::Ended
+        CordonOwnerState::Ended
     } else if maintenance.is_new() && is_ours {
-        HoldState::Starting
+        CordonOwnerState::Starting
     } else {
-        HoldState::Vanished
+        CordonOwnerState::Vanished
     }
 }

@@ -8,14 +8,14 @@ use drydock_machinery::placement::Placement;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
-use super::inventory::{Inventory, Scope};
-use super::rescue::is_missed;
+use super::inventory::{OwnPodInventory, OwnPodScope};
+use super::rescue::is_needed_and_unscheduled;
 
 /// What happens to one of Drydock's own pods when the drain reaches it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Fate {
+pub enum OwnPodDecision {
     /// The pod is evicted, but not at the same time as the replicas with these UIDs.
-    Go(Vec<String>),
+    Evict(Vec<String>),
     /// The pod waits for the replica of this name. `None` if it waits until Drydock's pods have been read.
     Wait(Option<String>),
     /// It stays for this reason.
@@ -24,31 +24,31 @@ pub enum Fate {
 
 /// The decisions for all of Drydock's own pods.
 #[derive(Debug, Clone, Default, Hash)]
-pub struct Fates {
+pub struct OwnPodDecisions {
     /// Which pods are Drydock's.
-    pub scope: Scope,
+    pub scope: OwnPodScope,
     /// By UID.
-    pub pods: BTreeMap<String, Fate>,
+    pub pods: BTreeMap<String, OwnPodDecision>,
     /// Why the pods could not be read.
     pub failure: Option<String>,
     /// Whether a pod that Drydock needs has no node at the moment, or that is not known yet.
     pub is_recovering: bool,
 }
 
-impl Fates {
+impl OwnPodDecisions {
     /// `is_requested` tells whether a maintenance has an unfinished request for a pod.
-    pub fn judge(
-        inventory: &Inventory,
+    pub fn decide(
+        inventory: &OwnPodInventory,
         placement: &Placement<'_>,
         is_requested: impl Fn(&Pod) -> bool,
     ) -> Self {
-        let fate = |pod: &Pod| {
+        let decision = |pod: &Pod| {
             let replicas = || other_replicas(pod, &inventory.pods);
             if is_requested(pod) && pod.metadata.deletion_timestamp.is_some() {
-                return Fate::Go(Vec::new());
+                return OwnPodDecision::Evict(Vec::new());
             }
             if inventory.is_incomplete {
-                return Fate::Wait(None);
+                return OwnPodDecision::Wait(None);
             }
             let ahead = replicas().find(|other| is_requested(other) && is_serving(other, placement));
             let judged = match Detachment::of(&pod.metadata).filter(|_| is_requested(pod)) {
@@ -56,10 +56,12 @@ impl Fates {
                 None => verdict(pod, placement),
             };
             match (judged, ahead) {
-                (Verdict::Stay(cause), _) => Fate::Stay(cause.to_string()),
-                (Verdict::Wait(name), _) => Fate::Wait(Some(name)),
-                (Verdict::Go, Some(other)) if !is_requested(pod) => Fate::Wait(Some(other.name_any())),
-                (Verdict::Go, _) => Fate::Go(replicas().filter_map(ResourceExt::uid).collect()),
+                (Verdict::Stay(cause), _) => OwnPodDecision::Stay(cause.to_string()),
+                (Verdict::Wait(name), _) => OwnPodDecision::Wait(Some(name)),
+                (Verdict::Go, Some(other)) if !is_requested(pod) => {
+                    OwnPodDecision::Wait(Some(other.name_any()))
+                }
+                (Verdict::Go, _) => OwnPodDecision::Evict(replicas().filter_map(ResourceExt::uid).collect()),
             }
         };
         Self {
@@ -67,22 +69,30 @@ impl Fates {
             pods: inventory
                 .pods
                 .iter()
-                .filter_map(|pod| Some((pod.uid()?, fate(pod))))
+                .filter_map(|pod| Some((pod.uid()?, decision(pod))))
                 .collect(),
             failure: inventory.failure.clone(),
             is_recovering: inventory.is_incomplete
-                || inventory.pods.iter().any(|pod| is_missed(pod, placement)),
+                || inventory
+                    .pods
+                    .iter()
+                    .any(|pod| is_needed_and_unscheduled(pod, placement)),
         }
     }
 
     /// The decision for a pod; `None` unless the pod is Drydock's. A pod that the inventory lacks is never evicted.
     #[must_use]
-    pub fn of(&self, namespace: &str, labels: &BTreeMap<String, String>, uid: &str) -> Option<Fate> {
+    pub fn of(
+        &self,
+        namespace: &str,
+        labels: &BTreeMap<String, String>,
+        uid: &str,
+    ) -> Option<OwnPodDecision> {
         self.scope
             .contains(namespace, labels)
             .then(|| match &self.failure {
-                Some(error) => Fate::Stay(format!("it could not be read: {error}")),
-                None => self.pods.get(uid).cloned().unwrap_or(Fate::Wait(None)),
+                Some(error) => OwnPodDecision::Stay(format!("it could not be read: {error}")),
+                None => self.pods.get(uid).cloned().unwrap_or(OwnPodDecision::Wait(None)),
             })
     }
 }

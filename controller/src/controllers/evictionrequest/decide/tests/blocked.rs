@@ -4,20 +4,20 @@ use super::*;
 
 fn held(step: &Step) -> Option<Reason> {
     match step {
-        Step::RecordHold(Hold::By(blocked)) => Some(blocked.reason),
+        Step::RecordBlocked(BlockedUpdate::Set(blocked)) => Some(blocked.reason),
         _ => None,
     }
 }
 
-fn stored(reason: &str, seconds_ago: i64) -> StoredBlock {
-    StoredBlock {
+fn stored(reason: &str, seconds_ago: i64) -> StoredCondition {
+    StoredCondition {
         reason: reason.to_owned(),
         message: "why".to_owned(),
         since: ago(seconds_ago),
     }
 }
 
-fn ordered(request: &Request, order: &Result<InterceptorOrder, NoOrder>) -> Decision {
+fn ordered(request: &Request, order: &Result<InterceptorOrder, OrderError>) -> Decision {
     decide(
         &Snapshot {
             order: Some(order),

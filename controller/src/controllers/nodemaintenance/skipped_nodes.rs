@@ -1,20 +1,24 @@
 //! The selected nodes that a maintenance must leave alone: after a forced release, and after a restore. Pure functions.
 
-use super::model::{Maintenance, NodeFacts, Withheld};
+use super::model::{Maintenance, NodeFacts, SkippedNodeReason};
 
-/// Moves such nodes from each maintenance's `nodes` to its `withheld`, and flags the nodes whose annotation of a forced release
+/// Moves such nodes from each maintenance's `nodes` to its `skipped_nodes`, and flags the nodes whose annotation of a forced release
 /// is obsolete. Call it with all maintenances, and before any lost record is recovered.
-pub(super) fn withhold(maintenances: &mut [Maintenance], nodes: &mut [NodeFacts]) {
+pub(super) fn skip_nodes(maintenances: &mut [Maintenance], nodes: &mut [NodeFacts]) {
     for maintenance in &mut *maintenances {
         for index in std::mem::take(&mut maintenance.nodes) {
             let Some(node) = nodes.get(index) else { continue };
-            let mut holders = node.record.iter().flat_map(|record| &record.maintenances);
+            let mut recorded = node.record.iter().flat_map(|record| &record.maintenances);
             if is_released(node, maintenance) {
-                maintenance.withheld.insert(node.name.clone(), Withheld::Released);
+                maintenance
+                    .skipped_nodes
+                    .insert(node.name.clone(), SkippedNodeReason::Released);
             } else if maintenance.is_restored
-                && !holders.any(|one| one.is(&maintenance.name, &maintenance.uid))
+                && !recorded.any(|one| one.is(&maintenance.name, &maintenance.uid))
             {
-                maintenance.withheld.insert(node.name.clone(), Withheld::Restored);
+                maintenance
+                    .skipped_nodes
+                    .insert(node.name.clone(), SkippedNodeReason::Restored);
             } else {
                 maintenance.nodes.push(index);
             }
@@ -24,7 +28,7 @@ pub(super) fn withhold(maintenances: &mut [Maintenance], nodes: &mut [NodeFacts]
         let mut unfinished = maintenances
             .iter()
             .filter(|one| one.has_finalizer || !one.is_ending());
-        node.untidy.released_annotation = !unfinished.any(|one| is_released(node, one));
+        node.stale_metadata.released_annotation = !unfinished.any(|one| is_released(node, one));
     }
 }
 

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Node;
 
 use super::changes::Changes;
 use super::children::name_of;
-use super::workloads::{Tally, WorkloadKey, key_of, workload_of};
+use super::workloads::{WorkloadKey, WorkloadPodCounts, key_of, workload_of};
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Cached, drop_bookkeeping};
 use crate::registry::Registry;
@@ -30,7 +30,7 @@ impl Cached for NodeRollout {
 /// Which nodes and workloads the rollouts wait for. A change of a rollout updates this before it queues a round, so no later
 /// event is missed.
 #[derive(Debug, Default)]
-struct Interest {
+struct AwaitedObjects {
     is_running: bool,
     has_gates: bool,
     /// The started nodes.
@@ -39,28 +39,28 @@ struct Interest {
     workloads: HashSet<WorkloadKey>,
 }
 
-impl Interest {
+impl AwaitedObjects {
     fn of(rollouts: &Store<NodeRollout>) -> Self {
-        let mut interest = Self::default();
+        let mut awaited = Self::default();
         for rollout in rollouts.all().iter().filter(|rollout| !is_complete(rollout)) {
-            interest.is_running = true;
+            awaited.is_running = true;
             let has_node_gate = rollout
                 .spec
                 .gates
                 .iter()
                 .any(|gate| gate.is_on_node() && !gate.is_guard());
-            interest.has_gates |= has_node_gate || rollout.spec.trigger.is_some();
+            awaited.has_gates |= has_node_gate || rollout.spec.trigger.is_some();
             for entry in entries(rollout)
                 .iter()
                 .filter(|entry| entry.phase != Phase::Failed)
             {
-                interest.nodes.insert(node_to_verify(entry).to_owned());
+                awaited.nodes.insert(node_to_verify(entry).to_owned());
                 if entry.phase == Phase::Verifying {
-                    interest.workloads.extend(entry.workloads.iter().map(key_of));
+                    awaited.workloads.extend(entry.workloads.iter().map(key_of));
                 }
             }
         }
-        interest
+        awaited
     }
 
     /// Records the change if it matters, and returns whether it does.
@@ -92,7 +92,7 @@ impl Interest {
         !is_unchanged || self.nodes.contains(name_of(node))
     }
 
-    fn is_in_pod(&self, pod: &Pod, is_recounted: bool) -> bool {
+    fn is_relevant_pod(&self, pod: &Pod, is_recounted: bool) -> bool {
         if self.nodes.is_empty() {
             return false;
         }
@@ -112,7 +112,7 @@ impl Interest {
 }
 
 /// Whether a maintenance has changed in more than the progress counts and messages of its drain.
-fn is_news(change: &Change<NodeMaintenance>) -> bool {
+fn is_relevant_change(change: &Change<NodeMaintenance>) -> bool {
     let (Some(old), Some(new)) = (&change.old, &change.new) else {
         return true;
     };
@@ -131,51 +131,51 @@ fn is_news(change: &Change<NodeMaintenance>) -> bool {
 pub(super) fn add_handlers(
     registry: &mut Registry,
     queue: &Arc<WorkQueue<()>>,
-    tally: &Arc<Tally>,
+    pod_counts: &Arc<WorkloadPodCounts>,
     changes: &Arc<Mutex<Changes>>,
 ) -> Store<NodeRollout> {
-    let interest = Arc::new(Mutex::new(Interest::default()));
+    let awaited = Arc::new(Mutex::new(AwaitedObjects::default()));
     let shared = || {
         let (queue, changes) = (Arc::clone(queue), Arc::clone(changes));
         let queue_round = move || {
             lock(&changes).require_round();
             queue.add(());
         };
-        (queue_round, Arc::clone(&interest))
+        (queue_round, Arc::clone(&awaited))
     };
     let informer = registry.watch::<NodeRollout>();
     let store = informer.store();
     informer.add_handler({
-        let ((queue_round, interest), store) = (shared(), store.clone());
+        let ((queue_round, awaited), store) = (shared(), store.clone());
         move |_: &Change<NodeRollout>| {
-            *lock(&interest) = Interest::of(&store);
+            *lock(&awaited) = AwaitedObjects::of(&store);
             queue_round();
         }
     });
     registry.informers.nodes.add_handler({
-        let (queue, interest, changes) = (Arc::clone(queue), Arc::clone(&interest), Arc::clone(changes));
+        let (queue, awaited, changes) = (Arc::clone(queue), Arc::clone(&awaited), Arc::clone(changes));
         move |change: &Change<Node>| {
-            let matters = lock(&interest).note_node(change, &mut lock(&changes));
+            let matters = lock(&awaited).note_node(change, &mut lock(&changes));
             if matters {
                 queue.add(());
             }
         }
     });
     registry.informers.maintenances.add_handler({
-        let (queue_round, interest) = shared();
+        let (queue_round, awaited) = shared();
         move |change: &Change<NodeMaintenance>| {
-            if lock(&interest).is_running && is_news(change) {
+            if lock(&awaited).is_running && is_relevant_change(change) {
                 queue_round();
             }
         }
     });
     registry.informers.pods.add_handler({
-        let ((queue_round, interest), tally) = (shared(), Arc::clone(tally));
+        let ((queue_round, awaited), pod_counts) = (shared(), Arc::clone(pod_counts));
         move |change: &Change<Pod>| {
-            let is_recounted = tally.pod_changed(change);
+            let is_recounted = pod_counts.pod_changed(change);
             if change
                 .states()
-                .any(|pod| lock(&interest).is_in_pod(pod, is_recounted))
+                .any(|pod| lock(&awaited).is_relevant_pod(pod, is_recounted))
             {
                 queue_round();
             }

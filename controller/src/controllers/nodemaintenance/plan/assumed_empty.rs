@@ -7,11 +7,11 @@ use super::ids::{Id, MaintenanceId};
 use super::progress::Progress;
 use super::volumes;
 use crate::cache::node_state::NodeRecord;
-use crate::controllers::nodemaintenance::model::Vacancy;
+use crate::controllers::nodemaintenance::model::EmptyNodeAssumption;
 
 /// The nodes that become drained or excluded from load balancers, and the undrained nodes of each maintenance that advances on
 /// any node. The keys are positions in the cluster state.
-pub(super) fn find(progress: &Progress<'_>) -> BTreeMap<usize, Vacancy> {
+pub(super) fn find(progress: &Progress<'_>) -> BTreeMap<usize, EmptyNodeAssumption> {
     let nodes = || progress.cluster.nodes.iter().map(|node| progress.node(node.id));
     let advancing: BTreeSet<MaintenanceId> = nodes()
         .filter(|one| advances(progress, *one))
@@ -29,14 +29,14 @@ pub(super) fn find(progress: &Progress<'_>) -> BTreeMap<usize, Vacancy> {
             is_excluded_now || drains.iter().any(|drain| advancing.contains(&drain.id))
         }
     };
-    let vacancy = |NodeProgress { node, remaining, .. }: NodeProgress<'_>| {
-        let includes_volumes = remaining.had_claims
+    let assumption = |NodeProgress { node, remaining, .. }: NodeProgress<'_>| {
+        let includes_volumes = remaining.had_pvcs
             && !remaining.has_default_pods
             && remaining.detach.is_none()
             && volumes::timeout(node).is_some();
-        (node.id.position(), Vacancy { includes_volumes })
+        (node.id.position(), EmptyNodeAssumption { includes_volumes })
     };
-    nodes().filter(is_relied_on).map(vacancy).collect()
+    nodes().filter(is_relied_on).map(assumption).collect()
 }
 
 /// Whether the node advances beyond both its first and its recorded entry, or the eviction of a pod of Drydock begins on it.

@@ -15,9 +15,9 @@ use crate::runtime::sync::lock;
 /// The pods whose deletion was admitted and that are still cached, by UID. They count as gone, so that two pods cannot each rely
 /// on the other to satisfy the PDB.
 #[derive(Debug, Default)]
-pub(super) struct Deletions(Mutex<HashMap<String, ObjectKey>>);
+pub(super) struct UnreadyPodDeletions(Mutex<HashMap<String, ObjectKey>>);
 
-impl Deletions {
+impl UnreadyPodDeletions {
     /// Whether the PDB, which was just read, would allow the eviction if the pod were still ready.
     ///
     /// A pod that is terminated in any case, as in a node's shutdown, runs its hooks whatever its PDB allows. Several such pods

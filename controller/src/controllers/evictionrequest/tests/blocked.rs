@@ -133,9 +133,9 @@ fn rules_concern_requests_whose_interceptors_are_not_ordered_or_whose_deadline_t
     let new: Change<EvictionInterceptor> = change(None, Some(rule("a.example.com", 0)));
     let counted = change(Some(rule("a.example.com", 0)), Some(rule("a.example.com", 1)));
     let fresh: EvictionRequest = typed(request(&json!({})));
-    assert!(concerns(&new, &fresh) && !concerns(&counted, &fresh));
+    assert!(affects_request(&new, &fresh) && !affects_request(&counted, &fresh));
     let ordered: EvictionRequest = typed(request(&evicting()));
-    assert!(!concerns(&new, &ordered));
+    assert!(!affects_request(&new, &ordered));
     let ours = change(None, Some(rule(IMPERATIVE_EVICTION, 0)));
-    assert!(concerns(&ours, &ordered));
+    assert!(affects_request(&ours, &ordered));
 }

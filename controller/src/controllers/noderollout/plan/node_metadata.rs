@@ -12,8 +12,8 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use serde_json::Value;
 
-use super::index::{ContinuousMarks, owner_of};
-use super::pass::Pass;
+use super::index::{ContinuousDoneValues, owner_of};
+use super::pass::PlannerPass;
 use super::trigger;
 use crate::controllers::noderollout::children::{name_of, uid_of};
 
@@ -24,7 +24,10 @@ pub(super) fn is_over(pool: &RolloutPool<'_>) -> bool {
 
 /// The patches of nodes. `verified` maps the name of each node that has passed verification to its rollout's UID. The patches of
 /// verified and protected nodes come first.
-pub(super) fn patches<'a>(pass: &Pass<'a>, verified: &HashMap<String, &'a str>) -> Vec<(&'a Node, Value)> {
+pub(super) fn patches<'a>(
+    pass: &PlannerPass<'a>,
+    verified: &HashMap<String, &'a str>,
+) -> Vec<(&'a Node, Value)> {
     let index = pass.index;
     let pools = index.pools.iter().filter(|pool| !is_over(pool));
     let pools: HashMap<&str, &RolloutPool<'_>> = pools.map(|pool| (uid_of(pool.rollout), pool)).collect();
@@ -41,26 +44,27 @@ pub(super) fn patches<'a>(pass: &Pass<'a>, verified: &HashMap<String, &'a str>) 
     let pending: HashSet<&str> = pending.map(|member| member.name).collect();
     let continuous: Vec<_> = pools
         .values()
-        .filter_map(|pool| Some((*pool, index.continuous_marks(pool.rollout)?)))
+        .filter_map(|pool| Some((*pool, index.done_values(pool.rollout)?)))
         .collect();
     let protected = protected_nodes(pools.values().copied());
     let mut patches = Vec::new();
     for node in index.cluster.nodes.iter().copied() {
         let name = name_of(node);
-        let mut marks = RolloutNodeMetadata::of(node);
-        marks.is_pending = pending.contains(name);
-        marks.finished.retain(|id| pools.contains_key(owner_of(id)));
-        marks.triggers.retain(|uid, _| pools.contains_key(uid));
+        let mut metadata = RolloutNodeMetadata::of(node);
+        metadata.is_pending = pending.contains(name);
+        metadata.finished.retain(|id| pools.contains_key(owner_of(id)));
+        metadata.triggers.retain(|uid, _| pools.contains_key(uid));
         for (pool, names) in &continuous {
             let is_verified = verified.get(name) == Some(&uid_of(pool.rollout));
-            let is_unwanted = trigger::remember(pass, pool, node, is_verified, &mut marks);
-            rearm(pool, names, node, is_unwanted, &mut marks);
+            let is_unwanted = trigger::update_trigger_record(pass, pool, node, is_verified, &mut metadata);
+            rearm(pool, names, node, is_unwanted, &mut metadata);
         }
-        marks.finished.extend(verified.get(name).copied());
-        marks.is_protected = protected.get(name).is_some_and(|(rollout, entry)| {
-            !marks.finished.contains(rollout) && released_from(node).all(|uid| uid != entry.maintenance_uid)
+        metadata.finished.extend(verified.get(name).copied());
+        metadata.is_protected = protected.get(name).is_some_and(|(rollout, entry)| {
+            !metadata.finished.contains(rollout)
+                && released_from(node).all(|uid| uid != entry.maintenance_uid)
         });
-        patches.extend(marks.patch(node).map(|patch| (node, patch)));
+        patches.extend(metadata.patch(node).map(|patch| (node, patch)));
     }
     patches.sort_by_key(|(node, _)| {
         !verified.contains_key(name_of(*node)) && !protected.contains_key(name_of(*node))
@@ -76,8 +80,8 @@ fn protected_nodes<'a>(
     let mut protected = HashMap::new();
     for rollout in pools.map(|pool| pool.rollout) {
         if !matches!(until(rollout), Some(Until::Deleted | Until::Drained)) {
-            let held = entries(rollout).iter().filter(|entry| holds_slot(entry));
-            protected.extend(held.map(|entry| (node_to_verify(entry), (uid_of(rollout), entry))));
+            let in_slot = entries(rollout).iter().filter(|entry| holds_slot(entry));
+            protected.extend(in_slot.map(|entry| (node_to_verify(entry), (uid_of(rollout), entry))));
         }
     }
     protected
@@ -88,21 +92,21 @@ fn protected_nodes<'a>(
 /// status, `unmatched` remembers it until the node has left the status.
 fn rearm<'a>(
     pool: &RolloutPool<'_>,
-    names: &'a ContinuousMarks,
+    names: &'a ContinuousDoneValues,
     node: &Node,
     is_unwanted: bool,
-    marks: &mut RolloutNodeMetadata<'a>,
+    metadata: &mut RolloutNodeMetadata<'a>,
 ) {
     let entry = entries(pool.rollout)
         .iter()
         .find(|entry| node_to_verify(entry) == name_of(node));
     let unmatched = names.unmatched.as_str();
-    let has_left = marks.finished.remove(unmatched) || is_unwanted;
+    let has_left = metadata.finished.remove(unmatched) || is_unwanted;
     match entry.map(|entry| &entry.phase) {
-        Some(Phase::Acting | Phase::Verifying) if has_left => drop(marks.finished.insert(unmatched)),
-        None if has_left && marks.finished.contains(uid_of(pool.rollout)) => {
-            marks.finished.remove(uid_of(pool.rollout));
-            marks.finished.insert(names.earlier.as_str());
+        Some(Phase::Acting | Phase::Verifying) if has_left => drop(metadata.finished.insert(unmatched)),
+        None if has_left && metadata.finished.contains(uid_of(pool.rollout)) => {
+            metadata.finished.remove(uid_of(pool.rollout));
+            metadata.finished.insert(names.earlier.as_str());
         }
         _ => {}
     }

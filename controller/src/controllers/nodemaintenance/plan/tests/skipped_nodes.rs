@@ -1,7 +1,7 @@
 //! Restored maintenances and nodes that were released by force.
 
 use super::*;
-use crate::controllers::nodemaintenance::withheld::withhold;
+use crate::controllers::nodemaintenance::skipped_nodes::skip_nodes;
 
 /// A drain of two nodes with a pod each, after which the second node has returned to service.
 fn second_node_in_service() -> Cluster {
@@ -20,9 +20,9 @@ fn second_node_in_service() -> Cluster {
 fn observe(cluster: &mut Cluster) {
     for maintenance in &mut cluster.state.maintenances {
         maintenance.nodes = vec![0, 1];
-        maintenance.withheld.clear();
+        maintenance.skipped_nodes.clear();
     }
-    withhold(&mut cluster.state.maintenances, &mut cluster.state.nodes);
+    skip_nodes(&mut cluster.state.maintenances, &mut cluster.state.nodes);
     cluster.settle();
 }
 

@@ -12,7 +12,7 @@ use crate::runtime::backoff::{backoff, retry_delay};
 /// object.
 const FIRST_RETRY: Duration = Duration::from_millis(500);
 /// The longest delay before restoring a change that another client keeps undoing.
-const LONGEST_REPAIR: Duration = Duration::from_mins(1);
+const LONGEST_REPAIR_DELAY: Duration = Duration::from_mins(1);
 /// How long an item is remembered after its backoff has ended.
 const FORGOTTEN_AFTER: Duration = Duration::from_mins(10);
 /// The shortest interval between two writes of a status that differ in counts and messages only.
@@ -20,7 +20,7 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What is written.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Item {
+pub enum WriteTarget {
     /// The node of this name.
     Node(String),
     /// The repair of the node of this name, after another client undid Drydock's change.
@@ -35,7 +35,7 @@ pub enum Item {
 
 /// The backoff of one item.
 #[derive(Debug, Clone, Copy)]
-struct Waiting {
+struct TargetBackoff {
     /// The number of consecutive failures other than conflicts. For a repair, how often it was written.
     failures: u32,
     until: Timestamp,
@@ -43,15 +43,15 @@ struct Waiting {
 
 /// The backoffs of all items, and the rate limit of status writes.
 #[derive(Debug, Default)]
-pub struct Pace {
-    waiting: HashMap<Item, Waiting>,
+pub struct WriteBackoff {
+    waiting: HashMap<WriteTarget, TargetBackoff>,
     /// When the status of each maintenance was last written.
     statuses: HashMap<String, Timestamp>,
     /// When the earliest deferred status write is due.
     next_status: Option<Timestamp>,
 }
 
-impl Pace {
+impl WriteBackoff {
     /// Begins a round, and drops expired entries.
     pub fn begin(&mut self, now: Timestamp) {
         let oldest = now.checked_sub(FORGOTTEN_AFTER).unwrap_or(Timestamp::MIN);
@@ -63,29 +63,29 @@ impl Pace {
 
     /// Whether the item may be written now.
     #[must_use]
-    pub fn is_due(&self, item: &Item, now: Timestamp) -> bool {
+    pub fn is_due(&self, item: &WriteTarget, now: Timestamp) -> bool {
         self.waiting.get(item).is_none_or(|waiting| waiting.until <= now)
     }
 
     /// Clears the item's backoff after a successful write.
-    pub fn succeeded(&mut self, item: &Item) {
+    pub fn succeeded(&mut self, item: &WriteTarget) {
         self.waiting.remove(item);
     }
 
     /// Records a repair, and extends the item's backoff. Returns the number of repairs so far, which is reset after
     /// `FORGOTTEN_AFTER` without any. `jitter` is a random number from 0 to 1.
-    pub fn repaired(&mut self, item: Item, now: Timestamp, jitter: f64) -> u32 {
+    pub fn repaired(&mut self, item: WriteTarget, now: Timestamp, jitter: f64) -> u32 {
         let before = self.waiting.get(&item).map_or(0, |waiting| waiting.failures);
         let failures = before.saturating_add(1);
-        let delay = backoff(failures, FIRST_RETRY, LONGEST_REPAIR, jitter);
+        let delay = backoff(failures, FIRST_RETRY, LONGEST_REPAIR_DELAY, jitter);
         let until = now.checked_add(delay).unwrap_or(now);
-        self.waiting.insert(item, Waiting { failures, until });
+        self.waiting.insert(item, TargetBackoff { failures, until });
         failures
     }
 
     /// Records a failed write and starts a backoff. `is_conflict` means that another client wrote the object first. `jitter` is a
     /// random number from 0 to 1.
-    pub fn failed(&mut self, item: Item, is_conflict: bool, now: Timestamp, jitter: f64) {
+    pub fn failed(&mut self, item: WriteTarget, is_conflict: bool, now: Timestamp, jitter: f64) {
         let before = self.waiting.get(&item).map_or(0, |waiting| waiting.failures);
         let failures = before.saturating_add(u32::from(!is_conflict));
         let delay = if is_conflict {
@@ -94,10 +94,10 @@ impl Pace {
             retry_delay(failures, jitter)
         };
         let until = now.checked_add(delay).unwrap_or(now);
-        self.waiting.insert(item, Waiting { failures, until });
+        self.waiting.insert(item, TargetBackoff { failures, until });
     }
 
-    /// Whether a status with new counts or messages may be written now. If not, [`Pace::next`] says when.
+    /// Whether a status with new counts or messages may be written now. If not, [`WriteBackoff::next`] says when.
     pub fn may_write_status(&mut self, maintenance: &str, now: Timestamp) -> bool {
         let due = self
             .statuses
@@ -133,8 +133,11 @@ mod tests {
 
     #[test]
     fn failing_items_wait_alone_and_longer_each_time() {
-        let mut pace = Pace::default();
-        let (failing, other) = (Item::Node("a".to_owned()), Item::Node("b".to_owned()));
+        let mut pace = WriteBackoff::default();
+        let (failing, other) = (
+            WriteTarget::Node("a".to_owned()),
+            WriteTarget::Node("b".to_owned()),
+        );
         pace.failed(failing.clone(), false, at(0), 0.0);
         assert!(!pace.is_due(&failing, at(499)) && pace.is_due(&failing, at(500)));
         assert!(pace.is_due(&other, at(0)));
@@ -152,7 +155,7 @@ mod tests {
 
     #[test]
     fn a_write_follows_within_half_a_minute_of_an_outage() {
-        let (mut pace, item) = (Pace::default(), Item::Maintenance("a".to_owned()));
+        let (mut pace, item) = (WriteBackoff::default(), WriteTarget::Maintenance("a".to_owned()));
         for _ in 0..20 {
             pace.failed(item.clone(), false, at(0), 0.0);
         }
@@ -161,8 +164,8 @@ mod tests {
 
     #[test]
     fn repairs_of_one_node_are_written_at_growing_intervals_up_to_a_minute() {
-        let mut pace = Pace::default();
-        let repair = Item::Repair("a".to_owned());
+        let mut pace = WriteBackoff::default();
+        let repair = WriteTarget::Repair("a".to_owned());
         let mut written = Vec::new();
         for half_second in 0..600 {
             let now = at(half_second * 500);
@@ -177,7 +180,7 @@ mod tests {
         }
         assert_eq!(written, [0, 0, 1, 3, 7, 15, 31, 63, 123, 183, 243]);
         assert!(
-            pace.is_due(&Item::Node("a".to_owned()), at(243_500)),
+            pace.is_due(&WriteTarget::Node("a".to_owned()), at(243_500)),
             "releases do not wait"
         );
         pace.begin(at(1_000_000));
@@ -186,7 +189,7 @@ mod tests {
 
     #[test]
     fn statuses_are_written_once_a_second() {
-        let mut pace = Pace::default();
+        let mut pace = WriteBackoff::default();
         assert!(pace.may_write_status("m", at(0)));
         pace.wrote_status("m", at(0));
         pace.begin(at(400));
@@ -199,8 +202,8 @@ mod tests {
 
     #[test]
     fn items_that_are_not_tried_again_are_forgotten() {
-        let mut pace = Pace::default();
-        pace.failed(Item::Request("uid".to_owned()), false, at(0), 0.0);
+        let mut pace = WriteBackoff::default();
+        pace.failed(WriteTarget::Request("uid".to_owned()), false, at(0), 0.0);
         pace.begin(at(700_000));
         assert!(pace.waiting.is_empty());
     }
