@@ -21,10 +21,10 @@ pub(super) enum Error {
     )]
     Missing,
     #[error("the ConfigMap is left as it is, since {0}")]
-    Later(UnreadableHistory),
+    NewerFormat(UnreadableHistory),
 }
 
-pub(super) struct Stored {
+pub(super) struct HistoryConfigMap {
     api: Api<ConfigMap>,
     /// The resource version at which the `ConfigMap` is known not to have a newer release's format. It is the next write's
     /// precondition.
@@ -33,7 +33,7 @@ pub(super) struct Stored {
     pub(super) reference: Option<ObjectReference>,
 }
 
-impl Stored {
+impl HistoryConfigMap {
     pub(super) fn new(host: &Client, namespace: &str) -> Self {
         Self {
             api: Api::namespaced(host.clone(), namespace),
@@ -68,7 +68,7 @@ impl Stored {
             None => self.create().await?,
         };
         match History::from_data(found.data.as_ref()) {
-            Err(later @ UnreadableHistory::NewerVersion(_)) => Err(Error::Later(later)),
+            Err(later @ UnreadableHistory::NewerVersion(_)) => Err(Error::NewerFormat(later)),
             read => {
                 self.reference = Some(object_reference(&found));
                 self.version = found.metadata.resource_version;

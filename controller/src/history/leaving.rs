@@ -16,7 +16,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 
-use super::marks::Moment;
+use super::drained_nodes::ChangeTime;
 use crate::cache::hooks::selects;
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Stores, is_ready};
@@ -24,7 +24,7 @@ use crate::interceptors::workloads::replicas::Replicas;
 use crate::runtime::informer::Watch as _;
 
 /// For how long after an outage of kube-apiserver the failures of drydock-apiserver are still blamed on kube-apiserver.
-const HOST_START: Duration = Duration::from_secs(30);
+const HOST_RECOVERY_GRACE: Duration = Duration::from_secs(30);
 
 pub(super) fn is_own(pod: &Pod, own_namespace: &str) -> bool {
     let component = || pod.labels().get("app.kubernetes.io/name");
@@ -52,7 +52,7 @@ pub(super) fn serves_only_its_node(pod: &Pod) -> bool {
 }
 
 /// Describes the node's drain; `None` if the node is not being drained.
-pub(super) fn site(stores: &Stores, node: &Node) -> Option<DrainedNode> {
+pub(super) fn drained_node(stores: &Stores, node: &Node) -> Option<DrainedNode> {
     let rollout_of = |name: &str| {
         stores
             .maintenances
@@ -80,13 +80,14 @@ pub(super) fn has_begun_hand_over(stores: &Stores, pod: &Pod) -> bool {
 
 /// Whether drydock-apiserver does not answer, and kube-apiserver is not to blame.
 pub(super) fn is_server_unavailable(stores: &Stores) -> bool {
-    stores.requests.state().answered_for().is_none() && stores.pods.state().answered_for() >= Some(HOST_START)
+    stores.requests.state().answered_for().is_none()
+        && stores.pods.state().answered_for() >= Some(HOST_RECOVERY_GRACE)
 }
 
 /// A pod that has left or stopped serving, with what was known at that moment.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub(super) struct Leaving {
+pub(super) struct LeavingPod {
     /// The pod's last state before the change.
     pub(super) pod: Arc<Pod>,
     pub(super) at: Timestamp,
@@ -94,7 +95,7 @@ pub(super) struct Leaving {
     pub(super) node: Option<Arc<Node>>,
     pub(super) request: Option<Arc<EvictionRequest>>,
     /// Why the bridge of this replica admitted the pod's eviction.
-    pub(super) pass: Option<Outcome>,
+    pub(super) admit_reason: Option<Outcome>,
     pub(super) is_evicted: bool,
     /// Whether the scheduler, the kubelet, a taint or a reboot has stopped the pod.
     pub(super) was_stopped: bool,
@@ -105,37 +106,37 @@ pub(super) struct Leaving {
     /// Whether the pod has only become unready, and stays on its node.
     pub(super) stays: bool,
     /// Whether only a relist has shown the change, so that the pod has left at an unknown time before `at`.
-    pub(super) is_listed: bool,
+    pub(super) is_from_relist: bool,
     pub(super) is_preempted: bool,
     pub(super) was_server_unavailable: bool,
     pub(super) impact: WorkloadImpact,
 }
 
-impl Leaving {
-    pub(super) const fn moment(&self) -> Moment {
-        Moment {
+impl LeavingPod {
+    pub(super) const fn moment(&self) -> ChangeTime {
+        ChangeTime {
             at: self.at,
             revision: self.revision,
         }
     }
 
-    /// The pod's departure from a drained node; `None` if the pod stays, or the node was not being drained. `marked` is the node as
+    /// The pod's departure from a drained node; `None` if the pod stays, or the node was not being drained. `last_seen` is the node as
     /// it was last seen in this drain. `is_alone` says that no other pod left the node at that moment.
     pub(super) fn departure(
         &self,
         stores: &Stores,
         replicas: &Replicas,
-        marked: Option<&Arc<Node>>,
+        last_seen: Option<&Arc<Node>>,
         is_alone: bool,
     ) -> Option<PodDeparture> {
         let node = self.node.as_ref().filter(|node| is_being_drained(node));
-        let node = node.or(marked).filter(|_| !self.stays)?;
-        let site = site(stores, node)?;
+        let node = node.or(last_seen).filter(|_| !self.stays)?;
+        let drain = drained_node(stores, node)?;
         let is_mere_cordon = node.metadata.deletion_timestamp.is_none()
             && stores.node_of(&self.pod).is_some()
-            && (site.drainer == "kubectl" || drainer_of(node) == Some(&UNKNOWN));
+            && (drain.drainer == "kubectl" || drainer_of(node) == Some(&UNKNOWN));
         // Of the drainers, only a maintenance waits for a pod that it has not requested.
-        if self.has_finished && self.request.is_none() && site.maintenances.is_empty() {
+        if self.has_finished && self.request.is_none() && drain.maintenances.is_empty() {
             return None;
         }
         let has_wait = || self.hooks(stores).any(|hook| hook.spec.wait.is_some());
@@ -143,7 +144,7 @@ impl Leaving {
         Some(PodDeparture {
             at: self.at,
             revision: self.revision,
-            drained_node: site,
+            drained_node: drain,
             requested: self
                 .request
                 .as_ref()
@@ -160,15 +161,15 @@ impl Leaving {
             is_evicted: self.is_evicted,
             // A task that is missing from a relist may have run to completion.
             was_running: !self.pod.is_pending()
-                && (!self.is_listed || !is_task || self.is_evicted || self.was_stopped),
+                && (!self.is_from_relist || !is_task || self.is_evicted || self.was_stopped),
             impact: self.impact,
             outcome: if self.has_finished {
                 PodOutcome::default()
-            } else if self.is_listed {
+            } else if self.is_from_relist {
                 // The request shows its present state, not what had been done when the pod left.
-                self.pass.unwrap_or_default().into()
+                self.admit_reason.unwrap_or_default().into()
             } else {
-                self.account(stores, replicas)
+                self.pod_outcome(stores, replicas)
             },
         })
     }
@@ -183,11 +184,11 @@ impl Leaving {
         })
     }
 
-    fn account(&self, stores: &Stores, replicas: &Replicas) -> PodOutcome {
+    fn pod_outcome(&self, stores: &Stores, replicas: &Replicas) -> PodOutcome {
         let requested = self.request.as_ref();
         let requested = requested.map(|one| stores.outcomes.of_request(one, Some(&self.pod), self.at));
         let has_hook = || self.hooks(stores).next().is_some();
-        let Some(mut account) = requested else {
+        let Some(mut result) = requested else {
             let has_hook = has_hook();
             return PodOutcome {
                 hook: if has_hook {
@@ -195,24 +196,27 @@ impl Leaving {
                 } else {
                     HookResult::None
                 },
-                ..self.unrequested(stores, replicas, has_hook).into()
+                ..self.outcome_without_request(stores, replicas, has_hook).into()
             };
         };
-        if account.outcome == Outcome::Bypassed {
-            account.outcome = self.bypass(stores).or(self.pass).unwrap_or(Outcome::Bypassed);
+        if result.outcome == Outcome::Bypassed {
+            result.outcome = self
+                .bypass(stores)
+                .or(self.admit_reason)
+                .unwrap_or(Outcome::Bypassed);
         }
         // A pod that leaves last can outlive the leader that skipped its surge.
-        if account.outcome == Outcome::Unknown {
-            account.outcome = self
+        if result.outcome == Outcome::Unknown {
+            result.outcome = self
                 .skipped_surge(replicas)
                 .filter(|skip| is_inherent(*skip))
                 .unwrap_or(Outcome::Unknown);
         }
         // A request that has hit its deadline may have ended before it listed any interceptor.
-        if account.outcome == Outcome::Deadline && account.hook == HookResult::None && has_hook() {
-            account.hook = HookResult::NotRun;
+        if result.outcome == Outcome::Deadline && result.hook == HookResult::None && has_hook() {
+            result.hook = HookResult::NotRun;
         }
-        account
+        result
     }
 
     /// Why the pod left without being reviewed by the bridge, if a cause is known.
@@ -241,10 +245,13 @@ impl Leaving {
     }
 
     /// The outcome of a pod without a request. The bridge of another replica may have admitted its eviction.
-    fn unrequested(&self, stores: &Stores, replicas: &Replicas, has_hook: bool) -> Outcome {
+    fn outcome_without_request(&self, stores: &Stores, replicas: &Replicas, has_hook: bool) -> Outcome {
         let (is_down, skip) = (self.impact.down_since.is_some(), self.skipped_surge(replicas));
         let inherent = skip.filter(|skip| is_inherent(*skip));
-        let known = inherent.or_else(|| self.bypass(stores)).or(self.pass).or(skip);
+        let known = inherent
+            .or_else(|| self.bypass(stores))
+            .or(self.admit_reason)
+            .or(skip);
         known.unwrap_or_else(|| {
             if has_hook || (is_down && replicas.would_surge(DEPLOYMENT_INTERCEPTOR, &self.pod)) {
                 Outcome::NotRequested

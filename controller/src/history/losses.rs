@@ -9,8 +9,8 @@ use drydock_drain::history::{
 };
 use jiff::{SignedDuration, Timestamp};
 
-use super::leaving::{Leaving, has_begun_hand_over, is_own, is_replica, site};
-use super::marks::Marks;
+use super::drained_nodes::DrainedNodes;
+use super::leaving::{LeavingPod, drained_node, has_begun_hand_over, is_own, is_replica};
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Stores, is_ready};
 
@@ -20,11 +20,11 @@ const JUST_BOUND: SignedDuration = SignedDuration::from_secs(5);
 /// How many pods are considered as possible preemptors of one victim.
 const MAX_PREEMPTORS: usize = 8;
 /// How long after one of Drydock's own pods has left a node another counts as its replacement.
-const OWN_MOVE: SignedDuration = SignedDuration::from_mins(10);
+const OWN_REPLACEMENT_WINDOW: SignedDuration = SignedDuration::from_mins(10);
 
 /// What one pass over all pods finds.
 #[derive(Default)]
-struct Placement {
+struct PodScan {
     /// By the ID of a workload, the nodes on which it has a pod, and that are being drained or were recently.
     drained: HashMap<u32, BTreeSet<String>>,
     /// By node, the pods that are nominated for it or have just been bound to it; under `None`, other pods without a node.
@@ -33,29 +33,29 @@ struct Placement {
 }
 
 /// The state of the cluster for the losses of one tick.
-pub(super) struct Surroundings<'a> {
+pub(super) struct ClusterSnapshot<'a> {
     pub(super) stores: &'a Stores,
-    pub(super) census: &'a AvailabilityTracker,
-    pub(super) marks: &'a Marks,
+    pub(super) availability: &'a AvailabilityTracker,
+    pub(super) drained_nodes: &'a DrainedNodes,
     /// Drydock's namespace, and the drained node that one of its pods has left last.
     pub(super) own: (&'a str, Option<&'a (DrainedNode, Timestamp)>),
     pub(super) now: Timestamp,
 }
 
-impl Surroundings<'_> {
+impl ClusterSnapshot<'_> {
     /// Returns a function that describes a pod's loss. It scans all pods lazily and at most once, since most ticks need no scan.
-    pub(super) fn losses(&self) -> impl Fn(&Leaving) -> Option<IndirectLoss> {
-        let placement = OnceCell::new();
-        move |leaving| self.loss(leaving, || placement.get_or_init(|| self.placement()))
+    pub(super) fn losses(&self) -> impl Fn(&LeavingPod) -> Option<IndirectLoss> {
+        let scan = OnceCell::new();
+        move |leaving| self.loss(leaving, || scan.get_or_init(|| self.scan_pods()))
     }
 
-    fn placement(&self) -> Placement {
-        let mut placement = Placement::default();
+    fn scan_pods(&self) -> PodScan {
+        let mut scan = PodScan::default();
         for pod in self.stores.pods.all() {
             let node = pod.spec.node_name.as_ref();
-            if let Some(node) = node.filter(|name| self.marks.contains(name) && !pod.is_terminal()) {
+            if let Some(node) = node.filter(|name| self.drained_nodes.contains(name) && !pod.is_terminal()) {
                 let id = WorkloadRef::of(&pod.metadata).id();
-                placement.drained.entry(id).or_default().insert(node.clone());
+                scan.drained.entry(id).or_default().insert(node.clone());
             }
             let is_new = pod
                 .bound_at
@@ -64,40 +64,41 @@ impl Surroundings<'_> {
                 let node = node
                     .cloned()
                     .or_else(|| Some(pod.status.nominated_node.as_deref()?.to_owned()));
-                placement.arriving.entry(node).or_default().push(pod);
+                scan.arriving.entry(node).or_default().push(pod);
             }
         }
-        for pods in placement.arriving.values_mut() {
+        for pods in scan.arriving.values_mut() {
             pods.sort_by_key(|pod| std::cmp::Reverse(priority(pod)));
         }
-        placement
+        scan
     }
 
-    fn loss<'p>(&self, leaving: &Leaving, placement: impl Fn() -> &'p Placement) -> Option<IndirectLoss> {
+    fn loss<'p>(&self, leaving: &LeavingPod, scan: impl Fn() -> &'p PodScan) -> Option<IndirectLoss> {
         let (pod, impact) = (&leaving.pod, leaving.impact);
         let is_preempted = leaving.is_preempted && !leaving.stays && !pod.is_pending();
-        if leaving.has_finished || leaving.is_listed || (impact.down_since.is_none() && !is_preempted) {
+        if leaving.has_finished || leaving.is_from_relist || (impact.down_since.is_none() && !is_preempted) {
             return None;
         }
         let name = pod.spec.node_name.clone()?;
         let suspect = |pod: &Pod| {
             let workload = WorkloadRef::of(&pod.metadata);
-            let nodes = (!self.marks.is_empty()).then(|| placement().drained.get(&workload.id()));
+            let nodes = (!self.drained_nodes.is_empty()).then(|| scan().drained.get(&workload.id()));
             // The pod itself may be gone by now.
             let mut nodes = pod
                 .spec
                 .node_name
                 .iter()
                 .chain(nodes.flatten().into_iter().flatten());
-            let node = nodes.find_map(|node| self.marks.during(node, leaving.moment()));
+            let node = nodes.find_map(|node| self.drained_nodes.during(node, leaving.moment()));
             let (namespace, left) = self.own;
-            let left =
-                left.filter(|(_, at)| is_own(pod, namespace) && self.now.duration_since(*at) < OWN_MOVE);
-            let site = node.and_then(|node| site(self.stores, node));
+            let left = left.filter(|(_, at)| {
+                is_own(pod, namespace) && self.now.duration_since(*at) < OWN_REPLACEMENT_WINDOW
+            });
+            let drain = node.and_then(|node| drained_node(self.stores, node));
             AffectedWorkload {
-                drained_node: site.or_else(|| Some(left?.0.clone())),
+                drained_node: drain.or_else(|| Some(left?.0.clone())),
                 unstable_since: if is_replica(pod) && !is_own(pod, namespace) {
-                    self.census.of(&workload).unstable_since
+                    self.availability.of(&workload).unstable_since
                 } else {
                     leaving.at
                 },
@@ -106,7 +107,7 @@ impl Surroundings<'_> {
         };
         // The scheduler does not name the preemptor on its victim, and may nominate it only afterwards.
         let preemptors = |node: Option<String>| {
-            let arriving = placement().arriving.get(&node).into_iter().flatten();
+            let arriving = scan().arriving.get(&node).into_iter().flatten();
             let stronger = arriving.take_while(|other| priority(other) > priority(pod));
             let found: Vec<_> = stronger
                 .take(MAX_PREEMPTORS)

@@ -9,9 +9,9 @@
 //! holder leaves no gap. Nothing waits for the recorder.
 
 mod config_map;
+mod drained_nodes;
 mod leaving;
 mod losses;
-mod marks;
 mod observer;
 mod owners;
 mod recorder;
@@ -85,7 +85,7 @@ async fn serve_term(
     candidate: Option<&Candidate>,
     cancel: &CancellationToken,
 ) {
-    while observer.blindness().is_some() {
+    while observer.why_cannot_record().is_some() {
         if cancel
             .run_until_cancelled(tokio::time::sleep(TICK / 4))
             .await
@@ -121,12 +121,12 @@ async fn serve_term(
         ..Watermark::default()
     }));
     let mut election = election.named(LEASE).following(latest);
-    if !election.acquire(|| observer.blindness(), cancel).await {
+    if !election.acquire(|| observer.why_cannot_record(), cancel).await {
         return;
     }
     let term = cancel.child_token();
     let recording = async {
-        let recorder = Recorder::new(observer, host).publishing(identity, annotations);
+        let recorder = Recorder::new(observer, host).with_watermark(identity, annotations);
         recorder.run(&fence, &term).await;
         term.cancel();
     };

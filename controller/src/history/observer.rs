@@ -15,12 +15,12 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use kube::{Resource, ResourceExt as _};
 
+use super::drained_nodes::{DrainedNodes, LAG, revision};
 use super::leaving::{
-    Leaving, has_begun_hand_over, is_own, is_recorded, is_replica, is_server_unavailable, request_of,
-    serves_only_its_node, site,
+    LeavingPod, drained_node, has_begun_hand_over, is_own, is_recorded, is_replica, is_server_unavailable,
+    request_of, serves_only_its_node,
 };
-use super::losses::Surroundings;
-use super::marks::{LAG, Marks, revision};
+use super::losses::ClusterSnapshot;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::pod_condition::PodCondition;
@@ -37,20 +37,20 @@ pub(super) const TICK: Duration = Duration::from_secs(1);
 /// A longer pause between two ticks is a gap in the history, because the process has seen all changes late.
 const STALL: SignedDuration = SignedDuration::from_secs(10);
 /// How long observations are kept for a change of the recorder, whose last write may be a heartbeat ago.
-const MEMORY: SignedDuration = SignedDuration::from_mins(2);
+const RETENTION: SignedDuration = SignedDuration::from_mins(2);
 /// The bound of each queue.
 pub(super) const CAPACITY: usize = 8192;
 
 /// What a replica has seen.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
-    pub(super) census: AvailabilityTracker,
+pub(super) struct ObserverState {
+    pub(super) availability: AvailabilityTracker,
     pub(super) occupancy: NodeOccupancy,
-    marks: Marks,
+    drained_nodes: DrainedNodes,
     /// The last drained node that one of Drydock's own pods has left.
     own_departure: Option<(DrainedNode, Timestamp)>,
     /// The pods that have left or stopped serving, on any node. Each waits here for [`LAG`] before it becomes an observation.
-    leaving: VecDeque<Leaving>,
+    leaving: VecDeque<LeavingPod>,
     /// The observations that the recorder has not taken yet.
     pub(super) observations: VecDeque<PodObservation>,
     /// Since when the observations are complete; `None` while pods or nodes are not watched.
@@ -58,10 +58,10 @@ pub(super) struct Seen {
     /// Until when the observations are complete.
     pub(super) complete_until: Timestamp,
     /// A gap that a lagging watch of nodes has revealed afterwards: when the gap began, and when it was noticed.
-    pub(super) missed: Option<(Timestamp, Timestamp)>,
+    pub(super) late_gap: Option<(Timestamp, Timestamp)>,
     last_tick: Timestamp,
     /// When it last seemed that no replica could record. Observations age only from then.
-    troubled_at: Timestamp,
+    no_recorder_at: Timestamp,
     /// The resource version up to which pods are known, and the highest version so far in the relist that is being handled.
     revisions: (u64, u64),
     /// The resource version of the last list that has shown a departure.
@@ -69,25 +69,25 @@ pub(super) struct Seen {
     is_listing_pods: bool,
     is_listing_nodes: bool,
     /// The resource version of the pod deletion that is being handled.
-    deletion: u64,
+    deletion_revision: u64,
     /// The hooks and interceptors whose deletion a watch has reported.
     pub(super) deleted_hooks: HashSet<String>,
     /// Whether a hook or an interceptor was created or has disappeared.
     pub(super) have_hooks_changed: bool,
 }
 
-impl Seen {
+impl ObserverState {
     /// Takes the resource version of the last relist, once all pods that the relist showed as leaving have been interpreted.
     pub(super) fn take_listed_revision(&mut self) -> Option<u64> {
         self.listed_revision
-            .take_if(|_| !self.leaving.iter().any(|one| one.is_listed))
+            .take_if(|_| !self.leaving.iter().any(|one| one.is_from_relist))
     }
 
     /// Corrects the impact on each workload at the end of a relist, whose changes come in no order. A workload whose ready pods are
     /// all new may have been down meanwhile, and counts neither as down nor as served.
     fn end_list_of_pods(&mut self, stores: &Stores) {
         self.revisions = (self.revisions.1, 0);
-        if !self.leaving.iter().any(|one| one.is_listed) {
+        if !self.leaving.iter().any(|one| one.is_from_relist) {
             return;
         }
         self.listed_revision = Some(self.revisions.0);
@@ -96,9 +96,11 @@ impl Seen {
             !pod.is_terminating() && pod.ready_since().is_some_and(|at| at <= self.complete_until)
         });
         let served: HashSet<_> = pods.iter().map(|pod| WorkloadRef::of(&pod.metadata)).collect();
-        for Leaving { pod, impact, .. } in self.leaving.iter_mut().filter(|one| one.is_listed) {
+        for LeavingPod { pod, impact, .. } in self.leaving.iter_mut().filter(|one| one.is_from_relist) {
             let workload = WorkloadRef::of(&pod.metadata);
-            impact.down_since.take_if(|_| self.census.of(&workload).ready > 0);
+            impact
+                .down_since
+                .take_if(|_| self.availability.of(&workload).ready > 0);
             impact.is_served = served.contains(&workload);
         }
     }
@@ -106,7 +108,7 @@ impl Seen {
     /// The resource version of the change that is being handled. A change from a relist is only known to be later than the end of
     /// the watch, so it gets the version after that.
     fn revision_of(&mut self, new: Option<&Arc<Pod>>) -> u64 {
-        let deletion = std::mem::take(&mut self.deletion);
+        let deletion = std::mem::take(&mut self.deletion_revision);
         let own = new.map_or(deletion, |pod| revision(&**pod));
         if self.is_listing_pods {
             self.revisions.1 = self.revisions.1.max(own);
@@ -117,7 +119,7 @@ impl Seen {
     }
 
     /// Notes that the observations up to this time are incomplete.
-    pub(super) fn miss(&mut self, until: Timestamp) {
+    pub(super) fn record_gap(&mut self, until: Timestamp) {
         self.complete_since = self.complete_since.map(|since| since.max(until));
     }
 }
@@ -129,7 +131,7 @@ pub(super) struct Observer {
     replicas: Arc<Replicas>,
     /// The fence of the controllers' Lease. While no replica can hold that Lease, the recorder's Lease may be vacant too.
     fence: Arc<LeaseFence>,
-    seen: Mutex<Seen>,
+    seen: Mutex<ObserverState>,
 }
 
 /// The pod of a request.
@@ -158,7 +160,7 @@ impl Observer {
         let own = Arc::clone(&this);
         informers
             .pods
-            .add_deletion_handler(move |pod| own.seen().deletion = revision(pod));
+            .add_deletion_handler(move |pod| own.state().deletion_revision = revision(pod));
         let own = Arc::clone(&this);
         informers.pods.add_handler(move |change| own.on_pod(change));
         let own = Arc::clone(&this);
@@ -170,22 +172,22 @@ impl Observer {
         let own = Arc::clone(&this);
         informers.pods.add_list_handler(move |is_listing| {
             if !is_listing {
-                own.seen().end_list_of_pods(&own.context.stores);
+                own.state().end_list_of_pods(&own.context.stores);
             }
         });
-        this.follow_lists(&mut informers.pods, |seen| &mut seen.is_listing_pods);
-        this.follow_lists(&mut informers.nodes, |seen| &mut seen.is_listing_nodes);
+        this.follow_lists(&mut informers.pods, |state| &mut state.is_listing_pods);
+        this.follow_lists(&mut informers.nodes, |state| &mut state.is_listing_nodes);
         this.follow_names(&mut informers.hooks);
         this.follow_names(&mut informers.interceptors);
         this
     }
 
-    pub(super) fn seen(&self) -> MutexGuard<'_, Seen> {
+    pub(super) fn state(&self) -> MutexGuard<'_, ObserverState> {
         lock(&self.seen)
     }
 
     /// Why this replica cannot record.
-    pub(super) fn blindness(&self) -> Option<String> {
+    pub(super) fn why_cannot_record(&self) -> Option<String> {
         let stores = &self.context.stores;
         stores.pods.unavailable().or_else(|| stores.nodes.unavailable())
     }
@@ -205,14 +207,14 @@ impl Observer {
     fn follow_lists<K: Object>(
         self: &Arc<Self>,
         informer: &mut Informer<K>,
-        flag: fn(&mut Seen) -> &mut bool,
+        flag: fn(&mut ObserverState) -> &mut bool,
     ) {
         let own = Arc::clone(self);
         informer.add_list_handler(move |is_listing| {
-            let mut seen = own.seen();
-            *flag(&mut seen) = is_listing;
+            let mut state = own.state();
+            *flag(&mut state) = is_listing;
             if !is_listing {
-                seen.miss(own.context.clock.now());
+                state.record_gap(own.context.clock.now());
             }
         });
     }
@@ -220,29 +222,32 @@ impl Observer {
     fn follow_names<K: Object>(self: &Arc<Self>, informer: &mut Informer<K>) {
         let own = Arc::clone(self);
         informer.add_deletion_handler(move |object| {
-            let mut seen = own.seen();
+            let mut state = own.state();
             // Only the recorder takes these names, so the set must be bounded in the other replicas.
-            if seen.deleted_hooks.len() >= CAPACITY {
-                seen.deleted_hooks.clear();
+            if state.deleted_hooks.len() >= CAPACITY {
+                state.deleted_hooks.clear();
             }
-            seen.deleted_hooks.insert(qualified(object));
+            state.deleted_hooks.insert(qualified(object));
         });
         let own = Arc::clone(self);
         informer.add_handler(move |change| {
             if change.old.is_none() || change.new.is_none() {
-                own.seen().have_hooks_changed = true;
+                own.state().have_hooks_changed = true;
             }
         });
     }
 
     fn on_node(&self, change: &Change<Node>) {
-        let (now, mut seen) = (self.context.clock.now(), self.seen());
-        if let Some(since) = seen.marks.observe(change.old.as_ref(), change.new.as_ref(), now) {
-            let earlier = seen
-                .missed
-                .filter(|(_, shown)| now.duration_since(*shown) <= MEMORY);
-            seen.missed = Some((earlier.map_or(since, |(at, _)| at.min(since)), now));
-            seen.miss(now);
+        let (now, mut state) = (self.context.clock.now(), self.state());
+        if let Some(since) = state
+            .drained_nodes
+            .observe(change.old.as_ref(), change.new.as_ref(), now)
+        {
+            let earlier = state
+                .late_gap
+                .filter(|(_, shown)| now.duration_since(*shown) <= RETENTION);
+            state.late_gap = Some((earlier.map_or(since, |(at, _)| at.min(since)), now));
+            state.record_gap(now);
         }
     }
 
@@ -294,14 +299,14 @@ impl Observer {
     /// The state of the nodes that are being drained.
     pub(super) fn progress(&self, now: Timestamp) -> Vec<NodeDrainProgress> {
         let stores = &self.context.stores;
-        let marked: Vec<_> = self.seen().marks.current().cloned().collect();
+        let draining: Vec<_> = self.state().drained_nodes.current().cloned().collect();
         let of = |node: &Arc<Node>| {
             Some((
                 node.name_any(),
-                NodeDrainProgress::new(site(stores, node)?, node, now),
+                NodeDrainProgress::new(drained_node(stores, node)?, node, now),
             ))
         };
-        let mut nodes: BTreeMap<_, _> = marked.iter().filter_map(of).collect();
+        let mut nodes: BTreeMap<_, _> = draining.iter().filter_map(of).collect();
         if !nodes.values().any(NodeDrainProgress::needs_requests) {
             return nodes.into_values().collect();
         }
@@ -327,21 +332,22 @@ impl Observer {
                 || new.is_some_and(|pod| pod.has_left_services())
                 || node().is_some_and(|node| !is_ready(&node) && is_being_drained(&node))
         };
-        let mut seen = self.seen();
-        let (revision, is_listed) = (seen.revision_of(new), seen.is_listing_pods);
-        seen.occupancy
+        let mut state = self.state();
+        let (revision, is_from_relist) = (state.revision_of(new), state.is_listing_pods);
+        state
+            .occupancy
             .observe(self.occupant(old), self.occupant(new), now);
-        let impact = seen
-            .census
+        let impact = state
+            .availability
             .observe((self.member(old), self.member(new)), is_disrupted, now);
         let Some(pod) = old else { return };
         let last = new.filter(|new| new.uid() == pod.uid());
         let is_deleted = last.is_none_or(|last| last.is_terminating());
         if is_deleted
             && is_own(pod, &self.namespace)
-            && let Some(site) = node().and_then(|node| site(stores, &node))
+            && let Some(drain) = node().and_then(|node| drained_node(stores, &node))
         {
-            seen.own_departure = Some((site, now));
+            state.own_departure = Some((drain, now));
         }
         let Some(impact) = impact.filter(|_| pod.spec.node_name.is_some()) else {
             return;
@@ -363,18 +369,18 @@ impl Observer {
         if let Some(request) = request.as_ref().filter(|_| !stays && !has_finished) {
             stores.outcomes.of_request(request, Some(pod), now);
         }
-        if seen.leaving.len() >= CAPACITY {
-            return seen.miss(now);
+        if state.leaving.len() >= CAPACITY {
+            return state.record_gap(now);
         }
-        seen.leaving.push_back(Leaving {
+        state.leaving.push_back(LeavingPod {
             at: now,
             revision,
-            is_listed,
+            is_from_relist,
             node: node(),
             is_preempted: status.conditions.iter().any(PodCondition::is_preempted)
                 || request.as_deref().and_then(Preemption::of).is_some(),
             request,
-            pass: stores.outcomes.admitted_eviction(pod.uid(), now),
+            admit_reason: stores.outcomes.admitted_eviction(pod.uid(), now),
             is_evicted: pod.is_evicted || last.is_some_and(|last| last.is_evicted),
             was_stopped,
             has_ended,
@@ -387,39 +393,41 @@ impl Observer {
     }
 
     /// Finds out what the pods that have left until this time had to do with drains.
-    fn interpret(&self, seen: &mut Seen, until: Timestamp, now: Timestamp) {
+    fn interpret(&self, state: &mut ObserverState, until: Timestamp, now: Timestamp) {
         let stores = &self.context.stores;
-        let surroundings = Surroundings {
+        let surroundings = ClusterSnapshot {
             stores,
-            census: &seen.census,
-            marks: &seen.marks,
-            own: (&self.namespace, seen.own_departure.as_ref()),
+            availability: &state.availability,
+            drained_nodes: &state.drained_nodes,
+            own: (&self.namespace, state.own_departure.as_ref()),
             now,
         };
         let loss = surroundings.losses();
         let mut dismissed = Vec::new();
         // After an outage, the watch of nodes may deliver a cordon long after a relist of pods has shown the drain's evictions.
-        let knows_nodes =
-            !seen.is_listing_nodes && (stores.nodes.failure().is_none() || stores.nodes.state().is_current());
-        let is_due = |leaving: &mut Leaving| leaving.at <= until && (knows_nodes || !leaving.is_listed);
+        let knows_nodes = !state.is_listing_nodes
+            && (stores.nodes.failure().is_none() || stores.nodes.state().is_current());
+        let is_due =
+            |leaving: &mut LeavingPod| leaving.at <= until && (knows_nodes || !leaving.is_from_relist);
         let mut removals: HashMap<_, usize> = HashMap::new();
-        for one in seen.leaving.iter().filter(|one| !one.stays && !one.has_ended) {
+        for one in state.leaving.iter().filter(|one| !one.stays && !one.has_ended) {
             *removals.entry(one.pod.spec.node_name.clone()).or_default() += 1;
         }
-        while let Some(leaving) = seen.leaving.pop_front_if(is_due) {
+        while let Some(leaving) = state.leaving.pop_front_if(is_due) {
             let name = leaving.pod.spec.node_name.as_deref().unwrap_or_default();
-            let marked = seen.marks.during(name, leaving.moment());
-            if marked.is_none() && !leaving.has_finished && !leaving.is_listed {
+            let draining = state.drained_nodes.during(name, leaving.moment());
+            if draining.is_none() && !leaving.has_finished && !leaving.is_from_relist {
                 dismissed.push((name.to_owned(), leaving.moment()));
             }
             let is_alone = removals.get(&leaving.pod.spec.node_name) == Some(&1);
-            let departure = leaving.departure(stores, &self.replicas, marked, is_alone);
+            let departure = leaving.departure(stores, &self.replicas, draining, is_alone);
             let departure = departure.map(PodObservation::Departure);
-            seen.observations
+            state
+                .observations
                 .extend(departure.or_else(|| loss(&leaving).map(PodObservation::Loss)));
         }
         drop(loss);
-        seen.marks.dismiss(dismissed);
+        state.drained_nodes.add_unattributed(dismissed);
     }
 
     /// Turns changes of pods into observations. The last tick of a process does not wait for other watches.
@@ -429,34 +437,34 @@ impl Observer {
         let until = now
             .checked_sub(if is_last { SignedDuration::ZERO } else { LAG })
             .unwrap_or(now);
-        let is_blind = self.blindness().is_some();
-        let mut seen = self.seen();
-        let has_stalled = now.duration_since(std::mem::replace(&mut seen.last_tick, now)) > STALL;
-        seen.complete_since = seen
+        let is_blind = self.why_cannot_record().is_some();
+        let mut state = self.state();
+        let has_stalled = now.duration_since(std::mem::replace(&mut state.last_tick, now)) > STALL;
+        state.complete_since = state
             .complete_since
             .filter(|_| !has_stalled)
             .or(Some(now))
             .filter(|_| !is_blind);
-        let is_listing = seen.is_listing_pods || seen.is_listing_nodes;
+        let is_listing = state.is_listing_pods || state.is_listing_nodes;
         if !is_listing && stores.pods.failure().is_none() && stores.nodes.failure().is_none() {
-            seen.complete_until = until;
+            state.complete_until = until;
         }
         if is_blind || self.fence.leaderless_for() > STALL.unsigned_abs() {
-            seen.troubled_at = now;
+            state.no_recorder_at = now;
         }
-        seen.marks.expire(now);
-        seen.occupancy.expire(now);
-        self.interpret(&mut seen, until, now);
-        while let Some(oldest) = seen.observations.front().map(PodObservation::at)
-            && (seen.observations.len() > CAPACITY
-                || now.duration_since(oldest.max(seen.troubled_at)) > MEMORY)
+        state.drained_nodes.expire(now);
+        state.occupancy.expire(now);
+        self.interpret(&mut state, until, now);
+        while let Some(oldest) = state.observations.front().map(PodObservation::at)
+            && (state.observations.len() > CAPACITY
+                || now.duration_since(oldest.max(state.no_recorder_at)) > RETENTION)
         {
-            seen.observations.pop_front();
-            seen.miss(oldest);
+            state.observations.pop_front();
+            state.record_gap(oldest);
         }
-        if seen.leaving.is_empty() && seen.observations.is_empty() {
-            seen.leaving.shrink_to_fit();
-            seen.observations.shrink_to_fit();
+        if state.leaving.is_empty() && state.observations.is_empty() {
+            state.leaving.shrink_to_fit();
+            state.observations.shrink_to_fit();
         }
     }
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::config_map::{Error, Stored};
+use super::config_map::{Error, HistoryConfigMap};
 use super::observer::{CAPACITY, Observer, TICK};
 use super::owners;
 use crate::runtime::events::{EventContent, node_reference};
@@ -27,7 +27,7 @@ const RETRY_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 /// How often it is checked that nobody else has changed the `ConfigMap`.
 const CHECK_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 /// How often the scale of a workload without pods is read.
-const INQUIRY_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
+const SCALE_READ_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 /// The limit of reads of a scale in one tick, and also of Events about workloads.
 const CALLS_PER_TICK: usize = 10;
 const ACTION: &str = "Record";
@@ -42,10 +42,10 @@ pub(super) fn annotation(watermark: &Watermark) -> Annotations {
 pub(super) struct Recorder<'a> {
     observer: &'a Observer,
     host: &'a Client,
-    stored: Stored,
+    config_map: HistoryConfigMap,
     history: History,
     /// Whether the stored history has been loaded into `history`. Until then `history` only yields Events.
-    is_continued: bool,
+    has_loaded_stored: bool,
     has_changed: bool,
     /// The observations that were taken from the observer and are not written yet. They go back to the observer when the term ends.
     unsaved: Vec<PodObservation>,
@@ -55,8 +55,8 @@ pub(super) struct Recorder<'a> {
     written: (Timestamp, SignedDuration),
     /// When the `ConfigMap` was last checked for the changes of others.
     checked: Timestamp,
-    asked: HashMap<WorkloadRef, Timestamp>,
-    holds: DrainerStopDetector,
+    scale_read_at: HashMap<WorkloadRef, Timestamp>,
+    stop_detector: DrainerStopDetector,
     /// This replica's identity in the Lease, and the Lease's annotations.
     lease: (String, watch::Sender<Annotations>),
     /// The last error, which is logged once.
@@ -66,31 +66,31 @@ pub(super) struct Recorder<'a> {
 impl<'a> Recorder<'a> {
     pub(super) fn new(observer: &'a Observer, host: &'a Client) -> Self {
         observer.tick(false);
-        let mut seen = observer.seen();
-        seen.have_hooks_changed = true;
-        let since = seen
+        let mut state = observer.state();
+        state.have_hooks_changed = true;
+        let since = state
             .complete_since
             .unwrap_or_else(|| observer.context.clock.now());
         Self {
             observer,
             host,
-            stored: Stored::new(host, &observer.namespace),
+            config_map: HistoryConfigMap::new(host, &observer.namespace),
             history: History::beginning(since),
-            is_continued: false,
+            has_loaded_stored: false,
             has_changed: true,
             unsaved: Vec::new(),
             unsaved_since: since,
             written: Default::default(),
             checked: Timestamp::default(),
-            asked: HashMap::new(),
-            holds: DrainerStopDetector::default(),
+            scale_read_at: HashMap::new(),
+            stop_detector: DrainerStopDetector::default(),
             lease: Default::default(),
             failure: None,
         }
     }
 
     /// Makes the recorder publish, in these annotations of its Lease, up to when the stored history is complete.
-    pub(super) fn publishing(self, holder: &str, annotations: watch::Sender<Annotations>) -> Self {
+    pub(super) fn with_watermark(self, holder: &str, annotations: watch::Sender<Annotations>) -> Self {
         let lease = (holder.to_owned(), annotations);
         Self { lease, ..self }
     }
@@ -103,7 +103,7 @@ impl<'a> Recorder<'a> {
     pub(super) async fn run(mut self, fence: &LeaseFence, cancel: &CancellationToken) {
         let recording = async {
             self.take_over().await;
-            while self.observer.blindness().is_none() {
+            while self.observer.why_cannot_record().is_none() {
                 self.step(fence).await;
                 tokio::time::sleep(TICK).await;
             }
@@ -111,19 +111,19 @@ impl<'a> Recorder<'a> {
         cancel.run_until_cancelled(Box::pin(recording)).await;
         self.observer.tick(true);
         self.collect();
-        if self.is_continued {
+        if self.has_loaded_stored {
             self.write(fence).await;
         }
-        self.give_back();
+        self.return_unsaved();
     }
 
     /// Returns the unwritten observations to the observer.
-    fn give_back(&mut self) {
-        let mut seen = self.observer.seen();
+    fn return_unsaved(&mut self) {
+        let mut state = self.observer.state();
         for observation in self.unsaved.drain(..).rev() {
-            seen.observations.push_front(observation);
+            state.observations.push_front(observation);
         }
-        seen.miss(self.unsaved_since);
+        state.record_gap(self.unsaved_since);
     }
 
     /// Continues where the last recorder has stopped. If that fails, the first write tries again.
@@ -132,16 +132,16 @@ impl<'a> Recorder<'a> {
     }
 
     async fn read(&mut self) -> Result<(), Error> {
-        let read = self.stored.read().await?;
+        let read = self.config_map.read().await?;
         // Only the first read loads the stored history. Afterwards the copy in memory wins, and repairs what others have removed or
         // corrupted.
-        if !std::mem::replace(&mut self.is_continued, true) {
+        if !std::mem::replace(&mut self.has_loaded_stored, true) {
             match read {
                 Ok(stored) => {
                     self.history = stored;
-                    self.give_back();
+                    self.return_unsaved();
                     self.observer
-                        .seen()
+                        .state()
                         .observations
                         .retain(|one| !self.history.contains(one));
                 }
@@ -157,19 +157,19 @@ impl<'a> Recorder<'a> {
 
     pub(super) async fn step(&mut self, fence: &LeaseFence) {
         let empty = self.collect();
-        self.check_store();
-        self.inquire(empty).await;
+        self.check_vanished_hooks();
+        self.check_empty_workloads(empty).await;
         self.announce().await;
         let now = self.now();
         if !self.has_changed && now.duration_since(self.checked).abs() >= CHECK_INTERVAL {
-            (self.checked, self.has_changed) = (now, self.stored.is_modified().await);
+            (self.checked, self.has_changed) = (now, self.config_map.is_modified().await);
         }
         let (at, interval) = self.written;
         let age = self.now().duration_since(at).abs();
         if age >= HEARTBEAT || (self.has_changed && age >= interval) {
             self.write(fence).await;
         }
-        if let Some(version) = self.stored.version().filter(|_| !self.has_changed) {
+        if let Some(version) = self.config_map.version().filter(|_| !self.has_changed) {
             let (holder, annotations) = &self.lease;
             annotations.send_replace(annotation(&Watermark {
                 holder: holder.clone(),
@@ -183,58 +183,59 @@ impl<'a> Recorder<'a> {
     fn collect(&mut self) -> Vec<WorkloadRef> {
         let now = self.now();
         let nodes = self.observer.progress(now);
-        let mut seen = self.observer.seen();
-        if let Some(since) = seen.complete_since {
+        let mut state = self.observer.state();
+        if let Some(since) = state.complete_since {
             // Reopen a gap that was noticed late, unless a recorder has written since then and so had its own chance to notice the
             // gap.
-            if let Some((missed, shown)) = seen.missed.take_if(|_| self.is_continued)
+            if let Some((missed, shown)) = state.late_gap.take_if(|_| self.has_loaded_stored)
                 && self.history.observed_until <= shown
             {
                 self.history.observed_until = self.history.observed_until.min(missed);
             }
-            self.has_changed |= self.history.observe(since, seen.complete_until);
+            self.has_changed |= self.history.observe(since, state.complete_until);
         }
-        self.unsaved.extend(seen.observations.iter().cloned());
+        self.unsaved.extend(state.observations.iter().cloned());
         if self.unsaved.len() > CAPACITY {
             (self.unsaved, self.unsaved_since) = (Vec::new(), now);
         }
-        self.has_changed |= self.history.add_all(seen.observations.drain(..));
+        self.has_changed |= self.history.add_all(state.observations.drain(..));
         // Another replica's watch may have ended later, and it must not add the same departures again.
         self.history.revision = self
             .history
             .revision
-            .max(seen.take_listed_revision().unwrap_or_default());
-        self.has_changed |= self.history.update_drains(&nodes, &seen.occupancy, now);
-        for (site, stop) in self.holds.observe(&nodes, &seen.occupancy, now) {
-            if self.history.add_stop(&site, &stop, now) {
+            .max(state.take_listed_revision().unwrap_or_default());
+        self.has_changed |= self.history.update_drains(&nodes, &state.occupancy, now);
+        for (drain, stop) in self.stop_detector.observe(&nodes, &state.occupancy, now) {
+            if self.history.add_stop(&drain, &stop, now) {
                 let warning = EventContent::warning(
                     stop.reason(),
                     ACTION,
-                    stop.message(&site.node, &site.drainer, false),
+                    stop.message(&drain.node, &drain.drainer, false),
                 );
                 self.observer
                     .context
                     .events
-                    .publish(&node_reference(&site.node), warning);
+                    .publish(&node_reference(&drain.node), warning);
                 (self.has_changed, self.unsaved_since) = (true, now);
             }
         }
-        let (has_changed, empty) = self.history.end_recovered_outages(&seen.census);
+        let (has_changed, empty) = self.history.end_recovered_outages(&state.availability);
         self.has_changed |= has_changed;
         empty
     }
 
     /// Checks whether workloads without pods should still have any, beginning with those that were checked least recently.
-    async fn inquire(&mut self, mut empty: Vec<WorkloadRef>) {
+    async fn check_empty_workloads(&mut self, mut empty: Vec<WorkloadRef>) {
         let (now, stores, host) = (self.now(), &self.observer.context.stores, self.host);
         let current: HashSet<_> = empty.iter().collect();
-        self.asked.retain(|workload, _| current.contains(workload));
+        self.scale_read_at
+            .retain(|workload, _| current.contains(workload));
         empty.retain(|one| {
-            self.asked
+            self.scale_read_at
                 .get(one)
-                .is_none_or(|at| now.duration_since(*at) >= INQUIRY_INTERVAL)
+                .is_none_or(|at| now.duration_since(*at) >= SCALE_READ_INTERVAL)
         });
-        empty.sort_by_cached_key(|workload| self.asked.get(workload).copied());
+        empty.sort_by_cached_key(|workload| self.scale_read_at.get(workload).copied());
         empty.truncate(CALLS_PER_TICK);
         let answers = join_all(
             empty
@@ -244,7 +245,7 @@ impl<'a> Recorder<'a> {
         .await;
         for (workload, wanted) in empty.into_iter().zip(answers) {
             self.has_changed |= self.history.record_wants_replicas(&workload, wanted, now);
-            self.asked.insert(workload, now);
+            self.scale_read_at.insert(workload, now);
         }
     }
 
@@ -265,20 +266,20 @@ impl<'a> Recorder<'a> {
     }
 
     /// Notices hooks and interceptors that have vanished while the server was unavailable.
-    fn check_store(&mut self) {
+    fn check_vanished_hooks(&mut self) {
         let (now, context) = (self.now(), &self.observer.context);
         let (stores, inventory) = (&context.stores, &mut self.history.inventory);
         if stores.hooks.failure().is_some() || stores.interceptors.failure().is_some() {
             self.has_changed |= inventory.record_outage();
             return;
         }
-        let mut seen = self.observer.seen();
-        let is_due = inventory.is_comparison_due() || seen.have_hooks_changed;
+        let mut state = self.observer.state();
+        let is_due = inventory.is_comparison_due() || state.have_hooks_changed;
         let Some(present) = is_due.then(|| self.observer.hook_names()).flatten() else {
             return;
         };
-        seen.have_hooks_changed = false;
-        let deleted = std::mem::take(&mut seen.deleted_hooks);
+        state.have_hooks_changed = false;
+        let deleted = std::mem::take(&mut state.deleted_hooks);
         let is_deleted = |name: &str| {
             let is_gone = |(namespace, _)| stores.namespaces.get("", namespace).is_none();
             deleted.contains(name) || name.split_once('/').is_some_and(is_gone)
@@ -288,7 +289,7 @@ impl<'a> Recorder<'a> {
         self.has_changed |= was_suspended || before != inventory.loss;
         if let Some(loss) = inventory.loss.as_ref().filter(|_| is_lost) {
             tracing::error!("{}", loss.message());
-            if let Some(regarding) = &self.stored.reference {
+            if let Some(regarding) = &self.config_map.reference {
                 context.events.publish(
                     regarding,
                     EventContent::warning("StoreLost", ACTION, loss.message()),
@@ -318,7 +319,7 @@ impl<'a> Recorder<'a> {
     }
 
     async fn try_write(&mut self, fence: &LeaseFence, now: Timestamp) -> Result<(), Error> {
-        let read = if self.stored.is_current() {
+        let read = if self.config_map.is_current() {
             Ok(())
         } else {
             self.read().await
@@ -327,7 +328,7 @@ impl<'a> Recorder<'a> {
         let data = self.history.compact(now);
         read?;
         if fence.is_open() {
-            self.stored.write(&data).await?;
+            self.config_map.write(&data).await?;
             (self.unsaved, self.unsaved_since) = (Vec::new(), self.history.observed_until);
             let size: usize = data.values().map(String::len).sum();
             let longer = SignedDuration::from_secs((size / BYTES_PER_SECOND).try_into().unwrap_or_default());

@@ -16,11 +16,11 @@ use kube::{Resource, ResourceExt as _};
 /// How long a change of a pod waits for the watches of nodes and requests. A drain evicts right after its cordon.
 pub(super) const LAG: SignedDuration = SignedDuration::from_millis(500);
 /// How late a watch may be, and how long the pods of a deleted node may outlast it.
-const MEMORY: SignedDuration = SignedDuration::from_mins(5);
+const RETENTION: SignedDuration = SignedDuration::from_mins(5);
 /// How many ended drains of one node are kept.
 const MAX_ENDED: usize = 4;
 /// How many changes of pods on nodes without a known drain are kept, in case the watch of nodes reveals a drain later.
-const MAX_DISMISSED: usize = 8192;
+const MAX_UNATTRIBUTED: usize = 8192;
 
 pub(super) fn revision(object: &impl Resource) -> u64 {
     let version = object.meta().resource_version.as_ref();
@@ -31,14 +31,14 @@ pub(super) fn revision(object: &impl Resource) -> u64 {
 
 /// When a change was seen, and its resource version.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Moment {
+pub(super) struct ChangeTime {
     pub(super) at: Timestamp,
     pub(super) revision: u64,
 }
 
 /// A drain whose node has returned to service, or was deleted.
 #[derive(Debug)]
-struct Ended {
+struct EndedDrain {
     /// The node as it was last seen during the drain.
     node: Arc<Node>,
     at: Timestamp,
@@ -49,17 +49,17 @@ struct Ended {
 
 /// The nodes that are being drained, or were recently.
 #[derive(Debug, Default)]
-pub(super) struct Marks {
+pub(super) struct DrainedNodes {
     /// The nodes that are being drained, each with the change that first showed its drain.
-    current: HashMap<String, (Arc<Node>, Moment)>,
-    ended: HashMap<String, VecDeque<Ended>>,
+    current: HashMap<String, (Arc<Node>, ChangeTime)>,
+    ended: HashMap<String, VecDeque<EndedDrain>>,
     /// The changes of pods whose node seemed to be in service, in order.
-    dismissed: VecDeque<(String, Moment)>,
-    /// The resource version of the last entry that was dropped from `dismissed`.
-    forgotten: u64,
+    unattributed: VecDeque<(String, ChangeTime)>,
+    /// The resource version of the last entry that was dropped from `unattributed`.
+    dropped_revision: u64,
 }
 
-impl Marks {
+impl DrainedNodes {
     /// Records a change of a node. If it reveals a drain after some of the node's pods were taken for unrelated to any drain,
     /// returns when the first of those pods left.
     pub(super) fn observe(
@@ -80,17 +80,17 @@ impl Marks {
         ) {
             (Some((_, began)), Some(node)) => drop(self.current.insert(name, (Arc::clone(node), began))),
             (None, Some(node)) => {
-                let missed = self.first_dismissed_after(&name, revision);
+                let missed = self.first_unattributed_after(&name, revision);
                 self.current
-                    .insert(name, (Arc::clone(node), Moment { at: now, revision }));
+                    .insert(name, (Arc::clone(node), ChangeTime { at: now, revision }));
                 return missed;
             }
             (Some((node, began)), None) => {
                 let ended = self.ended.entry(name).or_default();
-                ended.push_front(Ended {
+                ended.push_front(EndedDrain {
                     node,
                     at: now,
-                    times: began.at - LAG..=now + if new.is_some() { LAG } else { MEMORY },
+                    times: began.at - LAG..=now + if new.is_some() { LAG } else { RETENTION },
                     revisions: began.revision..revision,
                 });
                 ended.truncate(MAX_ENDED);
@@ -100,11 +100,11 @@ impl Marks {
         None
     }
 
-    fn first_dismissed_after(&self, node: &str, revision: u64) -> Option<Timestamp> {
-        if revision <= self.forgotten {
+    fn first_unattributed_after(&self, node: &str, revision: u64) -> Option<Timestamp> {
+        if revision <= self.dropped_revision {
             return None;
         }
-        let later = self.dismissed.iter().rev();
+        let later = self.unattributed.iter().rev();
         let later = later.take_while(|(_, change)| change.revision > revision);
         later
             .filter(|(own, _)| own == node)
@@ -113,12 +113,12 @@ impl Marks {
     }
 
     /// Remembers changes of pods that were not attributed to any drain.
-    pub(super) fn dismiss(&mut self, changes: Vec<(String, Moment)>) {
-        self.dismissed.extend(changes);
+    pub(super) fn add_unattributed(&mut self, changes: Vec<(String, ChangeTime)>) {
+        self.unattributed.extend(changes);
     }
 
     /// The node as it was during its drain, if it was being drained when a pod changed.
-    pub(super) fn during(&self, node: &str, change: Moment) -> Option<&Arc<Node>> {
+    pub(super) fn during(&self, node: &str, change: ChangeTime) -> Option<&Arc<Node>> {
         let ended = || self.ended.get(node).into_iter().flatten();
         let by_order = ended().find(|one| one.revisions.contains(&change.revision));
         by_order
@@ -141,16 +141,16 @@ impl Marks {
     }
 
     pub(super) fn expire(&mut self, now: Timestamp) {
-        let is_old = |at: Timestamp| now.duration_since(at) >= MEMORY;
+        let is_old = |at: Timestamp| now.duration_since(at) >= RETENTION;
         self.ended.retain(|_, ended| {
             ended.retain(|one| !is_old(one.at));
             !ended.is_empty()
         });
-        while let Some(&(_, oldest)) = self.dismissed.front()
-            && (self.dismissed.len() > MAX_DISMISSED || is_old(oldest.at))
+        while let Some(&(_, oldest)) = self.unattributed.front()
+            && (self.unattributed.len() > MAX_UNATTRIBUTED || is_old(oldest.at))
         {
-            self.forgotten = oldest.revision;
-            self.dismissed.pop_front();
+            self.dropped_revision = oldest.revision;
+            self.unattributed.pop_front();
         }
     }
 }
