@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::cache::pod::Pod;
-use crate::integrations::shares::Shares;
+use crate::integrations::fair_semaphore::FairSemaphore;
 use crate::runtime::listener::Peer;
 
 const API_VERSION: &str = "admission.k8s.io/v1";
@@ -30,7 +30,7 @@ const MAX_REVIEWS: usize = 1024;
 
 /// A creation or deletion of a pod that kube-apiserver asks about.
 #[derive(Debug, Default)]
-pub(super) struct Review {
+pub(super) struct PodReview {
     /// The pod to create, or the stored pod to delete.
     pub(super) pod: Pod,
     pub(super) is_dry_run: bool,
@@ -137,18 +137,18 @@ pub(super) fn response(status: StatusCode, text: String) -> Response<Full<Bytes>
 
 /// The HTTP side of a webhook for one operation on pods.
 #[derive(Debug)]
-pub(super) struct Endpoint {
+pub(super) struct WebhookEndpoint {
     operation: &'static str,
-    bodies: Shares,
-    reviews: Shares,
+    body_permits: FairSemaphore,
+    review_permits: FairSemaphore,
 }
 
-impl Endpoint {
+impl WebhookEndpoint {
     pub(super) fn new(operation: &'static str) -> Self {
         Self {
             operation,
-            bodies: Shares::new(MAX_BODIES),
-            reviews: Shares::new(MAX_REVIEWS),
+            body_permits: FairSemaphore::new(MAX_BODIES),
+            review_permits: FairSemaphore::new(MAX_REVIEWS),
         }
     }
 
@@ -158,7 +158,7 @@ impl Endpoint {
         &self,
         request: Request<B>,
         peer: &Peer,
-        answer: impl FnOnce(Review) -> A,
+        answer: impl FnOnce(PodReview) -> A,
     ) -> Response<Full<Bytes>>
     where
         B: Body<Data: Send, Error: std::error::Error + Send + Sync + 'static> + Send,
@@ -169,11 +169,11 @@ impl Endpoint {
         }
         let answered = async {
             let (uid, review) = {
-                let _permit = self.bodies.take(peer.address).await;
+                let _permit = self.body_permits.take(peer.address).await;
                 let body = Limited::new(request.into_body(), MAX_BODY_BYTES).collect().await;
                 decode(&body.map_err(|_| InvalidReview::Body)?.to_bytes(), self.operation)?
             };
-            let _permit = self.reviews.take(peer.address).await;
+            let _permit = self.review_permits.take(peer.address).await;
             Ok::<_, InvalidReview>(write(&uid, answer(review).await))
         };
         match timeout(DEADLINE, Box::pin(answered)).await {
@@ -190,9 +190,9 @@ pub(super) fn allowed() -> Value {
 }
 
 /// The UID of the review, and what it asks.
-fn decode(body: &[u8], operation: &str) -> Result<(String, Review), InvalidReview> {
+fn decode(body: &[u8], operation: &str) -> Result<(String, PodReview), InvalidReview> {
     let request = read(body, operation, "")?;
-    let review = Review {
+    let review = PodReview {
         pod: request
             .object
             .or(request.old_object)

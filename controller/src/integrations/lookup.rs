@@ -18,7 +18,7 @@ use crate::runtime::api::Error;
 
 /// What is known about a pod's interceptors before a request lists them.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Declared {
+pub enum PredictedInterceptors {
     /// The names of the interceptors in order, including the built-in ones.
     Known(Vec<String>),
     /// The pod has too many interceptors.
@@ -31,14 +31,14 @@ pub enum Declared {
 
 /// Finds a pod's interceptors, from the same sources as the EvictionRequest controller.
 #[derive(Debug, Default)]
-pub struct Lookup {
+pub struct InterceptorFinder {
     rules: Arc<InterceptorRuleCache>,
     orders: Arc<InterceptorOrderer>,
     groups: Arc<PodGroups>,
     allowed: AllowedNames,
 }
 
-impl Lookup {
+impl InterceptorFinder {
     /// A lookup in the sources of this process.
     pub fn new(registry: &mut Registry) -> Self {
         Self {
@@ -61,9 +61,14 @@ impl Lookup {
     /// # Errors
     ///
     /// [`Error`] of reading the complete pod, which only rules with conditions need.
-    pub async fn declared(&self, stores: &Stores, host: &Client, pod: &Pod) -> Result<Declared, Error> {
+    pub async fn declared(
+        &self,
+        stores: &Stores,
+        host: &Client,
+        pod: &Pod,
+    ) -> Result<PredictedInterceptors, Error> {
         if self.is_grouped(pod) {
-            return Ok(Declared::Grouped);
+            return Ok(PredictedInterceptors::Grouped);
         }
         Ok(
             match self
@@ -73,10 +78,10 @@ impl Lookup {
             {
                 Ok(mut order) if order.unreadable.is_empty() => {
                     order.names.retain(|name| !self.orders.is_off(name));
-                    Declared::Known(order.names)
+                    PredictedInterceptors::Known(order.names)
                 }
-                Err(OrderError::TooMany(excess)) => Declared::TooMany(excess),
-                Ok(_) | Err(_) => Declared::Unknown,
+                Err(OrderError::TooMany(excess)) => PredictedInterceptors::TooMany(excess),
+                Ok(_) | Err(_) => PredictedInterceptors::Unknown,
             },
         )
     }
@@ -95,9 +100,9 @@ impl Lookup {
     ) -> Result<Option<bool>, Error> {
         let is_own = |name: &String| is_application_interceptor(name) && name != agent::INTERCEPTOR.name;
         Ok(match self.declared(stores, host, pod).await? {
-            Declared::Known(names) => Some(names.iter().any(is_own)),
-            Declared::Grouped => Some(false),
-            Declared::TooMany(_) | Declared::Unknown => None,
+            PredictedInterceptors::Known(names) => Some(names.iter().any(is_own)),
+            PredictedInterceptors::Grouped => Some(false),
+            PredictedInterceptors::TooMany(_) | PredictedInterceptors::Unknown => None,
         })
     }
 }

@@ -12,7 +12,7 @@ pub(super) const FIRST_COST: i32 = 1_000_000;
 
 /// When a scale-down should delete a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Rank {
+pub(super) enum ScaleDownRank {
     /// First, since the pod is about to be evicted anyway.
     First,
     /// In the order given by the pod's number.
@@ -23,8 +23,8 @@ pub(super) enum Rank {
 
 /// A pod that is not terminating.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Member<'a> {
-    pub(super) rank: Rank,
+pub(super) struct BalancedPod<'a> {
+    pub(super) rank: ScaleDownRank,
     /// The deletion cost that Drydock has given the pod.
     pub(super) cost: Option<i32>,
     /// The pod's topology domain, if it is a ready replica. A ReplicaSet deletes unready pods first, whatever they cost.
@@ -32,7 +32,7 @@ pub(super) struct Member<'a> {
     pub(super) node: &'a str,
 }
 
-impl Member<'_> {
+impl BalancedPod<'_> {
     fn number(&self) -> Option<i32> {
         let cost = self.cost.filter(|cost| (1..=FIRST_COST).contains(cost))?;
         Some(FIRST_COST - cost)
@@ -42,19 +42,19 @@ impl Member<'_> {
 /// The costs to write, each with the index of its member, the most urgent first.
 ///
 /// While the ReplicaSet `is_shrinking`, no number changes: the pods that would fill the gaps are about to be deleted too.
-pub(super) fn plan(members: &[Member<'_>], is_shrinking: bool) -> Vec<(usize, i32)> {
+pub(super) fn plan(members: &[BalancedPod<'_>], is_shrinking: bool) -> Vec<(usize, i32)> {
     let mut requested = Vec::new();
-    let mut domains: BTreeMap<&str, Domain<'_>> = BTreeMap::new();
+    let mut domains: BTreeMap<&str, TopologyDomain<'_>> = BTreeMap::new();
     for (index, member) in members.iter().enumerate() {
         let domain = member.domain.map(|name| domains.entry(name).or_default());
         let cost = match (member.rank, domain) {
-            (Rank::Numbered, Some(domain)) => {
+            (ScaleDownRank::Numbered, Some(domain)) => {
                 domain.numbered.push((index, *member));
                 continue;
             }
-            (Rank::Numbered, None) => continue,
-            (Rank::First, _) => i32::MIN,
-            (Rank::Last, domain) => {
+            (ScaleDownRank::Numbered, None) => continue,
+            (ScaleDownRank::First, _) => i32::MIN,
+            (ScaleDownRank::Last, domain) => {
                 if let Some(domain) = domain {
                     domain.reserved += 1;
                 }
@@ -66,7 +66,7 @@ pub(super) fn plan(members: &[Member<'_>], is_shrinking: bool) -> Vec<(usize, i3
         }
     }
     if !is_shrinking {
-        let mut numbered: Vec<_> = domains.into_values().flat_map(Domain::renumber).collect();
+        let mut numbered: Vec<_> = domains.into_values().flat_map(TopologyDomain::renumber).collect();
         // Write the highest costs first, so that a scale-down between two writes still leaves each domain its share of pods.
         numbered.sort_by_key(|(_, cost)| Reverse(*cost));
         requested.extend(numbered);
@@ -75,13 +75,13 @@ pub(super) fn plan(members: &[Member<'_>], is_shrinking: bool) -> Vec<(usize, i3
 }
 
 #[derive(Debug, Default)]
-struct Domain<'a> {
-    /// How many of the lowest numbers are set aside for pods of [`Rank::Last`], which outlast all other pods of the domain.
+struct TopologyDomain<'a> {
+    /// How many of the lowest numbers are set aside for pods of [`ScaleDownRank::Last`], which outlast all other pods of the domain.
     reserved: i32,
-    numbered: Vec<(usize, Member<'a>)>,
+    numbered: Vec<(usize, BalancedPod<'a>)>,
 }
 
-impl Domain<'_> {
+impl TopologyDomain<'_> {
     /// The costs of the pods that cannot keep their number, or have none.
     fn renumber(self) -> Vec<(usize, i32)> {
         let numbers = (self.reserved..FIRST_COST).take(self.numbered.len());
@@ -120,9 +120,9 @@ mod tests {
 
     const ZONES: [&str; 3] = ["a", "b", "c"];
 
-    fn new(zone: &'static str, node: &'static str) -> Member<'static> {
-        Member {
-            rank: Rank::Numbered,
+    fn new(zone: &'static str, node: &'static str) -> BalancedPod<'static> {
+        BalancedPod {
+            rank: ScaleDownRank::Numbered,
             cost: None,
             domain: Some(zone),
             node,
@@ -130,7 +130,7 @@ mod tests {
     }
 
     /// Writes the plan, and returns how many patches that took.
-    fn settle(pods: &mut [Member<'_>]) -> usize {
+    fn settle(pods: &mut [BalancedPod<'_>]) -> usize {
         let writes = plan(pods, false);
         for (index, cost) in &writes {
             pods[*index].cost = Some(*cost);
@@ -140,18 +140,18 @@ mod tests {
     }
 
     /// Deletes as the ReplicaSet controller does, with any order among equal costs.
-    fn scale_down(pods: &mut Vec<Member<'_>>, replicas: usize, rng: &mut Rng) {
+    fn scale_down(pods: &mut Vec<BalancedPod<'_>>, replicas: usize, rng: &mut Rng) {
         rng.shuffle(pods);
         pods.sort_by_key(|pod| Reverse((pod.domain.is_some(), pod.cost.unwrap_or_default())));
         pods.truncate(replicas);
     }
 
-    fn spread(pods: &[Member<'_>]) -> [usize; 3] {
+    fn spread(pods: &[BalancedPod<'_>]) -> [usize; 3] {
         ZONES.map(|zone| pods.iter().filter(|pod| pod.domain == Some(zone)).count())
     }
 
-    fn numbers(pods: &[Member<'_>]) -> Vec<Option<i32>> {
-        pods.iter().map(Member::number).collect()
+    fn numbers(pods: &[BalancedPod<'_>]) -> Vec<Option<i32>> {
+        pods.iter().map(BalancedPod::number).collect()
     }
 
     #[test]
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn requested_pods_are_written_first_and_during_a_scale_down() {
         let mut pods = vec![new("a", "x"); 3];
-        (pods[1].rank, pods[2].rank) = (Rank::Last, Rank::First);
+        (pods[1].rank, pods[2].rank) = (ScaleDownRank::Last, ScaleDownRank::First);
         let requested = [(1, i32::MAX), (2, i32::MIN)];
         assert_eq!(plan(&pods, true), requested);
         assert_eq!(
@@ -196,14 +196,14 @@ mod tests {
         );
     }
 
-    fn disturb(pods: &mut Vec<Member<'static>>, rng: &mut Rng) {
+    fn disturb(pods: &mut Vec<BalancedPod<'static>>, rng: &mut Rng) {
         let (zone, index) = (ZONES[rng.usize(..3)], rng.usize(..pods.len().max(1)));
         match (rng.u8(..12), pods.get_mut(index)) {
             (0, Some(_)) => drop(pods.remove(index)),
             (1, Some(pod)) => pod.domain = None,
             (2, Some(pod)) => pod.domain = Some(zone),
-            (3, Some(pod)) => pod.rank = [Rank::First, Rank::Last][rng.usize(..2)],
-            (4 | 5, Some(pod)) => pod.rank = Rank::Numbered,
+            (3, Some(pod)) => pod.rank = [ScaleDownRank::First, ScaleDownRank::Last][rng.usize(..2)],
+            (4 | 5, Some(pod)) => pod.rank = ScaleDownRank::Numbered,
             (6, Some(pod)) => pod.cost = Some(FIRST_COST - rng.i32(-2..9)),
             _ => pods.push(new(zone, ["x", "y"][rng.usize(..2)])),
         }
@@ -235,9 +235,16 @@ mod tests {
                         .any(|pod| pod.rank == rank && pod.domain == Some(domain))
                 };
                 for (other, name) in ZONES.into_iter().enumerate() {
-                    assert!(taken.rank == Rank::First || !has(Rank::First, name), "{seed}");
-                    assert!(taken.rank != Rank::Last || !has(Rank::Numbered, name), "{seed}");
-                    let is_rival = taken.rank == Rank::Numbered && has(Rank::Numbered, name);
+                    assert!(
+                        taken.rank == ScaleDownRank::First || !has(ScaleDownRank::First, name),
+                        "{seed}"
+                    );
+                    assert!(
+                        taken.rank != ScaleDownRank::Last || !has(ScaleDownRank::Numbered, name),
+                        "{seed}"
+                    );
+                    let is_rival =
+                        taken.rank == ScaleDownRank::Numbered && has(ScaleDownRank::Numbered, name);
                     assert!(!is_rival || before[zone] >= before[other], "{seed}: {before:?}");
                 }
             }

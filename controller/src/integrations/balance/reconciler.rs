@@ -12,8 +12,8 @@ use kube::{Api, ResourceExt};
 use tokio::time::sleep;
 
 use super::metrics::BalanceMetrics;
-use super::plan::{Member, Rank, plan};
-use super::workloads::{Set, Workloads, set_of};
+use super::plan::{BalancedPod, ScaleDownRank, plan};
+use super::workloads::{BalancedReplicaSet, Workloads, replica_set_of};
 use crate::cache::context::Context;
 use crate::cache::index::Key;
 use crate::cache::pod::Pod;
@@ -38,7 +38,7 @@ const DELAY_PER_POD: Duration = Duration::from_micros(100);
 const RESYNC: Duration = Duration::from_mins(1);
 
 /// A pod with its new cost; `None` removes the cost.
-type Write = (Arc<Pod>, Option<i32>);
+type CostPatch = (Arc<Pod>, Option<i32>);
 
 #[derive(Debug)]
 pub(super) struct Reconciler {
@@ -48,7 +48,7 @@ pub(super) struct Reconciler {
     rate: TokenBucket,
     /// By ReplicaSet, the pods' resource versions that the last patches have replaced. A plan from those stale pods would assign
     /// numbers twice.
-    replaced: Mutex<HashMap<Key, HashSet<Option<String>>>>,
+    stale_versions: Mutex<HashMap<Key, HashSet<Option<String>>>>,
 }
 
 impl Reconciler {
@@ -57,17 +57,20 @@ impl Reconciler {
             rate: TokenBucket::new(PATCHES_PER_SECOND, PATCH_BURST, context.clock.now()),
             context,
             workloads,
-            replaced: Mutex::default(),
+            stale_versions: Mutex::default(),
         }
     }
 
     /// What to reconcile after a change of the pod: its ReplicaSet, or the pod alone to remove its cost.
     pub(super) fn key(&self, pod: &Pod) -> Option<Key> {
-        let is_marked = balance::has_cost_record(&pod.metadata);
-        let set = self.workloads.as_ref().and_then(|all| Some((all, set_of(pod)?)));
+        let has_own_cost = balance::has_cost_record(&pod.metadata);
+        let set = self
+            .workloads
+            .as_ref()
+            .and_then(|all| Some((all, replica_set_of(pod)?)));
         match set {
-            Some((all, key)) => (is_marked || all.is_annotated(&key)).then_some(key),
-            None => is_marked.then(|| Key::of(pod)),
+            Some((all, key)) => (has_own_cost || all.is_annotated(&key)).then_some(key),
+            None => has_own_cost.then(|| Key::of(pod)),
         }
     }
 
@@ -90,7 +93,7 @@ impl Reconciler {
         };
         let (replaced, error) = self.send(self.writes(&set, &pods)).await;
         if !replaced.is_empty() {
-            lock(&self.replaced).insert(key, replaced);
+            lock(&self.stale_versions).insert(key, replaced);
         }
         if let Some(error) = error {
             let note = format!("Cannot change the deletion cost of a pod: {error}");
@@ -104,7 +107,7 @@ impl Reconciler {
 
     /// Whether the cache lacks one of the last patches.
     fn is_stale(&self, key: &Key, pods: &[Arc<Pod>]) -> bool {
-        let mut all = lock(&self.replaced);
+        let mut all = lock(&self.stale_versions);
         let is_stale = all.get(key).is_some_and(|replaced| {
             let mut versions = pods.iter().map(|pod| &pod.metadata.resource_version);
             versions.any(|version| replaced.contains(version))
@@ -115,7 +118,7 @@ impl Reconciler {
         is_stale
     }
 
-    fn writes(&self, set: &Set, pods: &[Arc<Pod>]) -> Vec<Write> {
+    fn writes(&self, set: &BalancedReplicaSet, pods: &[Arc<Pod>]) -> Vec<CostPatch> {
         let foreign = pods.iter().find(|pod| balance::has_foreign_cost(&pod.metadata));
         match (&set.has_opted_in, foreign) {
             (Ok(true), None) => return self.costs(set, pods),
@@ -134,11 +137,11 @@ impl Reconciler {
             }
             (Ok(false), _) => {}
         }
-        let marked = pods.iter().filter(|pod| balance::has_cost_record(&pod.metadata));
-        marked.map(|pod| (Arc::clone(pod), None)).collect()
+        let with_own_cost = pods.iter().filter(|pod| balance::has_cost_record(&pod.metadata));
+        with_own_cost.map(|pod| (Arc::clone(pod), None)).collect()
     }
 
-    fn costs(&self, set: &Set, pods: &[Arc<Pod>]) -> Vec<Write> {
+    fn costs(&self, set: &BalancedReplicaSet, pods: &[Arc<Pod>]) -> Vec<CostPatch> {
         let (stores, facts) = (&self.context.stores, &set.object.facts);
         let topology_key = facts.topology_key.as_deref().unwrap_or(DEFAULT_TOPOLOGY_KEY);
         let is_surged = |pod: &Pod| surge::has_detachment_metadata(&pod.metadata);
@@ -154,10 +157,10 @@ impl Reconciler {
             .collect();
         let members = pods.iter().map(|(pod, node)| {
             let node = node.as_deref().filter(|_| !is_surged(pod));
-            Member {
+            BalancedPod {
                 // If a surged pod returns, its ReplicaSet has one pod too many, and must not delete this one.
                 rank: if is_surged(pod) {
-                    Rank::Last
+                    ScaleDownRank::Last
                 } else {
                     rank(stores.request_of(pod).as_deref())
                 },
@@ -173,7 +176,7 @@ impl Reconciler {
     }
 
     /// Sends one batch. Returns the resource versions that it has replaced, and its last error.
-    async fn send(&self, writes: Vec<Write>) -> (HashSet<Option<String>>, Option<Error>) {
+    async fn send(&self, writes: Vec<CostPatch>) -> (HashSet<Option<String>>, Option<Error>) {
         let (mut replaced, mut errors) = (HashSet::new(), Vec::new());
         for (pod, cost) in writes.into_iter().take(BATCH) {
             while !self.rate.take(self.context.clock.now()) {
@@ -214,22 +217,22 @@ impl Reconciler {
         (replaced, errors.pop())
     }
 
-    fn warn(&self, set: &Set, reason: &'static str, note: String) {
+    fn warn(&self, set: &BalancedReplicaSet, reason: &'static str, note: String) {
         let content = EventContent::warning(reason, "Balance", note);
         self.context.events.publish(&set.workload, content);
     }
 }
 
 /// The rank of a pod with this request. Until the request lists its interceptors, the pod keeps its number.
-fn rank(request: Option<&EvictionRequest>) -> Rank {
+fn rank(request: Option<&EvictionRequest>) -> ScaleDownRank {
     let live = request.filter(|request| !request.is_finished() && request.aborted_at().is_none());
     let status = live.and_then(|request| request.status.as_ref());
     let Some(status) = status.filter(|status| !status.target_interceptors.is_empty()) else {
-        return Rank::Numbered;
+        return ScaleDownRank::Numbered;
     };
     if status.pending_interceptors().any(is_application_interceptor) {
-        Rank::Last
+        ScaleDownRank::Last
     } else {
-        Rank::First
+        ScaleDownRank::First
     }
 }

@@ -19,13 +19,13 @@ pub(super) struct Workloads {
     sets: Store<Slim<ReplicaSet>>,
     /// The ReplicaSets, indexed by their controller.
     pub(super) owned_sets: Index<Slim<ReplicaSet>>,
-    /// The pods, indexed by their ReplicaSet ([`set_of`]).
+    /// The pods, indexed by their ReplicaSet ([`replica_set_of`]).
     pub(super) pods: Index<Pod>,
 }
 
 /// A ReplicaSet, and whether its workload has opted in.
 #[derive(Debug)]
-pub(super) struct Set {
+pub(super) struct BalancedReplicaSet {
     pub(super) object: Arc<Slim<ReplicaSet>>,
     /// The ReplicaSet's Deployment, or the ReplicaSet itself if it has none.
     pub(super) workload: ObjectReference,
@@ -43,12 +43,15 @@ impl Workloads {
         };
         let by_owner = workloads.owned_sets.by(Key::of_controller);
         registry.watch::<Slim<ReplicaSet>>().add_handler(by_owner);
-        registry.informers.pods.add_handler(workloads.pods.by(set_of));
+        registry
+            .informers
+            .pods
+            .add_handler(workloads.pods.by(replica_set_of));
         workloads
     }
 
     /// `None` while the ReplicaSet or its Deployment is not known.
-    pub(super) fn get(&self, key: &Key) -> Option<Set> {
+    pub(super) fn get(&self, key: &Key) -> Option<BalancedReplicaSet> {
         let object = self.sets.get(&key.namespace, &key.name)?;
         // Read the Deployment's own annotation. A Deployment copies its annotations to its current ReplicaSet, but never removes
         // the copies.
@@ -62,7 +65,7 @@ impl Workloads {
                 balance::has_opted_in(&object.metadata),
             ),
         };
-        Some(Set {
+        Some(BalancedReplicaSet {
             object,
             workload,
             has_opted_in,
@@ -76,7 +79,7 @@ impl Workloads {
 }
 
 /// The pod's ReplicaSet. A surged pod still belongs to it, since it returns there if its request is canceled.
-pub(super) fn set_of(pod: &Pod) -> Option<Key> {
+pub(super) fn replica_set_of(pod: &Pod) -> Option<Key> {
     let owner = controller_of(&pod.metadata)?;
     (owner.kind == "ReplicaSet").then(|| Key::new(pod.namespace(), &owner.kind, &owner.name))
 }

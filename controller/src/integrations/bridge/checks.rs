@@ -8,13 +8,13 @@ use drydock_drain::node_drain::deadlines::DrainDeadlines;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
-use super::drains::Drain;
-use super::observe::Reads;
-use super::verdict::{Pass, Verdict, by_declaration};
-use super::{Bridge, Eviction, name_of};
+use super::drains::BridgedDrain;
+use super::observe::ReviewReads;
+use super::verdict::{InterceptorVerdict, PassReason, by_declaration};
+use super::{Bridge, ReviewedEviction, name_of};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::integrations::lookup::{Declared, Lookup};
+use crate::integrations::lookup::{InterceptorFinder, PredictedInterceptors};
 use crate::interceptors::workloads::replicas::Replicas;
 use crate::last_checks::{CurrentDrain, EvictionOrder, Facts, InterceptorLookup, LastChecks, Occasion};
 use crate::registry::Registry;
@@ -24,9 +24,9 @@ impl Bridge {
     /// stored on the request. From there the controller learns that this drain can wait.
     pub(super) async fn leaves_last(
         &self,
-        eviction: &Eviction<'_>,
-        drain: &mut Drain,
-        reads: &Reads,
+        eviction: &ReviewedEviction<'_>,
+        drain: &mut BridgedDrain,
+        reads: &ReviewReads,
     ) -> Option<LeavesLast> {
         let can_wait = drain.of_node.notice.is_none() && drain.unprotected_by.is_none();
         let first_attempt = drain.first_attempt.filter(|_| can_wait)?;
@@ -52,55 +52,62 @@ impl Bridge {
                 reads.until,
             )
             .await;
-        drain.terms.stays_because = stay.as_ref().map(LeavesLast::cause);
-        drain.terms.is_unpinned = stay.as_ref().map_or(stored.is_unpinned, |stay| {
+        drain.deadlines.stays_because = stay.as_ref().map(LeavesLast::cause);
+        drain.deadlines.is_unpinned = stay.as_ref().map_or(stored.is_unpinned, |stay| {
             !stay.pin.as_ref().is_some_and(NodePin::is_known)
         });
-        drain.terms.leaves_last_since =
+        drain.deadlines.leaves_last_since =
             (stay.is_some() || stored.leaves_last_since.is_some()).then_some(since);
         stay
     }
 
     /// Gathers all facts for the last checks, once per review. If reading the pod times out, records a failed read in `reads`.
-    pub(super) async fn last_facts(
+    pub(super) async fn last_check_facts(
         &self,
-        eviction: &Eviction<'_>,
-        verdict: &Verdict,
-        drain: Option<&Drain>,
+        eviction: &ReviewedEviction<'_>,
+        verdict: &InterceptorVerdict,
+        drain: Option<&BridgedDrain>,
         leaves_last: Option<LeavesLast>,
-        reads: &mut Reads,
+        reads: &mut ReviewReads,
     ) -> Facts {
         let observe = |request| {
-            let occasion = Occasion {
+            let evictor_facts = Occasion {
                 request,
                 is_dry_run: eviction.review.is_dry_run,
-                is_under_notice: drain.is_some_and(|drain| drain.terms.notice.is_some()),
+                is_under_notice: drain.is_some_and(|drain| drain.deadlines.notice.is_some()),
                 are_slots_stale: self.server.outage().is_some_and(|outage| outage.is_too_long()),
                 leaves_last: leaves_last.clone(),
             };
-            Box::pin(self.last_checks.observe(&self.context, eviction.pod, occasion))
+            Box::pin(
+                self.last_checks
+                    .observe(&self.context, eviction.pod, evictor_facts),
+            )
         };
-        let request = eviction.request.filter(|_| *verdict == Verdict::Pass(Pass::Done));
+        let request = eviction
+            .request
+            .filter(|_| *verdict == InterceptorVerdict::Pass(PassReason::Done));
         if let Ok(facts) = timeout_at(reads.until, observe(request)).await {
             return facts;
         }
-        reads.doubt = Some(format!("pod {} could not be read in time", name_of(eviction.pod)));
+        reads.failed_read = Some(format!("pod {} could not be read in time", name_of(eviction.pod)));
         observe(None).await
     }
 }
 
 /// The interceptors that the verdict waits for; `None` if they are not known.
-fn pending(verdict: Verdict) -> Option<Vec<String>> {
+fn pending_interceptors(verdict: InterceptorVerdict) -> Option<Vec<String>> {
     match verdict {
-        Verdict::Pass(_) => Some(Vec::new()),
-        Verdict::Wait(wait) => Some(wait.pending).filter(|names| !names.is_empty()),
-        Verdict::Reject(_) => None,
+        InterceptorVerdict::Pass(_) => Some(Vec::new()),
+        InterceptorVerdict::Wait(wait) => Some(wait.pending).filter(|names| !names.is_empty()),
+        InterceptorVerdict::Reject(_) => None,
     }
 }
 
 impl InterceptorLookup for Bridge {
     fn interceptors<'a>(&'a self, pod: &'a Arc<Pod>) -> BoxFuture<'a, Option<Vec<String>>> {
-        Box::pin(async move { pending(self.verdict(pod, None, &Reads::since(Instant::now())).await) })
+        Box::pin(async move {
+            pending_interceptors(self.verdict(pod, None, &ReviewReads::since(Instant::now())).await)
+        })
     }
 
     fn workload_interceptors(&self, pod: &Pod) -> Vec<&'static str> {
@@ -113,20 +120,20 @@ impl InterceptorLookup for Bridge {
 }
 
 /// Looks up a pod's interceptors as the bridge does. The controller's own evictions need that even while the bridge is off.
-struct Declarations {
+struct StandaloneInterceptorLookup {
     context: Arc<Context>,
-    lookup: Lookup,
+    lookup: InterceptorFinder,
     workloads: Arc<Replicas>,
 }
 
-impl InterceptorLookup for Declarations {
+impl InterceptorLookup for StandaloneInterceptorLookup {
     fn interceptors<'a>(&'a self, pod: &'a Arc<Pod>) -> BoxFuture<'a, Option<Vec<String>>> {
         Box::pin(async move {
             let declared = self
                 .lookup
                 .declared(&self.context.stores, &self.context.clients.host, pod);
-            let declared = declared.await.unwrap_or(Declared::Unknown);
-            pending(by_declaration(declared, |name| self.workloads.skip(name, pod)))
+            let declared = declared.await.unwrap_or(PredictedInterceptors::Unknown);
+            pending_interceptors(by_declaration(declared, |name| self.workloads.skip(name, pod)))
         })
     }
 
@@ -140,9 +147,9 @@ impl InterceptorLookup for Declarations {
 }
 
 pub(super) fn register(registry: &mut Registry) {
-    let lookup: Arc<dyn InterceptorLookup> = Arc::new(Declarations {
+    let lookup: Arc<dyn InterceptorLookup> = Arc::new(StandaloneInterceptorLookup {
         context: Arc::clone(&registry.context),
-        lookup: Lookup::new(registry),
+        lookup: InterceptorFinder::new(registry),
         workloads: registry.shared(),
     });
     registry

@@ -18,14 +18,14 @@ use crate::runtime::conditions::whole_seconds;
 
 /// How long each round of evictions under a PDB takes, apart from the start of a replacement: the drainer has to retry, and the
 /// PDB's status has to be updated. This time is reserved only under a shutdown notice, where a pod that is late gets killed.
-pub(super) const TURN_OVERHEAD: SignedDuration = SignedDuration::from_secs(10);
+pub(super) const PDB_BATCH_OVERHEAD: SignedDuration = SignedDuration::from_secs(10);
 
 /// What has to fit between the eviction of a pod and the end of its drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Needs {
+pub(super) struct ReservedTime {
     pub(super) grace: SignedDuration,
-    /// The time for evicting the other pods of the same PDB, batch by batch. See [`turns`].
-    pub(super) turns: SignedDuration,
+    /// The time for evicting the other pods of the same PDB, batch by batch. See [`pdb_batch_time`].
+    pub(super) pdb_batches: SignedDuration,
     /// The grace periods of the pods that Karpenter evicts afterwards. See [`later_tiers`].
     pub(super) later_tiers: SignedDuration,
     /// Whether the pod waits only for its workload's built-in interceptor, and not for a hook or an application's interceptor.
@@ -63,9 +63,9 @@ pub(super) fn before_shutdown(notice: TimeSpan, reserve: SignedDuration) -> Time
     after_start(notice, wait.max(SignedDuration::ZERO))
 }
 
-/// Computes a pod's deadlines from its node's drain. `needs` is `None` for a pod that waits for nothing, which gets no deadlines.
-pub(super) fn terms(drain: &NodeDrain, needs: Option<&Needs>) -> DrainDeadlines {
-    let mut terms = DrainDeadlines {
+/// Computes a pod's deadlines from its node's drain. `reserved_time` is `None` for a pod that waits for nothing, which gets no deadlines.
+pub(super) fn drain_deadlines(drain: &NodeDrain, reserved_time: Option<&ReservedTime>) -> DrainDeadlines {
+    let mut deadlines = DrainDeadlines {
         drainer: Some(drain.drainer.name.to_owned()),
         notice: match drain.notice {
             Some(ShutdownNotice::Announced(window)) => Some(window.since),
@@ -73,51 +73,61 @@ pub(super) fn terms(drain: &NodeDrain, needs: Option<&Needs>) -> DrainDeadlines 
         },
         ..DrainDeadlines::default()
     };
-    let Some(needs) = needs else { return terms };
-    let reserve = needs.grace.saturating_add(needs.turns);
-    terms.has_long_limit = drain
+    let Some(reserved_time) = reserved_time else {
+        return deadlines;
+    };
+    let reserve = reserved_time.grace.saturating_add(reserved_time.pdb_batches);
+    deadlines.has_long_limit = drain
         .limit
         .is_some_and(|limit| limit.length > USUAL_DRAINER_TIMEOUT);
     let mut deadline = drain.limit.map(|limit| before_limit(limit, reserve));
-    terms.hurry_until = drain
+    deadlines.hurry_until = drain
         .postponement
         .map(|window| before_limit(window, SignedDuration::ZERO));
     if let Some(ShutdownNotice::Announced(window) | ShutdownNotice::Guessed(window)) = drain.notice {
-        let last_moment = before_shutdown(window, reserve.saturating_add(needs.later_tiers));
+        let last_moment = before_shutdown(window, reserve.saturating_add(reserved_time.later_tiers));
         // While other replicas serve, the surge gets no time: its replacement may come too late, which is not worth the risk.
-        let surge = if needs.is_last_replica {
+        let surge = if reserved_time.is_last_replica {
             last_moment
         } else {
             whole_seconds(window.since).0
         };
-        let pod = match terms.notice {
-            _ if needs.is_only_surged => Some(surge),
+        let pod = match deadlines.notice {
+            _ if reserved_time.is_only_surged => Some(surge),
             Some(_) => Some(last_moment),
             // A shutdown that is only guessed, and not announced, never shortens a hook's time.
             None => None,
         };
         deadline = deadline.into_iter().chain(pod).min();
-        terms.surge_deadline = Some(surge).filter(|surge| deadline.is_none_or(|deadline| *surge < deadline));
+        deadlines.surge_deadline =
+            Some(surge).filter(|surge| deadline.is_none_or(|deadline| *surge < deadline));
     }
-    DrainDeadlines { deadline, ..terms }
+    DrainDeadlines {
+        deadline,
+        ..deadlines
+    }
 }
 
 /// Ends the pod's surge by `until`, when a last replica on the same node stops waiting for this pod. A longer surge would
 /// lengthen that replica's outage.
-pub(super) fn awaited(mut terms: DrainDeadlines, needs: &Needs, until: Option<Timestamp>) -> DrainDeadlines {
-    terms.awaited_until = until.filter(|until| Some(*until) < terms.deadline);
-    let end = if needs.is_only_surged {
-        &mut terms.deadline
+pub(super) fn end_surge_by(
+    mut deadlines: DrainDeadlines,
+    reserved_time: &ReservedTime,
+    until: Option<Timestamp>,
+) -> DrainDeadlines {
+    deadlines.awaited_until = until.filter(|until| Some(*until) < deadlines.deadline);
+    let end = if reserved_time.is_only_surged {
+        &mut deadlines.deadline
     } else {
-        &mut terms.surge_deadline
+        &mut deadlines.surge_deadline
     };
-    *end = terms.awaited_until.into_iter().chain(*end).min();
-    terms
+    *end = deadlines.awaited_until.into_iter().chain(*end).min();
+    deadlines
 }
 
 /// The time that the PDB needs to let all `peers` go in batches. The peers are its pods that are being drained. See
 /// [`time_limit::wait_behind_pdb`].
-pub(super) fn turns(
+pub(super) fn pdb_batch_time(
     pod: &Pod,
     grace: SignedDuration,
     overhead: SignedDuration,
@@ -137,7 +147,7 @@ pub(super) fn turns(
 
 /// The time for the pods on the same node that Karpenter evicts only after `pod` is gone: the sum of the longest grace period of
 /// each later tier.
-pub(super) fn later_tiers(pod: &Pod, neighbors: &[Arc<Pod>]) -> SignedDuration {
+pub(super) fn later_tiers_time(pod: &Pod, neighbors: &[Arc<Pod>]) -> SignedDuration {
     // Karpenter does not evict a pod that tolerates its taint. The cache drops a toleration that names only that taint, so time
     // is reserved needlessly for such a pod.
     let tolerates_all = |toleration: &Toleration| {
@@ -225,10 +235,10 @@ mod tests {
             let pods: Vec<_> = starts.iter().map(replica).collect();
             let peers: Vec<_> = pods.iter().collect();
             let turns = |overhead| {
-                turns(&pods[0], SignedDuration::from_secs(30), overhead, &budget, &peers).as_secs()
+                pdb_batch_time(&pods[0], SignedDuration::from_secs(30), overhead, &budget, &peers).as_secs()
             };
             assert_eq!(turns(SignedDuration::ZERO), expected, "{kind} {starts:?} {spare}");
-            assert_eq!(turns(TURN_OVERHEAD) > expected, expected > 0);
+            assert_eq!(turns(PDB_BATCH_OVERHEAD) > expected, expected > 0);
         }
     }
 
@@ -271,19 +281,19 @@ mod tests {
                 postponement: None,
                 notice: Some(notice),
             };
-            let needs = Needs {
+            let reserved_time = ReservedTime {
                 grace: SignedDuration::from_secs(grace),
-                turns: SignedDuration::ZERO,
+                pdb_batches: SignedDuration::ZERO,
                 later_tiers: SignedDuration::ZERO,
                 is_only_surged,
                 is_last_replica,
             };
-            let terms = terms(&drain, Some(&needs));
+            let deadlines = drain_deadlines(&drain, Some(&reserved_time));
             let seconds = |time: Option<Timestamp>| time.map(Timestamp::as_second);
-            let found = (seconds(terms.deadline), seconds(terms.surge_deadline));
-            assert_eq!(found, expected, "{notice:?} {needs:?}");
+            let found = (seconds(deadlines.deadline), seconds(deadlines.surge_deadline));
+            assert_eq!(found, expected, "{notice:?} {reserved_time:?}");
             assert_eq!(
-                terms.notice.is_some(),
+                deadlines.notice.is_some(),
                 matches!(notice, ShutdownNotice::Announced(_))
             );
         }
@@ -310,7 +320,7 @@ mod tests {
                 json!([{"operator": "Exists"}]),
             ),
         ];
-        let reserved = pods.each_ref().map(|pod| later_tiers(pod, &pods).as_secs());
+        let reserved = pods.each_ref().map(|pod| later_tiers_time(pod, &pods).as_secs());
         assert_eq!(reserved, [26, 6, 6, 1, 0, 0]);
     }
 }

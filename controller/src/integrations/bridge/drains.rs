@@ -12,10 +12,10 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
-use super::deadline::{self, Needs, grace_period};
-use super::observe::Reads;
-use super::verdict::Verdict;
-use super::{Bridge, Eviction, is_bridged};
+use super::deadline::{self, ReservedTime, grace_period};
+use super::observe::ReviewReads;
+use super::verdict::InterceptorVerdict;
+use super::{Bridge, ReviewedEviction, is_bridged};
 use crate::cache::pod::Pod;
 use crate::last_checks::hand_over::{HandOver, surge_end};
 use crate::last_checks::held::is_drain_under_way;
@@ -24,7 +24,7 @@ use crate::runtime::events::{EventContent, node_reference};
 
 /// The drain of a pod's node.
 #[derive(Debug, Clone)]
-pub(super) struct Drain {
+pub(super) struct BridgedDrain {
     pub(super) node: String,
     pub(super) of_node: NodeDrain,
     /// Whether aws-node-termination-handler drains the node, and no label says whether it is a spot instance. See
@@ -35,7 +35,7 @@ pub(super) struct Drain {
     /// The field manager that cordoned the node, if it is listed as a drainer that does not retry a rejected eviction.
     pub(super) unprotected_by: Option<String>,
     /// What the pod's request stores about the drain. Deadlines are added only for a pod whose eviction may have to wait.
-    pub(super) terms: DrainDeadlines,
+    pub(super) deadlines: DrainDeadlines,
 }
 
 impl Bridge {
@@ -43,10 +43,10 @@ impl Bridge {
     /// `reads`, Karpenter's `NodeClaim` is not read.
     pub(super) async fn drain(
         &self,
-        eviction: &Eviction<'_>,
+        eviction: &ReviewedEviction<'_>,
         node: &Node,
-        reads: Option<&mut Reads>,
-    ) -> Option<Drain> {
+        reads: Option<&mut ReviewReads>,
+    ) -> Option<BridgedDrain> {
         let drainer = drainer_of(node)?;
         let mut evidence = DrainEvidence {
             // The configured deadline is the time limit of an upgrade, so it does not apply to the descheduler.
@@ -59,10 +59,15 @@ impl Bridge {
         };
         if let Some(reads) = reads.filter(|_| drainer.order == DaemonSetOrder::Tiers) {
             let now = self.context.clock.now();
-            match self.claims.of(&self.clients.host, node, now, reads.until).await {
+            match self
+                .node_claims
+                .of(&self.clients.host, node, now, reads.until)
+                .await
+            {
                 Some(known) => (evidence.node_claim, evidence.interrupted) = (known.claim, known.interrupted),
                 None => {
-                    reads.doubt = Some(format!("the NodeClaim of node {} is being read", node.name_any()));
+                    reads.failed_read =
+                        Some(format!("the NodeClaim of node {} is being read", node.name_any()));
                 }
             }
         }
@@ -73,34 +78,44 @@ impl Bridge {
         let of_node = NodeDrain::of(node, &evidence, self.context.clock.now())?;
         let is_announced = matches!(of_node.notice, Some(ShutdownNotice::Announced(_)));
         let asks_once = is_announced || drainer.retries == RetryBehavior::UnlessDoNotDisrupt;
-        Some(Drain {
+        Some(BridgedDrain {
             node: node.name_any(),
             of_node,
             may_be_spot: may_be_unlabeled_spot(node, evidence.caller),
             first_attempt,
             unprotected_by: listed_manager(node, &self.options.unprotected_managers).map(str::to_owned),
-            terms: DrainDeadlines {
+            deadlines: DrainDeadlines {
                 asks_once,
-                ..deadline::terms(&of_node, None)
+                ..deadline::drain_deadlines(&of_node, None)
             },
         })
     }
 
     /// Adds the pod's deadlines to the drain, unless the verdict already lets the eviction pass.
-    pub(super) fn with_times(&self, mut drain: Drain, eviction: &Eviction<'_>, verdict: &Verdict) -> Drain {
+    pub(super) fn with_deadlines(
+        &self,
+        mut drain: BridgedDrain,
+        eviction: &ReviewedEviction<'_>,
+        verdict: &InterceptorVerdict,
+    ) -> BridgedDrain {
         let is_only_surged = match verdict {
-            Verdict::Pass(_) => return drain,
-            Verdict::Reject(_) => false,
-            Verdict::Wait(wait) => wait.is_only_for_workload(),
+            InterceptorVerdict::Pass(_) => return drain,
+            InterceptorVerdict::Reject(_) => false,
+            InterceptorVerdict::Wait(wait) => wait.is_only_for_workload(),
         };
-        let needs = self.needs(eviction, &drain.of_node, is_only_surged, drain.terms.asks_once);
-        let times = deadline::terms(&drain.of_node, Some(&needs));
-        drain.terms = DrainDeadlines {
-            asks_once: drain.terms.asks_once,
-            leaves_last_since: drain.terms.leaves_last_since,
-            is_unpinned: drain.terms.is_unpinned,
-            stays_because: drain.terms.stays_because.take(),
-            ..deadline::awaited(times, &needs, self.awaited_until(eviction, &drain))
+        let reserved_time = self.reserved_time(
+            eviction,
+            &drain.of_node,
+            is_only_surged,
+            drain.deadlines.asks_once,
+        );
+        let times = deadline::drain_deadlines(&drain.of_node, Some(&reserved_time));
+        drain.deadlines = DrainDeadlines {
+            asks_once: drain.deadlines.asks_once,
+            leaves_last_since: drain.deadlines.leaves_last_since,
+            is_unpinned: drain.deadlines.is_unpinned,
+            stays_because: drain.deadlines.stays_because.take(),
+            ..deadline::end_surge_by(times, &reserved_time, self.awaited_until(eviction, &drain))
         };
         drain
     }
@@ -108,17 +123,17 @@ impl Bridge {
     /// The earliest time at which a pinned pod on this node stops waiting for the others, to be evicted or to start its hook. A
     /// pinned pod is a last replica that can run on no other node. A last replica that is not pinned will probably start
     /// elsewhere, so its deadline does not justify cutting a surge short.
-    fn awaited_until(&self, eviction: &Eviction<'_>, drain: &Drain) -> Option<Timestamp> {
+    fn awaited_until(&self, eviction: &ReviewedEviction<'_>, drain: &BridgedDrain) -> Option<Timestamp> {
         let stores = &self.context.stores;
         let limit = drain
             .of_node
             .limit
-            .filter(|_| drain.terms.leaves_last_since.is_none())?;
+            .filter(|_| drain.deadlines.leaves_last_since.is_none())?;
         let neighbors = stores.pods_on(&drain.node);
         let ends = neighbors.iter().filter_map(|other| {
             let request = stores.request_of(other)?;
             DrainDeadlines::of(&request)
-                .filter(|terms| !terms.is_unpinned)?
+                .filter(|deadlines| !deadlines.is_unpinned)?
                 .leaves_last_since?;
             surge_end(stores, &request, other)
         });
@@ -129,28 +144,28 @@ impl Bridge {
     }
 
     /// How much of the drain's time must be left after the pod's eviction.
-    fn needs(
+    fn reserved_time(
         &self,
-        eviction: &Eviction<'_>,
+        eviction: &ReviewedEviction<'_>,
         drain: &NodeDrain,
         is_only_surged: bool,
         asks_once: bool,
-    ) -> Needs {
+    ) -> ReservedTime {
         let (pod, stores) = (eviction.pod, &self.context.stores);
         // Without client certificates a review may be forged. A long grace period in it must not bring forward a deadline at
         // which the controller itself evicts the pod.
         let controller_evicts = asks_once || HandOver::of(stores, pod).has_ended_readiness();
-        let is_trusted = !controller_evicts || self.options.clients.is_some();
+        let is_trusted = !controller_evicts || self.options.client_names.is_some();
         let grace = grace_period(pod, eviction.review.grace_period_seconds.filter(|_| is_trusted));
-        let mut needs = Needs {
+        let mut reserved_time = ReservedTime {
             grace,
-            turns: SignedDuration::ZERO,
+            pdb_batches: SignedDuration::ZERO,
             later_tiers: SignedDuration::ZERO,
             is_only_surged,
             is_last_replica: true,
         };
         if drain.limit.is_none() && drain.notice.is_none() {
-            return needs;
+            return reserved_time;
         }
         if let Some(budget) = stores.budgets_of(pod).first() {
             let pods = stores.pods_of_budget(budget);
@@ -161,29 +176,29 @@ impl Bridge {
             let peers: Vec<&Pod> = pods.iter().filter(takes_turn).map(Arc::as_ref).collect();
             let overhead = drain
                 .notice
-                .map_or(SignedDuration::ZERO, |_| deadline::TURN_OVERHEAD);
-            needs.turns = deadline::turns(pod, grace, overhead, budget, &peers);
+                .map_or(SignedDuration::ZERO, |_| deadline::PDB_BATCH_OVERHEAD);
+            reserved_time.pdb_batches = deadline::pdb_batch_time(pod, grace, overhead, budget, &peers);
         }
         if drain.notice.is_some() {
-            needs.is_last_replica = Scope::UnderNotice.is_last(stores, pod, self.context.clock.now());
+            reserved_time.is_last_replica = Scope::UnderNotice.is_last(stores, pod, self.context.clock.now());
         }
         if drain.notice.is_some() && drain.drainer.order == DaemonSetOrder::Tiers {
             let neighbors = stores.pods_on(pod.spec.node_name.as_deref().unwrap_or_default());
-            needs.later_tiers = deadline::later_tiers(pod, &neighbors);
+            reserved_time.later_tiers = deadline::later_tiers_time(pod, &neighbors);
         }
-        needs
+        reserved_time
     }
 
     /// For a DaemonSet pod whose drainer evicts all pods at once: another pod on the node that still waits for its eviction, and
     /// may need the DaemonSet. Under a shutdown notice the result is `None`, since waiting would cost the DaemonSet pod its grace
     /// period.
-    pub(super) async fn served_by_agent(
+    pub(super) async fn pod_needing_daemon_set(
         &self,
         pod: &Pod,
-        drain: Option<&Drain>,
-        reads: &Reads,
+        drain: Option<&BridgedDrain>,
+        reads: &ReviewReads,
     ) -> Option<Arc<Pod>> {
-        let drain = drain.filter(|drain| drain.terms.notice.is_none());
+        let drain = drain.filter(|drain| drain.deadlines.notice.is_none());
         drain.filter(|drain| {
             pod.is_daemon_set_pod() && drain.of_node.drainer.order == DaemonSetOrder::AllAtOnce
         })?;
@@ -192,7 +207,7 @@ impl Bridge {
         self.first_waiting(pods, reads).await
     }
 
-    pub(super) fn warn_unprotected(&self, drain: &Drain) {
+    pub(super) fn warn_unprotected(&self, drain: &BridgedDrain) {
         let manager = drain.unprotected_by.as_deref().unwrap_or_default();
         let note = format!(
             "Pods are evicted without surge and hooks: the node was cordoned by {manager}, which is listed in \

@@ -9,17 +9,17 @@ use hyper::body::Body;
 use tokio::time::{Instant, timeout_at};
 
 use super::metrics::BridgeMetrics;
-use super::observe::READ_TIME;
-use super::review::{self, Review};
-use super::{Bridge, Failure, OWN_PODS_PATH};
+use super::observe::READ_TIMEOUT;
+use super::review::{self, EvictionReview};
+use super::{Bridge, OWN_PODS_PATH, ReviewError};
 use crate::integrations::admission::{InvalidReview, response};
 use crate::runtime::listener::Peer;
 
 /// How long a client may take to send a review.
-const BODY_TIME: Duration = Duration::from_millis(1800);
+const BODY_TIMEOUT: Duration = Duration::from_millis(1800);
 /// The size limit of a review, in bytes. An eviction's review has a few thousand bytes, and more if its user is in many groups.
 const MAX_BODY_BYTES: usize = 128 * 1024;
-/// How many request bodies are received at a time. Further clients wait for a permit until `BODY_TIME` is over.
+/// How many request bodies are received at a time. Further clients wait for a permit until `BODY_TIMEOUT` is over.
 pub(super) const MAX_BODIES: usize = 512;
 /// How many reviews may call kube-apiserver at a time. A review that gets no permit in time has only the caches: its reads count
 /// as timed out.
@@ -34,7 +34,7 @@ pub(super) enum BadRequest {
     Forbidden,
     #[error("the body could not be read")]
     Body,
-    #[error("timed out after {} ms", BODY_TIME.as_millis())]
+    #[error("timed out after {} ms", BODY_TIMEOUT.as_millis())]
     Late,
     #[error(transparent)]
     Invalid(#[from] InvalidReview),
@@ -51,11 +51,13 @@ impl BadRequest {
     }
 }
 
-impl Failure {
+impl ReviewError {
     pub(super) const fn status(&self) -> StatusCode {
         match self {
             Self::NotReady => StatusCode::SERVICE_UNAVAILABLE,
-            Self::Unavailable(_) | Self::Held | Self::NoLeader => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Unavailable(_) | Self::StuckOnFinalizers | Self::NoLeader => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
         }
     }
 }
@@ -70,10 +72,10 @@ impl Bridge {
             return response(StatusCode::METHOD_NOT_ALLOWED, "only POST\n".to_owned());
         }
         let arrival = Instant::now();
-        let received = timeout_at(arrival + BODY_TIME, self.receive(request, peer)).await;
+        let received = timeout_at(arrival + BODY_TIMEOUT, self.receive(request, peer)).await;
         let (outcome, status, text) = match received.unwrap_or(Err(BadRequest::Late)) {
             Ok(review) => {
-                let _turn = timeout_at(arrival + READ_TIME, self.readers.take(peer.address)).await;
+                let _permit = timeout_at(arrival + READ_TIMEOUT, self.read_permits.take(peer.address)).await;
                 match self.answer(&review, arrival).await {
                     Ok((outcome, answer)) => (outcome, StatusCode::OK, review::encode(&review.uid, &answer)),
                     Err(error) => {
@@ -93,24 +95,24 @@ impl Bridge {
         response(status, text)
     }
 
-    async fn receive<B>(&self, request: Request<B>, peer: &Peer) -> Result<Review, BadRequest>
+    async fn receive<B>(&self, request: Request<B>, peer: &Peer) -> Result<EvictionReview, BadRequest>
     where
         B: Body<Data: Send, Error: std::error::Error + Send + Sync + 'static> + Send,
     {
-        self.admits(peer)?;
+        self.authorize_client(peer)?;
         let is_own_pod = request.uri().path() == OWN_PODS_PATH;
-        let _turn = self.bodies.take(peer.address).await;
+        let _permit = self.body_permits.take(peer.address).await;
         let body = Limited::new(request.into_body(), MAX_BODY_BYTES).collect().await;
         let body = body.map_err(|_| BadRequest::Body)?.to_bytes();
-        Ok(Review {
+        Ok(EvictionReview {
             is_own_pod,
             ..review::decode(&body)?
         })
     }
 
     /// Whether the client may post reviews.
-    pub(super) fn admits(&self, peer: &Peer) -> Result<(), BadRequest> {
-        let Some(names) = &self.options.clients else {
+    pub(super) fn authorize_client(&self, peer: &Peer) -> Result<(), BadRequest> {
+        let Some(names) = &self.options.client_names else {
             return Ok(());
         };
         match &peer.certificate_name {

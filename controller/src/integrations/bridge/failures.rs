@@ -10,21 +10,21 @@ use super::FAIL_OPEN_TIMEOUT;
 use crate::runtime::sync::lock;
 
 /// How many pods are tracked at most. Further pods share the timer of the pod that has been failing longest.
-const MOST: usize = 4096;
+const MAX_PODS: usize = 4096;
 /// How long a failure is remembered after the last attempt. Some programs ask again after many minutes.
-const MEMORY: SignedDuration = SignedDuration::from_hours(1);
+const RETENTION: SignedDuration = SignedDuration::from_hours(1);
 
 #[derive(Debug, Clone)]
-pub(super) struct Failing {
+pub(super) struct PodFailure {
     pub(super) since: Timestamp,
     last: Timestamp,
     pub(super) cause: String,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Failures(Mutex<HashMap<String, Failing>>);
+pub(super) struct PodFailures(Mutex<HashMap<String, PodFailure>>);
 
-impl Failures {
+impl PodFailures {
     /// Forgets the pod's failure, after the operation has succeeded.
     pub(super) fn clear(&self, key: &str) {
         lock(&self.0).remove(key);
@@ -34,11 +34,11 @@ impl Failures {
         lock(&self.0).clear();
     }
 
-    pub(super) fn get(&self, key: &str, now: Timestamp) -> Option<Failing> {
+    pub(super) fn get(&self, key: &str, now: Timestamp) -> Option<PodFailure> {
         let pods = lock(&self.0);
         let failing = pods
             .get(key)
-            .filter(|failing| now.duration_since(failing.last) < MEMORY);
+            .filter(|failing| now.duration_since(failing.last) < RETENTION);
         failing.cloned()
     }
 
@@ -47,14 +47,14 @@ impl Failures {
     pub(super) fn record(&self, key: &str, cause: &str, now: Timestamp) -> Timestamp {
         let since = self.get(key, now).map_or(now, |failing| failing.since);
         let mut pods = lock(&self.0);
-        if !pods.contains_key(key) && pods.len() >= MOST {
+        if !pods.contains_key(key) && pods.len() >= MAX_PODS {
             pods.retain(|_, failing| now.duration_since(failing.last) < FAIL_OPEN_TIMEOUT);
-            if pods.len() >= MOST {
+            if pods.len() >= MAX_PODS {
                 return pods.values().map(|failing| failing.since).min().unwrap_or(now);
             }
         }
         let (last, cause) = (now, cause.to_owned());
-        pods.insert(key.to_owned(), Failing { since, last, cause });
+        pods.insert(key.to_owned(), PodFailure { since, last, cause });
         since
     }
 }
@@ -63,14 +63,14 @@ impl Failures {
 mod tests {
     use super::*;
 
-    fn record(failures: &Failures, key: &str, second: i64) -> i64 {
+    fn record(failures: &PodFailures, key: &str, second: i64) -> i64 {
         let now = Timestamp::from_second(second).unwrap();
         failures.record(key, "denied", now).as_second()
     }
 
     #[test]
     fn every_pod_has_its_own_time_until_it_succeeds_or_nobody_asks_for_an_hour() {
-        let failures = Failures::default();
+        let failures = PodFailures::default();
         let attempts = [("a", 0), ("b", 50), ("a", 3599), ("b", 60), ("a", 7199)];
         let firsts = attempts.map(|(key, second)| record(&failures, key, second));
         assert_eq!(firsts, [0, 50, 0, 50, 7199]);
@@ -80,11 +80,11 @@ mod tests {
 
     #[test]
     fn a_flood_of_pods_is_bounded_and_holds_none_for_ever() {
-        let failures = Failures::default();
-        for number in 0..=MOST {
+        let failures = PodFailures::default();
+        for number in 0..=MAX_PODS {
             record(&failures, &number.to_string(), 0);
         }
-        assert_eq!(lock(&failures.0).len(), MOST);
+        assert_eq!(lock(&failures.0).len(), MAX_PODS);
         assert_eq!(record(&failures, "another", 59), 0);
         assert_eq!(record(&failures, "another", 60), 60);
         assert_eq!(lock(&failures.0).len(), 1);

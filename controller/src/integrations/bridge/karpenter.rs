@@ -19,36 +19,36 @@ use crate::runtime::api::{Error, call};
 use crate::runtime::sync::lock;
 
 /// How long the result of a read is reused.
-const FRESH: SignedDuration = SignedDuration::from_secs(2);
+const READ_TTL: SignedDuration = SignedDuration::from_secs(2);
 /// How long all nodes share one list of Events. To produce the list, kube-apiserver scans all Events of the namespace.
-const EVENTS_FRESH: SignedDuration = SignedDuration::from_secs(5);
+const EVENTS_TTL: SignedDuration = SignedDuration::from_secs(5);
 
 /// The spot interruption Events, listed once by the first task that needs them. The list is empty if the Events cannot be read.
-type Notices = Arc<OnceCell<Vec<Event>>>;
+type SpotInterruptionEvents = Arc<OnceCell<Vec<Event>>>;
 
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Known {
+pub(super) struct NodeClaimFacts {
     pub(super) claim: Option<NodeClaim>,
     pub(super) interrupted: Option<Timestamp>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct NodeClaimReadState {
     /// `None` until the first read has ended.
-    known: Option<Known>,
+    known: Option<NodeClaimFacts>,
     began: Option<Timestamp>,
     is_reading: bool,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Claims {
+pub(super) struct NodeClaimReads {
     /// By the name of the node.
-    nodes: Mutex<HashMap<String, watch::Sender<State>>>,
+    nodes: Mutex<HashMap<String, watch::Sender<NodeClaimReadState>>>,
     /// The shared list of Events, and when its period of reuse began.
-    notices: Mutex<(Timestamp, Notices)>,
+    notices: Mutex<(Timestamp, SpotInterruptionEvents)>,
 }
 
-impl Claims {
+impl NodeClaimReads {
     /// Starts a read if the last result is stale, and waits for it until `until`. Returns the latest result; `None` if the node's
     /// first read has not ended by then.
     pub(super) async fn of(
@@ -57,11 +57,11 @@ impl Claims {
         node: &Node,
         now: Timestamp,
         until: Instant,
-    ) -> Option<Known> {
+    ) -> Option<NodeClaimFacts> {
         let state = lock(&self.nodes).entry(node.name_any()).or_default().clone();
         let mut changes = state.subscribe();
         let begins = state.send_if_modified(|state| {
-            let is_due = !state.is_reading && state.began.is_none_or(|at| now.duration_since(at) >= FRESH);
+            let is_due = !state.is_reading && state.began.is_none_or(|at| now.duration_since(at) >= READ_TTL);
             if is_due {
                 (state.is_reading, state.began) = (true, Some(now));
             }
@@ -74,10 +74,10 @@ impl Claims {
         changes.borrow().known
     }
 
-    fn notices(&self, now: Timestamp) -> Notices {
+    fn notices(&self, now: Timestamp) -> SpotInterruptionEvents {
         let mut shared = lock(&self.notices);
-        if now.duration_since(shared.0).abs() >= EVENTS_FRESH {
-            *shared = (now, Notices::default());
+        if now.duration_since(shared.0).abs() >= EVENTS_TTL {
+            *shared = (now, SpotInterruptionEvents::default());
         }
         Arc::clone(&shared.1)
     }
@@ -89,9 +89,14 @@ impl Claims {
 }
 
 /// Reads the node's `NodeClaim` and spot interruption into `state`. A read that fails keeps the earlier value.
-async fn read(host: Client, node: Node, notices: Notices, state: watch::Sender<State>) {
+async fn read(
+    host: Client,
+    node: Node,
+    notices: SpotInterruptionEvents,
+    state: watch::Sender<NodeClaimReadState>,
+) {
     let (claim, interrupted) = tokio::join!(
-        Box::pin(claim(&host, &node)),
+        Box::pin(read_node_claim(&host, &node)),
         Box::pin(interruption(&host, &node, &notices))
     );
     let warn = |error: &Error| tracing::warn!(node = node.name_any(), %error, "cannot read why Karpenter drains a node");
@@ -103,7 +108,7 @@ async fn read(host: Client, node: Node, notices: Notices, state: watch::Sender<S
     });
 }
 
-async fn claim(host: &Client, node: &Node) -> Result<Option<NodeClaim>, Error> {
+async fn read_node_claim(host: &Client, node: &Node) -> Result<Option<NodeClaim>, Error> {
     let Some(name) = NodeClaim::name_on(node) else {
         return Ok(None);
     };
@@ -128,7 +133,7 @@ async fn list_notices(host: &Client) -> Vec<Event> {
 }
 
 /// When the node got its spot notice.
-async fn interruption(host: &Client, node: &Node, notices: &Notices) -> Option<Timestamp> {
+async fn interruption(host: &Client, node: &Node, notices: &SpotInterruptionEvents) -> Option<Timestamp> {
     let capacity = node.labels().get("karpenter.sh/capacity-type");
     if capacity.is_some_and(|capacity| capacity != "spot") {
         return None;

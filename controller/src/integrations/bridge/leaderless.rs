@@ -15,12 +15,12 @@ use crate::runtime::sync::lock;
 const RENEWAL_GAP: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
-pub(super) struct Leaderless {
+pub(super) struct LeaderlessTimer {
     fence: Arc<LeaseFence>,
     first_review: Mutex<Option<Instant>>,
 }
 
-impl Leaderless {
+impl LeaderlessTimer {
     pub(super) fn new(fence: Arc<LeaseFence>) -> Self {
         Self {
             fence,
@@ -29,7 +29,7 @@ impl Leaderless {
     }
 
     /// Starts the fail-open timer at the first review without a leader, and returns whether the timer has expired.
-    pub(super) fn review(&self) -> bool {
+    pub(super) fn start_and_check(&self) -> bool {
         let lasting = self.fence.leaderless_for();
         if lasting < RENEWAL_GAP {
             return false;

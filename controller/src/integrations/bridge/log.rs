@@ -3,14 +3,14 @@
 use drydock_drain::node_drain::signaled_at;
 
 use super::review::Answer;
-use super::{Bridge, Eviction, Failure, Reply};
+use super::{Bridge, Reply, ReviewError, ReviewedEviction};
 use crate::integrations::temporary_requests::recorded_name;
 use crate::runtime::action_log::Subject;
 use crate::runtime::events::EventContent;
 
 impl Bridge {
-    pub(super) fn log_reply(&self, eviction: &Eviction<'_>, reply: Result<&Reply, &Failure>) {
-        let Eviction { review, pod, .. } = *eviction;
+    pub(super) fn log_reply(&self, eviction: &ReviewedEviction<'_>, reply: Result<&Reply, &ReviewError>) {
+        let ReviewedEviction { review, pod, .. } = *eviction;
         if review.is_dry_run || review.is_by_upkeep() {
             return;
         }
@@ -20,7 +20,9 @@ impl Bridge {
                     format!("The bridge lets the eviction pass ({outcome}). A PDB may still reject it.");
                 EventContent::normal("EvictionAllowed", "Review", note)
             }
-            Ok((_, Answer::Later { message })) => EventContent::normal("EvictionDelayed", "Review", message),
+            Ok((_, Answer::RetryLater { message })) => {
+                EventContent::normal("EvictionDelayed", "Review", message)
+            }
             Ok((_, Answer::Gone { .. } | Answer::Probed)) => return,
             Err(failure) => EventContent::warning("ReviewFailed", "Review", failure.to_string()),
         };

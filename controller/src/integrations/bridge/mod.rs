@@ -13,7 +13,7 @@
 //! | observe | [`observe`] the pod and its node, their [`drains`], the facts for the last [`checks`], the [`server`], whether the controller is [`leaderless`] |
 //! | decide, in pure functions | [`verdict`] of the interceptors, [`deadline`], [`replicas`], then [`mod@decide`] |
 //! | write, in the background | [`requests`], the [`record`] of attempts on the node, the [`log`] |
-//! | while drydock-apiserver is down | remove the annotations ([`marks`]) that keep Karpenter from evicting |
+//! | while drydock-apiserver is down | remove the annotations ([`do_not_disrupt`]) that keep Karpenter from evicting |
 //! | in the leader | [`upkeep`] of requests while their drain lasts, [`outcomes`], the [`self_test`] |
 //!
 //! The bridge is a validating webhook, served by every replica. If it cannot decide a review, it responds with an error, and the
@@ -22,13 +22,13 @@
 mod checks;
 mod deadline;
 mod decide;
+mod do_not_disrupt;
 mod drains;
 mod endpoint;
 mod failures;
 mod karpenter;
 mod leaderless;
 mod log;
-mod marks;
 pub mod metrics;
 mod observe;
 mod outcomes;
@@ -60,24 +60,24 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use self::deadline::grace_period;
-use self::decide::{Decision, Facts, InOutage, decide, in_outage};
-use self::drains::Drain;
-use self::failures::Failures;
-use self::karpenter::Claims;
-use self::leaderless::Leaderless;
-use self::observe::Reads;
-use self::record::Records;
-use self::requests::{Attempt, Writer, Written};
-use self::retries::Retries;
-use self::review::{Answer, Review};
-use self::server::Server;
-use self::verdict::{Pass, Verdict, Wait, by_last_checks, passes_anyway};
+use self::decide::{Decision, Facts, OutageDecision, decide, decide_in_outage};
+use self::drains::BridgedDrain;
+use self::failures::PodFailures;
+use self::karpenter::NodeClaimReads;
+use self::leaderless::LeaderlessTimer;
+use self::observe::ReviewReads;
+use self::record::AttemptRecords;
+use self::requests::{AttemptOutcome, BridgeRequestWriter, RequestWriteStatus};
+use self::retries::ExpectedRetries;
+use self::review::{Answer, EvictionReview};
+use self::server::ServerMonitor;
+use self::verdict::{InterceptorVerdict, InterceptorWait, PassReason, by_last_checks, passes_anyway};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::server_pods::{FAIL_OPEN_TIMEOUT, RECOVERY_FAIL_OPEN_TIMEOUT};
-use crate::integrations::lookup::Lookup;
-use crate::integrations::shares::Shares;
-use crate::integrations::temporary_requests::Party;
+use crate::integrations::fair_semaphore::FairSemaphore;
+use crate::integrations::lookup::InterceptorFinder;
+use crate::integrations::temporary_requests::ExpiringRequester;
 use crate::interceptors::workloads::replicas::Replicas;
 use crate::last_checks::hand_over::{HandOver, has_unstarted_job};
 use crate::last_checks::{self, Cause, LastChecks, Stay, WayOut};
@@ -85,8 +85,8 @@ use crate::runtime::api::Clients;
 use crate::runtime::lease_fence::LeaseFence;
 
 /// The requester name, field manager and annotation with which the bridge writes EvictionRequests.
-pub const PARTY: Party = Party {
-    requester: EVICTION_BRIDGE_REQUESTER,
+pub const REQUESTER: ExpiringRequester = ExpiringRequester {
+    name: EVICTION_BRIDGE_REQUESTER,
     manager: BRIDGE_MANAGER,
     annotation: EVICTION_BRIDGE_ANNOTATION,
 };
@@ -98,7 +98,7 @@ pub const OWN_PODS_PATH: &str = "/admit/own-evictions";
 /// longer than evictions wait for an unavailable drydock-apiserver.
 pub const READY_GRACE: Duration = Duration::from_mins(2);
 /// How long a review waits for its writes, counted from its arrival. Unfinished writes continue in the background.
-const ANSWER_TIME: Duration = Duration::from_millis(900);
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(900);
 
 /// For which evictions the bridge acts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -118,7 +118,7 @@ struct Options {
     unprotected_managers: Vec<String>,
     /// The common names of client certificates that may post reviews; empty allows all that the client authority signed.
     /// `None` allows clients without a certificate.
-    clients: Option<Vec<String>>,
+    client_names: Option<Vec<String>>,
     /// How long a request lives after the last eviction attempt.
     lifetime: Duration,
     /// The same for the descheduler's requests. The descheduler does not retry while an eviction is in progress.
@@ -130,22 +130,22 @@ struct Bridge {
     /// Clients that also work in a replica that is not the leader.
     clients: Clients,
     options: Options,
-    lookup: Lookup,
+    lookup: InterceptorFinder,
     workloads: Arc<Replicas>,
     last_checks: Arc<LastChecks>,
-    server: Arc<Server>,
-    writer: Arc<Writer>,
-    records: Records,
-    claims: Claims,
-    retries: Retries,
+    server: Arc<ServerMonitor>,
+    writer: Arc<BridgeRequestWriter>,
+    attempt_records: AttemptRecords,
+    node_claims: NodeClaimReads,
+    retries: ExpectedRetries,
     /// The pods for which a review's reads from kube-apiserver are failing, by namespace and name.
-    doubts: Failures,
+    failed_reads: PodFailures,
     /// The pods, by UID, whose owners could not be read.
-    unread_owners: Failures,
+    unread_owners: PodFailures,
     owner_reads: Arc<Semaphore>,
-    leaderless: Leaderless,
-    bodies: Shares,
-    readers: Shares,
+    leaderless: LeaderlessTimer,
+    body_permits: FairSemaphore,
+    read_permits: FairSemaphore,
 }
 
 /// The outcome of a review, for metrics, and its answer.
@@ -153,20 +153,20 @@ type Reply = (&'static str, Answer);
 
 /// Why a review gets an HTTP error instead of an answer, so that the webhook's failure policy applies.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum ReviewError {
     #[error("the initial lists are not complete")]
     NotReady,
     #[error("the eviction request could not be written: {0}")]
     Unavailable(String),
     #[error("the eviction request is deleted, and has been held by its finalizers for {} s", FAIL_OPEN_TIMEOUT.as_secs())]
-    Held,
+    StuckOnFinalizers,
     #[error("no controller has been the leader for {} s", RECOVERY_FAIL_OPEN_TIMEOUT.as_secs())]
     NoLeader,
 }
 
 /// One attempt to evict a pod.
-struct Eviction<'a> {
-    review: &'a Review,
+struct ReviewedEviction<'a> {
+    review: &'a EvictionReview,
     pod: &'a Arc<Pod>,
     request: Option<&'a EvictionRequest>,
     /// Set instead of `request` if the pod's request approved the eviction for a reason that no longer holds, and must be
@@ -178,104 +178,114 @@ struct Eviction<'a> {
 
 impl Bridge {
     fn new(context: Arc<Context>, clients: Clients, options: Options) -> Self {
-        let server = Arc::new(Server::new(Arc::clone(&context), clients.clone()));
-        let writer = Writer::new(Arc::clone(&context), clients.drydock.clone(), Arc::clone(&server));
+        let server = Arc::new(ServerMonitor::new(Arc::clone(&context), clients.clone()));
+        let writer =
+            BridgeRequestWriter::new(Arc::clone(&context), clients.drydock.clone(), Arc::clone(&server));
         Self {
-            records: Records::default(),
+            attempt_records: AttemptRecords::default(),
             writer: Arc::new(writer),
             server,
             context,
             clients,
             options,
-            lookup: Lookup::default(),
+            lookup: InterceptorFinder::default(),
             workloads: Arc::default(),
             last_checks: Arc::default(),
-            claims: Claims::default(),
-            retries: Retries::default(),
-            doubts: Failures::default(),
-            unread_owners: Failures::default(),
+            node_claims: NodeClaimReads::default(),
+            retries: ExpectedRetries::default(),
+            failed_reads: PodFailures::default(),
+            unread_owners: PodFailures::default(),
             owner_reads: Arc::new(Semaphore::new(observe::MAX_OWNER_READS)),
-            leaderless: Leaderless::new(Arc::new(LeaseFence::open())),
-            bodies: Shares::new(endpoint::MAX_BODIES),
-            readers: Shares::new(endpoint::MAX_READERS),
+            leaderless: LeaderlessTimer::new(Arc::new(LeaseFence::open())),
+            body_permits: FairSemaphore::new(endpoint::MAX_BODIES),
+            read_permits: FairSemaphore::new(endpoint::MAX_READERS),
         }
     }
 
     /// Answers a review that arrived at `arrival`, within a second.
-    async fn answer(&self, review: &Review, arrival: Instant) -> Result<Reply, Failure> {
+    async fn answer(&self, review: &EvictionReview, arrival: Instant) -> Result<Reply, ReviewError> {
         if !self.context.stores.unsynced().is_empty() {
-            return Err(Failure::NotReady);
+            return Err(ReviewError::NotReady);
         }
         let is_probe = review.is_dry_run && review.pod == BRIDGE_PROBE_POD;
         if self.server.is_own_user(&review.user) {
             // The leader's self-test gets a warning instead of a rejection, since kube-apiserver counts each rejection in a
             // metric that users alert on.
             let warning = is_probe.then(|| BRIDGE_PROBE_REPLY.to_owned());
-            return Ok((Pass::Own.outcome(), Answer::Allow { warning }));
+            return Ok((PassReason::Own.outcome(), Answer::Allow { warning }));
         }
         if is_probe {
-            return Ok((Pass::Absent.outcome(), Answer::Probed));
+            return Ok((PassReason::Absent.outcome(), Answer::Probed));
         }
         if !review.has_valid_names() {
-            return Ok(allow(Pass::Absent));
+            return Ok(allow(PassReason::Absent));
         }
         // Only a drainer's review starts the fail-open timer. The leader's own reviews continue while kube-apiserver is down, and
         // would expire the timer before any drainer has waited.
         if !review.is_by_upkeep() {
-            self.server.note_review();
+            self.server.start_fail_open_timer();
         }
-        let lacks_leader = self.leaderless.review();
-        let mut reads = Reads::since(arrival);
+        let lacks_leader = self.leaderless.start_and_check();
+        let mut reads = ReviewReads::since(arrival);
         let pod = self.pod(review, &mut reads).await;
         if let Some(gone) = self.answer_retry(review, pod.as_deref(), &mut reads).await {
-            return Ok(self.doubt(review, &reads).unwrap_or(gone));
+            return Ok(self.reject_after_failed_read(review, &reads).unwrap_or(gone));
         }
-        let pod = pod.ok_or(Pass::Absent).and_then(|pod| {
+        let pod = pod.ok_or(PassReason::Absent).and_then(|pod| {
             let pass = passes_anyway(&pod, review.precondition.as_deref());
             pass.map_or(Ok(pod), Err)
         });
         let pod = match pod {
             Ok(pod) => pod,
-            Err(pass) => return Ok(self.doubt(review, &reads).unwrap_or(allow(pass))),
+            Err(pass) => {
+                return Ok(self
+                    .reject_after_failed_read(review, &reads)
+                    .unwrap_or(allow(pass)));
+            }
         };
         let request = self.context.stores.request_of(&pod);
         let is_outdated = request
             .as_ref()
             .is_some_and(|request| self.is_outdated(request, &pod, &reads));
-        let eviction = Eviction {
+        let eviction = ReviewedEviction {
             review,
             pod: &pod,
             request: request.as_deref().filter(|_| !is_outdated),
             outdated: request.as_deref().filter(|_| is_outdated),
-            until: arrival + ANSWER_TIME,
+            until: arrival + ANSWER_TIMEOUT,
         };
-        let unless_in_vain = |reply: Reply| match reply {
-            (_, Answer::Later { .. }) if lacks_leader => Err(Failure::NoLeader),
+        let fail_open_without_leader = |reply: Reply| match reply {
+            (_, Answer::RetryLater { .. }) if lacks_leader => Err(ReviewError::NoLeader),
             reply => Ok(reply),
         };
         let reply = if review.is_own_pod {
-            unless_in_vain(Box::pin(self.answer_own(&eviction, reads)).await)
+            fail_open_without_leader(Box::pin(self.answer_own_pod(&eviction, reads)).await)
         } else {
             let reply = Box::pin(self.answer_eviction(&eviction, reads)).await;
             reply
-                .and_then(unless_in_vain)
-                .inspect_err(|_| self.note_pass(&eviction, Outcome::BridgeFailed))
+                .and_then(fail_open_without_leader)
+                .inspect_err(|_| self.note_admitted_eviction(&eviction, Outcome::BridgeFailed))
         };
         self.log_reply(&eviction, reply.as_ref());
         reply
     }
 
     /// Answers the eviction of an existing pod that is not terminating, finished or static.
-    async fn answer_eviction(&self, eviction: &Eviction<'_>, mut reads: Reads) -> Result<Reply, Failure> {
-        let Eviction { review, pod, .. } = *eviction;
+    async fn answer_eviction(
+        &self,
+        eviction: &ReviewedEviction<'_>,
+        mut reads: ReviewReads,
+    ) -> Result<Reply, ReviewError> {
+        let ReviewedEviction { review, pod, .. } = *eviction;
         let verdict = self.verdict(pod, eviction.request, &reads).await;
         let may_leave_last = !review.is_by_descheduler
             && self
                 .last_checks
                 .may_leave_last(&self.context, pod, eviction.request, self);
-        let is_claimed = last_checks::may_bind(&self.context.stores, pod);
-        let may_wait = may_leave_last || !matches!(verdict, Verdict::Pass(pass) if pass != Pass::Done);
-        let depends_on_drain = may_wait || pod.is_daemon_set_pod() || is_claimed;
+        let may_be_reserved = last_checks::may_bind(&self.context.stores, pod);
+        let may_wait =
+            may_leave_last || !matches!(verdict, InterceptorVerdict::Pass(pass) if pass != PassReason::Done);
+        let depends_on_drain = may_wait || pod.is_daemon_set_pod() || may_be_reserved;
         let node = if depends_on_drain {
             self.node(pod, &mut reads).await
         } else {
@@ -293,16 +303,16 @@ impl Bridge {
             None => None,
         };
         let facts = self
-            .last_facts(eviction, &verdict, drain.as_ref(), leaves_last, &mut reads)
+            .last_check_facts(eviction, &verdict, drain.as_ref(), leaves_last, &mut reads)
             .await;
         let verdict = by_last_checks(verdict, &facts);
-        let drain = drain.map(|drain| self.with_times(drain, eviction, &verdict));
+        let drain = drain.map(|drain| self.with_deadlines(drain, eviction, &verdict));
         // A drainer that does not retry would fail on the rejection.
         let may_retry = drain.as_ref().is_none_or(|drain| drain.unprotected_by.is_none());
-        if may_retry && let Some(later) = self.doubt(review, &reads) {
+        if may_retry && let Some(later) = self.reject_after_failed_read(review, &reads) {
             return Ok(later);
         }
-        let dependent = self.served_by_agent(pod, drain.as_ref(), &reads).await;
+        let dependent = self.pod_needing_daemon_set(pod, drain.as_ref(), &reads).await;
         let decision = decide(Facts {
             mode: self.options.mode,
             verdict,
@@ -311,9 +321,9 @@ impl Bridge {
             now: self.context.clock.now(),
         });
         match decision {
-            Decision::Pass(pass) => Ok(self.pass_unless_claimed(eviction, drain.as_ref(), pass, facts)),
+            Decision::Pass(pass) => Ok(self.admit_unless_reserved(eviction, drain.as_ref(), pass, facts)),
             Decision::Reject(outcome, cause) => {
-                Ok((outcome, later(&format!("pod {} {cause}", name_of(pod)))))
+                Ok((outcome, retry_later(&format!("pod {} {cause}", name_of(pod)))))
             }
             Decision::Wait(wait) if review.is_dry_run => {
                 let warning = Some(wait.warning());
@@ -328,119 +338,127 @@ impl Bridge {
 
     /// Admits the eviction, which kube-apiserver then checks against the PDB. The eviction still waits if another pod's hook has
     /// reserved the PDB's disruption, or if an unstarted Job of this pod's hook has yet to be deleted.
-    fn pass_unless_claimed(
+    fn admit_unless_reserved(
         &self,
-        eviction: &Eviction<'_>,
-        drain: Option<&Drain>,
-        pass: Pass,
+        eviction: &ReviewedEviction<'_>,
+        drain: Option<&BridgedDrain>,
+        pass: PassReason,
         facts: last_checks::Facts,
     ) -> Reply {
-        let Eviction { review, pod, .. } = *eviction;
-        let overdue = drain.filter(|_| pass == Pass::Deadline);
+        let ReviewedEviction { review, pod, .. } = *eviction;
+        let overdue = drain.filter(|_| pass == PassReason::Deadline);
         let unstarted_job_until = overdue.and_then(|drain| self.awaited_job_deletion(eviction, drain));
         // Once a hook has made the pod unready, a PDB can reject the caller's eviction for ever. Only the controller can get past
         // that PDB, so the request is marked overdue.
         let is_overdue = unstarted_job_until.is_some()
             || (overdue.is_some() && HandOver::of(&self.context.stores, pod).has_ended_readiness());
         let attempt = if is_overdue {
-            Attempt::Overdue
+            AttemptOutcome::Overdue
         } else {
-            Attempt::Passed
+            AttemptOutcome::Passed
         };
         // Renew the request, since a PDB may keep rejecting the caller for a long time. If the request expired meanwhile, the
         // interceptors' work would be undone.
-        if eviction.is_requested() && !review.is_dry_run && pass != Pass::NotDraining {
-            let asked = requests::asked(eviction, &self.options, drain, attempt, self.context.clock.now());
+        if eviction.is_requested() && !review.is_dry_run && pass != PassReason::NotDraining {
+            let asked =
+                requests::request_update(eviction, &self.options, drain, attempt, self.context.clock.now());
             self.writer.start(eviction, asked, false);
         }
         let facts = facts.past_waiting(unstarted_job_until);
         if let Err(Stay { cause, .. }) = self.last_checks.admit(&self.context, WayOut::Bridge, pod, facts) {
             let (outcome, clause) = match cause {
-                Cause::Claim(claim) => ("claimed", claim.to_string()),
+                Cause::Claim(reservation) => ("claimed", reservation.to_string()),
                 other => ("waiting", other.to_string()),
             };
             let clause = clause.trim_end_matches('.');
             return (
                 outcome,
-                later(&format!("pod {} must wait: {clause}", name_of(pod))),
+                retry_later(&format!("pod {} must wait: {clause}", name_of(pod))),
             );
         }
-        if let (Pass::Unprotected, Some(drain), false) = (pass, drain, review.is_dry_run) {
+        if let (PassReason::Unprotected, Some(drain), false) = (pass, drain, review.is_dry_run) {
             self.warn_unprotected(drain);
         }
         if let Some(outcome) = outcomes::of_pass(pass) {
-            self.note_pass(eviction, outcome);
+            self.note_admitted_eviction(eviction, outcome);
         }
         allow(pass)
     }
 
     /// For an eviction that has reached its deadline: until when it waits for the pod's hook to delete a Job that has not
     /// started. The hook deletes the Job once the controller has skipped the hook.
-    fn awaited_job_deletion(&self, eviction: &Eviction<'_>, drain: &Drain) -> Option<Timestamp> {
-        let Eviction { review, pod, .. } = *eviction;
+    fn awaited_job_deletion(
+        &self,
+        eviction: &ReviewedEviction<'_>,
+        drain: &BridgedDrain,
+    ) -> Option<Timestamp> {
+        let ReviewedEviction { review, pod, .. } = *eviction;
         // Without a client certificate, a long grace period may be forged to bring the deadline forward.
-        let is_trusted = self.options.clients.is_some()
+        let is_trusted = self.options.client_names.is_some()
             || grace_period(pod, review.grace_period_seconds) <= grace_period(pod, None);
         let waits = is_trusted && eviction.is_requested() && has_unstarted_job(&self.context.stores, pod);
-        deadline::for_job_deletion(drain.of_node.limit.filter(|_| waits)?, drain.terms.deadline?)
+        deadline::for_job_deletion(drain.of_node.limit.filter(|_| waits)?, drain.deadlines.deadline?)
     }
 
     /// Rejects the eviction, and writes the pod's EvictionRequest. During an outage of drydock-apiserver, the eviction may be
     /// admitted instead, or the review may fail.
     async fn request_unless_outage(
         &self,
-        eviction: &Eviction<'_>,
-        drain: Option<&Drain>,
-        wait: &Wait,
+        eviction: &ReviewedEviction<'_>,
+        drain: Option<&BridgedDrain>,
+        wait: &InterceptorWait,
         facts: last_checks::Facts,
-    ) -> Result<Reply, Failure> {
-        let Eviction { review, pod, .. } = *eviction;
+    ) -> Result<Reply, ReviewError> {
+        let ReviewedEviction { review, pod, .. } = *eviction;
         let (name, now) = (name_of(pod), self.context.clock.now());
         if let Some(deleted) = eviction.request.and_then(EvictionRequest::aborted_at) {
             // No new request can be created until the deleted request is gone, and a finalizer may block that for ever.
             if now.duration_since(deleted) >= FAIL_OPEN_TIMEOUT {
-                return Err(Failure::Held);
+                return Err(ReviewError::StuckOnFinalizers);
             }
             let message = format!("the eviction request of pod {name} is being deleted");
-            return Ok(("refused", later(&message)));
+            return Ok(("refused", retry_later(&message)));
         }
-        let asked = requests::asked(eviction, &self.options, drain, Attempt::Rejected, now);
+        let asked = requests::request_update(eviction, &self.options, drain, AttemptOutcome::Rejected, now);
         let is_paced = siblings::is_paced(review, pod, drain.is_some());
         let written = self.writer.start(eviction, asked, is_paced);
-        let written = written.by(eviction.until).await;
+        let written = written.wait_until(eviction.until).await;
         // A request whose cancellation is forbidden proceeds even if this write fails.
         let needs_no_write = eviction
             .request
             .is_some_and(|request| !request.is_finished() && request.is_cancellation_forbidden());
         // Tell the descheduler that the eviction is in progress, even before the write has ended. It counts only such evictions
         // against its limits, and would otherwise go on to request every pod.
-        let is_presumed_stored = review.is_by_descheduler && written == Written::Pending;
+        let is_presumed_stored = review.is_by_descheduler && written == RequestWriteStatus::Pending;
         let Some(outage) = self.server.outage_for(pod, needs_no_write) else {
             return Ok(match written {
                 _ if needs_no_write || is_presumed_stored => ("waiting", wait.answer()),
-                Written::Stored => ("waiting", wait.answer()),
-                Written::Pending => ("waiting", later(&wait.clause())),
-                Written::Throttled(cause) => ("throttled", later(&format!("pod {name} must wait: {cause}"))),
-                Written::Failed(cause) => ("refused", cannot_request(&name, &cause)),
+                RequestWriteStatus::Stored => ("waiting", wait.answer()),
+                RequestWriteStatus::Pending => ("waiting", retry_later(&wait.clause())),
+                RequestWriteStatus::Throttled(cause) => (
+                    "throttled",
+                    retry_later(&format!("pod {name} must wait: {cause}")),
+                ),
+                RequestWriteStatus::Failed(cause) => ("refused", cannot_request(&name, &cause)),
             });
         };
         let is_replaced = wait.is_only_for_workload()
             && replicas::is_replaced(&self.context.stores, pod, self.context.clock.now());
-        match in_outage(&outage, pod.namespace(), is_replaced) {
-            InOutage::Pass(pass) => Ok(self.pass_unless_claimed(eviction, drain, pass, facts)),
-            InOutage::Wait if is_presumed_stored => Ok(("waiting", wait.answer())),
+        match decide_in_outage(&outage, pod.namespace(), is_replaced) {
+            OutageDecision::Pass(pass) => Ok(self.admit_unless_reserved(eviction, drain, pass, facts)),
+            OutageDecision::Wait if is_presumed_stored => Ok(("waiting", wait.answer())),
             // Every upgrade restarts the server, so showing the last call's error would alarm users needlessly.
-            InOutage::Wait if outage.is_recovering => {
-                Ok(("refused", later("waiting for Drydock's server to be ready")))
+            OutageDecision::Wait if outage.is_recovering => {
+                Ok(("refused", retry_later("waiting for Drydock's server to be ready")))
             }
-            InOutage::Wait => Ok(("refused", cannot_request(&name, &outage.cause))),
-            InOutage::Fail => Err(Failure::Unavailable(outage.cause)),
+            OutageDecision::Wait => Ok(("refused", cannot_request(&name, &outage.cause))),
+            OutageDecision::Fail => Err(ReviewError::Unavailable(outage.cause)),
         }
     }
 
     /// Remembers why the eviction was admitted, so that the outcome can be counted when the pod leaves. If the bridge has
     /// requested the pod, the outcome comes from the request instead.
-    fn note_pass(&self, eviction: &Eviction<'_>, outcome: Outcome) {
+    fn note_admitted_eviction(&self, eviction: &ReviewedEviction<'_>, outcome: Outcome) {
         if !eviction.is_requested() && !eviction.review.is_dry_run {
             self.context.stores.outcomes.note_admitted_eviction(
                 eviction.pod.uid(),
@@ -451,7 +469,7 @@ impl Bridge {
     }
 }
 
-impl Eviction<'_> {
+impl ReviewedEviction<'_> {
     /// Whether the pod has an unfinished request with the bridge among its requesters.
     fn is_requested(&self) -> bool {
         self.request.is_some_and(is_bridged)
@@ -460,24 +478,24 @@ impl Eviction<'_> {
 
 /// Whether the request is unfinished, and has the bridge among its requesters.
 fn is_bridged(request: &EvictionRequest) -> bool {
-    !request.is_finished() && PARTY.is_requester(request)
+    !request.is_finished() && REQUESTER.is_requester(request)
 }
 
 fn name_of(pod: &Pod) -> String {
     format!("{}/{}", pod.namespace(), pod.name())
 }
 
-const fn allow(pass: Pass) -> Reply {
+const fn allow(pass: PassReason) -> Reply {
     (pass.outcome(), Answer::Allow { warning: None })
 }
 
-fn later(message: &str) -> Answer {
+fn retry_later(message: &str) -> Answer {
     let message = format!("{message}; {}", verdict::RETRY);
-    Answer::Later { message }
+    Answer::RetryLater { message }
 }
 
 fn cannot_request(pod: &str, cause: &str) -> Answer {
-    later(&format!(
+    retry_later(&format!(
         "the eviction of pod {pod} cannot be requested at the moment: {cause}"
     ))
 }

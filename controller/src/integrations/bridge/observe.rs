@@ -18,11 +18,11 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 use tokio::time::{Instant, timeout_at};
 
-use super::review::{Answer, Review};
-use super::verdict::{Verdict, by_declaration, by_request, passes_anyway};
-use super::{Bridge, FAIL_OPEN_TIMEOUT, Reply, later};
+use super::review::{Answer, EvictionReview};
+use super::verdict::{InterceptorVerdict, by_declaration, by_request, passes_anyway};
+use super::{Bridge, FAIL_OPEN_TIMEOUT, Reply, retry_later};
 use crate::cache::pod::Pod;
-use crate::integrations::lookup::Declared;
+use crate::integrations::lookup::PredictedInterceptors;
 use crate::last_checks::last_replica::has_become_last;
 use crate::runtime::api::{Error, call, find};
 use crate::runtime::informer::Watch as _;
@@ -30,35 +30,36 @@ use crate::runtime::informer::Watch as _;
 /// How many reads of a pod's owners may continue in the background after their reviews have been answered.
 pub(super) const MAX_OWNER_READS: usize = 64;
 /// How long a review may read, from its arrival.
-pub(super) const READ_TIME: Duration = Duration::from_millis(700);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_millis(700);
 /// How far a healthy watch is assumed to lag at most.
 const WATCH_LAG: SignedDuration = SignedDuration::from_secs(4);
 
 /// The reads of one review.
 #[derive(Debug)]
-pub(super) struct Reads {
+pub(super) struct ReviewReads {
     pub(super) until: Instant,
     /// The error message of the last read that failed.
-    pub(super) doubt: Option<String>,
+    pub(super) failed_read: Option<String>,
 }
 
-impl Reads {
+impl ReviewReads {
     pub(super) fn since(arrival: Instant) -> Self {
         Self {
-            until: arrival + READ_TIME,
-            doubt: None,
+            until: arrival + READ_TIMEOUT,
+            failed_read: None,
         }
     }
 
     /// Runs a read until the review's deadline. If the read fails or times out, records the error and returns `None`.
     async fn of<T>(&mut self, what: impl Display, read: impl Future<Output = Result<T, Error>>) -> Option<T> {
-        let late = Err(Error::Timeout(READ_TIME));
+        let late = Err(Error::Timeout(READ_TIMEOUT));
         let result = if Instant::now() < self.until {
             timeout_at(self.until, read).await.unwrap_or(late)
         } else {
             late
         };
-        let noted = result.inspect_err(|error| self.doubt = Some(format!("cannot read {what}: {error}")));
+        let noted =
+            result.inspect_err(|error| self.failed_read = Some(format!("cannot read {what}: {error}")));
         noted.ok()
     }
 }
@@ -74,28 +75,35 @@ pub(super) async fn read_node(host: &Client, name: &str) -> Result<Option<Node>,
 impl Bridge {
     /// Rejects the eviction if a read from kube-apiserver has failed. After a timeout this returns `None`, and the bridge decides
     /// from its caches instead.
-    pub(super) fn doubt(&self, review: &Review, reads: &Reads) -> Option<Reply> {
+    pub(super) fn reject_after_failed_read(
+        &self,
+        review: &EvictionReview,
+        reads: &ReviewReads,
+    ) -> Option<Reply> {
         let key = format!("{}/{}", review.namespace, review.pod);
-        let Some(doubt) = &reads.doubt else {
-            self.doubts.clear(&key);
+        let Some(failed_read) = &reads.failed_read else {
+            self.failed_reads.clear(&key);
             return None;
         };
         let (stores, now) = (&self.context.stores, self.context.clock.now());
         let is_watched = stores.pods.state().is_current() && stores.nodes.state().is_current();
-        let patience = if is_watched { WATCH_LAG } else { FAIL_OPEN_TIMEOUT };
-        let since = self.doubts.record(&key, doubt, now);
-        (now.duration_since(since) < patience).then(|| ("refused", later(doubt)))
+        let fail_open_timeout = if is_watched { WATCH_LAG } else { FAIL_OPEN_TIMEOUT };
+        let since = self.failed_reads.record(&key, failed_read, now);
+        (now.duration_since(since) < fail_open_timeout).then(|| ("refused", retry_later(failed_read)))
     }
 
     /// The pod that the review names. It is read from kube-apiserver where a stale cache could wrongly admit the eviction.
-    pub(super) async fn pod(&self, review: &Review, reads: &mut Reads) -> Option<Arc<Pod>> {
+    pub(super) async fn pod(&self, review: &EvictionReview, reads: &mut ReviewReads) -> Option<Arc<Pod>> {
         let stores = &self.context.stores;
         let cached = stores.pods.get(&review.namespace, &review.pod);
         // The controller may just have evicted a pod whose interceptors are done. A new pod of the same name must not be admitted
         // in its place.
         let is_done = |pod: &Pod| {
             let request = stores.request_of(pod);
-            matches!(request.as_deref().and_then(by_request), Some(Verdict::Pass(_)))
+            matches!(
+                request.as_deref().and_then(by_request),
+                Some(InterceptorVerdict::Pass(_))
+            )
         };
         // An unready replica would pass without a surge, but it may have become ready a moment ago.
         let is_unready_replica = |pod: &Pod| !pod.is_ready() && pod.controller_owner().is_some();
@@ -114,7 +122,7 @@ impl Bridge {
 
     /// The pod's node, read from kube-apiserver unless the cache shows a drain. A stale drain is harmless: it only causes a
     /// request that is withdrawn again.
-    pub(super) async fn node(&self, pod: &Pod, reads: &mut Reads) -> Option<Arc<Node>> {
+    pub(super) async fn node(&self, pod: &Pod, reads: &mut ReviewReads) -> Option<Arc<Node>> {
         let (name, cached) = (pod.spec.node_name.as_ref()?, self.context.stores.node_of(pod));
         if cached.as_deref().is_some_and(is_being_drained) {
             return cached;
@@ -128,10 +136,10 @@ impl Bridge {
 
     /// Whether the pod's request must be replaced. Either it approved the eviction in reliance on other replicas that are now
     /// gone, or it ended as `Evicted` long ago and the pod is alive after all.
-    pub(super) fn is_outdated(&self, request: &EvictionRequest, pod: &Arc<Pod>, reads: &Reads) -> bool {
+    pub(super) fn is_outdated(&self, request: &EvictionRequest, pod: &Arc<Pod>, reads: &ReviewReads) -> bool {
         let (stores, now) = (&self.context.stores, self.context.clock.now());
         // The pod is known to be alive only if no read has failed: `Self::pod` then has read an evicted pod from kube-apiserver.
-        let has_returned = reads.doubt.is_none() && was_evicted_long_ago(request, now);
+        let has_returned = reads.failed_read.is_none() && was_evicted_long_ago(request, now);
         request.aborted_at().is_none()
             && (has_returned || has_become_last(stores, request, pod, || self.workloads.protected(pod), now))
     }
@@ -141,14 +149,14 @@ impl Bridge {
         &self,
         pod: &Arc<Pod>,
         request: Option<&EvictionRequest>,
-        reads: &Reads,
-    ) -> Verdict {
+        reads: &ReviewReads,
+    ) -> InterceptorVerdict {
         let stores = &self.context.stores;
         if let Some(verdict) = request.and_then(by_request) {
             return verdict;
         }
         let verdict = self.declared_verdict(pod, reads).await;
-        if !matches!(verdict, Verdict::Pass(_)) || !stores.may_lack_owners() {
+        if !matches!(verdict, InterceptorVerdict::Pass(_)) || !stores.may_lack_owners() {
             return verdict;
         }
         let Err(cause) = self.fetch_owners(pod, reads).await else {
@@ -157,13 +165,13 @@ impl Bridge {
         };
         let now = self.context.clock.now();
         if now.duration_since(self.unread_owners.record(pod.uid(), &cause, now)) < FAIL_OPEN_TIMEOUT {
-            return Verdict::Reject(format!("its owner cannot be read: {cause}"));
+            return InterceptorVerdict::Reject(format!("its owner cannot be read: {cause}"));
         }
         verdict
     }
 
     /// Reads the pod's owners that the caches lack. A slow read continues in the background, so that the next attempt can use it.
-    async fn fetch_owners(&self, pod: &Arc<Pod>, reads: &Reads) -> Result<(), String> {
+    async fn fetch_owners(&self, pod: &Arc<Pod>, reads: &ReviewReads) -> Result<(), String> {
         let (context, host, pod) = (
             Arc::clone(&self.context),
             self.clients.host.clone(),
@@ -177,42 +185,47 @@ impl Bridge {
             tokio::spawn(async move { drop((read.await, permit)) });
         }
         ended
-            .unwrap_or(Err(Error::Timeout(READ_TIME)))
+            .unwrap_or(Err(Error::Timeout(READ_TIMEOUT)))
             .map(drop)
             .map_err(|error| error.to_string())
     }
 
-    async fn declared_verdict(&self, pod: &Arc<Pod>, reads: &Reads) -> Verdict {
+    async fn declared_verdict(&self, pod: &Arc<Pod>, reads: &ReviewReads) -> InterceptorVerdict {
         let stores = &self.context.stores;
         let declared = Box::pin(self.lookup.declared(stores, &self.clients.host, pod));
         let declared = timeout_at(reads.until, declared).await;
-        let declared = declared.ok().and_then(Result::ok).unwrap_or(Declared::Unknown);
+        let declared = declared
+            .ok()
+            .and_then(Result::ok)
+            .unwrap_or(PredictedInterceptors::Unknown);
         let verdict = by_declaration(declared, |name| self.workloads.skip(name, pod));
         // The pod's ReplicaSet may belong to a kind whose CRD was just installed, and whose objects are still being listed.
         let may_be_surged = pod
             .controller_owner()
             .is_some_and(|(kind, _)| kind == "ReplicaSet");
         match verdict {
-            Verdict::Pass(_) if may_be_surged && stores.is_listing() => {
-                Verdict::Reject("it is not known yet whether it gets a replacement first".to_owned())
+            InterceptorVerdict::Pass(_) if may_be_surged && stores.is_listing() => {
+                InterceptorVerdict::Reject(
+                    "it is not known yet whether it gets a replacement first".to_owned(),
+                )
             }
             verdict => verdict,
         }
     }
 
     /// The first of these pods whose eviction would have to wait, for its interceptors or for other pods to leave its node first.
-    pub(super) async fn first_waiting(&self, pods: Vec<Arc<Pod>>, reads: &Reads) -> Option<Arc<Pod>> {
+    pub(super) async fn first_waiting(&self, pods: Vec<Arc<Pod>>, reads: &ReviewReads) -> Option<Arc<Pod>> {
         for pod in pods {
             let request = self.context.stores.request_of(&pod);
-            let terms = request
+            let deadlines = request
                 .as_deref()
                 .filter(|one| !one.is_finished())
                 .and_then(DrainDeadlines::of);
             if passes_anyway(&pod, None).is_none()
-                && (terms.is_some_and(|terms| terms.stays_because.is_some())
+                && (deadlines.is_some_and(|deadlines| deadlines.stays_because.is_some())
                     || matches!(
                         self.verdict(&pod, request.as_deref(), reads).await,
-                        Verdict::Wait(_)
+                        InterceptorVerdict::Wait(_)
                     ))
             {
                 return Some(pod);
@@ -224,9 +237,9 @@ impl Bridge {
     /// Answers 404 if the caller is retrying the eviction of an earlier pod of this name. Otherwise returns `None`.
     pub(super) async fn answer_retry(
         &self,
-        review: &Review,
+        review: &EvictionReview,
         pod: Option<&Pod>,
-        reads: &mut Reads,
+        reads: &mut ReviewReads,
     ) -> Option<Reply> {
         let now = self.context.clock.now();
         if !self.retries.is_for_predecessor(review, pod.map(Pod::uid), now) {

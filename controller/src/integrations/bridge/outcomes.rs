@@ -8,22 +8,22 @@ use std::sync::Arc;
 
 use drydock_drain::history::Outcome;
 
-use super::PARTY;
+use super::REQUESTER;
 use super::metrics::BridgeMetrics;
-use super::verdict::Pass;
+use super::verdict::PassReason;
 use crate::registry::Registry;
 
 /// The outcome to count for an admitted eviction. `None` if there is nothing to count, or if the outcome belongs to a request.
-pub(super) fn of_pass(pass: Pass) -> Option<Outcome> {
+pub(super) fn of_pass(pass: PassReason) -> Option<Outcome> {
     match pass {
-        Pass::NoInterceptors => Some(Outcome::NoInterceptors),
-        Pass::NotDraining => Some(Outcome::NotDraining),
-        Pass::NotSurged(end) => Some(end.into()),
-        Pass::Unprotected => Some(Outcome::Unprotected),
-        Pass::Deadline => Some(Outcome::Deadline),
+        PassReason::NoInterceptors => Some(Outcome::NoInterceptors),
+        PassReason::NotDraining => Some(Outcome::NotDraining),
+        PassReason::NotSurged(end) => Some(end.into()),
+        PassReason::Unprotected => Some(Outcome::Unprotected),
+        PassReason::Deadline => Some(Outcome::Deadline),
         // The drain history later finds out whether drydock-apiserver or kube-apiserver caused the outage.
-        Pass::NeededByServer => Some(Outcome::BridgeFailed),
-        Pass::Own | Pass::Absent | Pass::NotApplicable | Pass::Done => None,
+        PassReason::NeededByServer => Some(Outcome::BridgeFailed),
+        PassReason::Own | PassReason::Absent | PassReason::NotApplicable | PassReason::Done => None,
     }
 }
 
@@ -47,7 +47,8 @@ pub(super) fn register(registry: &mut Registry) {
         }
         let requested = || {
             let request = context.stores.request_of(pod)?;
-            let is_ours = PARTY.is_requester(&request) && (!request.is_finished() || request.is_evicted());
+            let is_ours =
+                REQUESTER.is_requester(&request) && (!request.is_finished() || request.is_evicted());
             (is_ours && fence.is_open()).then(|| outcomes.of_request(&request, Some(pod), now).outcome)
         };
         if let Some((outcome, cause)) = unrequested.or_else(requested).map(Outcome::labels) {

@@ -11,11 +11,11 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
 use super::deadline::{before_limit, before_shutdown, grace_period, margin};
-use super::drains::Drain;
-use super::observe::Reads;
+use super::drains::BridgedDrain;
+use super::observe::ReviewReads;
 use super::review::Answer;
 use super::verdict::passes_anyway;
-use super::{Bridge, Eviction, Reply, later, name_of};
+use super::{Bridge, Reply, ReviewedEviction, name_of, retry_later};
 use crate::cache::pod::Pod;
 use crate::cache::related::CONTROLLER;
 use crate::cache::server_pods::{SERVER, component};
@@ -23,8 +23,12 @@ use crate::last_checks::held::{LONGEST_STAY, STAY_UNASKED, can_start, has_return
 
 impl Bridge {
     /// Answers the eviction of one of Drydock's own pods. It never writes an EvictionRequest.
-    pub(super) async fn answer_own(&self, eviction: &Eviction<'_>, mut reads: Reads) -> Reply {
-        let Eviction { review, pod, .. } = *eviction;
+    pub(super) async fn answer_own_pod(
+        &self,
+        eviction: &ReviewedEviction<'_>,
+        mut reads: ReviewReads,
+    ) -> Reply {
+        let ReviewedEviction { review, pod, .. } = *eviction;
         let passed = ("own_pod", Answer::Allow { warning: None });
         if review.is_dry_run || component(pod) != Some(SERVER) || !pod.is_ready() {
             return passed;
@@ -34,18 +38,18 @@ impl Bridge {
             Some(node) => self.drain(eviction, node, Some(&mut reads)).await,
             None => None,
         };
-        if let Some(later) = self.doubt(review, &reads) {
+        if let Some(later) = self.reject_after_failed_read(review, &reads) {
             return later;
         }
         let grace = grace_period(pod, review.grace_period_seconds);
-        let Some((since, latest)) = drain.as_ref().and_then(|drain| stay(drain, grace)) else {
+        let Some((since, latest)) = drain.as_ref().and_then(|drain| server_wait_window(drain, grace)) else {
             return passed;
         };
-        let (asked, unasked) = self.dependents(pod);
+        let (requested, unrequested) = self.dependents(pod);
         let briefly = since
             .checked_add(STAY_UNASKED)
             .map_or(latest, |at| at.min(latest));
-        for (pods, until) in [(asked, latest), (unasked, briefly)] {
+        for (pods, until) in [(requested, latest), (unrequested, briefly)] {
             if self.context.clock.now() >= until {
                 break;
             }
@@ -57,7 +61,7 @@ impl Bridge {
             if let Some(dependent) = dependent {
                 let name = name_of(&dependent);
                 let message = format!("Drydock's server is waiting for {name} to be evicted first");
-                return ("server_needed", later(&message));
+                return ("server_needed", retry_later(&message));
             }
         }
         passed
@@ -76,20 +80,20 @@ impl Bridge {
             .iter()
             .any(|pod| pod.is_terminating() || can_start(pod));
         let is_controller_stuck = !replacements.is_empty() && !is_controller_moving;
-        let (mut asked, mut unasked) = (Vec::new(), Vec::new());
-        let is_beside = |node: &Node| node.metadata.name == server.spec.node_name;
+        let (mut requested, mut unrequested) = (Vec::new(), Vec::new());
+        let is_server_node = |node: &Node| node.metadata.name == server.spec.node_name;
         let drained = stores.nodes_out_of_service().into_iter();
         let nodes = drained
-            .filter(|node| !is_beside(node) && is_being_drained(node))
+            .filter(|node| !is_server_node(node) && is_being_drained(node))
             .chain(self.context.stores.node_of(server));
         let pods = nodes.flat_map(|node| stores.pods_on(&node.name_any()).into_iter().zip(repeat(node)));
         for (pod, node) in pods.filter(|(pod, _)| passes_anyway(pod, None).is_none()) {
-            let is_beside = is_beside(&node);
+            let is_server_node = is_server_node(&node);
             let request = stores.open_request_of(&pod);
-            let is_asked = if pod.namespace() == server.namespace() {
+            let is_requested = if pod.namespace() == server.namespace() {
                 // A controller pod on another node counts only while that node's drainer is active. A drainer may cordon many
                 // nodes, and begin with the next only when the server's node is empty.
-                let is_evicted = is_beside || self.has_recent_attempt(&node);
+                let is_evicted = is_server_node || self.has_recent_attempt(&node);
                 let may_move = is_evicted && !is_controller_stuck && !has_returned(&pod, &node);
                 if !is_controller(&pod) || !pod.is_ready() || !may_move {
                     continue;
@@ -101,8 +105,9 @@ impl Bridge {
                 }
                 // A pod on another node counts only while its drainer is active. A maintenance there merely pauses while the
                 // server moves, and a drainer that has stopped needs nothing.
-                let is_under_way = |terms: DrainDeadlines| terms.asks_once || self.has_recent_attempt(&node);
-                is_beside || DrainDeadlines::of(&request).is_some_and(is_under_way)
+                let is_under_way =
+                    |deadlines: DrainDeadlines| deadlines.asks_once || self.has_recent_attempt(&node);
+                is_server_node || DrainDeadlines::of(&request).is_some_and(is_under_way)
             } else if self.writer.is_writing(pod.uid()) {
                 true
             } else if pod.is_daemon_set_pod() || has_returned(&pod, &node) {
@@ -110,15 +115,20 @@ impl Bridge {
             } else {
                 false
             };
-            if is_asked { &mut asked } else { &mut unasked }.push(pod);
+            if is_requested {
+                &mut requested
+            } else {
+                &mut unrequested
+            }
+            .push(pod);
         }
-        (asked, unasked)
+        (requested, unrequested)
     }
 }
 
 /// Returns when the drain of the server's node began, and when the server's eviction is admitted at the latest. `None` admits it
 /// at once: either the drainer does not retry, or the start of the drain is not recorded, so that nothing would end the wait.
-fn stay(drain: &Drain, grace: SignedDuration) -> Option<(Timestamp, Timestamp)> {
+fn server_wait_window(drain: &BridgedDrain, grace: SignedDuration) -> Option<(Timestamp, Timestamp)> {
     let since = drain.first_attempt.filter(|_| drain.unprotected_by.is_none())?;
     let latest = match drain.of_node.limit {
         // The server's deadline is one safety margin later than the last deadline of the other pods.

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
-use super::{Bridge, Eviction, is_bridged};
+use super::{Bridge, ReviewedEviction, is_bridged};
 use crate::cache::context::Context;
 use crate::cache::stores::Stores;
 use crate::integrations::temporary_requests::recorded_name;
@@ -29,13 +29,13 @@ const WORKERS: usize = 2;
 /// How often the leader checks whether a drain is over.
 const RECHECK: SignedDuration = SignedDuration::from_secs(10);
 /// A drain whose first eviction follows the cordon within this time is the work of the program that cordoned.
-const SAME_PROGRAM: SignedDuration = SignedDuration::from_secs(10);
+const SAME_PROGRAM_WINDOW: SignedDuration = SignedDuration::from_secs(10);
 
 /// The attempts that this replica last wrote, by node and user. They are kept because the cache lags, and a write may fail.
 #[derive(Debug, Default)]
-pub(super) struct Records(Mutex<HashMap<String, BTreeMap<String, Attempts>>>);
+pub(super) struct AttemptRecords(Mutex<HashMap<String, BTreeMap<String, Attempts>>>);
 
-impl Records {
+impl AttemptRecords {
     /// Drops the attempts of a node that is back in service, or deleted.
     pub(super) fn forget(&self, node: &str) {
         lock(&self.0).remove(node);
@@ -66,7 +66,7 @@ fn has_given_up(node: &Node, attempts: &Attempts, evidence: &DrainEvidence, now:
     attempts.has_paused(now)
         && NodeDrain::of(node, &evidence, now).is_some_and(|drain| {
             let never_pauses = drain.drainer.retries == RetryBehavior::Promptly
-                && attempts.since.duration_since(drain.since) < SAME_PROGRAM;
+                && attempts.since.duration_since(drain.since) < SAME_PROGRAM_WINDOW;
             never_pauses || drain.limit.is_some_and(|limit| limit.end() <= now)
         })
 }
@@ -90,7 +90,7 @@ impl Bridge {
 
     /// Whether somebody has tried to evict a pod of the node a moment ago.
     pub(super) fn has_recent_attempt(&self, node: &Node) -> bool {
-        let all = self.attempts(node, lock(&self.records.0).get(&node.name_any()));
+        let all = self.attempts(node, lock(&self.attempt_records.0).get(&node.name_any()));
         all.values()
             .any(|attempts| !attempts.has_paused(self.context.clock.now()))
     }
@@ -99,13 +99,13 @@ impl Bridge {
     /// users. Sets `evidence.resumed` if the drain was resumed after a pause.
     pub(super) fn record_attempt(
         &self,
-        eviction: &Eviction<'_>,
+        eviction: &ReviewedEviction<'_>,
         node: &Node,
         evidence: &mut DrainEvidence,
     ) -> Option<Timestamp> {
         let (review, name, now) = (eviction.review, node.name_any(), self.context.clock.now());
         let user = recorded_name(&review.user);
-        let mut known = lock(&self.records.0);
+        let mut known = lock(&self.attempt_records.0);
         let mut all = self.attempts(node, known.get(&name));
         let current = all.remove(user).filter(|attempts| {
             !has_given_up(node, attempts, evidence, now)
@@ -154,10 +154,10 @@ pub(super) fn register(registry: &mut Registry) {
     let queue = registry.queue("bridgeddrains", move |name: &String| {
         nodes.get("", name).is_none()
     });
-    let marked = Arc::clone(&queue);
+    let changed = Arc::clone(&queue);
     registry.informers.nodes.add_handler(move |change| {
         if let Some(node) = change.new.as_ref().filter(|node| is_recorded(node)) {
-            marked.add(node.name_any());
+            changed.add(node.name_any());
         }
     });
     registry.workers(WORKERS, queue, context, |context, name| async move {

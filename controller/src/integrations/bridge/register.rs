@@ -11,16 +11,16 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 use tokio::time::sleep;
 
-use super::leaderless::Leaderless;
+use super::leaderless::LeaderlessTimer;
 use super::metrics::BridgeMetrics;
 use super::record::is_recorded;
 use super::server::PROBE_INTERVAL;
 use super::{
-    Bridge, Mode, OWN_PODS_PATH, Options, PARTY, PATH, READY_GRACE, outcomes, record, self_test, upkeep,
+    Bridge, Mode, OWN_PODS_PATH, Options, PATH, READY_GRACE, REQUESTER, outcomes, record, self_test, upkeep,
 };
 use crate::controllers::nodemaintenance::own_pods::exemptions;
-use crate::integrations::lookup::Lookup;
-use crate::integrations::temporary_requests::register::{check_lifetime, register_party};
+use crate::integrations::lookup::InterceptorFinder;
+use crate::integrations::temporary_requests::register::{check_lifetime, register_expiring_requester};
 use crate::interceptors::workloads::objects::{ReplicaSet, Slim};
 use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
 
@@ -149,7 +149,7 @@ impl Register for Flags {
         let context = Arc::clone(&registry.context);
         context.metrics.of::<BridgeMetrics>();
         let lifetime = self.eviction_bridge_request_lifetime.0;
-        register_party(registry, "evictionbridge", PARTY, lifetime);
+        register_expiring_requester(registry, "evictionbridge", REQUESTER, lifetime);
         record::register(registry);
         exemptions::register(registry, self.eviction_bridge_unprotected_managers.clone());
         let deadline = self.eviction_bridge_deadline.filter(|_| self.eviction_bridge);
@@ -182,7 +182,7 @@ impl Flags {
             mode,
             deadline: self.eviction_bridge_deadline,
             unprotected_managers: self.eviction_bridge_unprotected_managers,
-            clients: client_authority
+            client_names: client_authority
                 .is_some()
                 .then_some(self.eviction_bridge_client_names),
             lifetime: self.eviction_bridge_request_lifetime.0,
@@ -193,8 +193,8 @@ impl Flags {
             registry.secure_port.clients.clone(),
         );
         let bridge = Arc::new(Bridge {
-            lookup: Lookup::new(registry),
-            leaderless: Leaderless::new(Arc::clone(&registry.fence)),
+            lookup: InterceptorFinder::new(registry),
+            leaderless: LeaderlessTimer::new(Arc::clone(&registry.fence)),
             workloads: registry.shared(),
             last_checks: registry.shared(),
             ..Bridge::new(context, clients, options)
@@ -216,7 +216,7 @@ impl Flags {
         let known = Arc::clone(&bridge);
         registry.in_background(|cancel| async move {
             while cancel.run_until_cancelled(sleep(PROBE_INTERVAL)).await.is_some() {
-                cancel.run_until_cancelled(known.remove_idle_marks()).await;
+                cancel.run_until_cancelled(known.release_annotated_pods()).await;
             }
         });
         let port = &mut registry.secure_port;
@@ -242,8 +242,8 @@ fn follow(registry: &mut Registry, bridge: &Arc<Bridge>) {
         let Some(old) = &change.old else { return };
         let goes_on = |new: &Node| is_being_drained(new) && (is_recorded(new) || !is_recorded(old));
         if !change.new.as_deref().is_some_and(goes_on) {
-            known.records.forget(&old.name_any());
-            known.claims.forget(&old.name_any());
+            known.attempt_records.forget(&old.name_any());
+            known.node_claims.forget(&old.name_any());
         }
     });
 }

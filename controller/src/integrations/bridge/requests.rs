@@ -14,17 +14,17 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::deadline::grace_period;
-use super::drains::Drain;
+use super::drains::BridgedDrain;
 use super::metrics::BridgeMetrics;
 use super::retries::is_recorded;
-use super::review::Review;
-use super::server::Server;
+use super::review::EvictionReview;
+use super::server::ServerMonitor;
 use super::siblings::{self, ReplicaSets};
-use super::{Eviction, Options, PARTY};
+use super::{Options, REQUESTER, ReviewedEviction};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::controllers::evictionrequest::native;
-use crate::integrations::temporary_requests::metrics::PartyMetrics;
+use crate::integrations::temporary_requests::metrics::ExpiringRequesterMetrics;
 use crate::integrations::temporary_requests::{self, EvictionAttempt, PodToRequest};
 use crate::runtime::api::Error;
 use crate::runtime::sync::lock;
@@ -32,16 +32,16 @@ use crate::runtime::token_bucket::TokenBucket;
 
 /// The rate limit of writes, and its burst. Beyond the limit, callers are told to retry.
 const WRITES_PER_SECOND: f64 = 100.0;
-const WRITES_AT_ONCE: f64 = 1000.0;
+const WRITE_BURST: f64 = 1000.0;
 /// How many writes are sent at a time, and how many may be unfinished.
-const MAX_SENT: usize = 64;
+const MAX_CONCURRENT_WRITES: usize = 64;
 const MAX_UNFINISHED: usize = 4096;
 /// The shortest lifetime of a request for Kubernetes' own evictor. That evictor backs off for up to ten minutes, and an attempt
 /// renews the request only once a third of its lifetime has passed.
 const NATIVE_LIFETIME: Duration = Duration::from_mins(30);
 
 impl Options {
-    pub(super) fn lifetime_of(&self, review: &Review) -> Duration {
+    pub(super) fn lifetime_of(&self, review: &EvictionReview) -> Duration {
         if review.is_by_descheduler {
             self.descheduler_lifetime
         } else if native::is_native_evictor(&review.user) {
@@ -54,7 +54,7 @@ impl Options {
 
 /// How the bridge answers the eviction attempt that it records on the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Attempt {
+pub(super) enum AttemptOutcome {
     /// The eviction is rejected, and has to wait.
     Rejected,
     Passed,
@@ -65,17 +65,17 @@ pub(super) enum Attempt {
 
 /// What to write to the pod's request for this attempt; `None` if the request is already up to date. A write may create, replace,
 /// join or renew the request, or add this caller to it.
-pub(super) fn asked(
-    eviction: &Eviction<'_>,
+pub(super) fn request_update(
+    eviction: &ReviewedEviction<'_>,
     options: &Options,
-    drain: Option<&Drain>,
-    attempt: Attempt,
+    drain: Option<&BridgedDrain>,
+    attempt: AttemptOutcome,
     now: Timestamp,
 ) -> Option<EvictionAttempt> {
-    let is_rejected = attempt == Attempt::Rejected;
+    let is_rejected = attempt == AttemptOutcome::Rejected;
     let (review, lifetime) = (eviction.review, options.lifetime_of(eviction.review));
     let request = eviction.request.filter(|request| !request.is_finished());
-    let stored = request.and_then(|request| PARTY.asked(request));
+    let stored = request.and_then(|request| REQUESTER.asked(request));
     let mut asked = EvictionAttempt::now(&review.user, now, lifetime);
     if let Some(stored) = &stored {
         asked.until = asked.until.max(stored.until);
@@ -87,52 +87,52 @@ pub(super) fn asked(
     // Without a client certificate the review may be forged, so a shorter grace period is not stored. A caller that wants a
     // shorter period gets it when its own next attempt evicts the pod.
     let own_grace = grace_period(eviction.pod, None).as_secs();
-    let is_trusted = |seconds: &i64| options.clients.is_some() || *seconds >= own_grace;
+    let is_trusted = |seconds: &i64| options.client_names.is_some() || *seconds >= own_grace;
     asked.grace_period_seconds = review.grace_period_seconds.filter(is_trusted);
 
     let before = stored
         .as_ref()
         .map(|stored| stored.deadlines.clone())
         .unwrap_or_default();
-    let terms = drain.map(|drain| drain.terms.clone()).unwrap_or_default();
+    let deadlines = drain.map(|drain| drain.deadlines.clone()).unwrap_or_default();
     // Keep the stored deadlines if this attempt has nothing better. No deadlines are computed for a pod whose interceptors are
     // done, and the descheduler's attempt does not know the deadlines of the drain.
-    let has_news =
-        (is_rejected || terms.deadline.is_some()) && !(review.is_by_descheduler && before.drainer.is_some());
-    let terms = if has_news { terms } else { before.clone() };
+    let has_news = (is_rejected || deadlines.deadline.is_some())
+        && !(review.is_by_descheduler && before.drainer.is_some());
+    let deadlines = if has_news { deadlines } else { before.clone() };
     // The controller enforces a requester's deadline even after the caller has stopped, so set one only where the controller must
     // act.
     let was_overdue = stored
         .as_ref()
-        .is_some_and(|stored| stored.deadline == terms.deadline);
-    asked.deadline = terms
+        .is_some_and(|stored| stored.deadline == deadlines.deadline);
+    asked.deadline = deadlines
         .deadline
-        .filter(|_| terms.asks_once || attempt == Attempt::Overdue || was_overdue);
+        .filter(|_| deadlines.asks_once || attempt == AttemptOutcome::Overdue || was_overdue);
     asked.deadlines = DrainDeadlines {
-        asks_once: terms.asks_once || before.asks_once || review.is_by_descheduler,
+        asks_once: deadlines.asks_once || before.asks_once || review.is_by_descheduler,
         // Only a rejected attempt confirms that the caller still wants the eviction after an interceptor's failure. If an
         // admitted attempt did, the controller would proceed after the caller has stopped.
         asked_after: match request.filter(|_| is_rejected) {
             Some(request) => gave_up(request).map(str::to_owned),
             None => before.asked_after,
         },
-        stays_because: terms.stays_because.filter(|_| is_rejected),
-        ..terms
+        stays_because: deadlines.stays_because.filter(|_| is_rejected),
+        ..deadlines
     };
 
     let is_current = request.zip(stored).is_some_and(|(request, stored)| {
-        let has_entry = PARTY.is_requester(request)
+        let has_entry = REQUESTER.is_requester(request)
             && (stored.grace_period_seconds, stored.deadline) == (asked.grace_period_seconds, asked.deadline);
         stored.is_fresh(now, lifetime)
             && (stored.deadlines == asked.deadlines && stored.by_name == asked.by_name)
-            && (has_entry || PARTY.is_locked_out(request))
+            && (has_entry || REQUESTER.is_locked_out(request))
     });
     (!is_current).then_some(asked)
 }
 
 /// How far the write of a request has got when the review is answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Written {
+pub(super) enum RequestWriteStatus {
     Stored,
     Pending,
     /// The request is not written, for this reason.
@@ -142,45 +142,45 @@ pub(super) enum Written {
 
 /// A write of a request. Dropping this value does not cancel the write.
 #[derive(Debug)]
-pub(super) enum Write {
-    Ended(Written),
-    Running(JoinHandle<Written>),
+pub(super) enum RequestWrite {
+    Ended(RequestWriteStatus),
+    Running(JoinHandle<RequestWriteStatus>),
 }
 
-impl Write {
-    pub(super) async fn by(self, until: Instant) -> Written {
+impl RequestWrite {
+    pub(super) async fn wait_until(self, until: Instant) -> RequestWriteStatus {
         match self {
             Self::Ended(written) => written,
             Self::Running(task) => timeout_at(until, task)
                 .await
                 .ok()
                 .and_then(Result::ok)
-                .unwrap_or(Written::Pending),
+                .unwrap_or(RequestWriteStatus::Pending),
         }
     }
 }
 
-pub(super) struct Writer {
+pub(super) struct BridgeRequestWriter {
     context: Arc<Context>,
     drydock: Client,
-    server: Arc<Server>,
+    server: Arc<ServerMonitor>,
     /// Watched only in the mode `all`.
     pub(super) replica_sets: OnceLock<ReplicaSets>,
     pub(super) rate: TokenBucket,
-    sent: Semaphore,
+    write_permits: Semaphore,
     /// The pods whose requests are being written, by UID.
     unfinished: Mutex<HashMap<String, Arc<Pod>>>,
 }
 
-impl Writer {
-    pub(super) fn new(context: Arc<Context>, drydock: Client, server: Arc<Server>) -> Self {
+impl BridgeRequestWriter {
+    pub(super) fn new(context: Arc<Context>, drydock: Client, server: Arc<ServerMonitor>) -> Self {
         Self {
-            rate: TokenBucket::new(WRITES_PER_SECOND, WRITES_AT_ONCE, context.clock.now()),
+            rate: TokenBucket::new(WRITES_PER_SECOND, WRITE_BURST, context.clock.now()),
             context,
             drydock,
             server,
             replica_sets: OnceLock::new(),
-            sent: Semaphore::new(MAX_SENT),
+            write_permits: Semaphore::new(MAX_CONCURRENT_WRITES),
             unfinished: Mutex::default(),
         }
     }
@@ -193,39 +193,39 @@ impl Writer {
     /// at a time.
     pub(super) fn start(
         self: &Arc<Self>,
-        eviction: &Eviction<'_>,
+        eviction: &ReviewedEviction<'_>,
         asked: Option<EvictionAttempt>,
         is_paced: bool,
-    ) -> Write {
+    ) -> RequestWrite {
         let pod = eviction.pod;
         let Some(asked) = asked else {
             self.server.record_write(pod.uid(), Ok(()));
-            return Write::Ended(Written::Stored);
+            return RequestWrite::Ended(RequestWriteStatus::Stored);
         };
         let is_paced = is_paced && eviction.request.is_none_or(EvictionRequest::is_finished);
         let mut unfinished = lock(&self.unfinished);
         if unfinished.contains_key(pod.uid()) {
-            return Write::Ended(Written::Pending);
+            return RequestWrite::Ended(RequestWriteStatus::Pending);
         }
         let is_sibling =
             |other: &&Arc<Pod>| is_paced && siblings::are_siblings(self.replica_sets.get(), pod, other);
         if let Some(sibling) = unfinished.values().find(is_sibling) {
-            return Write::Ended(after_sibling(pod, sibling.name()));
+            return RequestWrite::Ended(after_sibling(pod, sibling.name()));
         }
         if unfinished.len() >= MAX_UNFINISHED || !self.rate.take(self.context.clock.now()) {
-            return Write::Ended(Written::Throttled(
+            return RequestWrite::Ended(RequestWriteStatus::Throttled(
                 "too many evictions are starting at once".to_owned(),
             ));
         }
         unfinished.insert(pod.uid().to_owned(), Arc::clone(pod));
         let (writer, pod, request) = (Arc::clone(self), Arc::clone(pod), eviction.request.cloned());
         let outdated = eviction.outdated.cloned();
-        Write::Running(tokio::spawn(async move {
+        RequestWrite::Running(tokio::spawn(async move {
             let written =
                 Box::pin(writer.write(&pod, request.as_ref(), outdated.as_ref(), &asked, is_paced)).await;
             writer.server.record_write(pod.uid(), written.as_ref().map(drop));
             lock(&writer.unfinished).remove(pod.uid());
-            written.unwrap_or_else(|error| Written::Failed(error.to_string()))
+            written.unwrap_or_else(|error| RequestWriteStatus::Failed(error.to_string()))
         }))
     }
 
@@ -236,8 +236,8 @@ impl Writer {
         outdated: Option<&EvictionRequest>,
         asked: &EvictionAttempt,
         is_paced: bool,
-    ) -> Result<Written, Error> {
-        let _permit = self.sent.acquire().await;
+    ) -> Result<RequestWriteStatus, Error> {
+        let _permit = self.write_permits.acquire().await;
         let sets = self.replica_sets.get();
         if is_paced
             && let Some(sibling) = siblings::in_progress(&self.context, &self.drydock, sets, pod).await?
@@ -249,7 +249,7 @@ impl Writer {
                 .await?;
         }
         let target = PodToRequest::of(&pod.metadata, &self.context.labels);
-        PARTY.request(&self.drydock, &target, asked, request).await?;
+        REQUESTER.request(&self.drydock, &target, asked, request).await?;
         let write = match request {
             None if outdated.is_some() => "replaced",
             None => "created",
@@ -259,16 +259,18 @@ impl Writer {
         let metrics = &self.context.metrics;
         metrics.of::<BridgeMetrics>().count_bridge_request(write);
         if write != "renewed" {
-            metrics.of::<PartyMetrics>().count_evacuation(PARTY.requester);
+            metrics
+                .of::<ExpiringRequesterMetrics>()
+                .count_evacuation(REQUESTER.name);
         }
-        Ok(Written::Stored)
+        Ok(RequestWriteStatus::Stored)
     }
 }
 
-fn after_sibling(pod: &Pod, sibling: &str) -> Written {
+fn after_sibling(pod: &Pod, sibling: &str) -> RequestWriteStatus {
     let workload = drydock_drain::pods::workload(&pod.metadata);
     let workload = workload.map_or("a workload".to_owned(), |(kind, name)| format!("{kind} {name}"));
-    Written::Throttled(format!(
+    RequestWriteStatus::Throttled(format!(
         "{sibling} is being evicted, and outside a drain the pods of {workload} are evicted one at a time"
     ))
 }

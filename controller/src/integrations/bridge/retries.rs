@@ -10,14 +10,14 @@ use std::sync::Mutex;
 use drydock_client::evictionrequest::{EVICTED, EvictionRequest};
 use jiff::{SignedDuration, Timestamp};
 
-use super::PARTY;
-use super::review::Review;
+use super::REQUESTER;
+use super::review::EvictionReview;
 use crate::integrations::temporary_requests::{EvictionAttempt, recorded_name};
 use crate::runtime::informer::{Change, ObjectKey, key_of};
 use crate::runtime::sync::lock;
 
 /// How long after the end of a pod a retry is expected. Callers pause for 5 to 10 s.
-const WINDOW: SignedDuration = SignedDuration::from_secs(60);
+const RETRY_WINDOW: SignedDuration = SignedDuration::from_secs(60);
 /// How many users a request records. A full list matches every user.
 const MAX_USERS: usize = 8;
 
@@ -28,9 +28,9 @@ pub(super) fn is_recorded(users: &[String], user: &str) -> bool {
 
 /// Which users are expected to retry, and until when, by the pod's name and then its UID. An entry is removed with its request.
 #[derive(Debug, Default)]
-pub(super) struct Retries(Mutex<HashMap<ObjectKey, HashMap<String, EvictionAttempt>>>);
+pub(super) struct ExpectedRetries(Mutex<HashMap<ObjectKey, HashMap<String, EvictionAttempt>>>);
 
-impl Retries {
+impl ExpectedRetries {
     /// Follows a change of a request.
     pub(super) fn observe(&self, change: &Change<EvictionRequest>) {
         let Some(request) = change.latest() else { return };
@@ -51,7 +51,12 @@ impl Retries {
 
     /// Whether this caller was waiting for an earlier pod of the same name. `current` is the UID of the pod that has the name
     /// now.
-    pub(super) fn is_for_predecessor(&self, review: &Review, current: Option<&str>, now: Timestamp) -> bool {
+    pub(super) fn is_for_predecessor(
+        &self,
+        review: &EvictionReview,
+        current: Option<&str>,
+        now: Timestamp,
+    ) -> bool {
         let names = lock(&self.0);
         let pods = names.get(&(review.namespace.clone(), review.pod.clone()));
         review.retries_by_name()
@@ -64,11 +69,11 @@ impl Retries {
 }
 
 fn expected(request: &EvictionRequest) -> Option<EvictionAttempt> {
-    let mut asked = PARTY.asked(request)?;
+    let mut asked = REQUESTER.asked(request)?;
     if request.is_finished() {
         let mut conditions = request.status.as_ref()?.conditions.iter();
         let evicted = conditions.find(|one| one.type_ == EVICTED && one.status == "True")?;
-        asked.until = evicted.last_transition_time.0.checked_add(WINDOW).ok()?;
+        asked.until = evicted.last_transition_time.0.checked_add(RETRY_WINDOW).ok()?;
     }
     Some(asked)
 }

@@ -19,7 +19,7 @@ const MAX_MESSAGE_BYTES: usize = 1024;
 
 /// An eviction that kube-apiserver asks the bridge to admit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Review {
+pub(super) struct EvictionReview {
     /// The identifier of the review, which the answer repeats.
     pub(super) uid: String,
     /// The user who evicts. kube-apiserver has authenticated and authorized this user.
@@ -40,7 +40,7 @@ pub(super) struct Review {
     pub(super) grace_period_seconds: Option<i64>,
 }
 
-impl Review {
+impl EvictionReview {
     /// Whether the namespace and the name are valid for a pod. They become part of a URL, and the review may be forged.
     pub(super) fn has_valid_names(&self) -> bool {
         dns_label_errors(&self.namespace).is_empty() && dns_subdomain_errors(&self.pod).is_empty()
@@ -67,7 +67,7 @@ pub(super) enum Answer {
     },
     /// The eviction is rejected with 429. Like a PDB's rejection it has no `Retry-After`: client-go would repeat the call ten times
     /// before its caller sees the message or checks its own timeout.
-    Later {
+    RetryLater {
         /// Why, for the client.
         message: String,
     },
@@ -113,7 +113,7 @@ struct WirePreconditions {
 /// # Errors
 ///
 /// [`InvalidReview`].
-pub(super) fn decode(body: &[u8]) -> Result<Review, InvalidReview> {
+pub(super) fn decode(body: &[u8]) -> Result<EvictionReview, InvalidReview> {
     let request = admission::read::<WireEviction>(body, "CREATE", "eviction")?;
     let eviction = request.object.unwrap_or_default();
     let options = eviction.delete_options.unwrap_or_default();
@@ -123,7 +123,7 @@ pub(super) fn decode(body: &[u8]) -> Result<Review, InvalidReview> {
     } else {
         request.name
     };
-    Ok(Review {
+    Ok(EvictionReview {
         uid: request.uid,
         is_own_pod: false,
         user: request.user_info.username,
@@ -151,7 +151,7 @@ pub(super) fn encode(uid: &str, answer: &Answer) -> String {
         } => {
             json!({ "allowed": true, "warnings": [cut(warning, MAX_MESSAGE_BYTES)] })
         }
-        Answer::Later { message } => rejection(429, "TooManyRequests", message),
+        Answer::RetryLater { message } => rejection(429, "TooManyRequests", message),
         Answer::Gone { message } => rejection(404, "NotFound", message),
         Answer::Probed => {
             let status = json!({ "status": "Failure", "code": 404, "reason": "NotFound", "message": BRIDGE_PROBE_REPLY,
@@ -196,20 +196,20 @@ pub(crate) mod tests {
         review.to_string().into_bytes()
     }
 
-    fn review() -> Review {
-        Review {
+    fn review() -> EvictionReview {
+        EvictionReview {
             uid: "review-1".to_owned(),
             user: "admin".to_owned(),
             namespace: "shop".to_owned(),
             pod: "web".to_owned(),
-            ..Review::default()
+            ..EvictionReview::default()
         }
     }
 
     #[test]
     fn reviews_are_read() {
         assert_eq!(decode(&body(&json!({}))).unwrap(), review());
-        let dry = Review {
+        let dry = EvictionReview {
             is_dry_run: true,
             ..review()
         };
@@ -222,7 +222,7 @@ pub(crate) mod tests {
             "metadata": {"annotations": {"requested-by": "sigs.k8s.io/descheduler", "reason": "x"}},
             "deleteOptions": {"preconditions": {"uid": "uid-1"}},
         }}});
-        let expected = Review {
+        let expected = EvictionReview {
             precondition: Some("uid-1".to_owned()),
             is_by_descheduler: true,
             ..review()
@@ -268,7 +268,7 @@ pub(crate) mod tests {
             written(&allow(Some("careful"))),
             json!({"uid": "u", "allowed": true, "warnings": ["careful"]})
         );
-        let later = written(&Answer::Later {
+        let later = written(&Answer::RetryLater {
             message: "ä".repeat(1000),
         });
         assert_eq!(

@@ -37,7 +37,7 @@ const POLLS_PER_INTERVAL: u32 = 150;
 
 /// What the response to a probe shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Probed {
+enum SelfTestResult {
     Reached,
     /// kube-apiserver went on to look up the pod without an answer from the bridge.
     Bypassed,
@@ -45,7 +45,7 @@ enum Probed {
     Unknown(String),
 }
 
-impl Probed {
+impl SelfTestResult {
     fn of(code: StatusCode, headers: &HeaderMap, body: &[u8]) -> Self {
         let status = error_status(code.as_u16(), body, None);
         let details = status.details.as_ref();
@@ -73,7 +73,7 @@ impl Probed {
 
 /// When the leader probes, and what it concludes. Time is an argument.
 #[derive(Debug)]
-struct Schedule {
+struct SelfTestSchedule {
     interval: Duration,
     /// `None` while this replica is not ready.
     next: Option<Instant>,
@@ -81,7 +81,7 @@ struct Schedule {
     failures: u8,
 }
 
-impl Schedule {
+impl SelfTestSchedule {
     const fn new(interval: Duration) -> Self {
         Self {
             interval,
@@ -97,11 +97,11 @@ impl Schedule {
         self.next.is_some_and(|next| next <= now)
     }
 
-    fn record(&mut self, probed: &Probed, now: Instant) {
+    fn record(&mut self, probed: &SelfTestResult, now: Instant) {
         self.failures = match probed {
-            Probed::Reached => 0,
-            Probed::Bypassed => self.failures.saturating_add(1),
-            Probed::Unknown(_) => self.failures,
+            SelfTestResult::Reached => 0,
+            SelfTestResult::Bypassed => self.failures.saturating_add(1),
+            SelfTestResult::Unknown(_) => self.failures,
         };
         let per_interval = if self.failures == 0 {
             1
@@ -149,11 +149,11 @@ pub(super) fn register(registry: &mut Registry, namespace: Option<String>, inter
 impl SelfTest {
     /// Probes for ever.
     async fn run(&self, interval: Duration) {
-        let (mut schedule, mut failure) = (Schedule::new(interval), None);
+        let (mut schedule, mut failure) = (SelfTestSchedule::new(interval), None);
         loop {
             if schedule.is_due(self.is_ready(), Instant::now()) {
                 let probed = probe(&self.context.clients.host, &self.namespace).await;
-                if let Probed::Unknown(cause) = &probed {
+                if let SelfTestResult::Unknown(cause) = &probed {
                     let namespace = self.namespace.as_str();
                     tracing::warn!(
                         namespace,
@@ -206,7 +206,7 @@ impl SelfTest {
     }
 }
 
-async fn probe(host: &Client, namespace: &str) -> Probed {
+async fn probe(host: &Client, namespace: &str) -> SelfTestResult {
     let pods = Api::<Pod>::namespaced(host.clone(), namespace);
     // No pod has this UID, so the probe could not evict a pod even if it were not a dry run.
     let eviction = json!({
@@ -229,10 +229,10 @@ async fn probe(host: &Client, namespace: &str) -> Probed {
             .map_err(kube::Error::BuildRequest)?;
         let (head, body) = host.send(request.map(Body::from)).await?.into_parts();
         let body = body.collect_bytes().await?;
-        Ok(Probed::of(head.status, &head.headers, &body))
+        Ok(SelfTestResult::of(head.status, &head.headers, &body))
     });
     let sent = Box::pin(sent).await;
-    sent.unwrap_or_else(|error| Probed::Unknown(error.cause().unwrap_or_else(|| error.to_string())))
+    sent.unwrap_or_else(|error| SelfTestResult::Unknown(error.cause().unwrap_or_else(|| error.to_string())))
 }
 
 #[cfg(test)]

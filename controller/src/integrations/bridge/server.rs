@@ -14,7 +14,7 @@ use k8s_openapi::api::authentication::v1::SelfSubjectReview;
 use kube::Api;
 use kube::api::{ListParams, PostParams};
 
-use super::failures::Failures;
+use super::failures::PodFailures;
 use super::{FAIL_OPEN_TIMEOUT, READY_GRACE};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
@@ -29,7 +29,7 @@ const READY_GRACE_WITH_START: Duration = Duration::from_mins(6);
 
 /// A period in which EvictionRequests cannot be written, or the cached requests cannot be trusted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Outage {
+pub(super) struct ServerOutage {
     /// For how long evictions have waited.
     pub(super) lasting: SignedDuration,
     /// Whether the outage is likely to end by itself: the server is starting or only throttling, or a relist is making progress.
@@ -39,18 +39,18 @@ pub(super) struct Outage {
     pub(super) cause: String,
 }
 
-impl Outage {
+impl ServerOutage {
     pub(super) fn is_too_long(&self) -> bool {
         self.lasting >= fail_open_timeout(self.is_recovering)
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Server {
+pub(super) struct ServerMonitor {
     context: Arc<Context>,
     clients: Clients,
     /// Since when the probes fail, and why.
-    away: Mutex<Option<(Timestamp, String)>>,
+    unavailable_since: Mutex<Option<(Timestamp, String)>>,
     /// The time of the first review during this outage, which starts the fail-open timer.
     first_review: Mutex<Option<Timestamp>>,
     /// When a probe last began during an outage.
@@ -58,22 +58,22 @@ pub(super) struct Server {
     /// Whether an eviction has waited since the last probe.
     is_awaited: AtomicBool,
     /// The pods whose requests could not be written, by UID.
-    failures: Failures,
+    failures: PodFailures,
     /// The pods whose writes got a 429, by UID.
-    throttled: Failures,
+    throttled: PodFailures,
     /// The user name under which kube-apiserver knows this process.
     own_user: OnceLock<String>,
 }
 
-impl Server {
+impl ServerMonitor {
     pub(super) fn new(context: Arc<Context>, clients: Clients) -> Self {
         Self {
             context,
             clients,
-            away: Mutex::default(),
+            unavailable_since: Mutex::default(),
             is_awaited: AtomicBool::new(false),
-            failures: Failures::default(),
-            throttled: Failures::default(),
+            failures: PodFailures::default(),
+            throttled: PodFailures::default(),
             first_review: Mutex::default(),
             last_outage: Mutex::default(),
             own_user: OnceLock::new(),
@@ -89,21 +89,21 @@ impl Server {
     /// Whether there is an outage, or the next probe may find one.
     fn is_failing(&self) -> bool {
         let stores = &self.context.stores;
-        lock(&self.away).is_some()
+        lock(&self.unavailable_since).is_some()
             || stores.requests.failure().is_some()
             || stores.servers.drydock.catching_up().is_some()
     }
 
     /// Starts the fail-open timer at the first review during an outage of drydock-apiserver.
-    pub(super) fn note_review(&self) {
+    pub(super) fn start_fail_open_timer(&self) {
         if self.is_failing() {
             lock(&self.first_review).get_or_insert_with(|| self.context.clock.now());
         }
     }
 
     /// The current outage, if any. Its duration counts from the first review during the outage.
-    pub(super) fn outage(&self) -> Option<Outage> {
-        let mut outage = self.absence().or_else(|| self.relist())?;
+    pub(super) fn outage(&self) -> Option<ServerOutage> {
+        let mut outage = self.probe_outage().or_else(|| self.relist_outage())?;
         let waited = lock(&self.first_review).map(|at| self.context.clock.now().duration_since(at));
         outage.lasting = outage.lasting.min(waited.unwrap_or_default());
         Some(outage)
@@ -117,16 +117,16 @@ impl Server {
 
     /// The current outage, for a drainer that waits without sending evictions, as Karpenter does for a surged pod. No review
     /// starts the timer then, so the duration counts only the time since kube-apiserver has been up.
-    pub(super) fn outage_without_reviews(&self) -> Option<Outage> {
-        let mut outage = self.absence()?;
+    pub(super) fn outage_without_reviews(&self) -> Option<ServerOutage> {
+        let mut outage = self.probe_outage()?;
         let uptime = self.context.stores.host_uptime().try_into();
         outage.lasting = outage.lasting.min(uptime.unwrap_or(SignedDuration::MAX));
         Some(outage)
     }
 
-    fn absence(&self) -> Option<Outage> {
-        let (since, cause) = lock(&self.away).clone()?;
-        Some(Outage {
+    fn probe_outage(&self) -> Option<ServerOutage> {
+        let (since, cause) = lock(&self.unavailable_since).clone()?;
+        Some(ServerOutage {
             lasting: self.context.clock.now().duration_since(since),
             is_recovering: self.is_starting(),
             is_answering: false,
@@ -134,13 +134,13 @@ impl Server {
         })
     }
 
-    fn relist(&self) -> Option<Outage> {
+    fn relist_outage(&self) -> Option<ServerOutage> {
         let server = &self.context.stores.servers.drydock;
         let lasting = server.catching_up()?.try_into().ok()?;
         let makes_progress = server
             .list_stall()
             .is_some_and(|stall| stall < FAIL_OPEN_TIMEOUT.unsigned_abs());
-        Some(Outage {
+        Some(ServerOutage {
             lasting,
             is_recovering: makes_progress || self.is_starting(),
             is_answering: true,
@@ -150,7 +150,7 @@ impl Server {
 
     /// The current outage of the server. Without one, failing writes of this pod's request count as an outage for this pod alone.
     /// Also notes that an eviction is waiting, so that the next probe calls the server.
-    pub(super) fn outage_for(&self, pod: &Pod, needs_no_write: bool) -> Option<Outage> {
+    pub(super) fn outage_for(&self, pod: &Pod, needs_no_write: bool) -> Option<ServerOutage> {
         self.is_awaited.store(true, Ordering::Relaxed);
         self.outage().or_else(|| {
             let now = self.context.clock.now();
@@ -159,7 +159,7 @@ impl Server {
             let failing = failed
                 .or_else(|| self.throttled.get(pod.uid(), now))
                 .filter(|_| !needs_no_write)?;
-            Some(Outage {
+            Some(ServerOutage {
                 lasting: now.duration_since(failing.since),
                 is_recovering: is_only_throttled,
                 is_answering: is_only_throttled,
@@ -190,8 +190,8 @@ impl Server {
     /// The namespace in which to look for the server's pods: that of the controller's service account. In any other namespace, a
     /// tenant could create pods that look like the server's.
     fn namespace(&self) -> Option<&str> {
-        let account = self.own_user.get()?.strip_prefix("system:serviceaccount:")?;
-        Some(account.split_once(':')?.0)
+        let service_account = self.own_user.get()?.strip_prefix("system:serviceaccount:")?;
+        Some(service_account.split_once(':')?.0)
     }
 
     fn is_starting(&self) -> bool {
@@ -232,27 +232,28 @@ impl Server {
         if !self.is_failing() {
             *lock(&self.first_review) = None;
         }
-        let is_calm =
-            watch.is_none() && self.context.stores.pods.failure().is_none() && lock(&self.away).is_none();
-        if !self.is_awaited.swap(false, Ordering::Relaxed) && is_calm {
+        let is_healthy = watch.is_none()
+            && self.context.stores.pods.failure().is_none()
+            && lock(&self.unavailable_since).is_none();
+        if !self.is_awaited.swap(false, Ordering::Relaxed) && is_healthy {
             return;
         }
         let began = self.context.clock.now();
         let maintenances: Api<NodeMaintenance> = Api::all(self.clients.drydock.clone());
         let listed = Box::pin(call(maintenances.list_metadata(&ListParams::default().limit(1)))).await;
         let error = listed.err().filter(|error| !is_throttled(error));
-        let mut away = lock(&self.away);
+        let mut unavailable_since = lock(&self.unavailable_since);
         // Date a new outage back to the watch's failure, but by one probe interval at most. If the watch has been failing for
         // longer, as in a relist, earlier probes have reached the server meanwhile.
-        let since = away
+        let since = unavailable_since
             .as_ref()
             .map(|(since, _)| *since)
             .or_else(|| began.checked_sub(watch?.lasting.min(PROBE_INTERVAL)).ok());
-        let was_away = std::mem::replace(
-            &mut *away,
+        let was_unavailable = std::mem::replace(
+            &mut *unavailable_since,
             error.map(|error| (since.unwrap_or(began), error.to_string())),
         );
-        if was_away.is_some() && away.is_none() {
+        if was_unavailable.is_some() && unavailable_since.is_none() {
             // The server is back. The writes that failed during the outage do not show a problem with their pods.
             self.failures.clear_all();
             self.throttled.clear_all();

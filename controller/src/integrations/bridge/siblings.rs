@@ -12,7 +12,7 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 
 use super::is_bridged;
-use super::review::Review;
+use super::review::EvictionReview;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::interceptors::workloads::objects::{ReplicaSet, Slim};
@@ -25,7 +25,7 @@ pub(super) type ReplicaSets = Store<Slim<ReplicaSet>>;
 /// Whether this eviction is limited to one pod of the workload at a time, since its caller may count only successful evictions.
 /// The descheduler is exempt, because it also counts evictions in progress. VPA's updater is recognized by the name of its
 /// service account, since it also evicts from a node that is merely cordoned.
-pub(super) fn is_paced(review: &Review, pod: &Pod, is_drained: bool) -> bool {
+pub(super) fn is_paced(review: &EvictionReview, pod: &Pod, is_drained: bool) -> bool {
     let is_vpa = review.user.ends_with("vpa-updater") || review.user.ends_with("autoscaler-updater");
     pod.spec.node_name.is_some() && !review.is_by_descheduler && (!is_drained || is_vpa)
 }

@@ -34,7 +34,7 @@ fn options() -> Options {
         mode: Mode::All,
         deadline: None,
         unprotected_managers: Vec::new(),
-        clients: None,
+        client_names: None,
         lifetime: LIFETIME,
         descheduler_lifetime: Duration::from_hours(2),
     }
@@ -110,8 +110,8 @@ fn asked_until(second: i64) -> Value {
     let until = Timestamp::from_second(second).unwrap().to_string();
     let annotation = json!({"by": "admin", "byName": ["admin"], "until": until}).to_string();
     json!({
-        "metadata": {"annotations": {PARTY.annotation: annotation}},
-        "spec": {"requesters": [{"name": PARTY.requester}]},
+        "metadata": {"annotations": {REQUESTER.annotation: annotation}},
+        "spec": {"requesters": [{"name": REQUESTER.name}]},
     })
 }
 
@@ -123,14 +123,14 @@ fn finished(type_: &str) -> Value {
 
 impl Bridge {
     /// Answers a review, and lets its writes end. Paused time advances only when no task can run.
-    async fn ask(&self, review: &Review) -> Result<Reply, Failure> {
+    async fn ask(&self, review: &EvictionReview) -> Result<Reply, ReviewError> {
         let reply = self.answer(review, Instant::now()).await;
         tokio::time::sleep(Duration::from_millis(1)).await;
         reply
     }
 }
 
-fn review(patch: &Value) -> Review {
+fn review(patch: &Value) -> EvictionReview {
     review::decode(&review::tests::body(patch)).unwrap()
 }
 
@@ -176,7 +176,7 @@ async fn evictions_of_intercepted_pods_become_requests() {
     let (bridge, received, _) = bridge(stores(&intercepted(), None), answers);
     let (outcome, answer) = bridge.ask(&review(&json!({}))).await.unwrap();
     assert_eq!(outcome, "waiting");
-    let Answer::Later { message, .. } = &answer else {
+    let Answer::RetryLater { message, .. } = &answer else {
         panic!("{answer:?}")
     };
     assert!(
@@ -196,7 +196,7 @@ async fn evictions_of_intercepted_pods_become_requests() {
             "target": {"pod": {"name": "web", "uid": "uid-1"}}, "requesters": [{"name": "eviction-bridge.drydock"}],
         })
     );
-    let annotation = written.body["metadata"]["annotations"][PARTY.annotation]
+    let annotation = written.body["metadata"]["annotations"][REQUESTER.annotation]
         .as_str()
         .unwrap();
     let annotation: Value = serde_json::from_str(annotation).unwrap();
@@ -236,9 +236,9 @@ async fn the_descheduler_has_more_time() {
     let (bridge, received, _) = bridge(stores(&intercepted(), Some(request(&asked_until(900)))), answers);
     let patch = json!({"request": {"object": {"metadata": {"annotations": {"requested-by": "sigs.k8s.io/descheduler"}}}}});
     let (_, answer) = bridge.ask(&review(&patch)).await.unwrap();
-    assert!(matches!(&answer, Answer::Later { message } if message.contains("triggered evacuation")));
+    assert!(matches!(&answer, Answer::RetryLater { message } if message.contains("triggered evacuation")));
     let written = received.lock().unwrap().last().cloned().unwrap();
-    let annotation = written.body["metadata"]["annotations"][PARTY.annotation].to_string();
+    let annotation = written.body["metadata"]["annotations"][REQUESTER.annotation].to_string();
     assert!(annotation.contains("1970-01-01T02:00:00Z"), "{annotation}");
 }
 
@@ -386,7 +386,7 @@ async fn too_many_interceptors_are_told_and_never_requested() {
     let (outcome, answer) = bridge.ask(&review(&json!({}))).await.unwrap();
     assert_eq!(outcome, "refused");
     assert!(
-        matches!(&answer, Answer::Later { message, .. } if message.contains("16 interceptors") && !message.contains("triggered"))
+        matches!(&answer, Answer::RetryLater { message, .. } if message.contains("16 interceptors") && !message.contains("triggered"))
     );
     assert_eq!(calls(&received), [""; 0]);
 }
@@ -426,7 +426,7 @@ async fn a_request_that_is_held_after_its_end_holds_its_pod_for_a_minute() {
         assert_eq!(bridge.ask(&review(&json!({}))).await.unwrap().0, "refused");
         clock.advance(Duration::from_secs(1));
         let failed = bridge.ask(&review(&json!({}))).await.unwrap_err();
-        assert!(matches!(failed, Failure::Held), "{failed}");
+        assert!(matches!(failed, ReviewError::StuckOnFinalizers), "{failed}");
         assert_eq!(calls(&received), [""; 0]);
     }
 }
@@ -494,14 +494,14 @@ async fn clients_are_authenticated_where_an_authority_is_configured() {
         address: IpAddr::from([10, 0, 0, 1]),
         certificate_name: name.map(str::to_owned),
     };
-    assert!(bridge.admits(&peer(None)).is_ok());
-    bridge.options.clients = Some(Vec::new());
-    let refused = bridge.admits(&peer(None)).unwrap_err();
+    assert!(bridge.authorize_client(&peer(None)).is_ok());
+    bridge.options.client_names = Some(Vec::new());
+    let refused = bridge.authorize_client(&peer(None)).unwrap_err();
     assert_eq!(refused.status(), StatusCode::UNAUTHORIZED);
-    assert!(bridge.admits(&peer(Some("any"))).is_ok());
-    bridge.options.clients = Some(vec!["kube-apiserver".to_owned()]);
-    assert!(bridge.admits(&peer(Some("kube-apiserver"))).is_ok());
-    let refused = bridge.admits(&peer(Some("any"))).unwrap_err();
+    assert!(bridge.authorize_client(&peer(Some("any"))).is_ok());
+    bridge.options.client_names = Some(vec!["kube-apiserver".to_owned()]);
+    assert!(bridge.authorize_client(&peer(Some("kube-apiserver"))).is_ok());
+    let refused = bridge.authorize_client(&peer(Some("any"))).unwrap_err();
     assert_eq!(refused.status(), StatusCode::FORBIDDEN);
 }
 
@@ -541,7 +541,7 @@ async fn a_caller_without_a_certificate_cannot_shorten_the_grace_period_of_the_r
         let mut existing = request(&asked_until(900));
         existing["spec"]["requesters"][0]["gracePeriodSeconds"] = json!(stored);
         let (mut bridge, received, _) = bridge(stores(&intercepted(), Some(existing)), answers);
-        bridge.options.clients = is_authenticated.then(Vec::new);
+        bridge.options.client_names = is_authenticated.then(Vec::new);
         outcome(
             &bridge,
             &json!({"object": {"deleteOptions": {"gracePeriodSeconds": sent}}}),
@@ -651,7 +651,7 @@ fn patch_of(received: &Received, name: &str) -> Option<Value> {
 
 /// What was last written to the request of `web`.
 fn written(received: &Received) -> Option<EvictionAttempt> {
-    PARTY.asked(&typed(patch_of(received, "uid-1")?))
+    REQUESTER.asked(&typed(patch_of(received, "uid-1")?))
 }
 
 #[tokio::test(start_paused = true)]
@@ -707,7 +707,7 @@ async fn beside_a_sibling(node: Value, is_cached: bool, patch: &Value, caller: &
         _ => answers(request),
     });
     let (outcome, answer) = bridge.ask(&review(caller)).await.unwrap();
-    let Answer::Later { message } = answer else {
+    let Answer::RetryLater { message } = answer else {
         panic!("{answer:?}")
     };
     let is_requested = calls(&received).contains(&"PATCH uid-1".to_owned());

@@ -16,11 +16,11 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::observe::read_node;
-use super::review::Review;
-use super::{Bridge, Mode, PARTY, is_bridged};
+use super::review::EvictionReview;
+use super::{Bridge, Mode, REQUESTER, is_bridged};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::integrations::temporary_requests::metrics::PartyMetrics;
+use crate::integrations::temporary_requests::metrics::ExpiringRequesterMetrics;
 use crate::integrations::temporary_requests::{EvictionAttempt, PodToRequest, target_of};
 use crate::last_checks::called_off::is_called_off;
 use crate::last_checks::caller::{idle_since, is_in_the_way};
@@ -99,7 +99,7 @@ impl Upkeep {
         let pod = stores.pods.get(&target.namespace, &target.name);
         let pod = pod.filter(|pod| pod.uid() == target.uid && !pod.is_terminating());
         let node = pod.as_ref().and_then(|pod| stores.node_of(pod));
-        let (Some(asked), Some(pod), Some(node)) = (PARTY.asked(&request), pod, node) else {
+        let (Some(asked), Some(pod), Some(node)) = (REQUESTER.asked(&request), pod, node) else {
             return done;
         };
         let now = self.context.clock.now();
@@ -122,7 +122,7 @@ impl Upkeep {
                 return again;
             }
             if request.is_cancellation_forbidden() {
-                self.end_times(&request, &target, &asked, drainer).await?;
+                self.clear_deadlines(&request, &target, &asked, drainer).await?;
             } else {
                 self.withdraw(&request, &target, "its node is no longer being drained")
                     .await?;
@@ -131,7 +131,7 @@ impl Upkeep {
         }
         match drainer_of(&node) {
             Some(drainer) if drainer.retries == RetryBehavior::UnlessDoNotDisrupt => {
-                self.ask_for_karpenter(&pod, asked).await;
+                self.retry_for_karpenter(&pod, asked).await;
                 again
             }
             Some(current) if current.name == drainer && !is_idle => done,
@@ -153,7 +153,7 @@ impl Upkeep {
     /// Clears the bridge's deadlines on a request whose cancellation is forbidden, as during a hook's Job. The bridge cannot
     /// withdraw from such a request, and its annotation has to stay until it can. Without the annotation the request would never
     /// expire, and the pod would be evicted even after an interceptor's failure.
-    async fn end_times(
+    async fn clear_deadlines(
         &self,
         request: &EvictionRequest,
         target: &PodToRequest,
@@ -173,8 +173,8 @@ impl Upkeep {
             return Ok(());
         }
         let note = Some(json!(ended).to_string());
-        PARTY
-            .leave(&self.context.clients.drydock, request, target, note)
+        REQUESTER
+            .withdraw_with_annotation(&self.context.clients.drydock, request, target, note)
             .await
     }
 
@@ -184,13 +184,13 @@ impl Upkeep {
         target: &PodToRequest,
         why: &str,
     ) -> Result<(), Error> {
-        PARTY
+        REQUESTER
             .withdraw(&self.context.clients.drydock, request, target)
             .await?;
         self.context
             .metrics
-            .of::<PartyMetrics>()
-            .count_withdrawal(PARTY.requester);
+            .of::<ExpiringRequesterMetrics>()
+            .count_withdrawal(REQUESTER.name);
         tracing::info!(
             namespace = target.namespace,
             pod = target.name,
@@ -199,7 +199,7 @@ impl Upkeep {
         Ok(())
     }
 
-    async fn ask_for_karpenter(&self, pod: &Pod, asked: EvictionAttempt) {
+    async fn retry_for_karpenter(&self, pod: &Pod, asked: EvictionAttempt) {
         let Some(bridge) = self
             .bridge
             .as_ref()
@@ -207,13 +207,13 @@ impl Upkeep {
         else {
             return;
         };
-        let review = Review {
+        let review = EvictionReview {
             user: asked.user,
             namespace: pod.namespace().to_owned(),
             pod: pod.name().to_owned(),
             precondition: Some(pod.uid().to_owned()),
             grace_period_seconds: asked.grace_period_seconds,
-            ..Review::default()
+            ..EvictionReview::default()
         };
         // The answer is ignored. Only the review's writes matter, and the next check repeats them.
         drop(Box::pin(bridge.answer(&review, Instant::now())).await);

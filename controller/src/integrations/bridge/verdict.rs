@@ -8,7 +8,7 @@ use drydock_drain::pods::is_application_interceptor;
 
 use super::review::Answer;
 use crate::cache::pod::Pod;
-use crate::integrations::lookup::Declared;
+use crate::integrations::lookup::PredictedInterceptors;
 use crate::interceptors::workloads::ends::End;
 use crate::last_checks::held::blocked_reason;
 use crate::last_checks::{self, Cause, Facts, WayOut};
@@ -20,7 +20,7 @@ pub(super) const RETRY: &str = "retry as for a disruption budget";
 
 /// Why the bridge admits an eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Pass {
+pub(super) enum PassReason {
     /// The controller itself evicts.
     Own,
     /// The pod does not exist, or has another UID than the eviction names.
@@ -43,7 +43,7 @@ pub(super) enum Pass {
     NeededByServer,
 }
 
-impl Pass {
+impl PassReason {
     /// The outcome in metrics.
     pub(super) const fn outcome(self) -> &'static str {
         match self {
@@ -62,40 +62,40 @@ impl Pass {
 
 /// What an eviction waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum InterceptorVerdict {
     /// Nothing.
-    Pass(Pass),
+    Pass(PassReason),
     /// These interceptors.
-    Wait(Wait),
+    Wait(InterceptorWait),
     /// No EvictionRequest can be made for the pod. Holds the reason, as a clause.
     Reject(String),
 }
 
 /// Interceptors that are not done yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Wait {
+pub(super) struct InterceptorWait {
     /// The interceptors' names, in order; empty while they are not known.
     pub(super) pending: Vec<String>,
     /// Why the active interceptor makes no progress, as a phrase.
     pub(super) obstacle: Option<&'static str>,
     /// The last check that blocks the eviction although no interceptor is pending.
-    pub(super) stay: Option<Cause>,
+    pub(super) blocker: Option<Cause>,
 }
 
 /// Why the eviction passes regardless of the pod's interceptors, if it does.
-pub(super) fn passes_anyway(pod: &Pod, precondition: Option<&str>) -> Option<Pass> {
+pub(super) fn passes_anyway(pod: &Pod, precondition: Option<&str>) -> Option<PassReason> {
     if precondition.is_some_and(|uid| uid != pod.uid()) {
-        return Some(Pass::Absent);
+        return Some(PassReason::Absent);
     }
-    (pod.is_terminating() || pod.is_terminal() || pod.is_mirror()).then_some(Pass::NotApplicable)
+    (pod.is_terminating() || pod.is_terminal() || pod.is_mirror()).then_some(PassReason::NotApplicable)
 }
 
 /// The verdict according to the interceptors in the request's status. `None` if the request was canceled, or does not list its
 /// interceptors yet.
-pub(super) fn by_request(request: &EvictionRequest) -> Option<Verdict> {
+pub(super) fn by_request(request: &EvictionRequest) -> Option<InterceptorVerdict> {
     let status = request.status.as_ref()?;
     if request.is_evicted() {
-        return Some(Verdict::Pass(Pass::Done));
+        return Some(InterceptorVerdict::Pass(PassReason::Done));
     }
     if request.is_finished() || status.target_interceptors.is_empty() {
         return None;
@@ -106,7 +106,7 @@ pub(super) fn by_request(request: &EvictionRequest) -> Option<Verdict> {
         .map(str::to_owned)
         .collect();
     if pending.is_empty() {
-        return Some(Verdict::Pass(Pass::Done));
+        return Some(InterceptorVerdict::Pass(PassReason::Done));
     }
     let obstacle = match blocked_reason(request) {
         Some(reason) if reason == Reason::ReplacementUnschedulable.as_str() => Some("not scheduled yet"),
@@ -115,17 +115,20 @@ pub(super) fn by_request(request: &EvictionRequest) -> Option<Verdict> {
         Some(reason) if Reason::is_by_budget(reason) => Some("its PDB allows no disruption"),
         _ => None,
     };
-    Some(Verdict::Wait(Wait {
+    Some(InterceptorVerdict::Wait(InterceptorWait {
         pending,
         obstacle,
-        stay: None,
+        blocker: None,
     }))
 }
 
 /// The verdict for a pod that has no request with a list of interceptors. `skip` says why an interceptor would complete at once.
-pub(super) fn by_declaration(declared: Declared, skip: impl Fn(&str) -> Option<End>) -> Verdict {
+pub(super) fn by_declaration(
+    declared: PredictedInterceptors,
+    skip: impl Fn(&str) -> Option<End>,
+) -> InterceptorVerdict {
     let pending = match declared {
-        Declared::Known(mut names) => {
+        PredictedInterceptors::Known(mut names) => {
             let mut skipped = None;
             names.retain(|name| {
                 let end = skip(name);
@@ -133,33 +136,35 @@ pub(super) fn by_declaration(declared: Declared, skip: impl Fn(&str) -> Option<E
                 delays_eviction(name) && end.is_none()
             });
             if names.is_empty() {
-                return Verdict::Pass(skipped.map_or(Pass::NoInterceptors, Pass::NotSurged));
+                return InterceptorVerdict::Pass(
+                    skipped.map_or(PassReason::NoInterceptors, PassReason::NotSurged),
+                );
             }
             names
         }
-        Declared::TooMany(excess) => return Verdict::Reject(excess.to_string()),
-        Declared::Grouped => return Verdict::Pass(Pass::NotApplicable),
-        Declared::Unknown => Vec::new(),
+        PredictedInterceptors::TooMany(excess) => return InterceptorVerdict::Reject(excess.to_string()),
+        PredictedInterceptors::Grouped => return InterceptorVerdict::Pass(PassReason::NotApplicable),
+        PredictedInterceptors::Unknown => Vec::new(),
     };
-    Verdict::Wait(Wait {
+    InterceptorVerdict::Wait(InterceptorWait {
         pending,
-        ..Wait::default()
+        ..InterceptorWait::default()
     })
 }
 
 /// Turns a pass into a wait if one of the last checks blocks the pod.
-pub(super) fn by_last_checks(verdict: Verdict, facts: &Facts) -> Verdict {
+pub(super) fn by_last_checks(verdict: InterceptorVerdict, facts: &Facts) -> InterceptorVerdict {
     match (verdict, last_checks::decide(WayOut::Bridge, facts)) {
-        (Verdict::Pass(_), Err(stay)) => Verdict::Wait(Wait {
-            stay: Some(stay.cause),
-            ..Wait::default()
+        (InterceptorVerdict::Pass(_), Err(stay)) => InterceptorVerdict::Wait(InterceptorWait {
+            blocker: Some(stay.cause),
+            ..InterceptorWait::default()
         }),
         (verdict, _) => verdict,
     }
 }
 
 /// What a pod waits for at this interceptor, for somebody who knows nothing of interceptors.
-fn awaited(interceptor: &str) -> String {
+fn describe_awaited(interceptor: &str) -> String {
     match (interceptor, hook_name(interceptor)) {
         (_, Some(hook)) => format!("hook {hook}"),
         (DEPLOYMENT_INTERCEPTOR | HPA_INTERCEPTOR, _) => "its replacement".to_owned(),
@@ -168,7 +173,7 @@ fn awaited(interceptor: &str) -> String {
     }
 }
 
-impl Wait {
+impl InterceptorWait {
     /// Whether the pod waits for no hook and no other interceptor of its application.
     pub(super) fn is_only_for_workload(&self) -> bool {
         !self.pending.is_empty() && !self.pending.iter().any(|name| is_application_interceptor(name))
@@ -176,10 +181,10 @@ impl Wait {
 
     /// The warning for a dry run.
     pub(super) fn warning(&self) -> String {
-        if let Some(cause) = &self.stay {
+        if let Some(cause) = &self.blocker {
             return cause.to_string();
         }
-        let mut all: Vec<_> = self.pending.iter().map(|name| awaited(name)).collect();
+        let mut all: Vec<_> = self.pending.iter().map(|name| describe_awaited(name)).collect();
         all.dedup();
         if all.is_empty() {
             return "it is not known yet what the pod would wait for".to_owned();
@@ -190,15 +195,19 @@ impl Wait {
     /// The rejection, once the request is stored.
     pub(super) fn answer(&self) -> Answer {
         let message = format!("{IN_PROGRESS}: {}; {RETRY}", self.clause());
-        Answer::Later { message }
+        Answer::RetryLater { message }
     }
 
     /// What the pod waits for now. The text is short, since a drainer prints it after the pod's name at every attempt.
     pub(super) fn clause(&self) -> String {
-        match (self.pending.first(), &self.stay) {
+        match (self.pending.first(), &self.blocker) {
             (Some(name), _) => {
                 let obstacle = self.obstacle.map(|why| format!(" ({why})"));
-                format!("waiting for {}{}", awaited(name), obstacle.unwrap_or_default())
+                format!(
+                    "waiting for {}{}",
+                    describe_awaited(name),
+                    obstacle.unwrap_or_default()
+                )
             }
             (None, Some(Cause::LeavesLast(stay))) => {
                 let other = stay.after.as_deref().unwrap_or("other pods");
@@ -237,21 +246,21 @@ mod tests {
         for (patch, precondition, expected) in [
             (json!({}), None, None),
             (json!({}), Some("uid-1"), None),
-            (json!({}), Some("uid-2"), Some(Pass::Absent)),
+            (json!({}), Some("uid-2"), Some(PassReason::Absent)),
             (
                 json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}),
                 None,
-                Some(Pass::NotApplicable),
+                Some(PassReason::NotApplicable),
             ),
             (
                 json!({"status": {"phase": "Failed"}}),
                 None,
-                Some(Pass::NotApplicable),
+                Some(PassReason::NotApplicable),
             ),
             (
                 json!({"metadata": {"annotations": {"kubernetes.io/config.mirror": ""}}}),
                 None,
-                Some(Pass::NotApplicable),
+                Some(PassReason::NotApplicable),
             ),
         ] {
             assert_eq!(passes_anyway(&pod(&patch), precondition), expected, "{patch}");
@@ -272,15 +281,16 @@ mod tests {
                 "interceptors": [{"name": active, "activationTime": "2026-01-01T00:01:00Z"}],
             })
         };
-        let Some(Verdict::Wait(first)) = by_request(&request(&status("a.example.com", &[]))) else {
+        let Some(InterceptorVerdict::Wait(first)) = by_request(&request(&status("a.example.com", &[])))
+        else {
             panic!("it waits")
         };
         assert_eq!(first.pending, ["a.example.com", "b.example.com"]);
         let second = by_request(&request(&status(DAEMON_SET_INTERCEPTOR, &["a.example.com"])));
-        assert!(matches!(second, Some(Verdict::Wait(wait)) if wait.pending == ["b.example.com"]));
+        assert!(matches!(second, Some(InterceptorVerdict::Wait(wait)) if wait.pending == ["b.example.com"]));
         let done = ["a.example.com", DAEMON_SET_INTERCEPTOR, "b.example.com"];
         let done = by_request(&request(&status(IMPERATIVE_EVICTION, &done)));
-        assert_eq!(done, Some(Verdict::Pass(Pass::Done)));
+        assert_eq!(done, Some(InterceptorVerdict::Pass(PassReason::Done)));
     }
 
     #[test]
@@ -292,14 +302,19 @@ mod tests {
             }))
         };
         assert_eq!(by_request(&ended("Canceled")), None);
-        assert_eq!(by_request(&ended("Evicted")), Some(Verdict::Pass(Pass::Done)));
+        assert_eq!(
+            by_request(&ended("Evicted")),
+            Some(InterceptorVerdict::Pass(PassReason::Done))
+        );
         assert_eq!(by_request(&request(&json!({}))), None);
         assert_eq!(by_request(&request(&Value::Null)), None);
     }
 
     #[test]
     fn only_declared_interceptors_delay_a_pod() {
-        let known = |names: &[&str]| Declared::Known(names.iter().map(|name| (*name).to_owned()).collect());
+        let known = |names: &[&str]| {
+            PredictedInterceptors::Known(names.iter().map(|name| (*name).to_owned()).collect())
+        };
         let by_declaration = |declared| {
             by_declaration(declared, |name| {
                 (name == DEPLOYMENT_INTERCEPTOR).then_some(End::Strategy)
@@ -307,15 +322,15 @@ mod tests {
         };
         assert_eq!(
             by_declaration(known(&[DEPLOYMENT_INTERCEPTOR, IMPERATIVE_EVICTION])),
-            Verdict::Pass(Pass::NotSurged(End::Strategy))
+            InterceptorVerdict::Pass(PassReason::NotSurged(End::Strategy))
         );
-        let none = Verdict::Pass(Pass::NoInterceptors);
+        let none = InterceptorVerdict::Pass(PassReason::NoInterceptors);
         assert_eq!(by_declaration(known(&[IMPERATIVE_EVICTION])), none);
         assert_eq!(
             by_declaration(known(&[DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTION])),
             none
         );
-        let Verdict::Wait(wait) = by_declaration(known(&[
+        let InterceptorVerdict::Wait(wait) = by_declaration(known(&[
             DEPLOYMENT_INTERCEPTOR,
             "a.example.com",
             IMPERATIVE_EVICTION,
@@ -324,10 +339,10 @@ mod tests {
         };
         assert_eq!(wait.pending, ["a.example.com"]);
         assert_eq!(
-            by_declaration(Declared::Grouped),
-            Verdict::Pass(Pass::NotApplicable)
+            by_declaration(PredictedInterceptors::Grouped),
+            InterceptorVerdict::Pass(PassReason::NotApplicable)
         );
-        let Verdict::Wait(unknown) = by_declaration(Declared::Unknown) else {
+        let InterceptorVerdict::Wait(unknown) = by_declaration(PredictedInterceptors::Unknown) else {
             panic!("it waits")
         };
         assert!(unknown.pending.is_empty());
@@ -350,13 +365,13 @@ mod tests {
         ] {
             let blocked = json!({"type": "Blocked", "status": "True", "reason": reason, "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"});
             let status = json!({"targetInterceptors": names(&[interceptor, IMPERATIVE_EVICTION]), "conditions": [blocked]});
-            let Some(Verdict::Wait(wait)) = by_request(&request(&status)) else {
+            let Some(InterceptorVerdict::Wait(wait)) = by_request(&request(&status)) else {
                 panic!("it waits")
             };
             let message = format!(
                 "Eviction triggered evacuation: waiting for {expected}; retry as for a disruption budget"
             );
-            assert_eq!(wait.answer(), Answer::Later { message });
+            assert_eq!(wait.answer(), Answer::RetryLater { message });
         }
     }
 }

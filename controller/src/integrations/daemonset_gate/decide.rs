@@ -13,7 +13,7 @@ use crate::controllers::nodemaintenance::drain_reason_on;
 
 /// What becomes of a gated pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum GatedPodAction {
     Keep,
     /// The gate is removed, and the pod starts.
     Release,
@@ -32,12 +32,12 @@ pub(super) fn needs_gate(stores: &Stores, pod: &Pod, rescued: impl Fn(&str) -> b
 
 /// Decides whether a gated pod is kept, released or deleted. The node's state alone can release the pod, so that works even while
 /// drydock-apiserver is down.
-pub(super) fn fate(stores: &Stores, pod: &Pod, rescued: impl Fn(&str) -> bool) -> Fate {
+pub(super) fn gated_pod_action(stores: &Stores, pod: &Pod, rescued: impl Fn(&str) -> bool) -> GatedPodAction {
     let Some(node) = drained_node(stores, pod, rescued) else {
-        return Fate::Release;
+        return GatedPodAction::Release;
     };
     if node_state::is_tainted(&node) && !pod.is_tolerant_daemon_set_pod() {
-        return Fate::Delete;
+        return GatedPodAction::Delete;
     }
     // Keep the gate if one of the node's maintenances is missing from the cache, or has vanished.
     let is_known = node_state::record(&node).is_some_and(|record| {
@@ -45,9 +45,9 @@ pub(super) fn fate(stores: &Stores, pod: &Pod, rescued: impl Fn(&str) -> bool) -
         record.vanished.is_empty() && drains.all(|one| stores.maintenances.get("", &one.name).is_some())
     });
     if is_known && drain_reason_on(stores, &node, pod).is_none() {
-        Fate::Release
+        GatedPodAction::Release
     } else {
-        Fate::Keep
+        GatedPodAction::Keep
     }
 }
 
@@ -147,19 +147,40 @@ mod tests {
         let none = json!({});
         let cordons = json!({"maintenances": [{"name": "m", "stage": "Cordon"}]});
         for (record, spec, is_rescued, expected) in [
-            (&none, &none, false, Fate::Keep),
-            (&none, &none, true, Fate::Release),
-            (&none, &json!({"unschedulable": null}), false, Fate::Release),
-            (&json!({"hasOwnPods": true}), &none, false, Fate::Release),
-            (&json!({"usesGate": null}), &none, false, Fate::Release),
-            (&json!({"maintenances": 7}), &none, false, Fate::Release),
-            (&cordons, &none, false, Fate::Release),
+            (&none, &none, false, GatedPodAction::Keep),
+            (&none, &none, true, GatedPodAction::Release),
+            (
+                &none,
+                &json!({"unschedulable": null}),
+                false,
+                GatedPodAction::Release,
+            ),
+            (
+                &json!({"hasOwnPods": true}),
+                &none,
+                false,
+                GatedPodAction::Release,
+            ),
+            (&json!({"usesGate": null}), &none, false, GatedPodAction::Release),
+            (&json!({"maintenances": 7}), &none, false, GatedPodAction::Release),
+            (&cordons, &none, false, GatedPodAction::Release),
         ] {
             let (mut stores, pod) = (stores(record, spec), daemon(&none));
-            assert_eq!(needs_gate(&stores, &pod, |_| is_rescued), expected == Fate::Keep);
-            assert_eq!(fate(&stores, &pod, |_| is_rescued), expected, "{record} {spec}");
+            assert_eq!(
+                needs_gate(&stores, &pod, |_| is_rescued),
+                expected == GatedPodAction::Keep
+            );
+            assert_eq!(
+                gated_pod_action(&stores, &pod, |_| is_rescued),
+                expected,
+                "{record} {spec}"
+            );
             stores.maintenances = Store::synced_with(Vec::new());
-            assert_eq!(fate(&stores, &pod, |_| is_rescued), expected, "{record} {spec}");
+            assert_eq!(
+                gated_pod_action(&stores, &pod, |_| is_rescued),
+                expected,
+                "{record} {spec}"
+            );
         }
     }
 
@@ -167,9 +188,9 @@ mod tests {
     fn the_taint_replaces_the_gate_of_the_pods_that_it_keeps_away() {
         let tainted = json!({"taints": [{"key": DRAIN_TAINT, "effect": "NoSchedule"}]});
         let stores = stores(&json!({"omitsTaint": null}), &tainted);
-        let fate_of = |patch: Value| fate(&stores, &daemon(&patch), |_| false);
-        assert_eq!(fate_of(json!({})), Fate::Delete);
-        assert_eq!(fate_of(tolerant("true")), Fate::Keep);
-        assert_eq!(fate_of(tolerant("false")), Fate::Release);
+        let fate_of = |patch: Value| gated_pod_action(&stores, &daemon(&patch), |_| false);
+        assert_eq!(fate_of(json!({})), GatedPodAction::Delete);
+        assert_eq!(fate_of(tolerant("true")), GatedPodAction::Keep);
+        assert_eq!(fate_of(tolerant("false")), GatedPodAction::Release);
     }
 }

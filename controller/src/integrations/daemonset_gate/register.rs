@@ -8,11 +8,11 @@ use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::core::v1::ObjectReference;
 
 use super::metrics::GateMetrics;
-use super::release::{Releaser, is_gated};
+use super::release::{GateRemover, is_gated};
 use super::webhook::{PATH, Webhook};
 use crate::cache::context::Context;
 use crate::controllers::nodemaintenance::observe::DaemonSetGate;
-use crate::integrations::admission::Endpoint;
+use crate::integrations::admission::WebhookEndpoint;
 use crate::registry::{Register, Registry};
 use crate::runtime::events::EventContent;
 use crate::runtime::informer::{ObjectKey, key_of};
@@ -43,7 +43,7 @@ impl Register for Flags {
         registry.shared::<DaemonSetGate>().turn_on();
         register_warnings(registry);
         let webhook = Webhook {
-            endpoint: Endpoint::new("CREATE"),
+            endpoint: WebhookEndpoint::new("CREATE"),
             context,
             rescued: registry.shared(),
         };
@@ -56,7 +56,7 @@ impl Register for Flags {
 }
 
 fn register_releaser(registry: &mut Registry, is_on: bool) {
-    let releaser = Arc::new(Releaser {
+    let releaser = Arc::new(GateRemover {
         context: Arc::clone(&registry.context),
         host: registry.unfenced.host.clone(),
         rescued: registry.shared(),

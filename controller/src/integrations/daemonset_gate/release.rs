@@ -9,7 +9,7 @@ use drydock_drain::scheduling_gate::{GATE, removal};
 use kube::api::{Patch, PatchParams, Preconditions};
 use kube::{Api, Client};
 
-use super::decide::{Fate, fate};
+use super::decide::{GatedPodAction, gated_pod_action};
 use super::metrics::GateMetrics;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
@@ -25,7 +25,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The same after a write for this pod has failed.
 const BACKOFF: Duration = Duration::from_secs(10);
 
-pub(super) struct Releaser {
+pub(super) struct GateRemover {
     pub(super) context: Arc<Context>,
     pub(super) host: Client,
     pub(super) rescued: Arc<RescuedNodes>,
@@ -37,7 +37,7 @@ pub(super) fn is_gated(pod: &Pod) -> bool {
     pod.spec.gates.has_ours && !pod.is_terminating()
 }
 
-impl Releaser {
+impl GateRemover {
     pub(super) async fn reconcile(&self, (namespace, name): &ObjectKey) -> Outcome {
         let pod = self.context.stores.pods.get(namespace, name);
         let Some(pod) = pod.filter(|pod| is_gated(pod)) else {
@@ -50,15 +50,15 @@ impl Releaser {
     /// Returns `false` if a write failed.
     async fn act(&self, pod: &Pod) -> bool {
         let stores = &self.context.stores;
-        let fate = match (self.is_on, stores.nodes.is_synced()) {
-            (false, _) => Fate::Release,
-            (true, false) => Fate::Keep,
-            (true, true) => fate(stores, pod, |node| self.rescued.contains(node)),
+        let decision = match (self.is_on, stores.nodes.is_synced()) {
+            (false, _) => GatedPodAction::Release,
+            (true, false) => GatedPodAction::Keep,
+            (true, true) => gated_pod_action(stores, pod, |node| self.rescued.contains(node)),
         };
         let pods: Api<Pod> = Api::namespaced(self.host.clone(), pod.namespace());
-        let (action, written) = match fate {
-            Fate::Keep => return true,
-            Fate::Release => {
+        let (action, written) = match decision {
+            GatedPodAction::Keep => return true,
+            GatedPodAction::Release => {
                 let (params, patch) = (PatchParams::default(), Patch::Strategic(removal()));
                 (
                     "released",
@@ -67,7 +67,7 @@ impl Releaser {
                         .map(drop),
                 )
             }
-            Fate::Delete => {
+            GatedPodAction::Delete => {
                 // The resource version prevents deleting a pod whose gate was just removed.
                 let preconditions = Preconditions {
                     uid: pod.metadata.uid.clone(),
@@ -80,7 +80,7 @@ impl Releaser {
         match written {
             Ok(()) => {
                 metrics.count(action);
-                if fate == Fate::Delete {
+                if decision == GatedPodAction::Delete {
                     log_deletion(pod);
                 }
             }
@@ -134,7 +134,7 @@ mod tests {
         let owner = json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "agent", "uid": "d", "controller": true});
         let mut gated = pod(&json!({"metadata": {"resourceVersion": "7", "ownerReferences": [owner]}}));
         gated.spec.affinity.pinned_node = Some("one".into());
-        let releaser = Releaser {
+        let releaser = GateRemover {
             context: context(stores, clients, &clock_at(0)),
             host,
             rescued: Arc::default(),
@@ -160,7 +160,7 @@ mod tests {
                 .pods
                 .put(pod(&json!({"metadata": {"name": name}, "spec": spec})));
         }
-        let releaser = Releaser {
+        let releaser = GateRemover {
             context: context(stores, clients, &clock_at(0)),
             host,
             rescued: Arc::default(),

@@ -10,20 +10,20 @@ use super::decide::needs_gate;
 use super::metrics::GateMetrics;
 use crate::cache::context::Context;
 use crate::controllers::nodemaintenance::own_pods::rescue::RescuedNodes;
-use crate::integrations::admission::{Endpoint, Review, allowed};
+use crate::integrations::admission::{PodReview, WebhookEndpoint, allowed};
 
 /// The path that the webhook configuration names.
 pub(super) const PATH: &str = "/admit/daemonset-pods";
 
 #[derive(Debug)]
 pub(super) struct Webhook {
-    pub(super) endpoint: Endpoint,
+    pub(super) endpoint: WebhookEndpoint,
     pub(super) context: Arc<Context>,
     pub(super) rescued: Arc<RescuedNodes>,
 }
 
 impl Webhook {
-    pub(super) fn answer(&self, review: &Review) -> Value {
+    pub(super) fn answer(&self, review: &PodReview) -> Value {
         let is_gated = needs_gate(&self.context.stores, &review.pod, |node| {
             self.rescued.contains(node)
         });

@@ -20,7 +20,7 @@ use serde_json::{Map, Value, json};
 use crate::cache::context::Context;
 use crate::cache::pod::{EVICTION_IN_PROGRESS, Pod, REQUEST_EVICT_ONLY};
 use crate::cache::stores::{Informers, Stores};
-use crate::integrations::lookup::{Declared, Lookup};
+use crate::integrations::lookup::{InterceptorFinder, PredictedInterceptors};
 use crate::runtime::api::{self, Error};
 use crate::runtime::informer::{Change, ObjectKey, key_of};
 use crate::runtime::work_queue::{Outcome, WorkQueue};
@@ -43,7 +43,7 @@ pub enum Annotated {
 
 /// The annotations of a pod: whether it has, or should have, each of them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Marks {
+struct DeschedulerAnnotations {
     evict_only: bool,
     in_progress: bool,
 }
@@ -52,14 +52,14 @@ struct Marks {
 #[derive(Debug)]
 pub struct Controller {
     context: Arc<Context>,
-    lookup: Lookup,
+    lookup: InterceptorFinder,
     annotated: Annotated,
 }
 
 impl Controller {
     /// A controller.
     #[must_use]
-    pub fn new(context: Arc<Context>, lookup: Lookup, annotated: Annotated) -> Self {
+    pub fn new(context: Arc<Context>, lookup: InterceptorFinder, annotated: Annotated) -> Self {
         Self {
             context,
             lookup,
@@ -99,14 +99,14 @@ impl Controller {
         }
         let request = stores.request_of(&pod);
         let mut wanted = match self.annotated {
-            Annotated::None => Marks::default(),
+            Annotated::None => DeschedulerAnnotations::default(),
             _ => wanted(&pod, request.as_deref()),
         };
         if self.annotated == Annotated::Intercepted && !wanted.evict_only {
             wanted.evict_only = self.is_intercepted(&pod).await?;
         }
         let wanted = without_foreign(&pod, wanted);
-        if wanted == ours(&pod) {
+        if wanted == own_annotations(&pod) {
             return Ok(());
         }
         let pods: Api<Pod> = Api::namespaced(self.context.clients.host.clone(), &key.0);
@@ -121,15 +121,15 @@ impl Controller {
         }
         let Context { stores, clients, .. } = &*self.context;
         Ok(match self.lookup.declared(stores, &clients.host, pod).await? {
-            Declared::Known(names) => names.iter().any(|name| delays_eviction(name)),
-            Declared::Unknown => true,
-            Declared::TooMany(_) | Declared::Grouped => false,
+            PredictedInterceptors::Known(names) => names.iter().any(|name| delays_eviction(name)),
+            PredictedInterceptors::Unknown => true,
+            PredictedInterceptors::TooMany(_) | PredictedInterceptors::Grouped => false,
         })
     }
 }
 
 /// The annotations that the pod should have, given its request.
-fn wanted(pod: &Pod, request: Option<&EvictionRequest>) -> Marks {
+fn wanted(pod: &Pod, request: Option<&EvictionRequest>) -> DeschedulerAnnotations {
     let takes_time = request.is_some_and(|request| {
         let status = request.status.as_ref();
         let mut targets = status.iter().flat_map(|status| &status.target_interceptors);
@@ -140,32 +140,32 @@ fn wanted(pod: &Pod, request: Option<&EvictionRequest>) -> Marks {
                 || conditions.any(|condition| condition.type_ == BLOCKED && condition.status == "True"))
     });
     let is_wanted = takes_time && !pod.is_terminal();
-    Marks {
+    DeschedulerAnnotations {
         evict_only: is_wanted,
         in_progress: is_wanted,
     }
 }
 
 /// The annotations that Drydock has put on the pod.
-fn ours(pod: &Pod) -> Marks {
+fn own_annotations(pod: &Pod) -> DeschedulerAnnotations {
     let is_ours = |key| pod.annotations().get(key).is_some_and(|value| value == VALUE);
-    Marks {
+    DeschedulerAnnotations {
         evict_only: is_ours(REQUEST_EVICT_ONLY),
         in_progress: is_ours(EVICTION_IN_PROGRESS),
     }
 }
 
 /// Leaves out annotations that others have put on the pod.
-fn without_foreign(pod: &Pod, wanted: Marks) -> Marks {
+fn without_foreign(pod: &Pod, wanted: DeschedulerAnnotations) -> DeschedulerAnnotations {
     let is_free = |key| pod.annotations().get(key).is_none_or(|value| value == VALUE);
-    Marks {
+    DeschedulerAnnotations {
         evict_only: wanted.evict_only && is_free(REQUEST_EVICT_ONLY),
         in_progress: wanted.in_progress && is_free(EVICTION_IN_PROGRESS),
     }
 }
 
 /// The server-side apply configuration that sets these annotations, and removes the others that Drydock has set before.
-fn configuration(pod: &Pod, wanted: Marks) -> Value {
+fn configuration(pod: &Pod, wanted: DeschedulerAnnotations) -> Value {
     let annotations: Map<String, Value> = [
         (REQUEST_EVICT_ONLY, wanted.evict_only),
         (EVICTION_IN_PROGRESS, wanted.in_progress),
@@ -206,7 +206,7 @@ pub fn add_handlers(
         let (queue, requests) = (Arc::clone(queue), stores.requests.clone());
         move |change: &Change<Pod>| {
             let Some(pod) = &change.new else { return };
-            let is_known = ours(pod) != Marks::default()
+            let is_known = own_annotations(pod) != DeschedulerAnnotations::default()
                 || (annotated != Annotated::None && requests.get(pod.namespace(), pod.uid()).is_some());
             let is_new_to_rules = annotated == Annotated::Intercepted
                 && change
@@ -272,7 +272,7 @@ mod tests {
         stores.requests = Store::synced_with(request.map(typed).into_iter().collect());
         let (clients, received) = api_double(|request| (200, request.body.clone()));
         let context = context(stores, clients, &clock_at(0));
-        let controller = Controller::new(context, Lookup::default(), mode);
+        let controller = Controller::new(context, InterceptorFinder::default(), mode);
         let outcome = controller.reconcile(("shop".to_owned(), "web".to_owned())).await;
         assert_eq!(outcome, Outcome::Wait(None));
         let received = received.lock().unwrap();

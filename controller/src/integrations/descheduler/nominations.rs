@@ -23,21 +23,21 @@ use k8s_openapi::api::authentication::v1::UserInfo;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
-use super::plan::{Candidate, InFlight, Limits, Outcome, Place, plan};
+use super::plan::{EvictionsInFlight, NominatedPod, NominationLimits, Outcome, PodLocation, plan};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::request::{NOMINATIONS_ANNOTATION, NOMINATIONS_REQUESTER};
 use crate::integrations::descheduler::metrics::NominationMetrics;
-use crate::integrations::lookup::Lookup;
-use crate::integrations::temporary_requests::metrics::PartyMetrics;
-use crate::integrations::temporary_requests::{EvictionAttempt, Party, PodToRequest};
+use crate::integrations::lookup::InterceptorFinder;
+use crate::integrations::temporary_requests::metrics::ExpiringRequesterMetrics;
+use crate::integrations::temporary_requests::{EvictionAttempt, ExpiringRequester, PodToRequest};
 use crate::runtime::access::{Access, Refusal};
 use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::sync::lock;
 
 /// The requester name, field manager and annotation with which nominated pods are requested.
-pub const PARTY: Party = Party {
-    requester: NOMINATIONS_REQUESTER,
+pub const REQUESTER: ExpiringRequester = ExpiringRequester {
+    name: NOMINATIONS_REQUESTER,
     manager: NOMINATIONS_MANAGER,
     annotation: NOMINATIONS_ANNOTATION,
 };
@@ -50,7 +50,7 @@ const MAX_NOMINATIONS: usize = 100;
 /// The deadline of a call.
 const DEADLINE: Duration = Duration::from_secs(30);
 /// How long a newly written request counts as in flight while the watch has not delivered it.
-const UNSEEN: Duration = Duration::from_mins(1);
+const UNSEEN_REQUEST_TTL: Duration = Duration::from_mins(1);
 /// How long a written request counts against the hourly limit.
 const HOUR: Duration = Duration::from_hours(1);
 
@@ -58,30 +58,30 @@ const HOUR: Duration = Duration::from_hours(1);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
     /// How many evictions may be in flight.
-    pub limits: Limits,
+    pub limits: NominationLimits,
     /// How long a request lives. Requests are not renewed, so an eviction that takes longer is given up.
     pub lifetime: Duration,
 }
 
 /// The requester.
 #[derive(Debug)]
-pub struct Requester {
+pub struct NominationRequester {
     context: Arc<Context>,
     access: Arc<Access>,
     fence: Arc<LeaseFence>,
-    lookup: Lookup,
+    lookup: InterceptorFinder,
     options: Options,
     /// Serializes the calls, so that each call counts what the previous call has requested.
-    turn: Semaphore,
-    memory: Mutex<Memory>,
+    call_lock: Semaphore,
+    memory: Mutex<RecentNominations>,
 }
 
 /// What this process has requested. It supplements the cached requests, which lack those that the watch has not delivered yet and
 /// those that were deleted meanwhile.
 #[derive(Debug, Default)]
-struct Memory {
+struct RecentNominations {
     /// Requests that the watch may not have delivered yet, by the UID of their pod.
-    unseen: HashMap<String, (Place, Timestamp)>,
+    unseen: HashMap<String, (PodLocation, Timestamp)>,
     /// When pods were requested within the last hour, by UID.
     recent: HashMap<String, Timestamp>,
 }
@@ -110,14 +110,14 @@ struct Answer<'a> {
     outcome: Outcome,
 }
 
-impl Requester {
+impl NominationRequester {
     /// Creates the requester. It accepts nominations only while `fence` shows that this replica is the leader.
     #[must_use]
     pub fn new(
         context: Arc<Context>,
         access: Arc<Access>,
         fence: Arc<LeaseFence>,
-        lookup: Lookup,
+        lookup: InterceptorFinder,
         options: Options,
     ) -> Self {
         Self {
@@ -126,7 +126,7 @@ impl Requester {
             fence,
             lookup,
             options,
-            turn: Semaphore::new(1),
+            call_lock: Semaphore::new(1),
             memory: Mutex::default(),
         }
     }
@@ -190,7 +190,7 @@ impl Requester {
             (StatusCode::SERVICE_UNAVAILABLE, text.to_owned())
         };
         // The semaphore is never closed.
-        let _turn = self.turn.acquire().await.map_err(|_| not_leading())?;
+        let _permit = self.call_lock.acquire().await.map_err(|_| not_leading())?;
         // Evictions in flight are counted from the caches, and a failing watch may have missed some.
         if !self.fence.is_open() || self.context.stores.not_ready(Duration::ZERO).is_some() {
             return Err(not_leading());
@@ -205,7 +205,7 @@ impl Requester {
         let now = self.context.clock.now();
         let found: Vec<Option<Arc<Pod>>> = nominations.iter().map(|one| self.pod(one)).collect();
         let is_allowed = |one: &Nomination| allowed.get(one.namespace.as_str()) == Some(&true);
-        let candidates: Vec<Candidate> = nominations
+        let candidates: Vec<NominatedPod> = nominations
             .iter()
             .zip(&found)
             .filter(|(nomination, _)| is_allowed(nomination))
@@ -249,31 +249,31 @@ impl Requester {
         (is_meant && !stays).then_some(pod)
     }
 
-    fn candidate(&self, pod: &Pod) -> Candidate {
+    fn candidate(&self, pod: &Pod) -> NominatedPod {
         let request = self.context.stores.request_of(pod);
-        Candidate {
+        NominatedPod {
             uid: pod.uid().to_owned(),
-            place: place_of(pod),
+            location: location_of(pod),
             created: pod.metadata.creation_timestamp.as_ref().map(|time| time.0),
             request_ended: request.as_deref().and_then(canceled_at),
         }
     }
 
     /// The pods whose eviction is in flight, whoever requested it.
-    fn in_flight(&self, now: Timestamp) -> InFlight {
+    fn in_flight(&self, now: Timestamp) -> EvictionsInFlight {
         let stores = &self.context.stores;
         let mut memory = lock(&self.memory);
-        memory.unseen.retain(|uid, (place, written)| {
+        memory.unseen.retain(|uid, (location, written)| {
             let is_seen = stores
                 .requests
-                .get(&place.namespace, uid)
+                .get(&location.namespace, uid)
                 .is_some_and(|request| !request.is_finished());
-            !is_seen && now.duration_since(*written).as_secs_f64() < UNSEEN.as_secs_f64()
+            !is_seen && now.duration_since(*written).as_secs_f64() < UNSEEN_REQUEST_TTL.as_secs_f64()
         });
-        let mut in_flight: InFlight = memory
+        let mut in_flight: EvictionsInFlight = memory
             .unseen
             .iter()
-            .map(|(uid, (place, _))| (uid.clone(), place.clone()))
+            .map(|(uid, (location, _))| (uid.clone(), location.clone()))
             .collect();
         drop(memory);
         for request in stores.requests.all() {
@@ -286,7 +286,7 @@ impl Requester {
             let namespace = request.metadata.namespace.clone().unwrap_or_default();
             let pod = stores.pods.get(&namespace, &target.name);
             if let Some(pod) = pod.filter(|pod| pod.uid() == target.uid) {
-                in_flight.insert(target.uid.clone(), place_of(&pod));
+                in_flight.insert(target.uid.clone(), location_of(&pod));
             }
         }
         in_flight
@@ -300,7 +300,7 @@ impl Requester {
         let requests = self.context.stores.requests.all();
         let stored = requests.iter().filter(|request| {
             let created = request.metadata.creation_timestamp.as_ref();
-            PARTY.is_requester(request)
+            REQUESTER.is_requester(request)
                 && created.is_some_and(|created| is_recent(created.0))
                 && !memory
                     .recent
@@ -319,16 +319,18 @@ impl Requester {
         );
         let drydock = &self.context.clients.drydock;
         let target = PodToRequest::of(&pod.metadata, &self.context.labels);
-        match PARTY.request(drydock, &target, &asked, ended).await {
+        match REQUESTER.request(drydock, &target, &asked, ended).await {
             Ok(()) => {
                 let mut memory = lock(&self.memory);
-                memory.unseen.insert(pod.uid().to_owned(), (place_of(pod), now));
+                memory
+                    .unseen
+                    .insert(pod.uid().to_owned(), (location_of(pod), now));
                 memory.recent.insert(pod.uid().to_owned(), now);
                 drop(memory);
                 self.context
                     .metrics
-                    .of::<PartyMetrics>()
-                    .count_evacuation(PARTY.requester);
+                    .of::<ExpiringRequesterMetrics>()
+                    .count_evacuation(REQUESTER.name);
                 Outcome::Requested
             }
             Err(error) => {
@@ -340,8 +342,8 @@ impl Requester {
     }
 }
 
-fn place_of(pod: &Pod) -> Place {
-    Place {
+fn location_of(pod: &Pod) -> PodLocation {
+    PodLocation {
         node: pod.spec.node_name.clone().unwrap_or_default(),
         namespace: pod.namespace().to_owned(),
     }
@@ -396,12 +398,12 @@ mod tests {
         typed(request)
     }
 
-    fn requester(stores: Stores, fence: LeaseFence) -> (Requester, crate::fixtures::Received) {
+    fn requester(stores: Stores, fence: LeaseFence) -> (NominationRequester, crate::fixtures::Received) {
         let clock = clock_at(NOW);
         let (clients, received) = api_double(|request| (200, request.body.clone()));
         let access = Access::new(host(), Vec::new(), Arc::clone(&clock) as _);
         let options = Options {
-            limits: Limits {
+            limits: NominationLimits {
                 per_node: 2,
                 per_namespace: 9,
                 total: 9,
@@ -411,11 +413,11 @@ mod tests {
             lifetime: Duration::from_hours(1),
         };
         let context = context(stores, clients, &clock);
-        let requester = Requester::new(
+        let requester = NominationRequester::new(
             context,
             Arc::new(access),
             Arc::new(fence),
-            Lookup::default(),
+            InterceptorFinder::default(),
             options,
         );
         (requester, received)
@@ -446,7 +448,7 @@ mod tests {
             written["spec"]["requesters"],
             json!([{"name": "descheduler.k8s.io"}])
         );
-        let asked = written["metadata"]["annotations"][PARTY.annotation]
+        let asked = written["metadata"]["annotations"][REQUESTER.annotation]
             .as_str()
             .unwrap();
         assert!(asked.contains("1970-01-01T03:46:40Z"), "{asked}");
@@ -458,7 +460,7 @@ mod tests {
         let ended = |created: &'static str| {
             let ended = json!({
                 "metadata": {"creationTimestamp": created},
-                "spec": {"requesters": [{"name": PARTY.requester}]},
+                "spec": {"requesters": [{"name": REQUESTER.name}]},
                 "status": {"conditions": [{
                     "type": "Evicted", "status": "True", "reason": "X", "message": "", "lastTransitionTime": created,
                 }]},

@@ -10,7 +10,7 @@ use serde::Serialize;
 /// How many evictions may be in flight at a time, and how long a pod is left alone. Evictions by every requester count as in
 /// flight.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Limits {
+pub struct NominationLimits {
     /// On one node.
     pub per_node: usize,
     /// In one namespace.
@@ -25,7 +25,7 @@ pub struct Limits {
 
 /// Where a pod is.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Place {
+pub struct PodLocation {
     /// The node; empty for a pod that is on none.
     pub node: String,
     /// The namespace.
@@ -33,15 +33,15 @@ pub struct Place {
 }
 
 /// The evictions in flight, by the UID of their pod.
-pub type InFlight = HashMap<String, Place>;
+pub type EvictionsInFlight = HashMap<String, PodLocation>;
 
 /// A pod that a program has nominated for eviction.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Candidate {
+pub struct NominatedPod {
     /// The UID.
     pub uid: String,
     /// The pod's node and namespace.
-    pub place: Place,
+    pub location: PodLocation,
     /// When the pod was created.
     pub created: Option<Timestamp>,
     /// When the pod's last request was canceled, if it was.
@@ -110,13 +110,13 @@ impl Outcome {
 /// up the limits, first come, first served. `recent` is how many nominated pods were requested within the last hour.
 #[must_use]
 pub fn plan(
-    candidates: &[Candidate],
-    in_flight: &InFlight,
+    candidates: &[NominatedPod],
+    in_flight: &EvictionsInFlight,
     recent: usize,
-    limits: &Limits,
+    limits: &NominationLimits,
     now: Timestamp,
 ) -> Vec<Outcome> {
-    let mut used = Used::of(in_flight, recent);
+    let mut used = LimitUsage::of(in_flight, recent);
     let mut taken: HashSet<&str> = HashSet::new();
     let is_recent = |at: Option<Timestamp>| {
         at.is_some_and(|at| now.duration_since(at).as_secs_f64() < limits.pause.as_secs_f64())
@@ -130,10 +130,10 @@ pub fn plan(
             if is_recent(candidate.created) || is_recent(candidate.request_ended) {
                 return Outcome::Pausing;
             }
-            if let Some(limit) = used.limit(&candidate.place, limits) {
+            if let Some(limit) = used.limit(&candidate.location, limits) {
                 return limit;
             }
-            used.add(&candidate.place);
+            used.add(&candidate.location);
             taken.insert(&candidate.uid);
             Outcome::Requested
         })
@@ -142,40 +142,40 @@ pub fn plan(
 
 /// How much of each limit is used.
 #[derive(Debug, Default)]
-struct Used {
+struct LimitUsage {
     nodes: BTreeMap<String, usize>,
     namespaces: BTreeMap<String, usize>,
     total: usize,
     within_the_hour: usize,
 }
 
-impl Used {
-    fn of(in_flight: &InFlight, recent: usize) -> Self {
+impl LimitUsage {
+    fn of(in_flight: &EvictionsInFlight, recent: usize) -> Self {
         let mut used = Self::default();
-        for place in in_flight.values() {
-            used.add(place);
+        for location in in_flight.values() {
+            used.add(location);
         }
         used.within_the_hour = recent;
         used
     }
 
-    fn add(&mut self, place: &Place) {
-        if !place.node.is_empty() {
-            *self.nodes.entry(place.node.clone()).or_default() += 1;
+    fn add(&mut self, location: &PodLocation) {
+        if !location.node.is_empty() {
+            *self.nodes.entry(location.node.clone()).or_default() += 1;
         }
-        *self.namespaces.entry(place.namespace.clone()).or_default() += 1;
+        *self.namespaces.entry(location.namespace.clone()).or_default() += 1;
         self.total += 1;
         self.within_the_hour += 1;
     }
 
     /// The limit that another eviction on this node and in this namespace would exceed.
-    fn limit(&self, place: &Place, limits: &Limits) -> Option<Outcome> {
+    fn limit(&self, location: &PodLocation, limits: &NominationLimits) -> Option<Outcome> {
         let count = |map: &BTreeMap<String, usize>, key: &str| map.get(key).copied().unwrap_or_default();
         if self.total >= limits.total {
             Some(Outcome::TotalLimit)
-        } else if !place.node.is_empty() && count(&self.nodes, &place.node) >= limits.per_node {
+        } else if !location.node.is_empty() && count(&self.nodes, &location.node) >= limits.per_node {
             Some(Outcome::NodeLimit)
-        } else if count(&self.namespaces, &place.namespace) >= limits.per_namespace {
+        } else if count(&self.namespaces, &location.namespace) >= limits.per_namespace {
             Some(Outcome::NamespaceLimit)
         } else if self.within_the_hour >= limits.per_hour {
             Some(Outcome::HourlyLimit)
@@ -195,24 +195,24 @@ mod tests {
         Timestamp::from_second(second).unwrap()
     }
 
-    fn place(node: &str, namespace: &str) -> Place {
-        Place {
+    fn place(node: &str, namespace: &str) -> PodLocation {
+        PodLocation {
             node: node.to_owned(),
             namespace: namespace.to_owned(),
         }
     }
 
-    fn candidate(uid: &str, node: &str, namespace: &str) -> Candidate {
-        Candidate {
+    fn candidate(uid: &str, node: &str, namespace: &str) -> NominatedPod {
+        NominatedPod {
             uid: uid.to_owned(),
-            place: place(node, namespace),
+            location: place(node, namespace),
             created: Some(at(0)),
             request_ended: None,
         }
     }
 
-    fn limits(per_node: usize, per_namespace: usize, total: usize) -> Limits {
-        Limits {
+    fn limits(per_node: usize, per_namespace: usize, total: usize) -> NominationLimits {
+        NominationLimits {
             per_node,
             per_namespace,
             total,
@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn limits_count_what_is_in_flight() {
         use Outcome::{InProgress, NamespaceLimit, NodeLimit, Requested, TotalLimit};
-        let in_flight: InFlight = [
+        let in_flight: EvictionsInFlight = [
             ("a".to_owned(), place("one", "shop")),
             ("b".to_owned(), place("two", "bank")),
         ]
@@ -238,7 +238,7 @@ mod tests {
             candidate("f", "three", "bank"),
             candidate("g", "", "shop"),
         ];
-        let planned = |limits: &Limits| plan(&candidates, &in_flight, 0, limits, at(1000));
+        let planned = |limits: &NominationLimits| plan(&candidates, &in_flight, 0, limits, at(1000));
         assert_eq!(
             planned(&limits(2, 9, 9)),
             [
@@ -267,16 +267,24 @@ mod tests {
 
     #[test]
     fn pods_that_have_just_come_or_were_just_asked_are_left_alone() {
-        let young = Candidate {
+        let young = NominatedPod {
             created: Some(at(701)),
             ..candidate("a", "one", "shop")
         };
-        let asked = Candidate {
+        let asked = NominatedPod {
             request_ended: Some(at(701)),
             ..candidate("b", "one", "shop")
         };
         let candidates = [young, asked];
-        let planned = |second| plan(&candidates, &InFlight::new(), 0, &limits(9, 9, 9), at(second));
+        let planned = |second| {
+            plan(
+                &candidates,
+                &EvictionsInFlight::new(),
+                0,
+                &limits(9, 9, 9),
+                at(second),
+            )
+        };
         assert_eq!(planned(1000), [Outcome::Pausing; 2]);
         assert_eq!(planned(1001), [Outcome::Requested; 2]);
     }
@@ -284,11 +292,11 @@ mod tests {
     #[test]
     fn pods_that_leave_fast_are_limited_as_well() {
         let candidates = ["a", "b", "c"].map(|uid| candidate(uid, uid, "shop"));
-        let limits = Limits {
+        let limits = NominationLimits {
             per_hour: 10,
             ..limits(9, 9, 9)
         };
-        let planned = |recent| plan(&candidates, &InFlight::new(), recent, &limits, at(1000));
+        let planned = |recent| plan(&candidates, &EvictionsInFlight::new(), recent, &limits, at(1000));
         assert_eq!(planned(7), [Outcome::Requested; 3]);
         assert_eq!(
             planned(9),
@@ -304,23 +312,23 @@ mod tests {
             nominated in prop::collection::vec((0_u8..20, 0_u8..3, 0_u8..3), 0..20),
             (per_node, per_namespace, total) in (0_usize..6, 0_usize..6, 0_usize..12),
         ) {
-            let mut flying: InFlight = in_flight
+            let mut flying: EvictionsInFlight = in_flight
                 .iter()
                 .enumerate()
                 .map(|(index, (node, namespace))| (format!("f{index}"), place(&node.to_string(), &namespace.to_string())))
                 .collect();
-            let candidates: Vec<Candidate> = nominated
+            let candidates: Vec<NominatedPod> = nominated
                 .iter()
                 .map(|(uid, node, namespace)| candidate(&format!("c{uid}"), &node.to_string(), &namespace.to_string()))
                 .collect();
-            let before = Used::of(&flying, 0);
+            let before = LimitUsage::of(&flying, 0);
             let outcomes = plan(&candidates, &flying, 0, &limits(per_node, per_namespace, total), at(1000));
             for (candidate, outcome) in candidates.iter().zip(outcomes) {
                 if outcome == Outcome::Requested {
-                    flying.insert(candidate.uid.clone(), candidate.place.clone());
+                    flying.insert(candidate.uid.clone(), candidate.location.clone());
                 }
             }
-            let after = Used::of(&flying, 0);
+            let after = LimitUsage::of(&flying, 0);
             prop_assert!(after.total <= total.max(before.total));
             for (node, count) in &after.nodes {
                 prop_assert!(*count <= per_node.max(before.nodes.get(node).copied().unwrap_or_default()));

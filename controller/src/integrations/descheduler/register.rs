@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::annotations::{self, Annotated};
 use super::metrics::NominationMetrics;
-use super::nominations::{Options, PARTY, PATH, Requester};
-use super::plan::Limits;
+use super::nominations::{NominationRequester, Options, PATH, REQUESTER};
+use super::plan::NominationLimits;
 use crate::integrations::bridge;
-use crate::integrations::lookup::Lookup;
-use crate::integrations::temporary_requests::register::{check_lifetime, register_party};
+use crate::integrations::lookup::InterceptorFinder;
+use crate::integrations::temporary_requests::register::{check_lifetime, register_expiring_requester};
 use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
 use crate::runtime::informer::ObjectKey;
 
@@ -99,20 +99,20 @@ impl Register for Flags {
         };
         register_annotations(registry, self.descheduler_annotations.unwrap_or(by_default));
         let lifetime = self.descheduling_request_lifetime.0;
-        register_party(registry, "nominations", PARTY, lifetime);
+        register_expiring_requester(registry, "nominations", REQUESTER, lifetime);
         if !self.descheduling {
             return;
         }
-        let limits = Limits {
+        let limits = NominationLimits {
             per_node: self.descheduling_max_per_node,
             per_namespace: self.descheduling_max_per_namespace,
             total: self.descheduling_max_total,
             per_hour: self.descheduling_max_per_hour,
             pause: self.descheduling_pause.0,
         };
-        let lookup = Lookup::new(registry);
+        let lookup = InterceptorFinder::new(registry);
         let (port, fence) = (&mut registry.secure_port, Arc::clone(&registry.fence));
-        let requester = Requester::new(
+        let requester = NominationRequester::new(
             context,
             Arc::clone(&port.access),
             fence,
@@ -133,7 +133,7 @@ fn register_annotations(registry: &mut Registry, annotated: Annotated) {
         pods.get(&key.0, &key.1).is_none()
     });
     annotations::add_handlers(&mut registry.informers, &context.stores, &queue, annotated);
-    let controller = annotations::Controller::new(context, Lookup::new(registry), annotated);
+    let controller = annotations::Controller::new(context, InterceptorFinder::new(registry), annotated);
     registry.workers(WORKERS, queue, controller, |controller, key| async move {
         controller.reconcile(key).await
     });

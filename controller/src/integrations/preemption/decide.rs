@@ -115,17 +115,17 @@ impl Nominee {
 
 /// A DELETE of a victim whose own interceptors have not completed.
 #[derive(Debug)]
-pub(super) struct Deletion<'a> {
+pub(super) struct VictimDeletion<'a> {
     pub(super) arrived: Timestamp,
     /// Whether the cache shows the scheduler's `DisruptionTarget` on the victim.
-    pub(super) is_marked: bool,
+    pub(super) has_disruption_target: bool,
     /// What the victim's request records.
     pub(super) recorded: Option<&'a Preemption>,
     pub(super) nominees: &'a [Nominee],
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum PreemptionVerdict {
     /// The victim is deleted. The text is the outcome in metrics.
     Allow(&'static str),
     /// The preemption is recorded on the victim's request, and the scheduler is told to retry.
@@ -136,14 +136,14 @@ pub(super) enum Verdict {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Decision {
-    pub(super) verdict: Verdict,
+    pub(super) verdict: PreemptionVerdict,
     /// If false, the cache may be about to show the nomination of the pod that caused this DELETE, which could change the
     /// verdict.
     pub(super) is_final: bool,
 }
 
 impl Decision {
-    const fn provisional(verdict: Verdict) -> Self {
+    const fn provisional(verdict: PreemptionVerdict) -> Self {
         Self {
             verdict,
             is_final: false,
@@ -152,13 +152,13 @@ impl Decision {
 }
 
 /// The nominated pods that may have caused a DELETE. The DELETE itself does not name its preemptor.
-struct Candidates<'a> {
-    deletion: &'a Deletion<'a>,
+struct PreemptorCandidates<'a> {
+    deletion: &'a VictimDeletion<'a>,
     /// The preemption that the victim's request records, unless it is long over.
     recorded: Option<&'a Preemption>,
 }
 
-impl Candidates<'_> {
+impl PreemptorCandidates<'_> {
     fn is_recorded(&self, nominee: &Nominee) -> bool {
         self.recorded.is_some_and(|recorded| recorded.uid == nominee.uid)
     }
@@ -194,29 +194,29 @@ impl Candidates<'_> {
     }
 }
 
-pub(super) fn decide(deletion: &Deletion<'_>, now: Timestamp) -> Decision {
-    let candidates = Candidates {
+pub(super) fn decide(deletion: &VictimDeletion<'_>, now: Timestamp) -> Decision {
+    let candidates = PreemptorCandidates {
         deletion,
         recorded: deletion.recorded.filter(|one| may_be_repeated(one.deadline, now)),
     };
     if candidates.is_preemptor_gone() {
-        return Decision::provisional(Verdict::Spare);
+        return Decision::provisional(PreemptionVerdict::Spare);
     }
-    let likely = candidates.most_urgent(Candidates::is_likely);
-    let Some(nominee) = likely.or_else(|| candidates.most_urgent(Candidates::is_possible)) else {
-        return Decision::provisional(Verdict::Allow(NO_PREEMPTOR));
+    let likely = candidates.most_urgent(PreemptorCandidates::is_likely);
+    let Some(nominee) = likely.or_else(|| candidates.most_urgent(PreemptorCandidates::is_possible)) else {
+        return Decision::provisional(PreemptionVerdict::Allow(NO_PREEMPTOR));
     };
     let verdict = if nominee.wait.is_zero() {
-        Verdict::Allow("no_wait")
+        PreemptionVerdict::Allow("no_wait")
     } else if nominee.deadline() <= now {
-        Verdict::Allow("deadline")
+        PreemptionVerdict::Allow("deadline")
     } else if let Some(since) = candidates.awaited_since(nominee) {
         // What looks like a repeated DELETE may be the first DELETE for a more urgent preemptor.
-        return Decision::provisional(Verdict::Wait(nominee.preemption(since)));
-    } else if deletion.is_marked {
-        Verdict::Wait(nominee.preemption(deletion.arrived))
+        return Decision::provisional(PreemptionVerdict::Wait(nominee.preemption(since)));
+    } else if deletion.has_disruption_target {
+        PreemptionVerdict::Wait(nominee.preemption(deletion.arrived))
     } else {
-        return Decision::provisional(Verdict::Allow(NO_PREEMPTOR));
+        return Decision::provisional(PreemptionVerdict::Allow(NO_PREEMPTOR));
     };
     Decision {
         verdict,
@@ -226,15 +226,19 @@ pub(super) fn decide(deletion: &Deletion<'_>, now: Timestamp) -> Decision {
 
 /// The preemption that takes over a victim whose recorded preemptor no longer waits. If several pods were nominated at the same
 /// time, any of them may have chosen the victim.
-pub(super) fn heir(recorded: &Preemption, nominees: &[Nominee], now: Timestamp) -> Option<Preemption> {
-    let may_inherit = |one: &&Nominee| {
+pub(super) fn next_preemptor(
+    recorded: &Preemption,
+    nominees: &[Nominee],
+    now: Timestamp,
+) -> Option<Preemption> {
+    let may_take_over = |one: &&Nominee| {
         one.uid != recorded.uid && one.appeared_around(recorded.since) && one.deadline() > now
     };
-    let heir = nominees
+    let next = nominees
         .iter()
-        .filter(may_inherit)
+        .filter(may_take_over)
         .min_by_key(|one| one.deadline())?;
-    Some(heir.preemption(recorded.since))
+    Some(next.preemption(recorded.since))
 }
 
 /// After how many seconds the scheduler is to repeat its DELETE.
@@ -266,17 +270,17 @@ mod tests {
 
     /// The verdict in short, with `?` while it is not final.
     fn verdict(recorded: Option<&Preemption>, nominees: &[Nominee], second: i64) -> String {
-        let deletion = Deletion {
+        let deletion = VictimDeletion {
             arrived: at(second),
-            is_marked: true,
+            has_disruption_target: true,
             recorded,
             nominees,
         };
         let Decision { verdict, is_final } = decide(&deletion, at(second));
         let text = match verdict {
-            Verdict::Allow(outcome) => outcome.to_owned(),
-            Verdict::Wait(one) => format!("{} until {}", one.uid, one.deadline.as_second()),
-            Verdict::Spare => "spare".to_owned(),
+            PreemptionVerdict::Allow(outcome) => outcome.to_owned(),
+            PreemptionVerdict::Wait(one) => format!("{} until {}", one.uid, one.deadline.as_second()),
+            PreemptionVerdict::Spare => "spare".to_owned(),
         };
         text + if is_final { "" } else { "?" }
     }
@@ -309,15 +313,15 @@ mod tests {
 
     #[test]
     fn a_pod_that_the_scheduler_has_not_marked_is_never_requested() {
-        let deletion = Deletion {
+        let deletion = VictimDeletion {
             arrived: at(100),
-            is_marked: false,
+            has_disruption_target: false,
             recorded: None,
             nominees: &[nominee("a", 100, 90)],
         };
         assert_eq!(
             decide(&deletion, at(100)),
-            Decision::provisional(Verdict::Allow("no_preemptor"))
+            Decision::provisional(PreemptionVerdict::Allow("no_preemptor"))
         );
     }
 
@@ -351,7 +355,8 @@ mod tests {
     #[test]
     fn only_a_pod_that_was_nominated_at_the_same_time_takes_over() {
         let recorded = nominee("a", 100, 90).preemption(at(100));
-        let heir_of = |other| heir(&recorded, &[other], at(150)).map(|one| one.deadline.as_second());
+        let heir_of =
+            |other| next_preemptor(&recorded, &[other], at(150)).map(|one| one.deadline.as_second());
         assert_eq!(heir_of(nominee("b", 101, 90)), Some(191));
         assert_eq!(heir_of(nominee("b", 120, 90)), None);
         assert_eq!(heir_of(nominee("b", 101, 0)), None);

@@ -11,10 +11,10 @@ use kube::ResourceExt;
 
 use super::metrics::PreemptionMetrics;
 use super::supervisor::Supervisor;
-use super::waits::{Waits, wait_of};
+use super::waits::{PreemptorWaits, wait_of};
 use super::webhook::{PATH, Webhook, check_version};
-use crate::integrations::admission::Endpoint;
-use crate::integrations::lookup::Lookup;
+use crate::integrations::admission::WebhookEndpoint;
+use crate::integrations::lookup::InterceptorFinder;
 use crate::registry::{Register, Registry};
 use crate::runtime::events::{EventContent, object_reference};
 use crate::runtime::informer::key_of;
@@ -56,9 +56,9 @@ impl Register for Flags {
     }
 }
 
-fn register_webhook(registry: &mut Registry) -> Arc<Waits> {
+fn register_webhook(registry: &mut Registry) -> Arc<PreemptorWaits> {
     let context = Arc::clone(&registry.context);
-    let waits = Arc::new(Waits::new(registry.watch::<PriorityClass>().store()));
+    let waits = Arc::new(PreemptorWaits::new(registry.watch::<PriorityClass>().store()));
     registry.informers.pods.add_handler({
         let (waits, clock) = (Arc::clone(&waits), Arc::clone(&context.clock));
         move |change| waits.pod_changed(change, clock.now())
@@ -74,10 +74,10 @@ fn register_webhook(registry: &mut Registry) -> Arc<Waits> {
         cancel.run_until_cancelled(checks).await;
     });
     let webhook = Webhook {
-        endpoint: Endpoint::new("DELETE"),
+        endpoint: WebhookEndpoint::new("DELETE"),
         context,
         clients: registry.secure_port.clients.clone(),
-        lookup: Lookup::new(registry),
+        lookup: InterceptorFinder::new(registry),
         waits: Arc::clone(&waits),
         can_wait,
     };

@@ -14,10 +14,10 @@ use crate::runtime::informer::Change;
 
 /// A pod that the scheduler has not tried for longer than this is blocked by something else, such as a scheduler plugin. The
 /// value exceeds the longest time between two retries of a DELETE.
-const PATIENCE: SignedDuration = SignedDuration::from_secs(90);
+const LONGEST_QUEUE_TIME: SignedDuration = SignedDuration::from_secs(90);
 
 #[derive(Debug, Default)]
-struct Queue {
+struct SchedulerQueue {
     /// When each pod appeared that the scheduler has not tried yet, by UID.
     untried: HashMap<String, Timestamp>,
     /// When the scheduler last tried one of those pods.
@@ -26,7 +26,7 @@ struct Queue {
 
 /// The queues that are not empty, by the name of their scheduler.
 #[derive(Debug, Default)]
-pub(super) struct Queues(HashMap<Box<str>, Queue>);
+pub(super) struct SchedulerQueues(HashMap<Box<str>, SchedulerQueue>);
 
 /// The name of the pod's scheduler, if that scheduler has neither bound the pod nor reported on it yet. A pod with a scheduling
 /// gate has a `PodScheduled` condition from its creation, and so counts as tried.
@@ -35,14 +35,14 @@ fn untried(pod: &Pod) -> Option<&str> {
         || pod.status.nominated_node.is_some()
         || pod.status.conditions.iter().any(PodCondition::is_unscheduled);
     // The scheduler does not queue such a pod until its ResourceClaims exist or its group is complete.
-    let may_be_held = pod.spec.resource_claims.is_some() || pod.group_name().is_some();
+    let may_be_unqueued = pod.spec.resource_claims.is_some() || pod.group_name().is_some();
     pod.spec
         .scheduler_name
         .as_deref()
-        .filter(|_| !is_tried && !may_be_held)
+        .filter(|_| !is_tried && !may_be_unqueued)
 }
 
-impl Queues {
+impl SchedulerQueues {
     pub(super) fn pod_changed(&mut self, change: &Change<Pod>, now: Timestamp) {
         let [before, after] = [&change.old, &change.new].map(|pod| {
             let pod = pod.as_deref()?;
@@ -71,7 +71,7 @@ impl Queues {
     /// Whether pods were waiting for this scheduler at that time, and it has tried none since.
     pub(super) fn is_stalled(&self, scheduler: &str, since: Timestamp) -> bool {
         self.0.get(scheduler).is_some_and(|queue| {
-            let was_waiting = |at: &Timestamp| *at <= since && since.duration_since(*at) < PATIENCE;
+            let was_waiting = |at: &Timestamp| *at <= since && since.duration_since(*at) < LONGEST_QUEUE_TIME;
             queue.progress.is_none_or(|at| at < since) && queue.untried.values().any(was_waiting)
         })
     }
@@ -97,8 +97,8 @@ mod tests {
     }
 
     /// The pods `a` and `b` appear at second 10.
-    fn queues() -> Queues {
-        let mut queues = Queues::default();
+    fn queues() -> SchedulerQueues {
+        let mut queues = SchedulerQueues::default();
         for uid in ["a", "b"] {
             let new = Some(pending(uid, &json!({})));
             queues.pod_changed(&Change { old: None, new }, at(10));
@@ -143,7 +143,10 @@ mod tests {
             json!({"resourceClaims": [{"name": "gpu"}]}),
             json!({"schedulingGroup": {"podGroupName": "g"}}),
         ] {
-            let (mut queues, new) = (Queues::default(), Some(pending("a", &json!({"spec": spec}))));
+            let (mut queues, new) = (
+                SchedulerQueues::default(),
+                Some(pending("a", &json!({"spec": spec}))),
+            );
             queues.pod_changed(&Change { old: None, new }, at(10));
             assert!(!queues.is_stalled("s", at(10)), "{spec}");
         }

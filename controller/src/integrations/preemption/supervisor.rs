@@ -9,8 +9,8 @@ use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
-use super::decide::{heir, nominated_node};
-use super::waits::{PARTY, Waits, record};
+use super::decide::{next_preemptor, nominated_node};
+use super::waits::{PreemptorWaits, REQUESTER, record};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::pod_condition::{DISRUPTION_TARGET, PREEMPTION_REASON};
@@ -24,13 +24,13 @@ use crate::runtime::work_queue::Outcome;
 const INTERVAL: SignedDuration = SignedDuration::from_secs(1);
 /// How often the victim's `DisruptionTarget` condition is renewed. kube-controller-manager resets the condition once it is two
 /// minutes old.
-const MARK_RENEWAL: SignedDuration = SignedDuration::from_secs(60);
+const DISRUPTION_TARGET_RENEWAL: SignedDuration = SignedDuration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct Supervisor {
     pub(super) context: Arc<Context>,
     /// `None` while the webhook is off. Requests from before are still withdrawn.
-    pub(super) waits: Option<Arc<Waits>>,
+    pub(super) waits: Option<Arc<PreemptorWaits>>,
 }
 
 impl Supervisor {
@@ -68,21 +68,21 @@ impl Supervisor {
         if preemption.is_withdrawn {
             // While cancellation was forbidden, withdrawing could only clear the deadlines. The requester is removed once that is
             // allowed.
-            if !PARTY.is_requester(request) || request.is_cancellation_forbidden() {
+            if !REQUESTER.is_requester(request) || request.is_cancellation_forbidden() {
                 return Ok(());
             }
         } else if self.is_waiting(&preemption, victim).await? {
-            self.renew_mark(victim, &preemption).await;
+            self.renew_disruption_target(victim, &preemption).await;
             return Ok(());
         } else if let Some(waits) = &self.waits
-            && let Some(heir) = heir(&preemption, &waits.nominees(victim), now)
+            && let Some(next) = next_preemptor(&preemption, &waits.nominees(victim), now)
         {
-            return record(drydock, &target, &heir, Some(request)).await;
+            return record(drydock, &target, &next, Some(request)).await;
         }
         // The annotation stays, since the webhook needs it for the scheduler's next retry.
         preemption.is_withdrawn = true;
-        PARTY
-            .leave(drydock, request, &target, Some(json!(preemption).to_string()))
+        REQUESTER
+            .withdraw_with_annotation(drydock, request, &target, Some(json!(preemption).to_string()))
             .await
     }
 
@@ -107,13 +107,15 @@ impl Supervisor {
 
     /// Keeps the scheduler's `DisruptionTarget` condition on the victim until its deletion. The scheduler and the pod failure
     /// policies of Jobs read the condition.
-    async fn renew_mark(&self, victim: &Pod, preemption: &Preemption) {
+    async fn renew_disruption_target(&self, victim: &Pod, preemption: &Preemption) {
         let now = self.context.clock.now();
-        let mark = victim.status.conditions.iter().find(|one| one.is_preempted());
-        let since = mark.and_then(|mark| mark.since.as_ref());
+        let condition = victim.status.conditions.iter().find(|one| one.is_preempted());
+        let since = condition.and_then(|condition| condition.since.as_ref());
         // Anybody who may delete the pod can write the request's annotation, so a missing condition is never added on its
         // evidence.
-        if self.waits.is_none() || since.is_none_or(|since| now.duration_since(since.0) < MARK_RENEWAL) {
+        if self.waits.is_none()
+            || since.is_none_or(|since| now.duration_since(since.0) < DISRUPTION_TARGET_RENEWAL)
+        {
             return;
         }
         let patch = Patch::Strategic(json!({
@@ -149,12 +151,12 @@ mod tests {
     async fn writes(is_waiting: bool, is_withdrawn: bool, policy: &str, second: i64) -> Vec<ReceivedRequest> {
         let (start, end) = ("1970-01-01T00:00:00Z", "1970-01-01T00:10:00Z");
         let note = json!({"namespace": "shop", "name": "urgent", "uid": "uid-9", "since": start, "deadline": end, "withdrawn": is_withdrawn});
-        let mark = json!({"type": DISRUPTION_TARGET, "status": "True", "reason": PREEMPTION_REASON, "lastTransitionTime": start});
+        let condition = json!({"type": DISRUPTION_TARGET, "status": "True", "reason": PREEMPTION_REASON, "lastTransitionTime": start});
         let mut stores = empty_stores();
-        stores.pods = Store::synced_with(vec![pod(&json!({"status": {"conditions": [mark]}}))]);
+        stores.pods = Store::synced_with(vec![pod(&json!({"status": {"conditions": [condition]}}))]);
         stores.requests = Store::synced_with(vec![typed(json!({
             "metadata": {"name": "uid-1", "namespace": "shop", "annotations": {PREEMPTION_ANNOTATION: note.to_string()}},
-            "spec": {"target": {"pod": {"name": "web", "uid": "uid-1"}}, "requesters": [{"name": PARTY.requester, "deadline": end}]},
+            "spec": {"target": {"pod": {"name": "web", "uid": "uid-1"}}, "requesters": [{"name": REQUESTER.name, "deadline": end}]},
             "status": {"evictionRequestCancellationPolicy": policy},
         }))]);
         let (clients, received) = api_double(move |request| match request.method.as_str() {
@@ -170,7 +172,7 @@ mod tests {
         });
         let supervisor = Supervisor {
             context: context(stores, clients, &clock_at(second)),
-            waits: Some(Arc::new(Waits::new(Store::synced_with(Vec::new())))),
+            waits: Some(Arc::new(PreemptorWaits::new(Store::synced_with(Vec::new())))),
         };
         supervisor
             .reconcile(("shop".to_owned(), "uid-1".to_owned()))
@@ -195,7 +197,7 @@ mod tests {
     async fn under_forbid_the_deadlines_are_cleared_first_and_the_requester_leaves_later() {
         for (is_withdrawn, policy, expected) in [
             (false, "Allow", Some(Value::Null)),
-            (false, "Forbid", Some(json!([{"name": PARTY.requester}]))),
+            (false, "Forbid", Some(json!([{"name": REQUESTER.name}]))),
             (true, "Forbid", None),
             (true, "Allow", Some(Value::Null)),
         ] {

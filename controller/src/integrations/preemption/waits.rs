@@ -15,17 +15,17 @@ use kube::{Client, ResourceExt};
 use serde_json::json;
 
 use super::decide::{InvalidWait, Nominee, may_be_repeated, nominated_node, parse_wait};
-use super::stall::Queues;
+use super::stall::SchedulerQueues;
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Cached, drop_bookkeeping};
-use crate::integrations::temporary_requests::{Party, PodToRequest};
+use crate::integrations::temporary_requests::{ExpiringRequester, PodToRequest};
 use crate::runtime::api::Error;
 use crate::runtime::conditions::whole_seconds;
 use crate::runtime::informer::{Change, ObjectKey, Store};
 use crate::runtime::sync::lock;
 
-pub(super) const PARTY: Party = Party {
-    requester: PREEMPTION_REQUESTER,
+pub(super) const REQUESTER: ExpiringRequester = ExpiringRequester {
+    name: PREEMPTION_REQUESTER,
     manager: PREEMPTION_MANAGER,
     annotation: PREEMPTION_ANNOTATION,
 };
@@ -54,9 +54,9 @@ pub(super) async fn record(
     let entry = Requester {
         deadline: Some(Time(preemption.deadline)),
         ignore_budgets_after: Some(whole_seconds(preemption.since)),
-        ..Requester::named(PARTY.requester)
+        ..Requester::named(REQUESTER.name)
     };
-    PARTY
+    REQUESTER
         .join(drydock, target, entry, json!(preemption).to_string(), existing)
         .await
 }
@@ -81,16 +81,16 @@ struct Indexes {
     by_preemptor: Groups<String, Timestamp>,
     /// The recorded preemptions, by the namespace and the name of the victim.
     by_victim: Groups<ObjectKey, Preemption>,
-    queues: Queues,
+    queues: SchedulerQueues,
 }
 
 #[derive(Debug)]
-pub(super) struct Waits {
+pub(super) struct PreemptorWaits {
     classes: Store<PriorityClass>,
     indexes: Mutex<Indexes>,
 }
 
-impl Waits {
+impl PreemptorWaits {
     pub(super) fn new(classes: Store<PriorityClass>) -> Self {
         let indexes = Mutex::default();
         Self { classes, indexes }
@@ -225,7 +225,7 @@ mod tests {
     fn a_nomination_keeps_the_time_at_which_it_appeared() {
         let class =
             json!({"metadata": {"name": "patient", "annotations": {WAIT_ANNOTATION: "90s"}}, "value": 10});
-        let waits = Waits::new(Store::synced_with(vec![typed(class)]));
+        let waits = PreemptorWaits::new(Store::synced_with(vec![typed(class)]));
         let mut old = None;
         for (second, patch, expected) in [
             (1, json!({}), Some((None, 90))),

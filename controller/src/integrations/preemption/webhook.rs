@@ -11,14 +11,14 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::decide::{Decision, Deletion, Verdict, decide, nominated_node, retry_after};
+use super::decide::{Decision, PreemptionVerdict, VictimDeletion, decide, nominated_node, retry_after};
 use super::metrics::PreemptionMetrics;
-use super::waits::{PARTY, Waits, record};
+use super::waits::{PreemptorWaits, REQUESTER, record};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::pod_condition::PodCondition;
-use crate::integrations::admission::{Endpoint, Review, allowed};
-use crate::integrations::lookup::Lookup;
+use crate::integrations::admission::{PodReview, WebhookEndpoint, allowed};
+use crate::integrations::lookup::InterceptorFinder;
 use crate::integrations::temporary_requests::PodToRequest;
 use crate::runtime::api::{Clients, call};
 
@@ -43,18 +43,18 @@ type Answer = (&'static str, Value);
 
 #[derive(Debug)]
 pub(super) struct Webhook {
-    pub(super) endpoint: Endpoint,
+    pub(super) endpoint: WebhookEndpoint,
     pub(super) context: Arc<Context>,
     /// Clients that also work in a replica that is not the leader.
     pub(super) clients: Clients,
-    pub(super) lookup: Lookup,
-    pub(super) waits: Arc<Waits>,
+    pub(super) lookup: InterceptorFinder,
+    pub(super) waits: Arc<PreemptorWaits>,
     /// Whether this release of Kubernetes lets a preemptor wait. Set by [`check_version`].
     pub(super) can_wait: Arc<AtomicBool>,
 }
 
 impl Webhook {
-    pub(super) async fn answer(&self, review: Review) -> Value {
+    pub(super) async fn answer(&self, review: PodReview) -> Value {
         let began = Instant::now();
         let answered = timeout_at(began + REVIEW_TIMEOUT, Box::pin(self.review(&review, began))).await;
         let (outcome, response) = answered.unwrap_or_else(|_| {
@@ -68,7 +68,7 @@ impl Webhook {
         response
     }
 
-    async fn review(&self, review: &Review, began: Instant) -> Answer {
+    async fn review(&self, review: &PodReview, began: Instant) -> Answer {
         let (stores, sent, arrived) = (&self.context.stores, &review.pod, self.context.clock.now());
         if !self.can_wait.load(Ordering::Relaxed) {
             return ("unsupported", allowed());
@@ -80,7 +80,7 @@ impl Webhook {
             return ("failed", allowed());
         }
         // The scheduler deletes by name, so its retry would hit the next pod of a StatefulSet.
-        if !is_marked(sent)
+        if !has_disruption_target(sent)
             && let Some(preemption) = self.waits.of_predecessor(sent, arrived)
         {
             return ("successor", self.spare_successor(&preemption));
@@ -96,9 +96,9 @@ impl Webhook {
                 return ("no_interceptors", allowed());
             }
             let recorded = request.as_deref().and_then(Preemption::of);
-            let deletion = Deletion {
+            let deletion = VictimDeletion {
                 arrived,
-                is_marked: is_marked(&pod),
+                has_disruption_target: has_disruption_target(&pod),
                 recorded: recorded.as_ref(),
                 nominees: &self.waits.nominees(&pod),
             };
@@ -106,23 +106,23 @@ impl Webhook {
             let Decision { verdict, is_final } = decide(&deletion, now);
             // Look for a stall from the first `Wait` verdict on. By then the cache shows the victim's `DisruptionTarget`
             // condition, and so everything that the scheduler did before setting it.
-            let is_stalled = matches!(&verdict, Verdict::Wait(one) if self.is_stalled(one, *first_wait.get_or_insert(now)));
-            let patience = match (is_stalled, is_final) {
+            let is_stalled = matches!(&verdict, PreemptionVerdict::Wait(one) if self.is_stalled(one, *first_wait.get_or_insert(now)));
+            let timeout = match (is_stalled, is_final) {
                 (true, _) => STALL_TIMEOUT,
                 (false, false) => NOMINATION_TIMEOUT,
                 (false, true) => Duration::ZERO,
             };
-            if began.elapsed() >= patience {
+            if began.elapsed() >= timeout {
                 let preemption = match verdict {
-                    Verdict::Wait(_) if is_stalled => return ("scheduler_stalled", allowed()),
-                    Verdict::Allow(outcome) => return (outcome, allowed()),
-                    Verdict::Spare => {
+                    PreemptionVerdict::Wait(_) if is_stalled => return ("scheduler_stalled", allowed()),
+                    PreemptionVerdict::Allow(outcome) => return (outcome, allowed()),
+                    PreemptionVerdict::Spare => {
                         return (
                             "spared",
                             not_found("the preemptor no longer needs this pod's node"),
                         );
                     }
-                    Verdict::Wait(preemption) => preemption,
+                    PreemptionVerdict::Wait(preemption) => preemption,
                 };
                 if let Some(answer) = self.wait(&pod, request.as_deref(), &preemption).await {
                     return answer;
@@ -192,7 +192,7 @@ impl Webhook {
     ) -> Option<Answer> {
         let is_recorded = request.is_some_and(|request| {
             !request.is_finished()
-                && (PARTY.is_requester(request) || PARTY.is_locked_out(request))
+                && (REQUESTER.is_requester(request) || REQUESTER.is_locked_out(request))
                 && Preemption::of(request).as_ref() == Some(preemption)
         });
         let Preemption {
@@ -221,7 +221,7 @@ impl Webhook {
     }
 }
 
-fn is_marked(pod: &Pod) -> bool {
+fn has_disruption_target(pod: &Pod) -> bool {
     pod.status.conditions.iter().any(PodCondition::is_preempted)
 }
 

@@ -8,10 +8,10 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Taint};
 
 use crate::cache::pod::Pod;
-use crate::integrations::temporary_requests::{EvictionAttempt, Party};
+use crate::integrations::temporary_requests::{EvictionAttempt, ExpiringRequester};
 
-pub(super) const PARTY: Party = Party {
-    requester: TAINT_REQUESTER,
+pub(super) const REQUESTER: ExpiringRequester = ExpiringRequester {
+    name: TAINT_REQUESTER,
     manager: "drydock-taints",
     annotation: TAINT_ANNOTATION,
 };
@@ -22,7 +22,7 @@ const LONGEST_LATE_NOTICE: SignedDuration = SignedDuration::from_mins(5);
 
 /// A taint of `--notice-taints` on a node.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Seen {
+pub(super) struct SeenTaint {
     taint: Taint,
     /// When this process first saw the taint. Kubernetes counts in the same way, and ignores `timeAdded`.
     since: Timestamp,
@@ -31,7 +31,12 @@ pub(super) struct Seen {
 }
 
 /// The taints of a node that have one of the keys. `before` is `None` for a node that is new to this process.
-pub(super) fn see(keys: &[String], before: Option<&[Seen]>, node: &Node, now: Timestamp) -> Vec<Seen> {
+pub(super) fn observe_taints(
+    keys: &[String],
+    before: Option<&[SeenTaint]>,
+    node: &Node,
+    now: Timestamp,
+) -> Vec<SeenTaint> {
     // A deadline is stored in whole seconds.
     let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
     let taints = no_execute(node).filter(|taint| keys.contains(&taint.key));
@@ -40,7 +45,7 @@ pub(super) fn see(keys: &[String], before: Option<&[Seen]>, node: &Node, now: Ti
             .into_iter()
             .flatten()
             .find(|one| one.taint.key == taint.key);
-        Seen {
+        SeenTaint {
             taint: taint.clone(),
             since: known.map_or(now, |known| known.since),
             may_be_older: known.map_or(before.is_none(), |known| known.may_be_older),
@@ -51,8 +56,8 @@ pub(super) fn see(keys: &[String], before: Option<&[Seen]>, node: &Node, now: Ti
 
 /// The time that a taint leaves a pod.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Notice {
-    seen: Seen,
+pub(super) struct TaintNotice {
+    seen: SeenTaint,
     /// When to request the pod.
     from: Timestamp,
     /// When Kubernetes deletes the pod.
@@ -60,7 +65,7 @@ pub(super) struct Notice {
 }
 
 /// `None` if no taint gives the pod a limited time.
-pub(super) fn notice(pod: &Pod, taints: &[Seen]) -> Option<Notice> {
+pub(super) fn notice(pod: &Pod, taints: &[SeenTaint]) -> Option<TaintNotice> {
     let notices = taints.iter().filter_map(|seen| {
         // As in Kubernetes, the first matching toleration counts.
         let mut tolerations = pod.spec.tolerations.iter();
@@ -74,7 +79,7 @@ pub(super) fn notice(pod: &Pod, taints: &[Seen]) -> Option<Notice> {
             start
         };
         let seen = seen.clone();
-        Some((start, Notice { seen, from, deadline }))
+        Some((start, TaintNotice { seen, from, deadline }))
     });
     // Once Kubernetes has started a pod's timer, a further taint does not shorten it.
     let first = notices.min_by_key(|(start, notice)| (*start, notice.deadline));
@@ -92,13 +97,17 @@ pub(super) enum Step {
     Withdraw,
 }
 
-pub(super) fn decide(notice: Option<&Notice>, request: Option<&EvictionRequest>, now: Timestamp) -> Step {
+pub(super) fn decide(
+    notice: Option<&TaintNotice>,
+    request: Option<&EvictionRequest>,
+    now: Timestamp,
+) -> Step {
     if request.is_some_and(|request| request.metadata.deletion_timestamp.is_some()) {
         return Step::Wait(None);
     }
-    let joined = request.filter(|request| !request.is_finished() && PARTY.is_requester(request));
-    let stored = joined.and_then(|request| PARTY.asked(request));
-    let asked = |notice: &Notice, deadline| EvictionAttempt {
+    let joined = request.filter(|request| !request.is_finished() && REQUESTER.is_requester(request));
+    let stored = joined.and_then(|request| REQUESTER.asked(request));
+    let asked = |notice: &TaintNotice, deadline| EvictionAttempt {
         deadline: Some(deadline),
         ..EvictionAttempt::until(&notice.seen.taint.key, deadline)
     };
@@ -140,9 +149,9 @@ pub(super) fn decide(notice: Option<&Notice>, request: Option<&EvictionRequest>,
 /// requesters: a new request would fail too. A request that ended as `Evicted` long ago is replaced as well, since its pod is
 /// still there.
 fn can_join(request: &EvictionRequest, now: Timestamp) -> bool {
-    let has_failed = request.is_finished() && PARTY.is_requester(request);
+    let has_failed = request.is_finished() && REQUESTER.is_requester(request);
     was_evicted_long_ago(request, now)
-        || !(request.is_evicted() || has_failed || PARTY.is_locked_out(request))
+        || !(request.is_evicted() || has_failed || REQUESTER.is_locked_out(request))
 }
 
 #[cfg(test)]
@@ -159,21 +168,21 @@ mod tests {
         Timestamp::from_second(second).unwrap()
     }
 
-    fn seen(before: Option<&[Seen]>, keys: &[&str], second: i64) -> Vec<Seen> {
+    fn seen(before: Option<&[SeenTaint]>, keys: &[&str], second: i64) -> Vec<SeenTaint> {
         let mut taints = vec![json!({"key": FAULT, "effect": "NoSchedule"})];
         taints.extend(
             keys.iter()
                 .map(|key| json!({"key": key, "value": "soon", "effect": "NoExecute"})),
         );
         let node = typed(json!({"spec": {"taints": taints}}));
-        see(&[SPOT.to_owned(), FAULT.to_owned()], before, &node, at(second))
+        observe_taints(&[SPOT.to_owned(), FAULT.to_owned()], before, &node, at(second))
     }
 
     fn tolerating(key: &str, seconds: Option<i64>) -> Value {
         json!({"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds})
     }
 
-    fn notice_of(tolerations: &Value, bound: i64, taints: &[Seen]) -> Option<Notice> {
+    fn notice_of(tolerations: &Value, bound: i64, taints: &[SeenTaint]) -> Option<TaintNotice> {
         let scheduled = json!({"type": "PodScheduled", "status": "True", "lastTransitionTime": at(bound)});
         let pod = pod(&json!({"spec": {"tolerations": tolerations}, "status": {"conditions": [scheduled]}}));
         notice(&pod, taints)
@@ -210,7 +219,7 @@ mod tests {
     #[test]
     fn only_the_removal_of_a_taint_restarts_the_time() {
         let tolerations = json!([tolerating(SPOT, Some(60)), tolerating(FAULT, Some(10))]);
-        let deadline = |taints: &[Seen]| notice_of(&tolerations, 5, taints).unwrap().deadline;
+        let deadline = |taints: &[SeenTaint]| notice_of(&tolerations, 5, taints).unwrap().deadline;
         let first = seen(Some(&[]), &[SPOT], 100);
         assert_eq!(deadline(&seen(Some(&first), &[FAULT, SPOT], 120)), at(160));
         assert_eq!(deadline(&seen(Some(&[]), &[FAULT, SPOT], 100)), at(110));

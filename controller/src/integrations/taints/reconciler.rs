@@ -9,12 +9,12 @@ use drydock_client::evictionrequest::EvictionRequest;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
-use super::decide::{PARTY, Seen, Step, decide, notice, see};
+use super::decide::{REQUESTER, SeenTaint, Step, decide, notice, observe_taints};
 use super::metrics::TaintMetrics;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::returned_pods::is_alive;
-use crate::integrations::lookup::Lookup;
+use crate::integrations::lookup::InterceptorFinder;
 use crate::integrations::temporary_requests::PodToRequest;
 use crate::runtime::api::Error;
 use crate::runtime::events::{EventContent, object_reference};
@@ -28,15 +28,15 @@ const RECHECK: Duration = Duration::from_mins(1);
 #[derive(Debug)]
 pub(super) struct Reconciler {
     context: Arc<Context>,
-    lookup: Lookup,
+    lookup: InterceptorFinder,
     /// The taint keys of `--notice-taints`.
     keys: Vec<String>,
     /// The taints with those keys, by the name of the node. Nodes without such a taint are left out.
-    tainted: Mutex<HashMap<String, Vec<Seen>>>,
+    tainted: Mutex<HashMap<String, Vec<SeenTaint>>>,
 }
 
 impl Reconciler {
-    pub(super) fn new(context: Arc<Context>, lookup: Lookup, keys: Vec<String>) -> Self {
+    pub(super) fn new(context: Arc<Context>, lookup: InterceptorFinder, keys: Vec<String>) -> Self {
         Self {
             context,
             lookup,
@@ -51,7 +51,10 @@ impl Reconciler {
         let mut tainted = lock(&self.tainted);
         let before = tainted.remove(&name).unwrap_or_default();
         let known = change.old.is_some().then_some(before.as_slice());
-        let after = change.new.as_ref().map(|node| see(&self.keys, known, node, now));
+        let after = change
+            .new
+            .as_ref()
+            .map(|node| observe_taints(&self.keys, known, node, now));
         let after = after.unwrap_or_default();
         let has_changed = after != before;
         if !after.is_empty() {
@@ -61,7 +64,7 @@ impl Reconciler {
     }
 
     /// The taints of the pod's node.
-    pub(super) fn taints(&self, pod: &Pod) -> Vec<Seen> {
+    pub(super) fn taints(&self, pod: &Pod) -> Vec<SeenTaint> {
         let node = pod.spec.node_name.as_deref().unwrap_or_default();
         lock(&self.tainted).get(node).cloned().unwrap_or_default()
     }
@@ -116,7 +119,9 @@ impl Reconciler {
                 if request.is_some_and(EvictionRequest::is_evicted) && !is_alive(&clients.host, pod).await? {
                     return Ok(Outcome::Wait(None));
                 }
-                PARTY.request(&clients.drydock, &target, &asked, request).await?;
+                REQUESTER
+                    .request(&clients.drydock, &target, &asked, request)
+                    .await?;
                 metrics.count("requested");
                 let note = format!(
                     "Eviction requested: the pod tolerates its node's taint {} only until {}.",
@@ -125,9 +130,13 @@ impl Reconciler {
                 let content = EventContent::normal("TaintNoticed", "Request", note);
                 self.context.events.publish(&object_reference(pod), content);
             }
-            (Step::Update(asked), _) => PARTY.request(&clients.drydock, &target, &asked, request).await?,
+            (Step::Update(asked), _) => {
+                REQUESTER
+                    .request(&clients.drydock, &target, &asked, request)
+                    .await?
+            }
             (Step::Withdraw, Some(request)) => {
-                PARTY.withdraw(&clients.drydock, request, &target).await?;
+                REQUESTER.withdraw(&clients.drydock, request, &target).await?;
                 metrics.count("withdrawn");
             }
             (Step::Withdraw, None) => {}

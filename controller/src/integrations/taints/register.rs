@@ -5,12 +5,12 @@ use std::sync::Arc;
 use drydock_drain::taints::{OUTAGE_TAINTS, is_limited};
 use drydock_machinery::names::label_key_errors;
 
-use super::decide::PARTY;
+use super::decide::REQUESTER;
 use super::metrics::TaintMetrics;
 use super::reconciler::Reconciler;
 use crate::cache::index::{Index, Key};
 use crate::cache::pod::Pod;
-use crate::integrations::lookup::Lookup;
+use crate::integrations::lookup::InterceptorFinder;
 use crate::registry::{InvalidFlag, Register, Registry};
 use crate::runtime::informer::{ObjectKey, key_of};
 use crate::runtime::work_queue::WorkQueue;
@@ -66,7 +66,7 @@ impl Register for Flags {
             pods.get(&key.0, &key.1).is_none()
         });
         let keys = self.keys().cloned().collect();
-        let reconciler = Arc::new(Reconciler::new(context, Lookup::new(registry), keys));
+        let reconciler = Arc::new(Reconciler::new(context, InterceptorFinder::new(registry), keys));
         if self.keys().next().is_some() {
             watch_taints(registry, &reconciler, &queue);
         }
@@ -80,7 +80,7 @@ impl Register for Flags {
                 return;
             };
             let is_tainted = |pod: Arc<Pod>| !known.taints(&pod).is_empty();
-            if PARTY.is_requester(request) || pods.get(namespace, &target.name).is_some_and(is_tainted) {
+            if REQUESTER.is_requester(request) || pods.get(namespace, &target.name).is_some_and(is_tainted) {
                 changed.add((namespace.clone(), target.name.clone()));
             }
         });

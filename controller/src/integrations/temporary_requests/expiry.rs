@@ -1,4 +1,4 @@
-//! Withdraws an expiring requester (a `Party`) from each request on which its time has run out. Acts in the leader.
+//! Withdraws an expiring requester (a `ExpiringRequester`) from each request on which its time has run out. Acts in the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use drydock_client::evictionrequest::EvictionRequest;
 use jiff::Timestamp;
 
-use super::{Party, target_of};
+use super::{ExpiringRequester, target_of};
 use crate::cache::context::Context;
 use crate::cache::stores::Informers;
-use crate::integrations::temporary_requests::metrics::PartyMetrics;
+use crate::integrations::temporary_requests::metrics::ExpiringRequesterMetrics;
 use crate::runtime::informer::{Change, ObjectKey, key_of};
 use crate::runtime::work_queue::{Outcome, WorkQueue};
 
@@ -17,7 +17,7 @@ use crate::runtime::work_queue::{Outcome, WorkQueue};
 #[derive(Debug)]
 pub struct Controller {
     context: Arc<Context>,
-    party: Party,
+    requester: ExpiringRequester,
     /// How long a request lives whose annotation cannot be read.
     lifetime: Duration,
 }
@@ -25,10 +25,10 @@ pub struct Controller {
 impl Controller {
     /// Creates the controller for one requester.
     #[must_use]
-    pub fn new(context: Arc<Context>, party: Party, lifetime: Duration) -> Self {
+    pub fn new(context: Arc<Context>, requester: ExpiringRequester, lifetime: Duration) -> Self {
         Self {
             context,
-            party,
+            requester,
             lifetime,
         }
     }
@@ -38,7 +38,7 @@ impl Controller {
         let Some(request) = self.context.stores.requests.get(&key.0, &key.1) else {
             return Outcome::Wait(None);
         };
-        let Some(until) = expires_at(&request, self.party, self.lifetime) else {
+        let Some(until) = expires_at(&request, self.requester, self.lifetime) else {
             return Outcome::Wait(None);
         };
         let now = self.context.clock.now();
@@ -47,19 +47,19 @@ impl Controller {
         }
         let target = target_of(&self.context, &request);
         match self
-            .party
+            .requester
             .withdraw(&self.context.clients.drydock, &request, &target)
             .await
         {
             Ok(()) => {
                 self.context
                     .metrics
-                    .of::<PartyMetrics>()
-                    .count_withdrawal(self.party.requester);
+                    .of::<ExpiringRequesterMetrics>()
+                    .count_withdrawal(self.requester.name);
                 tracing::info!(
                     namespace = key.0,
                     pod = target.name,
-                    requester = self.party.requester,
+                    requester = self.requester.name,
                     "withdrawn from an eviction request: its time is over"
                 );
                 Outcome::Wait(None)
@@ -76,27 +76,35 @@ impl Controller {
 
 /// When to withdraw the requester; `None` if it is not among the request's requesters, or cannot withdraw. Other programs may use
 /// the same requester name, so only the annotation shows that the entry is Drydock's.
-fn expires_at(request: &EvictionRequest, party: Party, lifetime: Duration) -> Option<Timestamp> {
+fn expires_at(
+    request: &EvictionRequest,
+    requester: ExpiringRequester,
+    lifetime: Duration,
+) -> Option<Timestamp> {
     let annotations = request.metadata.annotations.as_ref();
-    let is_own = party.is_requester(request)
-        && annotations.is_some_and(|annotations| annotations.contains_key(party.annotation));
+    let is_own = requester.is_requester(request)
+        && annotations.is_some_and(|annotations| annotations.contains_key(requester.annotation));
     if !is_own || request.is_finished() || request.is_cancellation_forbidden() {
         return None;
     }
-    party.asked(request).map(|asked| asked.until).or_else(|| {
+    requester.asked(request).map(|asked| asked.until).or_else(|| {
         let created = request.metadata.creation_timestamp.as_ref()?;
         created.0.checked_add(lifetime).ok()
     })
 }
 
 /// Queues this requester's requests when they change.
-pub fn add_handlers(informers: &mut Informers, queue: &Arc<WorkQueue<ObjectKey>>, party: Party) {
+pub fn add_handlers(
+    informers: &mut Informers,
+    queue: &Arc<WorkQueue<ObjectKey>>,
+    requester: ExpiringRequester,
+) {
     let queue = Arc::clone(queue);
     informers
         .requests
         .add_handler(move |change: &Change<EvictionRequest>| {
             if let Some(request) = change.latest()
-                && change.states().any(|request| party.is_requester(request))
+                && change.states().any(|request| requester.is_requester(request))
             {
                 queue.add(key_of(&**request));
             }
@@ -111,8 +119,8 @@ mod tests {
     use crate::fixtures::{api_double, clock_at, context, empty_stores, merge, typed};
     use crate::runtime::informer::Store;
 
-    const PARTY: Party = Party {
-        requester: "party.example.com",
+    const PARTY: ExpiringRequester = ExpiringRequester {
+        name: "party.example.com",
         manager: "party",
         annotation: "party.example.com/asked",
     };
@@ -128,7 +136,7 @@ mod tests {
             "metadata": {
                 "name": "uid-1", "namespace": "shop", "uid": "request-1", "creationTimestamp": "1970-01-01T00:00:00Z",
             },
-            "spec": {"target": {"pod": {"name": "web", "uid": "uid-1"}}, "requesters": [{"name": PARTY.requester}]},
+            "spec": {"target": {"pod": {"name": "web", "uid": "uid-1"}}, "requesters": [{"name": PARTY.name}]},
         });
         for patch in patches {
             merge(&mut request, patch);

@@ -4,18 +4,18 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
-use super::Party;
+use super::ExpiringRequester;
 use crate::cache::stores::Stores;
 use crate::runtime::metrics::{Counts, Label, MetricSet, PlainCounter, expose, registered};
 
 /// The counters. Get them with `Metrics::of`.
 #[derive(Debug)]
-pub struct PartyMetrics {
+pub struct ExpiringRequesterMetrics {
     withdrawals: Family<Label, Counter>,
     evacuations: Family<Label, PlainCounter>,
 }
 
-impl MetricSet for PartyMetrics {
+impl MetricSet for ExpiringRequesterMetrics {
     fn new(to: &mut Registry) -> Self {
         Self {
             withdrawals: registered(
@@ -34,7 +34,7 @@ impl MetricSet for PartyMetrics {
     }
 }
 
-impl PartyMetrics {
+impl ExpiringRequesterMetrics {
     /// Starts the requester's series at 0.
     pub fn expose_series(&self, requester: &'static str) {
         expose(&self.withdrawals, "requester", &[requester]);
@@ -58,16 +58,16 @@ impl PartyMetrics {
 }
 
 /// Counts the unfinished requests of each requester. Called at each scrape.
-pub(super) fn counts(stores: &Stores, parties: &[Party]) -> Vec<Counts> {
+pub(super) fn counts(stores: &Stores, requesters: &[ExpiringRequester]) -> Vec<Counts> {
     let mut evacuations = Counts::new(
         "pod_evacuations_in_progress",
         "requester",
         "Unfinished eviction requests of the bridge and of nominations, by requester",
     );
     for request in stores.requests.all().iter().filter(|one| !one.is_finished()) {
-        for party in parties {
-            if party.is_requester(request) {
-                evacuations.count(party.requester);
+        for requester in requesters {
+            if requester.is_requester(request) {
+                evacuations.count(requester.name);
             }
         }
     }

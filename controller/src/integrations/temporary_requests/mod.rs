@@ -1,7 +1,7 @@
 //! EvictionRequests that expire. Drydock makes them on behalf of programs that may stop without notice, such as `kubectl drain`.
 //! An annotation on the request says until when the eviction is wanted, and [`expiry`] withdraws the requester after that time.
 //!
-//! Each such requester, a `Party`, applies under its own field manager, so that its writes never touch the entries of other
+//! Each such requester, a `ExpiringRequester`, applies under its own field manager, so that its writes never touch the entries of other
 //! requesters.
 
 pub mod expiry;
@@ -21,9 +21,9 @@ use crate::runtime::api::{self, Error};
 
 /// A requester that Drydock adds to EvictionRequests on behalf of another program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Party {
+pub struct ExpiringRequester {
     /// The name in `spec.requesters`.
-    pub requester: &'static str,
+    pub name: &'static str,
     /// The field manager for server-side apply.
     pub manager: &'static str,
     /// The annotation of a request that says who asked last, and until when.
@@ -65,7 +65,7 @@ pub(crate) async fn delete(requests: &Api<EvictionRequest>, request: &EvictionRe
     }
 }
 
-impl Party {
+impl ExpiringRequester {
     /// What the request records for this requester. `None` if the requester's annotation is missing or malformed.
     #[must_use]
     pub fn asked(self, request: &EvictionRequest) -> Option<EvictionAttempt> {
@@ -74,7 +74,7 @@ impl Party {
             .spec
             .requesters
             .iter()
-            .find(|entry| entry.name == self.requester);
+            .find(|entry| entry.name == self.name);
         Some(EvictionAttempt {
             grace_period_seconds: entry.and_then(|entry| entry.grace_period_seconds),
             deadline: entry.and_then(|entry| Some(entry.deadline.as_ref()?.0)),
@@ -87,7 +87,7 @@ impl Party {
     #[must_use]
     pub fn is_requester(self, request: &EvictionRequest) -> bool {
         let mut requesters = request.spec.requesters.iter();
-        requesters.any(|requester| requester.name == self.requester)
+        requesters.any(|requester| requester.name == self.name)
     }
 
     /// Whether this requester cannot join the request, because its cancellation is forbidden. Joining is then needless, since
@@ -110,7 +110,7 @@ impl Party {
         asked: &EvictionAttempt,
         existing: Option<&EvictionRequest>,
     ) -> Result<(), Error> {
-        let entry = asked.entry(self.requester);
+        let entry = asked.entry(self.name);
         self.join(drydock, target, entry, json!(asked).to_string(), existing)
             .await
     }
@@ -145,12 +145,13 @@ impl Party {
         request: &EvictionRequest,
         target: &PodToRequest,
     ) -> Result<(), Error> {
-        self.leave(drydock, request, target, None).await
+        self.withdraw_with_annotation(drydock, request, target, None)
+            .await
     }
 
     /// As [`withdraw`](Self::withdraw), and leaves this value in the annotation. While cancellation is forbidden, the entry
     /// stays and only loses its deadlines.
-    pub(crate) async fn leave(
+    pub(crate) async fn withdraw_with_annotation(
         self,
         drydock: &Client,
         request: &EvictionRequest,
@@ -166,7 +167,7 @@ impl Party {
         });
         let preconditions = preconditions.as_object().cloned().unwrap_or_default();
         let must_stay = request.is_cancellation_forbidden() && self.is_requester(request);
-        let entry = must_stay.then(|| Requester::named(self.requester));
+        let entry = must_stay.then(|| Requester::named(self.name));
         let annotation = note.as_deref().map(|note| (self.annotation, note));
         let manifest = target.manifest(preconditions, entry.as_ref(), annotation);
         self.apply(&requests, target, &manifest).await
@@ -206,8 +207,8 @@ mod tests {
     use super::*;
     use crate::fixtures::{api_double, failure, pod, typed};
 
-    const PARTY: Party = Party {
-        requester: "party.example.com",
+    const PARTY: ExpiringRequester = ExpiringRequester {
+        name: "party.example.com",
         manager: "party",
         annotation: "party.example.com/asked",
     };

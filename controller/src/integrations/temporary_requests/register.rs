@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::Party;
+use super::ExpiringRequester;
 use super::expiry::{Controller, add_handlers};
-use super::metrics::{PartyMetrics, counts};
+use super::metrics::{ExpiringRequesterMetrics, counts};
 use crate::registry::{GoDuration, InvalidFlag, Registry};
 use crate::runtime::sync::lock;
 
@@ -23,25 +23,30 @@ pub(crate) fn check_lifetime(flag: &'static str, lifetime: GoDuration) -> Result
 
 /// Starts the workers that withdraw this requester from expired requests. They run even while its feature is off, since the
 /// feature may have been on before.
-pub(crate) fn register_party(registry: &mut Registry, queue: &'static str, party: Party, lifetime: Duration) {
+pub(crate) fn register_expiring_requester(
+    registry: &mut Registry,
+    queue: &'static str,
+    requester: ExpiringRequester,
+    lifetime: Duration,
+) {
     let context = Arc::clone(&registry.context);
     context
         .metrics
-        .of::<PartyMetrics>()
-        .expose_series(party.requester);
+        .of::<ExpiringRequesterMetrics>()
+        .expose_series(requester.name);
     // All requesters share one gauge, so only the first registers it.
-    let parties = registry.shared::<Mutex<Vec<Party>>>();
-    if lock(&parties).is_empty() {
-        let (stores, parties) = (context.stores.clone(), Arc::clone(&parties));
+    let requesters = registry.shared::<Mutex<Vec<ExpiringRequester>>>();
+    if lock(&requesters).is_empty() {
+        let (stores, requesters) = (context.stores.clone(), Arc::clone(&requesters));
         context
             .metrics
-            .add_counts(move || counts(&stores, &lock(&parties)));
+            .add_counts(move || counts(&stores, &lock(&requesters)));
     }
-    lock(&parties).push(party);
+    lock(&requesters).push(requester);
 
     let queue = registry.request_queue(queue);
-    add_handlers(&mut registry.informers, &queue, party);
-    let controller = Controller::new(context, party, lifetime);
+    add_handlers(&mut registry.informers, &queue, requester);
+    let controller = Controller::new(context, requester, lifetime);
     registry.workers(WORKERS, queue, controller, |controller, key| async move {
         controller.reconcile(key).await
     });

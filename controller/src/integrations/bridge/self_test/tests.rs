@@ -53,24 +53,26 @@ fn only_the_plain_404_is_a_failure() {
         for warning in &warnings {
             headers.append(WARNING, warning.parse().unwrap());
         }
-        let is_reached = match Probed::of(code.try_into().unwrap(), &headers, body.to_string().as_bytes()) {
-            Probed::Reached => Some(true),
-            Probed::Bypassed => Some(false),
-            Probed::Unknown(_) => None,
-        };
+        let is_reached =
+            match SelfTestResult::of(code.try_into().unwrap(), &headers, body.to_string().as_bytes()) {
+                SelfTestResult::Reached => Some(true),
+                SelfTestResult::Bypassed => Some(false),
+                SelfTestResult::Unknown(_) => None,
+            };
         assert_eq!(is_reached, expected, "{body} {warnings:?}");
     }
 }
 
 /// The second of each probe, and whether the test fails after it. A result is `+`, `-` or `?`.
 fn timeline(results: &str, is_ready: impl Fn(u64) -> bool) -> Vec<(u64, bool)> {
-    let (start, mut schedule, mut results) = (Instant::now(), Schedule::new(INTERVAL), results.chars());
+    let (start, mut schedule, mut results) =
+        (Instant::now(), SelfTestSchedule::new(INTERVAL), results.chars());
     let probes = (0..3600).filter_map(|second| {
         let now = start + Duration::from_secs(second);
         let probed = match schedule.is_due(is_ready(second), now).then(|| results.next())?? {
-            '+' => Probed::Reached,
-            '-' => Probed::Bypassed,
-            _ => Probed::Unknown(String::new()),
+            '+' => SelfTestResult::Reached,
+            '-' => SelfTestResult::Bypassed,
+            _ => SelfTestResult::Unknown(String::new()),
         };
         schedule.record(&probed, now);
         Some((second, schedule.is_failing()))

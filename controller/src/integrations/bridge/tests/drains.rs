@@ -735,10 +735,10 @@ async fn one_list_of_events_serves_all_nodes_that_karpenter_drains() {
     for (name, second) in [("one", 0), ("two", 0), ("three", 4), ("two", 4), ("four", 5)] {
         let (node, until) = (
             typed(json!({"metadata": {"name": name}})),
-            Instant::now() + ANSWER_TIME,
+            Instant::now() + ANSWER_TIMEOUT,
         );
         let known = bridge
-            .claims
+            .node_claims
             .of(&bridge.clients.host, &node, at(second), until)
             .await;
         noticed.push((known.unwrap().interrupted.is_some(), calls(&received).len()));

@@ -19,7 +19,7 @@ fn surge() -> Value {
     let terms = json!({"by": "admin", "until": at(2000), "drainer": "unknown"}).to_string();
     all(&[
         &surging(2),
-        &json!({"metadata": {"annotations": {PARTY.annotation: terms}}}),
+        &json!({"metadata": {"annotations": {REQUESTER.annotation: terms}}}),
     ])
 }
 
@@ -30,7 +30,7 @@ async fn departure(bridge: &Bridge, clock: &ManualClock, caller: &Value) -> i64 
         bridge.server.probe().await;
         if !matches!(
             bridge.ask(&review(&json!({"request": caller}))).await,
-            Ok((_, Answer::Later { .. }))
+            Ok((_, Answer::RetryLater { .. }))
         ) {
             return second;
         }
@@ -47,7 +47,7 @@ async fn attempt(bridge: &Bridge, received: &Received, name: &str, uid: &str) ->
     let mut stored = json!(requests.get("shop", uid).as_deref().cloned().unwrap_or_default());
     merge(&mut stored, &patch_of(received, uid).unwrap_or(json!({})));
     requests.put(typed(stored.clone()));
-    PARTY.asked(&typed(stored)).unwrap()
+    REQUESTER.asked(&typed(stored)).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -118,7 +118,7 @@ async fn without_a_server_or_a_leader_it_stays_as_long_as_the_pod_that_it_awaits
                 });
             let fence = Arc::new(LeaseFence::closed());
             fence.saw_leader();
-            bridge.leaderless = Leaderless::new(fence);
+            bridge.leaderless = LeaderlessTimer::new(fence);
             times.push(departure(&bridge, &clock, &json!({"name": name})).await);
         }
         assert!(
@@ -150,7 +150,7 @@ async fn the_controller_the_server_and_daemon_sets_wait_with_it() {
         .pods
         .put(pod(&all(&[&replica("Server", 4, "one"), &server])));
     let (bridge, received, _) = bridge(stores.clone(), answers);
-    let server = Review {
+    let server = EvictionReview {
         is_own_pod: true,
         ..review(&json!({"request": {"name": "web-4", "namespace": "ops"}}))
     };

@@ -108,10 +108,10 @@ async fn the_descheduler_is_told_that_a_slow_write_is_an_eviction_in_progress() 
         if has_failed_before {
             bridge
                 .server
-                .record_write("uid-1", Err(&crate::runtime::api::Error::Timeout(ANSWER_TIME)));
+                .record_write("uid-1", Err(&crate::runtime::api::Error::Timeout(ANSWER_TIMEOUT)));
         }
         let asked = review(&json!({"request": {"object": {"metadata": {"annotations": annotations}}}}));
-        let Ok((_, Answer::Later { message })) = bridge.ask(&asked).await else {
+        let Ok((_, Answer::RetryLater { message })) = bridge.ask(&asked).await else {
             panic!("it waits")
         };
         assert_eq!(
@@ -358,7 +358,7 @@ async fn without_the_server_a_mark_holds_karpenter_no_longer_than_the_bridge_wou
         });
         bridge.server.probe().await;
         clock.set(at(second));
-        bridge.remove_idle_marks().await;
+        bridge.release_annotated_pods().await;
         let patch = patch_of(&received, "web").unwrap_or_default();
         let removed = patch["metadata"]["annotations"].get(drydock_drain::karpenter::DO_NOT_DISRUPT);
         assert_eq!(removed == Some(&Value::Null), expected, "{replacements} {second}");
@@ -369,7 +369,7 @@ async fn without_the_server_a_mark_holds_karpenter_no_longer_than_the_bridge_wou
 async fn evictions_pass_after_five_minutes_of_reviews_without_a_leader() {
     let (mut bridge, _, _) = bridge(on_cordoned_node(stores(&intercepted(), None)), answers);
     let fence = Arc::new(LeaseFence::closed());
-    bridge.leaderless = Leaderless::new(Arc::clone(&fence));
+    bridge.leaderless = LeaderlessTimer::new(Arc::clone(&fence));
     for _ in 0..2 {
         fence.saw_leader();
         // The first review comes just before kube-apiserver goes away for ten minutes.

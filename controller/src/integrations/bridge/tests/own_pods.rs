@@ -16,7 +16,7 @@ fn own_pod(component: &str, created: i64) -> Value {
 }
 
 async fn outcome_of_own(bridge: &Bridge, component: &str) -> &'static str {
-    let review = Review {
+    let review = EvictionReview {
         is_own_pod: true,
         ..review(&json!({"request": {"name": component, "namespace": "ops"}}))
     };

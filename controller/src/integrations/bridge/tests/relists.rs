@@ -48,7 +48,7 @@ fn relisting(bridge: &mut Bridge, surge: &str) -> Registry {
         watch.state().failed_with(Some(410), "too old".to_owned());
         watch.state().listing();
     }
-    (bridge.lookup, bridge.options.mode) = (Lookup::new(&mut registry), Mode::Drains);
+    (bridge.lookup, bridge.options.mode) = (InterceptorFinder::new(&mut registry), Mode::Drains);
     registry
 }
 

@@ -17,7 +17,7 @@ fn for_drainer(drainer: Option<&str>) -> Value {
     let note = json!({"by": "admin", "until": at(900), "drainer": drainer}).to_string();
     all(&[
         &surging(1),
-        &json!({"metadata": {"annotations": {PARTY.annotation: note}}}),
+        &json!({"metadata": {"annotations": {REQUESTER.annotation: note}}}),
     ])
 }
 
@@ -65,7 +65,7 @@ async fn a_drain_that_is_called_off_during_a_job_loses_its_times_and_is_withdraw
     let note =
         json!({"by": "admin", "until": at(900), "drainer": "kubectl", "deadline": at(60), "asksOnce": true});
     let mut request = for_drainer(None);
-    request["metadata"]["annotations"][PARTY.annotation] = json!(note.to_string());
+    request["metadata"]["annotations"][REQUESTER.annotation] = json!(note.to_string());
     request["status"]["evictionRequestCancellationPolicy"] = json!("Forbid");
     let reconciled = async |request: &Value| {
         let (bridge, received, _) = on_node(stores(&intercepted(), Some(request.clone())), &json!({}));
@@ -207,6 +207,6 @@ async fn asking_for_karpenter_does_not_start_the_patience_for_an_outage() {
     let server = Arc::clone(&bridge.server);
     reconcile(bridge).await;
     clock.set(at(90));
-    server.note_review();
+    server.start_fail_open_timer();
     assert_eq!(server.outage().unwrap().lasting, jiff::SignedDuration::ZERO);
 }

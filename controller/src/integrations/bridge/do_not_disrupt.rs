@@ -14,9 +14,9 @@ use futures_util::{StreamExt, stream};
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
-use super::decide::{InOutage, in_outage};
-use super::server::Outage;
-use super::verdict::{Verdict, by_request};
+use super::decide::{OutageDecision, decide_in_outage};
+use super::server::ServerOutage;
+use super::verdict::{InterceptorVerdict, by_request};
 use super::{Bridge, replicas};
 use crate::cache::pod::Pod;
 use crate::runtime::api::merge_patch;
@@ -25,7 +25,7 @@ const CONCURRENT_PATCHES: usize = 8;
 
 impl Bridge {
     /// Removes the annotation from each pod that the outage no longer blocks. A patch that fails is retried by the next call.
-    pub(super) async fn remove_idle_marks(&self) {
+    pub(super) async fn release_annotated_pods(&self) {
         let Some(outage) = self.server.outage_without_reviews() else {
             return;
         };
@@ -41,19 +41,20 @@ impl Bridge {
         pods.retain(|pod| {
             karpenter::has_own_do_not_disrupt(&pod.metadata)
                 && !pod.is_terminating()
-                && !self.holds(pod, &outage)
+                && !self.is_blocked_by_outage(pod, &outage)
         });
-        let removals = stream::iter(pods).for_each_concurrent(CONCURRENT_PATCHES, |pod| self.unmark(pod));
+        let removals =
+            stream::iter(pods).for_each_concurrent(CONCURRENT_PATCHES, |pod| self.remove_do_not_disrupt(pod));
         Box::pin(removals).await;
     }
 
     /// Whether the outage would make the bridge reject the pod's eviction.
-    fn holds(&self, pod: &Pod, outage: &Outage) -> bool {
+    fn is_blocked_by_outage(&self, pod: &Pod, outage: &ServerOutage) -> bool {
         let (stores, now) = (&self.context.stores, self.context.clock.now());
         let request = stores.request_of(pod);
         let is_replaced = match request.as_deref().and_then(by_request) {
-            Some(Verdict::Pass(_)) => true,
-            Some(Verdict::Wait(wait)) => {
+            Some(InterceptorVerdict::Pass(_)) => true,
+            Some(InterceptorVerdict::Wait(wait)) => {
                 wait.is_only_for_workload() && replicas::is_replaced(stores, pod, now)
             }
             _ => false,
@@ -62,10 +63,10 @@ impl Bridge {
             .as_deref()
             .and_then(deadlines::deadline)
             .is_some_and(|at| at <= now);
-        !is_due && in_outage(outage, pod.namespace(), is_replaced) == InOutage::Wait
+        !is_due && decide_in_outage(outage, pod.namespace(), is_replaced) == OutageDecision::Wait
     }
 
-    async fn unmark(&self, pod: Arc<Pod>) {
+    async fn remove_do_not_disrupt(&self, pod: Arc<Pod>) {
         let metadata = &pod.metadata;
         let patch = json!({"metadata": {
             "resourceVersion": metadata.resource_version, "annotations": karpenter::restore_do_not_disrupt(metadata),

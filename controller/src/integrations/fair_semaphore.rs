@@ -14,70 +14,70 @@ use crate::runtime::sync::lock;
 
 /// A pool of permits.
 #[derive(Debug)]
-pub(super) struct Shares {
-    most: usize,
-    taken: Mutex<Taken>,
+pub(super) struct FairSemaphore {
+    capacity: usize,
+    taken: Mutex<PermitsInUse>,
     freed: Notify,
 }
 
 /// The permits in use. An address without permits is not listed, so the map never has more entries than there are permits.
 #[derive(Debug, Default)]
-struct Taken {
+struct PermitsInUse {
     by_address: HashMap<IpAddr, usize>,
     total: usize,
 }
 
 /// A permit, which is returned when it is dropped.
 #[derive(Debug)]
-pub(super) struct Share<'a> {
-    shares: &'a Shares,
+pub(super) struct FairPermit<'a> {
+    semaphore: &'a FairSemaphore,
     address: IpAddr,
 }
 
-impl Shares {
-    /// Creates a pool of `most` permits.
+impl FairSemaphore {
+    /// Creates a pool of `capacity` permits.
     #[must_use]
-    pub(super) fn new(most: usize) -> Self {
+    pub(super) fn new(capacity: usize) -> Self {
         Self {
-            most,
+            capacity,
             taken: Mutex::default(),
             freed: Notify::new(),
         }
     }
 
     /// Waits for a permit for a client of this address. Cancel safe.
-    pub(super) async fn take(&self, address: IpAddr) -> Share<'_> {
+    pub(super) async fn take(&self, address: IpAddr) -> FairPermit<'_> {
         loop {
             let freed = self.freed.notified();
             tokio::pin!(freed);
             // From here on no wake-up is missed.
             freed.as_mut().enable();
-            if let Some(share) = self.try_take(address) {
-                return share;
+            if let Some(permit) = self.try_take(address) {
+                return permit;
             }
             freed.await;
         }
     }
 
-    fn try_take(&self, address: IpAddr) -> Option<Share<'_>> {
+    fn try_take(&self, address: IpAddr) -> Option<FairPermit<'_>> {
         let mut taken = lock(&self.taken);
-        let free = self.most.saturating_sub(taken.total);
+        let free = self.capacity.saturating_sub(taken.total);
         let own = taken.by_address.get(&address).copied().unwrap_or_default();
         if own >= free {
             return None;
         }
         taken.by_address.insert(address, own + 1);
         taken.total += 1;
-        Some(Share {
-            shares: self,
+        Some(FairPermit {
+            semaphore: self,
             address,
         })
     }
 }
 
-impl Drop for Share<'_> {
+impl Drop for FairPermit<'_> {
     fn drop(&mut self) {
-        let mut taken = lock(&self.shares.taken);
+        let mut taken = lock(&self.semaphore.taken);
         taken.total = taken.total.saturating_sub(1);
         let left = taken.by_address.get(&self.address).map_or(0, |own| own - 1);
         if left == 0 {
@@ -86,7 +86,7 @@ impl Drop for Share<'_> {
             taken.by_address.insert(self.address, left);
         }
         drop(taken);
-        self.shares.freed.notify_waiters();
+        self.semaphore.freed.notify_waiters();
     }
 }
 
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn an_address_has_no_more_places_than_are_left_for_others() {
-        let shares = Shares::new(8);
+        let shares = FairSemaphore::new(8);
         let of = |last| std::iter::from_fn(move || Some(address(last)));
         let greedy: Vec<_> = of(1).map_while(|one| shares.try_take(one)).collect();
         assert_eq!(greedy.len(), 4);
@@ -115,7 +115,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn who_finds_no_place_gets_the_next_one() {
-        let shares = Shares::new(2);
+        let shares = FairSemaphore::new(2);
         let first = shares.take(address(1)).await;
         let second = shares.take(address(1));
         tokio::pin!(second);
