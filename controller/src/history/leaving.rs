@@ -20,7 +20,7 @@ use super::drained_nodes::ChangeTime;
 use crate::cache::hooks::selects;
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Stores, is_ready};
-use crate::interceptors::workloads::replicas::Replicas;
+use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::runtime::informer::Watch as _;
 
 /// For how long after an outage of kube-apiserver the failures of drydock-apiserver are still blamed on kube-apiserver.
@@ -125,7 +125,7 @@ impl LeavingPod {
     pub(super) fn departure(
         &self,
         stores: &Stores,
-        replicas: &Replicas,
+        replicas: &WorkloadLookup,
         last_seen: Option<&Arc<Node>>,
         is_alone: bool,
     ) -> Option<PodDeparture> {
@@ -184,7 +184,7 @@ impl LeavingPod {
         })
     }
 
-    fn pod_outcome(&self, stores: &Stores, replicas: &Replicas) -> PodOutcome {
+    fn pod_outcome(&self, stores: &Stores, replicas: &WorkloadLookup) -> PodOutcome {
         let requested = self.request.as_ref();
         let requested = requested.map(|one| stores.outcomes.of_request(one, Some(&self.pod), self.at));
         let has_hook = || self.hooks(stores).next().is_some();
@@ -237,7 +237,7 @@ impl LeavingPod {
     }
 
     /// Why the pod gets no surge. The reason is expensive to compute, so it is only computed for a workload that is down.
-    fn skipped_surge(&self, replicas: &Replicas) -> Option<Outcome> {
+    fn skipped_surge(&self, replicas: &WorkloadLookup) -> Option<Outcome> {
         self.impact.down_since?;
         replicas
             .skip(DEPLOYMENT_INTERCEPTOR, &self.pod)
@@ -245,7 +245,7 @@ impl LeavingPod {
     }
 
     /// The outcome of a pod without a request. The bridge of another replica may have admitted its eviction.
-    fn outcome_without_request(&self, stores: &Stores, replicas: &Replicas, has_hook: bool) -> Outcome {
+    fn outcome_without_request(&self, stores: &Stores, replicas: &WorkloadLookup, has_hook: bool) -> Outcome {
         let (is_down, skip) = (self.impact.down_since.is_some(), self.skipped_surge(replicas));
         let inherent = skip.filter(|skip| is_inherent(*skip));
         let known = inherent

@@ -25,7 +25,7 @@ use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::pod_condition::PodCondition;
 use crate::cache::stores::{Stores, is_ready};
-use crate::interceptors::workloads::replicas::Replicas;
+use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::last_checks::hand_over::HandOver;
 use crate::registry::Registry;
 use crate::runtime::informer::{Change, Informer, Object, Watch as _};
@@ -128,7 +128,7 @@ pub(super) struct Observer {
     pub(super) context: Arc<Context>,
     /// Drydock's namespace.
     pub(super) namespace: String,
-    replicas: Arc<Replicas>,
+    replicas: Arc<WorkloadLookup>,
     /// The fence of the controllers' Lease. While no replica can hold that Lease, the recorder's Lease may be vacant too.
     fence: Arc<LeaseFence>,
     seen: Mutex<ObserverState>,

@@ -26,19 +26,19 @@ const GIVE_UP_PAUSES: [Duration; 3] = [
     Duration::from_secs(1),
     Duration::from_secs(3),
 ];
-const UNANSWERED_PAUSE: Duration = Duration::from_secs(3);
+const OUTAGE_RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 /// Rate-limits the status messages of one turn. In a large workload, the pod that a message names changes all the time. So the
 /// interval between messages doubles, and the writes per pod do not grow with the workload.
 #[derive(Debug, Default)]
-pub struct Messages {
+pub struct MessageLimiter {
     reason: Option<Reason>,
     message: String,
     reported_at: Timestamp,
     interval: SignedDuration,
 }
 
-impl Messages {
+impl MessageLimiter {
     /// Reports what the turn waits for. With a reason, the request is `Blocked`. Returns when to call again, if the
     /// message was held back.
     pub fn report(&mut self, turn: &Turn, reason: Option<Reason>, message: String) -> Option<Timestamp> {
@@ -106,21 +106,21 @@ pub fn pod_of(stores: &Stores, turn: &Turn) -> Option<Arc<Pod>> {
 ///
 /// The pod's outcome then reports the failure. If only the eviction bridge has requested the pod, the pod is evicted only when
 /// the bridge's caller retries.
-pub async fn give_up(context: &Context, turn: &Turn) {
+pub async fn record_give_up(context: &Context, turn: &Turn) {
     let request = turn.request();
     let names = deadlines::with_give_up(deadlines::gave_up(&request), &turn.interceptor());
     let patch =
         json!({"metadata": {"uid": request.metadata.uid, "annotations": {GAVE_UP_ANNOTATION: names}}});
     let requests = Api::<EvictionRequest>::namespaced(context.clients.drydock.clone(), turn.namespace());
     let name = request.name_any();
-    if let Err(error) = insist(|| Box::pin(merge_patch(&requests, &name, &patch))).await {
+    if let Err(error) = retry_write(|| Box::pin(merge_patch(&requests, &name, &patch))).await {
         tracing::warn!(namespace = turn.namespace(), pod = turn.pod_name(), %error, "cannot record that an interceptor gave up");
     }
 }
 
 /// Retries a write. Rejections are retried a few times, but outages and throttling without a limit: the turn survives an outage,
 /// and would otherwise complete without this write.
-async fn insist<T, F: Future<Output = Result<T, Error>>>(write: impl Fn() -> F) -> Result<(), Error> {
+async fn retry_write<T, F: Future<Output = Result<T, Error>>>(write: impl Fn() -> F) -> Result<(), Error> {
     let mut pauses = GIVE_UP_PAUSES.into_iter();
     loop {
         let pause = match write().await {
@@ -129,7 +129,7 @@ async fn insist<T, F: Future<Output = Result<T, Error>>>(write: impl Fn() -> F) 
                     .status()
                     .is_none_or(|status| matches!(status.code, 429 | 502..=504)) =>
             {
-                UNANSWERED_PAUSE
+                OUTAGE_RETRY_PAUSE
             }
             Err(error) if !error.is_not_found() => pauses.next().ok_or(error)?,
             _ => return Ok(()),
@@ -148,13 +148,13 @@ mod tests {
     async fn a_give_up_is_recorded_after_an_outage_but_not_against_rejections() {
         let start = tokio::time::Instant::now();
         let fails_for_a_minute = |error| ready((start.elapsed().as_secs() >= 60).then_some(()).ok_or(error));
-        insist(|| fails_for_a_minute(Error::Status(Box::default())))
+        retry_write(|| fails_for_a_minute(Error::Status(Box::default())))
             .await
             .unwrap_err();
         let unavailable = || Error::Status(crate::fixtures::typed(json!({"code": 503})));
         tokio::try_join!(
-            insist(|| fails_for_a_minute(Error::Timeout(Duration::ZERO))),
-            insist(|| fails_for_a_minute(unavailable()))
+            retry_write(|| fails_for_a_minute(Error::Timeout(Duration::ZERO))),
+            retry_write(|| fails_for_a_minute(unavailable()))
         )
         .unwrap();
     }

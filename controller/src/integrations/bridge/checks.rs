@@ -15,7 +15,7 @@ use super::{Bridge, ReviewedEviction, name_of};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::integrations::lookup::{InterceptorFinder, PredictedInterceptors};
-use crate::interceptors::workloads::replicas::Replicas;
+use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::last_checks::{CurrentDrain, EvictionOrder, Facts, InterceptorLookup, LastChecks, Occasion};
 use crate::registry::Registry;
 
@@ -123,7 +123,7 @@ impl InterceptorLookup for Bridge {
 struct StandaloneInterceptorLookup {
     context: Arc<Context>,
     lookup: InterceptorFinder,
-    workloads: Arc<Replicas>,
+    workloads: Arc<WorkloadLookup>,
 }
 
 impl InterceptorLookup for StandaloneInterceptorLookup {

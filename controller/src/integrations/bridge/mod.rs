@@ -78,7 +78,7 @@ use crate::cache::server_pods::{FAIL_OPEN_TIMEOUT, RECOVERY_FAIL_OPEN_TIMEOUT};
 use crate::integrations::fair_semaphore::FairSemaphore;
 use crate::integrations::lookup::InterceptorFinder;
 use crate::integrations::temporary_requests::ExpiringRequester;
-use crate::interceptors::workloads::replicas::Replicas;
+use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::last_checks::hand_over::{HandOver, has_unstarted_job};
 use crate::last_checks::{self, Cause, LastChecks, Stay, WayOut};
 use crate::runtime::api::Clients;
@@ -131,7 +131,7 @@ struct Bridge {
     clients: Clients,
     options: Options,
     lookup: InterceptorFinder,
-    workloads: Arc<Replicas>,
+    workloads: Arc<WorkloadLookup>,
     last_checks: Arc<LastChecks>,
     server: Arc<ServerMonitor>,
     writer: Arc<BridgeRequestWriter>,

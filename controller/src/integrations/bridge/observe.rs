@@ -141,7 +141,14 @@ impl Bridge {
         // The pod is known to be alive only if no read has failed: `Self::pod` then has read an evicted pod from kube-apiserver.
         let has_returned = reads.failed_read.is_none() && was_evicted_long_ago(request, now);
         request.aborted_at().is_none()
-            && (has_returned || has_become_last(stores, request, pod, || self.workloads.protected(pod), now))
+            && (has_returned
+                || has_become_last(
+                    stores,
+                    request,
+                    pod,
+                    || self.workloads.protected_replicas(pod),
+                    now,
+                ))
     }
 
     /// Whether the eviction has to wait for the pod's interceptors, regardless of the drain of its node.

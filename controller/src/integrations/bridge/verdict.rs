@@ -9,7 +9,7 @@ use drydock_drain::pods::is_application_interceptor;
 use super::review::Answer;
 use crate::cache::pod::Pod;
 use crate::integrations::lookup::PredictedInterceptors;
-use crate::interceptors::workloads::ends::End;
+use crate::interceptors::workloads::surge_result::SurgeResult;
 use crate::last_checks::held::blocked_reason;
 use crate::last_checks::{self, Cause, Facts, WayOut};
 
@@ -30,7 +30,7 @@ pub(super) enum PassReason {
     /// No interceptor acts before the pod is evicted.
     NoInterceptors,
     /// The pod's only interceptors would surge it, but cannot for this reason.
-    NotSurged(End),
+    NotSurged(SurgeResult),
     /// All interceptors are done.
     Done,
     /// The bridge acts only in drains, and nobody drains the pod's node.
@@ -125,7 +125,7 @@ pub(super) fn by_request(request: &EvictionRequest) -> Option<InterceptorVerdict
 /// The verdict for a pod that has no request with a list of interceptors. `skip` says why an interceptor would complete at once.
 pub(super) fn by_declaration(
     declared: PredictedInterceptors,
-    skip: impl Fn(&str) -> Option<End>,
+    skip: impl Fn(&str) -> Option<SurgeResult>,
 ) -> InterceptorVerdict {
     let pending = match declared {
         PredictedInterceptors::Known(mut names) => {
@@ -317,12 +317,12 @@ mod tests {
         };
         let by_declaration = |declared| {
             by_declaration(declared, |name| {
-                (name == DEPLOYMENT_INTERCEPTOR).then_some(End::Strategy)
+                (name == DEPLOYMENT_INTERCEPTOR).then_some(SurgeResult::Strategy)
             })
         };
         assert_eq!(
             by_declaration(known(&[DEPLOYMENT_INTERCEPTOR, IMPERATIVE_EVICTION])),
-            InterceptorVerdict::Pass(PassReason::NotSurged(End::Strategy))
+            InterceptorVerdict::Pass(PassReason::NotSurged(SurgeResult::Strategy))
         );
         let none = InterceptorVerdict::Pass(PassReason::NoInterceptors);
         assert_eq!(by_declaration(known(&[IMPERATIVE_EVICTION])), none);

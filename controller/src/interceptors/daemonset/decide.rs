@@ -15,7 +15,7 @@ const MAX_BACKOFF: Duration = Duration::from_mins(15);
 
 /// The last call of the eviction API for a pod. Losing it costs one more call.
 #[derive(Debug, Clone)]
-pub(super) struct Attempt {
+pub(super) struct LastEvictionCall {
     /// The number of calls so far.
     pub(super) count: u32,
     /// When the API responded.
@@ -29,7 +29,7 @@ pub(super) struct Attempt {
     pub(super) jitter: f64,
 }
 
-impl Attempt {
+impl LastEvictionCall {
     /// When the next call is due, given the pod's PDBs now.
     pub(super) fn next(&self, budgets: &[Budget], ignore_budgets_after: Option<Timestamp>) -> Timestamp {
         let least = match &self.rejection {

@@ -19,7 +19,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::Resource;
 
-use self::decide::Attempt;
+use self::decide::LastEvictionCall;
 use super::turns::pod_of;
 use crate::cache::context::Context;
 use crate::cache::node_state;
@@ -42,25 +42,25 @@ const DEFAULT_GRACE_SECONDS: i64 = 30;
 const FENCE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone)]
-struct Interceptor {
+struct DaemonSetInterceptor {
     context: Arc<Context>,
     last_checks: Arc<LastChecks>,
     /// All turns share one writer, because the writer remembers the pods that it has deleted while the cache still shows them.
     writer: Arc<RequestWriter>,
     queue: Arc<WorkQueue<ObjectKey>>,
-    active: Arc<Mutex<HashMap<ObjectKey, Arc<Active>>>>,
+    active: Arc<Mutex<HashMap<ObjectKey, Arc<ActiveTurn>>>>,
 }
 
 #[derive(Debug)]
-struct Active {
+struct ActiveTurn {
     turn: Turn,
-    last: Mutex<Option<Attempt>>,
+    last: Mutex<Option<LastEvictionCall>>,
 }
 
 /// Removes a turn from the active ones when it ends, unless the pod's next turn has begun.
-struct Removal<'a>(&'a Interceptor, ObjectKey, Arc<Active>);
+struct ActiveTurnGuard<'a>(&'a DaemonSetInterceptor, ObjectKey, Arc<ActiveTurn>);
 
-impl Drop for Removal<'_> {
+impl Drop for ActiveTurnGuard<'_> {
     fn drop(&mut self) {
         let Self(interceptor, key, own) = self;
         let mut active = lock(&interceptor.active);
@@ -70,7 +70,7 @@ impl Drop for Removal<'_> {
     }
 }
 
-impl Interceptor {
+impl DaemonSetInterceptor {
     fn new(context: Arc<Context>, last_checks: Arc<LastChecks>, queue: Arc<WorkQueue<ObjectKey>>) -> Self {
         let active = Arc::default();
         let writer = Arc::new(RequestWriter::new(Arc::clone(&context)));
@@ -87,13 +87,13 @@ impl Interceptor {
     /// completes the turn.
     async fn intercept(self, turn: Turn) -> Result<String, BoxError> {
         let key = key_of(&*turn.request());
-        let active = Arc::new(Active {
+        let active = Arc::new(ActiveTurn {
             turn,
             last: Mutex::default(),
         });
         lock(&self.active).insert(key.clone(), Arc::clone(&active));
         self.queue.add(key.clone());
-        let _removal = Removal(&self, key, active);
+        let _removal = ActiveTurnGuard(&self, key, active);
         std::future::pending().await
     }
 
@@ -111,7 +111,7 @@ impl Interceptor {
             return wait_for_maintenance(turn, &pod);
         };
         let (request, budgets, last) = (turn.request(), self.budgets_of(&pod), lock(&active.last).clone());
-        let due = |attempt: &Attempt| attempt.next(&budgets, request.spec.ignore_budgets_after());
+        let due = |attempt: &LastEvictionCall| attempt.next(&budgets, request.spec.ignore_budgets_after());
         if let Some(due) = last.as_ref().map(due).filter(|due| *due > turn.now()) {
             return Outcome::Wait(Some(due));
         }
@@ -124,7 +124,7 @@ impl Interceptor {
         }
         let _in_flight = self.last_checks.in_flight(&self.context, &pod);
         match &last {
-            Some(Attempt { rejection: None, .. }) => {
+            Some(LastEvictionCall { rejection: None, .. }) => {
                 turn.blocked(
                     Reason::NotDeleting,
                     "The eviction was accepted, but the pod is not being deleted.",
@@ -162,7 +162,7 @@ impl Interceptor {
                 None
             }
         };
-        let attempt = Attempt {
+        let attempt = LastEvictionCall {
             count: last.map_or(1, |last| last.count.saturating_add(1)),
             at: turn.now(),
             budgets: budgets.clone(),

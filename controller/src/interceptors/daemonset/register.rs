@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use drydock_client::evictionrequest::DAEMON_SET_INTERCEPTOR;
 
-use super::Interceptor;
+use super::DaemonSetInterceptor;
 use crate::interceptors::turns::Turns;
 use crate::registry::{Register, Registry};
 
@@ -21,7 +21,8 @@ impl Register for Flags {
         let context = Arc::clone(&registry.context);
         let queue = registry.request_queue("daemonsets");
         let turns = Turns::watch(&mut registry.informers.requests, DAEMON_SET_INTERCEPTOR);
-        let interceptor = Interceptor::new(Arc::clone(&context), registry.shared(), Arc::clone(&queue));
+        let interceptor =
+            DaemonSetInterceptor::new(Arc::clone(&context), registry.shared(), Arc::clone(&queue));
         interceptor.add_handlers(&mut registry.informers);
         registry.evicting_workers(
             WORKERS,

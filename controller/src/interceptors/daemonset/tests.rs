@@ -26,7 +26,7 @@ fn pdb(status: &Value) -> Value {
 
 /// The request of a DaemonSet pod with priority 2000, activated at second 1000, which is now.
 struct Scene {
-    interceptor: Interceptor,
+    interceptor: DaemonSetInterceptor,
     informers: Informers,
     clock: Arc<ManualClock>,
     received: Received,
@@ -85,7 +85,7 @@ impl Scene {
         let context = context(stores, clients, &clock);
         let queue = WorkQueue::new(Arc::clone(&context.clock), context.metrics.queue("daemonsets"));
         let turns = Turns::watch(&mut informers.requests, DAEMON_SET_INTERCEPTOR);
-        let interceptor = Interceptor::new(Arc::clone(&context), Arc::default(), Arc::new(queue));
+        let interceptor = DaemonSetInterceptor::new(Arc::clone(&context), Arc::default(), Arc::new(queue));
         interceptor.add_handlers(&mut informers);
         let this = interceptor.clone();
         tokio::spawn(async move {

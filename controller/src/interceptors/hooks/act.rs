@@ -16,9 +16,9 @@ use kube::api::PostParams;
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
-use super::http::{ASK_AGAIN_AFTER, Answer, Limits, send};
+use super::http::{ASK_AGAIN_AFTER, Answer, CallLimits, send};
 use super::job;
-use super::model::Progress;
+use super::model::ActionProgress;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::pod::complete_pods;
@@ -34,17 +34,17 @@ use crate::runtime::sync::lock;
 const FIRST_POD_AFTER: SignedDuration = SignedDuration::from_secs(3);
 
 /// How to grant the controller what Job hooks need.
-pub(super) const REMEDY: &str = "If the controller lacks permission, bind the ClusterRole drydock-job-runner to its \
+pub(super) const PERMISSION_HINT: &str = "If the controller lacks permission, bind the ClusterRole drydock-job-runner to its \
                                  ServiceAccount by a RoleBinding in this namespace.";
 
 /// The last state of a call that goes on in the background.
-pub(super) type Shared = Arc<Mutex<Option<Progress>>>;
+pub(super) type SharedProgress = Arc<Mutex<Option<ActionProgress>>>;
 
 #[derive(Debug)]
-pub(super) struct Actor {
+pub(super) struct HookRunner {
     pub(super) context: Arc<Context>,
     pub(super) fence: Arc<LeaseFence>,
-    pub(super) limits: Limits,
+    pub(super) limits: CallLimits,
     pub(super) dialer: Arc<Dialer>,
 }
 
@@ -61,7 +61,7 @@ pub(super) fn explain(cause: JobTemplateError, hook: &EvictionHook) -> Result<St
         JobTemplateError::Unreadable(error) | JobTemplateError::Rejected(error) if !is_permanent(&error) => {
             Err(error)
         }
-        cause => Ok(cause.describe(cron_job(hook), REMEDY)),
+        cause => Ok(cause.describe(cron_job(hook), PERMISSION_HINT)),
     }
 }
 
@@ -73,7 +73,7 @@ pub(super) fn namespace(hook: &EvictionHook) -> &str {
     hook.metadata.namespace.as_deref().unwrap_or_default()
 }
 
-impl Actor {
+impl HookRunner {
     /// Reads the complete pod from kube-apiserver. `None` if the pod is gone, even if another pod now has its name and perhaps
     /// its address.
     pub(super) async fn pod(&self, namespace: &str, name: &str, uid: &str) -> Result<Option<Value>, Error> {
@@ -102,20 +102,24 @@ impl Actor {
         namespace: &str,
         slot: &Slot,
         pods: &[&Pod],
-        nodes: &job::Nodes,
-    ) -> Result<Progress, Error> {
+        nodes: &job::JobNodes,
+    ) -> Result<ActionProgress, Error> {
         let host = &self.context.clients.host;
         let api: Api<Job> = Api::namespaced(host.clone(), namespace);
         let found = match Box::pin(find(&api, &slot.job)).await {
             Err(error) if error.is_forbidden() => {
                 let what = format!("Job {} cannot be read", slot.job);
-                return Ok(Progress::Unreadable(jobs::describe(&error, &what, REMEDY)));
+                return Ok(ActionProgress::Unreadable(jobs::describe(
+                    &error,
+                    &what,
+                    PERMISSION_HINT,
+                )));
             }
             found => found?,
         };
         let now = self.context.clock.now();
         let progress = job::progress(found.as_ref(), pods, nodes, now);
-        if let (Progress::Starting, [], Some(found)) = (&progress, pods, &found)
+        if let (ActionProgress::Starting, [], Some(found)) = (&progress, pods, &found)
             && found
                 .creation_timestamp()
                 .is_some_and(|at| now.duration_since(at.0) >= FIRST_POD_AFTER)
@@ -126,7 +130,7 @@ impl Actor {
             ))
             .await
         {
-            return Ok(Progress::Stuck(job::quote(&cause)));
+            return Ok(ActionProgress::Stuck(job::quote(&cause)));
         }
         Ok(progress)
     }
@@ -137,7 +141,7 @@ impl Actor {
         &self,
         hook: &EvictionHook,
         slot: &Slot,
-        nodes: &job::Nodes,
+        nodes: &job::JobNodes,
     ) -> Result<Option<String>, Error> {
         let Context {
             clients,
@@ -182,7 +186,7 @@ impl Actor {
         }
     }
 
-    pub(super) async fn unlock(&self, hook: &EvictionHook, pod_uid: &str) -> Result<(), Error> {
+    pub(super) async fn allow_cancellation(&self, hook: &EvictionHook, pod_uid: &str) -> Result<(), Error> {
         self.update_request(hook, pod_uid, None, end_hook_job)
             .await
             .map(drop)
@@ -221,7 +225,7 @@ impl Actor {
         (namespace, hook): (&str, &str),
         slot: &Slot,
         turn: Option<Turn>,
-        progress: &Shared,
+        progress: &SharedProgress,
         changed: impl Fn(),
     ) {
         let Some(HttpAction { port, path, .. }) = &slot.http else {
@@ -246,7 +250,7 @@ impl Actor {
                 .map(|pod| pod.as_ref().map(|pod| self.target(pod, port)))
             {
                 Ok(Some(Ok(target))) if self.fence.is_open() => {
-                    lock(progress).take_if(|state| *state == Progress::Absent);
+                    lock(progress).take_if(|state| *state == ActionProgress::Absent);
                     let body = body(hook, namespace, slot, turn.as_ref());
                     Some(
                         send(&self.dialer, target, method.clone(), path, body)
@@ -258,16 +262,18 @@ impl Actor {
                 _ => None,
             };
             drop((permits, pod));
-            let failed = |cause: String| Progress::Failed(format!("{method} {path} failed: {cause}."));
+            let failed = |cause: String| ActionProgress::Failed(format!("{method} {path} failed: {cause}."));
             let (state, delay) = match answer {
-                None if turn.is_some() && !self.fence.is_open() => (Progress::Absent, Some(ASK_AGAIN_AFTER)),
+                None if turn.is_some() && !self.fence.is_open() => {
+                    (ActionProgress::Absent, Some(ASK_AGAIN_AFTER))
+                }
                 None => (
-                    Progress::Running("The pod cannot be read.".to_owned()),
+                    ActionProgress::Running("The pod cannot be read.".to_owned()),
                     Some(ASK_AGAIN_AFTER),
                 ),
-                Some(Ok(Answer::Done)) => (Progress::Succeeded, None),
+                Some(Ok(Answer::Done)) => (ActionProgress::Succeeded, None),
                 Some(Ok(Answer::AskAgain(status, delay))) => (
-                    Progress::Running(format!(
+                    ActionProgress::Running(format!(
                         "The pod's last response had the HTTP status {}.",
                         status.as_u16()
                     )),
@@ -275,7 +281,7 @@ impl Actor {
                 ),
                 Some(Ok(Answer::Rejected(status))) => (failed(format!("status {}", status.as_u16())), None),
                 // Retry a failed DELETE here. Unlike POST, it has no later attempt that would repeat it.
-                Some(Err(cause)) if turn.is_none() => (Progress::Running(cause), Some(ASK_AGAIN_AFTER)),
+                Some(Err(cause)) if turn.is_none() => (ActionProgress::Running(cause), Some(ASK_AGAIN_AFTER)),
                 Some(Err(cause)) => (failed(cause), None),
             };
             if lock(progress).replace(state.clone()) != Some(state) {

@@ -9,24 +9,24 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt;
 
-use super::act::{Actor, cron_job, explain, namespace};
+use super::act::{HookRunner, cron_job, explain, namespace};
 use super::job;
-use super::model::Progress;
-use super::observe::Observed;
+use super::model::ActionProgress;
+use super::observe::ObservedHookPods;
 use crate::controllers::evictionrequest::observe::selects;
 use crate::controllers::jobs::{self, JobTemplateError};
 use crate::runtime::api::Error;
 use crate::runtime::conditions::whole_seconds;
 
 /// Why a hook cannot work.
-pub(super) type Fault = (AcceptedReason, String);
+pub(super) type HookFault = (AcceptedReason, String);
 
 /// Looks for a misconfiguration that would make the hook's action fail, so that it is reported before a drain.
 pub(super) async fn check(
-    actor: &Actor,
+    actor: &HookRunner,
     hook: &EvictionHook,
-    observed: &Observed,
-) -> Result<Option<Fault>, Error> {
+    observed: &ObservedHookPods,
+) -> Result<Option<HookFault>, Error> {
     if hook.spec.job.is_some() {
         return Box::pin(check_job(actor, hook, observed)).await;
     }
@@ -46,7 +46,11 @@ pub(super) async fn check(
     }))
 }
 
-async fn check_job(actor: &Actor, hook: &EvictionHook, observed: &Observed) -> Result<Option<Fault>, Error> {
+async fn check_job(
+    actor: &HookRunner,
+    hook: &EvictionHook,
+    observed: &ObservedHookPods,
+) -> Result<Option<HookFault>, Error> {
     let context = &*actor.context;
     let fault = |cause: JobTemplateError| {
         let reason = match &cause {
@@ -71,8 +75,8 @@ async fn check_job(actor: &Actor, hook: &EvictionHook, observed: &Observed) -> R
     "dry-run".clone_into(&mut slot.pod);
     slot.job = job::name(hook, &slot, 0);
     // Try to read a Job. The role that is meant for the Jobs of NodeRollouts passes all other checks here, but lacks `get`.
-    let nodes = job::Nodes::default();
-    if let Progress::Unreadable(message) =
+    let nodes = job::JobNodes::default();
+    if let ActionProgress::Unreadable(message) =
         Box::pin(actor.job_progress(namespace(hook), &slot, &[], &nodes)).await?
     {
         return Ok(Some((AcceptedReason::Forbidden, message)));
@@ -100,7 +104,7 @@ async fn check_job(actor: &Actor, hook: &EvictionHook, observed: &Observed) -> R
 /// selector that also matches a pod without labels is ignored, since the labels are not at fault then.
 fn mistaken_for_member(
     hook: &EvictionHook,
-    observed: &Observed,
+    observed: &ObservedHookPods,
     labels: &BTreeMap<String, String>,
 ) -> Option<String> {
     let matches = |selector: &Selector| {
@@ -121,7 +125,7 @@ fn mistaken_for_member(
     ))
 }
 
-pub(super) fn accepted(hook: &EvictionHook, fault: Option<&Fault>, now: Timestamp) -> Condition {
+pub(super) fn accepted(hook: &EvictionHook, fault: Option<&HookFault>, now: Timestamp) -> Condition {
     let (reason, message) = match fault {
         Some((reason, message)) => (reason.as_str(), message.as_str()),
         None => (ACCEPTED, "The hook is active."),
@@ -130,7 +134,11 @@ pub(super) fn accepted(hook: &EvictionHook, fault: Option<&Fault>, now: Timestam
 }
 
 /// The condition `Protected`. `None` for a hook without a group or without pods.
-pub(super) fn protected(hook: &EvictionHook, observed: &Observed, now: Timestamp) -> Option<Condition> {
+pub(super) fn protected(
+    hook: &EvictionHook,
+    observed: &ObservedHookPods,
+    now: Timestamp,
+) -> Option<Condition> {
     if hook.spec.effective_group().is_none() || observed.selected.is_empty() {
         return None;
     }
@@ -156,7 +164,7 @@ pub(super) fn protected(hook: &EvictionHook, observed: &Observed, now: Timestamp
 }
 
 /// The condition `Ordered`, which exists only while another hook disagrees about which pods are evicted last.
-pub(super) fn ordered(hook: &EvictionHook, observed: &Observed, now: Timestamp) -> Option<Condition> {
+pub(super) fn ordered(hook: &EvictionHook, observed: &ObservedHookPods, now: Timestamp) -> Option<Condition> {
     if observed.ranking.is_empty() {
         return None;
     }

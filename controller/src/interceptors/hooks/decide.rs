@@ -32,21 +32,21 @@ use drydock_drain::hooks::slots;
 use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use jiff::{SignedDuration, Timestamp};
 
-use super::model::{Decision, Effect, Member, MemberHealth, Verdict, View};
+use super::model::{Decision, Effect, HookPod, HookVerdict, MemberHealth, View};
 
 const NOT_APPLICABLE: &str = InterceptorOutcome::NotApplicable.message_prefix();
 const NOT_SELECTED: &str = InterceptorOutcome::NotSelected.message_prefix();
 
-struct Round<'a> {
+struct HookRound<'a> {
     view: View<'a>,
-    by_uid: HashMap<&'a str, &'a Member>,
+    by_uid: HashMap<&'a str, &'a HookPod>,
     /// The reserved slots whose pods have to be admitted again, by the pod's UID.
     reserved: HashMap<String, Slot>,
     decision: Decision,
 }
 
 pub(super) fn decide(view: View<'_>) -> Decision {
-    let mut round = Round {
+    let mut round = HookRound {
         view,
         by_uid: view.members.iter().map(|one| (one.uid.as_str(), one)).collect(),
         reserved: HashMap::new(),
@@ -57,35 +57,42 @@ pub(super) fn decide(view: View<'_>) -> Decision {
         .filter(|slot| !view.unconfirmed.contains(&slot.uid));
     round.decision.slots = stored.filter_map(|slot| round.advance(slot.clone())).collect();
     round.admit();
-    round.unlock();
-    round.decision.claims = round.own_claims();
+    round.allow_cancellations();
+    round.decision.pdb_reservations = round.own_pdb_reservations();
     round.decision
 }
 
-impl<'a> Round<'a> {
+impl<'a> HookRound<'a> {
     /// Allows canceling a waiting pod's request again once the pod has no running Job. A turn that ends needs no such step, since
     /// activating the next interceptor lifts the prohibition.
-    fn unlock(&mut self) {
+    fn allow_cancellations(&mut self) {
         let running = self
             .decision
             .slots
             .iter()
-            .filter(|slot| attempt::runs_job(slot) || self.would_strand(slot));
+            .filter(|slot| attempt::runs_job(slot) || self.would_leave_unready(slot));
         let running: HashSet<_> = running.map(|slot| &slot.uid).collect();
-        for member in self.view.members.iter().filter(|one| one.request.is_locked) {
+        for member in self
+            .view
+            .members
+            .iter()
+            .filter(|one| one.request.is_cancellation_forbidden)
+        {
             let waits = matches!(
                 self.decision.verdicts.get(&member.uid),
-                Some(Verdict::Wait { .. })
+                Some(HookVerdict::Wait { .. })
             );
             if waits && !running.contains(&member.uid) {
-                self.decision.effects.push((member.uid.clone(), Effect::Unlock));
+                self.decision
+                    .effects
+                    .push((member.uid.clone(), Effect::AllowCancellation));
             }
         }
     }
 
     /// Whether a Job that is being deleted has left its pod unready, and the eviction is about to follow. A Job cannot be undone,
     /// so canceling the request now would leave the pod unready.
-    fn would_strand(&self, slot: &Slot) -> bool {
+    fn would_leave_unready(&self, slot: &Slot) -> bool {
         slot.phase == Phase::Canceling
             && slot.hand_over_time.is_some()
             && self.member(slot).is_some_and(|pod| {
@@ -94,14 +101,14 @@ impl<'a> Round<'a> {
             })
     }
 
-    fn member(&self, slot: &Slot) -> Option<&'a Member> {
+    fn member(&self, slot: &Slot) -> Option<&'a HookPod> {
         self.by_uid.get(slot.uid.as_str()).copied()
     }
 
     /// Reports what the pod waits for. The hook is decided again at `until`.
-    fn wait(&mut self, member: &Member, reason: Option<Reason>, message: String, until: Option<Timestamp>) {
+    fn wait(&mut self, member: &HookPod, reason: Option<Reason>, message: String, until: Option<Timestamp>) {
         self.wake_at(until);
-        let verdict = Verdict::Wait {
+        let verdict = HookVerdict::Wait {
             reason,
             message,
             until,
@@ -109,12 +116,12 @@ impl<'a> Round<'a> {
         self.decision.verdicts.insert(member.uid.clone(), verdict);
     }
 
-    fn complete(&mut self, member: &Member, message: impl Into<String>) {
-        let verdict = Verdict::Complete(message.into());
+    fn complete(&mut self, member: &HookPod, message: impl Into<String>) {
+        let verdict = HookVerdict::Complete(message.into());
         self.decision.verdicts.insert(member.uid.clone(), verdict);
     }
 
-    fn skip_terminating(&mut self, member: &Member) {
+    fn skip_terminating(&mut self, member: &HookPod) {
         self.complete(
             member,
             InterceptorOutcome::Skipped.message("the pod is terminating"),

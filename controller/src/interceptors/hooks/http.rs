@@ -50,12 +50,12 @@ pub(super) enum Error {
 }
 
 #[derive(Debug)]
-pub(super) struct Limits {
+pub(super) struct CallLimits {
     all: Arc<Semaphore>,
     namespaces: Mutex<HashMap<String, Weak<Semaphore>>>,
 }
 
-impl Default for Limits {
+impl Default for CallLimits {
     fn default() -> Self {
         Self {
             all: Arc::new(Semaphore::new(CONCURRENT_CALLS)),
@@ -64,7 +64,7 @@ impl Default for Limits {
     }
 }
 
-impl Limits {
+impl CallLimits {
     /// Waits until the namespace may make a call. Hold the returned permits for the duration of the call.
     pub(super) async fn acquire(&self, namespace: &str) -> [Option<OwnedSemaphorePermit>; 2] {
         let own = {
@@ -197,7 +197,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_namespace_that_has_used_up_its_calls_delays_no_other() {
-        let limits = Limits::default();
+        let limits = CallLimits::default();
         let mut held = Vec::new();
         for _ in 0..CALLS_PER_NAMESPACE {
             held.push(limits.acquire("slow").await);

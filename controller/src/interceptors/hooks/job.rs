@@ -23,7 +23,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
 
-use super::model::Progress;
+use super::model::ActionProgress;
 use crate::cache::node_state::{is_unschedulable, record};
 use crate::cache::pod::Pod;
 use crate::controllers::jobs;
@@ -39,7 +39,7 @@ const MAX_QUOTE_BYTES: usize = 600;
 
 /// The nodes of the cluster, as the Jobs of one hook may use them.
 #[derive(Debug, Default)]
-pub(super) struct Nodes {
+pub(super) struct JobNodes {
     /// The nodes that are unready, cordoned or being drained. A Job may use all other nodes.
     pub(super) out_of_service: Vec<Arc<Node>>,
     /// The names of the nodes that have a pod which the hook selects and which is not terminating.
@@ -48,7 +48,7 @@ pub(super) struct Nodes {
     pub(super) has_node_pods: bool,
 }
 
-impl Nodes {
+impl JobNodes {
     /// Whether a Job must not run on the node. A drained node may be shut down at any moment. A node that is being drained can be
     /// reported as drained just as the scheduler places the Job there, unless one of the hook's pods must still leave that node.
     fn is_ruled_out(&self, node: &Node) -> bool {
@@ -81,7 +81,7 @@ pub(super) fn of(
     (slot, address): (&Slot, &str),
     template: &JobTemplateSpec,
     rules: &RequestLabels,
-    nodes: &Nodes,
+    nodes: &JobNodes,
 ) -> Job {
     let (namespace, uid) = (
         hook.namespace().unwrap_or_default(),
@@ -129,7 +129,7 @@ pub(super) fn of(
         });
         container.env = Some(given.chain(own).collect());
     }
-    place(pod, &slot.node, nodes);
+    set_scheduling_rules(pod, &slot.node, nodes);
     job
 }
 
@@ -143,8 +143,8 @@ fn tolerate(pod: &mut PodSpec, key: &str) {
 }
 
 /// Sets the Job's tolerations and node affinity. All nodes may be cordoned, so the Job tolerates a cordon. It prefers other
-/// nodes, and never runs on a node that `Nodes::is_ruled_out` excludes.
-fn place(pod: &mut PodSpec, own_node: &str, nodes: &Nodes) {
+/// nodes, and never runs on a node that `JobNodes::is_ruled_out` excludes.
+fn set_scheduling_rules(pod: &mut PodSpec, own_node: &str, nodes: &JobNodes) {
     tolerate(pod, UNSCHEDULABLE_TAINT);
     if nodes.needs_drain_taint() {
         tolerate(pod, DRAIN_TAINT);
@@ -207,7 +207,7 @@ pub(super) fn is_draining(node: &Node) -> bool {
 }
 
 /// The progress of a Job, if it exists, with these pods.
-pub(super) fn progress(job: Option<&Job>, pods: &[&Pod], nodes: &Nodes, now: Timestamp) -> Progress {
+pub(super) fn progress(job: Option<&Job>, pods: &[&Pod], nodes: &JobNodes, now: Timestamp) -> ActionProgress {
     let is_overdue = |pod: &Pod| {
         let end = pod.metadata.deletion_timestamp.as_ref();
         end.is_some_and(|end| now.duration_since(end.0) > TERMINATION_MARGIN)
@@ -218,18 +218,18 @@ pub(super) fn progress(job: Option<&Job>, pods: &[&Pod], nodes: &Nodes, now: Tim
         .collect();
     let Some(job) = job else {
         return if live.is_empty() {
-            Progress::Absent
+            ActionProgress::Absent
         } else {
-            Progress::Running(String::new())
+            ActionProgress::Running(String::new())
         };
     };
     if jobs::condition(job, "Complete").is_some() {
-        return Progress::Succeeded;
+        return ActionProgress::Succeeded;
     }
     if let Some(failure) = jobs::condition(job, "Failed") {
         let (namespace, name) = (job.namespace().unwrap_or_default(), job.name_any());
         let cause = quote(jobs::cause(failure));
-        return Progress::JobFailed(hooks::job_failure(&namespace, &name, &cause));
+        return ActionProgress::JobFailed(hooks::job_failure(&namespace, &name, &cause));
     }
     let template = job.spec.as_ref().and_then(|spec| spec.template.spec.as_ref());
     let is_at_work = |pod: &Pod| {
@@ -239,7 +239,7 @@ pub(super) fn progress(job: Option<&Job>, pods: &[&Pod], nodes: &Nodes, now: Tim
     if live.iter().any(|pod| is_at_work(pod))
         || (live.is_empty() && pods.iter().any(|pod| has_succeeded(pod)))
     {
-        return Progress::Running(String::new());
+        return ActionProgress::Running(String::new());
     }
     let has_node = live
         .iter()
@@ -256,11 +256,11 @@ pub(super) fn progress(job: Option<&Job>, pods: &[&Pod], nodes: &Nodes, now: Tim
         Constraints::of(&pod).allow_any(drained, [])
     };
     if !has_node && template.is_some_and(may_use_drained) {
-        return Progress::Misplaced;
+        return ActionProgress::Misplaced;
     }
     live.iter()
         .find_map(|pod| obstacle(pod))
-        .map_or(Progress::Starting, Progress::Stuck)
+        .map_or(ActionProgress::Starting, ActionProgress::Stuck)
 }
 
 /// Why the pod does not start.

@@ -10,8 +10,8 @@ use drydock_machinery::interceptors::hook::{Conditions, InvalidHook};
 use jiff::Timestamp;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::act::Shared;
-use super::conditions::Fault;
+use super::act::SharedProgress;
+use super::conditions::HookFault;
 use super::model::HookEvaluation;
 use crate::runtime::backoff::backoff;
 
@@ -20,14 +20,14 @@ const LONGEST_CHECK_AFTER_FAULT: Duration = Duration::from_mins(1);
 const CHECK_INTERVAL: Duration = Duration::from_mins(5);
 
 #[derive(Debug, Default)]
-pub(super) struct Memory {
+pub(super) struct HookMemory {
     /// The hook as last read or written, which may be newer than the cached one.
     latest: Option<Arc<EvictionHook>>,
     /// When the hook's status was last written or, before the first write, when a write was first needed.
     pub(super) written_at: Option<Timestamp>,
-    pub(super) of_generation: Generation,
+    pub(super) of_generation: GenerationState,
     /// Calls of pods, and Jobs that could not be created, by the UID of the pod.
-    pub(super) attempts: HashMap<String, Attempt>,
+    pub(super) attempts: HashMap<String, RunningAttempt>,
     /// The UIDs of the pods whose slot may be stored, but whose PDB was not confirmed to allow the disruption after that write.
     /// No call or Job was started for these pods.
     pub(super) unconfirmed: HashSet<String>,
@@ -38,17 +38,17 @@ pub(super) struct Memory {
 
 /// The state that is discarded when the hook's spec changes.
 #[derive(Debug, Default)]
-pub(super) struct Generation {
+pub(super) struct GenerationState {
     pub(super) conditions: Option<Arc<Result<Conditions, InvalidHook>>>,
     /// The results of the hook's expressions, by the pod's UID, each with the resource version of the cached pod at that time.
     pub(super) evaluations: HashMap<String, (Option<String>, HookEvaluation)>,
-    pub(super) check: Option<Check>,
+    pub(super) check: Option<FaultCheck>,
 }
 
 /// The last check whether the hook can work.
 #[derive(Debug)]
-pub(super) struct Check {
-    pub(super) fault: Option<Fault>,
+pub(super) struct FaultCheck {
+    pub(super) fault: Option<HookFault>,
     pub(super) next: Timestamp,
     /// Whether there was a pod to check.
     pub(super) had_pods: bool,
@@ -56,18 +56,18 @@ pub(super) struct Check {
 }
 
 #[derive(Debug)]
-pub(super) struct Attempt {
+pub(super) struct RunningAttempt {
     identity: (String, Option<i32>, Phase),
-    pub(super) progress: Shared,
+    pub(super) progress: SharedProgress,
     /// Dropping it ends the call.
     pub(super) task: Option<AbortOnDropHandle<()>>,
 }
 
-impl Attempt {
+impl RunningAttempt {
     pub(super) fn of(slot: &Slot) -> Self {
         Self {
             identity: (slot.request_uid.clone(), slot.attempt, slot.phase.clone()),
-            progress: Shared::default(),
+            progress: SharedProgress::default(),
             task: None,
         }
     }
@@ -78,7 +78,7 @@ impl Attempt {
     }
 }
 
-impl Memory {
+impl HookMemory {
     /// The newer of this hook and the remembered one. Drydock's resource versions are growing numbers.
     pub(super) fn newest(&mut self, hook: Arc<EvictionHook>) -> Arc<EvictionHook> {
         let version = |of: &EvictionHook| of.metadata.resource_version.as_ref()?.parse::<u64>().ok();
@@ -86,7 +86,7 @@ impl Memory {
             Some(known) if known.metadata.uid != hook.metadata.uid => *self = Self::default(),
             Some(known) if version(known) > version(&hook) => return Arc::clone(known),
             Some(known) if known.metadata.generation != hook.metadata.generation => {
-                self.of_generation = Generation::default();
+                self.of_generation = GenerationState::default();
             }
             _ => {}
         }
@@ -94,8 +94,8 @@ impl Memory {
     }
 }
 
-impl Generation {
-    pub(super) fn checked(&mut self, fault: Option<Fault>, had_pods: bool, now: Timestamp) {
+impl GenerationState {
+    pub(super) fn record_check(&mut self, fault: Option<HookFault>, had_pods: bool, now: Timestamp) {
         let before = self.check.as_ref().map_or(0, |check| check.faults);
         let (faults, delay) = if fault.is_some() {
             let faults = before.saturating_add(1);
@@ -111,7 +111,7 @@ impl Generation {
         } else {
             (0, backoff(1, CHECK_INTERVAL, CHECK_INTERVAL, fastrand::f64()))
         };
-        self.check = Some(Check {
+        self.check = Some(FaultCheck {
             fault,
             next: now.checked_add(delay).unwrap_or(now),
             had_pods,

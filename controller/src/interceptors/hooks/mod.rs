@@ -16,8 +16,8 @@ mod memory;
 mod metrics;
 mod model;
 mod observe;
+mod pending_decisions;
 mod reconciler;
 pub mod register;
 #[cfg(test)]
 mod tests;
-mod tickets;

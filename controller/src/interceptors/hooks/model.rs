@@ -21,28 +21,28 @@ use crate::last_checks::Stay;
 pub(super) struct View<'a> {
     /// The hook. Its status has the stored slots.
     pub(super) hook: &'a EvictionHook,
-    /// The UIDs of the pods whose stored slots are ignored, because their PDB was not confirmed to meet their [`Need`].
+    /// The UIDs of the pods whose stored slots are ignored, because their PDB was not confirmed to meet their [`RequiredDisruptions`].
     pub(super) unconfirmed: &'a HashSet<String>,
     /// Since when each reserved slot is known to be stored, by the UID of its request.
     pub(super) reserved_at: &'a HashMap<String, Timestamp>,
     pub(super) selection: &'a Selection,
-    pub(super) members: &'a [Member],
+    pub(super) members: &'a [HookPod],
     /// The PDB reservations of the namespace's other hooks that make a call or run a Job.
-    pub(super) claims: &'a [Claim],
+    pub(super) pdb_reservations: &'a [PdbReservation],
     /// How many pods each owner wants without a surge, by UID, where that is known.
     pub(super) replicas: &'a HashMap<String, usize>,
     /// The results of the hook's expressions, by the pod's UID. The decision lists the missing results that it needs in
     /// `unevaluated`.
     pub(super) evaluations: &'a HashMap<String, HookEvaluation>,
     /// The progress of each slot's Job or call, by the pod's UID. A slot has no entry if its progress is unknown.
-    pub(super) progress: &'a HashMap<String, Progress>,
+    pub(super) progress: &'a HashMap<String, ActionProgress>,
     pub(super) now: Timestamp,
 }
 
 /// A pod that has not ended, and that the hook selects, intercepts, or that has the same owner as such a pod.
 #[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub(super) struct Member {
+pub(super) struct HookPod {
     pub(super) name: String,
     pub(super) uid: String,
     /// The UID of the controller that would replace it; empty if none would.
@@ -70,10 +70,10 @@ pub(super) struct Member {
     pub(super) budgets: Vec<Budget>,
     /// Whether its PDB has ready pods that the hook does not select.
     pub(super) shares_budget: bool,
-    pub(super) request: Request,
+    pub(super) request: HookRequest,
 }
 
-impl Member {
+impl HookPod {
     pub(super) fn of_group(&self) -> group::HookGroupMember<'_> {
         group::HookGroupMember {
             name: &self.name,
@@ -98,7 +98,7 @@ pub(super) fn is_reserved(slot: &Slot) -> bool {
 
 /// A reservation of one of a PDB's allowed disruptions, which a pod will use once its hook is done.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Claim {
+pub(super) struct PdbReservation {
     /// The name of the PDB.
     pub(super) budget: String,
     /// The UID of the pod.
@@ -106,10 +106,10 @@ pub(super) struct Claim {
 }
 
 /// How many disruptions a PDB must still allow after a new slot is stored. This is checked after the write, because other
-/// evictions respect the pod's [`Claim`] only from then on.
+/// evictions respect the pod's [`PdbReservation`] only from then on.
 #[derive(Debug)]
-pub(super) struct Need {
-    pub(super) claim: Claim,
+pub(super) struct RequiredDisruptions {
+    pub(super) reservation: PdbReservation,
     /// The pod's own disruption, plus those that other pods reserved earlier.
     pub(super) disruptions: usize,
 }
@@ -117,40 +117,40 @@ pub(super) struct Need {
 /// The unfinished request of a pod.
 #[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub(super) struct Request {
+pub(super) struct HookRequest {
     /// Empty without a request.
     pub(super) uid: String,
-    pub(super) stage: Stage,
+    pub(super) stage: HookStage,
     /// During the hook's turn, the interceptors that came before it.
     pub(super) passed: Vec<String>,
     /// The active interceptor.
     pub(super) active: String,
     /// Until when the request is expected to get past its active interceptor unaided. After that, the interceptor may be making
     /// this pod wait for another pod.
-    pub(super) moves_until: Timestamp,
+    pub(super) progresses_until: Timestamp,
     /// Whether all interceptors are done.
     pub(super) is_evicting: bool,
     /// Whether `ignoreBudgetsAfter` has passed.
     pub(super) is_escalated: bool,
     /// Set for a pod that is terminated whatever Drydock does, as in a node's shutdown: the time halfway to its deadline. From
     /// then on, the pod no longer waits for other members of the group.
-    pub(super) half_time: Option<Timestamp>,
+    pub(super) halfway_to_kill: Option<Timestamp>,
     /// The time from which the pod's calls and Jobs need all the time that is left until the request's deadline.
-    pub(super) hook_time: Option<Timestamp>,
+    pub(super) latest_hook_start: Option<Timestamp>,
     /// Why a pre-eviction check keeps the pod, for example because an earlier `wait` hook is waiting again. No action starts
     /// meanwhile.
-    pub(super) unfinished: Option<Stay>,
+    pub(super) failed_check: Option<Stay>,
     /// Whether the PDB will allow the disruption only after this hook, once a surge's replacement is ready.
     pub(super) will_surge: bool,
     /// Whether the pod is a DaemonSet's, which nothing evicts until its node is drained.
     pub(super) awaits_drain: bool,
     /// Whether a hook has forbidden its cancellation.
-    pub(super) is_locked: bool,
+    pub(super) is_cancellation_forbidden: bool,
 }
 
 /// Where a request is, seen from the hook.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum HookStage {
     /// There is no request, or it does not have this hook.
     #[default]
     Unrequested,
@@ -164,7 +164,7 @@ pub(super) enum Stage {
 
 /// How far the Job or call of a slot is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Progress {
+pub(super) enum ActionProgress {
     /// There is neither a Job nor a pod of it, or this process has not been able to send the POST.
     Absent,
     /// There is no Job, although this process has just tried to create it.
@@ -187,7 +187,7 @@ pub(super) enum Progress {
     Failed(String),
 }
 
-impl Progress {
+impl ActionProgress {
     /// Whether the Job exists and is still to start a pod.
     pub(super) const fn awaits_pod(&self) -> bool {
         matches!(self, Self::Starting | Self::Stuck(_) | Self::Misplaced)
@@ -196,7 +196,7 @@ impl Progress {
 
 /// What the hook reports in a pod's request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum HookVerdict {
     Wait {
         /// With a reason, the request is `Blocked`.
         reason: Option<Reason>,
@@ -215,7 +215,7 @@ pub(super) enum Effect {
     /// Delete the slot's Job.
     StopJob,
     /// Allow the cancellation of the request again.
-    Unlock,
+    AllowCancellation,
     /// Send POST until there is a result. The call is aborted by the first decision that lacks this effect.
     Post,
     /// Send DELETE until there is a result. The call is aborted in the same way as a POST.
@@ -224,7 +224,7 @@ pub(super) enum Effect {
 
 /// What happened to an attempt, for Events and metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Happening {
+pub(super) enum AttemptEvent {
     Started,
     Succeeded,
     Skipped,
@@ -241,15 +241,15 @@ pub(super) struct Decision {
     pub(super) obsolete_jobs: Vec<String>,
     pub(super) slots: Vec<Slot>,
     /// The PDB reservations of the pods that have these slots.
-    pub(super) claims: Vec<Claim>,
+    pub(super) pdb_reservations: Vec<PdbReservation>,
     /// What the PDBs must allow for the pods whose first call or Job is in `effects`.
-    pub(super) needs: Vec<Need>,
+    pub(super) required_disruptions: Vec<RequiredDisruptions>,
     /// How many pods wait for a slot.
     pub(super) waiting: usize,
     /// The verdicts, like the fields below, apply only once the slots are stored.
-    pub(super) verdicts: BTreeMap<String, Verdict>,
+    pub(super) verdicts: BTreeMap<String, HookVerdict>,
     pub(super) effects: Vec<(String, Effect)>,
-    pub(super) happenings: Vec<(String, Happening, String)>,
+    pub(super) events: Vec<(String, AttemptEvent, String)>,
     /// When to decide again even if no object changes.
     pub(super) next: Option<Timestamp>,
 }

@@ -22,14 +22,14 @@ use jiff::Timestamp;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt;
 
-use super::job::Nodes;
-use super::model::{Member, MemberHealth, Request, Stage};
+use super::job::JobNodes;
+use super::model::{HookPod, HookRequest, HookStage, MemberHealth};
 use crate::cache::hooks::job_of;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 use crate::controllers::evictionrequest::budget::Budget;
 use crate::controllers::evictionrequest::observe::{budget_of, selects};
-use crate::interceptors::workloads::replicas::Replicas;
+use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::last_checks::hand_over::{HandOver, half_time, hook_time, moves_until, ranking};
 use crate::last_checks::last_replica::replaced_by;
 
@@ -37,8 +37,8 @@ const SURGES: [&str; 2] = [DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR];
 
 /// What the caches have about the pods of a hook.
 #[derive(Debug)]
-pub(super) struct Observed {
-    /// The pods that a [`Member`] is made of, and those of the hook's Jobs, by UID.
+pub(super) struct ObservedHookPods {
+    /// The pods that a [`HookPod`] is made of, and those of the hook's Jobs, by UID.
     pub(super) pods: HashMap<String, Arc<Pod>>,
     /// Their requests, by the same UID.
     pub(super) requests: HashMap<String, Arc<EvictionRequest>>,
@@ -55,7 +55,7 @@ pub(super) fn owner(pod: &Pod) -> Option<Cow<'_, str>> {
     group::owner(&pod.metadata)
 }
 
-impl Observed {
+impl ObservedHookPods {
     /// `turns` has the open turns by the UID of their pods.
     pub(super) fn of(
         stores: &Stores,
@@ -67,7 +67,7 @@ impl Observed {
         let mut chosen = stores.candidates(namespace, hook.spec.pod_selector.as_ref());
         chosen.retain(|pod| !pod.is_terminal() && selection.selects(pod.labels()));
         let selected: HashSet<_> = chosen.iter().map(|pod| pod.uid().to_owned()).collect();
-        let holders: HashSet<_> = slots(hook).iter().map(|slot| slot.uid.as_str()).collect();
+        let with_slots: HashSet<_> = slots(hook).iter().map(|slot| slot.uid.as_str()).collect();
         let owners = slots(hook).iter().map(|slot| Cow::from(&slot.owner_uid));
         let owners: BTreeSet<_> = owners.chain(chosen.iter().filter_map(|pod| owner(pod))).collect();
         let of_slots = slots(hook)
@@ -85,13 +85,17 @@ impl Observed {
             .chain(chosen.iter().cloned())
             .map(|pod| (pod.uid().to_owned(), pod))
             .collect();
-        let requests = pods.keys().map(String::as_str).chain(holders).filter_map(|uid| {
-            let request = turns.get(uid).map(Turn::request);
-            Some((
-                uid.to_owned(),
-                request.or_else(|| stores.requests.get(namespace, uid))?,
-            ))
-        });
+        let requests = pods
+            .keys()
+            .map(String::as_str)
+            .chain(with_slots)
+            .filter_map(|uid| {
+                let request = turns.get(uid).map(Turn::request);
+                Some((
+                    uid.to_owned(),
+                    request.or_else(|| stores.requests.get(namespace, uid))?,
+                ))
+            });
         let budgets = stores.budgets_of_any(namespace, &chosen.iter().map(Arc::as_ref).collect::<Vec<_>>());
         let budgets = budgets.into_iter().filter_map(|budget| {
             let selector = stores.selectors.of_budget(&budget)?;
@@ -113,10 +117,10 @@ impl Observed {
     }
 
     /// Where the hook's Jobs may run.
-    pub(super) fn nodes(&self, stores: &Stores) -> Nodes {
+    pub(super) fn nodes(&self, stores: &Stores) -> JobNodes {
         let selected = self.selected.iter().filter_map(|uid| self.pods.get(uid));
         let staying = selected.filter(|pod| !pod.is_terminating());
-        Nodes {
+        JobNodes {
             out_of_service: stores.nodes_out_of_service(),
             has_node_pods: staying
                 .clone()
@@ -144,13 +148,13 @@ impl Observed {
     /// The members, by name.
     pub(super) fn members(
         &self,
-        (stores, replicas): (&Stores, &Replicas),
+        (stores, replicas): (&Stores, &WorkloadLookup),
         hook: &EvictionHook,
         turns: &HashMap<String, Turn>,
         now: Timestamp,
-    ) -> Vec<Member> {
+    ) -> Vec<HookPod> {
         let namespace = hook.metadata.namespace.as_deref().unwrap_or_default();
-        let mut observer = Observer {
+        let mut observer = HookPodBuilder {
             observed: self,
             stores,
             replicas,
@@ -184,11 +188,11 @@ impl Observed {
             let request = self.requests.get(&slot.uid);
             !self.pods.contains_key(&slot.uid) && request.is_some_and(|request| !request.is_finished())
         };
-        members.extend(slots(hook).iter().filter(is_uncached).map(|slot| Member {
+        members.extend(slots(hook).iter().filter(is_uncached).map(|slot| HookPod {
             name: slot.pod.clone(),
             uid: slot.uid.clone(),
             health: MemberHealth::Terminating,
-            ..Member::default()
+            ..HookPod::default()
         }));
         members.sort_by(|a, b| (&a.name, &a.uid).cmp(&(&b.name, &b.uid)));
         members
@@ -196,13 +200,13 @@ impl Observed {
 }
 
 /// Makes members of pods.
-struct Observer<'a> {
-    observed: &'a Observed,
+struct HookPodBuilder<'a> {
+    observed: &'a ObservedHookPods,
     stores: &'a Stores,
-    replicas: &'a Replicas,
+    replicas: &'a WorkloadLookup,
     hook: &'a EvictionHook,
     interceptor: String,
-    /// The number of healthy pods of each PDB in [`Observed::budgets`]. It is counted from the cached pods, because a PDB's
+    /// The number of healthy pods of each PDB in [`ObservedHookPods::budgets`]. It is counted from the cached pods, because a PDB's
     /// status lags.
     healthy: Vec<OnceCell<i32>>,
     /// Whether each of those PDBs has healthy pods that the hook does not select.
@@ -216,16 +220,16 @@ struct Observer<'a> {
     now: Timestamp,
 }
 
-impl Observer<'_> {
+impl HookPodBuilder<'_> {
     /// `has_turn` says whether this process has taken up the hook's turn.
-    fn member(&mut self, pod: &Arc<Pod>, has_turn: bool) -> Member {
+    fn member(&mut self, pod: &Arc<Pod>, has_turn: bool) -> HookPod {
         let observed = self.observed;
         let node = self.stores.node_of(pod);
         let request = observed
             .requests
             .get(pod.uid())
             .filter(|request| !is_canceled(request));
-        Member {
+        HookPod {
             name: pod.name().to_owned(),
             uid: pod.uid().to_owned(),
             owner: owner(pod).unwrap_or_default().into_owned(),
@@ -257,7 +261,7 @@ impl Observer<'_> {
     /// Whether one of the pod's PDBs has healthy pods that the hook does not select. This compares counts instead of checking
     /// each pod, since a PDB may select many more pods than the hook.
     fn shares_budget(&self, pod: &Pod) -> bool {
-        let Observed {
+        let ObservedHookPods {
             budgets,
             selected,
             pods,
@@ -298,8 +302,8 @@ impl Observer<'_> {
         let allowed = selecting.into_iter().map(|(budget, healthy)| {
             let mut budget = budget_of(budget, pod);
             if self.has_turns {
-                let room = healthy().saturating_sub(budget.desired_healthy).max(0);
-                budget.disruptions_allowed = budget.disruptions_allowed.min(room);
+                let spare = healthy().saturating_sub(budget.desired_healthy).max(0);
+                budget.disruptions_allowed = budget.disruptions_allowed.min(spare);
             }
             budget
         });
@@ -307,16 +311,16 @@ impl Observer<'_> {
     }
 
     /// An unfinished request as the hook sees it.
-    fn request(&mut self, request: &EvictionRequest, pod: &Arc<Pod>, has_turn: bool) -> Request {
-        let unstarted = Request {
+    fn request(&mut self, request: &EvictionRequest, pod: &Arc<Pod>, has_turn: bool) -> HookRequest {
+        let unstarted = HookRequest {
             uid: request.uid().unwrap_or_default(),
-            stage: Stage::Before,
-            moves_until: Timestamp::MAX,
+            stage: HookStage::Before,
+            progresses_until: Timestamp::MAX,
             is_escalated: request
                 .spec
                 .ignore_budgets_after()
                 .is_some_and(|at| at <= self.now),
-            ..Request::default()
+            ..HookRequest::default()
         };
         let Some(status) = request
             .status
@@ -339,29 +343,29 @@ impl Observer<'_> {
             .find(|entry| entry.name == self.interceptor);
         let is_done = entry.is_some_and(|entry| entry.completion_time.is_some()) || position(&active) > own;
         let stage = match entry.and_then(|entry| entry.activation_time.as_ref()) {
-            _ if own.is_none() => Stage::Unrequested,
-            Some(since) if has_turn && is_turn_of(request, &self.interceptor) => Stage::Active(since.0),
-            _ if is_done => Stage::Past,
-            _ => Stage::Before,
+            _ if own.is_none() => HookStage::Unrequested,
+            Some(since) if has_turn && is_turn_of(request, &self.interceptor) => HookStage::Active(since.0),
+            _ if is_done => HookStage::Past,
+            _ => HookStage::Before,
         };
         let (passed, to_come) = order.split_at(position(&active).unwrap_or_default());
-        let mut seen = Request {
+        let mut seen = HookRequest {
             stage,
             is_evicting: active == IMPERATIVE_EVICTION,
-            will_surge: stage != Stage::Before && self.will_surge(pod, to_come),
-            is_locked: status.is_condition_true(JOB_RUNNING),
+            will_surge: stage != HookStage::Before && self.will_surge(pod, to_come),
+            is_cancellation_forbidden: status.is_condition_true(JOB_RUNNING),
             ..unstarted
         };
-        if let Stage::Active(_) = stage {
+        if let HookStage::Active(_) = stage {
             seen.passed = passed.iter().map(|name| (*name).to_owned()).collect();
             seen.awaits_drain = awaits_drain(request, pod, to_come);
-            seen.half_time = half_time(self.stores, request, pod);
-            seen.hook_time =
+            seen.halfway_to_kill = half_time(self.stores, request, pod);
+            seen.latest_hook_start =
                 deadlines::deadline(request).and_then(|deadline| hook_time(self.stores, request, deadline));
         } else if active != self.interceptor {
-            seen.moves_until = moves_until(self.stores, request, pod);
+            seen.progresses_until = moves_until(self.stores, request, pod);
         }
-        Request { active, ..seen }
+        HookRequest { active, ..seen }
     }
 
     /// Whether a surge will add a ready pod after this hook, so that the hook need not wait for the PDB. The replacement may need

@@ -24,21 +24,21 @@ use drydock_machinery::interceptors::hook::{Conditions, InvalidHook, Selection};
 use jiff::{SignedDuration, Timestamp};
 use kube::{Api, ResourceExt};
 
-use super::act::{Actor, namespace};
-use super::conditions::{self, Fault};
+use super::act::{HookRunner, namespace};
+use super::conditions::{self, HookFault};
 use super::decide::decide;
-use super::http::Limits;
-use super::memory::Memory;
-use super::model::{Claim, Decision, Member, Progress, Verdict, View};
-use super::observe::Observed;
-use super::tickets::Tickets;
+use super::http::CallLimits;
+use super::memory::HookMemory;
+use super::model::{ActionProgress, Decision, HookPod, HookVerdict, PdbReservation, View};
+use super::observe::ObservedHookPods;
+use super::pending_decisions::PendingHookDecisions;
 use crate::cache::context::Context;
 use crate::cache::hooks::job_of;
 use crate::cache::pod::Pod;
 use crate::cache::returned_pods::is_alive;
 use crate::cache::stores::drop_bookkeeping;
-use crate::interceptors::turns::give_up;
-use crate::interceptors::workloads::replicas::Replicas;
+use crate::interceptors::turns::record_give_up;
+use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::last_checks::LastChecks;
 use crate::runtime::api::{Error, call, merge_patch_status, status_patch};
 use crate::runtime::conditions::set_condition;
@@ -61,26 +61,26 @@ const DELAY_PER_POD: Duration = Duration::from_micros(20);
 
 #[derive(Debug)]
 pub(super) struct Reconciler {
-    pub(super) actor: Arc<Actor>,
+    pub(super) runner: Arc<HookRunner>,
     pub(super) queue: Arc<WorkQueue<ObjectKey>>,
-    pub(super) replicas: Arc<Replicas>,
+    pub(super) replicas: Arc<WorkloadLookup>,
     last_checks: Arc<LastChecks>,
-    pub(super) tickets: Tickets,
-    pub(super) memories: Mutex<HashMap<ObjectKey, Arc<tokio::sync::Mutex<Memory>>>>,
+    pub(super) pending_decisions: PendingHookDecisions,
+    pub(super) memories: Mutex<HashMap<ObjectKey, Arc<tokio::sync::Mutex<HookMemory>>>>,
     /// The names of the PDBs of each hook's pods.
     pub(super) budgets: Mutex<HashMap<ObjectKey, BTreeSet<String>>>,
     /// The PDB reservations of the hooks that make a call or run a Job. They are recorded here before their slots are stored,
     /// since hooks are decided concurrently.
-    pub(super) claims: Mutex<BTreeMap<ObjectKey, Vec<Claim>>>,
+    pub(super) pdb_reservations: Mutex<BTreeMap<ObjectKey, Vec<PdbReservation>>>,
 }
 
 /// One reconcile of a hook that exists.
-struct Pass<'a> {
-    of: &'a Reconciler,
+struct ReconcilePass<'a> {
+    reconciler: &'a Reconciler,
     key: &'a ObjectKey,
     hook: Arc<EvictionHook>,
     turns: HashMap<String, Turn>,
-    memory: &'a mut Memory,
+    memory: &'a mut HookMemory,
     /// When to reconcile again.
     next: Vec<Timestamp>,
     /// The first call that failed without stopping the reconcile.
@@ -92,13 +92,13 @@ impl Reconciler {
         context: Arc<Context>,
         fence: Arc<LeaseFence>,
         queue: Arc<WorkQueue<ObjectKey>>,
-        replicas: Arc<Replicas>,
+        replicas: Arc<WorkloadLookup>,
         last_checks: Arc<LastChecks>,
         dialer: Arc<Dialer>,
     ) -> Self {
-        let limits = Limits::default();
+        let limits = CallLimits::default();
         Self {
-            actor: Arc::new(Actor {
+            runner: Arc::new(HookRunner {
                 context,
                 fence,
                 limits,
@@ -107,10 +107,10 @@ impl Reconciler {
             queue,
             replicas,
             last_checks,
-            tickets: Tickets::default(),
+            pending_decisions: PendingHookDecisions::default(),
             memories: Mutex::default(),
             budgets: Mutex::default(),
-            claims: Mutex::default(),
+            pdb_reservations: Mutex::default(),
         }
     }
 
@@ -118,11 +118,11 @@ impl Reconciler {
     pub(super) async fn intercept(&self, turn: Turn) -> Result<String, BoxError> {
         let name = hook_name(&turn.interceptor()).unwrap_or_default().to_owned();
         let key = (turn.namespace().to_owned(), name);
-        let message = self.tickets.add(&key, &turn);
+        let message = self.pending_decisions.add(&key, &turn);
         self.queue.add(key);
         let message = message.await?;
         if InterceptorOutcome::of_message(&message) == Some(InterceptorOutcome::Continuing) {
-            Box::pin(give_up(&self.actor.context, &turn)).await;
+            Box::pin(record_give_up(&self.runner.context, &turn)).await;
         }
         Ok(message)
     }
@@ -142,9 +142,16 @@ impl Reconciler {
     }
 
     async fn run(&self, key: &ObjectKey) -> Result<Outcome, Error> {
-        let turns = self.tickets.open(key);
+        let turns = self.pending_decisions.open_turns(key);
         let exists = |hook: &Arc<EvictionHook>| hook.metadata.deletion_timestamp.is_none();
-        let hook = match self.actor.context.stores.hooks.get(&key.0, &key.1).filter(exists) {
+        let hook = match self
+            .runner
+            .context
+            .stores
+            .hooks
+            .get(&key.0, &key.1)
+            .filter(exists)
+        {
             // Confirm by a direct read that the hook is gone. The cache may be behind, and letting the evictions proceed cannot
             // be undone.
             None if !turns.is_empty() => match call(self.hooks(key).get(&key.1)).await {
@@ -156,19 +163,19 @@ impl Reconciler {
         let Some(hook) = hook else {
             lock(&self.memories).remove(key);
             lock(&self.budgets).remove(key);
-            lock(&self.claims).remove(key);
+            lock(&self.pdb_reservations).remove(key);
             self.report_to_all(
                 key,
                 &turns,
-                &Verdict::Complete(InterceptorOutcome::Skipped.message("the hook was deleted")),
+                &HookVerdict::Complete(InterceptorOutcome::Skipped.message("the hook was deleted")),
             );
-            self.tickets.open(key);
+            self.pending_decisions.open_turns(key);
             return Ok(Outcome::Wait(None));
         };
         let memory = Arc::clone(lock(&self.memories).entry(key.clone()).or_default());
         let mut memory = memory.lock().await;
-        let mut pass = Pass {
-            of: self,
+        let mut pass = ReconcilePass {
+            reconciler: self,
             key,
             hook: memory.newest(hook),
             turns,
@@ -176,7 +183,7 @@ impl Reconciler {
             next: Vec::new(),
             failure: None,
         };
-        match self.actor.context.stores.selectors.of_hook(&pass.hook) {
+        match self.runner.context.stores.selectors.of_hook(&pass.hook) {
             Ok(selection) => pass.run(&selection).await?,
             Err(error) => pass.reject(&error).await?,
         }
@@ -188,7 +195,7 @@ impl Reconciler {
             Some(error) => {
                 tracing::warn!(namespace = key.0, name = key.1, %error, cause = error.cause(), "a call for an eviction hook failed");
                 let warning = EventContent::warning("CallFailed", "Intercept", format!("Retrying: {error}."));
-                self.actor
+                self.runner
                     .context
                     .events
                     .publish(&object_reference(&*pass.hook), warning);
@@ -198,44 +205,47 @@ impl Reconciler {
         Ok(Outcome::batch(
             pass.next.into_iter().min(),
             DELAY_PER_POD,
-            self.actor.context.stores.pods.len_in(&key.0),
+            self.runner.context.stores.pods.len_in(&key.0),
         ))
     }
 
     /// Runs `decide` with the PDB reservations of the namespace's other hooks, and records this hook's reservations under the
     /// same lock.
-    fn claiming(
+    fn with_pdb_reservations(
         &self,
         key: &ObjectKey,
         hook: &EvictionHook,
-        decide: impl FnOnce(&[Claim]) -> Decision,
+        decide: impl FnOnce(&[PdbReservation]) -> Decision,
     ) -> Decision {
-        let mut all = lock(&self.claims);
+        let mut all = lock(&self.pdb_reservations);
         all.remove(key);
         let of_namespace = all
             .range((key.0.clone(), String::new())..)
             .take_while(|(other, _)| other.0 == key.0);
-        let others: Vec<_> = of_namespace.flat_map(|(_, claims)| claims).cloned().collect();
+        let others: Vec<_> = of_namespace
+            .flat_map(|(_, reservations)| reservations)
+            .cloned()
+            .collect();
         let decision = decide(&others);
-        if calls_or_runs_job(&hook.spec) && !decision.claims.is_empty() {
-            all.insert(key.clone(), decision.claims.clone());
+        if calls_or_runs_job(&hook.spec) && !decision.pdb_reservations.is_empty() {
+            all.insert(key.clone(), decision.pdb_reservations.clone());
         }
         decision
     }
 
     fn hooks(&self, key: &ObjectKey) -> Api<Lean<EvictionHook>> {
-        Api::namespaced(self.actor.context.clients.drydock.clone(), &key.0)
+        Api::namespaced(self.runner.context.clients.drydock.clone(), &key.0)
     }
 
-    fn report_to_all(&self, key: &ObjectKey, turns: &HashMap<String, Turn>, verdict: &Verdict) {
+    fn report_to_all(&self, key: &ObjectKey, turns: &HashMap<String, Turn>, verdict: &HookVerdict) {
         for (uid, turn) in turns {
             let request = turn.request().uid().unwrap_or_default();
-            self.tickets.report(key, uid, &request, verdict.clone());
+            self.pending_decisions.report(key, uid, &request, verdict.clone());
         }
     }
 
     fn after(&self, delay: SignedDuration) -> Timestamp {
-        let now = self.actor.context.clock.now();
+        let now = self.runner.context.clock.now();
         now.checked_add(delay).unwrap_or(now)
     }
 }
@@ -245,31 +255,31 @@ fn cached(Lean(mut hook): Lean<EvictionHook>) -> Arc<EvictionHook> {
     Arc::new(hook)
 }
 
-impl Pass<'_> {
+impl ReconcilePass<'_> {
     async fn run(&mut self, selection: &Selection) -> Result<(), Error> {
-        let (of, hook) = (self.of, Arc::clone(&self.hook));
-        let context = &of.actor.context;
-        let mut observed = Observed::of(&context.stores, &hook, selection, &self.turns);
-        lock(&of.budgets).insert(self.key.clone(), observed.budget_names());
+        let (reconciler, hook) = (self.reconciler, Arc::clone(&self.hook));
+        let context = &reconciler.runner.context;
+        let mut observed = ObservedHookPods::of(&context.stores, &hook, selection, &self.turns);
+        lock(&reconciler.budgets).insert(self.key.clone(), observed.budget_names());
         self.check(&observed).await;
         let mut decision = Decision::default();
         if !self.turns.is_empty() || !slots(&hook).is_empty() {
-            self.confirm_returns(&mut observed).await?;
+            self.confirm_returned_pods(&mut observed).await?;
             self.confirm_withdrawals(&mut observed).await?;
             decision = self.decide(selection, &observed).await;
             self.next.extend(
                 decision
                     .next
                     .into_iter()
-                    .chain([of.after(of.tickets.stretched(BUSY_POLL))]),
+                    .chain([reconciler.after(reconciler.pending_decisions.scaled_interval(BUSY_POLL))]),
             );
         } else {
-            lock(&of.claims).remove(self.key);
+            lock(&reconciler.pdb_reservations).remove(self.key);
         }
         for name in &decision.obsolete_jobs {
             // Its TTL removes a Job that cannot be deleted now.
-            if let Err(error) = of.actor.delete_job(namespace(&hook), name).await {
-                self.failed(error);
+            if let Err(error) = reconciler.runner.delete_job(namespace(&hook), name).await {
+                self.record_failure(error);
             }
         }
         let mut status = hook.status.clone().unwrap_or_default();
@@ -290,10 +300,12 @@ impl Pass<'_> {
         self.act(&decision, &observed).await;
         for (uid, verdict) in decision.verdicts {
             let request = observed.requests.get(&uid).and_then(|request| request.uid());
-            self.next.extend(
-                of.tickets
-                    .report(self.key, &uid, &request.unwrap_or_default(), verdict),
-            );
+            self.next.extend(reconciler.pending_decisions.report(
+                self.key,
+                &uid,
+                &request.unwrap_or_default(),
+                verdict,
+            ));
         }
         Ok(())
     }
@@ -302,10 +314,10 @@ impl Pass<'_> {
     async fn reject(&mut self, error: &InvalidHook) -> Result<(), Error> {
         let (message, now) = (
             format!("The hook is not valid: {error}."),
-            self.of.actor.context.clock.now(),
+            self.reconciler.runner.context.clock.now(),
         );
         let fault = (AcceptedReason::Invalid, message.clone());
-        self.memory.of_generation.checked(Some(fault), false, now);
+        self.memory.of_generation.record_check(Some(fault), false, now);
         let is_escalated = |turn: &Turn| {
             turn.request()
                 .spec
@@ -315,43 +327,46 @@ impl Pass<'_> {
         let turns = std::mem::take(&mut self.turns).into_iter();
         let (passing, blocked) =
             turns.partition(|(_, turn)| !self.hook.spec.blocks_on_failure() || is_escalated(turn));
-        self.of.report_to_all(
+        self.reconciler.report_to_all(
             self.key,
             &passing,
-            &Verdict::Complete(format!(
+            &HookVerdict::Complete(format!(
                 "{}. {message}",
                 InterceptorOutcome::Continuing.message_prefix()
             )),
         );
         let reason = Some(Reason::HookFailed);
-        self.of.report_to_all(
+        self.reconciler.report_to_all(
             self.key,
             &blocked,
-            &Verdict::Wait {
+            &HookVerdict::Wait {
                 reason,
                 message,
                 until: None,
             },
         );
-        self.next.push(self.of.after(BUSY_POLL));
+        self.next.push(self.reconciler.after(BUSY_POLL));
         self.store(self.hook.status.clone().unwrap_or_default()).await
     }
 
     /// Checks whether the hook can work, when that is due.
-    async fn check(&mut self, observed: &Observed) {
-        let (now, has_pods) = (self.of.actor.context.clock.now(), !observed.selected.is_empty());
+    async fn check(&mut self, observed: &ObservedHookPods) {
+        let (now, has_pods) = (
+            self.reconciler.runner.context.clock.now(),
+            !observed.selected.is_empty(),
+        );
         let last = self.memory.of_generation.check.as_ref();
         if last.is_none_or(|last| last.next <= now || (has_pods && !last.had_pods)) {
-            let fault: Result<Option<Fault>, _> = match self.conditions().await.as_deref() {
+            let fault: Result<Option<HookFault>, _> = match self.conditions().await.as_deref() {
                 Some(Err(error)) => Ok(Some((
                     AcceptedReason::Invalid,
                     format!("The hook is not valid: {error}."),
                 ))),
-                _ => conditions::check(&self.of.actor, &self.hook, observed).await,
+                _ => conditions::check(&self.reconciler.runner, &self.hook, observed).await,
             };
             match fault {
-                Ok(fault) => self.memory.of_generation.checked(fault, has_pods, now),
-                Err(error) => return self.failed(error),
+                Ok(fault) => self.memory.of_generation.record_check(fault, has_pods, now),
+                Err(error) => return self.record_failure(error),
             }
         }
         self.next
@@ -362,7 +377,7 @@ impl Pass<'_> {
     async fn conditions(&mut self) -> Option<Arc<Result<Conditions, InvalidHook>>> {
         if self.memory.of_generation.conditions.is_none() {
             let hook = Arc::clone(&self.hook);
-            let stores = &self.of.actor.context.stores;
+            let stores = &self.reconciler.runner.context.stores;
             self.memory.of_generation.conditions = stores.shares.compile(&stores.selectors, hook).await;
         }
         self.memory.of_generation.conditions.clone()
@@ -370,8 +385,8 @@ impl Pass<'_> {
 
     /// Makes a pod a member again if it exists long after its request reported it evicted, as after a restore of the cluster. The
     /// cache may merely lag, so a consistent read decides.
-    async fn confirm_returns(&self, observed: &mut Observed) -> Result<(), Error> {
-        let context = &self.of.actor.context;
+    async fn confirm_returned_pods(&self, observed: &mut ObservedHookPods) -> Result<(), Error> {
+        let context = &self.reconciler.runner.context;
         let now = context.clock.now();
         for (uid, pod) in &observed.pods {
             let request = observed.requests.get(uid);
@@ -386,17 +401,17 @@ impl Pass<'_> {
 
     /// Rereads the request and the pod of each slot whose eviction seems canceled. The caches are not trusted here, because
     /// freeing the slot of a pod that is in fact being evicted would exceed the group's limit.
-    async fn confirm_withdrawals(&self, observed: &mut Observed) -> Result<(), Error> {
-        let actor = &self.of.actor;
+    async fn confirm_withdrawals(&self, observed: &mut ObservedHookPods) -> Result<(), Error> {
+        let runner = &self.reconciler.runner;
         for slot in slots(&self.hook) {
             if !observed.seems_withdrawn(slot) {
                 continue;
             }
-            match Box::pin(call(actor.requests(&self.key.0).get(&slot.uid))).await {
+            match Box::pin(call(runner.requests(&self.key.0).get(&slot.uid))).await {
                 Err(error) if error.is_not_found() => drop(observed.requests.remove(&slot.uid)),
                 request => drop(observed.requests.insert(slot.uid.clone(), Arc::new(request?))),
             }
-            let pod = actor.pod(&self.key.0, &slot.pod, &slot.uid).await?;
+            let pod = runner.pod(&self.key.0, &slot.pod, &slot.uid).await?;
             match pod.and_then(|pod| serde_json::from_value::<Pod>(pod).ok()) {
                 Some(pod) => drop(observed.pods.insert(slot.uid.clone(), Arc::new(pod))),
                 None => drop(observed.pods.remove(&slot.uid)),
@@ -405,12 +420,12 @@ impl Pass<'_> {
         Ok(())
     }
 
-    async fn decide(&mut self, selection: &Selection, observed: &Observed) -> Decision {
-        let (of, hook) = (self.of, Arc::clone(&self.hook));
-        let context = &of.actor.context;
+    async fn decide(&mut self, selection: &Selection, observed: &ObservedHookPods) -> Decision {
+        let (reconciler, hook) = (self.reconciler, Arc::clone(&self.hook));
+        let context = &reconciler.runner.context;
         let progress = self.progress(observed).await;
         let now = context.clock.now();
-        let mut members = observed.members((&context.stores, &of.replicas), &hook, &self.turns, now);
+        let mut members = observed.members((&context.stores, &reconciler.replicas), &hook, &self.turns, now);
         let owners = slots(&hook).iter().map(|slot| slot.owner_uid.as_str());
         let owners: HashSet<_> = owners
             .chain(members.iter().map(|one| one.owner.as_str()))
@@ -418,7 +433,7 @@ impl Pass<'_> {
         // A slot waits for a ready replacement, which may get the labels that the hook selects only once it is ready.
         let is_awaited =
             |pod: &Pod| selection.selects(pod.labels()) || (!slots(&hook).is_empty() && !pod.is_ready());
-        let replicas = of
+        let replicas = reconciler
             .replicas
             .of(&self.key.0, &owners, hook.spec.group.is_some(), is_awaited);
         let escalations = self
@@ -432,12 +447,12 @@ impl Pass<'_> {
             hook.spec.wait.is_some() && self.turns.contains_key(uid) && *known == version(uid)
         });
         let key = self.key;
-        let decide_with = |memory: &Memory, members: &[Member]| {
+        let decide_with = |memory: &HookMemory, members: &[HookPod]| {
             let known = memory.of_generation.evaluations.iter();
             let evaluations = known.map(|(uid, (_, one))| (uid.clone(), one.clone())).collect();
-            of.claiming(key, &hook, |claims| {
+            reconciler.with_pdb_reservations(key, &hook, |reservations| {
                 decide(View {
-                    claims,
+                    pdb_reservations: reservations,
                     hook: &hook,
                     unconfirmed: &memory.unconfirmed,
                     reserved_at: &memory.reserved_at,
@@ -453,7 +468,7 @@ impl Pass<'_> {
         let mut checked = HashSet::new();
         let resumed = members
             .iter()
-            .filter(|member| of.last_checks.rechecks.is_waiting(&member.request.uid));
+            .filter(|member| reconciler.last_checks.rechecks.is_waiting(&member.request.uid));
         let resumed = resumed.map(|member| member.uid.clone()).collect();
         self.recheck(observed, &mut members, resumed, &mut checked).await;
         let mut decision = decide_with(self.memory, &members);
@@ -468,13 +483,13 @@ impl Pass<'_> {
             decision = decide_with(self.memory, &members);
         }
         if !decision.unevaluated.is_empty() && self.failure.is_none() {
-            self.next.push(of.after(CONFLICT_DELAY));
+            self.next.push(reconciler.after(CONFLICT_DELAY));
         }
         decision
     }
 
     /// The progress of the slots' Jobs and calls, as far as it can be read.
-    async fn progress(&mut self, observed: &Observed) -> HashMap<String, Progress> {
+    async fn progress(&mut self, observed: &ObservedHookPods) -> HashMap<String, ActionProgress> {
         let (hook, mut all, mut nodes) = (Arc::clone(&self.hook), HashMap::new(), None);
         for slot in slots(&hook)
             .iter()
@@ -487,19 +502,27 @@ impl Pass<'_> {
                 .filter(|attempt| attempt.is_of(slot));
             let mut progress = attempt.and_then(|attempt| lock(&attempt.progress).clone());
             if attempt.is_none() && slot.http.is_some() && slot.phase == Phase::Running {
-                progress = Some(Progress::Absent);
+                progress = Some(ActionProgress::Absent);
             }
             if progress.is_none() && !slot.job.is_empty() {
                 let pods = observed.pods.values().map(Arc::as_ref);
                 let pods: Vec<_> = pods.filter(|pod| job_of(&hook, pod) == Some(&slot.job)).collect();
                 if pods.iter().all(|pod| pod.is_terminal() || pod.is_terminating()) {
-                    self.next.push(self.of.after(JOB_POLL));
+                    self.next.push(self.reconciler.after(JOB_POLL));
                 }
-                let nodes = nodes.get_or_insert_with(|| observed.nodes(&self.of.actor.context.stores));
-                match self.of.actor.job_progress(&self.key.0, slot, &pods, nodes).await {
-                    Ok(Progress::Absent) if attempt.is_some() => progress = Some(Progress::StillAbsent),
+                let nodes =
+                    nodes.get_or_insert_with(|| observed.nodes(&self.reconciler.runner.context.stores));
+                match self
+                    .reconciler
+                    .runner
+                    .job_progress(&self.key.0, slot, &pods, nodes)
+                    .await
+                {
+                    Ok(ActionProgress::Absent) if attempt.is_some() => {
+                        progress = Some(ActionProgress::StillAbsent)
+                    }
                     Ok(read) => progress = Some(read),
-                    Err(error) => self.failed(error),
+                    Err(error) => self.record_failure(error),
                 }
             }
             all.extend(progress.map(|progress| (slot.uid.clone(), progress)));
@@ -509,7 +532,7 @@ impl Pass<'_> {
 
     /// Writes the status, on condition that the hook has not changed since the decision.
     async fn store(&mut self, mut status: EvictionHookStatus) -> Result<(), Error> {
-        let (context, hook) = (&self.of.actor.context, Arc::clone(&self.hook));
+        let (context, hook) = (&self.reconciler.runner.context, Arc::clone(&self.hook));
         let now = context.clock.now();
         status.observed_generation = hook.metadata.generation;
         if let Some(check) = &self.memory.of_generation.check {
@@ -527,7 +550,7 @@ impl Pass<'_> {
         // resumed the turns.
         let written_at = *self.memory.written_at.get_or_insert(now);
         let due = written_at
-            .checked_add(self.of.tickets.stretched(COUNT_INTERVAL))
+            .checked_add(self.reconciler.pending_decisions.scaled_interval(COUNT_INTERVAL))
             .unwrap_or(now);
         let is_urgent = (&stored.slots, &stored.conditions, stored.observed_generation)
             != (&status.slots, &status.conditions, status.observed_generation);
@@ -535,7 +558,12 @@ impl Pass<'_> {
             self.next.push(due);
             return Ok(());
         }
-        let written = Box::pin(merge_patch_status(&self.of.hooks(self.key), &self.key.1, &patch)).await;
+        let written = Box::pin(merge_patch_status(
+            &self.reconciler.hooks(self.key),
+            &self.key.1,
+            &patch,
+        ))
+        .await;
         context.report_status_write(&*hook, &written);
         self.memory.newest(cached(written?));
         self.memory.written_at = Some(now);
@@ -559,7 +587,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    fn failed(&mut self, error: Error) {
+    fn record_failure(&mut self, error: Error) {
         self.failure.get_or_insert(error);
     }
 }

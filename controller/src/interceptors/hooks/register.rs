@@ -85,7 +85,7 @@ impl Register for Flags {
             |reconciler, key| async move {
                 let queue = |key| reconciler.queue.add(key);
                 reconciler
-                    .actor
+                    .runner
                     .context
                     .stores
                     .shares
@@ -102,7 +102,7 @@ impl Register for Flags {
             cancel.run_until_cancelled(turns.run(&context, intercept)).await;
             // This ends the calls of pods, which the next leader repeats.
             lock(&reconciler.memories).clear();
-            lock(&reconciler.claims).clear();
+            lock(&reconciler.pdb_reservations).clear();
         });
     }
 }
@@ -114,7 +114,7 @@ fn hook_changed(reconciler: &Reconciler, change: &Change<EvictionHook>) {
         [&change.old, &change.new].map(|hook| hook.as_ref().map(|hook| hook.metadata.generation));
     if before != after && change.states().any(|hook| EvictionRanking::includes(hook)) {
         // This hook's `group.last` may have begun or ceased to conflict with that of other hooks, so reconcile those too.
-        let all = reconciler.actor.context.stores.ranking_hooks(&key.0);
+        let all = reconciler.runner.context.stores.ranking_hooks(&key.0);
         for other in &all {
             reconciler.queue.add(key_of(&**other));
         }
@@ -128,7 +128,7 @@ fn node_changed(reconciler: &Reconciler, change: &Change<Node>) {
     let [before, after] =
         [&change.old, &change.new].map(|node| node.as_deref().map(progress).unwrap_or_default());
     if after > before {
-        for hook in reconciler.actor.context.stores.hooks.all() {
+        for hook in reconciler.runner.context.stores.hooks.all() {
             if slots(&hook).iter().any(|slot| !slot.job.is_empty()) {
                 reconciler.queue.add(key_of(&*hook));
             }
@@ -154,7 +154,7 @@ fn request_changed(reconciler: &Reconciler, change: &Change<EvictionRequest>) {
 
 fn pod_changed(reconciler: &Reconciler, change: &Change<Pod>) {
     let Some(pod) = change.latest() else { return };
-    let (stores, owner) = (&reconciler.actor.context.stores, owner(pod));
+    let (stores, owner) = (&reconciler.runner.context.stores, owner(pod));
     for hook in stores.hooks_concerning(&change.states().map(Arc::as_ref).collect::<Vec<_>>()) {
         let mut slots_of_pod = slots(&hook).iter();
         let is_concerned = change.states().any(|pod| selects(&stores.selectors, &hook, pod))
@@ -169,7 +169,7 @@ fn pod_changed(reconciler: &Reconciler, change: &Change<Pod>) {
             _ => true,
         };
         let key = key_of(&*hook);
-        if changes_count || !slots(&hook).is_empty() || reconciler.tickets.has_any(&key) {
+        if changes_count || !slots(&hook).is_empty() || reconciler.pending_decisions.has_any(&key) {
             reconciler.queue.add(key);
         }
     }
@@ -179,14 +179,14 @@ fn budget_changed(reconciler: &Reconciler, change: &Change<PodDisruptionBudget>)
     let Some(budget) = change.latest() else { return };
     let (namespace, name) = key_of(&**budget);
     let has_new_spec = change.old.as_ref().map(|old| &old.spec) != change.new.as_ref().map(|new| &new.spec);
-    for hook in reconciler.actor.context.stores.hooks.in_namespace(&namespace) {
+    for hook in reconciler.runner.context.stores.hooks.in_namespace(&namespace) {
         let key = key_of(&*hook);
         let is_awaited = || {
             lock(&reconciler.budgets)
                 .get(&key)
                 .is_some_and(|names| names.contains(&name))
         };
-        if has_new_spec || (is_awaited() && reconciler.tickets.has_any(&key)) {
+        if has_new_spec || (is_awaited() && reconciler.pending_decisions.has_any(&key)) {
             reconciler.queue.add(key);
         }
     }

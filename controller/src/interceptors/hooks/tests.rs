@@ -19,8 +19,8 @@ use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::model::{Member, Progress, Stage};
-use super::observe::Observed;
+use super::model::{ActionProgress, HookPod, HookStage};
+use super::observe::ObservedHookPods;
 use super::reconciler::Reconciler;
 use crate::cache::stores::Stores;
 use crate::controllers::evictionrequest::budget::Budget;
@@ -197,7 +197,9 @@ impl Scene {
             feed.run(client, Some(Arc::new(|| at(NOW))), intercept).await;
         })));
         let hook = key(active.trim_end_matches(".hook.drydock"));
-        self.reconciler.tickets.add(&hook, &turns.recv().await.unwrap())
+        self.reconciler
+            .pending_decisions
+            .add(&hook, &turns.recv().await.unwrap())
     }
 
     /// Returns the writes, as their method and resource.
@@ -227,12 +229,12 @@ impl Scene {
         typed(self.objects.lock().unwrap()[&format!("evictionhooks/{hook}")].clone())
     }
 
-    fn members(&self) -> Vec<Member> {
+    fn members(&self) -> Vec<HookPod> {
         let (hook, turns) = (
             self.stores.hooks.get("shop", "db").unwrap(),
-            self.reconciler.tickets.open(&key("db")),
+            self.reconciler.pending_decisions.open_turns(&key("db")),
         );
-        let observed = Observed::of(&self.stores, &hook, &Selection::of(&hook).unwrap(), &turns);
+        let observed = ObservedHookPods::of(&self.stores, &hook, &Selection::of(&hook).unwrap(), &turns);
         observed.members((&self.stores, &self.reconciler.replicas), &hook, &turns, at(NOW))
     }
 }
@@ -482,7 +484,7 @@ async fn a_surge_in_the_order_does_not_by_itself_excuse_a_closed_budget() {
         let request = scene.members().remove(0).request;
         assert_eq!(
             (request.stage, request.will_surge),
-            (Stage::Active(at(NOW - 10)), expected),
+            (HookStage::Active(at(NOW - 10)), expected),
             "{pod}"
         );
     }
@@ -547,7 +549,11 @@ async fn only_a_notice_taint_and_a_shutdown_have_a_half_time() {
             .put(typed(json!({"metadata": metadata})));
         let requesters = json!({"spec": {"requesters": [{"name": requester, "deadline": at(1100)}]}});
         let _verdict = scene.request("db-0", &[DB], &requesters).await;
-        assert_eq!(scene.members()[0].request.half_time, expected, "{requester}");
+        assert_eq!(
+            scene.members()[0].request.halfway_to_kill,
+            expected,
+            "{requester}"
+        );
     }
 }
 
@@ -560,7 +566,7 @@ async fn a_pod_that_cannot_be_called_fails_the_call_and_one_that_is_gone_is_not_
     let call = async || {
         let (progress, changed) = (Arc::default(), tokio::sync::Notify::new());
         tokio::select! {
-            () = Box::pin(scene.reconciler.actor.call_pod(("shop", "db"), &slot, None, &progress, || changed.notify_one())) => {}
+            () = Box::pin(scene.reconciler.runner.call_pod(("shop", "db"), &slot, None, &progress, || changed.notify_one())) => {}
             () = changed.notified() => {}
         }
         format!("{:?}", progress.lock().unwrap())
@@ -605,14 +611,14 @@ async fn a_job_that_may_not_be_read_is_unreadable_and_a_missing_one_is_absent() 
     let progress = async || {
         scene
             .reconciler
-            .actor
-            .job_progress("shop", &slot, &[], &super::job::Nodes::default())
+            .runner
+            .job_progress("shop", &slot, &[], &super::job::JobNodes::default())
             .await
             .unwrap()
     };
-    assert_eq!(progress().await, Progress::Absent);
+    assert_eq!(progress().await, ActionProgress::Absent);
     scene.serve("jobs/j", failure(403, "Forbidden", "no", json!({})).1);
-    assert!(matches!(progress().await, Progress::Unreadable(_)));
+    assert!(matches!(progress().await, ActionProgress::Unreadable(_)));
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ const AFTER_DENIAL: [SignedDuration; 2] = [SignedDuration::from_secs(2), SignedD
 const AFTER_TIMEOUT: [SignedDuration; 2] = [SignedDuration::from_secs(30), SignedDuration::from_mins(5)];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(super) enum SurgeFailure {
     /// The write that begins the surge has failed. The text is the cause, as part of a sentence.
     Denied(String),
     /// The surge has timed out. The text is a complete sentence.
@@ -17,19 +17,19 @@ pub(super) enum Failure {
 
 /// A failed attempt at a surge. A restart forgets it, which costs one more attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Setback {
-    pub(super) failure: Failure,
+pub(super) struct FailedSurgeAttempt {
+    pub(super) failure: SurgeFailure,
     /// When the first of a series of denials came.
     pub(super) since: Timestamp,
     pub(super) retry_at: Timestamp,
 }
 
-impl Setback {
+impl FailedSurgeAttempt {
     /// `earlier` is the number of previous failures of the same kind. Each doubles the pause.
-    pub(super) fn new(failure: Failure, earlier: u32, since: Timestamp, now: Timestamp) -> Self {
+    pub(super) fn new(failure: SurgeFailure, earlier: u32, since: Timestamp, now: Timestamp) -> Self {
         let [first, longest] = match failure {
-            Failure::Denied(_) => AFTER_DENIAL,
-            Failure::TimedOut(_) => AFTER_TIMEOUT,
+            SurgeFailure::Denied(_) => AFTER_DENIAL,
+            SurgeFailure::TimedOut(_) => AFTER_TIMEOUT,
         };
         let pause = first.saturating_mul(2_i32.saturating_pow(earlier)).min(longest);
         Self {

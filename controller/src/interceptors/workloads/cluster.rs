@@ -10,8 +10,8 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::Resource;
 use kube::api::ObjectMeta;
 
-use super::model::Timer;
-use super::objects::{Autoscaler, Facts, ReplicaSet, Rollout, Slim, StatefulSet};
+use super::model::SurgeTimer;
+use super::objects::{Autoscaler, ReplicaSet, Rollout, Slim, StatefulSet, WorkloadFacts};
 use crate::cache::context::Context;
 use crate::cache::index::{Index, Key};
 use crate::cache::pod::Pod;
@@ -25,12 +25,12 @@ const MAX_OWNERS: usize = 3;
 
 /// The cache of one kind of object. The kind is not watched with `--surge=off`.
 #[derive(Debug, Default)]
-pub(super) struct Watched<F> {
+pub(super) struct WatchedKind<F> {
     store: Option<Store<Slim<F>>>,
     pub(super) index: Index<Slim<F>>,
 }
 
-impl<F: Facts> Watched<F> {
+impl<F: WorkloadFacts> WatchedKind<F> {
     fn new(registry: &mut Registry, mode: SurgeMode, by: fn(&Slim<F>) -> Option<Key>) -> Self {
         let mut watched = Self::default();
         if mode != SurgeMode::Off {
@@ -87,27 +87,27 @@ impl<F: Facts> Watched<F> {
 }
 
 #[derive(Debug)]
-pub(super) struct Cluster {
+pub(super) struct WorkloadCaches {
     pub(super) context: Arc<Context>,
     pub(super) last_checks: Arc<LastChecks>,
     pub(super) mode: SurgeMode,
     /// `--max-surge`.
     pub(super) max_surge: Option<MaxSurge>,
-    pub(super) deployments: Watched<Deployment>,
+    pub(super) deployments: WatchedKind<Deployment>,
     /// Only with `--surge-argo-rollouts`.
-    pub(super) rollouts: Watched<Rollout>,
-    pub(super) replica_sets: Watched<ReplicaSet>,
-    pub(super) stateful_sets: Watched<StatefulSet>,
+    pub(super) rollouts: WatchedKind<Rollout>,
+    pub(super) replica_sets: WatchedKind<ReplicaSet>,
+    pub(super) stateful_sets: WatchedKind<StatefulSet>,
     /// HPAs are indexed by their scale target. The other kinds are indexed by their controller.
-    pub(super) autoscalers: Watched<Autoscaler>,
+    pub(super) autoscalers: WatchedKind<Autoscaler>,
     pub(super) claims: Store<PersistentVolumeClaim>,
     /// Whether every access review since the controller started has denied the permission to patch pods.
-    pub(super) is_patch_withheld: AtomicBool,
+    pub(super) never_allowed_to_patch: AtomicBool,
     timeout: Duration,
     pods: Index<Pod>,
 }
 
-impl Cluster {
+impl WorkloadCaches {
     pub(super) fn watch(
         registry: &mut Registry,
         mode: SurgeMode,
@@ -120,18 +120,18 @@ impl Cluster {
             last_checks: registry.shared(),
             mode,
             max_surge,
-            deployments: Watched::new(registry, mode, Key::of_controller),
+            deployments: WatchedKind::new(registry, mode, Key::of_controller),
             rollouts: if surges_rollouts {
-                Watched::new(registry, mode, Key::of_controller)
+                WatchedKind::new(registry, mode, Key::of_controller)
             } else {
-                Watched::default()
+                WatchedKind::default()
             },
-            replica_sets: Watched::new(registry, mode, Key::of_controller),
-            stateful_sets: Watched::new(registry, mode, Key::of_controller),
-            autoscalers: Watched::<Autoscaler>::new(registry, mode, |hpa| hpa.facts.target.clone()),
+            replica_sets: WatchedKind::new(registry, mode, Key::of_controller),
+            stateful_sets: WatchedKind::new(registry, mode, Key::of_controller),
+            autoscalers: WatchedKind::<Autoscaler>::new(registry, mode, |hpa| hpa.facts.target.clone()),
             // The maintenance controller watches PVCs in every mode, so this adds no watch.
             claims: registry.watch().store(),
-            is_patch_withheld: AtomicBool::new(false),
+            never_allowed_to_patch: AtomicBool::new(false),
             timeout,
             pods: Index::default(),
         };
@@ -217,12 +217,12 @@ impl Cluster {
     }
 
     /// A timer with the current time, and the surge timeout of this workload or HPA: its annotation, or else `--surge-timeout`.
-    pub(super) fn timer(&self, object: Option<&ObjectMeta>) -> Timer {
+    pub(super) fn timer(&self, object: Option<&ObjectMeta>) -> SurgeTimer {
         let own = object.and_then(|object| surge::timeout(object).ok()?);
-        Timer {
+        SurgeTimer {
             now: self.context.clock.now(),
             timeout: own.unwrap_or(self.timeout),
-            is_own: own.is_some(),
+            has_own_timeout: own.is_some(),
             running: None,
             deadline: None,
         }
@@ -247,7 +247,7 @@ impl Cluster {
     }
 }
 
-fn follow_min_ready<F: Facts>(registry: &mut Registry, seconds: fn(&F) -> i32) {
+fn follow_min_ready<F: WorkloadFacts>(registry: &mut Registry, seconds: fn(&F) -> i32) {
     let known = Arc::clone(&registry.context.stores.min_ready);
     registry.watch::<Slim<F>>().add_handler(move |change| {
         for uid in change.states().filter_map(|owner| owner.metadata.uid.as_ref()) {

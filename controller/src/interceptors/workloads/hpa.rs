@@ -9,20 +9,22 @@ use drydock_drain::surge::{self, HPA_INTERCEPTOR, MinReplicasRaise, NoSurgeReaso
 use kube::api::ListParams;
 use kube::{Api, Client};
 
-use super::cluster::Cluster;
-use super::ends::End;
-use super::model::{Awaited, Member, Stage, Timer, Verdict, Verdicts, active};
+use super::blocked_surges::blocking_pdb;
+use super::cluster::WorkloadCaches;
+use super::model::{
+    SurgeTimer, Verdicts, WaitDescription, WorkloadPod, WorkloadStage, WorkloadVerdict, active,
+};
 use super::objects::{Autoscaler, Slim};
 use super::order::yield_to_others;
-use super::reconciler::{Interceptor, Plan, Workload};
-use super::setbacks::hold;
-use super::write::{Change, Write};
+use super::reconciler::{Workload, WorkloadInterceptor, WorkloadPlan};
+use super::surge_result::SurgeResult;
+use super::write::{WorkloadChange, WorkloadWrite};
 use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 use crate::last_checks::hand_over::HandOver;
 use crate::runtime::api::{Error, call};
 
-pub(super) static INTERCEPTOR: Interceptor = Interceptor {
+pub(super) static INTERCEPTOR: WorkloadInterceptor = WorkloadInterceptor {
     // Runs after the Deployment interceptor, whose surge makes this interceptor unnecessary.
     declaration: RuleSource {
         name: HPA_INTERCEPTOR,
@@ -34,24 +36,24 @@ pub(super) static INTERCEPTOR: Interceptor = Interceptor {
     key,
     applies: |cluster, pod| autoscaler(cluster, pod).is_some_and(|hpa| hpa.has_opted_in()),
     report_annotations: |cluster, pod| cluster.report_annotations(autoscaler(cluster, pod).as_deref()),
-    is_marked: MinReplicasRaise::is_on,
+    has_change_to_undo: MinReplicasRaise::is_on,
     yields_to: Some(|_, _, _| false),
     plan,
 };
 
-fn key(cluster: &Cluster, pod: &Pod) -> Option<Key> {
+fn key(cluster: &WorkloadCaches, pod: &Pod) -> Option<Key> {
     let hpa = cluster
         .owners(pod)
         .find_map(|owner| cluster.autoscalers.index.get([&owner]).pop())?;
     Some(Key::of(&*hpa))
 }
 
-fn autoscaler(cluster: &Cluster, pod: &Pod) -> Option<Arc<Slim<Autoscaler>>> {
+fn autoscaler(cluster: &WorkloadCaches, pod: &Pod) -> Option<Arc<Slim<Autoscaler>>> {
     cluster.autoscalers.get(&key(cluster, pod)?)
 }
 
 /// Why no extra pod can be added, or why an extra pod would not allow this pod's eviction.
-fn obstacle(cluster: &Cluster, pod: &Pod) -> Option<NoSurgeReason> {
+fn obstacle(cluster: &WorkloadCaches, pod: &Pod) -> Option<NoSurgeReason> {
     let (set, budgets, unknown) = (
         cluster.replica_set(pod),
         cluster.budgets(pod),
@@ -68,58 +70,62 @@ fn obstacle(cluster: &Cluster, pod: &Pod) -> Option<NoSurgeReason> {
 }
 
 /// Whether the interceptor could add an extra pod for this pod, provided that this pod is ready.
-pub(super) fn can_raise(cluster: &Cluster, pod: &Pod) -> bool {
-    let has_room = |hpa: &Slim<Autoscaler>| {
+pub(super) fn can_raise(cluster: &WorkloadCaches, pod: &Pod) -> bool {
+    let is_below_max = |hpa: &Slim<Autoscaler>| {
         let unraised = MinReplicasRaise::of(&hpa.metadata).map(|raise| raise.replicas);
         unraised.unwrap_or(hpa.facts.replicas.max(hpa.facts.min_replicas)) < hpa.facts.max_replicas
     };
-    autoscaler(cluster, pod).is_some_and(|hpa| has_room(&hpa)) && obstacle(cluster, pod).is_none()
+    autoscaler(cluster, pod).is_some_and(|hpa| is_below_max(&hpa)) && obstacle(cluster, pod).is_none()
 }
 
 /// Whether the interceptor would add an extra pod to replace this pod.
-pub(super) fn would_surge(cluster: &Cluster, pod: &Pod) -> bool {
+pub(super) fn would_surge(cluster: &WorkloadCaches, pod: &Pod) -> bool {
     (pod.is_ready() || HandOver::of(&cluster.context.stores, pod).has_ended_readiness())
         && can_raise(cluster, pod)
 }
 
 /// Why the interceptor would complete at once for this pod.
-pub(super) fn skip(cluster: &Cluster, pod: &Pod) -> Option<End> {
+pub(super) fn skip(cluster: &WorkloadCaches, pod: &Pod) -> Option<SurgeResult> {
     autoscaler(cluster, pod)?;
     if let Some(skip) = obstacle(cluster, pod) {
-        return Some(End::from(&skip));
+        return Some(SurgeResult::from(&skip));
     }
-    let waits = would_surge(cluster, pod) || hold(cluster, pod, false, Peers::default()).is_some();
-    (!waits).then_some(if pod.is_ready() { End::Other } else { End::NotReady })
+    let waits = would_surge(cluster, pod) || blocking_pdb(cluster, pod, false, Peers::default()).is_some();
+    (!waits).then_some(if pod.is_ready() {
+        SurgeResult::Other
+    } else {
+        SurgeResult::NotReady
+    })
 }
 
-fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
+fn plan(cluster: &WorkloadCaches, workload: &Workload) -> WorkloadPlan {
     let Some(hpa) = cluster.autoscalers.get(&workload.key) else {
-        let verdict = Verdict::skipped("no HorizontalPodAutoscaler scales the pod's owner");
-        return Plan::new(Vec::new(), verdict.for_all(&workload.members));
+        let verdict = WorkloadVerdict::skipped("no HorizontalPodAutoscaler scales the pod's owner");
+        return WorkloadPlan::new(Vec::new(), verdict.for_all(&workload.members));
     };
     let before = MinReplicasRaise::of(&hpa.metadata);
     let timer = cluster.timer(Some(&hpa.metadata)).for_starts(&workload.members);
-    let obstacle = |member: &Member| obstacle(cluster, workload.pods.get(&member.uid)?);
+    let obstacle = |member: &WorkloadPod| obstacle(cluster, workload.pods.get(&member.uid)?);
     let (after, verdicts) = decide(&hpa.facts, before.as_ref(), &workload.members, timer, obstacle);
     let write = match after {
         None => undo(&hpa),
         Some(after) if before.as_ref() == Some(&after) => None,
         Some(after) => {
             let added = &after.pods - &before.map(|raise| raise.pods).unwrap_or_default();
-            Some(Write::new(
+            Some(WorkloadWrite::new(
                 &hpa.metadata,
-                Change::Autoscaler(after.patch(&hpa.metadata)),
+                WorkloadChange::Autoscaler(after.patch(&hpa.metadata)),
                 Vec::from_iter(added),
             ))
         }
     };
-    Plan::new(Vec::from_iter(write), verdicts)
+    WorkloadPlan::new(Vec::from_iter(write), verdicts)
 }
 
-fn undo(hpa: &Slim<Autoscaler>) -> Option<Write> {
+fn undo(hpa: &Slim<Autoscaler>) -> Option<WorkloadWrite> {
     MinReplicasRaise::is_on(&hpa.metadata).then(|| {
         let patch = MinReplicasRaise::undo(&hpa.metadata, hpa.facts.min_replicas);
-        Write::new(&hpa.metadata, Change::Autoscaler(patch), Vec::new())
+        WorkloadWrite::new(&hpa.metadata, WorkloadChange::Autoscaler(patch), Vec::new())
     })
 }
 
@@ -144,18 +150,27 @@ async fn try_undo_all(host: &Client) -> Result<(), Error> {
 }
 
 /// Once the HPA has been raised for the pod, turns any completion without the extra pod into a failure instead of a skip.
-fn judged(before: Option<&MinReplicasRaise>, member: &Member, verdict: Verdict) -> Verdict {
+fn fail_if_raised(
+    before: Option<&MinReplicasRaise>,
+    member: &WorkloadPod,
+    verdict: WorkloadVerdict,
+) -> WorkloadVerdict {
     let has_begun =
         member.detachment.is_none() && before.is_some_and(|raise| raise.pods.contains(&member.uid));
     if has_begun { verdict.once_begun() } else { verdict }
 }
 
 /// The verdicts after somebody else has changed the `minReplicas` that the surge set.
-fn overruled(before: Option<&MinReplicasRaise>, members: &[Member]) -> Verdicts {
-    let verdict = Verdict::skipped("somebody else has changed minReplicas");
+fn verdicts_after_foreign_change(before: Option<&MinReplicasRaise>, members: &[WorkloadPod]) -> Verdicts {
+    let verdict = WorkloadVerdict::skipped("somebody else has changed minReplicas");
     active(members)
         .into_iter()
-        .map(|(member, _)| (member.uid.clone(), judged(before, member, verdict.clone())))
+        .map(|(member, _)| {
+            (
+                member.uid.clone(),
+                fail_if_raised(before, member, verdict.clone()),
+            )
+        })
         .collect()
 }
 
@@ -163,12 +178,12 @@ fn overruled(before: Option<&MinReplicasRaise>, members: &[Member]) -> Verdicts 
 fn decide(
     hpa: &Autoscaler,
     before: Option<&MinReplicasRaise>,
-    members: &[Member],
-    timer: Timer,
-    obstacle: impl Fn(&Member) -> Option<NoSurgeReason>,
+    members: &[WorkloadPod],
+    timer: SurgeTimer,
+    obstacle: impl Fn(&WorkloadPod) -> Option<NoSurgeReason>,
 ) -> (Option<MinReplicasRaise>, Verdicts) {
     if before.is_some_and(|raise| raise.raised() != hpa.min_replicas) {
-        return (None, overruled(before, members));
+        return (None, verdicts_after_foreign_change(before, members));
     }
     let mut raise = before.cloned().unwrap_or(MinReplicasRaise {
         min_replicas: hpa.min_replicas,
@@ -177,34 +192,37 @@ fn decide(
     });
     let requested = members
         .iter()
-        .filter(|member| member.stage != Stage::Unrequested && raise.pods.contains(&member.uid));
+        .filter(|member| member.stage != WorkloadStage::Unrequested && raise.pods.contains(&member.uid));
     raise.pods = requested.map(|member| member.uid.clone()).collect();
     let mut ready = members
         .iter()
         .filter(|member| member.ready_since.is_some() && !member.stage.is_past())
         .count();
     let pending = || members.iter().filter(|member| !member.needs_replacement());
-    let awaited = Awaited::replacement(pending().next());
-    let without_room = pending()
+    let awaited = WaitDescription::replacement(pending().next());
+    let without_capacity = pending()
         .max_by_key(|pod| pod.created)
-        .filter(|_| pending().all(Member::lacks_room));
+        .filter(|_| pending().all(WorkloadPod::lacks_capacity));
     let last_progress = timer.last_progress(members);
     let mut turns = active(members);
     turns.sort_by_key(|(member, _)| member.detachment.is_none());
     let mut verdicts = Verdicts::new();
     for (member, since) in turns {
         let others_ready = ready - usize::from(member.ready_since.is_some());
-        let is_queued = |other: &Member| {
-            let is_decided = |verdict: &Verdict| verdict.is_final() || verdict.is_kept();
+        let is_queued = |other: &WorkloadPod| {
+            let is_decided = |verdict: &WorkloadVerdict| verdict.is_final() || verdict.is_blocked_by_pdb();
             !raise.pods.contains(&other.uid) && !verdicts.get(&other.uid).is_some_and(is_decided)
         };
-        let not_yet =
-            |why: &dyn std::fmt::Display| member.keep_turn(why).unwrap_or_else(|| Verdict::skipped(why));
+        let not_yet = |why: &dyn std::fmt::Display| {
+            member
+                .keep_turn(why)
+                .unwrap_or_else(|| WorkloadVerdict::skipped(why))
+        };
         let verdict = if member.detachment.is_some() {
             ready = others_ready;
-            Verdict::skipped("the pod has a replacement already")
+            WorkloadVerdict::skipped("the pod has a replacement already")
         } else if let Some(skip) = obstacle(member) {
-            Verdict::skipped(skip)
+            WorkloadVerdict::skipped(skip)
         } else if !member.needs_replacement() {
             not_yet(&NoSurgeReason::NotReady)
         } else if raise.replicas >= hpa.max_replicas {
@@ -224,17 +242,17 @@ fn decide(
                 verdict
             } else if raise.pods.contains(&member.uid) && others_ready >= raise.replicas {
                 ready = others_ready;
-                Verdict::Complete(
-                    End::Surged,
+                WorkloadVerdict::Complete(
+                    SurgeResult::Surged,
                     InterceptorOutcome::ExtraPodIsReady.message_prefix().to_owned(),
                 )
             } else {
                 let since = member.queued_since(since).max(last_progress);
                 let usual = timer.for_pod(member).wait(since, &awaited);
-                match without_room {
+                match without_capacity {
                     Some(pod) => {
                         let cause = format!("the pod {} cannot be scheduled", pod.name);
-                        timer.for_lack_of_room(member, since.max(pod.created), &awaited, &cause, usual)
+                        timer.for_lack_of_capacity(member, since.max(pod.created), &awaited, &cause, usual)
                     }
                     None => usual,
                 }
@@ -242,11 +260,11 @@ fn decide(
         };
         if matches!(
             verdict,
-            Verdict::TimedOut(_) | Verdict::Failed(_) | Verdict::Aborted(_)
+            WorkloadVerdict::TimedOut(_) | WorkloadVerdict::Failed(_) | WorkloadVerdict::Aborted(_)
         ) {
             raise.pods.remove(&member.uid);
         }
-        verdicts.insert(member.uid.clone(), judged(before, member, verdict));
+        verdicts.insert(member.uid.clone(), fail_if_raised(before, member, verdict));
     }
     (Some(raise).filter(|raise| !raise.pods.is_empty()), verdicts)
 }
@@ -259,8 +277,8 @@ mod tests {
     fn decide(
         hpa: &Autoscaler,
         before: Option<&MinReplicasRaise>,
-        members: &[Member],
-        timer: Timer,
+        members: &[WorkloadPod],
+        timer: SurgeTimer,
     ) -> (Option<MinReplicasRaise>, Verdicts) {
         super::decide(hpa, before, members, timer, |_| None)
     }
@@ -276,7 +294,7 @@ mod tests {
 
     #[test]
     fn the_minimum_rises_above_the_replicas_by_one_per_request_within_the_maximum() {
-        let members = ["a", "b"].map(|name| member(name, Stage::Active(at(0))));
+        let members = ["a", "b"].map(|name| member(name, WorkloadStage::Active(at(0))));
         for (max, raised, skipped) in [(9, Some(4), 0), (3, Some(3), 0), (2, None, 2)] {
             let (raise, verdicts) = decide(&hpa(1, max), None, &members, timer(0));
             assert_eq!(
@@ -288,12 +306,12 @@ mod tests {
 
     #[test]
     fn a_pod_that_has_handed_over_gets_its_extra_pod_and_the_last_of_a_hook_gets_it_last() {
-        let mut members = Vec::from(["a", "b"].map(|name| member(name, Stage::Active(at(0)))));
+        let mut members = Vec::from(["a", "b"].map(|name| member(name, WorkloadStage::Active(at(0)))));
         members[0].rank = drydock_drain::hooks::EvictionRank(1);
-        (members[1].ready_since, members[1].is_handed_over) = (None, true);
+        (members[1].ready_since, members[1].is_unready_by_hook) = (None, true);
         let (raise, verdicts) = decide(&hpa(1, 3), None, &members, timer(0));
         assert!(raise.as_ref().unwrap().pods.contains("b") && completed(&verdicts).is_empty());
-        members.push(member("c", Stage::Unrequested));
+        members.push(member("c", WorkloadStage::Unrequested));
         assert_eq!(
             completed(&decide(&hpa(3, 3), raise.as_ref(), &members, timer(1)).1),
             ["b"]
@@ -302,35 +320,37 @@ mod tests {
 
     #[test]
     fn a_pod_that_gains_nothing_goes_at_once_and_an_unready_one_behind_a_pdb_gets_its_extra_pod_later() {
-        let mut members = [member("a", Stage::Active(at(0)))];
+        let mut members = [member("a", WorkloadStage::Active(at(0)))];
         let (raise, verdicts) = super::decide(&hpa(1, 9), None, &members, timer(0), |_| {
             Some(NoSurgeReason::Pinned)
         });
         assert_eq!((raise, completed(&verdicts)), (None, vec!["a"]));
-        (members[0].ready_since, members[0].hold) = (None, Some(super::super::model::fixtures::hold()));
+        (members[0].ready_since, members[0].blocking_pdb) =
+            (None, Some(super::super::model::fixtures::hold()));
         let (raise, verdicts) = decide(&hpa(1, 9), None, &members, timer(9000));
-        assert!(raise.is_none() && verdicts["a"].is_kept());
-        (members[0].ready_since, members[0].kept_at) = (Some(at(9001)), at(9000));
+        assert!(raise.is_none() && verdicts["a"].is_blocked_by_pdb());
+        (members[0].ready_since, members[0].pdb_blocked_at) = (Some(at(9001)), at(9000));
         let (raise, verdicts) = decide(&hpa(1, 9), None, &members, timer(9001));
         assert!(raise.is_some() && !verdicts["a"].is_final());
     }
 
     #[test]
     fn a_pod_that_goes_without_its_extra_pod_has_not_succeeded() {
-        let members = ["a", "b"].map(|name| member(name, Stage::Active(at(0))));
+        let members = ["a", "b"].map(|name| member(name, WorkloadStage::Active(at(0))));
         let (raise, _) = decide(&hpa(1, 9), None, &members, timer(0));
-        let gives_up =
-            |min, members: &[Member]| decide(&hpa(min, 9), raise.as_ref(), members, timer(1)).1["a"].clone();
+        let gives_up = |min, members: &[WorkloadPod]| {
+            decide(&hpa(min, 9), raise.as_ref(), members, timer(1)).1["a"].clone()
+        };
         assert!(
-            matches!(gives_up(7, &members), Verdict::Unreplaced(..)),
+            matches!(gives_up(7, &members), WorkloadVerdict::Unreplaced(..)),
             "an edit"
         );
         let mut members = Vec::from(members);
-        members.push(member("c", Stage::Unrequested));
+        members.push(member("c", WorkloadStage::Unrequested));
         assert!(!gives_up(4, &members).gives_up());
         members[0].ready_since = None;
         assert!(
-            matches!(gives_up(4, &members), Verdict::Unreplaced(..)),
+            matches!(gives_up(4, &members), WorkloadVerdict::Unreplaced(..)),
             "a failed probe"
         );
     }
@@ -338,12 +358,12 @@ mod tests {
     #[test]
     fn an_extra_pod_without_room_is_awaited_for_a_minute_if_the_caller_may_give_up() {
         let mut members = [
-            member("a", Stage::Active(at(0))),
-            member("new", Stage::Unrequested),
+            member("a", WorkloadStage::Active(at(0))),
+            member("new", WorkloadStage::Unrequested),
         ];
         (members[1].ready_since, members[1].unschedulable) = (None, Some("No room.".to_owned()));
         for (is_impatient, now, is_over) in [(true, 59, false), (true, 60, true), (false, 60, false)] {
-            members[0].has_impatient_caller = is_impatient;
+            members[0].caller_may_time_out = is_impatient;
             let (raise, verdicts) = decide(&hpa(1, 9), None, &members, timer(now));
             assert_eq!((verdicts["a"].is_final(), raise.is_none()), (is_over, is_over));
         }
@@ -351,17 +371,18 @@ mod tests {
 
     #[test]
     fn each_extra_pod_lets_one_go_and_every_end_restores() {
-        let mut members = Vec::from(["a", "b"].map(|name| member(name, Stage::Active(at(0)))));
+        let mut members = Vec::from(["a", "b"].map(|name| member(name, WorkloadStage::Active(at(0)))));
         let (raise, _) = decide(&hpa(1, 9), None, &members, timer(0));
-        let next = |min, members: &[Member], now| decide(&hpa(min, 9), raise.as_ref(), members, timer(now));
+        let next =
+            |min, members: &[WorkloadPod], now| decide(&hpa(min, 9), raise.as_ref(), members, timer(now));
         assert_eq!(next(4, &members, 600).0, None, "timeout");
         assert_eq!(next(7, &members, 1).0, None, "edit");
-        members.push(member("c", Stage::Unrequested));
+        members.push(member("c", WorkloadStage::Unrequested));
         assert_eq!(completed(&next(4, &members, 1).1), ["a"]);
-        members[0].stage = Stage::Rejected;
+        members[0].stage = WorkloadStage::Rejected;
         let (kept, verdicts) = next(4, &members, 1);
         assert!(kept == raise && !verdicts["b"].is_final());
-        members[1].stage = Stage::Unrequested;
+        members[1].stage = WorkloadStage::Unrequested;
         assert_eq!(next(4, &members, 1).0.unwrap().raised(), 3, "cancellation");
         assert_eq!(next(4, &members[1..], 1).0, None, "eviction");
     }

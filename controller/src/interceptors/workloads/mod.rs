@@ -5,24 +5,24 @@
 //! interceptor, and carries out the plan that the interceptor returns.
 
 mod attempts;
+mod blocked_surges;
 mod cluster;
 mod deployment;
-pub(crate) mod ends;
 mod hpa;
 mod model;
 mod node_autoscalers;
 pub(crate) mod objects;
 mod order;
 mod own_request;
+mod partial_decode;
+mod pending_decision;
 mod reconciler;
 pub mod register;
 pub mod replicas;
 mod replicaset;
-mod sent;
-mod setbacks;
 mod source;
 mod startups;
 mod statefulset;
-mod ticket;
+pub(crate) mod surge_result;
 mod unreplaced;
 mod write;

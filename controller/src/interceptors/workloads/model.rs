@@ -18,8 +18,8 @@ use drydock_drain::surge::{
 };
 use jiff::{SignedDuration, Timestamp};
 
-use super::attempts::Setback;
-use super::ends::End;
+use super::attempts::FailedSurgeAttempt;
+use super::surge_result::SurgeResult;
 use crate::cache::pod::Pod;
 
 /// How long a replacement may take before the request is `Blocked`.
@@ -29,7 +29,7 @@ pub(super) const SLOW_AFTER: SignedDuration = SignedDuration::from_secs(2);
 
 /// Where a pod's request is, seen from one interceptor.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum WorkloadStage {
     /// The pod has no request, its request has ended, or its request waits for a drainer that has stopped retrying.
     #[default]
     Unrequested,
@@ -45,7 +45,7 @@ pub(super) enum Stage {
     Rejected,
 }
 
-impl Stage {
+impl WorkloadStage {
     /// The request's stage for the interceptor `name`, when that interceptor is not working on the request. `has_completed`
     /// covers a completion that the cached request does not show yet.
     pub(super) fn of(request: &EvictionRequest, name: &str, has_completed: bool) -> Self {
@@ -103,7 +103,7 @@ pub(super) struct AwaitedLease {
 /// A pod of the workload that is neither terminating nor finished.
 #[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub(super) struct Member {
+pub(super) struct WorkloadPod {
     pub(super) name: String,
     pub(super) uid: String,
     /// The UID of its controller.
@@ -118,7 +118,7 @@ pub(super) struct Member {
     /// Whether it has no node yet.
     pub(super) is_unbound: bool,
     /// Whether preemption or a node autoscaler is providing capacity for the pod.
-    pub(super) is_room_coming: bool,
+    pub(super) is_capacity_coming: bool,
     /// Whether a container has failed to start.
     pub(super) is_failing: bool,
     /// Why a container cannot start, such as `ImagePullBackOff`.
@@ -131,43 +131,43 @@ pub(super) struct Member {
     /// waiting for the eviction of another pod of the workload.
     pub(super) is_at_hook: bool,
     /// Whether it was ready until its hook acted, and is not ready now.
-    pub(super) is_handed_over: bool,
+    pub(super) is_unready_by_hook: bool,
     /// Whether a hook has acted on it, also if it is still ready.
-    pub(super) has_handed_over: bool,
+    pub(super) has_hook_acted: bool,
     /// Whether the pod had no do-not-evict annotation when its turn began.
-    pub(super) was_unmarked: bool,
+    pub(super) had_no_do_not_evict: bool,
     /// The PDB that would reject the pod's eviction now. `None` also if ending the turn could get the pod past the PDB, through a
     /// later interceptor or `ignoreBudgetsAfter`.
-    pub(super) hold: Option<BlockingPdb>,
+    pub(super) blocking_pdb: Option<BlockingPdb>,
     /// When the pod's turn was last kept open only because of that PDB.
-    pub(super) kept_at: Timestamp,
-    pub(super) setback: Option<Setback>,
+    pub(super) pdb_blocked_at: Timestamp,
+    pub(super) failed_attempt: Option<FailedSurgeAttempt>,
     /// The deadline at which the pod's wait ends, even before the timeout.
     pub(super) deadline: Option<Timestamp>,
     /// Whether it is the pod's turn, and a requester or drainer still wants the eviction.
     pub(super) is_wanted: bool,
     /// Whether the program that is evicting the pod through the bridge may fail if the eviction takes long.
-    pub(super) has_impatient_caller: bool,
+    pub(super) caller_may_time_out: bool,
     /// Whether another workload is down for lack of capacity until a NodeRollout returns this pod's node to service.
     pub(super) prolongs_outage: bool,
     /// The pod's position in the eviction order that hooks set with `group.last`. Lower ranks are evicted first.
     pub(super) rank: EvictionRank,
     /// Until when the pod's request is expected to get past an earlier interceptor unaided. After that, the interceptor may be
     /// making this pod wait for another pod.
-    pub(super) moves_until: Timestamp,
+    pub(super) progresses_until: Timestamp,
     /// When a pod of the workload last [paused the queue](Self::pauses_queue). This pod's timeout in the queue counts from then.
     pub(super) paused_at: Timestamp,
     /// How long the pod took to start and what its startup probes allow, if the pod has been read for that.
     pub(super) startup: Option<StartupTimes>,
     pub(super) lease: Option<AwaitedLease>,
     pub(super) detachment: Option<Detachment>,
-    pub(super) stage: Stage,
+    pub(super) stage: WorkloadStage,
     /// Empty without a request.
     pub(super) request_uid: String,
 }
 
-impl Member {
-    pub(super) fn new(pod: &Pod, stage: Stage, request_uid: String) -> Self {
+impl WorkloadPod {
+    pub(super) fn new(pod: &Pod, stage: WorkloadStage, request_uid: String) -> Self {
         Self {
             name: pod.name().to_owned(),
             uid: pod.uid().to_owned(),
@@ -184,7 +184,7 @@ impl Member {
             ready_since: pod.ready_since(),
             unschedulable: pod.unschedulable().map(str::to_owned),
             is_unbound: pod.spec.node_name.is_none(),
-            is_room_coming: pod.status.nominated_node.is_some(),
+            is_capacity_coming: pod.status.nominated_node.is_some(),
             is_failing: pod.status.has_failing_container || pod.status.has_failing_init_container,
             stuck_reason: pod.status.stuck_reason.as_deref().map(str::to_owned),
             has_left_services: pod.has_left_services(),
@@ -201,8 +201,8 @@ impl Member {
     }
 
     /// Whether it finds no node, and none is being added or freed for it.
-    pub(super) const fn lacks_room(&self) -> bool {
-        self.unschedulable.is_some() && !self.is_room_coming
+    pub(super) const fn lacks_capacity(&self) -> bool {
+        self.unschedulable.is_some() && !self.is_capacity_coming
     }
 
     pub(super) const fn is_unready_on_node(&self) -> bool {
@@ -224,30 +224,31 @@ impl Member {
     /// Whether it is detached for a request that has ended.
     pub(super) fn is_canceled(&self) -> bool {
         let mut detachment = self.detachment.iter();
-        detachment
-            .any(|detachment| self.stage == Stage::Unrequested || detachment.request_uid != self.request_uid)
+        detachment.any(|detachment| {
+            self.stage == WorkloadStage::Unrequested || detachment.request_uid != self.request_uid
+        })
     }
 
     /// Whether this pod is at a step that has its own time limit, such as a hook. The timeouts of the pods queued behind it do
     /// not run meanwhile.
     pub(super) const fn pauses_queue(&self) -> bool {
         match self.stage {
-            Stage::Later | Stage::Rejected => self.is_at_hook,
-            Stage::Evicting => true,
+            WorkloadStage::Later | WorkloadStage::Rejected => self.is_at_hook,
+            WorkloadStage::Evicting => true,
             // After a restart of the controller, a detached pod is at this stage until its turn is resumed.
-            Stage::Before => self.detachment.is_some(),
-            Stage::Unrequested | Stage::Active(_) => false,
+            WorkloadStage::Before => self.detachment.is_some(),
+            WorkloadStage::Unrequested | WorkloadStage::Active(_) => false,
         }
     }
 
     /// The time from which the timeout of a queued pod counts, given that its turn began at `since`.
     pub(super) fn queued_since(&self, since: Timestamp) -> Timestamp {
-        since.max(self.paused_at).max(self.kept_at)
+        since.max(self.paused_at).max(self.pdb_blocked_at)
     }
 
     /// Whether the pod is ready, or is unready only because its hook has acted.
     pub(super) const fn needs_replacement(&self) -> bool {
-        self.ready_since.is_some() || self.is_handed_over
+        self.ready_since.is_some() || self.is_unready_by_hook
     }
 
     pub(super) fn is_available(&self, min_ready_seconds: i32, now: Timestamp) -> bool {
@@ -256,9 +257,9 @@ impl Member {
 }
 
 /// The pods that wait for a verdict, each with the start of its turn: by rank, and then the oldest first.
-pub(super) fn active(members: &[Member]) -> Vec<(&Member, Timestamp)> {
+pub(super) fn active(members: &[WorkloadPod]) -> Vec<(&WorkloadPod, Timestamp)> {
     let turns = members.iter().filter_map(|member| match member.stage {
-        Stage::Active(since) => Some((member, since)),
+        WorkloadStage::Active(since) => Some((member, since)),
         _ => None,
     });
     let mut turns: Vec<_> = turns.collect();
@@ -268,13 +269,13 @@ pub(super) fn active(members: &[Member]) -> Vec<(&Member, Timestamp)> {
 
 /// What an interceptor reports for one pod, with its message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum WorkloadVerdict {
     /// With a reason, the request is `Blocked`.
     Wait(Option<Reason>, String),
-    /// Completes the turn. The `End` matters only for the interceptors that surge.
-    Complete(End, String),
+    /// Completes the turn. The `SurgeResult` matters only for the interceptors that surge.
+    Complete(SurgeResult, String),
     /// Completes without success: the surge had begun, and the pod goes without its replacement.
-    Unreplaced(End, String),
+    Unreplaced(SurgeResult, String),
     /// Completes with a Warning event.
     TimedOut(String),
     /// Completes with a Warning event.
@@ -284,11 +285,11 @@ pub(super) enum Verdict {
 }
 
 /// By the pod's UID.
-pub(super) type Verdicts = BTreeMap<String, Verdict>;
+pub(super) type Verdicts = BTreeMap<String, WorkloadVerdict>;
 
-impl Verdict {
+impl WorkloadVerdict {
     pub(super) fn skipped(clause: impl Display) -> Self {
-        Self::Complete(End::Other, InterceptorOutcome::Skipped.message(clause))
+        Self::Complete(SurgeResult::Other, InterceptorOutcome::Skipped.message(clause))
     }
 
     pub(super) fn not_surged(skip: &NoSurgeReason) -> Self {
@@ -299,7 +300,7 @@ impl Verdict {
         Self::Failed(InterceptorOutcome::Skipped.message(clause))
     }
 
-    pub(super) fn for_all(&self, members: &[Member]) -> Verdicts {
+    pub(super) fn for_all(&self, members: &[WorkloadPod]) -> Verdicts {
         active(members)
             .into_iter()
             .map(|(member, _)| (member.uid.clone(), self.clone()))
@@ -310,7 +311,7 @@ impl Verdict {
     /// a success, so any other completion becomes `Unreplaced`.
     pub(super) fn once_begun(self) -> Self {
         match self {
-            Self::Complete(end, message) if end != End::Surged => Self::Unreplaced(end, message),
+            Self::Complete(end, message) if end != SurgeResult::Surged => Self::Unreplaced(end, message),
             other => other,
         }
     }
@@ -318,13 +319,13 @@ impl Verdict {
     /// Whether this final verdict is a failure. The pod is then evicted only if somebody still wants the eviction.
     pub(super) const fn gives_up(&self) -> bool {
         match self {
-            Self::Complete(end, _) => matches!(end, End::TimedOut | End::Aborted),
+            Self::Complete(end, _) => matches!(end, SurgeResult::TimedOut | SurgeResult::Aborted),
             _ => true,
         }
     }
 
     /// Whether the turn stays open only because a PDB would reject the eviction. Such a pod delays no other pod.
-    pub(super) fn is_kept(&self) -> bool {
+    pub(super) fn is_blocked_by_pdb(&self) -> bool {
         matches!(self, Self::Wait(Some(reason), _) if Reason::is_by_budget(reason.as_str()))
     }
 
@@ -335,14 +336,14 @@ impl Verdict {
 
 /// What a turn waits for: the reason for the condition `Blocked` if the wait gets long, and the words after "Waiting for".
 #[derive(Debug, Clone)]
-pub(super) struct Awaited(pub(super) Option<Reason>, pub(super) String);
+pub(super) struct WaitDescription(pub(super) Option<Reason>, pub(super) String);
 
-impl Awaited {
+impl WaitDescription {
     /// Describes the wait for this unavailable replacement or, with `None`, for a replacement to be created.
-    pub(super) fn replacement(pod: Option<&Member>) -> Self {
+    pub(super) fn replacement(pod: Option<&WorkloadPod>) -> Self {
         let what = match pod {
             None => "a replacement to be created".to_owned(),
-            Some(Member {
+            Some(WorkloadPod {
                 name,
                 unschedulable: Some(why),
                 ..
@@ -350,37 +351,39 @@ impl Awaited {
                 let what = format!("the replacement {name} to be scheduled: {why}");
                 return Self(Some(Reason::ReplacementUnschedulable), what);
             }
-            Some(Member {
+            Some(WorkloadPod {
                 name,
                 stuck_reason: Some(why),
                 ready_since: None,
                 ..
             }) => format!("the replacement {name} to become ready ({why})"),
-            Some(Member {
+            Some(WorkloadPod {
                 name,
                 ready_since: None,
                 ..
             }) => format!("the replacement {name} to become ready"),
-            Some(Member { name, .. }) => format!("the replacement {name} to stay ready for minReadySeconds"),
+            Some(WorkloadPod { name, .. }) => {
+                format!("the replacement {name} to stay ready for minReadySeconds")
+            }
         };
         Self(Some(Reason::ReplacementNotReady), what)
     }
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Timer {
+pub(super) struct SurgeTimer {
     pub(super) now: Timestamp,
     /// The timeout from the workload's annotation, or else from `--surge-timeout`.
     pub(super) timeout: Duration,
-    pub(super) is_own: bool,
+    pub(super) has_own_timeout: bool,
     /// The timeout for a replacement that is running but not yet available. `None` if the wait is not for a replacement.
-    pub(super) running: Option<Running>,
-    /// The [`Member::deadline`] of the pod that waits.
+    pub(super) running: Option<StartupTimeout>,
+    /// The [`WorkloadPod::deadline`] of the pod that waits.
     pub(super) deadline: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Running {
+pub(super) struct StartupTimeout {
     timeout: SurgeTimeout,
     /// When the newest running replacement got its node.
     since: Option<Timestamp>,
@@ -390,16 +393,16 @@ fn signed(duration: Duration) -> SignedDuration {
     SignedDuration::try_from(duration).unwrap_or(SignedDuration::MAX)
 }
 
-impl Timer {
+impl SurgeTimer {
     /// Extends the timeout for a running replacement according to how long these pods took to start.
-    pub(super) fn for_starts(self, members: &[Member]) -> Self {
+    pub(super) fn for_starts(self, members: &[WorkloadPod]) -> Self {
         let startups = members.iter().filter_map(|member| member.startup);
         let timeouts = startups.map(|startup| self.timeout_after(Some(startup)));
         let timeout = timeouts.max_by_key(|timeout| timeout.length);
         let detachments = members.iter().filter_map(|member| member.detachment.as_ref());
         let detached_at = detachments.map(|detachment| detachment.time.as_second()).min();
         // A replacement that is ready may still have to stay so for minReadySeconds.
-        let is_replacement = |pod: &Member| {
+        let is_replacement = |pod: &WorkloadPod| {
             !(pod.needs_replacement() || pod.was_ready)
                 || (pod.detachment.is_none()
                     && detached_at.is_some_and(|time| pod.created.as_second() >= time))
@@ -408,15 +411,15 @@ impl Timer {
             .iter()
             .filter(|pod| pod.is_running() && is_replacement(pod));
         Self {
-            running: Some(Running {
+            running: Some(StartupTimeout {
                 timeout: timeout.unwrap_or_else(|| self.timeout_after(None)),
-                since: running.map(Member::started).max(),
+                since: running.map(WorkloadPod::started).max(),
             }),
             ..self
         }
     }
 
-    pub(super) const fn for_pod(self, member: &Member) -> Self {
+    pub(super) const fn for_pod(self, member: &WorkloadPod) -> Self {
         Self {
             deadline: member.deadline,
             ..self
@@ -424,7 +427,7 @@ impl Timer {
     }
 
     fn timeout_after(self, old: Option<StartupTimes>) -> SurgeTimeout {
-        SurgeTimeout::of(self.is_own.then_some(self.timeout), self.timeout, old)
+        SurgeTimeout::of(self.has_own_timeout.then_some(self.timeout), self.timeout, old)
     }
 
     /// How long a pod may take to start.
@@ -436,7 +439,7 @@ impl Timer {
     /// How long a wait that began at `since` lasts, and why.
     fn limit(self, since: Timestamp) -> (SignedDuration, SurgeTimeout) {
         let usual = signed(self.timeout);
-        if let Some(Running {
+        if let Some(StartupTimeout {
             timeout,
             since: Some(started),
         }) = self.running
@@ -453,11 +456,15 @@ impl Timer {
     }
 
     /// The verdict for a wait that began at `since`: `Wait`, or `TimedOut` once the timeout has passed.
-    pub(super) fn wait(self, since: Timestamp, Awaited(reason, what): &Awaited) -> Verdict {
+    pub(super) fn wait(
+        self,
+        since: Timestamp,
+        WaitDescription(reason, what): &WaitDescription,
+    ) -> WorkloadVerdict {
         let (waited, what) = (self.now.duration_since(since), what.trim_end_matches('.'));
         let (limit, why) = self.limit(since);
         if waited >= limit {
-            return Verdict::TimedOut(
+            return WorkloadVerdict::TimedOut(
                 InterceptorOutcome::TimedOut.message(format!("{limit:#} waiting for {what}")),
             );
         }
@@ -472,7 +479,7 @@ impl Timer {
             }
             _ => String::new(),
         };
-        Verdict::Wait(
+        WorkloadVerdict::Wait(
             reason.filter(|_| waited >= BLOCKED_AFTER),
             format!("Waiting for {what}.{end}"),
         )
@@ -483,32 +490,32 @@ impl Timer {
     ///
     /// The wait stays unchanged if a PDB rejects the eviction or the workload sets its own timeout, since both express its
     /// owner's wish.
-    pub(super) fn for_lack_of_room(
+    pub(super) fn for_lack_of_capacity(
         self,
-        member: &Member,
+        member: &WorkloadPod,
         since: Timestamp,
-        awaited: &Awaited,
+        awaited: &WaitDescription,
         cause: &str,
-        usual: Verdict,
-    ) -> Verdict {
-        let applies = (member.has_impatient_caller || member.prolongs_outage)
-            && member.hold.is_none()
-            && !self.is_own
+        usual: WorkloadVerdict,
+    ) -> WorkloadVerdict {
+        let applies = (member.caller_may_time_out || member.prolongs_outage)
+            && member.blocking_pdb.is_none()
+            && !self.has_own_timeout
             && signed(self.timeout) > CAPACITY_WAIT;
         let end = since
             .checked_add(CAPACITY_WAIT)
             .ok()
             .filter(|end| applies && member.deadline.is_none_or(|deadline| *end < deadline));
         match (usual, end) {
-            (Verdict::Wait(reason, _), Some(end)) if self.now < end => {
+            (WorkloadVerdict::Wait(reason, _), Some(end)) if self.now < end => {
                 let what = awaited.1.trim_end_matches('.');
                 let message = format!(
                     "Waiting for {what}. {WAITS_UNTIL} {end:.0} at most, unless a node is about to have \
                      room for the replacement."
                 );
-                Verdict::Wait(reason, message)
+                WorkloadVerdict::Wait(reason, message)
             }
-            (Verdict::Wait(..), Some(_)) => {
+            (WorkloadVerdict::Wait(..), Some(_)) => {
                 let haste = if member.prolongs_outage {
                     "another workload is down until the node returns"
                 } else {
@@ -517,14 +524,14 @@ impl Timer {
                 let why = format!(
                     "no node had room for the replacement within {CAPACITY_WAIT:#}, and {haste}; {cause}"
                 );
-                Verdict::Aborted(InterceptorOutcome::Stopped.message(why))
+                WorkloadVerdict::Aborted(InterceptorOutcome::Stopped.message(why))
             }
             (usual, _) => usual,
         }
     }
 
     /// When a pod was last detached, or a new one became ready. An old pod whose readiness flaps is no progress.
-    pub(super) fn last_progress(self, members: &[Member]) -> Timestamp {
+    pub(super) fn last_progress(self, members: &[WorkloadPod]) -> Timestamp {
         let readied = members.iter().filter_map(|member| {
             member
                 .ready_since
@@ -545,11 +552,11 @@ pub(super) mod fixtures {
         Timestamp::from_second(second).unwrap()
     }
 
-    pub(in super::super) fn timer(second: i64) -> Timer {
-        Timer {
+    pub(in super::super) fn timer(second: i64) -> SurgeTimer {
+        SurgeTimer {
             now: at(second),
             timeout: Duration::from_mins(10),
-            is_own: false,
+            has_own_timeout: false,
             running: None,
             deadline: None,
         }
@@ -563,20 +570,20 @@ pub(super) mod fixtures {
     }
 
     /// A ready pod whose name is its UID.
-    pub(in super::super) fn member(name: &str, stage: Stage) -> Member {
-        Member {
+    pub(in super::super) fn member(name: &str, stage: WorkloadStage) -> WorkloadPod {
+        WorkloadPod {
             name: name.to_owned(),
             uid: name.to_owned(),
             ready_since: Some(at(0)),
             stage,
-            ..Member::default()
+            ..WorkloadPod::default()
         }
     }
 
     pub(in super::super) fn completed(verdicts: &Verdicts) -> Vec<&str> {
         let completed = verdicts
             .iter()
-            .filter(|(_, verdict)| matches!(verdict, Verdict::Complete(..)));
+            .filter(|(_, verdict)| matches!(verdict, WorkloadVerdict::Complete(..)));
         completed.map(|(uid, _)| uid.as_str()).collect()
     }
 }

@@ -34,12 +34,12 @@ const SELECTOR: &str = "involvedObject.kind=Pod,source!=kubelet,source!=default-
 /// What an autoscaler says about a pod. Of two Events in the same second, `ScaleUp` wins, so that an uncertain surge keeps
 /// waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Decision {
+enum AutoscalerDecision {
     Refusal,
     ScaleUp,
 }
 
-impl Decision {
+impl AutoscalerDecision {
     fn of(event: &Event) -> Option<Self> {
         // Schedulers use the reason `FailedScheduling` too, so check the source. Managed offerings run Karpenter under other
         // names, but with the same message.
@@ -72,13 +72,13 @@ impl Decision {
 
 /// The decisions of autoscalers in the whole cluster.
 #[derive(Debug, Default)]
-struct Decisions {
+struct AutoscalerDecisions {
     /// The latest for each pod, by its UID.
-    latest: HashMap<String, (Timestamp, Decision)>,
+    latest: HashMap<String, (Timestamp, AutoscalerDecision)>,
     last_scale_up: Option<Timestamp>,
 }
 
-impl Decisions {
+impl AutoscalerDecisions {
     async fn read(host: &Client) -> Option<Self> {
         let (events, mut all) = (Api::<Event>::all(host.clone()), Self::default());
         let listed = for_each_listed(&events, ListParams::default().fields(SELECTOR), |event| {
@@ -93,7 +93,7 @@ impl Decisions {
     }
 
     fn add(&mut self, event: Event) {
-        let Some(decision) = Decision::of(&event) else {
+        let Some(decision) = AutoscalerDecision::of(&event) else {
             return;
         };
         let repeated = event.series.and_then(|series| series.last_observed_time);
@@ -102,7 +102,7 @@ impl Decisions {
             .map(|time| time.0)
             .or(last.map(|time| time.0))
             .unwrap_or_default();
-        if decision == Decision::ScaleUp {
+        if decision == AutoscalerDecision::ScaleUp {
             self.last_scale_up = self.last_scale_up.max(Some(time));
         }
         if let Some(uid) = event.involved_object.uid {
@@ -115,7 +115,7 @@ impl Decisions {
     /// matters only if no Event names the pod.
     fn bring_a_node(&self, uid: &str, is_expected: bool, now: Timestamp) -> bool {
         match self.latest.get(uid) {
-            Some((_, decision)) => *decision == Decision::ScaleUp,
+            Some((_, decision)) => *decision == AutoscalerDecision::ScaleUp,
             None => is_expected || self.last_scale_up.is_some_and(|time| is_recent(time, now)),
         }
     }
@@ -144,12 +144,12 @@ impl ScaleUps {
 }
 
 /// A shared list call for Events, which may still be in progress. Its result is `None` if the Events cannot be read.
-type Listing = Arc<OnceCell<Option<Decisions>>>;
+type SharedEventList = Arc<OnceCell<Option<AutoscalerDecisions>>>;
 
 #[derive(Debug, Default)]
 pub(super) struct NodeAutoscalers {
     /// The latest list call, with the time at which it began.
-    listing: Mutex<(Timestamp, Listing)>,
+    listing: Mutex<(Timestamp, SharedEventList)>,
 }
 
 impl NodeAutoscalers {
@@ -163,7 +163,7 @@ impl NodeAutoscalers {
         }
         let listing = self.listing(context.clock.now());
         let decisions = listing
-            .get_or_init(|| Decisions::read(&context.clients.host))
+            .get_or_init(|| AutoscalerDecisions::read(&context.clients.host))
             .await;
         let (nodes, now) = (&context.stores.nodes, context.clock.now());
         if let Some(decisions) = decisions {
@@ -181,10 +181,10 @@ impl NodeAutoscalers {
         ScaleUps { uids, time: now }
     }
 
-    fn listing(&self, now: Timestamp) -> Listing {
+    fn listing(&self, now: Timestamp) -> SharedEventList {
         let mut shared = lock(&self.listing);
         if now.duration_since(shared.0).abs() >= SHARED_FOR {
-            *shared = (now, Listing::default());
+            *shared = (now, SharedEventList::default());
         }
         Arc::clone(&shared.1)
     }

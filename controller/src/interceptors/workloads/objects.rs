@@ -17,14 +17,14 @@ use kube::{Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
-use super::sent;
+use super::partial_decode;
 use crate::cache::decoding::Parts;
 use crate::cache::index::Key;
 use crate::cache::stores::Cached;
 use crate::runtime::store_index::{Indexed, Term};
 
 /// The fields of one kind that the interceptors read.
-pub(crate) trait Facts: Clone + Debug + Default + Send + Sync + 'static {
+pub(crate) trait WorkloadFacts: Clone + Debug + Default + Send + Sync + 'static {
     type Full: k8s_openapi::Resource + Resource + DeserializeOwned;
     /// See [`Cached::IS_CUSTOM`].
     const IS_CUSTOM: bool = false;
@@ -37,7 +37,7 @@ pub(crate) trait Facts: Clone + Debug + Default + Send + Sync + 'static {
     fn of(full: Self::Full) -> Self;
 }
 
-/// An object, reduced to its identity, owners, Drydock's annotations and [`Facts`].
+/// An object, reduced to its identity, owners, Drydock's annotations and [`WorkloadFacts`].
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Slim<F> {
     pub(crate) metadata: ObjectMeta,
@@ -50,7 +50,7 @@ impl<F> Slim<F> {
     }
 }
 
-impl<'de, F: Facts> Deserialize<'de> for Slim<F> {
+impl<'de, F: WorkloadFacts> Deserialize<'de> for Slim<F> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let full = F::decode(deserializer)?;
         let annotations = [
@@ -79,7 +79,7 @@ impl<'de, F: Facts> Deserialize<'de> for Slim<F> {
     }
 }
 
-impl<F: Facts> Resource for Slim<F> {
+impl<F: WorkloadFacts> Resource for Slim<F> {
     type DynamicType = ();
     type Scope = NamespaceResourceScope;
 
@@ -108,11 +108,11 @@ impl<F: Facts> Resource for Slim<F> {
     }
 }
 
-impl<F: Facts> Cached for Slim<F> {
+impl<F: WorkloadFacts> Cached for Slim<F> {
     const IS_CUSTOM: bool = F::IS_CUSTOM;
 }
 
-impl<F: Facts> Indexed for Slim<F> {
+impl<F: WorkloadFacts> Indexed for Slim<F> {
     fn terms(&self, add: &mut dyn FnMut(Term<'_>)) {
         if let Some(owner) = controller(&self.metadata) {
             add(Term::Owner(&owner.uid));
@@ -120,11 +120,11 @@ impl<F: Facts> Indexed for Slim<F> {
     }
 }
 
-impl Facts for surge::Deployment {
+impl WorkloadFacts for surge::Deployment {
     type Full = apps::Deployment;
 
     fn decode<'de, D: Deserializer<'de>>(object: D) -> Result<Self::Full, D::Error> {
-        sent::deployment(object)
+        partial_decode::deployment(object)
     }
 
     fn of(full: Self::Full) -> Self {
@@ -136,7 +136,7 @@ impl Facts for surge::Deployment {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rollout(pub(super) surge::Deployment);
 
-impl Facts for Rollout {
+impl WorkloadFacts for Rollout {
     type Full = ArgoRollout;
     const IS_CUSTOM: bool = true;
 
@@ -162,11 +162,11 @@ pub(crate) struct ReplicaSet {
     pub(crate) topology_key: Option<Box<str>>,
 }
 
-impl Facts for ReplicaSet {
+impl WorkloadFacts for ReplicaSet {
     type Full = apps::ReplicaSet;
 
     fn decode<'de, D: Deserializer<'de>>(object: D) -> Result<Self::Full, D::Error> {
-        sent::replica_set(object)
+        partial_decode::replica_set(object)
     }
 
     fn of(full: Self::Full) -> Self {
@@ -204,11 +204,11 @@ pub(crate) struct StatefulSet {
     pub(super) is_on_delete: bool,
 }
 
-impl Facts for StatefulSet {
+impl WorkloadFacts for StatefulSet {
     type Full = apps::StatefulSet;
 
     fn decode<'de, D: Deserializer<'de>>(object: D) -> Result<Self::Full, D::Error> {
-        sent::stateful_set(object)
+        partial_decode::stateful_set(object)
     }
 
     fn of(full: Self::Full) -> Self {
@@ -234,7 +234,7 @@ pub(super) struct Autoscaler {
     pub(super) replicas: usize,
 }
 
-impl Facts for Autoscaler {
+impl WorkloadFacts for Autoscaler {
     type Full = HorizontalPodAutoscaler;
 
     fn decode<'de, D: Deserializer<'de>>(object: D) -> Result<Self::Full, D::Error> {
@@ -277,7 +277,7 @@ mod tests {
     use super::*;
     use crate::fixtures::typed;
 
-    fn assert_same_facts<F: Facts>(object: &Value) {
+    fn assert_same_facts<F: WorkloadFacts>(object: &Value) {
         let (slim, whole) = (
             typed::<Slim<F>>(object.clone()).facts,
             F::of(typed(object.clone())),

@@ -4,33 +4,33 @@
 use drydock_drain::hooks::{EvictionRank, REQUEST_ARRIVAL_WAIT};
 use jiff::Timestamp;
 
-use super::model::{Member, Stage, Verdict};
+use super::model::{WorkloadPod, WorkloadStage, WorkloadVerdict};
 
 /// A `Wait` verdict if another pod must be evicted before this one, whose request has been at the interceptor from `since` on.
 /// `is_queued` says whether an active pod has yet to get its replacement. This wait has no timeout, since the other pod has its
 /// own.
 pub(super) fn yield_to_others(
-    (member, since): (&Member, Timestamp),
-    members: &[Member],
+    (member, since): (&WorkloadPod, Timestamp),
+    members: &[WorkloadPod],
     now: Timestamp,
-    is_queued: impl Fn(&Member) -> bool,
-) -> Option<Verdict> {
+    is_queued: impl Fn(&WorkloadPod) -> bool,
+) -> Option<WorkloadVerdict> {
     if member.rank == EvictionRank::FIRST || member.ready_since.is_none() {
         return None;
     }
     let earlier = || members.iter().filter(|other| other.rank < member.rank);
-    let is_coming = |other: &Member| match other.stage {
-        Stage::Before => other.moves_until > now,
-        Stage::Active(_) => is_queued(other),
+    let is_coming = |other: &WorkloadPod| match other.stage {
+        WorkloadStage::Before => other.progresses_until > now,
+        WorkloadStage::Active(_) => is_queued(other),
         _ => false,
     };
     if let Some(first) = earlier().find(|other| is_coming(other)) {
-        return Some(Verdict::Wait(
+        return Some(WorkloadVerdict::Wait(
             None,
             format!("This pod is evicted last, after {}.", first.name),
         ));
     }
-    let may_be_requested = earlier().any(|other| other.stage == Stage::Unrequested);
+    let may_be_requested = earlier().any(|other| other.stage == WorkloadStage::Unrequested);
     (may_be_requested && now.duration_since(since) < REQUEST_ARRIVAL_WAIT)
-        .then(|| Verdict::Wait(None, "This pod is evicted last. Waiting to see whether other pods of its workload are to be evicted too.".to_owned()))
+        .then(|| WorkloadVerdict::Wait(None, "This pod is evicted last. Waiting to see whether other pods of its workload are to be evicted too.".to_owned()))
 }

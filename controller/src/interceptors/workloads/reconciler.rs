@@ -1,7 +1,7 @@
 //! Runs one workload interceptor: observes a workload, asks the interceptor for a plan, sends the plan's writes, and reports its
 //! verdicts.
 //!
-//! A *turn* is the time in which the interceptor is active for one request. A `Ticket` is a turn's pending decision.
+//! A *turn* is the time in which the interceptor is active for one request. A `PendingDecision` is a turn's pending decision.
 
 #[cfg(test)]
 mod tests;
@@ -27,20 +27,20 @@ use kube::ResourceExt;
 use kube::api::ObjectMeta;
 use tokio::time::sleep;
 
-use self::writes::Written;
-use super::attempts::Failure;
-use super::cluster::Cluster;
-use super::ends::End;
-use super::model::{Member, Stage, Verdict, Verdicts};
+use self::writes::PlanWriteResult;
+use super::attempts::SurgeFailure;
+use super::blocked_surges::add_blocking_pdbs;
+use super::cluster::WorkloadCaches;
+use super::model::{Verdicts, WorkloadPod, WorkloadStage, WorkloadVerdict};
 use super::node_autoscalers::{NodeAutoscalers, ScaleUps};
 use super::own_request::OwnRequest;
-use super::setbacks::add_holds;
+use super::pending_decision::PendingDecision;
 use super::startups::Startups;
-use super::ticket::Ticket;
-use super::write::Write;
+use super::surge_result::SurgeResult;
+use super::write::WorkloadWrite;
 use crate::cache::index::Key;
 use crate::cache::pod::Pod;
-use crate::interceptors::turns::{give_up, pod_of};
+use crate::interceptors::turns::{pod_of, record_give_up};
 use crate::last_checks::caller::{is_abandoned, is_wanted};
 use crate::last_checks::hand_over::{HandOver, half_time, hook_time, moves_until, ranking, surge_end};
 use crate::last_checks::prolongs_outage;
@@ -57,24 +57,24 @@ const CONCURRENT_WRITES: usize = 8;
 
 /// What differs between the workload interceptors.
 #[derive(Debug)]
-pub(super) struct Interceptor {
+pub(super) struct WorkloadInterceptor {
     pub(super) declaration: RuleSource<'static>,
     /// The name of its queue in metrics.
     pub(super) queue: &'static str,
     /// Why the interceptor cannot work, as part of a sentence.
-    pub(super) unavailable: fn(&Cluster) -> Option<String>,
+    pub(super) unavailable: fn(&WorkloadCaches) -> Option<String>,
     /// The workload of a pod. A pod without a workload is decided on its own.
-    pub(super) key: fn(&Cluster, &Pod) -> Option<Key>,
+    pub(super) key: fn(&WorkloadCaches, &Pod) -> Option<Key>,
     /// Whether the interceptor applies to a pod that does not name it.
-    pub(super) applies: fn(&Cluster, &Pod) -> bool,
+    pub(super) applies: fn(&WorkloadCaches, &Pod) -> bool,
     /// Publishes an Event for each invalid annotation that the interceptor would read for a pod.
-    pub(super) report_annotations: fn(&Cluster, &Pod),
+    pub(super) report_annotations: fn(&WorkloadCaches, &Pod),
     /// Whether a pod or autoscaler has a change that may have to be undone.
-    pub(super) is_marked: fn(&ObjectMeta) -> bool,
+    pub(super) has_change_to_undo: fn(&ObjectMeta) -> bool,
     /// Set only for an interceptor that adds pods, and so can make a PDB allow an eviction. Says whether the later built-in
     /// interceptor of the given name could add a pod too.
-    pub(super) yields_to: Option<fn(&Cluster, &str, &Pod) -> bool>,
-    pub(super) plan: fn(&Cluster, &Workload) -> Plan,
+    pub(super) yields_to: Option<fn(&WorkloadCaches, &str, &Pod) -> bool>,
+    pub(super) plan: fn(&WorkloadCaches, &Workload) -> WorkloadPlan,
 }
 
 #[derive(Debug)]
@@ -82,21 +82,21 @@ pub(super) struct Workload {
     pub(super) key: Key,
     /// Its pods that are not terminating, by UID.
     pub(super) pods: HashMap<String, Arc<Pod>>,
-    pub(super) members: Vec<Member>,
+    pub(super) members: Vec<WorkloadPod>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Plan {
-    pub(super) writes: Vec<Write>,
+pub(super) struct WorkloadPlan {
+    pub(super) writes: Vec<WorkloadWrite>,
     /// The final verdicts apply only if all writes succeed.
     pub(super) verdicts: Verdicts,
-    /// The UIDs of the pods that become [`Member::is_deferred`].
+    /// The UIDs of the pods that become [`WorkloadPod::is_deferred`].
     pub(super) deferred: Vec<String>,
     pub(super) requests: Vec<OwnRequest>,
 }
 
-impl Plan {
-    pub(super) const fn new(writes: Vec<Write>, verdicts: Verdicts) -> Self {
+impl WorkloadPlan {
+    pub(super) const fn new(writes: Vec<WorkloadWrite>, verdicts: Verdicts) -> Self {
         Self {
             writes,
             verdicts,
@@ -108,15 +108,15 @@ impl Plan {
 
 /// What the reconciler remembers about a workload while it has turns, or changes that may have to be undone.
 #[derive(Debug, Clone, Default)]
-struct Busy {
+struct WorkloadState {
     /// The pending decisions, by the pod's UID.
-    tickets: HashMap<String, Arc<Ticket>>,
+    pending_decisions: HashMap<String, Arc<PendingDecision>>,
     /// The resource versions that this reconciler's writes have superseded, by the object's UID. A cached object with such a
     /// version is stale.
-    replaced: HashMap<Option<String>, Option<String>>,
+    stale_versions: HashMap<Option<String>, Option<String>>,
     scale_ups: ScaleUps,
     startups: Startups,
-    /// When a pod last [paused the queue](Member::pauses_queue).
+    /// When a pod last [paused the queue](WorkloadPod::pauses_queue).
     paused_at: Timestamp,
     /// The UIDs of the detached pods on which a hook has acted. They are remembered here, because a cancellation frees the hook's
     /// slot that records the action.
@@ -130,24 +130,24 @@ struct Busy {
 
 #[derive(Debug)]
 pub(super) struct Reconciler {
-    interceptor: &'static Interceptor,
-    cluster: Arc<Cluster>,
+    interceptor: &'static WorkloadInterceptor,
+    cluster: Arc<WorkloadCaches>,
     queue: Arc<WorkQueue<Key>>,
-    busy: Mutex<HashMap<Key, Busy>>,
+    states: Mutex<HashMap<Key, WorkloadState>>,
     node_autoscalers: NodeAutoscalers,
 }
 
 impl Reconciler {
     pub(super) fn new(
-        interceptor: &'static Interceptor,
-        cluster: Arc<Cluster>,
+        interceptor: &'static WorkloadInterceptor,
+        cluster: Arc<WorkloadCaches>,
         queue: Arc<WorkQueue<Key>>,
     ) -> Self {
         Self {
             interceptor,
             cluster,
             queue,
-            busy: Mutex::default(),
+            states: Mutex::default(),
             node_autoscalers: NodeAutoscalers::default(),
         }
     }
@@ -157,10 +157,10 @@ impl Reconciler {
     }
 
     pub(super) fn pod_changed(&self, pod: &Pod) {
-        let is_marked = (self.interceptor.is_marked)(&pod.metadata);
-        if is_marked || !lock(&self.busy).is_empty() {
+        let has_change_to_undo = (self.interceptor.has_change_to_undo)(&pod.metadata);
+        if has_change_to_undo || !lock(&self.states).is_empty() {
             let key = self.key(pod);
-            if is_marked || lock(&self.busy).contains_key(&key) {
+            if has_change_to_undo || lock(&self.states).contains_key(&key) {
                 self.queue.add(key);
             }
         }
@@ -175,23 +175,25 @@ impl Reconciler {
             }
         };
         let out_of_time = async {
-            while !self.owes_time_to_hook(&turn) {
+            while !self.must_leave_time_for_hook(&turn) {
                 sleep(POLL).await;
             }
         };
         let verdict = tokio::select! {
             biased;
-            () = preempted => Verdict::Complete(End::Placement, InterceptorOutcome::Skipped.message("the pod is preempted, so the cluster has no room for a replacement")),
-            () = out_of_time => Verdict::Complete(End::TimedOut, InterceptorOutcome::Stopped.message("the pod is terminated at its deadline in any case, and its hook needs the remaining time")),
+            () = preempted => WorkloadVerdict::Complete(SurgeResult::Placement, InterceptorOutcome::Skipped.message("the pod is preempted, so the cluster has no room for a replacement")),
+            () = out_of_time => WorkloadVerdict::Complete(SurgeResult::TimedOut, InterceptorOutcome::Stopped.message("the pod is terminated at its deadline in any case, and its hook needs the remaining time")),
             verdict = self.verdict(&turn) => verdict,
         };
         let gives_up = verdict.gives_up();
         let (end, warning, message) = match verdict {
-            Verdict::Complete(end, message) | Verdict::Unreplaced(end, message) => (end, None, message),
-            Verdict::TimedOut(message) => (End::TimedOut, Some("SurgeTimedOut"), message),
-            Verdict::Aborted(message) => (End::Aborted, Some("SurgeAborted"), message),
-            Verdict::Failed(message) | Verdict::Wait(_, message) => {
-                (End::Other, Some("SurgeFailed"), message)
+            WorkloadVerdict::Complete(end, message) | WorkloadVerdict::Unreplaced(end, message) => {
+                (end, None, message)
+            }
+            WorkloadVerdict::TimedOut(message) => (SurgeResult::TimedOut, Some("SurgeTimedOut"), message),
+            WorkloadVerdict::Aborted(message) => (SurgeResult::Aborted, Some("SurgeAborted"), message),
+            WorkloadVerdict::Failed(message) | WorkloadVerdict::Wait(_, message) => {
+                (SurgeResult::Other, Some("SurgeFailed"), message)
             }
         };
         if let Some(reason) = warning {
@@ -204,7 +206,7 @@ impl Reconciler {
             self.log(&turn, &EventContent::normal("SurgeEnded", "Intercept", &message));
         }
         if gives_up {
-            Box::pin(give_up(&self.cluster.context, &turn)).await;
+            Box::pin(record_give_up(&self.cluster.context, &turn)).await;
         }
         if self.interceptor.declaration.name == DEPLOYMENT_INTERCEPTOR
             && let Some(pod) = pod_of(&self.cluster.context.stores, &turn)
@@ -220,7 +222,7 @@ impl Reconciler {
 
     /// Whether the turn must end to leave time for a later hook: the pod is terminated at its deadline whatever Drydock does, as
     /// in a node's shutdown, and half of the time until then has passed.
-    fn owes_time_to_hook(&self, turn: &Turn) -> bool {
+    fn must_leave_time_for_hook(&self, turn: &Turn) -> bool {
         let (context, request) = (&self.cluster.context, turn.request());
         let order = request
             .status
@@ -251,29 +253,39 @@ impl Reconciler {
 
     /// Whether starting a surge would only delay the drain: the replacement could run only beside a pod that cannot leave the
     /// node being drained.
-    async fn is_in_vain(&self, turn: &Turn, pod: &Pod) -> bool {
+    async fn is_tied_to_drained_node(&self, turn: &Turn, pod: &Pod) -> bool {
         let (checks, request) = (&self.cluster.last_checks, turn.request());
         self.interceptor.yields_to.is_some()
-            && !(self.interceptor.is_marked)(&pod.metadata)
+            && !(self.interceptor.has_change_to_undo)(&pod.metadata)
             && checks
                 .is_tied_to_drained_node(&self.cluster.context, &request, pod)
                 .await
     }
 
     /// Registers the turn with the pod's workload, and waits for the final verdict.
-    async fn verdict(&self, turn: &Turn) -> Verdict {
+    async fn verdict(&self, turn: &Turn) -> WorkloadVerdict {
         loop {
             if let Some(pod) = pod_of(&self.cluster.context.stores, turn) {
                 (self.interceptor.report_annotations)(&self.cluster, &pod);
-                if Box::pin(self.is_in_vain(turn, &pod)).await {
-                    return Verdict::Complete(End::Placement, InterceptorOutcome::Skipped.message(TIED));
+                if Box::pin(self.is_tied_to_drained_node(turn, &pod)).await {
+                    return WorkloadVerdict::Complete(
+                        SurgeResult::Placement,
+                        InterceptorOutcome::Skipped.message(TIED),
+                    );
                 }
                 let key = self.key(&pod);
-                let is_unmarked = pod.do_not_evict().is_none_or(|mark| !mark.lasts(turn.now()));
-                let (ticket, verdict) =
-                    Ticket::new(turn.clone(), self.interceptor.declaration.name, is_unmarked);
-                self.update(&key, |busy| {
-                    busy.tickets.insert(pod.uid().to_owned(), Arc::new(ticket))
+                let has_no_do_not_evict = pod
+                    .do_not_evict()
+                    .is_none_or(|do_not_evict| !do_not_evict.lasts(turn.now()));
+                let (pending, verdict) = PendingDecision::new(
+                    turn.clone(),
+                    self.interceptor.declaration.name,
+                    has_no_do_not_evict,
+                );
+                self.update(&key, |state| {
+                    state
+                        .pending_decisions
+                        .insert(pod.uid().to_owned(), Arc::new(pending))
                 });
                 self.queue.add(key);
                 // The reconciler drops the pending decision if the pod now has another owner. The loop then registers the turn
@@ -288,18 +300,20 @@ impl Reconciler {
 
     pub(super) async fn reconcile(&self, key: Key) -> Outcome {
         let context = &self.cluster.context;
-        let busy = self.update(&key, |busy| {
-            busy.tickets.retain(|_, ticket| ticket.is_valid(&context.stores));
-            busy.clone()
+        let state = self.update(&key, |state| {
+            state
+                .pending_decisions
+                .retain(|_, pending| pending.is_valid(&context.stores));
+            state.clone()
         });
-        let workload = self.observe(&key, &busy);
+        let workload = self.observe(&key, &state);
         let (host, clock) = (&context.clients.host, &*context.clock);
-        if let Some(startups) = busy
+        if let Some(startups) = state
             .startups
             .check(host, clock, &key.namespace, &workload.members)
             .await
         {
-            self.update(&key, |busy| busy.startups = startups);
+            self.update(&key, |state| state.startups = startups);
             // The observation is outdated after these calls.
             return Outcome::Wait(Some(context.clock.now()));
         }
@@ -308,57 +322,57 @@ impl Reconciler {
         let objects: Vec<_> = pods.chain(autoscaler.as_ref().map(|hpa| &hpa.metadata)).collect();
         let is_stale = objects
             .iter()
-            .any(|object| busy.replaced.get(&object.uid) == Some(&object.resource_version));
-        if !is_stale && !self.act(&workload, &busy).await {
+            .any(|object| state.stale_versions.get(&object.uid) == Some(&object.resource_version));
+        if !is_stale && !self.act(&workload, &state).await {
             return Outcome::Retry;
         }
         let size = objects.len();
-        let mut all = lock(&self.busy);
+        let mut all = lock(&self.states);
         let is_idle = all
             .get(&key)
-            .is_none_or(|busy| busy.tickets.is_empty() && busy.replaced.is_empty());
-        if is_idle && !objects.into_iter().any(self.interceptor.is_marked) {
+            .is_none_or(|state| state.pending_decisions.is_empty() && state.stale_versions.is_empty());
+        if is_idle && !objects.into_iter().any(self.interceptor.has_change_to_undo) {
             all.remove(&key);
             return Outcome::batch(None, DELAY_PER_POD, size);
         }
         Outcome::batch(context.clock.now().checked_add(POLL).ok(), DELAY_PER_POD, size)
     }
 
-    fn update<T>(&self, key: &Key, change: impl FnOnce(&mut Busy) -> T) -> T {
-        change(lock(&self.busy).entry(key.clone()).or_default())
+    fn update<T>(&self, key: &Key, change: impl FnOnce(&mut WorkloadState) -> T) -> T {
+        change(lock(&self.states).entry(key.clone()).or_default())
     }
 
-    fn observe(&self, key: &Key, busy: &Busy) -> Workload {
+    fn observe(&self, key: &Key, state: &WorkloadState) -> Workload {
         let mut pods = self.cluster.pods(key);
         // A pod that has found an owner is no longer decided by itself.
         pods.retain(|pod| !pod.is_terminating() && (key.kind != "Pod" || self.key(pod) == *key));
         let context = &self.cluster.context;
         let ranking = ranking(&context.stores, &key.namespace);
         let members = pods.iter().filter(|pod| !pod.is_terminal());
-        let mut members: Vec<_> = members.map(|pod| self.member(pod, busy, &ranking)).collect();
-        busy.startups.annotate(&mut members);
-        self.keep_abandoned(&pods, &mut members);
-        let paused_at = if members.iter().any(Member::pauses_queue) {
+        let mut members: Vec<_> = members.map(|pod| self.member(pod, state, &ranking)).collect();
+        state.startups.annotate(&mut members);
+        self.count_abandoned_as_staying(&pods, &mut members);
+        let paused_at = if members.iter().any(WorkloadPod::pauses_queue) {
             let now = context.clock.now();
-            self.update(key, |busy| busy.paused_at = now);
+            self.update(key, |state| state.paused_at = now);
             now
         } else {
-            busy.paused_at
+            state.paused_at
         };
         for member in &mut members {
             member.paused_at = paused_at;
         }
-        let handed_over = members.iter().filter(|member| member.has_handed_over);
+        let handed_over = members.iter().filter(|member| member.has_hook_acted);
         let handed_over = handed_over.map(|member| member.uid.clone()).collect();
         let once_ready = members.iter().filter(|member| member.was_ready);
         let once_ready = once_ready.map(|member| member.uid.clone()).collect();
-        self.update(key, |busy| {
-            (busy.handed_over, busy.once_ready) = (handed_over, once_ready);
+        self.update(key, |state| {
+            (state.handed_over, state.once_ready) = (handed_over, once_ready);
         });
         let pods = pods.into_iter().map(|pod| (pod.uid().to_owned(), pod)).collect();
         if let Some(yields_to) = self.interceptor.yields_to {
             let adds_pod = |name: &str, pod: &Pod| yields_to(&self.cluster, name, pod);
-            add_holds(
+            add_blocking_pdbs(
                 &self.cluster,
                 self.interceptor.declaration.name,
                 &mut members,
@@ -379,9 +393,9 @@ impl Reconciler {
     ///
     /// A detached pod keeps its replacement, and counts as leaving, until its request is withdrawn. The pods of the other
     /// workload interceptors also keep their state until then.
-    fn keep_abandoned(&self, pods: &[Arc<Pod>], members: &mut [Member]) {
+    fn count_abandoned_as_staying(&self, pods: &[Arc<Pod>], members: &mut [WorkloadPod]) {
         let (stores, now) = (&self.cluster.context.stores, self.cluster.context.clock.now());
-        let may_stay = |member: &Member| member.stage.is_past() && member.detachment.is_none();
+        let may_stay = |member: &WorkloadPod| member.stage.is_past() && member.detachment.is_none();
         if self.interceptor.declaration.name != DEPLOYMENT_INTERCEPTOR
             || !members.iter().any(|one| one.is_wanted)
         {
@@ -393,30 +407,30 @@ impl Reconciler {
                 .get(member.uid.as_str())
                 .is_some_and(|pod| is_abandoned(stores, pod, now))
             {
-                member.stage = Stage::Unrequested;
+                member.stage = WorkloadStage::Unrequested;
             }
         }
     }
 
-    fn member(&self, pod: &Pod, busy: &Busy, ranking: &EvictionRanking) -> Member {
+    fn member(&self, pod: &Pod, state: &WorkloadState, ranking: &EvictionRanking) -> WorkloadPod {
         let context = &self.cluster.context;
-        let ticket = busy.tickets.get(pod.uid());
-        let mut member = Member::new(pod, Stage::Unrequested, String::new());
-        member.is_room_coming |= busy.scale_ups.include(pod.uid(), context.clock.now());
-        if let Some(ticket) = ticket {
-            ticket.annotate(&mut member);
+        let pending = state.pending_decisions.get(pod.uid());
+        let mut member = WorkloadPod::new(pod, WorkloadStage::Unrequested, String::new());
+        member.is_capacity_coming |= state.scale_ups.include(pod.uid(), context.clock.now());
+        if let Some(pending) = pending {
+            pending.copy_state_to(&mut member);
         }
-        member.has_handed_over = busy.handed_over.contains(pod.uid())
+        member.has_hook_acted = state.handed_over.contains(pod.uid())
             || (member.detachment.is_some() && HandOver::of(&context.stores, pod).has_taken_effect());
-        member.was_ready = pod.is_ready() || busy.once_ready.contains(pod.uid());
+        member.was_ready = pod.is_ready() || state.once_ready.contains(pod.uid());
         member.rank = ranking.rank(pod.labels());
         let Some(request) = context.stores.request_of(pod) else {
             return member;
         };
         member.request_uid = request.uid().unwrap_or_default();
-        member.stage = match ticket {
-            Some(ticket) if ticket.is_open() => Stage::Active(ticket.since),
-            ticket => Stage::of(&request, self.interceptor.declaration.name, ticket.is_some()),
+        member.stage = match pending {
+            Some(pending) if pending.is_open() => WorkloadStage::Active(pending.since),
+            pending => WorkloadStage::of(&request, self.interceptor.declaration.name, pending.is_some()),
         };
         let mut active = request
             .status
@@ -424,15 +438,15 @@ impl Reconciler {
             .flat_map(|status| &status.active_interceptors);
         member.is_at_hook = active.any(|name| hook_name(name).is_some())
             || self.cluster.last_checks.rechecks.is_waiting(&member.request_uid);
-        member.is_handed_over = HandOver::of(&context.stores, pod).has_ended_readiness();
-        if let Stage::Active(_) = member.stage {
+        member.is_unready_by_hook = HandOver::of(&context.stores, pod).has_ended_readiness();
+        if let WorkloadStage::Active(_) = member.stage {
             member.deadline = surge_end(&context.stores, &request, pod);
             member.is_wanted = is_wanted(&context.stores, &request, pod, context.clock.now());
-            member.has_impatient_caller = deadlines::caller_may_time_out(&request);
+            member.caller_may_time_out = deadlines::caller_may_time_out(&request);
             member.prolongs_outage = prolongs_outage(&context.stores, &request, pod, context.clock.now());
         }
-        if member.stage == Stage::Before && !ranking.is_empty() {
-            member.moves_until = moves_until(&context.stores, &request, pod);
+        if member.stage == WorkloadStage::Before && !ranking.is_empty() {
+            member.progresses_until = moves_until(&context.stores, &request, pod);
         }
         // Once `ignoreBudgetsAfter` has passed, the pod no longer waits for the order that hooks set.
         if request
@@ -450,17 +464,18 @@ impl Reconciler {
     async fn finds_scale_up(&self, workload: &Workload) -> bool {
         let context = &self.cluster.context;
         let found = self.node_autoscalers.scale_ups(context, &workload.pods).await;
-        let is_new =
-            |member: &Member| !member.is_room_coming && found.include(&member.uid, context.clock.now());
+        let is_new = |member: &WorkloadPod| {
+            !member.is_capacity_coming && found.include(&member.uid, context.clock.now())
+        };
         let has_new = workload.members.iter().any(is_new);
-        self.update(&workload.key, |busy| busy.scale_ups = found);
+        self.update(&workload.key, |state| state.scale_ups = found);
         has_new
     }
 
     /// Returns `false` if a write is to be retried with backoff.
-    async fn act(&self, workload: &Workload, busy: &Busy) -> bool {
+    async fn act(&self, workload: &Workload, state: &WorkloadState) -> bool {
         let planned_at = self.cluster.context.clock.now();
-        let Plan {
+        let WorkloadPlan {
             writes,
             mut verdicts,
             deferred,
@@ -468,59 +483,66 @@ impl Reconciler {
         } = (self.interceptor.plan)(&self.cluster, workload);
         let aborts = verdicts
             .values()
-            .any(|verdict| matches!(verdict, Verdict::Aborted(_)));
+            .any(|verdict| matches!(verdict, WorkloadVerdict::Aborted(_)));
         if aborts && Box::pin(self.finds_scale_up(workload)).await {
             return true;
         }
         if let Some(cause) = (self.interceptor.unavailable)(&self.cluster) {
-            verdicts = Verdict::failed(cause).for_all(&workload.members);
+            verdicts = WorkloadVerdict::failed(cause).for_all(&workload.members);
         }
         for member in &workload.members {
-            if let Some((ticket, verdict)) = busy.tickets.get(&member.uid).zip(verdicts.get_mut(&member.uid))
+            if let Some((pending, verdict)) = state
+                .pending_decisions
+                .get(&member.uid)
+                .zip(verdicts.get_mut(&member.uid))
             {
-                self.revise(member, ticket, verdict);
+                self.revise(member, pending, verdict);
                 if member.detachment.is_some() && self.interceptor.declaration.name == DEPLOYMENT_INTERCEPTOR
                 {
                     *verdict = verdict.clone().once_begun();
                 }
-                self.note_new_mark(workload, member, ticket);
+                self.note_new_do_not_evict(workload, member, pending);
             }
         }
         let mut completions = Vec::new();
-        for (uid, ticket) in busy.tickets.iter().filter(|(_, ticket)| ticket.is_open()) {
+        for (uid, pending) in state
+            .pending_decisions
+            .iter()
+            .filter(|(_, pending)| pending.is_open())
+        {
             match verdicts.remove(uid) {
-                Some(verdict) if verdict.is_final() => completions.push((ticket, verdict)),
+                Some(verdict) if verdict.is_final() => completions.push((pending, verdict)),
                 // Report a wait before the writes, so that the status write of `Turn::fence` also carries the message.
-                Some(verdict) => ticket.report(verdict),
-                None if pod_of(&self.cluster.context.stores, &ticket.turn)
+                Some(verdict) => pending.report(verdict),
+                None if pod_of(&self.cluster.context.stores, &pending.turn)
                     .is_some_and(|pod| pod.is_terminating()) =>
                 {
-                    ticket.report(Verdict::skipped(NoSurgeReason::Terminating));
+                    pending.report(WorkloadVerdict::skipped(NoSurgeReason::Terminating));
                 }
-                None => drop(self.update(&workload.key, |busy| busy.tickets.remove(uid))),
+                None => drop(self.update(&workload.key, |state| state.pending_decisions.remove(uid))),
             }
         }
-        self.update(&workload.key, |busy| busy.replaced.clear());
+        self.update(&workload.key, |state| state.stale_versions.clear());
         let has_surged = writes.iter().any(|write| !write.turns.is_empty());
         let mut results = Vec::new();
-        let (first, rest): (Vec<_>, Vec<_>) = writes.into_iter().partition(Write::goes_first);
+        let (first, rest): (Vec<_>, Vec<_>) = writes.into_iter().partition(WorkloadWrite::goes_first);
         for writes in [first, rest] {
-            if results.iter().all(|result| *result == Written::Yes) {
-                let sent = stream::iter(writes).map(|write| self.write(workload, busy, write));
+            if results.iter().all(|result| *result == PlanWriteResult::Done) {
+                let sent = stream::iter(writes).map(|write| self.write(workload, state, write));
                 results = sent.buffer_unordered(CONCURRENT_WRITES).collect().await;
             }
         }
-        if results.iter().all(|result| *result == Written::Yes) {
-            for ticket in deferred.iter().filter_map(|uid| busy.tickets.get(uid)) {
-                ticket.defer();
+        if results.iter().all(|result| *result == PlanWriteResult::Done) {
+            for pending in deferred.iter().filter_map(|uid| state.pending_decisions.get(uid)) {
+                pending.defer();
             }
             let members = workload.members.iter();
             members
                 .filter(|member| member.is_denial_outdated(planned_at, has_surged))
-                .filter_map(|member| busy.tickets.get(&member.uid))
-                .for_each(|ticket| ticket.resume());
-            for (ticket, verdict) in completions {
-                ticket.report(verdict);
+                .filter_map(|member| state.pending_decisions.get(&member.uid))
+                .for_each(|pending| pending.clear_failure());
+            for (pending, verdict) in completions {
+                pending.report(verdict);
             }
         }
         let drydock = &self.cluster.context.clients.drydock;
@@ -529,36 +551,38 @@ impl Reconciler {
                 return false;
             }
         }
-        !results.contains(&Written::Failed)
+        !results.contains(&PlanWriteResult::Failed)
     }
 
     /// Remembers a do-not-evict annotation that the pod got during its surge. The pre-eviction checks then respect the annotation
     /// even if the pod is no longer detached, as after an abort.
-    fn note_new_mark(&self, workload: &Workload, member: &Member, ticket: &Ticket) {
+    fn note_new_do_not_evict(&self, workload: &Workload, member: &WorkloadPod, pending: &PendingDecision) {
         let stores = &self.cluster.context.stores;
-        let was_unmarked = member.was_unmarked || member.detachment.iter().any(|record| record.was_unmarked);
-        let mark = workload.pods.get(&member.uid).and_then(|pod| pod.do_not_evict());
+        let had_no_do_not_evict =
+            member.had_no_do_not_evict || member.detachment.iter().any(|record| record.was_unmarked);
+        let do_not_evict = workload.pods.get(&member.uid).and_then(|pod| pod.do_not_evict());
         if self.interceptor.yields_to.is_some()
-            && was_unmarked
-            && mark.is_some_and(|mark| mark.lasts(ticket.turn.now()))
+            && had_no_do_not_evict
+            && do_not_evict.is_some_and(|do_not_evict| do_not_evict.lasts(pending.turn.now()))
         {
             self.cluster
                 .last_checks
                 .rechecks
-                .note_new_mark(&stores.requests, &ticket.turn.request());
+                .note_new_mark(&stores.requests, &pending.turn.request());
         }
     }
 
     /// The rules that all workload interceptors share: a timeout does not end a turn whose PDB rejects the eviction, and a wait
     /// leaves time for the hooks that follow.
-    fn revise(&self, member: &Member, ticket: &Ticket, verdict: &mut Verdict) {
+    fn revise(&self, member: &WorkloadPod, pending: &PendingDecision, verdict: &mut WorkloadVerdict) {
         let (stores, now) = (&self.cluster.context.stores, self.cluster.context.clock.now());
-        match (&*verdict, &member.hold) {
-            (Verdict::TimedOut(message), Some(_)) => {
+        match (&*verdict, &member.blocking_pdb) {
+            (WorkloadVerdict::TimedOut(message), Some(_)) => {
                 let mut member = member.clone();
                 if member.after_timeout(now).is_none() {
-                    self.warn(&ticket.turn, "SurgeTimedOut", message.clone());
-                    member.setback = Some(ticket.set_back(Failure::TimedOut(message.clone())));
+                    self.warn(&pending.turn, "SurgeTimedOut", message.clone());
+                    member.failed_attempt =
+                        Some(pending.record_failure(SurgeFailure::TimedOut(message.clone())));
                 }
                 if let Some(kept) = member.after_timeout(now) {
                     *verdict = kept;
@@ -566,14 +590,14 @@ impl Reconciler {
             }
             // End the wait early if the pod's hooks need the remaining time. That would not help while a PDB rejects the
             // eviction, since no hook would start.
-            (Verdict::Wait(..), None) if member.deadline.is_some_and(|end| end <= now) => {
-                let request = ticket.turn.request();
+            (WorkloadVerdict::Wait(..), None) if member.deadline.is_some_and(|end| end <= now) => {
+                let request = pending.turn.request();
                 let due = deadlines::surge_deadline(&request)
                     .and_then(|deadline| hook_time(stores, &request, deadline));
                 if due.is_some_and(|due| due <= now) {
                     let message = InterceptorOutcome::Stopped
                         .message("the pod's hook needs the time that is left until the deadline");
-                    *verdict = Verdict::Complete(End::TimedOut, message);
+                    *verdict = WorkloadVerdict::Complete(SurgeResult::TimedOut, message);
                 }
             }
             _ => {}

@@ -8,11 +8,11 @@ use drydock_drain::surge::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::cluster::Cluster;
+use super::cluster::WorkloadCaches;
 use super::objects::{Autoscaler, Slim};
-use super::reconciler::{Interceptor, Reconciler};
-use super::replicas::Replicas;
-use super::source::{Source, review_patch};
+use super::reconciler::{Reconciler, WorkloadInterceptor};
+use super::replicas::WorkloadLookup;
+use super::source::{WorkloadInterceptorSource, review_patch};
 use super::{deployment, hpa, replicaset, statefulset, unreplaced};
 use crate::cache::index::Key;
 use crate::controllers::evictionrequest::interceptors::InterceptorOrderer;
@@ -76,7 +76,7 @@ impl Register for Flags {
             TIMEOUT_ANNOTATION,
             format!("{}ms", self.surge_timeout.0.as_millis()),
         );
-        let cluster = Arc::new(Cluster::watch(
+        let cluster = Arc::new(WorkloadCaches::watch(
             registry,
             self.surge,
             self.surge_argo_rollouts,
@@ -96,7 +96,7 @@ impl Register for Flags {
         registry.in_background(|cancel| {
             until_done(cancel, move || review_patch(Arc::clone(&reviewed), host.clone()))
         });
-        registry.shared::<Replicas>().read_from(&cluster);
+        registry.shared::<WorkloadLookup>().read_from(&cluster);
         registry
             .shared::<SurgePredictor>()
             .set_interceptor(cluster.clone());
@@ -116,8 +116,8 @@ impl Register for Flags {
 
 fn add(
     registry: &mut Registry,
-    cluster: &Arc<Cluster>,
-    interceptor: &'static Interceptor,
+    cluster: &Arc<WorkloadCaches>,
+    interceptor: &'static WorkloadInterceptor,
 ) -> Arc<WorkQueue<Key>> {
     let known = Arc::clone(cluster);
     let queue = registry.queue(interceptor.queue, move |key| {
@@ -144,7 +144,7 @@ fn add(
         return queue;
     }
 
-    let source = Arc::new(Source::new(interceptor, Arc::clone(cluster)));
+    let source = Arc::new(WorkloadInterceptorSource::new(interceptor, Arc::clone(cluster)));
     registry.shared::<InterceptorOrderer>().add(source.clone());
     let host = registry.unfenced.host.clone();
     registry.in_background(|cancel| until_done(cancel, move || Arc::clone(&source).review(host.clone())));

@@ -10,9 +10,9 @@ use drydock_drain::surge::{
 };
 use kube::api::ObjectMeta;
 
-use super::cluster::Cluster;
-use super::ends::End;
-use super::objects::{Facts, Slim};
+use super::cluster::WorkloadCaches;
+use super::objects::{Slim, WorkloadFacts};
+use super::surge_result::SurgeResult;
 use super::{deployment, hpa, statefulset};
 use crate::cache::index::Key;
 use crate::cache::pod::Pod;
@@ -22,10 +22,10 @@ use crate::controllers::noderollout::surges::SurgingInterceptor;
 
 /// Answers other components' questions about workloads. It has no data while the workload interceptors are off.
 #[derive(Debug, Default)]
-pub struct Replicas(OnceLock<Arc<Cluster>>);
+pub struct WorkloadLookup(OnceLock<Arc<WorkloadCaches>>);
 
-impl Replicas {
-    pub(super) fn read_from(&self, cluster: &Arc<Cluster>) {
+impl WorkloadLookup {
+    pub(super) fn read_from(&self, cluster: &Arc<WorkloadCaches>) {
         self.0.get_or_init(|| Arc::clone(cluster));
     }
 
@@ -96,7 +96,7 @@ impl Replicas {
     ///
     /// Returns `None` if the interceptor would surge the pod, pace it, or wait for its PDB, or if the interceptor needs a request
     /// to know that the pod is leaving. Also returns `None` if the answer is unknown, and for any other interceptor.
-    pub(crate) fn skip(&self, interceptor: &str, pod: &Arc<Pod>) -> Option<End> {
+    pub(crate) fn skip(&self, interceptor: &str, pod: &Arc<Pod>) -> Option<SurgeResult> {
         let cluster = self.0.get()?;
         let end = match interceptor {
             DEPLOYMENT_INTERCEPTOR => deployment::skip(cluster, pod)?,
@@ -110,7 +110,8 @@ impl Replicas {
                 .map(|owner| cluster.pods(&owner))
                 .unwrap_or_default()
         };
-        let needs_request = end == End::NotReady && may_be_counted(&cluster.context.stores, pod, &replicas());
+        let needs_request =
+            end == SurgeResult::NotReady && may_be_counted(&cluster.context.stores, pod, &replicas());
         (!needs_request).then_some(end)
     }
 
@@ -145,7 +146,7 @@ impl Replicas {
     }
 
     /// All pods of this pod's Deployment, if a surge would protect this pod when it is the last available one.
-    pub(crate) fn protected(&self, pod: &Arc<Pod>) -> Option<Vec<Arc<Pod>>> {
+    pub(crate) fn protected_replicas(&self, pod: &Arc<Pod>) -> Option<Vec<Arc<Pod>>> {
         deployment::protected_replicas(self.0.get()?, pod)
     }
 
@@ -170,7 +171,7 @@ fn may_be_counted(stores: &Stores, pod: &Pod, replicas: &[Arc<Pod>]) -> bool {
     })
 }
 
-impl SurgingInterceptor for Cluster {
+impl SurgingInterceptor for WorkloadCaches {
     fn would_surge(&self, pod: &Arc<Pod>) -> bool {
         deployment::would_surge(self, pod)
             || ((hpa::INTERCEPTOR.applies)(self, pod) && hpa::would_surge(self, pod))
@@ -178,7 +179,7 @@ impl SurgingInterceptor for Cluster {
 }
 
 /// The replicas of a ReplicaSet or StatefulSet without a surge.
-fn desired<F: Facts>(cluster: &Cluster, set: &Slim<F>, replicas: usize) -> usize {
+fn desired<F: WorkloadFacts>(cluster: &WorkloadCaches, set: &Slim<F>, replicas: usize) -> usize {
     if set.metadata.deletion_timestamp.is_some() {
         return 0;
     }
@@ -187,7 +188,11 @@ fn desired<F: Facts>(cluster: &Cluster, set: &Slim<F>, replicas: usize) -> usize
 }
 
 /// The replicas before a surge raised an autoscaler of these targets.
-fn unraised<'a>(cluster: &Cluster, targets: impl IntoIterator<Item = &'a Key>, replicas: usize) -> usize {
+fn unraised<'a>(
+    cluster: &WorkloadCaches,
+    targets: impl IntoIterator<Item = &'a Key>,
+    replicas: usize,
+) -> usize {
     let autoscalers = cluster.autoscalers.index.get(targets);
     let before = autoscalers
         .iter()
@@ -196,7 +201,12 @@ fn unraised<'a>(cluster: &Cluster, targets: impl IntoIterator<Item = &'a Key>, r
 }
 
 /// How many replicas a Deployment or Rollout wants beyond the `counted` ones and its pods outside the group.
-fn uncounted(cluster: &Cluster, key: &Key, counted: usize, is_outside: impl Fn(&Pod) -> bool) -> usize {
+fn uncounted(
+    cluster: &WorkloadCaches,
+    key: &Key,
+    counted: usize,
+    is_outside: impl Fn(&Pod) -> bool,
+) -> usize {
     let owner = cluster
         .owner(key)
         .filter(|one| one.metadata.deletion_timestamp.is_none());

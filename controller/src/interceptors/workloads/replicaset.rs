@@ -6,16 +6,16 @@ use std::sync::Arc;
 use drydock_drain::interceptors::RuleSource;
 use drydock_drain::surge::{REPLICA_SET_INTERCEPTOR, ReplicaSetOwner, deletion_cost};
 
-use super::cluster::Cluster;
-use super::ends::End;
-use super::model::{Stage, Verdict};
+use super::cluster::WorkloadCaches;
+use super::model::{WorkloadStage, WorkloadVerdict};
 use super::objects::{ReplicaSet, Slim};
-use super::reconciler::{Interceptor, Plan, Workload};
-use super::write::{Change, Write};
+use super::reconciler::{Workload, WorkloadInterceptor, WorkloadPlan};
+use super::surge_result::SurgeResult;
+use super::write::{WorkloadChange, WorkloadWrite};
 use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 
-pub(super) static INTERCEPTOR: Interceptor = Interceptor {
+pub(super) static INTERCEPTOR: WorkloadInterceptor = WorkloadInterceptor {
     // Runs late, because a scale-down that deletes the pod does not wait for the interceptors that follow.
     declaration: RuleSource {
         name: REPLICA_SET_INTERCEPTOR,
@@ -27,13 +27,13 @@ pub(super) static INTERCEPTOR: Interceptor = Interceptor {
     key: |_, _| None,
     applies: |cluster, pod| replica_set(cluster, pod).is_some_and(|set| set.has_opted_in()),
     report_annotations: |cluster, pod| cluster.report_annotations(replica_set(cluster, pod).as_deref()),
-    is_marked: deletion_cost::is_lowered,
+    has_change_to_undo: deletion_cost::is_lowered,
     yields_to: None,
     plan,
 };
 
 /// The pod's ReplicaSet, unless it belongs to a Deployment or a surged Rollout, which copy their own annotations to it.
-fn replica_set(cluster: &Cluster, pod: &Pod) -> Option<Arc<Slim<ReplicaSet>>> {
+fn replica_set(cluster: &WorkloadCaches, pod: &Pod) -> Option<Arc<Slim<ReplicaSet>>> {
     let is_bare = cluster
         .owners(pod)
         .all(|owner| match ReplicaSetOwner::named(&owner.kind) {
@@ -44,16 +44,18 @@ fn replica_set(cluster: &Cluster, pod: &Pod) -> Option<Arc<Slim<ReplicaSet>>> {
     cluster.replica_sets.of(pod).filter(|_| is_bare)
 }
 
-fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
-    let mut plan = Plan::default();
+fn plan(cluster: &WorkloadCaches, workload: &Workload) -> WorkloadPlan {
+    let mut plan = WorkloadPlan::default();
     let (Some(member), Some(pod)) = (workload.members.first(), workload.pods.values().next()) else {
         return plan;
     };
     let is_owned = Key::of_controller(&**pod).is_some_and(|owner| owner.kind == "ReplicaSet");
     let pod = &pod.metadata;
     let (patch, turns) = match (member.stage, deletion_cost::is_lowered(pod)) {
-        (Stage::Active(_), false) if is_owned => (Some(deletion_cost::lower(pod)), vec![member.uid.clone()]),
-        (Stage::Unrequested | Stage::Before, true)
+        (WorkloadStage::Active(_), false) if is_owned => {
+            (Some(deletion_cost::lower(pod)), vec![member.uid.clone()])
+        }
+        (WorkloadStage::Unrequested | WorkloadStage::Before, true)
             if !deletion_cost::is_surplus(pod, cluster.context.clock.now()) =>
         {
             (Some(deletion_cost::restore(pod)), Vec::new())
@@ -61,11 +63,14 @@ fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
         _ => (None, Vec::new()),
     };
     plan.writes
-        .extend(patch.map(|patch| Write::new(pod, Change::Pod(patch), turns)));
+        .extend(patch.map(|patch| WorkloadWrite::new(pod, WorkloadChange::Pod(patch), turns)));
     let verdict = if is_owned {
-        Verdict::Complete(End::Other, "The pod has the lowest deletion cost.".to_owned())
+        WorkloadVerdict::Complete(
+            SurgeResult::Other,
+            "The pod has the lowest deletion cost.".to_owned(),
+        )
     } else {
-        Verdict::skipped("no ReplicaSet controls the pod")
+        WorkloadVerdict::skipped("no ReplicaSet controls the pod")
     };
     plan.verdicts = verdict.for_all(&workload.members);
     plan

@@ -9,23 +9,23 @@ use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessR
 use kube::api::PostParams;
 use kube::{Api, Client};
 
-use super::cluster::Cluster;
-use super::reconciler::Interceptor;
+use super::cluster::WorkloadCaches;
+use super::reconciler::WorkloadInterceptor;
 use crate::cache::pod::Pod;
 use crate::controllers::evictionrequest::interceptors::BuiltInInterceptor;
 use crate::runtime::api::call;
 
 #[derive(Debug)]
-pub(super) struct Source {
-    interceptor: &'static Interceptor,
-    cluster: Arc<Cluster>,
+pub(super) struct WorkloadInterceptorSource {
+    interceptor: &'static WorkloadInterceptor,
+    cluster: Arc<WorkloadCaches>,
     /// Whether the controller lacks the verb `intercept` for this interceptor. The interceptor could then not even complete, and
     /// would delay each pod by a heartbeat deadline.
     is_denied: AtomicBool,
 }
 
-impl Source {
-    pub(super) fn new(interceptor: &'static Interceptor, cluster: Arc<Cluster>) -> Self {
+impl WorkloadInterceptorSource {
+    pub(super) fn new(interceptor: &'static WorkloadInterceptor, cluster: Arc<WorkloadCaches>) -> Self {
         Self {
             interceptor,
             cluster,
@@ -60,7 +60,7 @@ impl Source {
 }
 
 /// Reviews the permission to patch pods. Returns whether it is known to be granted.
-pub(super) async fn review_patch(cluster: Arc<Cluster>, host: Client) -> bool {
+pub(super) async fn review_patch(cluster: Arc<WorkloadCaches>, host: Client) -> bool {
     let attributes = ResourceAttributes {
         verb: Some("patch".to_owned()),
         resource: Some("pods".to_owned()),
@@ -69,7 +69,9 @@ pub(super) async fn review_patch(cluster: Arc<Cluster>, host: Client) -> bool {
     let Some(is_allowed) = Box::pin(is_allowed(host, attributes)).await else {
         return false;
     };
-    cluster.is_patch_withheld.store(!is_allowed, Ordering::Relaxed);
+    cluster
+        .never_allowed_to_patch
+        .store(!is_allowed, Ordering::Relaxed);
     is_allowed
 }
 
@@ -81,7 +83,7 @@ async fn is_allowed(host: Client, attributes: ResourceAttributes) -> Option<bool
     Some(response.ok()?.status?.allowed)
 }
 
-impl BuiltInInterceptor for Source {
+impl BuiltInInterceptor for WorkloadInterceptorSource {
     fn declaration(&self) -> RuleSource<'static> {
         self.interceptor.declaration.clone()
     }

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
 use kube::{Api, Client};
 
-use super::model::{AwaitedLease, Member, SLOW_AFTER, active};
+use super::model::{AwaitedLease, SLOW_AFTER, WorkloadPod, active};
 use crate::runtime::api::{Error, call};
 
 /// How long a surge may take before its pods are read for their probes, even if no replacement runs.
@@ -41,7 +41,7 @@ pub(super) struct Startups {
 
 impl Startups {
     /// Adds what has been read to the members.
-    pub(super) fn annotate(&self, members: &mut [Member]) {
+    pub(super) fn annotate(&self, members: &mut [WorkloadPod]) {
         let is_current = self.running.as_ref().is_some_and(|(uid, _)| {
             let mut all = members.iter();
             all.any(|one| one.uid == *uid && one.is_running() && one.ready_since.is_none())
@@ -60,7 +60,7 @@ impl Startups {
         host: &Client,
         clock: &dyn Clock,
         namespace: &str,
-        members: &[Member],
+        members: &[WorkloadPod],
     ) -> Option<Self> {
         let now = clock.now();
         let turns = old_pods(members);
@@ -76,7 +76,7 @@ impl Startups {
             return None;
         }
         let mut next = self.clone();
-        let reader = Reader {
+        let reader = StartupReader {
             pods: Api::namespaced(host.clone(), namespace),
             leases: Api::namespaced(host.clone(), namespace),
             old: &old,
@@ -100,15 +100,15 @@ impl Startups {
     }
 }
 
-struct Reader<'a> {
+struct StartupReader<'a> {
     pods: Api<Pod>,
     leases: Api<Lease>,
-    old: &'a [&'a Member],
-    members: &'a [Member],
+    old: &'a [&'a WorkloadPod],
+    members: &'a [WorkloadPod],
     now: Timestamp,
 }
 
-impl Reader<'_> {
+impl StartupReader<'_> {
     async fn read_old_pods(&self, known: &mut Startups) -> Result<(), Error> {
         // This drops the pods that are gone.
         let present = self.members.iter();
@@ -130,7 +130,7 @@ impl Reader<'_> {
     async fn check_leases(
         &self,
         known: &mut Startups,
-        replacement: &Member,
+        replacement: &WorkloadPod,
     ) -> Result<SignedDuration, Error> {
         let now = self.now;
         known.leases.clear();
@@ -177,7 +177,7 @@ impl Reader<'_> {
 }
 
 /// The waiting pods whose own start predicts that of their replacements: the detached pods, or else the first pod in the queue.
-fn old_pods(members: &[Member]) -> Vec<(&Member, Timestamp)> {
+fn old_pods(members: &[WorkloadPod]) -> Vec<(&WorkloadPod, Timestamp)> {
     let mut turns = active(members);
     turns.sort_by_key(|(member, _)| member.detachment.is_none());
     let detached = turns
@@ -189,8 +189,8 @@ fn old_pods(members: &[Member]) -> Vec<(&Member, Timestamp)> {
 }
 
 /// The newest pod that runs, is not ready, and can be the replacement of `old`.
-fn replacement<'a>(old: &Member, members: &'a [Member]) -> Option<&'a Member> {
-    let replaces = |pod: &Member| {
+fn replacement<'a>(old: &WorkloadPod, members: &'a [WorkloadPod]) -> Option<&'a WorkloadPod> {
+    let replaces = |pod: &WorkloadPod| {
         old.detachment.as_ref().is_none_or(|detachment| {
             pod.owner == detachment.replica_set_uid && pod.created.as_second() >= detachment.time.as_second()
         })
@@ -211,7 +211,7 @@ mod tests {
     use super::*;
     use crate::fixtures::{api_double, failure};
     use crate::interceptors::workloads::model::fixtures::{at, member, timer};
-    use crate::interceptors::workloads::model::{Awaited, Stage};
+    use crate::interceptors::workloads::model::{WaitDescription, WorkloadStage};
 
     /// When the replacement starts.
     const START: i64 = 10_000;
@@ -253,8 +253,8 @@ mod tests {
             }
         });
         let mut members = [
-            member("old", Stage::Active(at(START))),
-            member("new", Stage::Unrequested),
+            member("old", WorkloadStage::Active(at(START))),
+            member("new", WorkloadStage::Unrequested),
         ];
         members[0].request_uid = "request".to_owned();
         (members[1].created, members[1].ready_since) = (at(START), None);
@@ -273,7 +273,9 @@ mod tests {
                 course.first_list.get_or_insert(second);
             }
             let timer = timer(START + second).for_starts(&members);
-            let is_over = timer.wait(at(START), &Awaited::replacement(None)).is_final();
+            let is_over = timer
+                .wait(at(START), &WaitDescription::replacement(None))
+                .is_final();
             let is_awaited = members[0].lease.as_ref().is_some_and(|lease| lease.is_certain);
             if is_awaited || is_over {
                 course.lease_awaited = is_awaited.then_some(second);

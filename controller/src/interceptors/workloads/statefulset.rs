@@ -7,14 +7,14 @@ use drydock_drain::hooks::REQUEST_ARRIVAL_WAIT;
 use drydock_drain::interceptors::RuleSource;
 use drydock_drain::surge::{NoSurgeReason, STATEFUL_SET_INTERCEPTOR};
 
-use super::cluster::Cluster;
-use super::ends::End;
-use super::model::{Awaited, Member, Stage, Timer, Verdict, Verdicts};
+use super::cluster::WorkloadCaches;
+use super::model::{SurgeTimer, Verdicts, WaitDescription, WorkloadPod, WorkloadStage, WorkloadVerdict};
 use super::objects::StatefulSet;
-use super::reconciler::{Interceptor, Plan, Workload};
+use super::reconciler::{Workload, WorkloadInterceptor, WorkloadPlan};
+use super::surge_result::SurgeResult;
 use crate::cache::index::Key;
 
-pub(super) static INTERCEPTOR: Interceptor = Interceptor {
+pub(super) static INTERCEPTOR: WorkloadInterceptor = WorkloadInterceptor {
     declaration: RuleSource {
         name: STATEFUL_SET_INTERCEPTOR,
         priority: 10_000,
@@ -30,36 +30,36 @@ pub(super) static INTERCEPTOR: Interceptor = Interceptor {
             .is_some_and(|set| set.has_opted_in())
     },
     report_annotations: |cluster, pod| cluster.report_annotations(cluster.stateful_sets.of(pod).as_deref()),
-    is_marked: |_| false,
+    has_change_to_undo: |_| false,
     yields_to: None,
     plan,
 };
 
-fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
+fn plan(cluster: &WorkloadCaches, workload: &Workload) -> WorkloadPlan {
     let verdicts = match cluster.stateful_sets.get(&workload.key) {
         Some(set) => {
             let timer = cluster.timer(Some(&set.metadata)).for_starts(&workload.members);
             decide(&set.facts, &workload.members, timer)
         }
-        None => Verdict::skipped("no StatefulSet controls the pod").for_all(&workload.members),
+        None => WorkloadVerdict::skipped("no StatefulSet controls the pod").for_all(&workload.members),
     };
-    Plan::new(Vec::new(), verdicts)
+    WorkloadPlan::new(Vec::new(), verdicts)
 }
 
-fn decide(set: &StatefulSet, members: &[Member], timer: Timer) -> Verdicts {
+fn decide(set: &StatefulSet, members: &[WorkloadPod], timer: SurgeTimer) -> Verdicts {
     if set.is_on_delete {
-        return Verdict::skipped("the StatefulSet's update strategy is OnDelete").for_all(members);
+        return WorkloadVerdict::skipped("the StatefulSet's update strategy is OnDelete").for_all(members);
     }
-    let is_available = |member: &Member| member.is_available(set.min_ready_seconds, timer.now);
+    let is_available = |member: &WorkloadPod| member.is_available(set.min_ready_seconds, timer.now);
     let staying = members
         .iter()
         .filter(|member| is_available(member) && !member.stage.is_past());
     let is_whole = staying.count() >= set.replicas;
     let mut batch = if is_whole { set.max_unavailable } else { 0 };
     let awaited = match members.iter().find(|member| member.stage.is_past()) {
-        Some(member) => Awaited(None, format!("{} to be evicted", member.name)),
-        None if is_whole => Awaited(None, "pods with a higher ordinal".to_owned()),
-        None => Awaited::replacement(members.iter().find(|member| !is_available(member))),
+        Some(member) => WaitDescription(None, format!("{} to be evicted", member.name)),
+        None if is_whole => WaitDescription(None, "pods with a higher ordinal".to_owned()),
+        None => WaitDescription::replacement(members.iter().find(|member| !is_available(member))),
     };
     let mut last_progress = timer.last_progress(members);
     let mut ordered: Vec<_> = members.iter().collect();
@@ -68,21 +68,21 @@ fn decide(set: &StatefulSet, members: &[Member], timer: Timer) -> Verdicts {
     let mut may_be_overtaken = false;
     let mut verdicts = Verdicts::new();
     for member in ordered {
-        may_be_overtaken |= member.stage == Stage::Unrequested;
-        if member.stage == Stage::Before && !member.is_at_hook {
+        may_be_overtaken |= member.stage == WorkloadStage::Unrequested;
+        if member.stage == WorkloadStage::Before && !member.is_at_hook {
             batch = 0;
         }
-        let Stage::Active(since) = member.stage else {
+        let WorkloadStage::Active(since) = member.stage else {
             continue;
         };
         let verdict = if member.ready_since.is_none() {
-            Verdict::skipped(NoSurgeReason::NotReady)
+            WorkloadVerdict::skipped(NoSurgeReason::NotReady)
         } else if batch > 0 && (!may_be_overtaken || timer.now.duration_since(since) >= REQUEST_ARRIVAL_WAIT)
         {
             batch -= 1;
             last_progress = timer.now;
-            Verdict::Complete(
-                End::Other,
+            WorkloadVerdict::Complete(
+                SurgeResult::Other,
                 "All pods of the StatefulSet are available, and this one is next.".to_owned(),
             )
         } else {
@@ -103,14 +103,14 @@ mod tests {
 
     #[test]
     fn pods_go_in_batches_from_the_highest_ordinal() {
-        let (active, idle) = (Stage::Active(at(0)), Stage::Unrequested);
+        let (active, idle) = (WorkloadStage::Active(at(0)), WorkloadStage::Unrequested);
         for (max_unavailable, highest, now, expected) in [
             (1, active, 0, &["db-10"][..]),
             (2, active, 0, &["db-10", "db-9"]),
             (1, idle, 1, &[]),
             (1, idle, 2, &["db-9"]),
-            (2, Stage::Before, 9, &[]),
-            (2, Stage::Rejected, 9, &[]),
+            (2, WorkloadStage::Before, 9, &[]),
+            (2, WorkloadStage::Rejected, 9, &[]),
         ] {
             let set = StatefulSet {
                 replicas: 3,
@@ -138,8 +138,8 @@ mod tests {
             ..StatefulSet::default()
         };
         let mut members = [
-            member("db-0", Stage::Active(at(0))),
-            member("db-1", Stage::Before),
+            member("db-0", WorkloadStage::Active(at(0))),
+            member("db-1", WorkloadStage::Before),
         ];
         members[1].is_at_hook = true;
         assert_eq!(completed(&decide(&set, &members, timer(0))), ["db-0"]);
@@ -154,8 +154,8 @@ mod tests {
             is_on_delete: false,
         };
         let mut members = [
-            member("db-0", Stage::Active(at(0))),
-            member("db-1", Stage::Unrequested),
+            member("db-0", WorkloadStage::Active(at(0))),
+            member("db-1", WorkloadStage::Unrequested),
         ];
         members[1].ready_since = Some(at(100));
         assert!(!decide(&set, &members, timer(109))["db-0"].is_final());
@@ -163,7 +163,7 @@ mod tests {
         assert!(!decide(&set, &members[..1], timer(599))["db-0"].is_final());
         assert!(matches!(
             decide(&set, &members[..1], timer(600))["db-0"],
-            Verdict::TimedOut(_)
+            WorkloadVerdict::TimedOut(_)
         ));
         set.is_on_delete = true;
         assert_eq!(completed(&decide(&set, &members[..1], timer(0))), ["db-0"]);

@@ -11,7 +11,7 @@ use drydock_drain::node_drain::deadlines;
 use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, Detachment, HPA_INTERCEPTOR, controller_of};
 use prometheus_client::metrics::counter::Counter;
 
-use super::cluster::Cluster;
+use super::cluster::WorkloadCaches;
 use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 use crate::last_checks::hand_over::HandOver;
@@ -21,9 +21,9 @@ use crate::runtime::metrics::{MetricSet, registered};
 
 /// The counter has no labels, so that it starts at 0 and Prometheus sees its first increase.
 #[derive(Debug)]
-struct Unreplaced(Counter);
+struct UnreplacedCounter(Counter);
 
-impl MetricSet for Unreplaced {
+impl MetricSet for UnreplacedCounter {
     fn new(to: &mut prometheus_client::registry::Registry) -> Self {
         Self(registered(
             to,
@@ -34,8 +34,8 @@ impl MetricSet for Unreplaced {
     }
 }
 
-pub(super) fn register(registry: &mut Registry, cluster: &Arc<Cluster>) {
-    let counter = registry.context.metrics.of::<Unreplaced>();
+pub(super) fn register(registry: &mut Registry, cluster: &Arc<WorkloadCaches>) {
+    let counter = registry.context.metrics.of::<UnreplacedCounter>();
     let (fence, cluster) = (Arc::clone(&registry.fence), Arc::clone(cluster));
     registry.informers.pods.add_handler(move |change| {
         let Some(pod) = &change.old else { return };
@@ -75,7 +75,7 @@ fn was_owed_replacement(request: &EvictionRequest, pod: &Pod) -> bool {
 }
 
 /// Whether this pod was the last ready replica of a workload that still wants replicas.
-fn was_last(cluster: &Cluster, pod: &Pod) -> bool {
+fn was_last(cluster: &WorkloadCaches, pod: &Pod) -> bool {
     let has_served = pod.is_ready()
         || pod.has_left_services()
         || HandOver::of(&cluster.context.stores, pod).has_ended_readiness();

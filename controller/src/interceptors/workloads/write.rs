@@ -11,11 +11,11 @@ use crate::cache::pod::Pod;
 use crate::runtime::api::{self, Error, find, merge_patch};
 
 #[derive(Debug)]
-pub(super) enum Change {
+pub(super) enum WorkloadChange {
     /// A strategic merge patch of a pod.
     Pod(Value),
     /// A strategic merge patch that renews a pod's annotation `karpenter.sh/do-not-disrupt`.
-    RenewMark(Value),
+    RenewDoNotDisrupt(Value),
     /// A strategic merge patch that lowers the deletion cost of a pod that its ReplicaSet should delete.
     Surplus(Value),
     Reattach,
@@ -24,15 +24,15 @@ pub(super) enum Change {
 }
 
 #[derive(Debug)]
-pub(super) struct Write {
+pub(super) struct WorkloadWrite {
     pub(super) object: ObjectMeta,
-    change: Change,
+    change: WorkloadChange,
     /// The UIDs of the waiting pods for which the write is made. Empty for an undo, and for an optional write.
     pub(super) turns: Vec<String>,
 }
 
-impl Write {
-    pub(super) fn new(object: &ObjectMeta, change: Change, turns: Vec<String>) -> Self {
+impl WorkloadWrite {
+    pub(super) fn new(object: &ObjectMeta, change: WorkloadChange, turns: Vec<String>) -> Self {
         Self {
             object: object.clone(),
             change,
@@ -42,22 +42,25 @@ impl Write {
 
     /// Whether the surge continues even if this write fails.
     pub(super) const fn is_optional(&self) -> bool {
-        matches!(self.change, Change::RenewMark(_) | Change::Surplus(_))
+        matches!(
+            self.change,
+            WorkloadChange::RenewDoNotDisrupt(_) | WorkloadChange::Surplus(_)
+        )
     }
 
     /// Whether the other writes of its plan wait for it.
     pub(super) const fn goes_first(&self) -> bool {
-        matches!(self.change, Change::Surplus(_))
+        matches!(self.change, WorkloadChange::Surplus(_))
     }
 
     /// A log message that says how this write added a pod, if it did. `after` is the object's metadata after the write.
     pub(super) fn describe_surge(&self, after: &ObjectMeta) -> Option<String> {
         match self.change {
-            Change::Autoscaler(_) => Some(format!(
+            WorkloadChange::Autoscaler(_) => Some(format!(
                 "Raised minReplicas of HorizontalPodAutoscaler {}.",
                 after.name.as_ref()?
             )),
-            Change::Pod(_) => {
+            WorkloadChange::Pod(_) => {
                 let set = Detachment::of(after)?.replica_set;
                 Some(format!(
                     "Detached the pod from ReplicaSet {set}, which creates its replacement."
@@ -72,8 +75,10 @@ impl Write {
         let namespace = self.object.namespace.as_deref().unwrap_or_default();
         let name = self.object.name.as_deref().unwrap_or_default();
         let mut patch = match &self.change {
-            Change::Pod(patch) | Change::RenewMark(patch) | Change::Surplus(patch) => patch.clone(),
-            Change::Reattach => {
+            WorkloadChange::Pod(patch)
+            | WorkloadChange::RenewDoNotDisrupt(patch)
+            | WorkloadChange::Surplus(patch) => patch.clone(),
+            WorkloadChange::Reattach => {
                 // Read the ReplicaSet directly. There is no cache with `--surge=off`, and a stale owner reference could make the
                 // garbage collector delete the pod.
                 let sets = Api::<Slim<ReplicaSet>>::namespaced(host.clone(), namespace);
@@ -83,7 +88,7 @@ impl Write {
                 };
                 reattach(&self.object, former.as_ref().map(|set| &set.metadata))
             }
-            Change::Autoscaler(patch) => {
+            WorkloadChange::Autoscaler(patch) => {
                 let autoscalers = Api::<Slim<Autoscaler>>::namespaced(host.clone(), namespace);
                 return Ok(merge_patch(&autoscalers, name, patch).await?.metadata);
             }

@@ -8,12 +8,12 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::attempt::{EvictionState, since};
-use super::{NOT_APPLICABLE, Round};
-use crate::interceptors::hooks::model::{Effect, Happening, HookEvaluation, Member, Progress};
+use super::{HookRound, NOT_APPLICABLE};
+use crate::interceptors::hooks::model::{ActionProgress, AttemptEvent, Effect, HookEvaluation, HookPod};
 
-impl<'a> Round<'a> {
+impl<'a> HookRound<'a> {
     /// Advances the action `wait`, which began at `since`. Returns the final message once the eviction may proceed.
-    pub(super) fn await_pod(&mut self, member: &Member, since: Timestamp) -> Option<String> {
+    pub(super) fn await_pod(&mut self, member: &HookPod, since: Timestamp) -> Option<String> {
         let spec = &self.view.hook.spec;
         if spec.wait.is_none() {
             return Some(InterceptorOutcome::Skipped.message("the hook has no action"));
@@ -29,28 +29,28 @@ impl<'a> Round<'a> {
             self.wait(member, reason, message, until);
             None
         };
-        let (happening, message) = match state {
+        let (event, message) = match state {
             WaitState::Waiting(message) => return wait(None, message, Some(deadline)),
             WaitState::Faulty(message) => return wait(Some(Reason::HookFailed), message, Some(deadline)),
             WaitState::Blocked(message) => return wait(Some(Reason::HookFailed), message, None),
-            WaitState::NotApplicable => (Happening::Skipped, NOT_APPLICABLE.to_owned()),
+            WaitState::NotApplicable => (AttemptEvent::Skipped, NOT_APPLICABLE.to_owned()),
             WaitState::Over => (
-                Happening::Succeeded,
+                AttemptEvent::Succeeded,
                 InterceptorOutcome::WaitIsOver.message_prefix().to_owned(),
             ),
             WaitState::GivenUp(message) if evaluation == HookEvaluation::Applies => {
-                (Happening::TimedOut, message)
+                (AttemptEvent::TimedOut, message)
             }
-            WaitState::GivenUp(message) => (Happening::Failed, message),
+            WaitState::GivenUp(message) => (AttemptEvent::Failed, message),
         };
-        self.note(&member.uid, happening, &message);
+        self.note(&member.uid, event, &message);
         Some(message)
     }
 
     /// Sets and returns the slot's deadline. The timeout restarts if it expired while Drydock was unavailable, and the call or
     /// Job may never have started.
     fn set_deadline(&self, slot: &mut Slot, state: EvictionState<'a>) -> Timestamp {
-        let is_untried = self.view.progress.get(&slot.uid) == Some(&Progress::Absent);
+        let is_untried = self.view.progress.get(&slot.uid) == Some(&ActionProgress::Absent);
         if is_untried && state.needs_hook() && !self.is_future(self.deadline(since(slot))) {
             let message = slot.message.clone();
             self.enter(slot, Phase::Running, &message);
@@ -68,14 +68,21 @@ impl<'a> Round<'a> {
     pub(super) fn follow_job(&mut self, mut slot: Slot, state: EvictionState<'a>) -> Option<Slot> {
         let (deadline, job) = (self.set_deadline(&mut slot, state), slot.job.clone());
         let progress = self.view.progress.get(&slot.uid);
-        let is_absent = matches!(progress, Some(Progress::Absent | Progress::StillAbsent));
+        let is_absent = matches!(
+            progress,
+            Some(ActionProgress::Absent | ActionProgress::StillAbsent)
+        );
         let (reason, message) = match progress {
-            Some(Progress::Succeeded) => return self.succeed(slot, state),
-            Some(Progress::JobFailed(message)) => {
+            Some(ActionProgress::Succeeded) => return self.succeed(slot, state),
+            Some(ActionProgress::JobFailed(message)) => {
                 return self.fail(slot, state, SlotCause::JobFailed, message);
             }
-            Some(Progress::Failed(message)) => return self.fail(slot, state, SlotCause::Error, message),
-            Some(Progress::Unreadable(message)) => return self.await_read_permission(slot, state, message),
+            Some(ActionProgress::Failed(message)) => {
+                return self.fail(slot, state, SlotCause::Error, message);
+            }
+            Some(ActionProgress::Unreadable(message)) => {
+                return self.await_read_permission(slot, state, message);
+            }
             _ if is_absent && !state.needs_hook() => {
                 slot.job.clear();
                 return self.settle(slot, state);
@@ -86,21 +93,26 @@ impl<'a> Round<'a> {
             }
             _ if !self.is_future(deadline) => {
                 let cause = match progress {
-                    Some(Progress::Stuck(cause)) => format!(" It had no running pod: {cause}"),
+                    Some(ActionProgress::Stuck(cause)) => format!(" It had no running pod: {cause}"),
                     _ => String::new(),
                 };
                 let message = format!("Job {job} timed out after {:#}.{cause}", self.timeout());
                 return self.cancel_job(slot, state, SlotCause::TimedOut, &message);
             }
-            Some(Progress::Misplaced) => {
+            Some(ActionProgress::Misplaced) => {
                 let message = format!("Job {job} is replaced, since its pod could start on a drained node.");
                 return self.cancel_job(slot, state, SlotCause::Error, &message);
             }
-            Some(Progress::Stuck(cause)) => (
+            Some(ActionProgress::Stuck(cause)) => (
                 Some(Reason::HookJobPending),
                 format!("Job {job} has no running pod: {cause}"),
             ),
-            Some(Progress::Absent | Progress::StillAbsent | Progress::Starting | Progress::Running(_))
+            Some(
+                ActionProgress::Absent
+                | ActionProgress::StillAbsent
+                | ActionProgress::Starting
+                | ActionProgress::Running(_),
+            )
             | None => (None, slot.message.clone()),
         };
         self.wake_at(Some(deadline));
@@ -156,15 +168,15 @@ impl<'a> Round<'a> {
         let message = slot.message.clone();
         let has_timed_out = slot.cause != Some(SlotCause::Error);
         let progress = self.view.progress.get(&slot.uid);
-        if let Some(Progress::Unreadable(message)) = progress {
+        if let Some(ActionProgress::Unreadable(message)) = progress {
             return self.await_read_permission(slot, state, message);
         }
         let has_ended = matches!(
             progress,
-            Some(Progress::Absent | Progress::Failed(_) | Progress::JobFailed(_))
+            Some(ActionProgress::Absent | ActionProgress::Failed(_) | ActionProgress::JobFailed(_))
         );
         match state {
-            _ if progress == Some(&Progress::Succeeded) => return self.succeed(slot, state),
+            _ if progress == Some(&ActionProgress::Succeeded) => return self.succeed(slot, state),
             _ if has_ended && has_timed_out => return self.fail(slot, state, SlotCause::TimedOut, &message),
             // The Job was not at fault, so the next one starts at once.
             _ if has_ended => {
@@ -194,9 +206,11 @@ impl<'a> Round<'a> {
         let deadline = self.set_deadline(&mut slot, state);
         let answer = match self.view.progress.get(&slot.uid) {
             _ if !state.needs_hook() => return self.settle(slot, state),
-            Some(Progress::Succeeded) => return self.succeed(slot, state),
-            Some(Progress::Failed(message)) => return self.fail(slot, state, SlotCause::Error, message),
-            Some(Progress::Running(answer)) => format!(" {answer}"),
+            Some(ActionProgress::Succeeded) => return self.succeed(slot, state),
+            Some(ActionProgress::Failed(message)) => {
+                return self.fail(slot, state, SlotCause::Error, message);
+            }
+            Some(ActionProgress::Running(answer)) => format!(" {answer}"),
             _ => String::new(),
         };
         if !self.is_future(deadline) {
@@ -222,7 +236,7 @@ impl<'a> Round<'a> {
         let was_sent = stored.any(|one| one.uid == slot.uid && one.phase == Phase::Canceling);
         let deadline = slot.deadline.as_ref().map(|time| time.0);
         let is_due = match self.view.progress.get(&slot.uid) {
-            Some(Progress::Succeeded | Progress::Failed(_)) if was_sent => false,
+            Some(ActionProgress::Succeeded | ActionProgress::Failed(_)) if was_sent => false,
             Some(_) if was_sent => deadline.is_some_and(|at| self.is_future(at)),
             _ => deadline.is_some(),
         };

@@ -15,9 +15,9 @@ use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::surge::DEFAULT_TIMEOUT;
 use jiff::{SignedDuration, Timestamp};
 
-use super::budgets::{Claims, claims_of};
-use super::{NOT_SELECTED, Round, after, attempt};
-use crate::interceptors::hooks::model::{Member, MemberHealth, Stage};
+use super::budgets::{PdbReservations, pdb_reservations_of};
+use super::{HookRound, NOT_SELECTED, after, attempt};
+use crate::interceptors::hooks::model::{HookPod, HookStage, MemberHealth};
 use crate::last_checks::{Cause, Stay};
 use crate::runtime::conditions::whole_seconds;
 
@@ -25,38 +25,38 @@ use crate::runtime::conditions::whole_seconds;
 const MIN_SLOT_WAIT: SignedDuration = SignedDuration::from_secs(30);
 
 /// A pod that needs a slot, and the time at which the hook was activated for its request.
-type Candidate<'a> = (&'a Member, Timestamp);
+type SlotCandidate<'a> = (&'a HookPod, Timestamp);
 
 /// What keeps a pod from its slot.
-enum Obstacle<'a> {
+enum SlotBlocker<'a> {
     /// This other pod must be evicted first.
-    Order(&'a Member),
+    Order(&'a HookPod),
     /// A pod that must be evicted first has no request yet. Wait for its request until this time.
-    Gathering(Timestamp),
+    AwaitingRequests(Timestamp),
     /// The group has no free slot. Has the cause, as part of a sentence, and the time at which the pod stops waiting.
     Slot(String, Option<Timestamp>),
     /// A pre-eviction check has stopped the action, for example because an earlier `wait` hook is waiting for the pod again.
-    Work(Stay),
+    LastCheck(Stay),
     Budget(Reason, String),
 }
 
 /// What changes while the slots are handed out.
-struct Admission<'a> {
+struct SlotAdmission<'a> {
     group: HookGroup,
-    claims: Claims,
+    pdb_reservations: PdbReservations,
     /// The selected pods, with or without a request, for which the hook has not been activated yet.
-    absent: Vec<&'a Member>,
+    not_yet_active: Vec<&'a HookPod>,
     /// The pods that have got no slot in this round, and whether that is due to their PDB.
-    passed_over: Vec<(&'a Member, bool)>,
+    passed_over: Vec<(&'a HookPod, bool)>,
     /// Whether the pod of a slot is still leaving, or its replacement is starting.
     is_replacing: bool,
 }
 
-impl<'a> Round<'a> {
+impl<'a> HookRound<'a> {
     /// Frees the slots of replaced pods, and decides about the active pods that have no slot.
     pub(super) fn admit(&mut self) {
-        let (mut queue, absent) = self.without_slot();
-        let (awaiting, awaited) = self.crossings(&queue);
+        let (mut queue, not_yet_active) = self.without_slot();
+        let (awaiting, awaited) = self.find_deadlocks(&queue);
         // Names of a StatefulSet's pods differ only in their ordinal, and the highest goes first.
         queue.sort_by_key(|&(one, since)| {
             let ordinal = Reverse((one.name.len(), &one.name));
@@ -69,23 +69,27 @@ impl<'a> Round<'a> {
                 ordinal,
             )
         });
-        let mut admission = Admission {
+        let mut admission = SlotAdmission {
             group: self.count_group(&awaited),
-            claims: Claims::default(),
-            absent,
+            pdb_reservations: PdbReservations::default(),
+            not_yet_active,
             passed_over: Vec::new(),
             is_replacing: self.is_replacing(),
         };
-        admission
-            .claims
-            .add(self.view.claims.iter().cloned().chain(self.own_claims()));
+        admission.pdb_reservations.add(
+            self.view
+                .pdb_reservations
+                .iter()
+                .cloned()
+                .chain(self.own_pdb_reservations()),
+        );
         for (member, since) in queue {
-            let limit = self.slot_limit(&admission, member, since);
-            if self.is_hurried(member) || limit.is_some_and(|at| !self.is_future(at)) {
-                self.make_room();
+            let limit = self.slot_wait_deadline(&admission, member, since);
+            if self.skips_queue(member) || limit.is_some_and(|at| !self.is_future(at)) {
+                self.free_replacing_slot();
             }
-            match self.obstacle(&admission, member, since, limit) {
-                Some(obstacle) => self.hold(&mut admission, member, obstacle),
+            match self.blocker(&admission, member, since, limit) {
+                Some(blocker) => self.block(&mut admission, member, blocker),
                 None => self.grant(&mut admission, member),
             }
         }
@@ -93,27 +97,32 @@ impl<'a> Round<'a> {
 
     /// Returns the pods that need a slot now, and those that may need one later. Also decides about the active pods that need no
     /// slot.
-    fn without_slot(&mut self) -> (Vec<Candidate<'a>>, Vec<&'a Member>) {
-        let holders: HashSet<_> = self.decision.slots.iter().map(|slot| slot.uid.clone()).collect();
+    fn without_slot(&mut self) -> (Vec<SlotCandidate<'a>>, Vec<&'a HookPod>) {
+        let with_slots: HashSet<_> = self.decision.slots.iter().map(|slot| slot.uid.clone()).collect();
         let (mut queue, mut absent) = (Vec::new(), Vec::new());
-        for member in self.view.members.iter().filter(|one| !holders.contains(&one.uid)) {
+        for member in self
+            .view
+            .members
+            .iter()
+            .filter(|one| !with_slots.contains(&one.uid))
+        {
             let stays_in_group = member.is_selected && member.health != MemberHealth::Terminating;
             match member.request.stage {
-                Stage::Active(since) if self.needs_slot(member) => queue.push((member, since)),
-                Stage::Active(since) => self.decide_without_slot(member, since),
-                Stage::Before | Stage::Unrequested if stays_in_group => absent.push(member),
+                HookStage::Active(since) if self.needs_slot(member) => queue.push((member, since)),
+                HookStage::Active(since) => self.decide_without_slot(member, since),
+                HookStage::Before | HookStage::Unrequested if stays_in_group => absent.push(member),
                 _ => {}
             }
         }
         (queue, absent)
     }
 
-    fn needs_slot(&self, member: &Member) -> bool {
+    fn needs_slot(&self, member: &HookPod) -> bool {
         let has_group = self.view.selection.max_unavailable(1).is_some();
         has_group && member.is_selected && member.job.is_none() && member.health != MemberHealth::Terminating
     }
 
-    fn decide_without_slot(&mut self, member: &Member, since: Timestamp) {
+    fn decide_without_slot(&mut self, member: &HookPod, since: Timestamp) {
         if let Some(job) = &member.job {
             self.await_own_job(member, job);
         } else if member.health == MemberHealth::Terminating {
@@ -126,7 +135,7 @@ impl<'a> Round<'a> {
     }
 
     /// Decides about a pod that belongs to one of the hook's own Jobs. Its eviction waits until that Job has ended.
-    fn await_own_job(&mut self, member: &Member, job: &str) {
+    fn await_own_job(&mut self, member: &HookPod, job: &str) {
         let mut slots = self.decision.slots.iter();
         match slots.find(|slot| slot.job == job && attempt::is_acting(slot)) {
             Some(slot) if !member.request.is_escalated => {
@@ -149,29 +158,29 @@ impl<'a> Round<'a> {
     ///
     /// Two requests can have their interceptors in different orders if, between the two, a hook's action was changed or Drydock
     /// was upgraded.
-    fn crossings(&self, queue: &[Candidate<'a>]) -> (HashSet<&'a str>, HashSet<&'a str>) {
-        let holders = self.decision.slots.iter().filter_map(|slot| self.member(slot));
-        let stuck = holders.filter(|one| {
-            one.request.stage == Stage::Past
+    fn find_deadlocks(&self, queue: &[SlotCandidate<'a>]) -> (HashSet<&'a str>, HashSet<&'a str>) {
+        let with_slots = self.decision.slots.iter().filter_map(|slot| self.member(slot));
+        let stuck = with_slots.filter(|one| {
+            one.request.stage == HookStage::Past
                 && !one.request.is_evicting
-                && !self.is_future(one.request.moves_until)
+                && !self.is_future(one.request.progresses_until)
         });
-        let crossings = stuck.filter_map(|holder| {
-            let active = &holder.request.active;
+        let deadlocks = stuck.filter_map(|with_slot| {
+            let active = &with_slot.request.active;
             // If the other interceptor is a hook, it sees the same deadlock. Only one of the two hooks may yield, so the UIDs
             // break the tie.
-            let gives_way = |to: &Member| hook_name(active).is_none() || to.uid < holder.uid;
+            let yields = |to: &HookPod| hook_name(active).is_none() || to.uid < with_slot.uid;
             let (queued, _) = queue
                 .iter()
-                .find(|(one, _)| one.request.passed.contains(active) && gives_way(one))?;
-            Some((queued.uid.as_str(), holder.uid.as_str()))
+                .find(|(one, _)| one.request.passed.contains(active) && yields(one))?;
+            Some((queued.uid.as_str(), with_slot.uid.as_str()))
         });
-        crossings.unzip()
+        deadlocks.unzip()
     }
 
     /// Counts the group without the slots of the `excused` pods, and frees those of replaced pods.
     fn count_group(&mut self, excused: &HashSet<&str>) -> HookGroup {
-        let members: Vec<_> = self.view.members.iter().map(Member::of_group).collect();
+        let members: Vec<_> = self.view.members.iter().map(HookPod::of_group).collect();
         let slots = self.decision.slots.iter();
         let slots: Vec<_> = slots
             .filter(|slot| !excused.contains(slot.uid.as_str()))
@@ -192,9 +201,9 @@ impl<'a> Round<'a> {
     }
 
     /// Whether the pod no longer waits for other members: PDBs are ignored, or its node is about to go away.
-    fn is_hurried(&self, member: &Member) -> bool {
+    fn skips_queue(&self, member: &HookPod) -> bool {
         let request = &member.request;
-        request.is_escalated || request.half_time.is_some_and(|at| !self.is_future(at))
+        request.is_escalated || request.halfway_to_kill.is_some_and(|at| !self.is_future(at))
     }
 
     fn is_replacing(&self) -> bool {
@@ -203,12 +212,12 @@ impl<'a> Round<'a> {
             return false;
         };
         let is_starting =
-            |pod: &Member| pod.created >= first && pod.health != MemberHealth::Ready && !pod.is_stuck;
+            |pod: &HookPod| pod.created >= first && pod.health != MemberHealth::Ready && !pod.is_stuck;
         slots.iter().any(|slot| self.member(slot).is_some()) || self.view.members.iter().any(is_starting)
     }
 
     /// If the hook's status has the maximum number of slots, frees a slot that only waits for a replacement.
-    fn make_room(&mut self) {
+    fn free_replacing_slot(&mut self) {
         let slots = &mut self.decision.slots;
         if slots.len() >= MAX_SLOTS
             && let Some(index) = slots.iter().position(|slot| slot.phase == Phase::Replacing)
@@ -221,7 +230,12 @@ impl<'a> Round<'a> {
     /// When a pod that has waited from `since` on stops waiting for a slot. The wait is unlimited if the hook declares a `group`,
     /// or blocks on failure. Otherwise it ends once no slot has progressed for the hook's timeout, or when the action needs all
     /// the time that is left until the request's deadline.
-    fn slot_limit(&self, admission: &Admission<'a>, member: &Member, since: Timestamp) -> Option<Timestamp> {
+    fn slot_wait_deadline(
+        &self,
+        admission: &SlotAdmission<'a>,
+        member: &HookPod,
+        since: Timestamp,
+    ) -> Option<Timestamp> {
         if waits_for_slot_without_limit(&self.view.hook.spec) {
             return None;
         }
@@ -238,124 +252,135 @@ impl<'a> Round<'a> {
                 .and_then(|at| at.checked_add(DEFAULT_TIMEOUT).ok());
             replaced.map_or(end, |replaced| replaced.max(end))
         });
-        stalled.into_iter().chain(member.request.hook_time).min()
+        stalled.into_iter().chain(member.request.latest_hook_start).min()
     }
 
-    fn obstacle(
+    fn blocker(
         &self,
-        admission: &Admission<'a>,
-        member: &Member,
+        admission: &SlotAdmission<'a>,
+        member: &HookPod,
         since: Timestamp,
         limit: Option<Timestamp>,
-    ) -> Option<Obstacle<'a>> {
+    ) -> Option<SlotBlocker<'a>> {
         if self.decision.slots.len() >= MAX_SLOTS {
-            return Some(Obstacle::Slot(format!("all {MAX_SLOTS} are taken"), limit));
+            return Some(SlotBlocker::Slot(format!("all {MAX_SLOTS} are taken"), limit));
         }
         let request = &member.request;
-        let has_time = [request.half_time, request.hook_time]
+        let has_time = [request.halfway_to_kill, request.latest_hook_start]
             .into_iter()
             .flatten()
             .all(|at| self.is_future(at));
-        if let Some(unfinished) = request.unfinished.as_ref().filter(|_| has_time) {
-            return Some(Obstacle::Work(unfinished.clone()));
+        if let Some(failed_check) = request.failed_check.as_ref().filter(|_| has_time) {
+            return Some(SlotBlocker::LastCheck(failed_check.clone()));
         }
-        if !self.is_hurried(member) {
-            if let Some(obstacle) = self.order(admission, member, since) {
-                return Some(obstacle);
+        if !self.skips_queue(member) {
+            if let Some(blocker) = self.order(admission, member, since) {
+                return Some(blocker);
             }
             if limit.is_none_or(|at| self.is_future(at))
                 && let Some(cause) = admission
                     .group
                     .why_no_slot(self.view.selection, &member.of_group())
             {
-                return Some(Obstacle::Slot(cause, limit));
+                return Some(SlotBlocker::Slot(cause, limit));
             }
         }
-        let (reason, message) = self.closed_budget(member, &admission.claims)?;
-        Some(Obstacle::Budget(reason, message))
+        let (reason, message) = self.pdb_blocker(member, &admission.pdb_reservations)?;
+        Some(SlotBlocker::Budget(reason, message))
     }
 
     /// What a pod that is to be evicted last must wait for. An unready pod does not wait, since it provides no service in the
     /// meantime.
-    fn order(&self, admission: &Admission<'a>, member: &Member, since: Timestamp) -> Option<Obstacle<'a>> {
+    fn order(
+        &self,
+        admission: &SlotAdmission<'a>,
+        member: &HookPod,
+        since: Timestamp,
+    ) -> Option<SlotBlocker<'a>> {
         if member.rank == EvictionRank::FIRST || member.health != MemberHealth::Ready {
             return None;
         }
-        let goes_first = |other: &Member| other.rank < member.rank;
-        let has_claim = admission.claims.includes(member);
+        let goes_first = |other: &HookPod| other.rank < member.rank;
+        let has_reservation = admission.pdb_reservations.includes(member);
         for &(other, lacks_budget) in &admission.passed_over {
-            let waits_for_member = lacks_budget && has_claim;
+            let waits_for_member = lacks_budget && has_reservation;
             if goes_first(other) && !waits_for_member {
-                return Some(Obstacle::Order(other));
+                return Some(SlotBlocker::Order(other));
             }
         }
-        let absent = || admission.absent.iter().copied().filter(|other| goes_first(other));
+        let absent = || {
+            admission
+                .not_yet_active
+                .iter()
+                .copied()
+                .filter(|other| goes_first(other))
+        };
         if let Some(other) = absent().find(|other| self.will_arrive(other, member)) {
-            return Some(Obstacle::Order(other));
+            return Some(SlotBlocker::Order(other));
         }
         let gathered = after(since, REQUEST_ARRIVAL_WAIT);
-        let may_be_requested = absent().any(|other| other.request.stage == Stage::Unrequested);
-        (may_be_requested && self.is_future(gathered)).then_some(Obstacle::Gathering(gathered))
+        let may_be_requested = absent().any(|other| other.request.stage == HookStage::Unrequested);
+        (may_be_requested && self.is_future(gathered)).then_some(SlotBlocker::AwaitingRequests(gathered))
     }
 
     /// Whether the request of `other` will reach this hook even while `member` keeps waiting here.
-    fn will_arrive(&self, other: &Member, member: &Member) -> bool {
-        let holds_nothing = member.request.passed.is_empty();
-        other.request.stage == Stage::Before
-            && (holds_nothing || other.is_surged || self.is_future(other.request.moves_until))
+    fn will_arrive(&self, other: &HookPod, member: &HookPod) -> bool {
+        let blocks_nothing = member.request.passed.is_empty();
+        other.request.stage == HookStage::Before
+            && (blocks_nothing || other.is_surged || self.is_future(other.request.progresses_until))
     }
 
-    fn hold(&mut self, admission: &mut Admission<'a>, member: &'a Member, obstacle: Obstacle<'a>) {
+    fn block(&mut self, admission: &mut SlotAdmission<'a>, member: &'a HookPod, blocker: SlotBlocker<'a>) {
         // Later pods do not wait for a pod that is itself waiting for an earlier pod. They decide for themselves whether to wait
         // for that earlier pod.
-        if !matches!(obstacle, Obstacle::Order(_)) {
+        if !matches!(blocker, SlotBlocker::Order(_)) {
             admission
                 .passed_over
-                .push((member, matches!(obstacle, Obstacle::Budget(..))));
+                .push((member, matches!(blocker, SlotBlocker::Budget(..))));
         }
         // A pod that waits for a rolling update keeps its share of the group and of the PDB, since all other pods would be
         // stopped too.
-        if matches!(&obstacle, Obstacle::Work(stay) if stay.cause == Cause::RollingUpdate) {
+        if matches!(&blocker, SlotBlocker::LastCheck(stay) if stay.cause == Cause::RollingUpdate) {
             admission.group.take(&member.of_group(), "goes next");
-            admission.claims.add(claims_of(member));
+            admission.pdb_reservations.add(pdb_reservations_of(member));
         }
-        let until = if let Obstacle::Slot(_, limit) = obstacle {
+        let until = if let SlotBlocker::Slot(_, limit) = blocker {
             limit
         } else {
             None
         };
-        let (reason, message, changes_at) = match obstacle {
-            Obstacle::Order(first) => (
+        let (reason, message, changes_at) = match blocker {
+            SlotBlocker::Order(first) => (
                 Some(Reason::HookSlot),
                 format!("This pod is evicted last, after {}.", first.name),
-                Some(first.request.moves_until),
+                Some(first.request.progresses_until),
             ),
-            Obstacle::Gathering(until) => (
+            SlotBlocker::AwaitingRequests(until) => (
                 None,
                 "This pod is evicted last. Waiting to see whether other pods of its group are to be evicted too.".to_owned(),
                 Some(until),
             ),
-            Obstacle::Work(Stay { cause, next }) => (cause.reason(), cause.to_string(), Some(next)),
-            Obstacle::Slot(cause, _) => (
+            SlotBlocker::LastCheck(Stay { cause, next }) => (cause.reason(), cause.to_string(), Some(next)),
+            SlotBlocker::Slot(cause, _) => (
                 Some(Reason::HookSlot),
                 format!("Waiting for a slot in the hook's group: {cause}."),
                 None,
             ),
-            Obstacle::Budget(reason, message) => (Some(reason), message, None),
+            SlotBlocker::Budget(reason, message) => (Some(reason), message, None),
         };
         self.decision.waiting += 1;
         self.wake_at(changes_at);
-        self.wake_at(member.request.half_time);
-        self.wake_at(member.request.hook_time);
+        self.wake_at(member.request.halfway_to_kill);
+        self.wake_at(member.request.latest_hook_start);
         self.wait(member, reason, message, until);
     }
 
-    fn grant(&mut self, admission: &mut Admission<'a>, member: &'a Member) {
-        let need = self.need(member, &admission.claims);
+    fn grant(&mut self, admission: &mut SlotAdmission<'a>, member: &'a HookPod) {
+        let need = self.required_disruptions(member, &admission.pdb_reservations);
         // Count the slot even if the hook's expressions are not yet evaluated for this pod, so that no later pod is evaluated
         // needlessly.
         admission.group.take(&member.of_group(), "has a slot");
-        admission.claims.add(claims_of(member));
+        admission.pdb_reservations.add(pdb_reservations_of(member));
         let slot = self.new_slot(&admission.group, member);
         let started = match need {
             Some(_) => self.reserve_or_start(slot, member),
@@ -364,7 +389,7 @@ impl<'a> Round<'a> {
         match started {
             Some(slot) => {
                 self.decision
-                    .needs
+                    .required_disruptions
                     .extend(need.filter(|_| attempt::is_acting(&slot)));
                 self.decision.slots.push(slot);
             }
@@ -372,7 +397,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    fn new_slot(&self, group: &HookGroup, member: &Member) -> Slot {
+    fn new_slot(&self, group: &HookGroup, member: &HookPod) -> Slot {
         let mut slot = Slot::default();
         slot.start_time = Some(whole_seconds(self.view.now));
         slot.pod.clone_from(&member.name);
@@ -400,8 +425,8 @@ impl<'a> Round<'a> {
     /// How many ready pods the member's ReplicaSet has, not counting pods that a surge has already replaced. Once the member's
     /// own surge has succeeded, all surged pods count as replaced: their surges may have succeeded too, although their requests
     /// do not show it yet.
-    fn ready_replicas(&self, member: &Member) -> usize {
-        let is_redundant = |one: &Member| one.is_replaced || (member.is_replaced && one.is_surged);
+    fn ready_replicas(&self, member: &HookPod) -> usize {
+        let is_redundant = |one: &HookPod| one.is_replaced || (member.is_replaced && one.is_surged);
         let family = self.view.members.iter().filter(|one| one.owner == member.owner);
         let ready = family.filter(|one| one.health == MemberHealth::Ready && !is_redundant(one));
         let desired = self.view.replicas.get(&member.owner).copied();

@@ -9,11 +9,11 @@ use drydock_machinery::excerpt::cut;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::budgets::Claims;
-use super::{NOT_APPLICABLE, NOT_SELECTED, Round, after};
+use super::budgets::PdbReservations;
+use super::{HookRound, NOT_APPLICABLE, NOT_SELECTED, after};
 use crate::interceptors::hooks::job;
 use crate::interceptors::hooks::model::{
-    Effect, Happening, HookEvaluation, Member, MemberHealth, Stage, is_reserved,
+    AttemptEvent, Effect, HookEvaluation, HookPod, HookStage, MemberHealth, is_reserved,
 };
 use crate::runtime::backoff::backoff;
 use crate::runtime::conditions::whole_seconds;
@@ -30,7 +30,7 @@ const REPLACEMENT_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 #[derive(Clone, Copy)]
 pub(super) enum EvictionState<'a> {
     /// The hook is the active interceptor of the pod's request.
-    Active(&'a Member),
+    Active(&'a HookPod),
     /// This process has not yet resumed its work on the request, as after a restart.
     Paused,
     /// The pod is terminating, or its request has moved past this hook.
@@ -67,7 +67,7 @@ pub(super) fn since(slot: &Slot) -> Timestamp {
     slot.since.as_ref().map(|time| time.0).unwrap_or_default()
 }
 
-impl<'a> Round<'a> {
+impl<'a> HookRound<'a> {
     /// The slot after this round; `None` if it is freed.
     pub(super) fn advance(&mut self, slot: Slot) -> Option<Slot> {
         let state = self.eviction_state(&slot);
@@ -90,16 +90,16 @@ impl<'a> Round<'a> {
         match member.request.stage {
             _ if member.health == MemberHealth::Terminating => EvictionState::Leaving,
             _ if member.request.uid != slot.request_uid => EvictionState::Withdrawn,
-            Stage::Active(_) => EvictionState::Active(member),
-            Stage::Before => EvictionState::Paused,
-            Stage::Past | Stage::Unrequested => EvictionState::Leaving,
+            HookStage::Active(_) => EvictionState::Active(member),
+            HookStage::Before => EvictionState::Paused,
+            HookStage::Past | HookStage::Unrequested => EvictionState::Leaving,
         }
     }
 
     /// Gives a verdict if the hook is active for the slot's pod, but the pod is terminating or has a newer request than the slot.
     /// If this round frees the slot, `admit` decides about the pod again.
     fn answer_other_turn(&mut self, slot: &Slot) {
-        let has_turn = |member: &&Member| matches!(member.request.stage, Stage::Active(_));
+        let has_turn = |member: &&HookPod| matches!(member.request.stage, HookStage::Active(_));
         let Some(member) = self.member(slot).filter(has_turn) else {
             return;
         };
@@ -163,26 +163,26 @@ impl<'a> Round<'a> {
     }
 
     /// Advances the slot of an active pod that is in a `wait` action, or is waiting for a retry.
-    fn resume(&mut self, mut slot: Slot, member: &'a Member) -> Slot {
+    fn resume(&mut self, mut slot: Slot, member: &'a HookPod) -> Slot {
         if !member.is_selected {
-            return self.let_go(slot, member, NOT_SELECTED);
+            return self.release(slot, member, NOT_SELECTED);
         }
         if slot.phase == Phase::Running && self.view.hook.spec.wait.is_some() {
             slot.deadline = Some(Time(self.deadline(since(&slot))));
             return match self.await_pod(member, since(&slot)) {
-                Some(message) => self.let_go(slot, member, &message),
+                Some(message) => self.release(slot, member, &message),
                 None => slot,
             };
         }
         if slot.phase == Phase::Failed
             && let Some(message) = self.continues_after_failure(member, &slot.message)
         {
-            return self.let_go(slot, member, &message);
+            return self.release(slot, member, &message);
         }
         self.retry(slot, member)
     }
 
-    fn retry(&mut self, mut slot: Slot, member: &'a Member) -> Slot {
+    fn retry(&mut self, mut slot: Slot, member: &'a HookPod) -> Slot {
         let hook = self.view.hook;
         // A change of the hook's spec may have fixed the failure, so skip the backoff.
         let observed = hook.status.as_ref().and_then(|status| status.observed_generation);
@@ -194,7 +194,7 @@ impl<'a> Round<'a> {
             self.wait(member, Some(Reason::HookFailed), slot.message.clone(), due);
             return slot;
         }
-        if let Some((reason, closed)) = self.closed_budget(member, &Claims::default()) {
+        if let Some((reason, closed)) = self.pdb_blocker(member, &PdbReservations::default()) {
             let reason = if slot.phase == Phase::Failed {
                 Reason::HookFailed
             } else {
@@ -207,10 +207,10 @@ impl<'a> Round<'a> {
     }
 
     /// Starts the next attempt. `None` while the pod's evaluation is missing.
-    pub(super) fn start(&mut self, mut slot: Slot, member: &'a Member) -> Option<Slot> {
+    pub(super) fn start(&mut self, mut slot: Slot, member: &'a HookPod) -> Option<Slot> {
         let hook = self.view.hook;
         if let Some(message) = hooks::without_action(&hook.spec, member.health == MemberHealth::Pending) {
-            return Some(self.let_go(slot, member, &message));
+            return Some(self.release(slot, member, &message));
         }
         // An attempt that failed halfway may itself have made `when` false, and still has to be finished.
         let has_acted = !slot.job.is_empty() || slot.http.is_some();
@@ -220,8 +220,8 @@ impl<'a> Round<'a> {
             self.evaluation(member)?
         };
         if evaluation == HookEvaluation::NotApplicable {
-            self.note(&slot.uid, Happening::Skipped, NOT_APPLICABLE);
-            return Some(self.let_go(slot, member, NOT_APPLICABLE));
+            self.note(&slot.uid, AttemptEvent::Skipped, NOT_APPLICABLE);
+            return Some(self.release(slot, member, NOT_APPLICABLE));
         }
         let attempt = slot.attempt.unwrap_or_default().saturating_add(1);
         // Keep the previous attempt's Job for its log, and delete the Job before that.
@@ -244,7 +244,7 @@ impl<'a> Round<'a> {
     }
 
     /// Starts the call or the Job.
-    fn act(&mut self, slot: &mut Slot, member: &Member, attempt: i32) {
+    fn act(&mut self, slot: &mut Slot, member: &HookPod, attempt: i32) {
         let hook = self.view.hook;
         let (effect, message) = if let Some(http) = &hook.spec.http {
             slot.http = Some(http.clone());
@@ -266,7 +266,7 @@ impl<'a> Round<'a> {
 
     fn run(&mut self, slot: &mut Slot, message: &str) {
         self.enter(slot, Phase::Running, message);
-        self.note(&slot.uid, Happening::Started, message);
+        self.note(&slot.uid, AttemptEvent::Started, message);
         slot.deadline = Some(Time(self.deadline(since(slot))));
     }
 
@@ -276,7 +276,7 @@ impl<'a> Round<'a> {
             None => format!("Job {} succeeded.", slot.job),
         };
         self.enter(&mut slot, Phase::Evicting, &message);
-        self.note(&slot.uid, Happening::Succeeded, &message);
+        self.note(&slot.uid, AttemptEvent::Succeeded, &message);
         self.settle(slot, state)
     }
 
@@ -287,12 +287,12 @@ impl<'a> Round<'a> {
         cause: SlotCause,
         message: &str,
     ) -> Option<Slot> {
-        let happening = if cause == SlotCause::TimedOut {
-            Happening::TimedOut
+        let event = if cause == SlotCause::TimedOut {
+            AttemptEvent::TimedOut
         } else {
-            Happening::Failed
+            AttemptEvent::Failed
         };
-        self.note(&slot.uid, happening, message);
+        self.note(&slot.uid, event, message);
         self.enter(&mut slot, Phase::Failed, message);
         let failures = u32::try_from(slot.attempt.unwrap_or(1)).unwrap_or(1);
         let delay = backoff(failures, FIRST_RETRY, LONGEST_RETRY, 0.0);
@@ -302,7 +302,7 @@ impl<'a> Round<'a> {
             return self.settle(slot, state);
         };
         if let Some(message) = self.continues_after_failure(member, message) {
-            return Some(self.let_go(slot, member, &message));
+            return Some(self.release(slot, member, &message));
         }
         self.wait(
             member,
@@ -314,12 +314,12 @@ impl<'a> Round<'a> {
     }
 
     /// The final message, if the eviction proceeds despite this failure.
-    pub(super) fn continues_after_failure(&self, member: &Member, failure: &str) -> Option<String> {
+    pub(super) fn continues_after_failure(&self, member: &HookPod, failure: &str) -> Option<String> {
         hooks::message_if_continuing(&self.view.hook.spec, member.request.is_escalated, failure)
     }
 
     /// Completes the hook for this pod without a successful Job or call, so that the eviction proceeds.
-    fn let_go(&mut self, mut slot: Slot, member: &Member, message: &str) -> Slot {
+    fn release(&mut self, mut slot: Slot, member: &HookPod, message: &str) -> Slot {
         self.give_up(&mut slot, message);
         self.complete(member, message);
         slot
@@ -346,15 +346,15 @@ impl<'a> Round<'a> {
         (slot.deadline, slot.next_attempt_time, slot.cause) = (None, None, None);
     }
 
-    pub(super) fn note(&mut self, pod_uid: &str, happening: Happening, message: &str) {
+    pub(super) fn note(&mut self, pod_uid: &str, event: AttemptEvent, message: &str) {
         self.decision
-            .happenings
-            .push((pod_uid.to_owned(), happening, message.to_owned()));
+            .events
+            .push((pod_uid.to_owned(), event, message.to_owned()));
     }
 
     /// The result of the hook's expressions for the pod. If it is missing, returns `None` and asks the reconciler to evaluate
     /// them.
-    pub(super) fn evaluation(&mut self, member: &Member) -> Option<HookEvaluation> {
+    pub(super) fn evaluation(&mut self, member: &HookPod) -> Option<HookEvaluation> {
         let spec = &self.view.hook.spec;
         if spec.when.is_empty() && spec.wait.as_ref().is_none_or(|wait| wait.until.is_empty()) {
             return Some(HookEvaluation::Applies);

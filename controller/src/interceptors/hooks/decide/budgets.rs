@@ -1,7 +1,7 @@
 //! A hook's action starts only if the pod's PDB would allow the eviction. Otherwise the action could take the pod out of service,
 //! and the PDB would then keep the pod from being evicted.
 //!
-//! A PDB counts a pod as healthy until the action makes the pod unready. Meanwhile the pod has a reservation (`Claim`) of one
+//! A PDB counts a pod as healthy until the action makes the pod unready. Meanwhile the pod has a reservation (`PdbReservation`) of one
 //! disruption, which all hooks of the namespace respect.
 
 use std::collections::{HashMap, HashSet};
@@ -9,31 +9,31 @@ use std::collections::{HashMap, HashSet};
 use drydock_client::reason::Reason;
 use drydock_drain::hooks::calls_or_runs_job;
 
-use super::Round;
+use super::HookRound;
 use crate::controllers::evictionrequest::budget::Budget;
-use crate::interceptors::hooks::model::{Claim, Member, MemberHealth, Need};
+use crate::interceptors::hooks::model::{HookPod, MemberHealth, PdbReservation, RequiredDisruptions};
 
 /// The UIDs of the pods that have reserved a disruption, by the name of the PDB.
 #[derive(Default)]
-pub(super) struct Claims(HashMap<String, HashSet<String>>);
+pub(super) struct PdbReservations(HashMap<String, HashSet<String>>);
 
-impl Claims {
-    pub(super) fn add(&mut self, claims: impl IntoIterator<Item = Claim>) {
-        for Claim { budget, pod } in claims {
+impl PdbReservations {
+    pub(super) fn add(&mut self, reservations: impl IntoIterator<Item = PdbReservation>) {
+        for PdbReservation { budget, pod } in reservations {
             self.0.entry(budget).or_default().insert(pod);
         }
     }
 
-    pub(super) fn includes(&self, member: &Member) -> bool {
-        let mut claimed = member
+    pub(super) fn includes(&self, member: &HookPod) -> bool {
+        let mut reserved = member
             .budgets
             .iter()
             .filter_map(|budget| self.0.get(&budget.name));
-        claimed.any(|pods| pods.contains(&member.uid))
+        reserved.any(|pods| pods.contains(&member.uid))
     }
 
     /// How many of the PDB's disruptions the pod must leave to other pods. Zero if the pod already has a reservation of its own.
-    fn ahead_of(&self, member: &Member, budget: &str) -> usize {
+    fn ahead_of(&self, member: &HookPod, budget: &str) -> usize {
         if self.includes(member) {
             return 0;
         }
@@ -43,42 +43,52 @@ impl Claims {
 
 /// The PDB reservations of a pod that has a slot. A pod that will be surged needs none, since its replacement adds an allowed
 /// disruption.
-pub(super) fn claims_of(member: &Member) -> Vec<Claim> {
+pub(super) fn pdb_reservations_of(member: &HookPod) -> Vec<PdbReservation> {
     if member.health != MemberHealth::Ready || member.request.will_surge {
         return Vec::new();
     }
-    let claims = member.budgets.iter().map(|budget| Claim {
+    let reservations = member.budgets.iter().map(|budget| PdbReservation {
         budget: budget.name.clone(),
         pod: member.uid.clone(),
     });
-    claims.collect()
+    reservations.collect()
 }
 
-impl Round<'_> {
+impl HookRound<'_> {
     /// The PDB reservations of the pods that have a slot of this hook.
-    pub(super) fn own_claims(&self) -> Vec<Claim> {
-        let holders = self.decision.slots.iter().filter_map(|slot| self.member(slot));
-        holders.flat_map(claims_of).collect()
+    pub(super) fn own_pdb_reservations(&self) -> Vec<PdbReservation> {
+        let with_slots = self.decision.slots.iter().filter_map(|slot| self.member(slot));
+        with_slots.flat_map(pdb_reservations_of).collect()
     }
 
-    fn waits_for_budget(&self, member: &Member) -> bool {
+    fn waits_for_budget(&self, member: &HookPod) -> bool {
         let request = &member.request;
-        let goes_regardless = request.is_escalated || request.half_time.is_some();
+        let goes_regardless = request.is_escalated || request.halfway_to_kill.is_some();
         self.view.hook.spec.action_name().is_some() && !request.will_surge && !goes_regardless
     }
 
-    /// How many disruptions the PDB must allow for the pod's call or Job to start, given the reservations in `claims`.
-    pub(super) fn need(&self, member: &Member, claims: &Claims) -> Option<Need> {
-        let claim = claims_of(member).pop()?;
-        (calls_or_runs_job(&self.view.hook.spec) && self.waits_for_budget(member)).then(|| Need {
-            disruptions: claims.ahead_of(member, &claim.budget) + 1,
-            claim,
+    /// How many disruptions the PDB must allow for the pod's call or Job to start, given the reservations in `reservations`.
+    pub(super) fn required_disruptions(
+        &self,
+        member: &HookPod,
+        reservations: &PdbReservations,
+    ) -> Option<RequiredDisruptions> {
+        let reservation = pdb_reservations_of(member).pop()?;
+        (calls_or_runs_job(&self.view.hook.spec) && self.waits_for_budget(member)).then(|| {
+            RequiredDisruptions {
+                disruptions: reservations.ahead_of(member, &reservation.budget) + 1,
+                reservation,
+            }
         })
     }
 
     /// Why the action must not start yet. This also applies to a `wait`: if the PDB blocked the eviction after the wait, the pod
     /// could take on new work.
-    pub(super) fn closed_budget(&self, member: &Member, claims: &Claims) -> Option<(Reason, String)> {
+    pub(super) fn pdb_blocker(
+        &self,
+        member: &HookPod,
+        reservations: &PdbReservations,
+    ) -> Option<(Reason, String)> {
         if !self.waits_for_budget(member) {
             return None;
         }
@@ -88,7 +98,7 @@ impl Round<'_> {
         }
         match member.budgets.as_slice() {
             [] => None,
-            [budget] => closed(budget, claims.ahead_of(member, &budget.name)),
+            [budget] => why_pdb_blocks(budget, reservations.ahead_of(member, &budget.name)),
             [first, second, ..] => {
                 let message = format!(
                     "The hook starts when only one PodDisruptionBudget selects the pod, as the eviction API requires. \
@@ -101,15 +111,15 @@ impl Round<'_> {
     }
 }
 
-/// Why the PDB has no disruption left after the `claimed` ones, which other pods have reserved. `None` if one is left.
-fn closed(budget: &Budget, claimed: usize) -> Option<(Reason, String)> {
+/// Why the PDB has no disruption left after the `reserved` ones, which other pods have reserved. `None` if one is left.
+fn why_pdb_blocks(budget: &Budget, reserved: usize) -> Option<(Reason, String)> {
     let allowed = usize::try_from(budget.allowed_disruptions()).unwrap_or_default();
     let (reason, detail) = match &budget.sync_failure {
         Some(failure) => (
             Reason::BudgetNotComputable,
             format!(" It cannot be computed: {failure}."),
         ),
-        None if allowed > claimed => return None,
+        None if allowed > reserved => return None,
         None if allowed > 0 => (
             Reason::Budget,
             " The disruptions that it allows now are reserved for pods whose hooks have started.".to_owned(),

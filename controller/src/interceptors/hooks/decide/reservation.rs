@@ -10,16 +10,16 @@
 use drydock_client::evictionhook::{Phase, Slot};
 use jiff::SignedDuration;
 
-use super::{Round, after};
-use crate::interceptors::hooks::model::{HookEvaluation, Member};
+use super::{HookRound, after};
+use crate::interceptors::hooks::model::{HookEvaluation, HookPod};
 
 const DELAY: SignedDuration = SignedDuration::from_secs(3);
 const MESSAGE: &str =
     "The hook starts in a few seconds, if the PodDisruptionBudget then still allows a disruption.";
 
-impl<'a> Round<'a> {
+impl<'a> HookRound<'a> {
     /// As [`Self::start`], for the first attempt of a pod that needs a disruption of its PDB.
-    pub(super) fn reserve_or_start(&mut self, mut slot: Slot, member: &'a Member) -> Option<Slot> {
+    pub(super) fn reserve_or_start(&mut self, mut slot: Slot, member: &'a HookPod) -> Option<Slot> {
         let (slot, stored_at) = match self.reserved.remove(&member.uid) {
             Some(reserved) => (reserved, self.view.reserved_at.get(&member.request.uid)),
             None if member.shares_budget && self.evaluation(member)? == HookEvaluation::Applies => {

@@ -15,8 +15,8 @@ fn slot(request: &str) -> Slot {
 }
 
 /// The hook's pod is on the node `own`.
-fn cluster(nodes: &[Value]) -> Nodes {
-    Nodes {
+fn cluster(nodes: &[Value]) -> JobNodes {
+    JobNodes {
         out_of_service: nodes.iter().map(|node| Arc::new(typed(node.clone()))).collect(),
         hosts: ["own".to_owned()].into(),
         has_node_pods: false,
@@ -139,22 +139,27 @@ fn progress_quotes_the_scheduler_names_the_log_and_waits_for_a_terminating_pod()
     let ending = pod(&json!({"metadata": {"deletionTimestamp": at(30)}}));
     let failed = "Job j failed: BackoffLimitExceeded. See: kubectl logs job/j -n shop";
     for (type_, pods, second, expected) in [
-        (Some("Complete"), vec![], 0, Progress::Succeeded),
-        (Some("Failed"), vec![], 0, Progress::JobFailed(failed.to_owned())),
+        (Some("Complete"), vec![], 0, ActionProgress::Succeeded),
+        (
+            Some("Failed"),
+            vec![],
+            0,
+            ActionProgress::JobFailed(failed.to_owned()),
+        ),
         (
             Some("Other"),
             vec![&pending],
             0,
-            Progress::Stuck("0/3 nodes are available.".to_owned()),
+            ActionProgress::Stuck("0/3 nodes are available.".to_owned()),
         ),
         (
             Some("Other"),
             vec![&pending, &running],
             0,
-            Progress::Running(String::new()),
+            ActionProgress::Running(String::new()),
         ),
-        (None, vec![&ending], 35, Progress::Running(String::new())),
-        (None, vec![&ending], 36, Progress::Absent),
+        (None, vec![&ending], 35, ActionProgress::Running(String::new())),
+        (None, vec![&ending], 36, ActionProgress::Absent),
     ] {
         assert_eq!(
             progress(type_.map(job).as_ref(), &pods, &cluster(&[]), at(second)),
@@ -176,7 +181,7 @@ fn a_job_without_a_pod_is_misplaced_once_a_node_that_it_may_use_is_drained_or_ab
     };
     let template =
         typed(json!({"spec": {"template": {"spec": {"containers": [], "nodeSelector": {"pool": "a"}}}}}));
-    let job = |nodes: &Nodes| {
+    let job = |nodes: &JobNodes| {
         of(
             &hook("db"),
             (&slot("r"), ""),
@@ -190,22 +195,27 @@ fn a_job_without_a_pod_is_misplaced_once_a_node_that_it_may_use_is_drained_or_ab
     let ending = pod(&json!({"metadata": {"deletionTimestamp": Timestamp::UNIX_EPOCH}}));
     let (own, old) = (draining("own", "a", "True"), job(&cluster(&[])));
     for (job, pod, nodes, expected) in [
-        (&old, &unbound, &own, Progress::Misplaced),
-        (&old, &ending, &own, Progress::Misplaced),
-        (&old, &running, &own, Progress::Running(String::new())),
-        (&job(&own), &unbound, &own, Progress::Starting),
-        (&old, &unbound, &draining("own", "a", "False"), Progress::Starting),
+        (&old, &unbound, &own, ActionProgress::Misplaced),
+        (&old, &ending, &own, ActionProgress::Misplaced),
+        (&old, &running, &own, ActionProgress::Running(String::new())),
+        (&job(&own), &unbound, &own, ActionProgress::Starting),
+        (
+            &old,
+            &unbound,
+            &draining("own", "a", "False"),
+            ActionProgress::Starting,
+        ),
         (
             &old,
             &unbound,
             &draining("other", "a", "False"),
-            Progress::Misplaced,
+            ActionProgress::Misplaced,
         ),
         (
             &old,
             &unbound,
             &draining("other", "b", "True"),
-            Progress::Starting,
+            ActionProgress::Starting,
         ),
     ] {
         assert_eq!(
@@ -225,8 +235,8 @@ fn the_drain_taint_keeps_the_job_away_unless_a_pod_of_the_hook_is_evicted_under_
     };
     let template = typed(json!({"spec": {"template": {"spec": {"containers": []}}}}));
     let rules = RequestLabels::default();
-    let job = |nodes: &Nodes| of(&hook("db"), (&slot("r"), ""), &template, &rules, nodes);
-    let of_daemon_set = Nodes {
+    let job = |nodes: &JobNodes| of(&hook("db"), (&slot("r"), ""), &template, &rules, nodes);
+    let of_daemon_set = JobNodes {
         has_node_pods: true,
         ..cluster(&[])
     };
@@ -247,6 +257,6 @@ fn the_drain_taint_keeps_the_job_away_unless_a_pod_of_the_hook_is_evicted_under_
     let old = job(&cluster(&[]));
     assert_eq!(
         progress(Some(&old), &[], &drained("other"), Timestamp::UNIX_EPOCH),
-        Progress::Misplaced
+        ActionProgress::Misplaced
     );
 }

@@ -8,44 +8,46 @@ use drydock_client::interceptor::Turn;
 use drydock_drain::hooks::{name, slots};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{JOB_POLL, Pass};
-use crate::interceptors::hooks::memory::Attempt;
+use super::{JOB_POLL, ReconcilePass};
+use crate::interceptors::hooks::memory::RunningAttempt;
 use crate::interceptors::hooks::metrics::HookMetrics;
-use crate::interceptors::hooks::model::{Decision, Effect, Happening, Progress};
-use crate::interceptors::hooks::observe::Observed;
+use crate::interceptors::hooks::model::{ActionProgress, AttemptEvent, Decision, Effect};
+use crate::interceptors::hooks::observe::ObservedHookPods;
 use crate::runtime::events::{EventContent, object_reference};
 use crate::runtime::sync::lock;
 
-impl Pass<'_> {
-    pub(super) fn publish(&self, decision: &Decision, observed: &Observed) {
-        let context = &self.of.actor.context;
-        for (uid, happening, message) in &decision.happenings {
-            let (reason, result) = match happening {
-                Happening::Started => ("HookStarted", None),
-                Happening::Succeeded => ("HookSucceeded", Some("succeeded")),
-                Happening::Skipped => ("HookSkipped", Some("skipped")),
-                Happening::Failed => ("HookFailed", Some("failed")),
-                Happening::TimedOut => ("HookTimedOut", Some("timed_out")),
+impl ReconcilePass<'_> {
+    pub(super) fn publish(&self, decision: &Decision, observed: &ObservedHookPods) {
+        let context = &self.reconciler.runner.context;
+        for (uid, attempt_event, message) in &decision.events {
+            let (reason, result) = match attempt_event {
+                AttemptEvent::Started => ("HookStarted", None),
+                AttemptEvent::Succeeded => ("HookSucceeded", Some("succeeded")),
+                AttemptEvent::Skipped => ("HookSkipped", Some("skipped")),
+                AttemptEvent::Failed => ("HookFailed", Some("failed")),
+                AttemptEvent::TimedOut => ("HookTimedOut", Some("timed_out")),
             };
             if let Some(result) = result {
                 context.metrics.of::<HookMetrics>().count_attempt(result);
             }
             // The Events go to the hook, since the pod is about to be deleted.
-            let holder = slots(&self.hook).iter().find(|slot| slot.uid == *uid);
+            let stored_slot = slots(&self.hook).iter().find(|slot| slot.uid == *uid);
             let known = observed.pods.get(uid);
             let pod = known
                 .map(|pod| pod.name())
-                .or(holder.map(|slot| slot.pod.as_str()))
+                .or(stored_slot.map(|slot| slot.pod.as_str()))
                 .unwrap_or_default();
             let text = format!("Pod {pod}: {message}");
-            let event = match happening {
-                Happening::Failed | Happening::TimedOut => EventContent::warning(reason, "Intercept", text),
+            let event = match attempt_event {
+                AttemptEvent::Failed | AttemptEvent::TimedOut => {
+                    EventContent::warning(reason, "Intercept", text)
+                }
                 _ => EventContent::normal(reason, "Intercept", text),
             };
             if let Some(request) = context.stores.requests.get(&self.key.0, uid) {
                 let node = known
                     .and_then(|pod| pod.spec.node_name.as_deref())
-                    .or(holder.map(|slot| slot.node.as_str()));
+                    .or(stored_slot.map(|slot| slot.node.as_str()));
                 let text = format!("Hook {}: {message}", name(&self.hook));
                 // Each attempt's Job has a new name. Remove the name from the key, so that an otherwise identical line is not
                 // logged again.
@@ -62,21 +64,21 @@ impl Pass<'_> {
         }
     }
 
-    pub(super) async fn act(&mut self, decision: &Decision, observed: &Observed) {
-        let (of, hook) = (self.of, Arc::clone(&self.hook));
+    pub(super) async fn act(&mut self, decision: &Decision, observed: &ObservedHookPods) {
+        let (reconciler, hook) = (self.reconciler, Arc::clone(&self.hook));
         let by_uid: HashMap<_, _> = decision.slots.iter().map(|slot| (&slot.uid, slot)).collect();
         let mut before = std::mem::take(&mut self.memory.attempts);
         for (uid, effect) in &decision.effects {
             let result = match (effect, by_uid.get(uid).copied()) {
-                (Effect::Unlock, _) => of.actor.unlock(&hook, uid).await,
+                (Effect::AllowCancellation, _) => reconciler.runner.allow_cancellation(&hook, uid).await,
                 (_, None) => Ok(()),
-                (Effect::StopJob, Some(slot)) => of.actor.delete_job(&self.key.0, &slot.job).await,
+                (Effect::StopJob, Some(slot)) => reconciler.runner.delete_job(&self.key.0, &slot.job).await,
                 (Effect::StartJob, Some(slot)) => {
-                    self.next.push(of.after(JOB_POLL));
-                    let nodes = observed.nodes(&of.actor.context.stores);
-                    let failure = Box::pin(of.actor.start_job(&hook, slot, &nodes)).await;
-                    if of.actor.fence.is_open() {
-                        self.memory.attempts.insert(uid.clone(), Attempt::of(slot));
+                    self.next.push(reconciler.after(JOB_POLL));
+                    let nodes = observed.nodes(&reconciler.runner.context.stores);
+                    let failure = Box::pin(reconciler.runner.start_job(&hook, slot, &nodes)).await;
+                    if reconciler.runner.fence.is_open() {
+                        self.memory.attempts.insert(uid.clone(), RunningAttempt::of(slot));
                     }
                     failure.map(|failure| self.job_rejected(slot, failure))
                 }
@@ -89,7 +91,7 @@ impl Pass<'_> {
                 }
             };
             if let Err(error) = result {
-                self.failed(error);
+                self.record_failure(error);
             }
         }
     }
@@ -97,21 +99,24 @@ impl Pass<'_> {
     /// Lets the next decision see that the Job cannot be created.
     fn job_rejected(&mut self, slot: &Slot, failure: Option<String>) {
         let Some(failure) = failure else { return };
-        let attempt = Attempt::of(slot);
-        *lock(&attempt.progress) = Some(Progress::Failed(failure));
+        let attempt = RunningAttempt::of(slot);
+        *lock(&attempt.progress) = Some(ActionProgress::Failed(failure));
         self.memory.attempts.insert(slot.uid.clone(), attempt);
         self.memory.of_generation.check = None;
-        self.of.queue.add(self.key.clone());
+        self.reconciler.queue.add(self.key.clone());
     }
 
-    fn call_pod(&self, slot: &Slot, turn: Option<Turn>) -> Attempt {
-        let mut attempt = Attempt::of(slot);
-        *lock(&attempt.progress) = turn.is_some().then_some(Progress::Absent);
-        let (actor, queue) = (Arc::clone(&self.of.actor), Arc::clone(&self.of.queue));
+    fn call_pod(&self, slot: &Slot, turn: Option<Turn>) -> RunningAttempt {
+        let mut attempt = RunningAttempt::of(slot);
+        *lock(&attempt.progress) = turn.is_some().then_some(ActionProgress::Absent);
+        let (runner, queue) = (
+            Arc::clone(&self.reconciler.runner),
+            Arc::clone(&self.reconciler.queue),
+        );
         let (key, slot, progress) = (self.key.clone(), slot.clone(), Arc::clone(&attempt.progress));
         attempt.task = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             let changed = || queue.add(key.clone());
-            Box::pin(actor.call_pod((&key.0, &key.1), &slot, turn, &progress, changed)).await;
+            Box::pin(runner.call_pod((&key.0, &key.1), &slot, turn, &progress, changed)).await;
         })));
         attempt
     }

@@ -10,12 +10,12 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
-use super::{CONFLICT_DELAY, Pass};
+use super::{CONFLICT_DELAY, ReconcilePass};
 use crate::cache::pod::Pod;
 use crate::controllers::evictionrequest::budget::Budget;
 use crate::controllers::evictionrequest::observe::budget_of;
-use crate::interceptors::hooks::model::{Decision, Member, Need, is_reserved};
-use crate::interceptors::hooks::observe::Observed;
+use crate::interceptors::hooks::model::{Decision, HookPod, RequiredDisruptions, is_reserved};
+use crate::interceptors::hooks::observe::ObservedHookPods;
 use crate::last_checks::WayOut;
 use crate::runtime::api::{Error, call};
 
@@ -28,10 +28,10 @@ fn reserved_requests(slots: &[Slot]) -> HashSet<String> {
     reserved.map(|slot| slot.request_uid.clone()).collect()
 }
 
-impl Pass<'_> {
+impl ReconcilePass<'_> {
     /// Evaluates the hook's expressions for the first pods with these UIDs, and remembers the results.
-    pub(super) async fn evaluate(&mut self, observed: &Observed, uids: &[String]) {
-        let actor = &self.of.actor;
+    pub(super) async fn evaluate(&mut self, observed: &ObservedHookPods, uids: &[String]) {
+        let runner = &self.reconciler.runner;
         let pods: Vec<_> = uids
             .iter()
             .filter_map(|uid| observed.pods.get(uid))
@@ -39,14 +39,14 @@ impl Pass<'_> {
             .collect();
         let reads: Vec<_> = pods
             .iter()
-            .map(|pod| actor.pod(pod.namespace(), pod.name(), pod.uid()))
+            .map(|pod| runner.pod(pod.namespace(), pod.name(), pod.uid()))
             .collect();
         let conditions = self.conditions().await;
         for (pod, read) in pods.iter().zip(join_all(reads).await) {
             match read {
                 Ok(Some(complete)) => {
                     let evaluation =
-                        actor
+                        runner
                             .context
                             .stores
                             .shares
@@ -56,7 +56,7 @@ impl Pass<'_> {
                     evaluations.insert(pod.uid().to_owned(), (pod.resource_version(), evaluation));
                 }
                 Ok(None) => {}
-                Err(error) => self.failed(error),
+                Err(error) => self.record_failure(error),
             }
         }
     }
@@ -81,8 +81,8 @@ impl Pass<'_> {
     /// decision must be repeated: a check keeps a pod, or a PDB allows fewer disruptions than the cache says.
     pub(super) async fn recheck(
         &self,
-        observed: &Observed,
-        members: &mut [Member],
+        observed: &ObservedHookPods,
+        members: &mut [HookPod],
         uids: HashSet<String>,
         checked: &mut HashSet<String>,
     ) -> bool {
@@ -95,14 +95,14 @@ impl Pass<'_> {
                 && checked.insert(member.uid.clone())
                 && let Some((turn, pod)) = self.turns.get(&member.uid).zip(observed.pods.get(&member.uid))
             {
-                let (context, request) = (&self.of.actor.context, turn.request());
+                let (context, request) = (&self.reconciler.runner.context, turn.request());
                 let checked = self
-                    .of
+                    .reconciler
                     .last_checks
                     .check(context, WayOut::HandOver, &request, pod);
-                member.request.unfinished = checked.await.err();
+                member.request.failed_check = checked.await.err();
                 has_found |=
-                    member.request.unfinished.is_some() || Box::pin(self.reread_budget(member, pod)).await;
+                    member.request.failed_check.is_some() || Box::pin(self.reread_budget(member, pod)).await;
             }
         }
         has_found
@@ -111,7 +111,7 @@ impl Pass<'_> {
     /// Rereads the pod's PDB, and returns whether it allows fewer disruptions than the cache says, as just after another
     /// program's eviction. The read is needed because a hook's call or Job, unlike an eviction, is not checked by the eviction
     /// API. If the read fails, the cached PDB applies.
-    async fn reread_budget(&self, member: &mut Member, pod: &Pod) -> bool {
+    async fn reread_budget(&self, member: &mut HookPod, pod: &Pod) -> bool {
         let [cached] = member.budgets.as_mut_slice() else {
             return false;
         };
@@ -131,28 +131,33 @@ impl Pass<'_> {
         &mut self,
         status: EvictionHookStatus,
         decision: &mut Decision,
-        observed: &Observed,
+        observed: &ObservedHookPods,
     ) -> Result<(), Error> {
         let stored = reserved_requests(slots(&self.hook));
         self.memory.reserved_at.retain(|uid, _| stored.contains(uid));
         if let Err(error) = self.store(status).await {
             // Only a conflict proves that the write failed. After any other error, the slots may have been stored.
             if !error.is_conflict() {
-                let pods = decision.needs.iter().map(|need| need.claim.pod.clone());
+                let pods = decision
+                    .required_disruptions
+                    .iter()
+                    .map(|need| need.reservation.pod.clone());
                 self.memory.unconfirmed.extend(pods);
             }
             return Err(error);
         }
-        let now = self.of.actor.context.clock.now();
+        let now = self.reconciler.runner.context.clock.now();
         for uid in reserved_requests(&decision.slots) {
             self.memory.reserved_at.entry(uid).or_insert(now);
         }
-        let lost = self.unmet(&decision.needs, observed).await;
+        let lost = self
+            .pods_lacking_disruptions(&decision.required_disruptions, observed)
+            .await;
         decision.effects.retain(|(uid, _)| !lost.contains(uid));
-        decision.happenings.retain(|(uid, ..)| !lost.contains(uid));
+        decision.events.retain(|(uid, ..)| !lost.contains(uid));
         decision.verdicts.retain(|uid, _| !lost.contains(uid));
         self.next
-            .extend((!lost.is_empty()).then(|| self.of.after(CONFLICT_DELAY)));
+            .extend((!lost.is_empty()).then(|| self.reconciler.after(CONFLICT_DELAY)));
         for slot in &decision.slots {
             self.memory.unconfirmed.remove(&slot.uid);
         }
@@ -162,27 +167,35 @@ impl Pass<'_> {
 
     /// The UIDs of the pods whose PDB now allows fewer disruptions than they need. If a read fails, the check before the write
     /// stands.
-    async fn unmet(&self, needs: &[Need], observed: &Observed) -> HashSet<String> {
+    async fn pods_lacking_disruptions(
+        &self,
+        needs: &[RequiredDisruptions],
+        observed: &ObservedHookPods,
+    ) -> HashSet<String> {
         let (mut allowed, mut lost) = (HashMap::new(), HashSet::new());
-        for Need { claim, disruptions } in needs {
-            if !allowed.contains_key(&claim.budget)
-                && let Some(pod) = observed.pods.get(&claim.pod)
+        for RequiredDisruptions {
+            reservation,
+            disruptions,
+        } in needs
+        {
+            if !allowed.contains_key(&reservation.budget)
+                && let Some(pod) = observed.pods.get(&reservation.pod)
             {
-                let budget = Box::pin(self.read_budget(&claim.budget, pod)).await;
+                let budget = Box::pin(self.read_budget(&reservation.budget, pod)).await;
                 allowed.insert(
-                    &claim.budget,
+                    &reservation.budget,
                     budget.and_then(|one| usize::try_from(one.allowed_disruptions()).ok()),
                 );
             }
-            if matches!(allowed.get(&claim.budget), Some(Some(allowed)) if allowed < disruptions) {
-                lost.insert(claim.pod.clone());
+            if matches!(allowed.get(&reservation.budget), Some(Some(allowed)) if allowed < disruptions) {
+                lost.insert(reservation.pod.clone());
             }
         }
         lost
     }
 
     async fn read_budget(&self, name: &str, pod: &Pod) -> Option<Budget> {
-        let host = self.of.actor.context.clients.host.clone();
+        let host = self.reconciler.runner.context.clients.host.clone();
         let api: Api<PodDisruptionBudget> = Api::namespaced(host, pod.namespace());
         // List by name, because the controller has no permission to `get` a PDB.
         let named = ListParams::default().fields(&format!("metadata.name={name}"));

@@ -137,7 +137,7 @@ async fn a_ready_member_that_is_being_evicted_without_a_slot_holds_the_next() {
 async fn a_member_that_its_owner_has_not_created_holds_the_next() {
     for (replicas, expected) in [(2, true), (3, false)] {
         let mut scene = one_at_a_time(&[]);
-        let mut registry = crate::fixtures::registry(&scene.reconciler.actor.context.clients);
+        let mut registry = crate::fixtures::registry(&scene.reconciler.runner.context.clients);
         let defaults = Flags::augment_args(Command::new("test")).get_matches_from(["test"]);
         Flags::from_arg_matches(&defaults)
             .unwrap()

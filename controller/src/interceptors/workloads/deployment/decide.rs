@@ -11,7 +11,7 @@
 //! ```
 //!
 //! A pod's *turn* is the time in which this interceptor is active for the pod's request. To *let a pod go* is to end that turn, so
-//! that later interceptors and the eviction follow. [`Round::admit`] decides about a queued pod, and [`Round::await_replacement`]
+//! that later interceptors and the eviction follow. [`SurgeRound::admit`] decides about a queued pod, and [`SurgeRound::await_replacement`]
 //! about a detached pod. The pods are decided in order, and each verdict updates the [`ReplicaCounts`] for the next pod.
 //!
 //! An interceptor runs only once for a request. So while a PDB rejects the eviction, a timeout or a temporary obstacle does not
@@ -42,10 +42,12 @@ use drydock_drain::surge::{
 };
 use jiff::{SignedDuration, Timestamp};
 
-use super::view::{DeadEnd, View};
-use crate::interceptors::workloads::ends::End;
-use crate::interceptors::workloads::model::{Awaited, Member, Stage, Verdict, Verdicts, active};
+use super::view::{StuckReplacement, View};
+use crate::interceptors::workloads::model::{
+    Verdicts, WaitDescription, WorkloadPod, WorkloadStage, WorkloadVerdict, active,
+};
 use crate::interceptors::workloads::order::yield_to_others;
+use crate::interceptors::workloads::surge_result::SurgeResult;
 
 /// How long a surge waits for an older, unavailable replica to recover. Also how long a queued pod waits behind a canceled surge
 /// whose pod stays detached to protect such a replica.
@@ -55,17 +57,17 @@ const PLACEMENT_WAIT: SignedDuration = SignedDuration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct Decision<'a> {
-    pub(super) detach: Vec<&'a Member>,
+    pub(super) detach: Vec<&'a WorkloadPod>,
     /// How many replicas are unavailable now. Each new [`Detachment`] records this number.
     pub(super) unavailable: usize,
-    pub(super) reattach: Vec<&'a Member>,
+    pub(super) reattach: Vec<&'a WorkloadPod>,
     /// Pods that stayed detached after a cancellation, and now have a new request. Their [`Detachment`] must name that request.
-    pub(super) resumed: Vec<&'a Member>,
+    pub(super) resumed: Vec<&'a WorkloadPod>,
     /// Pods that stayed detached after a cancellation, have no new request, and have stopped waiting for an older replica to
     /// recover. The interceptor requests their eviction itself.
-    pub(super) stranded: Vec<&'a Member>,
+    pub(super) stranded: Vec<&'a WorkloadPod>,
     /// Pods that hold a Lease which their replacement needs. Their [`Detachment`] must name that Lease.
-    pub(super) leaders: Vec<&'a Member>,
+    pub(super) lease_holders: Vec<&'a WorkloadPod>,
     /// The UIDs of pods that keep waiting after an aborted surge, because each is the last available replica.
     pub(super) deferred: Vec<String>,
     pub(super) verdicts: Verdicts,
@@ -73,9 +75,9 @@ pub(super) struct Decision<'a> {
 
 pub(super) fn decide<'a>(
     view: &View<'a>,
-    method: impl Fn(&Member) -> Result<SurgeMethod, NoSurgeReason>,
+    method: impl Fn(&WorkloadPod) -> Result<SurgeMethod, NoSurgeReason>,
 ) -> Decision<'a> {
-    let mut round = Round::new(view);
+    let mut round = SurgeRound::new(view);
     let returning: HashSet<_> = round.decision.reattach.iter().map(|member| &member.uid).collect();
     let mut turns = active(view.members);
     // Replacements are interchangeable. The first available one counts for the detached pod with the lowest rank, and within a
@@ -110,7 +112,7 @@ pub(super) fn decide<'a>(
             (Err(skip @ NoSurgeReason::SecondWriter(..)), Some(detachment)) => {
                 round.stop_second_writer(member, since, detachment, &skip)
             }
-            (Err(skip), Some(detachment)) if skip.may_be_temporary() && member.hold.is_some() => {
+            (Err(skip), Some(detachment)) if skip.may_be_temporary() && member.blocking_pdb.is_some() => {
                 round.await_replacement(member, since, detachment)
             }
             (Err(skip), _) => round.skip(member, &skip),
@@ -119,7 +121,7 @@ pub(super) fn decide<'a>(
         };
         round.decision.verdicts.insert(member.uid.clone(), verdict);
     }
-    view.withhold(&mut round.decision.reattach);
+    view.exclude_unsafe_reattachments(&mut round.decision.reattach);
     round.decision
 }
 
@@ -127,16 +129,17 @@ pub(super) fn decide<'a>(
 fn undo<'a>(view: &View<'a>) -> Decision<'a> {
     let mut reattach = view.obsolete();
     let canceled = view
-        .withhold(&mut reattach)
+        .exclude_unsafe_reattachments(&mut reattach)
         .into_iter()
         .filter(|pod| pod.is_canceled());
-    let (mut stranded, resumed): (Vec<_>, Vec<_>) = canceled.partition(|pod| pod.stage == Stage::Unrequested);
+    let (mut stranded, resumed): (Vec<_>, Vec<_>) =
+        canceled.partition(|pod| pod.stage == WorkloadStage::Unrequested);
     // A stranded pod counts against maxSurge, so evict it early if another pod is waiting for a surge.
-    let is_in_the_way = view.owned().any(|pod| {
+    let blocks_another_surge = view.owned().any(|pod| {
         let has_waited = |since| view.timer.now.duration_since(since) >= OLDER_REPLICA_WAIT;
-        pod.needs_replacement() && matches!(pod.stage, Stage::Active(since) if has_waited(since))
+        pod.needs_replacement() && matches!(pod.stage, WorkloadStage::Active(since) if has_waited(since))
     });
-    stranded.retain(|pod| is_in_the_way || view.is_overdue(pod));
+    stranded.retain(|pod| blocks_another_surge || view.is_overdue(pod));
     Decision {
         reattach,
         resumed,
@@ -146,17 +149,17 @@ fn undo<'a>(view: &View<'a>) -> Decision<'a> {
 }
 
 /// The state of the whole Deployment's surge. One abort or timeout applies to all waiting pods.
-enum State {
+enum SurgeState {
     Running,
     /// The replacements cannot start. All waiting pods are let go without a replacement, except the last available pod.
-    Aborted(Verdict),
+    Aborted(WorkloadVerdict),
     /// The timeout has passed. All waiting pods are let go, including the last available pod.
-    TimedOut(Verdict),
+    TimedOut(WorkloadVerdict),
 }
 
 /// Whether any pod has been let go, but is not terminating yet.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Departures {
+enum ReleasedPods {
     None,
     /// Every such pod is waiting for a later interceptor or for its PDB.
     Waiting,
@@ -165,65 +168,65 @@ enum Departures {
 }
 
 /// One pass over the Deployment's pods, with the state that each verdict updates for the next pod.
-struct Round<'v, 'a> {
+struct SurgeRound<'v, 'a> {
     view: &'v View<'a>,
-    state: State,
+    state: SurgeState,
     /// The replica counts, without the pods that have been let go.
     counts: ReplicaCounts,
     detached: usize,
     /// How many detached pods count against `maxSurge`. A pod that was let go and marked unready is about to terminate, and does
     /// not count.
     surging: usize,
-    departures: Departures,
+    released: ReleasedPods,
     /// False while a ReplicaSet is about to delete a pod, because of a rolling update, a scale-down or a reattachment.
     is_steady: bool,
-    is_placed: bool,
+    is_scheduled: bool,
     /// The replacements that are not available yet, the oldest last. Each detached pod pops one to name in its status message.
-    pending: Vec<&'a Member>,
+    pending: Vec<&'a WorkloadPod>,
     /// The ReplicaSet's unavailable pods that are not replacements.
-    bystanders: Vec<&'a Member>,
-    /// See [`View::is_placing`].
-    is_placing: bool,
+    older_unavailable: Vec<&'a WorkloadPod>,
+    /// See [`View::is_scheduling`].
+    is_scheduling: bool,
     /// See [`View::last_refill`].
     last_refill: Option<Timestamp>,
     last_progress: Timestamp,
-    dead_end: Option<DeadEnd>,
+    stuck_replacement: Option<StuckReplacement>,
     decision: Decision<'a>,
 }
 
-impl<'v, 'a> Round<'v, 'a> {
+impl<'v, 'a> SurgeRound<'v, 'a> {
     fn new(view: &'v View<'a>) -> Self {
         let count =
-            |is_meant: &dyn Fn(&Member) -> bool| view.members.iter().filter(|pod| is_meant(pod)).count();
+            |is_meant: &dyn Fn(&WorkloadPod) -> bool| view.members.iter().filter(|pod| is_meant(pod)).count();
         let (undone, unavailable) = (undo(view), view.pending());
-        let (pending, bystanders) = view.split(&unavailable);
+        let (pending, older_unavailable) = view.split_replacements(&unavailable);
         let counts = ReplicaCounts {
             wanted: view.source.replicas,
             available: count(&|member| view.is_replica(member)),
             serving: count(&|member| view.serves(member)),
         };
-        let handed_over = count(&|member| member.is_handed_over);
+        let handed_over = count(&|member| member.is_unready_by_hook);
         Self {
             view,
-            state: State::Running,
+            state: SurgeState::Running,
             counts,
             detached: count(&|member| member.detachment.is_some()),
             surging: count(&|member| {
                 member.detachment.is_some() && !(member.has_left_services && member.stage.is_past())
             }),
-            departures: if count(&|member| member.stage == Stage::Evicting) > 0 {
-                Departures::Imminent
+            released: if count(&|member| member.stage == WorkloadStage::Evicting) > 0 {
+                ReleasedPods::Imminent
             } else if count(&|member| member.stage.is_past()) > 0 {
-                Departures::Waiting
+                ReleasedPods::Waiting
             } else {
-                Departures::None
+                ReleasedPods::None
             },
             is_steady: view.is_steady() && undone.reattach.is_empty(),
-            is_placed: view.is_placed(),
-            dead_end: view.dead_end(&unavailable, &pending),
+            is_scheduled: view.is_scheduled(),
+            stuck_replacement: view.stuck_replacement(&unavailable, &pending),
             pending,
-            bystanders,
-            is_placing: view.is_placing(),
+            older_unavailable,
+            is_scheduling: view.is_scheduling(),
             last_refill: view.last_refill(),
             last_progress: view.timer.last_progress(view.members),
             decision: Decision {
@@ -233,9 +236,9 @@ impl<'v, 'a> Round<'v, 'a> {
         }
     }
 
-    fn skip(&mut self, member: &Member, skip: &NoSurgeReason) -> Verdict {
+    fn skip(&mut self, member: &WorkloadPod, skip: &NoSurgeReason) -> WorkloadVerdict {
         let kept = member.keep_turn(skip).filter(|_| skip.may_be_temporary());
-        kept.unwrap_or_else(|| self.let_go(member, Verdict::not_surged(skip)))
+        kept.unwrap_or_else(|| self.release(member, WorkloadVerdict::not_surged(skip)))
     }
 
     /// Ends a surge in which two pods could write to one volume, by removing one of the two pods now.
@@ -243,11 +246,11 @@ impl<'v, 'a> Round<'v, 'a> {
     /// The pod was detached before its workload's opt-in was removed, or by a release that lacked this rule.
     fn stop_second_writer(
         &mut self,
-        member: &'a Member,
+        member: &'a WorkloadPod,
         since: Timestamp,
         detachment: &Detachment,
         skip: &NoSurgeReason,
-    ) -> Verdict {
+    ) -> WorkloadVerdict {
         if self.is_steady && self.without(member).is_replaced(0) {
             return self.await_replacement(member, since, detachment);
         }
@@ -261,7 +264,7 @@ impl<'v, 'a> Round<'v, 'a> {
     }
 
     /// Decides whether a queued pod keeps waiting, is detached, or is let go without a surge.
-    fn admit(&mut self, member: &'a Member, since: Timestamp, method: SurgeMethod) -> Verdict {
+    fn admit(&mut self, member: &'a WorkloadPod, since: Timestamp, method: SurgeMethod) -> WorkloadVerdict {
         if let Some(verdict) = member.after_timeout(self.view.timer.now) {
             return self.apply(member, verdict);
         }
@@ -269,14 +272,14 @@ impl<'v, 'a> Round<'v, 'a> {
         // provide that other replica.
         let is_alone = method == SurgeMethod::Surge && self.counts.wanted == 1;
         match &self.state {
-            State::TimedOut(verdict) => return verdict.clone(),
-            State::Running if !member.is_deferred || is_alone => {}
-            State::Running | State::Aborted(_) => return self.go_unless_last(member, since),
+            SurgeState::TimedOut(verdict) => return verdict.clone(),
+            SurgeState::Running if !member.is_deferred || is_alone => {}
+            SurgeState::Running | SurgeState::Aborted(_) => return self.release_unless_last(member, since),
         }
         let (view, others) = (self.view, self.without(member));
         let (kind, max_surge) = (view.deployment.kind, view.deployment.max_surge);
         let others_first = |why: &str| {
-            Awaited(
+            WaitDescription(
                 None,
                 format!("other pods of the {kind} to be replaced first ({why})"),
             )
@@ -287,19 +290,19 @@ impl<'v, 'a> Round<'v, 'a> {
         if !self.is_steady || member.owner != view.source.uid {
             return self.wait(member, since, &update_of(kind));
         }
-        let is_queued = |other: &Member| {
+        let is_queued = |other: &WorkloadPod| {
             other.owner == view.source.uid
                 && !self
                     .decision
                     .verdicts
                     .get(&other.uid)
-                    .is_some_and(Verdict::is_kept)
+                    .is_some_and(WorkloadVerdict::is_blocked_by_pdb)
         };
         if let Some(wait) = yield_to_others((member, since), view.members, view.timer.now, is_queued) {
             return wait;
         }
         // The PDB's status does not yet include the evictions of pods that were just let go.
-        let budget_allows = view.budget_allows && self.departures == Departures::None;
+        let budget_allows = view.budget_allows && self.released == ReleasedPods::None;
         let resolved = others.resolve(method, budget_allows, view.deployment);
         if resolved == SurgeMethod::Surge && !others.is_last() && self.awaits_soft_spread(method, since) {
             let verdict = self.wait(member, since, &others_first("it prefers a topology spread"));
@@ -308,15 +311,15 @@ impl<'v, 'a> Round<'v, 'a> {
         let method = match resolved {
             // The other replicas cannot start, so only a surge keeps the application up.
             SurgeMethod::EvictFirst(_)
-                if others.is_last() && self.is_placed && self.stuck(since).is_some() =>
+                if others.is_last() && self.is_scheduled && self.stuck(since).is_some() =>
             {
                 SurgeMethod::Surge
             }
             method => method,
         };
         // The prediction of the spread is valid only while no other pod is being replaced, scheduled or evicted.
-        let keeps_spread =
-            !view.has_spread || (self.detached == 0 && self.is_placed && self.departures == Departures::None);
+        let keeps_spread = !view.has_spread
+            || (self.detached == 0 && self.is_scheduled && self.released == ReleasedPods::None);
         let may_detach = method == SurgeMethod::Surge && keeps_spread && self.surging < max_surge;
         if method == SurgeMethod::Surge
             && let Some(verdict) = self.retry_detach(member, may_detach)
@@ -327,25 +330,25 @@ impl<'v, 'a> Round<'v, 'a> {
             _ if may_detach => {
                 self.detach(member);
                 self.last_progress = view.timer.now;
-                Awaited::replacement(None)
+                WaitDescription::replacement(None)
             }
             _ if view.has_spread && self.detached > 0 => others_first("it has a topology spread constraint"),
             SurgeMethod::Surge if self.surging >= max_surge => {
                 others_first(&format!("maxSurge is {max_surge}"))
             }
             _ if others.may_evict_without_surge(method, view.deployment) => {
-                return self.go_unsurged(member, method);
+                return self.release_without_surge(member, method);
             }
             _ => {
                 if self.detached == 0
                     && let Some(verdict) = self.abort_verdict(member, since)
                 {
-                    self.state = State::Aborted(verdict);
-                    return self.go_unless_last(member, since);
+                    self.state = SurgeState::Aborted(verdict);
+                    return self.release_unless_last(member, since);
                 }
                 let awaited = self.awaited(self.pending.last().copied());
                 let usual = self.wait(member, since, &awaited);
-                return self.without_waiting_for_room(member, since, &awaited, usual);
+                return self.shorten_without_capacity(member, since, &awaited, usual);
             }
         };
         self.wait(member, since, &awaited)
@@ -355,31 +358,36 @@ impl<'v, 'a> Round<'v, 'a> {
     /// spread, and once they are available, this pod may be evicted without a surge.
     fn awaits_soft_spread(&self, method: SurgeMethod, since: Timestamp) -> bool {
         let is_recent = self.view.timer.now.duration_since(since.max(self.last_progress)) < PLACEMENT_WAIT;
-        let is_placing = is_recent && (self.is_placing || !self.decision.detach.is_empty());
-        let is_refilling = self.departures == Departures::Imminent
+        let is_scheduling = is_recent && (self.is_scheduling || !self.decision.detach.is_empty());
+        let is_refilling = self.released == ReleasedPods::Imminent
             || self
                 .last_refill
                 .is_some_and(|created| created.as_second() >= since.as_second());
         self.view.awaits_soft_spread
-            && (is_placing
+            && (is_scheduling
                 || (is_refilling && method == SurgeMethod::EvictFirst(SchedulingObstacle::SoftSpread)))
     }
 
     /// The verdict for a pod whose detach was denied, as by an admission policy. Until a retry succeeds, the denial counts as a
     /// replacement that cannot start.
-    fn retry_detach(&mut self, member: &'a Member, may_detach: bool) -> Option<Verdict> {
+    fn retry_detach(&mut self, member: &'a WorkloadPod, may_detach: bool) -> Option<WorkloadVerdict> {
         let (view, (cause, since)) = (self.view, member.denial()?);
         let verdict = member.while_denied(view.timer)?;
         if verdict.is_final() {
-            return Some(self.let_go(member, verdict));
+            return Some(self.release(member, verdict));
         }
         let can_be_spared = self
             .without(member)
             .full_wait(view.budget_allows, view.deployment)
             .is_none();
-        if can_be_spared && !verdict.is_kept() && view.timer.now.duration_since(since) >= ABORT_AFTER {
-            self.state = State::Aborted(Verdict::Aborted(InterceptorOutcome::NotReplaced.message(cause)));
-            return Some(self.go_unless_last(member, since));
+        if can_be_spared
+            && !verdict.is_blocked_by_pdb()
+            && view.timer.now.duration_since(since) >= ABORT_AFTER
+        {
+            self.state = SurgeState::Aborted(WorkloadVerdict::Aborted(
+                InterceptorOutcome::NotReplaced.message(cause),
+            ));
+            return Some(self.release_unless_last(member, since));
         }
         if may_detach && member.may_try(view.timer.now) {
             self.detach(member);
@@ -390,11 +398,11 @@ impl<'v, 'a> Round<'v, 'a> {
     /// Decides about a detached pod. The pod is let go once it is replaced, and reattached if the surge is aborted or times out.
     fn await_replacement(
         &mut self,
-        member: &'a Member,
+        member: &'a WorkloadPod,
         since: Timestamp,
         detachment: &Detachment,
-    ) -> Verdict {
-        if let State::TimedOut(verdict) = &self.state {
+    ) -> WorkloadVerdict {
+        if let SurgeState::TimedOut(verdict) = &self.state {
             self.decision.reattach.push(member);
             return verdict.clone();
         }
@@ -403,11 +411,11 @@ impl<'v, 'a> Round<'v, 'a> {
         // waiting instead, since a timeout reattaches the pod and retries the surge. No such retry is possible if the
         // reattachment would make the ReplicaSet delete an older, unready replica.
         let is_last_attempt =
-            view.budget_allows || self.bystanders.iter().any(|pod| pod.is_unready_on_node());
+            view.budget_allows || self.older_unavailable.iter().any(|pod| pod.is_unready_on_node());
         let has_waited =
             view.timer.now.duration_since(since) >= OLDER_REPLICA_WAIT || view.is_overdue(member);
         let excused = if is_last_attempt && has_waited {
-            view.bystanders(detachment).len()
+            view.older_unavailable(detachment).len()
         } else {
             0
         };
@@ -416,34 +424,34 @@ impl<'v, 'a> Round<'v, 'a> {
             let message = InterceptorOutcome::Replaced.message(format!(
                 "{available} of {replicas} replicas are available without this pod"
             ));
-            return self.let_go(member, Verdict::Complete(End::Surged, message));
+            return self.release(member, WorkloadVerdict::Complete(SurgeResult::Surged, message));
         }
         if let Some(lease) = self.awaited_lease(member, detachment) {
             let message = InterceptorOutcome::NotReplaced.message(format!(
                 "the replacement runs, and waits for this pod's Lease {lease}"
             ));
             self.decision
-                .leaders
+                .lease_holders
                 .extend(detachment.lease.is_none().then_some(member));
-            return self.let_go(member, Verdict::Complete(End::Other, message));
+            return self.release(member, WorkloadVerdict::Complete(SurgeResult::Other, message));
         }
-        if matches!(self.state, State::Running)
+        if matches!(self.state, SurgeState::Running)
             && let Some(verdict) = self.abort_verdict(member, since)
         {
-            self.state = State::Aborted(verdict);
+            self.state = SurgeState::Aborted(verdict);
         }
-        if matches!(self.state, State::Aborted(_)) {
+        if matches!(self.state, SurgeState::Aborted(_)) {
             // The reattachment also ends the backoff of a ReplicaSet whose new pods were rejected.
             self.decision.reattach.push(member);
-            return self.go_unless_last(member, since);
+            return self.release_unless_last(member, since);
         }
         let replacement = self.pending.pop();
         let awaited = self.awaited(replacement);
         let usual = view.timer.for_pod(member).wait(detachment.time, &awaited);
         if usual.is_final() {
-            self.state = State::TimedOut(usual.clone());
+            self.state = SurgeState::TimedOut(usual.clone());
         }
-        let verdict = self.without_waiting_for_room(member, since, &awaited, usual);
+        let verdict = self.shorten_without_capacity(member, since, &awaited, usual);
         if verdict.is_final() {
             self.decision.reattach.push(member);
         }
@@ -451,7 +459,7 @@ impl<'v, 'a> Round<'v, 'a> {
     }
 
     /// The replica counts after this pod's eviction.
-    fn without(&self, member: &Member) -> ReplicaCounts {
+    fn without(&self, member: &WorkloadPod) -> ReplicaCounts {
         ReplicaCounts {
             available: self.counts.available - usize::from(self.view.is_replica(member)),
             serving: self.counts.serving - usize::from(self.view.serves(member)),
@@ -459,89 +467,89 @@ impl<'v, 'a> Round<'v, 'a> {
         }
     }
 
-    fn detach(&mut self, member: &'a Member) {
+    fn detach(&mut self, member: &'a WorkloadPod) {
         (self.detached, self.surging) = (self.detached + 1, self.surging + 1);
         self.decision.detach.push(member);
     }
 
     /// Removes the pod from the counts if the verdict lets it go.
-    fn apply(&mut self, member: &Member, verdict: Verdict) -> Verdict {
+    fn apply(&mut self, member: &WorkloadPod, verdict: WorkloadVerdict) -> WorkloadVerdict {
         if verdict.is_final() {
-            self.let_go(member, verdict)
+            self.release(member, verdict)
         } else {
             verdict
         }
     }
 
-    fn let_go(&mut self, member: &Member, verdict: Verdict) -> Verdict {
-        (self.counts, self.departures) = (self.without(member), Departures::Imminent);
+    fn release(&mut self, member: &WorkloadPod, verdict: WorkloadVerdict) -> WorkloadVerdict {
+        (self.counts, self.released) = (self.without(member), ReleasedPods::Imminent);
         verdict
     }
 
-    fn go_unsurged(&mut self, member: &Member, method: SurgeMethod) -> Verdict {
+    fn release_without_surge(&mut self, member: &WorkloadPod, method: SurgeMethod) -> WorkloadVerdict {
         let (end, why) = if let SurgeMethod::EvictFirst(obstacle) = method {
-            (End::Placement, obstacle.to_string())
+            (SurgeResult::Placement, obstacle.to_string())
         } else {
             let limit = self.view.deployment.max_unavailable;
             (
-                End::Strategy,
+                SurgeResult::Strategy,
                 format!("maxSurge is 0, and maxUnavailable is {limit}"),
             )
         };
-        self.let_go(
+        self.release(
             member,
-            Verdict::Complete(end, InterceptorOutcome::NotReplaced.message(why)),
+            WorkloadVerdict::Complete(end, InterceptorOutcome::NotReplaced.message(why)),
         )
     }
 
     /// After an abort, lets the pod go without a replacement. The last available replica keeps waiting.
-    fn go_unless_last(&mut self, member: &Member, since: Timestamp) -> Verdict {
+    fn release_unless_last(&mut self, member: &WorkloadPod, since: Timestamp) -> WorkloadVerdict {
         if self.without(member).is_last() {
             self.decision.deferred.push(member.uid.clone());
             let awaited = self.awaited(self.pending.first().copied());
             let usual = self.wait(member, since, &awaited);
-            return self.without_waiting_for_room(member, since, &awaited, usual);
+            return self.shorten_without_capacity(member, since, &awaited, usual);
         }
-        let verdict = if let State::Aborted(verdict) = &self.state {
+        let verdict = if let SurgeState::Aborted(verdict) = &self.state {
             verdict.clone()
         } else {
             let message = InterceptorOutcome::NotReplaced
                 .message("the surge was aborted, and another replica is available");
-            Verdict::Complete(End::Aborted, message)
+            WorkloadVerdict::Complete(SurgeResult::Aborted, message)
         };
-        self.let_go(member, verdict)
+        self.release(member, verdict)
     }
 
     /// Returns the `usual` verdict, except that a last replica may get a shorter wait if its replacement lacks only a node or
     /// quota.
-    fn without_waiting_for_room(
+    fn shorten_without_capacity(
         &mut self,
-        member: &Member,
+        member: &WorkloadPod,
         since: Timestamp,
-        awaited: &Awaited,
-        usual: Verdict,
-    ) -> Verdict {
+        awaited: &WaitDescription,
+        usual: WorkloadVerdict,
+    ) -> WorkloadVerdict {
         let view = self.view;
         let applies = self.is_steady
             && self.without(member).is_last()
             && view.budget_allows
             && !view.deployment.has_own_timeout;
-        let Some(dead_end) = self
-            .dead_end
+        let Some(stuck) = self
+            .stuck_replacement
             .as_ref()
-            .filter(|one| applies && one.lacks_only_room && !usual.is_final())
+            .filter(|one| applies && one.lacks_only_capacity && !usual.is_final())
         else {
             return usual;
         };
-        let since = since.max(self.last_progress).max(dead_end.since);
+        let since = since.max(self.last_progress).max(stuck.since);
         let verdict = view
             .timer
-            .for_lack_of_room(member, since, awaited, &dead_end.cause, usual);
+            .for_lack_of_capacity(member, since, awaited, &stuck.cause, usual);
         self.apply(member, verdict)
     }
 
     /// The Lease that the old pod holds, and that the replacement needs to become ready.
-    fn awaited_lease<'m>(&self, member: &'m Member, detachment: &'m Detachment) -> Option<&'m String> {
+    fn awaited_lease<'m>(&self, member: &'m WorkloadPod, detachment: &'m Detachment) -> Option<&'m String> {
         // At the timeout, a suspicion is enough. The old pod is evicted either way, and a timeout would also delete a replacement
         // that is likely to take over at once.
         let suspected = member
@@ -553,51 +561,53 @@ impl<'v, 'a> Round<'v, 'a> {
 
     /// Why no replacement can start, if the pod has been waiting since `since` and nothing has progressed for [`ABORT_AFTER`].
     fn stuck(&self, since: Timestamp) -> Option<&str> {
-        let dead_end = self.dead_end.as_ref().filter(|_| self.is_steady)?;
-        let since = since.max(self.last_progress).max(dead_end.since);
-        (self.view.timer.now.duration_since(since) >= ABORT_AFTER).then_some(&dead_end.cause)
+        let stuck = self.stuck_replacement.as_ref().filter(|_| self.is_steady)?;
+        let since = since.max(self.last_progress).max(stuck.since);
+        (self.view.timer.now.duration_since(since) >= ABORT_AFTER).then_some(&stuck.cause)
     }
 
     /// The verdict that aborts the surge, if no replacement can start and the pod is not entitled to the full timeout.
-    fn abort_verdict(&self, member: &Member, since: Timestamp) -> Option<Verdict> {
+    fn abort_verdict(&self, member: &WorkloadPod, since: Timestamp) -> Option<WorkloadVerdict> {
         let full_wait = self
             .without(member)
             .full_wait(self.view.budget_allows, self.view.deployment);
         let cause = self.stuck(since).filter(|_| full_wait.is_none())?;
-        Some(Verdict::Aborted(InterceptorOutcome::NotReplaced.message(cause)))
+        Some(WorkloadVerdict::Aborted(
+            InterceptorOutcome::NotReplaced.message(cause),
+        ))
     }
 
-    fn awaited(&self, pod: Option<&Member>) -> Awaited {
+    fn awaited(&self, pod: Option<&WorkloadPod>) -> WaitDescription {
         match (pod, self.view.source.failure) {
-            (None, Some(why)) => Awaited(
+            (None, Some(why)) => WaitDescription(
                 Some(Reason::ReplacementUnschedulable),
                 format!("a replacement to be created: {why}"),
             ),
             (None, None) if !self.is_steady => update_of(self.view.deployment.kind),
             (None, None)
-                if !self.is_placing
-                    && let Some(older) = self.bystanders.first() =>
+                if !self.is_scheduling
+                    && let Some(older) = self.older_unavailable.first() =>
             {
-                Awaited(
+                WaitDescription(
                     Some(Reason::ReplacementNotReady),
                     format!("the older replica {} to become available", older.name),
                 )
             }
-            (pod, _) => Awaited::replacement(pod),
+            (pod, _) => WaitDescription::replacement(pod),
         }
     }
 
     /// Keeps a queued pod waiting until its timeout, which counts from the Deployment's last progress. An earlier pod that is
     /// waiting for a hook counts as progress, however long the hook takes.
-    fn wait(&self, member: &Member, since: Timestamp, awaited: &Awaited) -> Verdict {
+    fn wait(&self, member: &WorkloadPod, since: Timestamp, awaited: &WaitDescription) -> WorkloadVerdict {
         let timer = self.view.timer.for_pod(member);
-        if self.departures == Departures::Imminent && self.is_steady {
+        if self.released == ReleasedPods::Imminent && self.is_steady {
             return timer.wait(timer.now, awaited);
         }
         timer.wait(member.queued_since(since).max(self.last_progress), awaited)
     }
 }
 
-fn update_of(kind: ReplicaSetOwner) -> Awaited {
-    Awaited(None, format!("the {kind} to finish rolling out or scaling"))
+fn update_of(kind: ReplicaSetOwner) -> WaitDescription {
+    WaitDescription(None, format!("the {kind} to finish rolling out or scaling"))
 }

@@ -11,7 +11,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt;
 
 use crate::cache::pod::Pod;
-use crate::interceptors::workloads::cluster::Cluster;
+use crate::interceptors::workloads::cluster::WorkloadCaches;
 use crate::interceptors::workloads::objects::Slim;
 use crate::last_checks::hand_over::HandOver;
 
@@ -24,7 +24,7 @@ pub(super) struct DoubleCounts(HashMap<String, DoubleCount>);
 impl DoubleCounts {
     /// The counts for the PDBs of these pods.
     pub(super) fn new<'a>(
-        cluster: &Cluster,
+        cluster: &WorkloadCaches,
         owner: &Slim<Deployment>,
         pods: impl Iterator<Item = &'a Arc<Pod>>,
     ) -> Self {
@@ -55,7 +55,7 @@ impl DoubleCounts {
 
 /// Counts the pods of one PDB. A PDB can select several workloads, and any other Rollout with a detached pod is counted twice
 /// too.
-fn count(cluster: &Cluster, rollout: &Slim<Deployment>, budget: &PodDisruptionBudget) -> DoubleCount {
+fn count(cluster: &WorkloadCaches, rollout: &Slim<Deployment>, budget: &PodDisruptionBudget) -> DoubleCount {
     let stores = &cluster.context.stores;
     let mut pods = stores.pods_of_budget(budget);
     pods.retain(|pod| !pod.is_terminating() && !pod.is_terminal());

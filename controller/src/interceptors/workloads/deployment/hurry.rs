@@ -8,8 +8,8 @@ use kube::api::ObjectMeta;
 
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
-use crate::interceptors::workloads::cluster::Cluster;
-use crate::interceptors::workloads::model::{Member, Timer, active};
+use crate::interceptors::workloads::cluster::WorkloadCaches;
+use crate::interceptors::workloads::model::{SurgeTimer, WorkloadPod, active};
 use crate::interceptors::workloads::objects::Slim;
 use crate::interceptors::workloads::reconciler::Workload;
 use crate::last_checks::hand_over::surge_end;
@@ -19,26 +19,26 @@ use crate::last_checks::hand_over::surge_end;
 const OVERHEAD: SignedDuration = SignedDuration::from_secs(5);
 
 /// The Deployment, with the `max_surge` that applies now.
-pub(super) fn paced(
-    cluster: &Cluster,
+pub(super) fn with_current_max_surge(
+    cluster: &WorkloadCaches,
     workload: &Workload,
     object: &Slim<Deployment>,
     namespace: Option<&ObjectMeta>,
 ) -> Deployment {
     let mut deployment = object.facts.with_defaults(namespace, cluster.max_surge);
-    if may_hurry(&deployment, namespace, cluster.max_surge)
+    if may_raise_max_surge(&deployment, namespace, cluster.max_surge)
         && let Some(deadline) = deadline(cluster, workload)
     {
         let timer = cluster
             .timer(Some(&object.metadata))
             .for_starts(&workload.members);
-        deployment.max_surge = at_once(&deployment, &workload.members, deadline, timer);
+        deployment.max_surge = needed_max_surge(&deployment, &workload.members, deadline, timer);
     }
     deployment
 }
 
 /// When the most urgent surge should be done.
-pub(super) fn deadline(cluster: &Cluster, workload: &Workload) -> Option<Timestamp> {
+pub(super) fn deadline(cluster: &WorkloadCaches, workload: &Workload) -> Option<Timestamp> {
     let pods = active(&workload.members)
         .into_iter()
         .filter_map(|(member, _)| workload.pods.get(&member.uid));
@@ -57,17 +57,27 @@ fn deadline_of(stores: &Stores, pod: &Pod) -> Option<Timestamp> {
 
 /// Whether `maxSurge` may be raised. The strategy's value may be, since it was chosen for rolling updates. A `max-surge` setting
 /// may not, since it was chosen for drains. Neither may a limit of 0, which can mean that an extra pod does harm.
-fn may_hurry(deployment: &Deployment, namespace: Option<&ObjectMeta>, flag: Option<MaxSurge>) -> bool {
+fn may_raise_max_surge(
+    deployment: &Deployment,
+    namespace: Option<&ObjectMeta>,
+    flag: Option<MaxSurge>,
+) -> bool {
     let is_set_on_namespace =
         namespace.is_some_and(|namespace| matches!(surge::max_surge(namespace), Ok(Some(_))));
     deployment.max_surge > 0 && !deployment.has_own_max_surge && !is_set_on_namespace && flag.is_none()
 }
 
 /// How many pods must be replaced at a time for all waiting ones to finish before the deadline; at least `maxSurge`.
-fn at_once(deployment: &Deployment, members: &[Member], deadline: Timestamp, timer: Timer) -> usize {
+fn needed_max_surge(
+    deployment: &Deployment,
+    members: &[WorkloadPod],
+    deadline: Timestamp,
+    timer: SurgeTimer,
+) -> usize {
     // A replacement may start more slowly than the others did, as when its node lacks the image.
-    let turn = slowest_start(members, timer).saturating_mul(5) / 4;
-    let turn = turn.saturating_add(SignedDuration::from_secs(deployment.min_ready_seconds.into()) + OVERHEAD);
+    let batch_time = slowest_start(members, timer).saturating_mul(5) / 4;
+    let batch_time =
+        batch_time.saturating_add(SignedDuration::from_secs(deployment.min_ready_seconds.into()) + OVERHEAD);
     let mut waiting = active(members);
     waiting.retain(|(member, _)| member.needs_replacement());
     // The batch that is being replaced now has already used part of its time, so credit that part.
@@ -77,13 +87,13 @@ fn at_once(deployment: &Deployment, members: &[Member], deadline: Timestamp, tim
     let elapsed = detached
         .map(|detachment| timer.now.duration_since(detachment.time))
         .max();
-    let left = deadline.duration_since(timer.now) + elapsed.unwrap_or_default().min(turn);
-    let rounds = usize::try_from(left.as_secs() / turn.as_secs().max(1)).unwrap_or_default();
+    let left = deadline.duration_since(timer.now) + elapsed.unwrap_or_default().min(batch_time);
+    let rounds = usize::try_from(left.as_secs() / batch_time.as_secs().max(1)).unwrap_or_default();
     waiting.len().div_ceil(rounds.max(1)).max(deployment.max_surge)
 }
 
 /// The longest time that any of the pods took to become ready. If no pod shows that time, the longest allowed start is assumed.
-fn slowest_start(members: &[Member], timer: Timer) -> SignedDuration {
+fn slowest_start(members: &[WorkloadPod], timer: SurgeTimer) -> SignedDuration {
     let starts = members
         .iter()
         .filter_map(|member| surge::start_time(member.created, member.ready_since?));
@@ -102,7 +112,7 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{empty_stores, pod, typed};
-    use crate::interceptors::workloads::model::Stage;
+    use crate::interceptors::workloads::model::WorkloadStage;
     use crate::interceptors::workloads::model::fixtures::{at, member, timer};
     use crate::runtime::informer::Store;
 
@@ -116,10 +126,10 @@ mod tests {
     }
 
     /// Four waiting pods that took this long to become ready.
-    fn waiting(start: i64) -> Vec<Member> {
-        let pod = |name| Member {
+    fn waiting(start: i64) -> Vec<WorkloadPod> {
+        let pod = |name| WorkloadPod {
             ready_since: Some(at(start)),
-            ..member(name, Stage::Active(at(NOW)))
+            ..member(name, WorkloadStage::Active(at(NOW)))
         };
         ["a", "b", "c", "d"].map(pod).into()
     }
@@ -142,7 +152,7 @@ mod tests {
                 min_ready_seconds,
                 ..serial()
             };
-            let found = at_once(&deployment, &waiting(start), at(NOW + left), timer(NOW));
+            let found = needed_max_surge(&deployment, &waiting(start), at(NOW + left), timer(NOW));
             assert_eq!(found, expected, "a start of {start} s, {left} s left");
         }
     }
@@ -153,7 +163,7 @@ mod tests {
         pods[0].detachment = Some(typed::<Detachment>(
             json!({"replicaSet": "web-a", "replicaSetUid": "rs", "requestUid": "r", "time": at(NOW)}),
         ));
-        let after = |seconds| at_once(&serial(), &pods, at(NOW + 60), timer(NOW + seconds));
+        let after = |seconds| needed_max_surge(&serial(), &pods, at(NOW + 60), timer(NOW + seconds));
         assert_eq!([0, 15, 16, 46].map(after), [1, 1, 2, 4]);
     }
 
@@ -215,10 +225,10 @@ mod tests {
             has_own_max_surge: true,
             ..serial()
         };
-        assert!(may_hurry(&serial(), Some(&ObjectMeta::default()), None));
-        assert!(!may_hurry(&serial(), Some(&namespace), None));
-        assert!(!may_hurry(&serial(), None, "1".parse().ok()));
-        assert!(!may_hurry(&annotated, None, None));
-        assert!(!may_hurry(&Deployment::default(), None, None));
+        assert!(may_raise_max_surge(&serial(), Some(&ObjectMeta::default()), None));
+        assert!(!may_raise_max_surge(&serial(), Some(&namespace), None));
+        assert!(!may_raise_max_surge(&serial(), None, "1".parse().ok()));
+        assert!(!may_raise_max_surge(&annotated, None, None));
+        assert!(!may_raise_max_surge(&Deployment::default(), None, None));
     }
 }

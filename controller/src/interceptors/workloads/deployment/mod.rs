@@ -3,9 +3,9 @@
 //! where the two do not differ.
 
 mod decide;
+mod do_not_disrupt;
 mod double_count;
 mod hurry;
-mod marks;
 mod older;
 mod prediction;
 mod stranded;
@@ -35,11 +35,13 @@ use self::double_count::DoubleCounts;
 pub(super) use self::prediction::{awaits_replacement, protected_replicas, skip, would_surge};
 use self::update::Revision;
 use self::view::{View, is_obsolete};
-use super::cluster::Cluster;
-use super::model::{Awaited, Member, Stage, Timer, Verdict, Verdicts, active};
+use super::cluster::WorkloadCaches;
+use super::model::{
+    SurgeTimer, Verdicts, WaitDescription, WorkloadPod, WorkloadStage, WorkloadVerdict, active,
+};
 use super::objects::{Rollout, Slim};
-use super::reconciler::{Interceptor, Plan, Workload};
-use super::write::{Change, Write};
+use super::reconciler::{Workload, WorkloadInterceptor, WorkloadPlan};
+use super::write::{WorkloadChange, WorkloadWrite};
 use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 use crate::cache::stores::is_ready;
@@ -51,7 +53,7 @@ const ADOPTION_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long a ReplicaSet has to delete a surplus pod before the pod's original deletion cost is restored.
 const SURPLUS_FOR: SignedDuration = SignedDuration::from_secs(10);
 
-pub(super) static INTERCEPTOR: Interceptor = Interceptor {
+pub(super) static INTERCEPTOR: WorkloadInterceptor = WorkloadInterceptor {
     declaration: RuleSource {
         name: DEPLOYMENT_INTERCEPTOR,
         priority: 10_000,
@@ -62,7 +64,7 @@ pub(super) static INTERCEPTOR: Interceptor = Interceptor {
     key,
     applies,
     report_annotations,
-    is_marked: surge::has_detachment_metadata,
+    has_change_to_undo: surge::has_detachment_metadata,
     yields_to: Some(|cluster, name, pod| {
         name == surge::HPA_INTERCEPTOR && super::hpa::can_raise(cluster, pod)
     }),
@@ -73,24 +75,24 @@ pub(super) static INTERCEPTOR: Interceptor = Interceptor {
         if context.stores.requests.failure().is_some() {
             return plan;
         }
-        marks::with_renewals(plan, workload, context.clock.now())
+        do_not_disrupt::with_renewals(plan, workload, context.clock.now())
     },
 };
 
-fn unavailable(cluster: &Cluster) -> Option<String> {
+fn unavailable(cluster: &WorkloadCaches) -> Option<String> {
     cluster
         .deployments
         .unavailable()
         .or_else(|| cluster.replica_sets.unavailable())
 }
 
-fn key(cluster: &Cluster, pod: &Pod) -> Option<Key> {
+fn key(cluster: &WorkloadCaches, pod: &Pod) -> Option<Key> {
     cluster
         .owners(pod)
         .find(|owner| ReplicaSetOwner::named(&owner.kind).is_some())
 }
 
-fn deployment_of(cluster: &Cluster, pod: &Pod) -> Option<Arc<Slim<Deployment>>> {
+fn deployment_of(cluster: &WorkloadCaches, pod: &Pod) -> Option<Arc<Slim<Deployment>>> {
     cluster.owner(&key(cluster, pod)?)
 }
 
@@ -98,7 +100,7 @@ fn has_replica_set(pod: &Pod) -> bool {
     surge::controller_of(&pod.metadata).is_some_and(|owner| owner.kind == "ReplicaSet")
 }
 
-fn applies(cluster: &Cluster, pod: &Pod) -> bool {
+fn applies(cluster: &WorkloadCaches, pod: &Pod) -> bool {
     has_replica_set(pod)
         && match deployment_of(cluster, pod) {
             Some(deployment) => consent(cluster, identity(&deployment), pod).is_ok(),
@@ -110,7 +112,7 @@ fn applies(cluster: &Cluster, pod: &Pod) -> bool {
         }
 }
 
-fn report_annotations(cluster: &Cluster, pod: &Pod) {
+fn report_annotations(cluster: &WorkloadCaches, pod: &Pod) {
     if !has_replica_set(pod) {
         return;
     }
@@ -128,7 +130,7 @@ fn report_annotations(cluster: &Cluster, pod: &Pod) {
     }
 }
 
-fn report_owner<K: Resource<DynamicType = ()>>(cluster: &Cluster, pod: &Pod, owner: &K) {
+fn report_owner<K: Resource<DynamicType = ()>>(cluster: &WorkloadCaches, pod: &Pod, owner: &K) {
     cluster.report_annotations(Some(owner));
     for note in surge::misplaced_annotations(&pod.metadata, owner.meta()) {
         cluster.warn(owner, "InvalidSurgeAnnotation", note);
@@ -137,7 +139,7 @@ fn report_owner<K: Resource<DynamicType = ()>>(cluster: &Cluster, pod: &Pod, own
 
 /// Publishes a warning if a Rollout asks for a surge, but Rollouts are not or cannot be watched. The opt-in is read from the
 /// ReplicaSet, to which Argo copies the Rollout's annotations.
-fn report_unwatched_rollout(cluster: &Cluster, pod: &Pod) {
+fn report_unwatched_rollout(cluster: &WorkloadCaches, pod: &Pod) {
     let Some(set) = cluster.replica_set(pod) else {
         return;
     };
@@ -164,7 +166,7 @@ const fn identity(deployment: &Slim<Deployment>) -> (ReplicaSetOwner, &ObjectMet
 }
 
 fn consent(
-    cluster: &Cluster,
+    cluster: &WorkloadCaches,
     owner: (ReplicaSetOwner, &ObjectMeta),
     pod: &Pod,
 ) -> Result<SurgeOptIn, NoSurgeReason> {
@@ -182,16 +184,16 @@ fn consent(
 }
 
 /// The inputs of [`method`] that are the same for all pods of a ReplicaSet.
-struct Surroundings {
+struct ReplicaSetSurgeFacts {
     has_schedulable_node: bool,
     topology: Topology,
     has_soft_spread: bool,
     detached: usize,
 }
 
-impl Surroundings {
+impl ReplicaSetSurgeFacts {
     fn new(
-        cluster: &Cluster,
+        cluster: &WorkloadCaches,
         workload: &Workload,
         deployment: &Slim<Deployment>,
         view: &View<'_>,
@@ -224,10 +226,10 @@ impl Surroundings {
 }
 
 fn method(
-    cluster: &Cluster,
+    cluster: &WorkloadCaches,
     deployment: &Slim<Deployment>,
     pod: &Pod,
-    surroundings: &Surroundings,
+    set_facts: &ReplicaSetSurgeFacts,
     double_counts: &DoubleCounts,
 ) -> Result<SurgeMethod, NoSurgeReason> {
     let stores = &cluster.context.stores;
@@ -247,7 +249,7 @@ fn method(
         is_node_ready: node
             .as_ref()
             .is_none_or(|node| node.as_deref().is_some_and(is_ready)),
-        has_schedulable_node: surroundings.has_schedulable_node,
+        has_schedulable_node: set_facts.has_schedulable_node,
         is_in_pool: node.iter().flatten().any(|node| node_pool(node).is_some()),
         template,
         is_routed_canary: deployment.facts.is_routed_canary(&pod.metadata),
@@ -260,18 +262,16 @@ fn method(
             autoscaler.is_some_and(|hpa| surge::is_meant_to_scale_out(&hpa.metadata, hpa.facts.max_replicas)),
         ),
         never_allowing_budget: surge::never_allowing_budget(budgets.iter().map(Arc::as_ref)),
-        is_needed_by_budget: budgets.iter().any(|budget| {
-            surge::needs_every_replica(budget, deployment.facts.replicas, surroundings.detached)
-        }),
-        obstacle: node
-            .flatten()
-            .and_then(|node| surroundings.topology.obstacle(&node)),
+        is_needed_by_budget: budgets
+            .iter()
+            .any(|budget| surge::needs_every_replica(budget, deployment.facts.replicas, set_facts.detached)),
+        obstacle: node.flatten().and_then(|node| set_facts.topology.obstacle(&node)),
     };
     surge::method(consent, &deployment.facts, &facts)
 }
 
 /// Whether the PDBs allow the eviction of a ready pod. A Deployment's pods share their PDBs, so only one pod is checked.
-fn budget_allows(cluster: &Cluster, workload: &Workload) -> bool {
+fn budget_allows(cluster: &WorkloadCaches, workload: &Workload) -> bool {
     let turns = active(&workload.members);
     let pod = turns
         .first()
@@ -279,14 +279,14 @@ fn budget_allows(cluster: &Cluster, workload: &Workload) -> bool {
     pod.is_none_or(|pod| allows_eviction(cluster, pod))
 }
 
-fn allows_eviction(cluster: &Cluster, pod: &Pod) -> bool {
+fn allows_eviction(cluster: &WorkloadCaches, pod: &Pod) -> bool {
     let budgets = cluster.budgets(pod);
     let budgets: Vec<_> = budgets.iter().map(Arc::as_ref).collect();
     rejection(EvictionHealth::Ready, &budgets).is_none()
 }
 
 /// Names a failing watch without which the controller cannot tell whether a surge is safe.
-fn unknown(cluster: &Cluster, deployment: &Deployment) -> Option<String> {
+fn failing_watch(cluster: &WorkloadCaches, deployment: &Deployment) -> Option<String> {
     let budgets = cluster.context.stores.unusable_budgets();
     let claims = cluster
         .claims
@@ -302,17 +302,17 @@ fn unknown(cluster: &Cluster, deployment: &Deployment) -> Option<String> {
     })
 }
 
-fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
+fn plan(cluster: &WorkloadCaches, workload: &Workload) -> WorkloadPlan {
     let reattach_all = |verdicts| {
         let obsolete = workload.members.iter().filter(|member| is_obsolete(member));
-        Plan::new(reattach(cluster, workload, obsolete), verdicts)
+        WorkloadPlan::new(reattach(cluster, workload, obsolete), verdicts)
     };
-    let without_surge = |verdict: Verdict| reattach_all(verdict.for_all(&workload.members));
+    let without_surge = |verdict: WorkloadVerdict| reattach_all(verdict.for_all(&workload.members));
     // A pod that does not name this interceptor had a Deployment when it was requested. If the pod has no owner now, wait for a
     // ReplicaSet to adopt it.
     let is_orphan = |pod: &Pod| controller(&pod.metadata).is_none() && !is_named(pod, DEPLOYMENT_INTERCEPTOR);
     if workload.pods.values().any(|pod| is_orphan(pod)) {
-        let timer = Timer {
+        let timer = SurgeTimer {
             timeout: ADOPTION_TIMEOUT,
             ..cluster.timer(None)
         };
@@ -326,49 +326,53 @@ fn plan(cluster: &Cluster, workload: &Workload) -> Plan {
     let Some(deployment) = deployment.filter(|found| found.metadata.deletion_timestamp.is_none()) else {
         return without_surge(without_owner(cluster, &workload.key));
     };
-    if let Some(cause) = unknown(cluster, &deployment.facts) {
+    if let Some(cause) = failing_watch(cluster, &deployment.facts) {
         let was_known = cluster.context.stores.budgets.is_synced()
             && (deployment.facts.template.claims.is_empty() || cluster.claims.is_synced());
         if !was_known {
-            return without_surge(Verdict::failed(cause));
+            return without_surge(WorkloadVerdict::failed(cause));
         }
         let mut canceled = workload
             .members
             .iter()
             .filter(|member| member.is_canceled())
             .collect();
-        older::withhold(&workload.members, &mut canceled, |member| {
+        older::exclude_unsafe_reattachments(&workload.members, &mut canceled, |member| {
             replicas_of(cluster, workload, member)
         });
         let timer = cluster.timer(Some(&deployment.metadata));
         let verdicts = all_wait(workload, timer, format!("a watch to recover: {cause}"));
-        return Plan::new(reattach(cluster, workload, canceled.into_iter()), verdicts);
+        return WorkloadPlan::new(reattach(cluster, workload, canceled.into_iter()), verdicts);
     }
     let namespace = cluster.context.stores.namespaces.get("", &workload.key.namespace);
     let namespace = namespace.as_ref().map(|namespace| &namespace.metadata);
     let deployment = Slim {
         metadata: deployment.metadata.clone(),
-        facts: hurry::paced(cluster, workload, &deployment, namespace),
+        facts: hurry::with_current_max_surge(cluster, workload, &deployment, namespace),
     };
     let kind = deployment.facts.kind;
     plan_surge(cluster, workload, &deployment)
-        .unwrap_or_else(|| without_surge(Verdict::skipped(format!("the {kind} has no ReplicaSet"))))
+        .unwrap_or_else(|| without_surge(WorkloadVerdict::skipped(format!("the {kind} has no ReplicaSet"))))
 }
 
 /// The verdict if no Deployment or Rollout of this key is known.
-fn without_owner(cluster: &Cluster, key: &Key) -> Verdict {
+fn without_owner(cluster: &WorkloadCaches, key: &Key) -> WorkloadVerdict {
     let kind = ReplicaSetOwner::named(&key.kind).unwrap_or_default();
     match (kind, cluster.rollouts.unavailable()) {
         (ReplicaSetOwner::Rollout, _) if !cluster.rollouts.is_watched() => {
-            Verdict::skipped(NoSurgeReason::RolloutsOff)
+            WorkloadVerdict::skipped(NoSurgeReason::RolloutsOff)
         }
-        (ReplicaSetOwner::Rollout, Some(cause)) => Verdict::failed(cause),
-        _ => Verdict::skipped(format!("the pod has no {kind}")),
+        (ReplicaSetOwner::Rollout, Some(cause)) => WorkloadVerdict::failed(cause),
+        _ => WorkloadVerdict::skipped(format!("the pod has no {kind}")),
     }
 }
 
 /// Plans the surges of a Deployment. `None` if the Deployment has no ReplicaSet.
-fn plan_surge(cluster: &Cluster, workload: &Workload, deployment: &Slim<Deployment>) -> Option<Plan> {
+fn plan_surge(
+    cluster: &WorkloadCaches,
+    workload: &Workload,
+    deployment: &Slim<Deployment>,
+) -> Option<WorkloadPlan> {
     let mut sets = cluster.replica_sets.index.get([&workload.key]);
     sets.retain(|set| controller(&set.metadata).map(|owner| &owner.uid) == deployment.metadata.uid.as_ref());
     sets.sort_by_key(|set| set.facts.revision);
@@ -376,7 +380,8 @@ fn plan_surge(cluster: &Cluster, workload: &Workload, deployment: &Slim<Deployme
     let timer = cluster
         .timer(Some(&deployment.metadata))
         .for_starts(&workload.members);
-    let (source, update) = update::source(&deployment.facts, &revisions, &workload.members, timer.now)?;
+    let (source, update) =
+        update::source_replica_set(&deployment.facts, &revisions, &workload.members, timer.now)?;
     let set = sets
         .iter()
         .find(|set| set.metadata.uid.as_deref() == Some(source.uid))?;
@@ -396,17 +401,17 @@ fn plan_surge(cluster: &Cluster, workload: &Workload, deployment: &Slim<Deployme
         members: &workload.members,
         timer,
     };
-    let surroundings = Surroundings::new(cluster, workload, deployment, &view, constraints);
-    view.awaits_soft_spread = surroundings.has_soft_spread && hurry::deadline(cluster, workload).is_none();
-    let unknown = Surroundings {
+    let set_facts = ReplicaSetSurgeFacts::new(cluster, workload, deployment, &view, constraints);
+    view.awaits_soft_spread = set_facts.has_soft_spread && hurry::deadline(cluster, workload).is_none();
+    let unknown = ReplicaSetSurgeFacts {
         has_schedulable_node: true,
         topology: Topology::default(),
-        ..surroundings
+        ..set_facts
     };
     let requested = workload
         .members
         .iter()
-        .filter(|one| one.stage != Stage::Unrequested);
+        .filter(|one| one.stage != WorkloadStage::Unrequested);
     let requested = requested.filter_map(|member| workload.pods.get(&member.uid));
     let double_counts = DoubleCounts::new(cluster, deployment, requested);
     let decision = decide(&view, |member| {
@@ -417,7 +422,7 @@ fn plan_surge(cluster: &Cluster, workload: &Workload, deployment: &Slim<Deployme
             cluster,
             deployment,
             pod,
-            if is_of_source { &surroundings } else { &unknown },
+            if is_of_source { &set_facts } else { &unknown },
             &double_counts,
         )
     });
@@ -434,31 +439,31 @@ fn plan_surge(cluster: &Cluster, workload: &Workload, deployment: &Slim<Deployme
 
 /// Turns a decision into writes. `set` is the name of the ReplicaSet that creates the replacements.
 fn plan_of<'a>(
-    cluster: &Cluster,
+    cluster: &WorkloadCaches,
     workload: &'a Workload,
     deployment: &Slim<Deployment>,
     set: &str,
     view: &View<'a>,
     double_counts: &DoubleCounts,
     decision: Decision<'a>,
-) -> Plan {
+) -> WorkloadPlan {
     let (source, timer) = (view.source, view.timer);
     let mut reattached = decision.reattach;
     if reattached.is_empty() {
         reattached.extend(blocked_by_double_count(cluster, workload, double_counts));
         // Only a reattachment makes the PDB allow these pods' evictions. So after the surge's timeout, reattach them even if that
         // puts an older, unready replica at risk.
-        let withheld = view.withhold(&mut reattached);
+        let withheld = view.exclude_unsafe_reattachments(&mut reattached);
         reattached.extend(withheld.into_iter().filter(|member| view.is_overdue(member)));
     }
     let mut writes = reattach(cluster, workload, reattached.into_iter());
-    let (stores, pod_of) = (&cluster.context.stores, |one: &Member| {
+    let (stores, pod_of) = (&cluster.context.stores, |one: &WorkloadPod| {
         workload.pods.get(&one.uid)
     });
     let (resumed, due) = (decision.resumed.into_iter(), decision.stranded.into_iter());
     writes.extend(resumed.filter_map(|one| stranded::resume(one, pod_of(one)?, identity(deployment))));
     let requests = due.filter_map(|one| stranded::request(stores, pod_of(one)?, timer.now));
-    let leaders = decision.leaders.into_iter();
+    let leaders = decision.lease_holders.into_iter();
     writes.extend(leaders.filter_map(|member| record_lease(workload, member, deployment)));
     writes.extend(decision.detach.into_iter().filter_map(|member| {
         let pod = workload.pods.get(&member.uid)?;
@@ -470,13 +475,20 @@ fn plan_of<'a>(
             time: timer.now,
             unavailable: decision.unavailable,
             lease: None,
-            was_unmarked: member.was_unmarked,
+            was_unmarked: member.had_no_do_not_evict,
         };
-        let change =
-            Change::Pod(detachment.first_patch(&pod.metadata, marks::started(pod), identity(deployment)));
-        Some(Write::new(&pod.metadata, change, vec![member.uid.clone()]))
+        let change = WorkloadChange::Pod(detachment.first_patch(
+            &pod.metadata,
+            do_not_disrupt::started(pod),
+            identity(deployment),
+        ));
+        Some(WorkloadWrite::new(
+            &pod.metadata,
+            change,
+            vec![member.uid.clone()],
+        ))
     }));
-    Plan {
+    WorkloadPlan {
         writes,
         verdicts: decision.verdicts,
         deferred: decision.deferred,
@@ -487,17 +499,17 @@ fn plan_of<'a>(
 /// The detached pods whose eviction a PDB rejects only because it counts a Rollout's replicas twice. That happens if the PDB
 /// changes, or a pod fails, after this interceptor has completed for them.
 fn blocked_by_double_count<'a>(
-    cluster: &Cluster,
+    cluster: &WorkloadCaches,
     workload: &'a Workload,
     counts: &DoubleCounts,
-) -> Vec<&'a Member> {
+) -> Vec<&'a WorkloadPod> {
     let is_closed = |pod: &Arc<Pod>| {
         counts
             .find(&cluster.budgets(pod), DoubleCount::is_blocking)
             .is_some()
     };
-    let is_blocked = |member: &&Member| {
-        member.stage == Stage::Rejected
+    let is_blocked = |member: &&WorkloadPod| {
+        member.stage == WorkloadStage::Rejected
             && member.detachment.is_some()
             && workload.pods.get(&member.uid).is_some_and(is_closed)
     };
@@ -506,18 +518,22 @@ fn blocked_by_double_count<'a>(
 
 /// Records in the pod's detachment which Lease the replacement needs. That tells the pod's hooks to run without waiting for the
 /// PDB, since the replacement may need their call or Job to become ready.
-fn record_lease(workload: &Workload, member: &Member, deployment: &Slim<Deployment>) -> Option<Write> {
+fn record_lease(
+    workload: &Workload,
+    member: &WorkloadPod,
+    deployment: &Slim<Deployment>,
+) -> Option<WorkloadWrite> {
     let pod = &workload.pods.get(&member.uid)?.metadata;
     let detachment = Detachment {
         lease: Some(member.lease.as_ref()?.name.clone()),
         ..member.detachment.clone()?
     };
-    let change = Change::Pod(detachment.patch(pod, identity(deployment)));
-    Some(Write::new(pod, change, vec![member.uid.clone()]))
+    let change = WorkloadChange::Pod(detachment.patch(pod, identity(deployment)));
+    Some(WorkloadWrite::new(pod, change, vec![member.uid.clone()]))
 }
 
-fn all_wait(workload: &Workload, timer: Timer, what: String) -> Verdicts {
-    let awaited = Awaited(None, what);
+fn all_wait(workload: &Workload, timer: SurgeTimer, what: String) -> Verdicts {
+    let awaited = WaitDescription(None, what);
     let turns = active(&workload.members).into_iter();
     turns
         .map(|(member, since)| (member.uid.clone(), timer.wait(since, &awaited)))
@@ -525,7 +541,7 @@ fn all_wait(workload: &Workload, timer: Timer, what: String) -> Verdicts {
 }
 
 /// How many pods the pod's ReplicaSet wants.
-fn replicas_of(cluster: &Cluster, workload: &Workload, member: &Member) -> Option<usize> {
+fn replicas_of(cluster: &WorkloadCaches, workload: &Workload, member: &WorkloadPod) -> Option<usize> {
     Some(
         cluster
             .replica_set(workload.pods.get(&member.uid)?)?
@@ -537,13 +553,13 @@ fn replicas_of(cluster: &Cluster, workload: &Workload, member: &Member) -> Optio
 /// The writes that reattach these pods, any detached pod that has finished, and any pod whose detachment annotation or owner
 /// somebody else has changed. They also lower the deletion cost of the pods that the ReplicaSet should then delete.
 fn reattach<'a>(
-    cluster: &Cluster,
+    cluster: &WorkloadCaches,
     workload: &'a Workload,
-    members: impl Iterator<Item = &'a Member>,
-) -> Vec<Write> {
+    members: impl Iterator<Item = &'a WorkloadPod>,
+) -> Vec<WorkloadWrite> {
     let (members, now): (Vec<_>, _) = (members.collect(), cluster.context.clock.now());
-    let pod_of = |member: &Member| workload.pods.get(&member.uid);
-    let replicas = |member: &Member| replicas_of(cluster, workload, member);
+    let pod_of = |member: &WorkloadPod| workload.pods.get(&member.uid);
+    let replicas = |member: &WorkloadPod| replicas_of(cluster, workload, member);
     let surplus = surplus::surplus(&workload.members, &members, replicas)
         .into_iter()
         .filter_map(pod_of);
@@ -552,13 +568,14 @@ fn reattach<'a>(
         .map(|pod| {
             let patch =
                 deletion_cost::lower_until(&pod.metadata, now.checked_add(SURPLUS_FOR).unwrap_or(now));
-            Write::new(&pod.metadata, Change::Surplus(patch), Vec::new())
+            WorkloadWrite::new(&pod.metadata, WorkloadChange::Surplus(patch), Vec::new())
         });
     let remains = workload.pods.values().filter(|pod| {
         surge::has_detachment_metadata(&pod.metadata)
             && (pod.is_terminal() || Detachment::of(&pod.metadata).is_none())
     });
     let returning = members.iter().copied().filter_map(pod_of).chain(remains);
-    let reattached = returning.map(|pod| Write::new(&pod.metadata, Change::Reattach, Vec::new()));
+    let reattached =
+        returning.map(|pod| WorkloadWrite::new(&pod.metadata, WorkloadChange::Reattach, Vec::new()));
     lowered.chain(reattached).collect()
 }

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, HashSet};
 
 use drydock_drain::surge::Detachment;
 
-use crate::interceptors::workloads::model::Member;
+use crate::interceptors::workloads::model::WorkloadPod;
 
 /// The pods that the ReplicaSet has had since before the detachment, the oldest first.
-pub(super) fn older<'a>(members: &'a [Member], detachment: &Detachment) -> Vec<&'a Member> {
+pub(super) fn older<'a>(members: &'a [WorkloadPod], detachment: &Detachment) -> Vec<&'a WorkloadPod> {
     let set = &detachment.replica_set_uid;
     let is_older =
-        |pod: &&Member| pod.source() == set && pod.created.as_second() < detachment.time.as_second();
+        |pod: &&WorkloadPod| pod.source() == set && pod.created.as_second() < detachment.time.as_second();
     let (mut owned, detached): (Vec<_>, Vec<_>) = members
         .iter()
         .filter(is_older)
@@ -33,7 +33,7 @@ pub(super) fn older<'a>(members: &'a [Member], detachment: &Detachment) -> Vec<&
 
 /// The UIDs of the older, unready replicas, which the ReplicaSet would delete first. Unscheduled pods are left out, since
 /// deleting them loses nothing.
-pub(super) fn at_risk<'a>(members: &'a [Member], set: &str) -> HashSet<&'a str> {
+pub(super) fn at_risk<'a>(members: &'a [WorkloadPod], set: &str) -> HashSet<&'a str> {
     let of_set = members.iter().filter(|pod| pod.source() == set);
     let first = of_set
         .filter_map(|pod| pod.detachment.as_ref())
@@ -47,25 +47,25 @@ pub(super) fn at_risk<'a>(members: &'a [Member], set: &str) -> HashSet<&'a str> 
 /// Removes from `returning`, and returns, the pods whose reattachment would make the ReplicaSet delete a replica [at
 /// risk](at_risk). `replicas` gives the desired size of a detached pod's ReplicaSet, or `None` if that ReplicaSet is being scaled
 /// to zero.
-pub(super) fn withhold<'a>(
-    members: &[Member],
-    returning: &mut Vec<&'a Member>,
-    replicas: impl Fn(&Member) -> Option<usize>,
-) -> Vec<&'a Member> {
-    let room_in = |pod: &Member| {
+pub(super) fn exclude_unsafe_reattachments<'a>(
+    members: &[WorkloadPod],
+    returning: &mut Vec<&'a WorkloadPod>,
+    replicas: impl Fn(&WorkloadPod) -> Option<usize>,
+) -> Vec<&'a WorkloadPod> {
+    let capacity_in = |pod: &WorkloadPod| {
         let (wanted, at_risk) = (replicas(pod)?, at_risk(members, pod.source()).len());
         let ready = members
             .iter()
             .filter(|other| other.owner == pod.source() && other.ready_since.is_some());
         (wanted > 0 && at_risk > 0).then(|| wanted.saturating_sub(ready.count() + at_risk))
     };
-    let mut rooms = BTreeMap::new();
+    let mut capacities = BTreeMap::new();
     let withheld = returning.extract_if(.., |&mut pod| {
-        match rooms.entry(pod.source()).or_insert_with(|| room_in(pod)) {
+        match capacities.entry(pod.source()).or_insert_with(|| capacity_in(pod)) {
             // Withhold only ready pods. If the returning pod is unready, the ReplicaSet can delete that pod itself.
-            Some(room) if pod.ready_since.is_some() => {
-                let is_full = *room == 0;
-                *room = room.saturating_sub(1);
+            Some(capacity) if pod.ready_since.is_some() => {
+                let is_full = *capacity == 0;
+                *capacity = capacity.saturating_sub(1);
                 is_full
             }
             _ => false,

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use drydock_drain::surge::{Detachment, NoSurgeReason, Peers, SchedulingObstacle, SurgeMethod, Topology};
 
 use super::double_count::DoubleCounts;
-use super::{Surroundings, allows_eviction, deployment_of, key, method};
+use super::{ReplicaSetSurgeFacts, allows_eviction, deployment_of, key, method};
 use crate::cache::pod::Pod;
-use crate::interceptors::workloads::cluster::Cluster;
-use crate::interceptors::workloads::ends::End;
+use crate::interceptors::workloads::blocked_surges::blocking_pdb;
+use crate::interceptors::workloads::cluster::WorkloadCaches;
 use crate::interceptors::workloads::objects::Slim;
-use crate::interceptors::workloads::setbacks::hold;
+use crate::interceptors::workloads::surge_result::SurgeResult;
 
 /// Whether the interceptor would start a replacement for the pod now.
-pub(in crate::interceptors::workloads) fn would_surge(cluster: &Cluster, pod: &Arc<Pod>) -> bool {
+pub(in crate::interceptors::workloads) fn would_surge(cluster: &WorkloadCaches, pod: &Arc<Pod>) -> bool {
     Detachment::of(&pod.metadata).is_some()
         || match method_now(cluster, pod, cluster.topology(pod).unwrap_or_default()) {
             Some(Ok(SurgeMethod::EvictFirst(SchedulingObstacle::SoftSpread))) => {
@@ -25,7 +25,7 @@ pub(in crate::interceptors::workloads) fn would_surge(cluster: &Cluster, pod: &A
 
 /// All pods of this pod's Deployment, if the interceptor would protect this pod when it is the last available one.
 pub(in crate::interceptors::workloads) fn protected_replicas(
-    cluster: &Cluster,
+    cluster: &WorkloadCaches,
     pod: &Arc<Pod>,
 ) -> Option<Vec<Arc<Pod>>> {
     let method = method_now(cluster, pod, Topology::default())?.ok()?;
@@ -36,7 +36,10 @@ pub(in crate::interceptors::workloads) fn protected_replicas(
 }
 
 /// Whether the interceptor may keep the pod until a new pod is ready.
-pub(in crate::interceptors::workloads) fn awaits_replacement(cluster: &Cluster, pod: &Arc<Pod>) -> bool {
+pub(in crate::interceptors::workloads) fn awaits_replacement(
+    cluster: &WorkloadCaches,
+    pod: &Arc<Pod>,
+) -> bool {
     match method_now(cluster, pod, Topology::default()).zip(deployment_of(cluster, pod)) {
         Some((Ok(method), deployment)) => method.keeps_a_replica(&deployment.facts),
         _ => skip(cluster, pod).is_none(),
@@ -44,7 +47,10 @@ pub(in crate::interceptors::workloads) fn awaits_replacement(cluster: &Cluster, 
 }
 
 /// Why the interceptor would complete at once for this pod.
-pub(in crate::interceptors::workloads) fn skip(cluster: &Cluster, pod: &Arc<Pod>) -> Option<End> {
+pub(in crate::interceptors::workloads) fn skip(
+    cluster: &WorkloadCaches,
+    pod: &Arc<Pod>,
+) -> Option<SurgeResult> {
     let skip = method_now(cluster, pod, Topology::default())?.err()?;
     // Only a person can remove these two obstacles, so the interceptor need not wait. Until then the PDB itself rejects the
     // drainer's evictions, and the bridge evaluates each retry afresh.
@@ -52,21 +58,22 @@ pub(in crate::interceptors::workloads) fn skip(cluster: &Cluster, pod: &Arc<Pod>
         skip,
         NoSurgeReason::BudgetNeverAllows(_) | NoSurgeReason::SecondWriter(..)
     );
-    let is_kept =
-        skip.may_be_temporary() && !is_lasting && hold(cluster, pod, false, Peers::default()).is_some();
-    (!is_kept).then(|| End::from(&skip))
+    let is_kept = skip.may_be_temporary()
+        && !is_lasting
+        && blocking_pdb(cluster, pod, false, Peers::default()).is_some();
+    (!is_kept).then(|| SurgeResult::from(&skip))
 }
 
 /// What the interceptor would do if only this pod were requested; `None` if it is detached, or its owners are not known.
 /// `topology` only decides between `Surge` and `EvictFirst`, so a caller that treats both alike need not compute it.
 fn method_now(
-    cluster: &Cluster,
+    cluster: &WorkloadCaches,
     pod: &Arc<Pod>,
     topology: Topology,
 ) -> Option<Result<SurgeMethod, NoSurgeReason>> {
     let (deployment, set) = (deployment_of(cluster, pod)?, cluster.replica_sets.of(pod)?);
     let (stores, constraints) = (&cluster.context.stores, set.facts.constraints.as_deref());
-    let surroundings = Surroundings {
+    let surroundings = ReplicaSetSurgeFacts {
         has_schedulable_node: constraints.is_none_or(|one| stores.has_schedulable_node(one, [pod])),
         topology,
         has_soft_spread: false,

@@ -8,21 +8,29 @@ use kube::api::ObjectMeta;
 
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
-use crate::interceptors::workloads::model::Member;
+use crate::interceptors::workloads::model::WorkloadPod;
 use crate::interceptors::workloads::own_request::OwnRequest;
-use crate::interceptors::workloads::write::{Change, Write};
+use crate::interceptors::workloads::write::{WorkloadChange, WorkloadWrite};
 
 /// How long after a cancellation the interceptor waits before it requests the pod's eviction itself.
 const PAUSE_AFTER_CANCELLATION: SignedDuration = SignedDuration::from_secs(30);
 
 /// Passes the pod's surge on to its new request.
-pub(super) fn resume(member: &Member, pod: &Pod, owner: (ReplicaSetOwner, &ObjectMeta)) -> Option<Write> {
+pub(super) fn resume(
+    member: &WorkloadPod,
+    pod: &Pod,
+    owner: (ReplicaSetOwner, &ObjectMeta),
+) -> Option<WorkloadWrite> {
     let detachment = Detachment {
         request_uid: member.request_uid.clone(),
         ..member.detachment.clone()?
     };
-    let change = Change::Pod(detachment.patch(&pod.metadata, owner));
-    Some(Write::new(&pod.metadata, change, vec![member.uid.clone()]))
+    let change = WorkloadChange::Pod(detachment.patch(&pod.metadata, owner));
+    Some(WorkloadWrite::new(
+        &pod.metadata,
+        change,
+        vec![member.uid.clone()],
+    ))
 }
 
 /// Requests the pod's eviction instead of deleting the pod, so that its hooks and its PDB apply. Returns `None` while the pod has
@@ -38,7 +46,9 @@ pub(super) fn request(stores: &Stores, pod: &Pod, now: Timestamp) -> Option<OwnR
                     && now.duration_since(one.last_transition_time.0) >= PAUSE_AFTER_CANCELLATION
             })
     });
-    let is_busy = pod.do_not_evict().is_some_and(|mark| mark.lasts(now));
+    let is_busy = pod
+        .do_not_evict()
+        .is_some_and(|do_not_evict| do_not_evict.lasts(now));
     let replaces = ended.and_then(|request| request.metadata.uid.clone());
     (is_due && !is_busy && stores.requests.failure().is_none()).then(|| OwnRequest {
         pod: pod.metadata.clone(),

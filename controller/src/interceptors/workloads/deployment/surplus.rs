@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::older::at_risk;
-use crate::interceptors::workloads::model::Member;
+use crate::interceptors::workloads::model::WorkloadPod;
 
 /// The pods that get the lowest deletion cost before the `returning` pods are reattached.
 ///
@@ -17,10 +17,10 @@ use crate::interceptors::workloads::model::Member;
 ///
 /// `replicas` gives the current desired size of a detached pod's ReplicaSet, if that is known.
 pub(super) fn surplus<'a>(
-    members: &'a [Member],
-    returning: &[&'a Member],
-    replicas: impl Fn(&Member) -> Option<usize>,
-) -> Vec<&'a Member> {
+    members: &'a [WorkloadPod],
+    returning: &[&'a WorkloadPod],
+    replicas: impl Fn(&WorkloadPod) -> Option<usize>,
+) -> Vec<&'a WorkloadPod> {
     let mut by_set: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for member in returning {
         by_set.entry(member.source()).or_default().push(*member);
@@ -42,14 +42,14 @@ pub(super) fn surplus<'a>(
         owned.extend(
             returning
                 .into_iter()
-                .filter(|member| spares_replica || member.has_handed_over),
+                .filter(|member| spares_replica || member.has_hook_acted),
         );
         if spares_replica {
             owned.retain(|pod| pod.ready_since.is_none() && !at_risk.contains(pod.uid.as_str()));
         }
         // Creation times have whole seconds. To break a tie, prefer a pod without a request, since only an original pod has had
         // one.
-        owned.sort_by_key(|pod| Reverse((pod.has_handed_over, pod.created, pod.request_uid.is_empty())));
+        owned.sort_by_key(|pod| Reverse((pod.has_hook_acted, pod.created, pod.request_uid.is_empty())));
         // Unscheduled pods need no lower cost, since the ReplicaSet deletes them first anyway. It also prefers unready pods, but
         // those may become ready before it chooses.
         surplus.extend(owned.into_iter().take(excess).filter(|pod| !pod.is_unbound));
@@ -63,22 +63,22 @@ mod tests {
 
     use super::*;
     use crate::fixtures::typed;
-    use crate::interceptors::workloads::model::Stage;
+    use crate::interceptors::workloads::model::WorkloadStage;
     use crate::interceptors::workloads::model::fixtures::{at, member};
 
     #[test]
     fn the_newest_replacements_go_unless_an_original_has_handed_over() {
         let record = json!({"replicaSet": "web-a", "replicaSetUid": "rs", "replicas": 2, "requestUid": "r", "time": at(5)});
-        let original = |name| Member {
+        let original = |name| WorkloadPod {
             detachment: Some(typed(record.clone())),
-            ..member(name, Stage::Unrequested)
+            ..member(name, WorkloadStage::Unrequested)
         };
-        let owned = |name, created| Member {
+        let owned = |name, created| WorkloadPod {
             owner: "rs".to_owned(),
             created: at(created),
-            ..member(name, Stage::Unrequested)
+            ..member(name, WorkloadStage::Unrequested)
         };
-        let chosen = |members: &[Member], returning: usize| -> Vec<String> {
+        let chosen = |members: &[WorkloadPod], returning: usize| -> Vec<String> {
             let returning: Vec<_> = members.iter().take(returning).collect();
             surplus(members, &returning, |_| None)
                 .iter()
@@ -92,7 +92,7 @@ mod tests {
         let returning = Vec::from_iter(scaled_down.first());
         let found = surplus(&scaled_down, &returning, |_| Some(1));
         assert_eq!(found.iter().map(|pod| &pod.name).collect::<Vec<_>>(), ["new"]);
-        pods[0].has_handed_over = true;
+        pods[0].has_hook_acted = true;
         assert_eq!(chosen(&pods, 2), ["a", "new-2"]);
         (pods[0], pods[1]) = (original("a"), owned("b", 0));
         assert_eq!(chosen(&pods, 1), ["new-2", "new-1"], "b was reattached before");
@@ -100,7 +100,7 @@ mod tests {
         assert_eq!(chosen(&pods, 1), ["new-2", "new-1"], "it may recover first");
         pods[3].is_unbound = true;
         assert_eq!(chosen(&pods, 1), ["new-1"]);
-        (pods[0].has_handed_over, pods[0].ready_since) = (true, None);
+        (pods[0].has_hook_acted, pods[0].ready_since) = (true, None);
         assert_eq!(chosen(&pods, 1), ["a"], "its hook is about to resume it");
     }
 }

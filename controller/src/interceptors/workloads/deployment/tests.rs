@@ -2,9 +2,9 @@
 //! decision has no memory, so a restart of Drydock is a plan that is carried out in part.
 
 mod argo;
+mod capacity;
 mod changes;
 mod older;
-mod room;
 mod soft_spread;
 
 use std::collections::HashMap;
@@ -17,20 +17,22 @@ use drydock_drain::surge::{
 use fastrand::Rng;
 
 use super::decide::{Decision, decide};
-use super::update::{Revision, UpdateState, source};
+use super::update::{Revision, UpdateState, source_replica_set};
 use super::view::View;
-use crate::interceptors::workloads::ends::End;
 use crate::interceptors::workloads::model::fixtures::{at, completed, member, timer};
-use crate::interceptors::workloads::model::{AwaitedLease, Member, Stage, Verdict, Verdicts};
+use crate::interceptors::workloads::model::{
+    AwaitedLease, Verdicts, WorkloadPod, WorkloadStage, WorkloadVerdict,
+};
+use crate::interceptors::workloads::surge_result::SurgeResult;
 
 struct World {
     deployment: Deployment,
     revision: usize,
-    pods: Vec<Member>,
+    pods: Vec<WorkloadPod>,
     serial: usize,
     now: i64,
     /// Where a request goes after the turn.
-    next: Stage,
+    next: WorkloadStage,
     replaced: usize,
     timeouts: usize,
     aborts: usize,
@@ -57,7 +59,7 @@ impl World {
             pods: Vec::new(),
             serial: 0,
             now: 0,
-            next: Stage::Evicting,
+            next: WorkloadStage::Evicting,
             replaced: 0,
             timeouts: 0,
             aborts: 0,
@@ -75,7 +77,7 @@ impl World {
         format!("rs-{}", self.revision)
     }
 
-    fn count(&self, is_meant: impl Fn(&Member) -> bool) -> usize {
+    fn count(&self, is_meant: impl Fn(&WorkloadPod) -> bool) -> usize {
         self.pods.iter().filter(|pod| is_meant(pod)).count()
     }
 
@@ -102,8 +104,8 @@ impl World {
                 break;
             }
             self.serial += 1;
-            let pod = member(&format!("web-{}", self.serial), Stage::Unrequested);
-            self.pods.push(Member {
+            let pod = member(&format!("web-{}", self.serial), WorkloadStage::Unrequested);
+            self.pods.push(WorkloadPod {
                 owner: current.clone(),
                 created: at(self.now),
                 ready_since: None,
@@ -130,12 +132,12 @@ impl World {
 
     fn request(&mut self, index: usize) {
         self.serial += 1;
-        self.pods[index].stage = Stage::Active(at(self.now));
+        self.pods[index].stage = WorkloadStage::Active(at(self.now));
         self.pods[index].is_deferred = false;
         self.pods[index].request_uid = self.serial.to_string();
     }
 
-    fn view<'a>(&self, deployment: &'a Deployment, current: &'a str, members: &'a [Member]) -> View<'a> {
+    fn view<'a>(&self, deployment: &'a Deployment, current: &'a str, members: &'a [WorkloadPod]) -> View<'a> {
         let is_short = self.count(|pod| pod.owner == current) < deployment.replicas;
         View {
             deployment,
@@ -174,7 +176,7 @@ impl World {
     }
 
     /// Changes the pods that are not ready.
-    fn pending(&mut self, change: impl Fn(&mut Member)) {
+    fn pending(&mut self, change: impl Fn(&mut WorkloadPod)) {
         self.pods
             .iter_mut()
             .filter(|pod| pod.ready_since.is_none())
@@ -207,7 +209,7 @@ impl World {
         }
         for pod in decision.reattach.iter().filter(|_| lands()) {
             let pod = &mut self.pods[index(&pod.uid)];
-            let is_too_late = matches!(pod.stage, Stage::Later | Stage::Evicting)
+            let is_too_late = matches!(pod.stage, WorkloadStage::Later | WorkloadStage::Evicting)
                 && view.scaled_up.contains_key(pod.source());
             assert!(!is_too_late, "its ReplicaSet would delete a pod past its hooks");
             pod.owner = pod.detachment.take().unwrap().replica_set_uid;
@@ -242,7 +244,7 @@ impl World {
         decision.verdicts
     }
 
-    fn report(&mut self, before: &[Member], decision: &Decision<'_>, mut lands: impl FnMut() -> bool) {
+    fn report(&mut self, before: &[WorkloadPod], decision: &Decision<'_>, mut lands: impl FnMut() -> bool) {
         let index = |uid: &str| before.iter().position(|pod| pod.uid == uid).unwrap();
         let unready_before = |time| {
             before
@@ -259,8 +261,8 @@ impl World {
             .filter(|(_, verdict)| verdict.is_final())
             .collect();
         finals.sort_by_key(|(uid, verdict)| match verdict {
-            Verdict::TimedOut(_) => 2,
-            Verdict::Aborted(_) => 1,
+            WorkloadVerdict::TimedOut(_) => 2,
+            WorkloadVerdict::Aborted(_) => 1,
             _ => u8::from(before[index(uid)].is_deferred),
         });
         // The verdicts of one round land in any order.
@@ -273,9 +275,8 @@ impl World {
             .unwrap_or_default();
         for (uid, verdict) in finals.into_iter().filter(|_| lands()) {
             self.pods[index(uid)].stage = self.next;
-            if matches!(verdict, Verdict::TimedOut(_)) {
-                let is_overdue =
-                    |pod: &Member| matches!(pod.stage, Stage::Active(since) if since <= at(self.now - 600));
+            if matches!(verdict, WorkloadVerdict::TimedOut(_)) {
+                let is_overdue = |pod: &WorkloadPod| matches!(pod.stage, WorkloadStage::Active(since) if since <= at(self.now - 600));
                 let mut records = before.iter().flat_map(|pod| &pod.detachment);
                 assert!(before.iter().any(is_overdue) || records.any(|one| one.time <= at(self.now - 600)));
                 let mut kept = self.pods[index(uid)].detachment.iter();
@@ -287,14 +288,14 @@ impl World {
         }
     }
 
-    fn check_what_stays(&mut self, pod: &Member, verdict: &Verdict, unavailable: usize) {
+    fn check_what_stays(&mut self, pod: &WorkloadPod, verdict: &WorkloadVerdict, unavailable: usize) {
         let deployment = &self.deployment;
         let ready_by = at(self.now - i64::from(deployment.min_ready_seconds));
         let staying =
             self.count(|pod| !pod.stage.is_past() && pod.ready_since.is_some_and(|since| since <= ready_by));
-        if pod.is_deferred || matches!(verdict, Verdict::Aborted(_)) {
+        if pod.is_deferred || matches!(verdict, WorkloadVerdict::Aborted(_)) {
             assert!(
-                staying > 0 || pod.has_impatient_caller || pod.prolongs_outage || deployment.replicas == 0,
+                staying > 0 || pod.caller_may_time_out || pod.prolongs_outage || deployment.replicas == 0,
                 "the last replica was let go"
             );
             self.aborts += 1;
@@ -312,13 +313,13 @@ impl World {
             (0, _) => self.deployment.replicas = random.usize(..7),
             (1, _) if random.bool() => self.revision += 1,
             (2, _) => self.now += random.i64(0..500),
-            (3, Some(_)) => self.pods[index].stage = Stage::Unrequested,
+            (3, Some(_)) => self.pods[index].stage = WorkloadStage::Unrequested,
             (4, Some(_)) => self.pods[index].ready_since = None,
-            (5, Some(Stage::Evicting)) => self.pods[index].stage = Stage::Rejected,
+            (5, Some(WorkloadStage::Evicting)) => self.pods[index].stage = WorkloadStage::Rejected,
             (6, Some(_)) => self.pods[index].is_failing = true,
-            (6..16, Some(Stage::Unrequested)) => self.request(index),
-            (6..16, Some(Stage::Later)) => self.pods[index].stage = Stage::Evicting,
-            (6..16, Some(Stage::Evicting | Stage::Rejected)) => drop(self.pods.remove(index)),
+            (6..16, Some(WorkloadStage::Unrequested)) => self.request(index),
+            (6..16, Some(WorkloadStage::Later)) => self.pods[index].stage = WorkloadStage::Evicting,
+            (6..16, Some(WorkloadStage::Evicting | WorkloadStage::Rejected)) => drop(self.pods.remove(index)),
             (16..26, Some(_)) => _ = self.pods[index].ready_since.get_or_insert(at(self.now)),
             (26..32, _) => self.sync_replica_sets(),
             _ => drop(self.reconcile(|| random.u8(..5) > 0)),
@@ -335,7 +336,7 @@ fn any_history_keeps_the_invariants_and_leaves_nothing_behind() {
         let mut random = Rng::with_seed(seed);
         let mut world = World::new(random.usize(1..7), random.usize(..4));
         world.deployment.min_ready_seconds = random.i32(0..2) * 10;
-        world.next = [Stage::Evicting, Stage::Later][random.usize(..2)];
+        world.next = [WorkloadStage::Evicting, WorkloadStage::Later][random.usize(..2)];
         for _ in 0..200 {
             world.step(&mut random);
         }
@@ -350,7 +351,7 @@ fn any_history_keeps_the_invariants_and_leaves_nothing_behind() {
             world.now += 30;
         }
         assert_eq!(
-            world.count(|pod| pod.detachment.is_some() || pod.stage != Stage::Unrequested),
+            world.count(|pod| pod.detachment.is_some() || pod.stage != WorkloadStage::Unrequested),
             0
         );
         world.start_pods();
@@ -405,7 +406,10 @@ fn a_stuck_replacement_blocks_after_30_seconds_and_one_timeout_covers_all() {
         world.now = now;
         world.pods[2].unschedulable = scheduler.map(str::to_owned);
         let message = format!("Waiting for the replacement web-4 to {words}.");
-        assert_eq!(world.reconcile(|| true)["web-1"], Verdict::Wait(reason, message));
+        assert_eq!(
+            world.reconcile(|| true)["web-1"],
+            WorkloadVerdict::Wait(reason, message)
+        );
     }
     world.request(1);
     world.now = 600;
@@ -423,15 +427,15 @@ fn after_the_turn_the_timer_stops_and_a_pod_returns_only_to_a_replica_set_that_w
         world.start_pods();
     };
     let stopped: Change = |world| world.deployment.replicas = 0;
-    let cases: [(Stage, Change, bool); 8] = [
-        (Stage::Rejected, |_| {}, false),
-        (Stage::Rejected, deploying, false),
-        (Stage::Rejected, deployed, true),
-        (Stage::Later, deploying, false),
-        (Stage::Later, deployed, true),
-        (Stage::Later, stopped, true),
-        (Stage::Evicting, deployed, true),
-        (Stage::Unrequested, |_| {}, true),
+    let cases: [(WorkloadStage, Change, bool); 8] = [
+        (WorkloadStage::Rejected, |_| {}, false),
+        (WorkloadStage::Rejected, deploying, false),
+        (WorkloadStage::Rejected, deployed, true),
+        (WorkloadStage::Later, deploying, false),
+        (WorkloadStage::Later, deployed, true),
+        (WorkloadStage::Later, stopped, true),
+        (WorkloadStage::Evicting, deployed, true),
+        (WorkloadStage::Unrequested, |_| {}, true),
     ];
     for (case, (stage, change, is_reattached)) in cases.into_iter().enumerate() {
         let mut world = World::new(1, 1);
@@ -441,7 +445,10 @@ fn after_the_turn_the_timer_stops_and_a_pod_returns_only_to_a_replica_set_that_w
         world.start_pods();
         let verdicts = world.reconcile(|| true);
         assert_eq!(completed(&verdicts), ["web-1"]);
-        assert!(matches!(verdicts["web-1"], Verdict::Complete(End::Surged, _)));
+        assert!(matches!(
+            verdicts["web-1"],
+            WorkloadVerdict::Complete(SurgeResult::Surged, _)
+        ));
         (world.pods[0].stage, world.now) = (stage, 9999);
         change(&mut world);
         world.reconcile(|| true);
@@ -462,11 +469,11 @@ fn a_pdb_that_closes_during_a_surge_reattaches_the_pod() {
     assert_eq!(decision.reattach.len(), 1);
     assert!(matches!(
         decision.verdicts["web-1"],
-        Verdict::Complete(End::Budget, _)
+        WorkloadVerdict::Complete(SurgeResult::Budget, _)
     ));
 }
 
-fn unschedulable(pod: &mut Member) {
+fn unschedulable(pod: &mut WorkloadPod) {
     pod.unschedulable = Some("No room.".to_owned());
 }
 
@@ -482,7 +489,7 @@ fn a_surge_is_aborted_after_30_seconds_unless_waiting_can_help() {
             3,
             |world| {
                 world.pending(unschedulable);
-                world.pending(|pod| pod.is_room_coming = true);
+                world.pending(|pod| pod.is_capacity_coming = true);
             },
             0,
         ),
@@ -563,14 +570,14 @@ fn in_a_stalled_rollout_a_pod_is_replaced_by_its_own_replica_set() {
         replicas: 1,
         failure: None,
     });
-    let old = Member {
+    let old = WorkloadPod {
         owner: "old".to_owned(),
-        ..member("a", Stage::Active(at(0)))
+        ..member("a", WorkloadStage::Active(at(0)))
     };
-    let new = Member {
+    let new = WorkloadPod {
         owner: "new".to_owned(),
         ready_since: None,
-        ..member("b", Stage::Unrequested)
+        ..member("b", WorkloadStage::Unrequested)
     };
     let members = [old, new];
     for (now, is_paused, expected) in [
@@ -583,7 +590,7 @@ fn in_a_stalled_rollout_a_pod_is_replaced_by_its_own_replica_set() {
             is_paused,
             ..Deployment::default()
         };
-        let (set, update) = source(&deployment, &revisions, &members, at(now)).unwrap();
+        let (set, update) = source_replica_set(&deployment, &revisions, &members, at(now)).unwrap();
         assert_eq!((set.uid, update), expected);
     }
 }
@@ -599,7 +606,7 @@ fn the_last_pod_of_a_hook_is_surged_last_although_it_was_requested_first() {
     world.request(0);
     assert_eq!(detached(&mut world), [false, false]);
     // The other pod is at a wait hook for longer than the timeout.
-    (world.pods[1].stage, world.pods[1].moves_until) = (Stage::Before, jiff::Timestamp::MAX);
+    (world.pods[1].stage, world.pods[1].progresses_until) = (WorkloadStage::Before, jiff::Timestamp::MAX);
     world.now = 1000;
     assert_eq!((detached(&mut world), world.timeouts), ([false, false], 0));
     world.request(1);
@@ -610,7 +617,7 @@ fn the_last_pod_of_a_hook_is_surged_last_although_it_was_requested_first() {
 #[test]
 fn the_timeout_of_a_queued_pod_counts_from_when_its_sibling_left_its_hook() {
     let mut world = World::new(2, 1);
-    world.next = Stage::Later;
+    world.next = WorkloadStage::Later;
     (0..2).for_each(|index| world.request(index));
     world.reconcile(|| true);
     world.sync_replica_sets();
@@ -628,7 +635,8 @@ fn the_timeout_of_a_queued_pod_counts_from_when_its_sibling_left_its_hook() {
 fn a_pod_that_has_handed_over_is_surged_and_a_leader_goes_for_the_replacement_that_needs_its_lease() {
     let world = World::new(2, 1);
     let (deployment, current, mut pods) = (world.deployment.clone(), world.current(), world.pods.clone());
-    (pods[0].stage, pods[0].ready_since, pods[0].is_handed_over) = (Stage::Active(at(0)), None, true);
+    (pods[0].stage, pods[0].ready_since, pods[0].is_unready_by_hook) =
+        (WorkloadStage::Active(at(0)), None, true);
     let decision = decide(&world.view(&deployment, &current, &pods), |_| {
         Ok(SurgeMethod::Surge)
     });
@@ -647,7 +655,7 @@ fn a_pod_that_has_handed_over_is_surged_and_a_leader_goes_for_the_replacement_th
         Ok(SurgeMethod::Surge)
     });
     assert_eq!(completed(&decision.verdicts), ["web-1"]);
-    assert_eq!((decision.leaders.len(), decision.reattach.len()), (1, 0));
+    assert_eq!((decision.lease_holders.len(), decision.reattach.len()), (1, 0));
 }
 
 /// Requests all pods of a Deployment whose pods took 15 minutes to start, and detaches the first.
@@ -678,7 +686,7 @@ fn slow_starters_are_replaced_in_turn_without_a_timeout_or_an_abort() {
 
 #[test]
 fn only_a_running_replacement_gets_longer_and_its_time_counts_from_its_node() {
-    type Change = fn(&mut Member);
+    type Change = fn(&mut WorkloadPod);
     let cases: [(Change, i64, &str); 5] = [
         (|_| {}, 1801, "00:30:01Z at most: the old pod took 15m"),
         (|pod| pod.bound_at = Some(at(481)), 2281, "00:38:01Z"),

@@ -3,7 +3,7 @@
 use drydock_drain::surge::{Deployment, ReplicaSetOwner};
 use jiff::{SignedDuration, Timestamp};
 
-use crate::interceptors::workloads::model::{Member, active};
+use crate::interceptors::workloads::model::{WorkloadPod, active};
 use crate::interceptors::workloads::objects::{ReplicaSet, Slim};
 
 /// How long a rolling update may make no progress, beyond `minReadySeconds`, before it counts as stalled.
@@ -40,10 +40,10 @@ pub(super) enum UpdateState {
 }
 
 /// The ReplicaSet whose pods are replaced now. `revisions` has the newest last.
-pub(super) fn source<'a>(
+pub(super) fn source_replica_set<'a>(
     deployment: &Deployment,
     revisions: &[Revision<'a>],
-    members: &[Member],
+    members: &[WorkloadPod],
     now: Timestamp,
 ) -> Option<(Revision<'a>, UpdateState)> {
     let (newest, older) = revisions.split_last()?;
@@ -76,7 +76,7 @@ pub(super) fn source<'a>(
     let next = || {
         let mut turns = active(members);
         // A pod that is only waiting for its PDB must not keep the other ReplicaSets waiting, so such pods sort last.
-        turns.sort_by_key(|(member, _)| member.kept_at);
+        turns.sort_by_key(|(member, _)| member.pdb_blocked_at);
         let mut ready = turns
             .into_iter()
             .filter(|(member, _)| is_stalled && member.needs_replacement());

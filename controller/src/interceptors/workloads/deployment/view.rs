@@ -6,9 +6,9 @@ use std::collections::{HashMap, HashSet};
 use drydock_drain::surge::{Deployment, Detachment};
 use jiff::{SignedDuration, Timestamp};
 
-use super::older::{older, withhold};
+use super::older::{exclude_unsafe_reattachments, older};
 use super::update::{Revision, UpdateState};
-use crate::interceptors::workloads::model::{Awaited, Member, Stage, Timer};
+use crate::interceptors::workloads::model::{SurgeTimer, WaitDescription, WorkloadPod, WorkloadStage};
 
 /// How long a PDB's status may take to count a pod that has become ready.
 const BUDGET_LAG: SignedDuration = SignedDuration::from_secs(30);
@@ -27,26 +27,27 @@ pub(super) struct View<'a> {
     pub(super) awaits_soft_spread: bool,
     /// Whether the PDB allows a disruption now.
     pub(super) budget_allows: bool,
-    pub(super) members: &'a [Member],
-    pub(super) timer: Timer,
+    pub(super) members: &'a [WorkloadPod],
+    pub(super) timer: SurgeTimer,
 }
 
 /// Why no replacement will start, however long the surge waits.
-pub(super) struct DeadEnd {
+pub(super) struct StuckReplacement {
     /// The cause, as part of a sentence.
     pub(super) cause: String,
     /// When the ReplicaSet created the newest replacement. The Unix epoch if there is none.
     pub(super) since: Timestamp,
     /// Whether the replacement lacks only a node or quota. An eviction then causes only a temporary outage, as it would without
     /// Drydock.
-    pub(super) lacks_only_room: bool,
+    pub(super) lacks_only_capacity: bool,
 }
 
 /// Whether to reattach a pod when the state of its ReplicaSet is unknown. A reattachment makes the ReplicaSet delete a pod, and
 /// that deletion must neither bypass a later interceptor nor come on top of an eviction.
-pub(super) fn is_obsolete(member: &Member) -> bool {
+pub(super) fn is_obsolete(member: &WorkloadPod) -> bool {
     member.is_canceled()
-        || (member.detachment.is_some() && !matches!(member.stage, Stage::Later | Stage::Evicting))
+        || (member.detachment.is_some()
+            && !matches!(member.stage, WorkloadStage::Later | WorkloadStage::Evicting))
 }
 
 impl<'a> View<'a> {
@@ -58,36 +59,36 @@ impl<'a> View<'a> {
     }
 
     /// The pods that the source controls. Detached ones are not among them.
-    pub(super) fn owned(&self) -> impl Iterator<Item = &'a Member> + use<'a> {
+    pub(super) fn owned(&self) -> impl Iterator<Item = &'a WorkloadPod> + use<'a> {
         let source = self.source.uid;
         self.members.iter().filter(move |member| member.owner == source)
     }
 
-    fn is_available(&self, member: &Member) -> bool {
+    fn is_available(&self, member: &WorkloadPod) -> bool {
         member.is_available(self.deployment.min_ready_seconds, self.timer.now)
     }
 
-    fn is_pending(&self, member: &Member) -> bool {
-        !self.is_available(member) && !member.is_handed_over
+    fn is_pending(&self, member: &WorkloadPod) -> bool {
+        !self.is_available(member) && !member.is_unready_by_hook
     }
 
     /// Whether the pod serves, and can be expected to stay.
-    pub(super) fn serves(&self, member: &Member) -> bool {
+    pub(super) fn serves(&self, member: &WorkloadPod) -> bool {
         let stands_in = member.source() == self.source.uid || !self.deployment.splits_traffic;
         stands_in && !member.stage.is_past() && self.is_available(member)
     }
 
     /// Whether the pod serves, and also counts towards the source's replicas.
-    pub(super) fn is_replica(&self, member: &Member) -> bool {
+    pub(super) fn is_replica(&self, member: &WorkloadPod) -> bool {
         member.source() == self.source.uid && self.serves(member)
     }
 
     /// The detached pods that must return to their ReplicaSet.
-    pub(super) fn obsolete(&self) -> Vec<&'a Member> {
+    pub(super) fn obsolete(&self) -> Vec<&'a WorkloadPod> {
         // After a scale-down, a detached pod returns only if the ReplicaSet is short of available pods. Otherwise the detached
         // pod is the surplus one, and is evicted.
         let is_short = self.owned().filter(|member| self.serves(member)).count() < self.source.replicas;
-        let must_return = |member: &&Member| {
+        let must_return = |member: &&WorkloadPod| {
             let Some(detachment) = &member.detachment else {
                 return false;
             };
@@ -97,32 +98,41 @@ impl<'a> View<'a> {
             // Once its surge is over, a pod normally returns only if the ReplicaSet is deleting all its pods. Otherwise the
             // ReplicaSet would delete a pod without running its hooks, or in addition to the eviction.
             let is_outdated = match member.stage {
-                Stage::Later | Stage::Evicting => false,
-                Stage::Rejected => has_shrunk,
-                Stage::Unrequested | Stage::Before | Stage::Active(_) => has_shrunk || !is_of_source,
+                WorkloadStage::Later | WorkloadStage::Evicting => false,
+                WorkloadStage::Rejected => has_shrunk,
+                WorkloadStage::Unrequested | WorkloadStage::Before | WorkloadStage::Active(_) => {
+                    has_shrunk || !is_of_source
+                }
             };
             member.is_canceled() || !is_wanted || is_outdated
         };
         self.members.iter().filter(must_return).collect()
     }
 
-    /// [Withholds](withhold) the pods whose reattachment would delete an older replica. That includes the pods of an old
+    /// [Withholds](exclude_unsafe_reattachments) the pods whose reattachment would delete an older replica. That includes the pods of an old
     /// ReplicaSet, because a rolling update may stall before it deletes that replica.
-    pub(super) fn withhold(&self, returning: &mut Vec<&'a Member>) -> Vec<&'a Member> {
-        withhold(self.members, returning, |pod| {
+    pub(super) fn exclude_unsafe_reattachments(
+        &self,
+        returning: &mut Vec<&'a WorkloadPod>,
+    ) -> Vec<&'a WorkloadPod> {
+        exclude_unsafe_reattachments(self.members, returning, |pod| {
             let replicas = self.scaled_up.get(pod.source()).copied();
             replicas.filter(|_| self.deployment.replicas > 0)
         })
     }
 
     /// Whether the timeout of the pod's surge has passed.
-    pub(super) fn is_overdue(&self, member: &Member) -> bool {
+    pub(super) fn is_overdue(&self, member: &WorkloadPod) -> bool {
         let mut detachment = member.detachment.iter();
-        detachment.any(|one| self.timer.wait(one.time, &Awaited::replacement(None)).is_final())
+        detachment.any(|one| {
+            self.timer
+                .wait(one.time, &WaitDescription::replacement(None))
+                .is_final()
+        })
     }
 
     /// Whether the source has yet to create one of its pods, or the scheduler has yet to bind or reject one.
-    pub(super) fn is_placing(&self) -> bool {
+    pub(super) fn is_scheduling(&self) -> bool {
         let judged = self
             .owned()
             .filter(|pod| !pod.is_unbound || pod.unschedulable.is_some());
@@ -151,12 +161,12 @@ impl<'a> View<'a> {
     }
 
     /// Whether the source has all its pods, and each has a node.
-    pub(super) fn is_placed(&self) -> bool {
+    pub(super) fn is_scheduled(&self) -> bool {
         self.owned().filter(|member| !member.is_unbound).count() >= self.source.replicas
     }
 
     /// The source's pods that are not available, the oldest last.
-    pub(super) fn pending(&self) -> Vec<&'a Member> {
+    pub(super) fn pending(&self) -> Vec<&'a WorkloadPod> {
         let mut pending: Vec<_> = self.owned().filter(|member| self.is_pending(member)).collect();
         pending.sort_by_key(|member| std::cmp::Reverse(member.created));
         pending
@@ -164,10 +174,10 @@ impl<'a> View<'a> {
 
     /// Whether an unavailable pod can still be expected to become available. A slow start looks like a readiness probe that will
     /// never pass, so both count as starting until the pod is older than the timeout.
-    fn is_starting(&self, pod: &Member) -> bool {
+    fn is_starting(&self, pod: &WorkloadPod) -> bool {
         match (pod.ready_since, &pod.unschedulable) {
             (Some(_), _) => true,
-            (None, Some(_)) => pod.is_room_coming,
+            (None, Some(_)) => pod.is_capacity_coming,
             (None, None) => {
                 !pod.is_failing
                     && self.timer.now.duration_since(pod.started()).unsigned_abs()
@@ -179,10 +189,10 @@ impl<'a> View<'a> {
     /// The older, unavailable pods that are not replacements: those that have failed since the detachment, that a hook has made
     /// unready, or that were already unavailable before. Any other older, unavailable pod is still starting in place of a pod
     /// that has left.
-    pub(super) fn bystanders(&self, detachment: &Detachment) -> Vec<&'a Member> {
-        let was_ready = |pod: &Member| pod.was_ready || pod.is_handed_over;
+    pub(super) fn older_unavailable(&self, detachment: &Detachment) -> Vec<&'a WorkloadPod> {
+        let was_ready = |pod: &WorkloadPod| pod.was_ready || pod.is_unready_by_hook;
         let has_failed =
-            |pod: &&Member| pod.is_unready_on_node() && (was_ready(pod) || !self.is_starting(pod));
+            |pod: &&WorkloadPod| pod.is_unready_on_node() && (was_ready(pod) || !self.is_starting(pod));
         let unavailable = older(self.members, detachment)
             .into_iter()
             .filter(|pod| !self.is_available(pod));
@@ -196,8 +206,11 @@ impl<'a> View<'a> {
         failed
     }
 
-    /// The replacements among the [pending](Self::pending) pods, and the [bystanders](Self::bystanders).
-    pub(super) fn split(&self, pending: &[&'a Member]) -> (Vec<&'a Member>, Vec<&'a Member>) {
+    /// The replacements among the [pending](Self::pending) pods, and the [bystanders](Self::older_unavailable).
+    pub(super) fn split_replacements(
+        &self,
+        pending: &[&'a WorkloadPod],
+    ) -> (Vec<&'a WorkloadPod>, Vec<&'a WorkloadPod>) {
         let detachments = self
             .members
             .iter()
@@ -205,15 +218,21 @@ impl<'a> View<'a> {
         let first = detachments
             .filter(|one| one.replica_set_uid == self.source.uid)
             .min_by_key(|one| one.time);
-        let bystanders = first.map(|first| self.bystanders(first)).unwrap_or_default();
-        let uids: HashSet<_> = bystanders.iter().map(|pod| &pod.uid).collect();
+        let older_unavailable = first
+            .map(|first| self.older_unavailable(first))
+            .unwrap_or_default();
+        let uids: HashSet<_> = older_unavailable.iter().map(|pod| &pod.uid).collect();
         let replacements = pending.iter().filter(|pod| !uids.contains(&pod.uid));
-        (replacements.copied().collect(), bystanders)
+        (replacements.copied().collect(), older_unavailable)
     }
 
     /// Why no replacement will start, or `None` if one still may. `pending` is the result of [`Self::pending`], and includes the
     /// `replacements`.
-    pub(super) fn dead_end(&self, pending: &[&Member], replacements: &[&Member]) -> Option<DeadEnd> {
+    pub(super) fn stuck_replacement(
+        &self,
+        pending: &[&WorkloadPod],
+        replacements: &[&WorkloadPod],
+    ) -> Option<StuckReplacement> {
         if replacements.iter().any(|pod| self.is_starting(pod)) {
             return None;
         }
@@ -231,8 +250,8 @@ impl<'a> View<'a> {
             .source
             .failure
             .is_none_or(|why| why.contains("exceeded quota"));
-        Some(DeadEnd {
-            lacks_only_room: can_be_created && pending.iter().all(|pod| pod.lacks_room()),
+        Some(StuckReplacement {
+            lacks_only_capacity: can_be_created && pending.iter().all(|pod| pod.lacks_capacity()),
             cause: cause.trim_end_matches('.').to_owned(),
             since: newest.map(|pod| pod.created).unwrap_or_default(),
         })

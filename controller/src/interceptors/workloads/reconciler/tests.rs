@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::fixtures::{self, api_double, clock_at, merge, not_found, typed};
 use crate::interceptors::workloads::objects::{Autoscaler, ReplicaSet, Slim, StatefulSet};
-use crate::interceptors::workloads::replicas::Replicas;
+use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::interceptors::workloads::{deployment, hpa, statefulset};
 use crate::runtime::informer::{Informer, Object};
 
@@ -37,14 +37,14 @@ fn list<K: Object>(informer: &mut Informer<K>, objects: &Value) {
 }
 
 /// A cluster with these objects, by resource and name, after these merge patches.
-fn cluster(mut objects: Value, changes: &[&Value]) -> Arc<Cluster> {
+fn cluster(mut objects: Value, changes: &[&Value]) -> Arc<WorkloadCaches> {
     for change in changes {
         merge(&mut objects, change);
     }
     let (clients, _) = api_double(|_| not_found());
     let mut registry = fixtures::registry(&clients);
     registry.context = fixtures::context(registry.context.stores.clone(), clients, &clock_at(NOW));
-    let cluster = Cluster::watch(
+    let cluster = WorkloadCaches::watch(
         &mut registry,
         SurgeMode::All,
         false,
@@ -66,15 +66,19 @@ fn cluster(mut objects: Value, changes: &[&Value]) -> Arc<Cluster> {
 }
 
 /// The plan when it is the interceptor's turn for these pods of one workload.
-fn plan(interceptor: &'static Interceptor, cluster: &Arc<Cluster>, turns: &[&str]) -> Plan {
+fn plan(
+    interceptor: &'static WorkloadInterceptor,
+    cluster: &Arc<WorkloadCaches>,
+    turns: &[&str],
+) -> WorkloadPlan {
     let context = &cluster.context;
     let queue = WorkQueue::new(Arc::clone(&context.clock), context.metrics.queue("test"));
     let reconciler = Reconciler::new(interceptor, Arc::clone(cluster), Arc::new(queue));
     let key = reconciler.key(&context.stores.pods.get("shop", turns[0]).unwrap());
-    let mut workload = reconciler.observe(&key, &Busy::default());
+    let mut workload = reconciler.observe(&key, &WorkloadState::default());
     for member in &mut workload.members {
         if turns.contains(&member.name.as_str()) {
-            member.stage = Stage::Active(at(NOW - 10));
+            member.stage = WorkloadStage::Active(at(NOW - 10));
         }
     }
     (interceptor.plan)(cluster, &workload)
@@ -122,7 +126,7 @@ fn annotated(value: &str) -> Value {
     json!({"annotations": {SURGE_ANNOTATION: value}})
 }
 
-fn adds_pod(interceptor: &'static Interceptor, cluster: &Arc<Cluster>) -> bool {
+fn adds_pod(interceptor: &'static WorkloadInterceptor, cluster: &Arc<WorkloadCaches>) -> bool {
     !plan(interceptor, cluster, &["old"]).writes.is_empty()
 }
 
@@ -285,7 +289,7 @@ async fn a_leader_goes_last_until_pdbs_are_ignored() {
 #[tokio::test]
 async fn hooks_learn_how_many_pods_an_owner_wants_also_when_a_deploy_has_moved_some() {
     let deploy = json!({"deployments": {"web": {"spec": {"replicas": 2}}}});
-    let replicas = Replicas::default();
+    let replicas = WorkloadLookup::default();
     replicas.read_from(&cluster(web(true), &[&database(), &deploy]));
     for (has_group, expected) in [(true, 2), (false, 1)] {
         let wanted = replicas.of("shop", &HashSet::from(["db", "web-a"]), has_group, |_| true);

@@ -40,7 +40,7 @@ fn an_implied_group_waits_longer_for_a_replacement_that_starts_than_for_one_that
     for (is_stuck, limit) in [(true, 100), (false, 600)] {
         let mut world = requested(2, call(&json!({})), &["db-0", "db-1"]);
         world.settle();
-        world.finish(Progress::Succeeded);
+        world.finish(ActionProgress::Succeeded);
         world.remove("db-1");
         world.create("db-1", "a").is_stuck = is_stuck;
         assert_eq!(
@@ -55,7 +55,7 @@ fn an_implied_group_waits_longer_for_a_replacement_that_starts_than_for_one_that
 fn an_implied_group_gives_way_when_the_calls_need_the_time_before_a_deadline() {
     for (patch, expected) in [(json!({}), 2), (json!({"group": {"maxUnavailable": 1}}), 1)] {
         let mut world = requested(2, call(&patch), &["db-0", "db-1"]);
-        world.pod("db-0").member.request.hook_time = Some(world.now + SignedDuration::from_secs(20));
+        world.pod("db-0").member.request.latest_hook_start = Some(world.now + SignedDuration::from_secs(20));
         assert_eq!(
             [19, 1].map(|seconds| calls_after(&mut world, seconds)),
             [1, expected],
@@ -68,7 +68,7 @@ fn an_implied_group_gives_way_when_the_calls_need_the_time_before_a_deadline() {
 fn a_pod_that_is_at_work_again_is_not_called_and_takes_no_slot() {
     let mut world = requested(2, call(&json!({})), &["db-0", "db-1"]);
     let message = "It works.".to_owned();
-    world.pod("db-1").member.request.unfinished = Some(Stay {
+    world.pod("db-1").member.request.failed_check = Some(Stay {
         cause: Cause::ResumedWait(ResumedWait {
             hook: "idle".to_owned(),
             state: message,
@@ -89,13 +89,13 @@ fn a_pod_that_is_at_work_again_is_not_called_and_takes_no_slot() {
 #[test]
 fn a_pod_that_yields_to_a_rolling_update_keeps_its_turn() {
     let mut world = requested(2, call(&json!({})), &["db-0", "db-1"]);
-    world.pod("db-1").member.request.unfinished = Some(Stay {
+    world.pod("db-1").member.request.failed_check = Some(Stay {
         cause: Cause::RollingUpdate,
         next: world.now,
     });
     world.settle();
     assert_eq!(world.slots(), []);
-    world.pod("db-1").member.request.unfinished = None;
+    world.pod("db-1").member.request.failed_check = None;
     world.settle();
     assert_eq!(world.slots(), [("db-1", Phase::Running)]);
 }
@@ -131,7 +131,7 @@ fn no_cancellation_comes_between_a_job_that_leaves_its_pod_unready_and_the_evict
         world.settle();
         assert_eq!(world.slots(), [("db-0", Phase::Canceling)]);
         assert_eq!(
-            world.pod("db-0").member.request.is_locked,
+            world.pod("db-0").member.request.is_cancellation_forbidden,
             is_locked,
             "{on_failure} {health:?}"
         );

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use self::world::{Crash, World, budget, interceptor};
 use crate::fixtures::{merge, typed};
-use crate::interceptors::hooks::model::{Effect, HookEvaluation, MemberHealth, Progress};
+use crate::interceptors::hooks::model::{ActionProgress, Effect, HookEvaluation, MemberHealth};
 
 const LAST: EvictionRank = EvictionRank(1);
 const NOBODY: [&str; 0] = [];
@@ -27,8 +27,8 @@ fn job(patch: &Value) -> Value {
     spec
 }
 
-fn failure() -> Progress {
-    Progress::Failed("It failed.".to_owned())
+fn failure() -> ActionProgress {
+    ActionProgress::Failed("It failed.".to_owned())
 }
 
 /// A world in which these pods were requested at once.
@@ -78,7 +78,7 @@ fn when_is_judged_with_the_role_that_the_pod_has_once_it_has_its_slot() {
     world.settle();
     let first: Vec<_> = world.jobs.keys().cloned().collect();
     world.pod("db-0").evaluation = HookEvaluation::Applies;
-    world.finish(Progress::Succeeded);
+    world.finish(ActionProgress::Succeeded);
     replace(&mut world, "db-1");
     assert_eq!(world.slots(), [("db-0", Phase::Running)]);
     assert!(world.jobs.len() == 1 && !world.jobs.contains_key(&first[0]));
@@ -128,12 +128,12 @@ fn a_failed_job_blocks_can_be_canceled_and_is_retried_with_backoff_even_if_the_r
     world.settle();
     world.pod("db-0").evaluation = HookEvaluation::NotApplicable;
     for delay in [5, 10, 20, 40] {
-        assert!(world.pod("db-0").member.request.is_locked);
+        assert!(world.pod("db-0").member.request.is_cancellation_forbidden);
         world.finish(failure());
         world.pass(delay - 1);
         world.settle();
         assert_eq!(world.blocked("db-0"), (Some(Reason::HookFailed), "It failed."));
-        assert!(!world.pod("db-0").member.request.is_locked);
+        assert!(!world.pod("db-0").member.request.is_cancellation_forbidden);
         world.pass(1);
         world.settle();
         assert_eq!(
@@ -178,7 +178,7 @@ fn a_job_is_deleted_only_at_its_timeout_and_its_pod_gets_its_grace_period() {
         (world.jobs.len(), world.stopping.len(), world.passed()),
         (0, 1, vec![])
     );
-    assert!(!world.pod("db-0").member.request.is_locked);
+    assert!(!world.pod("db-0").member.request.is_cancellation_forbidden);
     world.stopping.clear();
     world.settle();
     assert_eq!(world.passed(), ["db-0"]);
@@ -193,7 +193,7 @@ fn a_job_outlives_its_pod_and_holds_the_slot() {
         (world.slots(), world.stopping.len()),
         (vec![("db-1", Phase::Running)], 0)
     );
-    world.finish(Progress::Succeeded);
+    world.finish(ActionProgress::Succeeded);
     assert_eq!(world.slots(), [("db-0", Phase::Running)]);
 }
 
@@ -218,7 +218,7 @@ fn the_pod_of_a_job_waits_only_while_a_slot_names_the_job() {
 fn a_job_without_a_node_is_a_blocker() {
     let mut world = requested(2, job(&json!({})), &["db-0"]);
     world.settle();
-    world.finish(Progress::Stuck("0/3 nodes are available.".to_owned()));
+    world.finish(ActionProgress::Stuck("0/3 nodes are available.".to_owned()));
     let (reason, message) = world.blocked("db-0");
     assert!(reason == Some(Reason::HookJobPending) && message.ends_with("0/3 nodes are available."));
 }
@@ -269,7 +269,11 @@ fn a_wait_needs_no_slot_and_can_block_after_its_timeout() {
 
 #[test]
 fn delete_follows_a_cancellation_across_a_crash_and_a_change_of_the_hook() {
-    for result in [Progress::Running(String::new()), Progress::Succeeded, failure()] {
+    for result in [
+        ActionProgress::Running(String::new()),
+        ActionProgress::Succeeded,
+        failure(),
+    ] {
         let mut world = requested(2, json!({"http": {"port": "admin", "path": "/old"}}), &["db-0"]);
         world.settle();
         world.finish(result);
@@ -285,7 +289,7 @@ fn delete_follows_a_cancellation_across_a_crash_and_a_change_of_the_hook() {
             (Effect::Delete, "/old")
         );
         assert!(world.posted.is_empty());
-        world.finish(Progress::Succeeded);
+        world.finish(ActionProgress::Succeeded);
         assert_eq!(world.calls.values().next().unwrap().1, Effect::Post);
     }
 }

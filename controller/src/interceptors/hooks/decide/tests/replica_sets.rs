@@ -41,7 +41,7 @@ fn a_replica_waits_for_the_replacement_of_the_one_before_it_and_for_no_other_pod
         let mut world = two_replicas();
         obstacle(&mut world);
         assert_eq!(acting(&mut world), Some("db-1"), "{index}");
-        world.finish(Progress::Succeeded);
+        world.finish(ActionProgress::Succeeded);
         world.remove("db-1");
         assert_eq!(acting(&mut world), None, "{index}");
         world.create("db-2", "a");
@@ -57,7 +57,7 @@ fn a_slot_awaits_no_more_pods_than_the_replica_set_wants() {
     world.pod("db-1").member.is_surged = true;
     world.create("db-2", "a").health = MemberHealth::Ready;
     assert_eq!(acting(&mut world), Some("db-1"));
-    world.finish(Progress::Succeeded);
+    world.finish(ActionProgress::Succeeded);
     world.remove("db-1");
     assert_eq!(acting(&mut world), Some("db-0"));
 }
@@ -79,7 +79,7 @@ fn nobody_waits_for_the_replacement_of_the_stuck_pod() {
 fn a_replacement_that_is_evicted_before_it_is_ready_is_still_awaited() {
     let mut world = two_replicas();
     acting(&mut world);
-    world.finish(Progress::Succeeded);
+    world.finish(ActionProgress::Succeeded);
     world.remove("db-1");
     world.create("db-2", "a").health = MemberHealth::Pending;
     world.request("db-2");
@@ -98,7 +98,7 @@ fn the_pending_pod_of_a_failed_surge_is_no_replacement() {
         world.pod(surged).member.is_surged = true;
         world.create("db-2", "a").health = MemberHealth::Pending;
         assert_eq!(acting(&mut world), Some("db-1"));
-        world.finish(Progress::Succeeded);
+        world.finish(ActionProgress::Succeeded);
         world.remove("db-1");
         assert_eq!(acting(&mut world), None, "{surged}");
         world.pod("db-2").member.health = MemberHealth::Ready;
@@ -115,7 +115,7 @@ fn a_stuck_pod_of_the_same_replica_set_keeps_no_slot_after_a_surge() {
     let first = &mut world.pod("db-1").member;
     (first.is_surged, first.is_replaced) = (true, true);
     assert_eq!(acting(&mut world), Some("db-1"));
-    world.finish(Progress::Succeeded);
+    world.finish(ActionProgress::Succeeded);
     world.remove("db-1");
     world.remove("stuck");
     world.create("stuck-again", "a");

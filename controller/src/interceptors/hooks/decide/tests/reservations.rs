@@ -96,7 +96,7 @@ fn nothing_is_started_or_undone_if_the_action_is_no_longer_wanted() {
 #[test]
 fn a_notice_or_an_escalation_starts_the_action_at_once() {
     let ends: [Step; 2] = [
-        |world| world.pod("db-0").member.request.half_time = Some(jiff::Timestamp::MAX),
+        |world| world.pod("db-0").member.request.halfway_to_kill = Some(jiff::Timestamp::MAX),
         |world| world.pod("db-0").member.request.is_escalated = true,
     ];
     for end in ends {

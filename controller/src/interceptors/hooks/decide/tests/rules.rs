@@ -4,7 +4,7 @@ use drydock_client::evictionhook::{MAX_SLOTS, SlotCause};
 use jiff::SignedDuration;
 
 use super::*;
-use crate::interceptors::hooks::model::Claim;
+use crate::interceptors::hooks::model::PdbReservation;
 
 fn http() -> Value {
     json!({"http": {"port": "admin"}})
@@ -14,7 +14,7 @@ fn http() -> Value {
 fn a_hook_leaves_the_disruption_to_a_pod_that_another_hook_has_started_with() {
     let mut world = requested(2, http(), &["db-0"]);
     world.room = Some(1);
-    let claim = |world: &mut World, name| Claim {
+    let claim = |world: &mut World, name| PdbReservation {
         budget: "pdb".to_owned(),
         pod: world.pod(name).member.uid.clone(),
     };
@@ -79,7 +79,7 @@ fn the_pods_that_a_surge_adds_cost_no_slot_and_a_running_replacement_frees_one()
     world.create("new-1", "a");
     world.settle();
     assert_eq!(world.slots(), [("db-1", Phase::Running)]);
-    world.finish(Progress::Succeeded);
+    world.finish(ActionProgress::Succeeded);
     world.remove("db-1");
     world.settle();
     assert_eq!(world.slots(), [("db-0", Phase::Running)]);
@@ -97,7 +97,7 @@ fn a_pod_that_ends_anyway_waits_for_no_budget_and_for_other_members_only_half_of
     world.room = Some(0);
     let half_time = world.now + SignedDuration::from_secs(45);
     for name in ["db-0", "db-1"] {
-        world.pod(name).member.request.half_time = Some(half_time);
+        world.pod(name).member.request.halfway_to_kill = Some(half_time);
     }
     world.pod("db-1").member.rank = LAST;
     world.settle();
@@ -119,10 +119,10 @@ fn a_job_without_a_running_pod_is_deleted_when_its_pod_leaves() {
         |world| world.pod("db-0").member.health = MemberHealth::Terminating,
         |world| world.remove("db-0"),
     ];
-    let stuck = Progress::Stuck("0/1 nodes are available.".to_owned());
+    let stuck = ActionProgress::Stuck("0/1 nodes are available.".to_owned());
     for (leave, progress) in leaves
         .into_iter()
-        .flat_map(|one| [(one, Progress::Starting), (one, stuck.clone())])
+        .flat_map(|one| [(one, ActionProgress::Starting), (one, stuck.clone())])
     {
         let mut world = requested(2, job(&json!({})), &["db-0"]);
         world.settle();
@@ -142,7 +142,7 @@ fn a_job_without_a_running_pod_is_deleted_when_its_pod_leaves() {
 fn a_job_that_could_start_on_a_drained_node_is_replaced_without_counting_as_a_failure() {
     let mut world = requested(2, job(&json!({"onFailure": "Continue"})), &["db-0"]);
     world.settle();
-    world.finish(Progress::Misplaced);
+    world.finish(ActionProgress::Misplaced);
     assert_eq!((world.jobs.len(), world.stopping.len()), (0, 1));
     world.stopping.clear();
     world.settle();
@@ -156,7 +156,7 @@ fn a_job_that_could_start_on_a_drained_node_is_replaced_without_counting_as_a_fa
 fn the_slot_of_a_failed_attempt_has_its_cause() {
     let ends: [(Step, _); 3] = [
         (
-            |world| world.finish(Progress::JobFailed("No.".to_owned())),
+            |world| world.finish(ActionProgress::JobFailed("No.".to_owned())),
             SlotCause::JobFailed,
         ),
         (|world| world.finish(failure()), SlotCause::Error),
@@ -212,7 +212,7 @@ fn the_last_pod_waits_at_a_later_hook_for_a_pod_that_is_on_its_way_and_for_no_ot
         world.request("db-1");
         (world.pod("db-1").member.rank, world.pod("db-1").evaluation) = (LAST, HookEvaluation::WaitIsOver);
         if is_on_its_way {
-            world.pod("db-0").member.request.moves_until = jiff::Timestamp::MAX;
+            world.pod("db-0").member.request.progresses_until = jiff::Timestamp::MAX;
         }
         world.settle();
         world.pass(10);
@@ -239,7 +239,7 @@ fn a_call_that_was_never_sent_gets_its_timeout_again() {
     let spec = json!({"http": {"port": "admin"}, "onFailure": "Continue"});
     let mut world = requested(2, spec, &["db-0"]);
     world.settle();
-    for (progress, passed) in [(Some(Progress::Absent), vec![]), (None, vec!["db-0"])] {
+    for (progress, passed) in [(Some(ActionProgress::Absent), vec![]), (None, vec!["db-0"])] {
         world.calls.values_mut().next().unwrap().2 = progress;
         world.pass(101);
         world.settle();
@@ -250,8 +250,8 @@ fn a_call_that_was_never_sent_gets_its_timeout_again() {
 #[test]
 fn a_job_gets_its_timeout_again_unless_this_leader_has_tried_to_create_it() {
     for (progress, phase) in [
-        (Progress::Absent, Phase::Running),
-        (Progress::StillAbsent, Phase::Canceling),
+        (ActionProgress::Absent, Phase::Running),
+        (ActionProgress::StillAbsent, Phase::Canceling),
     ] {
         let mut world = requested(2, job(&json!({"onFailure": "Continue"})), &["db-0"]);
         world.settle();
@@ -266,12 +266,12 @@ fn a_job_gets_its_timeout_again_unless_this_leader_has_tried_to_create_it() {
 fn with_unreadable_job(on_failure: &str) -> World {
     let mut world = requested(2, job(&json!({"onFailure": on_failure})), &["db-0"]);
     world.settle();
-    world.finish(Progress::Unreadable("It cannot be read.".to_owned()));
+    world.finish(ActionProgress::Unreadable("It cannot be read.".to_owned()));
     assert_eq!(
         world.blocked("db-0"),
         (Some(Reason::HookFailed), "It cannot be read.")
     );
-    assert!(world.pod("db-0").member.request.is_locked);
+    assert!(world.pod("db-0").member.request.is_cancellation_forbidden);
     world
 }
 
@@ -283,7 +283,7 @@ fn a_job_that_cannot_be_read_is_not_started_again_and_its_result_counts_later() 
         world.settle();
         assert_eq!((world.slot().attempt, world.jobs.len()), (Some(1), 1));
     }
-    world.finish(Progress::Succeeded);
+    world.finish(ActionProgress::Succeeded);
     assert_eq!(world.passed(), ["db-0"]);
 }
 

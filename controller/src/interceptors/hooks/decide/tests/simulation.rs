@@ -8,7 +8,7 @@ use fastrand::Rng;
 use serde_json::{Value, json};
 
 use super::world::{Crash, World};
-use crate::interceptors::hooks::model::{HookEvaluation, MemberHealth, Progress};
+use crate::interceptors::hooks::model::{ActionProgress, HookEvaluation, MemberHealth};
 
 const SEEDS: u64 = 300;
 const STORMY_STEPS: usize = 250;
@@ -115,12 +115,12 @@ impl Run {
         }
     }
 
-    fn end_actions(&mut self, result: &Progress, percent: u8) {
+    fn end_actions(&mut self, result: &ActionProgress, percent: u8) {
         let running = self
             .world
             .jobs
             .values_mut()
-            .filter(|job| matches!(job, Progress::Running(_)));
+            .filter(|job| matches!(job, ActionProgress::Running(_)));
         for job in running.filter(|_| self.rng.u8(..100) < percent) {
             job.clone_from(result);
         }
@@ -145,7 +145,9 @@ impl Run {
         let is_whole = self.world.pods.len() == self.wanted.len();
         match (self.rng.u8(..100), pod) {
             (..15, Some(pod)) if pod.turn.is_none() => self.world.request(&place.0),
-            (15..18, Some(pod)) if !pod.member.request.is_locked => self.world.cancel(&place.0),
+            (15..18, Some(pod)) if !pod.member.request.is_cancellation_forbidden => {
+                self.world.cancel(&place.0)
+            }
             (18..24, Some(_)) => {
                 let error = HookEvaluation::Error("no such key".to_owned());
                 let all = [
@@ -166,8 +168,8 @@ impl Run {
             }
             // An owner whose replicas are unknown creates a replacement within minutes.
             (26..30, _) if is_whole || self.world.replicas.is_some() => self.world.pass(self.rng.i64(1..80)),
-            (30..35, _) => self.end_actions(&Progress::Failed("It failed.".to_owned()), 50),
-            (35..45, _) => self.end_actions(&Progress::Succeeded, 50),
+            (30..35, _) => self.end_actions(&ActionProgress::Failed("It failed.".to_owned()), 50),
+            (35..45, _) => self.end_actions(&ActionProgress::Succeeded, 50),
             (45..53, _) => {
                 let crash = self
                     .rng
@@ -187,7 +189,7 @@ impl Run {
         for pod in &mut self.world.pods {
             pod.evaluation = HookEvaluation::WaitIsOver;
         }
-        self.end_actions(&Progress::Succeeded, 100);
+        self.end_actions(&ActionProgress::Succeeded, 100);
         for index in 0..self.world.hooks.len() {
             self.reconcile(index, Crash::Never);
         }
@@ -209,7 +211,7 @@ fn no_limit_is_exceeded_and_every_eviction_ends_and_leaves_nothing_behind() {
             world
                 .pods
                 .iter()
-                .all(|pod| pod.turn.is_none() && !pod.member.request.is_locked),
+                .all(|pod| pod.turn.is_none() && !pod.member.request.is_cancellation_forbidden),
             "{world:#?}"
         );
         assert!(
@@ -218,7 +220,10 @@ fn no_limit_is_exceeded_and_every_eviction_ends_and_leaves_nothing_behind() {
         );
         assert!(world.calls.is_empty() && world.stopping.is_empty(), "{world:#?}");
         assert!(
-            world.jobs.values().all(|job| matches!(job, Progress::Failed(_))),
+            world
+                .jobs
+                .values()
+                .all(|job| matches!(job, ActionProgress::Failed(_))),
             "{world:#?}"
         );
         evictions += run.evictions;

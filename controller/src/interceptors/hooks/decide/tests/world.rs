@@ -13,7 +13,8 @@ use crate::controllers::evictionrequest::budget::Budget;
 use crate::fixtures::{merge, typed};
 use crate::interceptors::hooks::decide::decide;
 use crate::interceptors::hooks::model::{
-    Claim, Effect, HookEvaluation, Member, MemberHealth, Progress, Stage, Verdict, View, is_reserved,
+    ActionProgress, Effect, HookEvaluation, HookPod, HookStage, HookVerdict, MemberHealth, PdbReservation,
+    View, is_reserved,
 };
 
 pub(super) const OWNER: &str = "owner";
@@ -43,7 +44,7 @@ pub(super) enum Crash {
 #[derive(Debug, Clone)]
 pub(super) struct Pod {
     /// Its request's stage is filled in for each hook.
-    pub(super) member: Member,
+    pub(super) member: HookPod,
     /// The index of the active hook and since when. Past the last one, the pod is evicted.
     pub(super) turn: Option<(usize, Timestamp)>,
     pub(super) evaluation: HookEvaluation,
@@ -58,18 +59,18 @@ pub(super) struct World {
     /// How many disruptions the PDB allows; `None` without one.
     pub(super) room: Option<usize>,
     /// Those of hooks outside this world.
-    pub(super) claims: Vec<Claim>,
+    pub(super) claims: Vec<PdbReservation>,
     /// When the last decision wanted the next one.
     pub(super) next: Option<Timestamp>,
-    pub(super) jobs: BTreeMap<String, Progress>,
+    pub(super) jobs: BTreeMap<String, ActionProgress>,
     /// The Jobs that were deleted and whose pod is terminating.
     pub(super) stopping: BTreeSet<String>,
     /// By the hook's index and the pod's UID.
-    pub(super) calls: BTreeMap<(usize, String), (Slot, Effect, Option<Progress>)>,
+    pub(super) calls: BTreeMap<(usize, String), (Slot, Effect, Option<ActionProgress>)>,
     /// The calls whose POST no DELETE has followed.
     pub(super) posted: BTreeSet<(usize, String)>,
     /// The last verdict about each pod, by name.
-    pub(super) verdicts: BTreeMap<String, Verdict>,
+    pub(super) verdicts: BTreeMap<String, HookVerdict>,
     pub(super) now: Timestamp,
     reserved_at: HashMap<String, Timestamp>,
     uids: u32,
@@ -110,8 +111,8 @@ impl World {
     }
 
     /// Creates an unready pod.
-    pub(super) fn create(&mut self, name: &str, zone: &str) -> &mut Member {
-        let member = Member {
+    pub(super) fn create(&mut self, name: &str, zone: &str) -> &mut HookPod {
+        let member = HookPod {
             name: name.to_owned(),
             uid: self.uid(),
             owner: OWNER.to_owned(),
@@ -119,7 +120,7 @@ impl World {
             created: self.now,
             health: MemberHealth::Unready,
             is_selected: true,
-            ..Member::default()
+            ..HookPod::default()
         };
         self.pods.push(Pod {
             member,
@@ -146,7 +147,7 @@ impl World {
 
     pub(super) fn cancel(&mut self, name: &str) {
         let pod = self.pod(name);
-        assert!(!pod.member.request.is_locked);
+        assert!(!pod.member.request.is_cancellation_forbidden);
         pod.member.request.uid.clear();
         pod.turn = None;
     }
@@ -192,13 +193,13 @@ impl World {
 
     pub(super) fn blocked(&self, name: &str) -> (Option<Reason>, &str) {
         match &self.verdicts[name] {
-            Verdict::Wait { reason, message, .. } => (*reason, message),
-            Verdict::Complete(message) => panic!("{name} has completed: {message}"),
+            HookVerdict::Wait { reason, message, .. } => (*reason, message),
+            HookVerdict::Complete(message) => panic!("{name} has completed: {message}"),
         }
     }
 
     /// Sets the progress of the Job or call of the first hook's first slot, and reconciles.
-    pub(super) fn finish(&mut self, progress: Progress) {
+    pub(super) fn finish(&mut self, progress: ActionProgress) {
         let slot = &slots(&self.hooks[0])[0];
         match self.calls.get_mut(&(0, slot.uid.clone())) {
             Some(call) => call.2 = Some(progress),
@@ -213,14 +214,14 @@ impl World {
         }
     }
 
-    fn members(&self, index: usize) -> Vec<Member> {
+    fn members(&self, index: usize) -> Vec<HookPod> {
         let member = |pod: &Pod| {
             let mut member = pod.member.clone();
             member.request.stage = match pod.turn {
-                None => Stage::Unrequested,
-                Some((active, since)) if active == index => Stage::Active(since),
-                Some((active, _)) if active < index => Stage::Before,
-                Some(_) => Stage::Past,
+                None => HookStage::Unrequested,
+                Some((active, since)) if active == index => HookStage::Active(since),
+                Some((active, _)) if active < index => HookStage::Before,
+                Some(_) => HookStage::Past,
             };
             member.request.passed.extend((0..index).map(interceptor));
             member.request.active = pod.turn.map(|turn| interceptor(turn.0)).unwrap_or_default();
@@ -232,13 +233,18 @@ impl World {
         self.pods.iter().map(member).collect()
     }
 
-    fn progress(&self, index: usize, slot: &Slot) -> Option<Progress> {
+    fn progress(&self, index: usize, slot: &Slot) -> Option<ActionProgress> {
         if self.stopping.contains(&slot.job) {
-            Some(Progress::Running(String::new()))
+            Some(ActionProgress::Running(String::new()))
         } else if slot.job.is_empty() {
             self.calls.get(&(index, slot.uid.clone()))?.2.clone()
         } else {
-            Some(self.jobs.get(&slot.job).cloned().unwrap_or(Progress::Absent))
+            Some(
+                self.jobs
+                    .get(&slot.job)
+                    .cloned()
+                    .unwrap_or(ActionProgress::Absent),
+            )
         }
     }
 
@@ -253,7 +259,7 @@ impl World {
             hook,
             selection: &Selection::of(hook).unwrap(),
             members: &self.members(index),
-            claims: &self.claims,
+            pdb_reservations: &self.claims,
             replicas: &self
                 .replicas
                 .map(|count| (OWNER.to_owned(), count))
@@ -270,7 +276,10 @@ impl World {
         self.next = decision.next;
         for name in &decision.obsolete_jobs {
             let deleted = self.jobs.remove(name);
-            assert!(!matches!(deleted, Some(Progress::Running(_))), "{name} runs");
+            assert!(
+                !matches!(deleted, Some(ActionProgress::Running(_))),
+                "{name} runs"
+            );
         }
         if crash != Crash::BeforeStoring {
             let hook = &mut self.hooks[index];
@@ -294,8 +303,9 @@ impl World {
                 continue;
             };
             assert_eq!(pod.turn.unwrap().0, index, "a verdict outside the hook's turn");
-            if matches!(verdict, Verdict::Complete(_)) {
-                (pod.turn, pod.member.request.is_locked) = (Some((index + 1, self.now)), false);
+            if matches!(verdict, HookVerdict::Complete(_)) {
+                (pod.turn, pod.member.request.is_cancellation_forbidden) =
+                    (Some((index + 1, self.now)), false);
             }
             self.verdicts.insert(pod.member.name.clone(), verdict.clone());
         }
@@ -307,12 +317,12 @@ impl World {
             let slot = slots.iter().find(|slot| slot.uid == *uid);
             let pod = self.pods.iter_mut().find(|pod| pod.member.uid == *uid);
             match effect {
-                Effect::Unlock => pod.unwrap().member.request.is_locked = false,
+                Effect::AllowCancellation => pod.unwrap().member.request.is_cancellation_forbidden = false,
                 Effect::StartJob => {
-                    pod.unwrap().member.request.is_locked = true;
+                    pod.unwrap().member.request.is_cancellation_forbidden = true;
                     self.jobs
                         .entry(slot.unwrap().job.clone())
-                        .or_insert(Progress::Running(String::new()));
+                        .or_insert(ActionProgress::Running(String::new()));
                 }
                 Effect::StopJob => self
                     .stopping

@@ -3,12 +3,12 @@
 use drydock_drain::surge::{Deployment, Detachment, NoSurgeReason, ReplicaSetOwner, SurgeMethod};
 
 use super::super::decide::decide;
-use super::super::update::{Revision, source};
+use super::super::update::{Revision, source_replica_set};
 use super::super::view::View;
 use crate::interceptors::workloads::model::fixtures::{at, member, timer};
-use crate::interceptors::workloads::model::{Member, Stage};
+use crate::interceptors::workloads::model::{WorkloadPod, WorkloadStage};
 
-const ACTIVE: Stage = Stage::Active(jiff::Timestamp::UNIX_EPOCH);
+const ACTIVE: WorkloadStage = WorkloadStage::Active(jiff::Timestamp::UNIX_EPOCH);
 
 fn rollout() -> Deployment {
     Deployment {
@@ -20,26 +20,26 @@ fn rollout() -> Deployment {
     }
 }
 
-fn pod(name: &str, set: &str, stage: Stage) -> Member {
-    Member {
+fn pod(name: &str, set: &str, stage: WorkloadStage) -> WorkloadPod {
+    WorkloadPod {
         owner: set.to_owned(),
         ..member(name, stage)
     }
 }
 
-fn starting(name: &str, set: &str) -> Member {
-    Member {
+fn starting(name: &str, set: &str) -> WorkloadPod {
+    WorkloadPod {
         ready_since: None,
-        ..pod(name, set, Stage::Unrequested)
+        ..pod(name, set, WorkloadStage::Unrequested)
     }
 }
 
 /// A pod that was detached from the canary when that had these replicas.
-fn detached(name: &str, replicas: Option<usize>, stage: Stage) -> Member {
+fn detached(name: &str, replicas: Option<usize>, stage: WorkloadStage) -> WorkloadPod {
     let record = serde_json::json!({
         "replicaSet": "web-canary", "replicaSetUid": "canary", "replicas": replicas, "requestUid": "", "time": at(0),
     });
-    Member {
+    WorkloadPod {
         detachment: Some(crate::fixtures::typed::<Detachment>(record)),
         ..pod(name, "rollout", stage)
     }
@@ -49,7 +49,7 @@ fn detached(name: &str, replicas: Option<usize>, stage: Stage) -> Member {
 fn outcome(
     rollout: &Deployment,
     sizes: [usize; 2],
-    members: &[Member],
+    members: &[WorkloadPod],
     now: i64,
     method: &Result<SurgeMethod, NoSurgeReason>,
 ) -> Vec<String> {
@@ -58,7 +58,7 @@ fn outcome(
         replicas,
         failure: None,
     });
-    let (source, progress) = source(rollout, &revisions, members, at(now)).unwrap();
+    let (source, progress) = source_replica_set(rollout, &revisions, members, at(now)).unwrap();
     let view = View {
         deployment: rollout,
         source,
@@ -85,7 +85,7 @@ fn outcome(
     detached.chain(reattached).chain(evicted).collect()
 }
 
-fn surge(sizes: [usize; 2], members: &[Member]) -> String {
+fn surge(sizes: [usize; 2], members: &[WorkloadPod]) -> String {
     outcome(&rollout(), sizes, members, 1, &Ok(SurgeMethod::Surge)).join(", ")
 }
 
@@ -105,11 +105,16 @@ fn each_replica_set_replaces_its_own_pods_in_turn() {
 
 #[test]
 fn an_abort_reattaches_the_canary_at_every_stage() {
-    for stage in [ACTIVE, Stage::Later, Stage::Rejected, Stage::Evicting] {
+    for stage in [
+        ACTIVE,
+        WorkloadStage::Later,
+        WorkloadStage::Rejected,
+        WorkloadStage::Evicting,
+    ] {
         for replicas in [Some(1), None] {
             let pods = [
                 detached("c", replicas, stage),
-                pod("s", "stable", Stage::Unrequested),
+                pod("s", "stable", WorkloadStage::Unrequested),
             ];
             assert_eq!(surge([1, 0], &pods), "reattach c", "{stage:?}");
         }
@@ -145,7 +150,7 @@ fn a_pod_behind_another_service_does_not_stand_in_for_the_last_replica() {
     let mut pods = [
         detached("c", Some(1), ACTIVE),
         starting("new", "canary"),
-        pod("s", "stable", Stage::Unrequested),
+        pod("s", "stable", WorkloadStage::Unrequested),
     ];
     pods[1].unschedulable = Some("No room.".to_owned());
     for (splits_traffic, expected) in [(false, "reattach c, evict c"), (true, "")] {

@@ -8,21 +8,21 @@ use serde_json::json;
 use super::super::decide::decide;
 use super::World;
 use crate::fixtures::typed;
-use crate::interceptors::workloads::attempts::{Failure, Setback};
+use crate::interceptors::workloads::attempts::{FailedSurgeAttempt, SurgeFailure};
 use crate::interceptors::workloads::model::fixtures::{at, hold};
-use crate::interceptors::workloads::model::{Member, Stage, Verdict};
+use crate::interceptors::workloads::model::{WorkloadPod, WorkloadStage, WorkloadVerdict};
 
 /// What is decided about each pod whose turn it is, if `method` says how it can be replaced.
-fn outcome(world: &World, method: impl Fn(&Member) -> Result<SurgeMethod, NoSurgeReason>) -> String {
+fn outcome(world: &World, method: impl Fn(&WorkloadPod) -> Result<SurgeMethod, NoSurgeReason>) -> String {
     let current = world.current();
     let decision = decide(&world.view(&world.deployment, &current, &world.pods), method);
     let words = decision.verdicts.iter().map(|(uid, verdict)| match verdict {
         _ if decision.detach.iter().any(|pod| pod.uid == *uid) => "detach",
-        Verdict::Wait(..) if verdict.is_kept() => "keep",
-        Verdict::Wait(..) => "wait",
-        Verdict::TimedOut(_) => "timeout",
-        Verdict::Aborted(_) => "abort",
-        Verdict::Complete(..) | Verdict::Unreplaced(..) | Verdict::Failed(_) => "go",
+        WorkloadVerdict::Wait(..) if verdict.is_blocked_by_pdb() => "keep",
+        WorkloadVerdict::Wait(..) => "wait",
+        WorkloadVerdict::TimedOut(_) => "timeout",
+        WorkloadVerdict::Aborted(_) => "abort",
+        WorkloadVerdict::Complete(..) | WorkloadVerdict::Unreplaced(..) | WorkloadVerdict::Failed(_) => "go",
     });
     words.collect::<Vec<_>>().join(" ")
 }
@@ -36,8 +36,8 @@ fn denied(replicas: usize) -> World {
     let mut world = World::new(replicas, 1);
     for index in 0..replicas {
         world.request(index);
-        let failure = Failure::Denied("cannot patch web: the policy says no".to_owned());
-        world.pods[index].setback = Some(Setback::new(failure, 0, at(0), at(0)));
+        let failure = SurgeFailure::Denied("cannot patch web: the policy says no".to_owned());
+        world.pods[index].failed_attempt = Some(FailedSurgeAttempt::new(failure, 0, at(0), at(0)));
     }
     world
 }
@@ -58,7 +58,8 @@ fn a_surge_without_consent_to_a_second_writer_is_undone_unless_its_replacement_i
         world.request(0);
         let (current, old) = (world.current(), &mut world.pods[0]);
         let record = json!({"replicaSet": "web", "replicaSetUid": current, "requestUid": old.request_uid, "time": at(0)});
-        (old.detachment, old.owner, old.hold) = (Some(typed(record)), String::new(), has_pdb.then(hold));
+        (old.detachment, old.owner, old.blocking_pdb) =
+            (Some(typed(record)), String::new(), has_pdb.then(hold));
         world.sync_replica_sets();
         (
             world.pods[1].ready_since,
@@ -88,7 +89,7 @@ fn behind_a_pdb_a_reason_that_may_pass_keeps_the_turn_without_a_timeout() {
     ] {
         let mut world = World::new(1, 1);
         world.request(0);
-        (world.pods[0].hold, world.now) = (has_pdb.then(hold), 9000);
+        (world.pods[0].blocking_pdb, world.now) = (has_pdb.then(hold), 9000);
         assert_eq!(outcome(&world, |_| Err(skip.clone())), expected, "{skip}");
         assert_eq!(surge(&world), "detach");
     }
@@ -98,8 +99,8 @@ fn behind_a_pdb_a_reason_that_may_pass_keeps_the_turn_without_a_timeout() {
 fn a_kept_turn_delays_no_sibling_and_its_wait_in_the_queue_counts_from_its_end() {
     let mut world = World::new(2, 1);
     (0..2).for_each(|index| world.request(index));
-    (world.pods[0].hold, world.pods[1].rank) = (Some(hold()), EvictionRank(1));
-    let first_cannot = |pod: &Member| {
+    (world.pods[0].blocking_pdb, world.pods[1].rank) = (Some(hold()), EvictionRank(1));
+    let first_cannot = |pod: &WorkloadPod| {
         if pod.rank == EvictionRank::FIRST {
             Err(NoSurgeReason::NoNode)
         } else {
@@ -107,7 +108,11 @@ fn a_kept_turn_delays_no_sibling_and_its_wait_in_the_queue_counts_from_its_end()
         }
     };
     assert_eq!(outcome(&world, first_cannot), "keep detach");
-    (world.deployment.is_observed, world.now, world.pods[0].kept_at) = (false, 9001, at(9000));
+    (
+        world.deployment.is_observed,
+        world.now,
+        world.pods[0].pdb_blocked_at,
+    ) = (false, 9001, at(9000));
     assert_eq!(surge(&world), "wait timeout");
 }
 
@@ -123,7 +128,7 @@ fn a_denied_detach_is_retried_and_the_last_replica_waits_for_the_timeout() {
     let decision = decide(&world.view(&world.deployment, &current, &world.pods), |_| {
         Ok(SurgeMethod::Surge)
     });
-    let Verdict::Wait(reason, message) = &decision.verdicts["web-1"] else {
+    let WorkloadVerdict::Wait(reason, message) = &decision.verdicts["web-1"] else {
         panic!("it waits")
     };
     assert!(
@@ -144,11 +149,11 @@ fn a_denied_detach_aborts_the_surge_of_replicas_that_can_be_spared() {
 #[test]
 fn behind_a_pdb_a_denied_detach_is_retried_until_the_pdb_opens() {
     let mut world = denied(1);
-    (world.pods[0].hold, world.now) = (Some(hold()), 1);
+    (world.pods[0].blocking_pdb, world.now) = (Some(hold()), 1);
     assert_eq!(surge(&world), "keep");
     world.now = 9000;
     assert_eq!(surge(&world), "detach");
-    (world.pods[0].hold, world.pods[0].kept_at) = (None, at(8999));
+    (world.pods[0].blocking_pdb, world.pods[0].pdb_blocked_at) = (None, at(8999));
     assert_eq!(surge(&world), "go");
 }
 
@@ -156,10 +161,10 @@ fn behind_a_pdb_a_denied_detach_is_retried_until_the_pdb_opens() {
 fn behind_a_pdb_a_timeout_is_followed_by_a_pause_and_another_attempt() {
     let mut world = World::new(1, 1);
     world.request(0);
-    let failure = Failure::TimedOut("Timed out.".to_owned());
-    world.pods[0].setback = Some(Setback::new(failure, 0, at(600), at(600)));
+    let failure = SurgeFailure::TimedOut("Timed out.".to_owned());
+    world.pods[0].failed_attempt = Some(FailedSurgeAttempt::new(failure, 0, at(600), at(600)));
     for (now, has_pdb, expected) in [(629, true, "keep"), (630, true, "detach"), (629, false, "go")] {
-        (world.now, world.pods[0].hold) = (now, has_pdb.then(hold));
+        (world.now, world.pods[0].blocking_pdb) = (now, has_pdb.then(hold));
         assert_eq!(surge(&world), expected, "{now}");
     }
 }
@@ -189,12 +194,12 @@ fn the_next_replacement_starts_when_the_pod_before_it_has_left_its_services() {
     world.reconcile(|| true);
     assert_eq!(
         (world.pods[0].stage, surge(&world).as_str()),
-        (Stage::Evicting, "wait")
+        (WorkloadStage::Evicting, "wait")
     );
     (world.pods[0].ready_since, world.pods[0].has_left_services) = (None, true);
     assert_eq!(surge(&world), "detach");
     // A PDB whose status lagged behind the replacement has rejected the first attempt.
-    world.pods[0].stage = Stage::Rejected;
+    world.pods[0].stage = WorkloadStage::Rejected;
     assert_eq!(surge(&world), "detach");
 }
 
@@ -216,10 +221,10 @@ fn a_denial_is_outdated_by_another_detach_or_by_an_attempt_that_is_left_out() {
     for (now, has_surged, expected) in [(1, false, false), (1, true, true), (2, false, true)] {
         assert_eq!(world.pods[0].is_denial_outdated(at(now), has_surged), expected);
     }
-    let timeout = Setback::new(Failure::TimedOut("Timed out.".to_owned()), 0, at(0), at(0));
-    let timed_out = Member {
-        setback: Some(timeout),
-        ..Member::default()
+    let timeout = FailedSurgeAttempt::new(SurgeFailure::TimedOut("Timed out.".to_owned()), 0, at(0), at(0));
+    let timed_out = WorkloadPod {
+        failed_attempt: Some(timeout),
+        ..WorkloadPod::default()
     };
     assert!(!timed_out.is_denial_outdated(at(9000), true));
 }
@@ -231,18 +236,18 @@ fn the_queue_does_not_time_out_behind_a_pod_that_has_a_limit_of_its_own() {
     world.evict_at(0);
     let ahead = &mut world.pods[0];
     for (stage, is_at_hook, expected) in [
-        (Stage::Later, true, true),
-        (Stage::Rejected, true, true),
-        (Stage::Evicting, false, true),
-        (Stage::Before, false, true),
-        (Stage::Later, false, false),
-        (Stage::Rejected, false, false),
-        (Stage::Active(at(0)), false, false),
+        (WorkloadStage::Later, true, true),
+        (WorkloadStage::Rejected, true, true),
+        (WorkloadStage::Evicting, false, true),
+        (WorkloadStage::Before, false, true),
+        (WorkloadStage::Later, false, false),
+        (WorkloadStage::Rejected, false, false),
+        (WorkloadStage::Active(at(0)), false, false),
     ] {
         (ahead.stage, ahead.is_at_hook) = (stage, is_at_hook);
         assert_eq!(ahead.pauses_queue(), expected, "{stage:?} {is_at_hook}");
     }
-    (ahead.stage, ahead.detachment) = (Stage::Before, None);
+    (ahead.stage, ahead.detachment) = (WorkloadStage::Before, None);
     assert!(!ahead.pauses_queue());
 }
 

@@ -18,7 +18,7 @@ fn failing(now: i64, is_replaced: bool) -> World {
 
 fn canceled() -> World {
     let mut world = failing(1000, true);
-    world.pods[0].stage = Stage::Unrequested;
+    world.pods[0].stage = WorkloadStage::Unrequested;
     world.evict_at(1001);
     world
 }
@@ -38,7 +38,7 @@ fn the_original_leaves_detached_whatever_the_age_of_the_replica_and_the_pdb() {
         world.now += 1;
         assert!(matches!(
             world.reconcile(|| true)["web-1"],
-            Verdict::Complete(End::Surged, _)
+            WorkloadVerdict::Complete(SurgeResult::Surged, _)
         ));
         world.sync_replica_sets();
         assert_eq!(names(&world), "web-1 web-2 web-3 web-5");
@@ -47,17 +47,20 @@ fn the_original_leaves_detached_whatever_the_age_of_the_replica_and_the_pdb() {
 
 #[test]
 fn one_that_its_hook_has_made_unready_is_awaited_no_longer() {
-    for stage in [Stage::Later, Stage::Active(at(1000))] {
+    for stage in [WorkloadStage::Later, WorkloadStage::Active(at(1000))] {
         let mut world = failing(1000, true);
         let older = &mut world.pods[2];
-        (older.stage, older.is_handed_over, older.was_ready) = (stage, true, false);
+        (older.stage, older.is_unready_by_hook, older.was_ready) = (stage, true, false);
         let [early, late] = [1029, 1030].map(|now| {
             world.now = now;
             let view = world.view(&world.deployment, "rs-0", &world.pods);
             decide(&view, |_| Ok(SurgeMethod::Surge)).verdicts["web-1"].clone()
         });
         assert!(format!("{early:?}").contains("older replica web-3"), "{early:?}");
-        assert!(matches!(late, Verdict::Complete(End::Surged, _)), "{late:?}");
+        assert!(
+            matches!(late, WorkloadVerdict::Complete(SurgeResult::Surged, _)),
+            "{late:?}"
+        );
     }
 }
 
@@ -82,7 +85,7 @@ fn a_replacement_that_only_seems_older_or_serves_an_earlier_pod_is_awaited() {
 
 #[test]
 fn an_unready_replacement_is_made_the_one_to_delete() {
-    for stage in [Stage::Unrequested, Stage::Active(at(1000))] {
+    for stage in [WorkloadStage::Unrequested, WorkloadStage::Active(at(1000))] {
         let mut world = failing(1000, false);
         (world.pods[0].stage, world.now) = (stage, 1600);
         let decision = decide(&world.view(&world.deployment, "rs-0", &world.pods), |_| {

@@ -5,7 +5,7 @@ use drydock_drain::surge::NoSurgeReason;
 
 /// How a surge ended, or why there was none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum SurgeResult {
     Surged,
     Aborted,
     TimedOut,
@@ -22,7 +22,7 @@ pub(crate) enum End {
     Other,
 }
 
-impl From<&NoSurgeReason> for End {
+impl From<&NoSurgeReason> for SurgeResult {
     fn from(skip: &NoSurgeReason) -> Self {
         match skip {
             NoSurgeReason::Recreate | NoSurgeReason::NoSurge(_) | NoSurgeReason::RoutedCanary => {
@@ -44,18 +44,18 @@ impl From<&NoSurgeReason> for End {
     }
 }
 
-impl From<End> for Outcome {
-    fn from(end: End) -> Self {
+impl From<SurgeResult> for Outcome {
+    fn from(end: SurgeResult) -> Self {
         match end {
-            End::Surged => Self::Surged,
-            End::Aborted => Self::SurgeAborted,
-            End::TimedOut => Self::SurgeTimedOut,
-            End::Strategy => Self::Strategy,
-            End::Volume => Self::Volume,
-            End::Placement => Self::Placement,
-            End::NotReady => Self::NotReady,
-            End::Budget => Self::Budget,
-            End::Other => Self::NotSurged,
+            SurgeResult::Surged => Self::Surged,
+            SurgeResult::Aborted => Self::SurgeAborted,
+            SurgeResult::TimedOut => Self::SurgeTimedOut,
+            SurgeResult::Strategy => Self::Strategy,
+            SurgeResult::Volume => Self::Volume,
+            SurgeResult::Placement => Self::Placement,
+            SurgeResult::NotReady => Self::NotReady,
+            SurgeResult::Budget => Self::Budget,
+            SurgeResult::Other => Self::NotSurged,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The pending decisions of hooks. A *turn* is the time in which a hook is a request's active interceptor. A `Ticket` keeps one
+//! The pending decisions of hooks. A *turn* is the time in which a hook is a request's active interceptor. A `PendingHookDecision` keeps one
 //! turn in memory until the hook's reconciler has given its final verdict.
 
 use std::collections::HashMap;
@@ -9,8 +9,8 @@ use drydock_drain::node_drain::deadlines;
 use jiff::{SignedDuration, Timestamp};
 use tokio::sync::oneshot;
 
-use super::model::Verdict;
-use crate::interceptors::turns::Messages;
+use super::model::HookVerdict;
+use crate::interceptors::turns::MessageLimiter;
 use crate::runtime::informer::ObjectKey;
 use crate::runtime::sync::lock;
 
@@ -18,31 +18,31 @@ use crate::runtime::sync::lock;
 const HOOKS_AT_FULL_RATE: i32 = 100;
 
 #[derive(Debug)]
-struct Ticket {
+struct PendingHookDecision {
     turn: Turn,
     done: oneshot::Sender<String>,
-    messages: Messages,
+    messages: MessageLimiter,
     until: Option<Timestamp>,
 }
 
 /// The pending decisions by hook, and then by the pod's UID.
 #[derive(Debug, Default)]
-pub(super) struct Tickets(Mutex<HashMap<ObjectKey, HashMap<String, Ticket>>>);
+pub(super) struct PendingHookDecisions(Mutex<HashMap<ObjectKey, HashMap<String, PendingHookDecision>>>);
 
-impl Tickets {
+impl PendingHookDecisions {
     /// Adds a turn. The returned receiver gets the turn's final message.
     pub(super) fn add(&self, hook: &ObjectKey, turn: &Turn) -> oneshot::Receiver<String> {
         let (done, message) = oneshot::channel();
-        let ticket = Ticket {
+        let pending = PendingHookDecision {
             turn: turn.clone(),
             done,
-            messages: Messages::default(),
+            messages: MessageLimiter::default(),
             until: None,
         };
         let mut all = lock(&self.0);
         all.entry(hook.clone())
             .or_default()
-            .insert(turn.pod_uid().to_owned(), ticket);
+            .insert(turn.pod_uid().to_owned(), pending);
         message
     }
 
@@ -52,19 +52,19 @@ impl Tickets {
 
     /// Stretches the interval of periodic work in proportion to the number of hooks with turns. A drain with ten times the hooks
     /// also lasts ten times as long, so it would otherwise cost a hundred times as much.
-    pub(super) fn stretched(&self, interval: SignedDuration) -> SignedDuration {
+    pub(super) fn scaled_interval(&self, interval: SignedDuration) -> SignedDuration {
         let hooks = i32::try_from(lock(&self.0).len()).unwrap_or(i32::MAX);
         interval.saturating_mul(hooks.max(HOOKS_AT_FULL_RATE)) / HOOKS_AT_FULL_RATE
     }
 
     /// The turns of a hook that still wait. Forgets the others.
-    pub(super) fn open(&self, hook: &ObjectKey) -> HashMap<String, Turn> {
+    pub(super) fn open_turns(&self, hook: &ObjectKey) -> HashMap<String, Turn> {
         let mut all = lock(&self.0);
-        let Some(tickets) = all.get_mut(hook) else {
+        let Some(pending_decisions) = all.get_mut(hook) else {
             return HashMap::new();
         };
-        tickets.retain(|_, ticket| !ticket.done.is_closed());
-        let turns: HashMap<_, _> = tickets
+        pending_decisions.retain(|_, pending| !pending.done.is_closed());
+        let turns: HashMap<_, _> = pending_decisions
             .iter()
             .map(|(uid, one)| (uid.clone(), one.turn.clone()))
             .collect();
@@ -80,35 +80,35 @@ impl Tickets {
         hook: &ObjectKey,
         pod: &str,
         request: &str,
-        verdict: Verdict,
+        verdict: HookVerdict,
     ) -> Option<Timestamp> {
         let mut all = lock(&self.0);
-        let tickets = all.get_mut(hook)?;
+        let pending_decisions = all.get_mut(hook)?;
         // The pod may have got another request since the decision.
-        let ticket = tickets
+        let pending = pending_decisions
             .get_mut(pod)
             .filter(|one| one.turn.request().metadata.uid.as_deref() == Some(request))?;
         match verdict {
-            Verdict::Complete(message) => {
-                if ticket.until.is_some() {
-                    ticket.turn.expect_finish(Timestamp::UNIX_EPOCH);
+            HookVerdict::Complete(message) => {
+                if pending.until.is_some() {
+                    pending.turn.expect_finish(Timestamp::UNIX_EPOCH);
                 }
-                tickets.remove(pod)?.done.send(message).ok();
+                pending_decisions.remove(pod)?.done.send(message).ok();
                 None
             }
-            Verdict::Wait {
+            HookVerdict::Wait {
                 reason,
                 message,
                 until,
             } => {
                 // The hook is skipped at the request's deadline, so report no later finish time.
-                let deadline = deadlines::deadline(&ticket.turn.request());
+                let deadline = deadlines::deadline(&pending.turn.request());
                 let until = until.map(|at| deadline.map_or(at, |deadline| at.min(deadline)));
-                if std::mem::replace(&mut ticket.until, until) != until {
+                if std::mem::replace(&mut pending.until, until) != until {
                     // Setting a time in the past removes the expected finish time from the status.
-                    ticket.turn.expect_finish(until.unwrap_or_default());
+                    pending.turn.expect_finish(until.unwrap_or_default());
                 }
-                ticket.messages.report(&ticket.turn, reason, message)
+                pending.messages.report(&pending.turn, reason, message)
             }
         }
     }

@@ -3,11 +3,11 @@
 use super::*;
 
 /// When each pod is evicted, if a caller that may give up asks for all of them, and every new pod is changed so.
-fn departures(replicas: usize, prepare: fn(&mut World), new_pod: fn(&mut Member)) -> Vec<i64> {
+fn departures(replicas: usize, prepare: fn(&mut World), new_pod: fn(&mut WorkloadPod)) -> Vec<i64> {
     let mut world = World::new(replicas, 1);
     for index in 0..replicas {
         world.request(index);
-        world.pods[index].has_impatient_caller = true;
+        world.pods[index].caller_may_time_out = true;
     }
     prepare(&mut world);
     let mut times = Vec::new();
@@ -23,7 +23,7 @@ fn a_last_replica_waits_a_minute_for_a_node_or_quota() {
     assert_eq!(departures(1, |_| {}, unschedulable), [60]);
     assert_eq!(departures(1, |world| world.quota = 1, |_| {}), [60]);
     let in_rollout = |world: &mut World| {
-        (world.pods[0].has_impatient_caller, world.pods[0].prolongs_outage) = (false, true);
+        (world.pods[0].caller_may_time_out, world.pods[0].prolongs_outage) = (false, true);
     };
     assert_eq!(departures(1, in_rollout, unschedulable), [60]);
     let several = departures(3, |_| {}, unschedulable);
@@ -34,14 +34,14 @@ fn a_last_replica_waits_a_minute_for_a_node_or_quota() {
 
 #[test]
 fn it_waits_as_usual_if_room_is_coming_if_somebody_has_asked_for_that_or_if_the_outage_would_not_end() {
-    type Case = (fn(&mut World), fn(&mut Member));
+    type Case = (fn(&mut World), fn(&mut WorkloadPod));
     let cases: [Case; 6] = [
-        (|world| world.pods[0].has_impatient_caller = false, unschedulable),
+        (|world| world.pods[0].caller_may_time_out = false, unschedulable),
         (|world| world.budget_allows = false, unschedulable),
         (|world| world.deployment.has_own_timeout = true, unschedulable),
         (
             |_| {},
-            |pod| (pod.unschedulable, pod.is_room_coming) = (Some(String::new()), true),
+            |pod| (pod.unschedulable, pod.is_capacity_coming) = (Some(String::new()), true),
         ),
         (|_| {}, |pod| pod.is_failing = true),
         (|_| {}, |_| {}),
@@ -62,7 +62,9 @@ fn a_policy_that_denies_the_replacement_is_no_lack_of_room() {
         let mut view = world.view(&world.deployment, &current, &world.pods);
         view.source.failure = Some(failure);
         assert_eq!(
-            view.dead_end(&view.pending(), &[]).unwrap().lacks_only_room,
+            view.stuck_replacement(&view.pending(), &[])
+                .unwrap()
+                .lacks_only_capacity,
             expected
         );
     }
@@ -72,12 +74,12 @@ fn a_policy_that_denies_the_replacement_is_no_lack_of_room() {
 fn the_pod_says_when_it_stops_waiting() {
     let mut world = World::new(1, 1);
     world.request(0);
-    world.pods[0].has_impatient_caller = true;
+    world.pods[0].caller_may_time_out = true;
     world.evict_at(0);
     world.pending(unschedulable);
     let verdict = &world.reconcile(|| true)["web-1"];
     assert!(
-        matches!(verdict, Verdict::Wait(_, message) if message.contains("until 1970-01-01T00:01:00Z")),
+        matches!(verdict, WorkloadVerdict::Wait(_, message) if message.contains("until 1970-01-01T00:01:00Z")),
         "{verdict:?}"
     );
 }

@@ -8,19 +8,19 @@ use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
 use crate::cache::pod::Pod;
-use crate::interceptors::workloads::reconciler::{Plan, Workload};
-use crate::interceptors::workloads::write::{Change, Write};
+use crate::interceptors::workloads::reconciler::{Workload, WorkloadPlan};
+use crate::interceptors::workloads::write::{WorkloadChange, WorkloadWrite};
 
 pub(super) fn started(pod: &Pod) -> Option<Timestamp> {
     pod.status.start_time.as_ref().map(|time| time.0)
 }
 
-fn mark(pod: &Pod, now: Timestamp) -> Map<String, Value> {
+fn do_not_disrupt_annotations(pod: &Pod, now: Timestamp) -> Map<String, Value> {
     karpenter::set_do_not_disrupt(&pod.metadata, started(pod), now)
 }
 
 /// Adds the due renewals to a plan. This also annotates pods that an earlier release of Drydock detached without the annotation.
-pub(super) fn with_renewals(mut plan: Plan, workload: &Workload, now: Timestamp) -> Plan {
+pub(super) fn with_renewals(mut plan: WorkloadPlan, workload: &Workload, now: Timestamp) -> WorkloadPlan {
     let written: HashSet<_> = plan
         .writes
         .iter()
@@ -31,13 +31,16 @@ pub(super) fn with_renewals(mut plan: Plan, workload: &Workload, now: Timestamp)
         .iter()
         .filter(|member| member.detachment.is_some() && !written.contains(&member.uid));
     for pod in detached.filter_map(|member| workload.pods.get(&member.uid)) {
-        let (metadata, annotations) = (&pod.metadata, mark(pod, now));
+        let (metadata, annotations) = (&pod.metadata, do_not_disrupt_annotations(pod, now));
         if !annotations.is_empty() {
             let patch = json!({"metadata": {
                 "uid": metadata.uid, "resourceVersion": metadata.resource_version, "annotations": annotations,
             }});
-            plan.writes
-                .push(Write::new(metadata, Change::RenewMark(patch), Vec::new()));
+            plan.writes.push(WorkloadWrite::new(
+                metadata,
+                WorkloadChange::RenewDoNotDisrupt(patch),
+                Vec::new(),
+            ));
         }
     }
     plan
@@ -53,7 +56,7 @@ mod tests {
     use crate::cache::index::Key;
     use crate::fixtures::{api_double, failure, pod};
     use crate::interceptors::workloads::model::fixtures::at;
-    use crate::interceptors::workloads::model::{Member, Stage};
+    use crate::interceptors::workloads::model::{WorkloadPod, WorkloadStage};
 
     fn detached(mut annotations: Map<String, Value>) -> Pod {
         let record = json!({"replicaSet": "web-a", "replicaSetUid": "rs", "requestUid": "r", "time": at(0)});
@@ -65,15 +68,15 @@ mod tests {
         }))
     }
 
-    fn renewals(pod: &Pod, writes: Vec<Write>, second: i64) -> usize {
+    fn renewals(pod: &Pod, writes: Vec<WorkloadWrite>, second: i64) -> usize {
         let workload = Workload {
             key: Key::of(pod),
-            members: vec![Member::new(pod, Stage::Rejected, "r".to_owned())],
+            members: vec![WorkloadPod::new(pod, WorkloadStage::Rejected, "r".to_owned())],
             pods: [(pod.uid().to_owned(), Arc::new(pod.clone()))].into(),
         };
-        let plan = Plan {
+        let plan = WorkloadPlan {
             writes,
-            ..Plan::default()
+            ..WorkloadPlan::default()
         };
         let plan = with_renewals(plan, &workload, at(second));
         plan.writes.iter().filter(|write| write.is_optional()).count()
@@ -83,9 +86,9 @@ mod tests {
     fn a_mark_is_renewed_when_it_is_due_or_missing_unless_the_pod_is_reattached() {
         let unmarked = detached(Map::new());
         assert_eq!(renewals(&unmarked, Vec::new(), 0), 1);
-        let marked = detached(mark(&unmarked, at(0)));
+        let marked = detached(do_not_disrupt_annotations(&unmarked, at(0)));
         assert_eq!([119, 120].map(|now| renewals(&marked, Vec::new(), now)), [0, 1]);
-        let reattach = Write::new(&marked.metadata, Change::Reattach, Vec::new());
+        let reattach = WorkloadWrite::new(&marked.metadata, WorkloadChange::Reattach, Vec::new());
         assert_eq!(renewals(&marked, vec![reattach], 120), 0);
         assert_eq!(
             renewals(&pod(&json!({"status": {"startTime": at(0)}})), Vec::new(), 0),
@@ -104,8 +107,11 @@ mod tests {
         });
         let pod = detached(Map::new());
         let patch = json!({"metadata": {"annotations": {DETACHED_KEY: "record"}}});
-        let change = Change::Pod(karpenter::with_annotations(patch, mark(&pod, at(0))));
-        let write = Write::new(&pod.metadata, change, Vec::new());
+        let change = WorkloadChange::Pod(karpenter::with_annotations(
+            patch,
+            do_not_disrupt_annotations(&pod, at(0)),
+        ));
+        let write = WorkloadWrite::new(&pod.metadata, change, Vec::new());
         let after = Box::pin(write.send(&clients.host)).await.unwrap();
         assert_eq!(received.lock().unwrap().len(), 2);
         assert!(karpenter::set_do_not_disrupt(&after, Some(at(0)), at(1)).is_empty());

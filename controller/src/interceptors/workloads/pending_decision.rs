@@ -1,4 +1,4 @@
-//! The pending decision about one pod. A *turn* is the time in which the interceptor is active for one request. A `Ticket` keeps
+//! The pending decision about one pod. A *turn* is the time in which the interceptor is active for one request. A `PendingDecision` keeps
 //! one turn in memory while the workload's reconciler decides about the pod.
 
 use std::sync::Mutex;
@@ -7,60 +7,60 @@ use drydock_client::interceptor::{Turn, is_turn_of};
 use jiff::Timestamp;
 use tokio::sync::oneshot;
 
-use super::attempts::{Failure, Setback};
-use super::model::{Member, Verdict};
+use super::attempts::{FailedSurgeAttempt, SurgeFailure};
+use super::model::{WorkloadPod, WorkloadVerdict};
 use crate::cache::stores::Stores;
-use crate::interceptors::turns::Messages;
+use crate::interceptors::turns::MessageLimiter;
 use crate::runtime::sync::lock;
 
 #[derive(Debug)]
-pub(super) struct Ticket {
+pub(super) struct PendingDecision {
     pub(super) turn: Turn,
     /// When the turn began, also across restarts.
     pub(super) since: Timestamp,
     interceptor: &'static str,
     /// Whether the pod had no do-not-evict annotation when this process took up the turn.
-    was_unmarked: bool,
-    state: Mutex<State>,
+    had_no_do_not_evict: bool,
+    state: Mutex<PendingDecisionState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct PendingDecisionState {
     /// `None` after the final verdict.
-    done: Option<oneshot::Sender<Verdict>>,
-    messages: Messages,
+    done: Option<oneshot::Sender<WorkloadVerdict>>,
+    messages: MessageLimiter,
     is_deferred: bool,
-    kept_at: Timestamp,
-    setback: Option<Setback>,
+    pdb_blocked_at: Timestamp,
+    failed_attempt: Option<FailedSurgeAttempt>,
     denials: u32,
     timeouts: u32,
 }
 
-impl Ticket {
+impl PendingDecision {
     /// Creates a pending decision, and the receiver of its final verdict.
     pub(super) fn new(
         turn: Turn,
         interceptor: &'static str,
-        was_unmarked: bool,
-    ) -> (Self, oneshot::Receiver<Verdict>) {
+        had_no_do_not_evict: bool,
+    ) -> (Self, oneshot::Receiver<WorkloadVerdict>) {
         let (done, verdict) = oneshot::channel();
-        let ticket = Self {
+        let pending = Self {
             since: turn
                 .activated_at()
                 .filter(|_| turn.is_resumed())
                 .unwrap_or_else(|| turn.now()),
             turn,
             interceptor,
-            was_unmarked,
-            state: Mutex::new(State {
+            had_no_do_not_evict,
+            state: Mutex::new(PendingDecisionState {
                 done: Some(done),
-                ..State::default()
+                ..PendingDecisionState::default()
             }),
         };
-        (ticket, verdict)
+        (pending, verdict)
     }
 
-    /// Whether the cached request still shows this turn. After the final verdict, the `Ticket` is kept as the record of the
+    /// Whether the cached request still shows this turn. After the final verdict, the `PendingDecision` is kept as the record of the
     /// completion until the cache shows that completion.
     pub(super) fn is_valid(&self, stores: &Stores) -> bool {
         let cached = stores.requests.get(self.turn.namespace(), self.turn.pod_uid());
@@ -75,11 +75,11 @@ impl Ticket {
     }
 
     /// Copies the turn's in-memory state to `member`. A restart loses that state, which costs one more attempt at a surge.
-    pub(super) fn annotate(&self, member: &mut Member) {
+    pub(super) fn copy_state_to(&self, member: &mut WorkloadPod) {
         let state = lock(&self.state);
-        (member.is_deferred, member.kept_at) = (state.is_deferred, state.kept_at);
-        member.setback.clone_from(&state.setback);
-        member.was_unmarked = self.was_unmarked;
+        (member.is_deferred, member.pdb_blocked_at) = (state.is_deferred, state.pdb_blocked_at);
+        member.failed_attempt.clone_from(&state.failed_attempt);
+        member.had_no_do_not_evict = self.had_no_do_not_evict;
     }
 
     /// Records that an aborted surge has left the pod as the last available replica.
@@ -88,38 +88,38 @@ impl Ticket {
     }
 
     /// Records a failed attempt, and returns it.
-    pub(super) fn set_back(&self, failure: Failure) -> Setback {
+    pub(super) fn record_failure(&self, failure: SurgeFailure) -> FailedSurgeAttempt {
         let (mut guard, now) = (lock(&self.state), self.turn.now());
         let state = &mut *guard;
-        let (count, since) = match (&failure, &state.setback) {
+        let (count, since) = match (&failure, &state.failed_attempt) {
             (
-                Failure::Denied(_),
-                Some(Setback {
-                    failure: Failure::Denied(_),
+                SurgeFailure::Denied(_),
+                Some(FailedSurgeAttempt {
+                    failure: SurgeFailure::Denied(_),
                     since,
                     ..
                 }),
             ) => (&mut state.denials, *since),
-            (Failure::Denied(_), _) => (&mut state.denials, now),
-            (Failure::TimedOut(_), _) => (&mut state.timeouts, now),
+            (SurgeFailure::Denied(_), _) => (&mut state.denials, now),
+            (SurgeFailure::TimedOut(_), _) => (&mut state.timeouts, now),
         };
-        let setback = Setback::new(failure, *count, since, now);
+        let failed_attempt = FailedSurgeAttempt::new(failure, *count, since, now);
         *count = count.saturating_add(1);
         state.is_deferred = false;
-        state.setback.insert(setback).clone()
+        state.failed_attempt.insert(failed_attempt).clone()
     }
 
     /// Forgets the last failure, as when an attempt is under way.
-    pub(super) fn resume(&self) {
-        lock(&self.state).setback = None;
+    pub(super) fn clear_failure(&self) {
+        lock(&self.state).failed_attempt = None;
     }
 
-    pub(super) fn report(&self, verdict: Verdict) {
+    pub(super) fn report(&self, verdict: WorkloadVerdict) {
         let mut state = lock(&self.state);
-        if verdict.is_kept() {
-            state.kept_at = self.turn.now();
+        if verdict.is_blocked_by_pdb() {
+            state.pdb_blocked_at = self.turn.now();
         }
-        let Verdict::Wait(reason, message) = verdict else {
+        let WorkloadVerdict::Wait(reason, message) = verdict else {
             if let Some(done) = state.done.take() {
                 done.send(verdict).ok();
             }

@@ -14,53 +14,53 @@ use drydock_drain::pods::is_application_interceptor;
 use drydock_drain::surge::{BlockingPdb, Peers};
 use jiff::Timestamp;
 
-use super::attempts::{Failure, Setback};
-use super::cluster::Cluster;
-use super::ends::End;
-use super::model::{Awaited, Member, Stage, Timer, Verdict};
+use super::attempts::{FailedSurgeAttempt, SurgeFailure};
+use super::cluster::WorkloadCaches;
+use super::model::{SurgeTimer, WaitDescription, WorkloadPod, WorkloadStage, WorkloadVerdict};
+use super::surge_result::SurgeResult;
 use crate::cache::pod::Pod;
 
-impl Member {
+impl WorkloadPod {
     /// The verdict that keeps the turn open, if a PDB rejects the eviction. `why` says why there is no surge, as part of a
     /// sentence.
-    pub(super) fn keep_turn(&self, why: impl Display) -> Option<Verdict> {
-        self.kept(&format!("No surge is possible yet: {why}."))
+    pub(super) fn keep_turn(&self, why: impl Display) -> Option<WorkloadVerdict> {
+        self.wait_for_pdb(&format!("No surge is possible yet: {why}."))
     }
 
-    fn kept(&self, sentence: &str) -> Option<Verdict> {
-        let hold = self.hold.as_ref()?;
-        Some(Verdict::Wait(Some(hold.reason), hold.message(sentence)))
+    fn wait_for_pdb(&self, sentence: &str) -> Option<WorkloadVerdict> {
+        let pdb = self.blocking_pdb.as_ref()?;
+        Some(WorkloadVerdict::Wait(Some(pdb.reason), pdb.message(sentence)))
     }
 
     /// Whether another attempt is allowed, because no backoff after a failure is running.
     pub(super) fn may_try(&self, now: Timestamp) -> bool {
-        self.setback
+        self.failed_attempt
             .as_ref()
             .is_none_or(|setback| setback.retry_at <= now)
     }
 
     /// The verdict for a pod whose surge timed out while a PDB rejected its eviction. `None` if there was no such timeout, or if
     /// another attempt is due.
-    pub(super) fn after_timeout(&self, now: Timestamp) -> Option<Verdict> {
-        let Some(Setback {
-            failure: Failure::TimedOut(message),
+    pub(super) fn after_timeout(&self, now: Timestamp) -> Option<WorkloadVerdict> {
+        let Some(FailedSurgeAttempt {
+            failure: SurgeFailure::TimedOut(message),
             retry_at,
             ..
-        }) = &self.setback
+        }) = &self.failed_attempt
         else {
             return None;
         };
-        match self.kept(&format!("{message} The next attempt is at {retry_at:.0}.")) {
+        match self.wait_for_pdb(&format!("{message} The next attempt is at {retry_at:.0}.")) {
             Some(wait) => (now < *retry_at).then_some(wait),
-            None => Some(Verdict::Complete(End::TimedOut, message.clone())),
+            None => Some(WorkloadVerdict::Complete(SurgeResult::TimedOut, message.clone())),
         }
     }
 
     /// Why the write that begins the pod's surge is being denied, and since when.
     pub(super) fn denial(&self) -> Option<(&str, Timestamp)> {
-        match self.setback.as_ref()? {
-            Setback {
-                failure: Failure::Denied(cause),
+        match self.failed_attempt.as_ref()? {
+            FailedSurgeAttempt {
+                failure: SurgeFailure::Denied(cause),
                 since,
                 ..
             } => Some((cause.trim_end_matches('.'), *since)),
@@ -76,14 +76,14 @@ impl Member {
 
     /// The verdict while the write that begins the pod's surge is denied. Unless a PDB rejects the eviction, the denial is
     /// treated as a replacement that cannot start.
-    pub(super) fn while_denied(&self, timer: Timer) -> Option<Verdict> {
+    pub(super) fn while_denied(&self, timer: SurgeTimer) -> Option<WorkloadVerdict> {
         let (cause, since) = self.denial()?;
         Some(self.keep_turn(cause).unwrap_or_else(|| {
-            if self.kept_at > since {
+            if self.pdb_blocked_at > since {
                 // The pod was waiting only for its PDB, which now allows the eviction or is ignored.
-                return Verdict::failed(cause);
+                return WorkloadVerdict::failed(cause);
             }
-            let awaited = Awaited(
+            let awaited = WaitDescription(
                 Some(Reason::ReplacementUnschedulable),
                 format!("a replacement: {cause}"),
             );
@@ -93,7 +93,12 @@ impl Member {
 }
 
 /// The PDB that rejects the eviction of the pod now.
-pub(super) fn hold(cluster: &Cluster, pod: &Pod, is_handed_over: bool, peers: Peers) -> Option<BlockingPdb> {
+pub(super) fn blocking_pdb(
+    cluster: &WorkloadCaches,
+    pod: &Pod,
+    is_handed_over: bool,
+    peers: Peers,
+) -> Option<BlockingPdb> {
     let budgets = cluster.budgets(pod);
     let budgets: Vec<_> = budgets.iter().map(Arc::as_ref).collect();
     // No PDB blocks a pod that its hook has made unready, if the only PDB requires no healthy pod. The eviction API would reject
@@ -105,16 +110,16 @@ pub(super) fn hold(cluster: &Cluster, pod: &Pod, is_handed_over: bool, peers: Pe
     BlockingPdb::of(health, &budgets, peers)
 }
 
-/// Sets [`Member::hold`] for the pods whose turn it is. `adds_pod` says whether the built-in interceptor of the given name could
+/// Sets [`WorkloadPod::blocking_pdb`] for the pods whose turn it is. `adds_pod` says whether the built-in interceptor of the given name could
 /// add an extra pod.
-pub(super) fn add_holds(
-    cluster: &Cluster,
+pub(super) fn add_blocking_pdbs(
+    cluster: &WorkloadCaches,
     interceptor: &str,
-    members: &mut [Member],
+    members: &mut [WorkloadPod],
     pods: &HashMap<String, Arc<Pod>>,
     adds_pod: impl Fn(&str, &Pod) -> bool,
 ) {
-    let is_leaving = |member: &Member| {
+    let is_leaving = |member: &WorkloadPod| {
         member.ready_since.is_some() && (member.detachment.is_some() || member.stage.is_past())
     };
     let all = Peers {
@@ -140,7 +145,7 @@ pub(super) fn add_holds(
     };
     for member in members
         .iter_mut()
-        .filter(|member| matches!(member.stage, Stage::Active(_)))
+        .filter(|member| matches!(member.stage, WorkloadStage::Active(_)))
     {
         let Some(pod) = pods.get(&member.uid) else {
             continue;
@@ -149,7 +154,7 @@ pub(super) fn add_holds(
             leaving: all.leaving - usize::from(is_leaving(member)),
             ..all
         };
-        member.hold = hold(cluster, pod, member.is_handed_over, peers).filter(|_| {
+        member.blocking_pdb = blocking_pdb(cluster, pod, member.is_unready_by_hook, peers).filter(|_| {
             let request = stores.request_of(pod);
             request.is_some_and(|request| !gains_by_going_on(&request, pod))
         });
