@@ -14,9 +14,9 @@ const WATCH_LAG: SignedDuration = SignedDuration::from_secs(4);
 /// When each recent eviction was admitted, by the pod's UID. Only evictions that may compete with a hook for a PDB are recorded.
 /// An eviction in flight has `Timestamp::MAX`, so that its entry does not expire.
 #[derive(Debug, Default)]
-pub(super) struct Admitted(Mutex<HashMap<String, Timestamp>>);
+pub(super) struct AdmittedEvictions(Mutex<HashMap<String, Timestamp>>);
 
-impl Admitted {
+impl AdmittedEvictions {
     /// The admitted evictions that the cache may not show yet. No other eviction is admitted while the guard is held.
     pub(super) fn recent(&self, now: Timestamp) -> MutexGuard<'_, HashMap<String, Timestamp>> {
         let mut admitted = lock(&self.0);
@@ -24,9 +24,9 @@ impl Admitted {
         admitted
     }
 
-    pub(super) fn in_flight<'a>(&'a self, uid: &'a str, clock: &'a dyn Clock) -> InFlight<'a> {
+    pub(super) fn in_flight<'a>(&'a self, uid: &'a str, clock: &'a dyn Clock) -> InFlightEviction<'a> {
         self.renew(uid, Timestamp::MAX);
-        InFlight {
+        InFlightEviction {
             admitted: self,
             uid,
             clock,
@@ -43,13 +43,13 @@ impl Admitted {
 /// Guards an admitted eviction that has no response yet. Its pod counts as gone until shortly after the guard is dropped.
 #[derive(Debug)]
 #[must_use]
-pub struct InFlight<'a> {
-    admitted: &'a Admitted,
+pub struct InFlightEviction<'a> {
+    admitted: &'a AdmittedEvictions,
     uid: &'a str,
     clock: &'a dyn Clock,
 }
 
-impl Drop for InFlight<'_> {
+impl Drop for InFlightEviction<'_> {
     fn drop(&mut self) {
         self.admitted.renew(self.uid, self.clock.now());
     }

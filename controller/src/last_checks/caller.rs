@@ -85,7 +85,12 @@ pub fn is_wanted(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Tim
 /// canceled, such a request keeps what it has taken: a surge pod, its turn among the pods of a StatefulSet, or its slot or
 /// position in a hook's order.
 #[must_use]
-pub fn is_in_the_way(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> bool {
+pub fn blocks_another_eviction(
+    stores: &Stores,
+    request: &EvictionRequest,
+    pod: &Pod,
+    now: Timestamp,
+) -> bool {
     if !is_abandoned(stores, pod, now) {
         return false;
     }
@@ -108,9 +113,9 @@ pub fn is_in_the_way(stores: &Stores, request: &EvictionRequest, pod: &Pod, now:
         theirs.is_some_and(|theirs| {
             // The other pod must have been queued for `PAUSE`. By then, `is_wanted` is false for a caller that retries only every
             // few minutes. Two such callers would otherwise cancel each other's requests for ever.
-            let is_held = queued_at(&theirs)
+            let is_blocked = queued_at(&theirs)
                 .is_some_and(|(name, since)| order.contains(&name) && now.duration_since(since) >= PAUSE);
-            is_held && !other.is_terminating() && is_wanted(stores, &theirs, &other, now)
+            is_blocked && !other.is_terminating() && is_wanted(stores, &theirs, &other, now)
         })
     })
 }

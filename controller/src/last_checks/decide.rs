@@ -1,9 +1,9 @@
-//! Decides whether a pod may be evicted, or its hook started, right now. A pure function of who acts and of the observed [`Facts`].
+//! Decides whether a pod may be evicted, or its hook started, right now. A pure function of who acts and of the observed [`LastCheckFacts`].
 //!
 //! Two of the checks close gaps in how Kubernetes enforces a PDB:
 //!
 //! - The eviction API [trusts the PDB's status][eviction], which [counts a pod as healthy while it is ready][healthy]. The status
-//!   cannot show that a hook is about to make a pod unready, so `claim` reserves that disruption.
+//!   cannot show that a hook is about to make a pod unready, so `pdb_reservation` reserves that disruption.
 //! - A rolling update [scales the old ReplicaSet down as soon as enough pods are available][update], and the ReplicaSet
 //!   [deletes pods without the eviction API][delete]. So `rolling_update` gives that deletion time to show in the PDB's status.
 //!
@@ -30,7 +30,7 @@ const BRIEF_POLL: SignedDuration = SignedDuration::from_millis(200);
 
 /// Who is about to take a pod out of service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WayOut {
+pub enum Evictor {
     /// The EvictionRequest controller evicts the pod.
     Controller,
     /// The DaemonSet interceptor evicts the pod.
@@ -41,7 +41,7 @@ pub enum WayOut {
     HandOver,
 }
 
-impl WayOut {
+impl Evictor {
     /// Whether this action uses one of the PDB's allowed disruptions, which another pod's hand-over may have reserved.
     pub(super) const fn takes_disruption(self) -> bool {
         match self {
@@ -56,7 +56,7 @@ impl WayOut {
 #[derive(Debug, Clone)]
 #[cfg_attr(test, derive(Default))]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub struct Facts {
+pub struct LastCheckFacts {
     /// The current time.
     pub now: Timestamp,
     /// Whether the eviction is only a dry run.
@@ -70,7 +70,7 @@ pub struct Facts {
     /// Whether the request has reached the time from which it bypasses PDBs.
     pub ignores_budgets: bool,
     /// Whether the pod will be killed whatever Drydock does, because its node has a shutdown notice or is shutting down.
-    pub is_doomed: bool,
+    pub is_killed_anyway: bool,
     /// Whether drydock-apiserver has been unavailable for so long that the cached slots of hooks cannot be trusted.
     pub are_slots_stale: bool,
     /// If a hook's Job for this pod has not started: until when the eviction waits for that Job to be deleted.
@@ -78,7 +78,7 @@ pub struct Facts {
     /// A `wait` hook that had completed for the pod but applies again, as when an idle worker takes a new task.
     pub resumed_wait: Option<ResumedWait>,
     /// A do-not-evict annotation or label that was added while the pod was waiting.
-    pub new_mark: Option<DoNotEvict>,
+    pub new_do_not_evict: Option<DoNotEvict>,
     /// If the pod was surged but is now the last ready replica again: until when it waits for another replacement.
     pub unreplaced_until: Option<Timestamp>,
     /// The interceptor whose resumed wait has timed out. Set only if the bridge's caller must confirm a failure by retrying its
@@ -92,13 +92,13 @@ pub struct Facts {
     pub budget: Option<SharedBudget>,
 }
 
-impl Facts {
+impl LastCheckFacts {
     /// The facts to check once the bridge has stopped waiting for the pod's own interceptors.
     ///
     /// The bridge stops at a deadline, in an outage, or for a drainer that does not retry. Two things can still delay the
     /// eviction: the deletion of an unstarted Job, and another pod's hand-over that needs the PDB's disruption.
     #[must_use]
-    pub fn past_waiting(self, unstarted_job_until: Option<Timestamp>) -> Self {
+    pub fn ignoring_interceptors(self, unstarted_job_until: Option<Timestamp>) -> Self {
         Self {
             now: self.now,
             is_dry_run: self.is_dry_run,
@@ -106,11 +106,11 @@ impl Facts {
             is_maintenance_over: self.is_maintenance_over,
             is_out_of_time: true,
             ignores_budgets: self.ignores_budgets,
-            is_doomed: self.is_doomed,
+            is_killed_anyway: self.is_killed_anyway,
             are_slots_stale: self.are_slots_stale,
             unstarted_job_until,
             resumed_wait: self.resumed_wait,
-            new_mark: self.new_mark,
+            new_do_not_evict: self.new_do_not_evict,
             unreplaced_until: self.unreplaced_until,
             unconfirmed_failure: self.unconfirmed_failure,
             leaves_last: None,
@@ -139,20 +139,20 @@ pub struct SharedBudget {
     /// How many healthy pods have no slot of an `http` or `job` hook.
     pub(super) healthy: usize,
     /// The pods that have such a slot.
-    pub(super) holders: Vec<Holder>,
+    pub(super) reserving_pods: Vec<ReservingPod>,
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Holder {
+pub(super) struct ReservingPod {
     pub(super) name: String,
     pub(super) is_healthy: bool,
     /// Whether this pod's eviction is making progress, and so is worth waiting for.
-    pub(super) moves_on: bool,
+    pub(super) is_progressing: bool,
 }
 
 /// Why a pod must keep running for now. Displays as whole sentences.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Cause {
+pub enum EvictionBlocker {
     /// After a restore, the cache may show an approval that no longer exists.
     CatchingUp,
     /// The maintenance that requested the eviction has ended.
@@ -163,7 +163,7 @@ pub enum Cause {
     /// The pod has taken on new work, so a `wait` hook applies again.
     ResumedWait(ResumedWait),
     /// The pod has a new do-not-evict annotation or label.
-    NewMark(DoNotEvict),
+    NewDoNotEvict(DoNotEvict),
     /// The pod is the last ready replica again, and waits for another replacement until this time.
     LostReplacement(Timestamp),
     /// The resumed wait of this interceptor has timed out. Once the request records that failure, only the next attempt of the
@@ -172,7 +172,7 @@ pub enum Cause {
     /// The eviction will take the pod's workload down, and another pod on the node is still waiting to be evicted.
     LeavesLast(LeavesLast),
     /// Another pod's hand-over has reserved the disruption that the PDB allows.
-    Claim(Claim),
+    PdbReserved(ReservedDisruption),
     /// A rolling update may be about to delete another pod of the same PDB.
     RollingUpdate,
 }
@@ -182,12 +182,12 @@ pub enum Cause {
 #[error(
     "the disruption that PodDisruptionBudget {budget} allows is taken by pod {pod}, whose hook has started"
 )]
-pub struct Claim {
+pub struct ReservedDisruption {
     budget: String,
     pod: String,
 }
 
-impl Cause {
+impl EvictionBlocker {
     /// Whether the cause lasts only seconds, and so is not worth a status update.
     #[must_use]
     pub const fn is_brief(&self) -> bool {
@@ -202,13 +202,13 @@ impl Cause {
     pub const fn reason(&self) -> Option<Reason> {
         match self {
             Self::ResumedWait(ResumedWait { has_failed: true, .. }) => Some(Reason::HookFailed),
-            Self::Claim(_) => Some(Reason::Budget),
+            Self::PdbReserved(_) => Some(Reason::Budget),
             _ => None,
         }
     }
 }
 
-impl fmt::Display for Cause {
+impl fmt::Display for EvictionBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::CatchingUp => {
@@ -223,7 +223,7 @@ impl fmt::Display for Cause {
             Self::ResumedWait(ResumedWait { hook, state, .. }) => {
                 write!(f, "The wait of EvictionHook {hook} has begun again. {state}")
             }
-            Self::NewMark(DoNotEvict { key, until, .. }) => {
+            Self::NewDoNotEvict(DoNotEvict { key, until, .. }) => {
                 let until = until.map(|at| format!(", or until {at:.0}")).unwrap_or_default();
                 write!(
                     f,
@@ -239,7 +239,7 @@ impl fmt::Display for Cause {
                 write!(f, "The eviction's wait for {interceptor} has timed out.")
             }
             Self::LeavesLast(stay) => stay.fmt(f),
-            Self::Claim(claim) => write!(f, "The eviction must wait: {claim}."),
+            Self::PdbReserved(reservation) => write!(f, "The eviction must wait: {reservation}."),
             Self::RollingUpdate => f.write_str(
                 "Waiting a few seconds, since a rolling update may need the disruption that the PDB allows.",
             ),
@@ -249,135 +249,135 @@ impl fmt::Display for Cause {
 
 /// The decision that a pod must keep running for now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stay {
+pub struct EvictionBlocked {
     /// What the pod waits for.
-    pub cause: Cause,
+    pub cause: EvictionBlocker,
     /// When to check again, unless the pod changes sooner.
     pub next: Timestamp,
 }
 
-/// Checks whether `way` may take the pod out of service now.
+/// Checks whether `evictor` may take the pod out of service now.
 ///
 /// # Errors
 ///
 /// The first cause for which the pod must keep running.
-pub fn decide(way: WayOut, facts: &Facts) -> Result<(), Stay> {
+pub fn decide(evictor: Evictor, facts: &LastCheckFacts) -> Result<(), EvictionBlocked> {
     // Everyone waits for the caches to catch up. The bridge limits that wait, as it does in any outage of the server.
     let cause = facts
         .is_catching_up
-        .then_some(Cause::CatchingUp)
-        .or_else(|| maintenance_over(way, facts))
-        .or_else(|| unstarted_job(way, facts))
+        .then_some(EvictionBlocker::CatchingUp)
+        .or_else(|| maintenance_over(evictor, facts))
+        .or_else(|| unstarted_job(evictor, facts))
         .or_else(|| new_work(facts))
-        .or_else(|| unconfirmed_failure(way, facts))
-        .or_else(|| leaves_last(way, facts))
-        .or_else(|| claim(way, facts))
-        .or_else(|| rolling_update(way, facts));
+        .or_else(|| unconfirmed_failure(evictor, facts))
+        .or_else(|| leaves_last(evictor, facts))
+        .or_else(|| pdb_reservation(evictor, facts))
+        .or_else(|| rolling_update(evictor, facts));
     let Some(cause) = cause else { return Ok(()) };
     // An ended maintenance needs no fast polling: its withdrawal triggers a reconcile, and thousands of requests may be waiting.
-    let pause = if cause.is_brief() && cause != Cause::MaintenanceOver {
+    let pause = if cause.is_brief() && cause != EvictionBlocker::MaintenanceOver {
         BRIEF_POLL
     } else {
         POLL
     };
     let next = facts.now.checked_add(pause).unwrap_or(facts.now);
-    Err(Stay { cause, next })
+    Err(EvictionBlocked { cause, next })
 }
 
-fn maintenance_over(way: WayOut, facts: &Facts) -> Option<Cause> {
-    let is_exempt = match way {
-        WayOut::Controller | WayOut::DaemonSet | WayOut::HandOver => false,
+fn maintenance_over(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlocker> {
+    let is_exempt = match evictor {
+        Evictor::Controller | Evictor::DaemonSet | Evictor::HandOver => false,
         // The bridge's caller wants the eviction, with or without the maintenance.
-        WayOut::Bridge => true,
+        Evictor::Bridge => true,
     };
-    (facts.is_maintenance_over && !is_exempt).then_some(Cause::MaintenanceOver)
+    (facts.is_maintenance_over && !is_exempt).then_some(EvictionBlocker::MaintenanceOver)
 }
 
-fn unstarted_job(way: WayOut, facts: &Facts) -> Option<Cause> {
-    let is_exempt = match way {
-        WayOut::Controller | WayOut::DaemonSet => false,
+fn unstarted_job(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlocker> {
+    let is_exempt = match evictor {
+        Evictor::Controller | Evictor::DaemonSet => false,
         // The machine may be shut down before the bridge's caller retries.
-        WayOut::Bridge => facts.is_doomed,
+        Evictor::Bridge => facts.is_killed_anyway,
         // A hand-over leaves the pod running, and so frees no capacity for the Job.
-        WayOut::HandOver => true,
+        Evictor::HandOver => true,
     };
     let waits = facts.unstarted_job_until.is_some_and(|until| facts.now < until);
-    (waits && !is_exempt).then_some(Cause::UnstartedJob)
+    (waits && !is_exempt).then_some(EvictionBlocker::UnstartedJob)
 }
 
-/// The causes that arise while a pod waits. They apply to every [`WayOut`], but only until the pod's deadline.
-fn new_work(facts: &Facts) -> Option<Cause> {
+/// The causes that arise while a pod waits. They apply to every [`Evictor`], but only until the pod's deadline.
+fn new_work(facts: &LastCheckFacts) -> Option<EvictionBlocker> {
     if facts.is_out_of_time {
         return None;
     }
     let unreplaced = facts.unreplaced_until.filter(|until| facts.now < *until);
-    let resumed = facts.resumed_wait.clone().map(Cause::ResumedWait);
+    let resumed = facts.resumed_wait.clone().map(EvictionBlocker::ResumedWait);
     resumed
-        .or(facts.new_mark.map(Cause::NewMark))
-        .or(unreplaced.map(Cause::LostReplacement))
+        .or(facts.new_do_not_evict.map(EvictionBlocker::NewDoNotEvict))
+        .or(unreplaced.map(EvictionBlocker::LostReplacement))
 }
 
-fn unconfirmed_failure(way: WayOut, facts: &Facts) -> Option<Cause> {
-    let is_exempt = match way {
-        WayOut::Controller => false,
+fn unconfirmed_failure(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlocker> {
+    let is_exempt = match evictor {
+        Evictor::Controller => false,
         // The caller's retry is the confirmation that it still wants the eviction.
-        WayOut::Bridge => true,
+        Evictor::Bridge => true,
         // The DaemonSet interceptor evicts only for a maintenance, which needs no confirmation.
-        WayOut::DaemonSet => true,
+        Evictor::DaemonSet => true,
         // A hand-over evicts nothing, and its hook has its own timeout.
-        WayOut::HandOver => true,
+        Evictor::HandOver => true,
     };
     let failed = facts.unconfirmed_failure.clone().filter(|_| !is_exempt);
-    failed.map(Cause::UnconfirmedFailure)
+    failed.map(EvictionBlocker::UnconfirmedFailure)
 }
 
-fn leaves_last(way: WayOut, facts: &Facts) -> Option<Cause> {
-    let is_exempt = match way {
+fn leaves_last(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlocker> {
+    let is_exempt = match evictor {
         // The node is about to shut down, so waiting would only cost the pod its grace period.
-        _ if facts.is_doomed => true,
-        WayOut::Controller | WayOut::HandOver => facts.is_out_of_time,
+        _ if facts.is_killed_anyway => true,
+        Evictor::Controller | Evictor::HandOver => facts.is_out_of_time,
         // The bridge applies the current drain's deadline itself. The request's deadline may be from an earlier drain.
-        WayOut::Bridge => false,
+        Evictor::Bridge => false,
         // DaemonSet pods are evicted after the other pods anyway.
-        WayOut::DaemonSet => true,
+        Evictor::DaemonSet => true,
     };
     facts
         .leaves_last
         .clone()
         .filter(|_| !is_exempt)
-        .map(Cause::LeavesLast)
+        .map(EvictionBlocker::LeavesLast)
 }
 
-fn claim(way: WayOut, facts: &Facts) -> Option<Cause> {
-    let budget = facts.budget.as_ref().filter(|_| way.takes_disruption())?;
-    let binds = |holder: &&Holder| match way {
+fn pdb_reservation(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlocker> {
+    let budget = facts.budget.as_ref().filter(|_| evictor.takes_disruption())?;
+    let blocks = |reserver: &&ReservingPod| match evictor {
         // The pod will be killed anyway, so waiting would only cost it its grace period.
-        _ if facts.is_doomed => false,
+        _ if facts.is_killed_anyway => false,
         // Stale slots would block other programs for the server's whole outage. `ignores_budgets` does not count here, because
         // another program's eviction cannot bypass a PDB.
-        WayOut::Bridge => !facts.are_slots_stale,
+        Evictor::Bridge => !facts.are_slots_stale,
         // Waiting for a stalled pod could deadlock: that pod's interceptor may be waiting for this eviction.
-        _ => !facts.ignores_budgets && holder.moves_on,
+        _ => !facts.ignores_budgets && reserver.is_progressing,
     };
-    let (bound, free): (Vec<_>, Vec<_>) = budget.holders.iter().partition(binds);
-    let staying = budget.healthy + free.iter().filter(|holder| holder.is_healthy).count();
-    let holder = bound.first().filter(|_| staying < budget.desired_healthy)?;
-    Some(Cause::Claim(Claim {
+    let (blocking, free): (Vec<_>, Vec<_>) = budget.reserving_pods.iter().partition(blocks);
+    let staying = budget.healthy + free.iter().filter(|reserver| reserver.is_healthy).count();
+    let reserver = blocking.first().filter(|_| staying < budget.desired_healthy)?;
+    Some(EvictionBlocker::PdbReserved(ReservedDisruption {
         budget: budget.name.clone(),
-        pod: holder.name.clone(),
+        pod: reserver.name.clone(),
     }))
 }
 
-fn rolling_update(way: WayOut, facts: &Facts) -> Option<Cause> {
-    let is_exempt = match way {
+fn rolling_update(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlocker> {
+    let is_exempt = match evictor {
         // A deadline is no exemption: it never overrides a PDB, and its margin is longer than this wait.
-        WayOut::Controller | WayOut::DaemonSet => facts.ignores_budgets,
+        Evictor::Controller | Evictor::DaemonSet => facts.ignores_budgets,
         // If the pod will be killed anyway, its hook does not wait for the PDB.
-        WayOut::HandOver => facts.ignores_budgets || facts.is_doomed,
+        Evictor::HandOver => facts.ignores_budgets || facts.is_killed_anyway,
         // The bridge's caller decides when to evict, and runs the same risk as without Drydock.
-        WayOut::Bridge => true,
+        Evictor::Bridge => true,
     };
-    (facts.races_update && !is_exempt).then_some(Cause::RollingUpdate)
+    (facts.races_update && !is_exempt).then_some(EvictionBlocker::RollingUpdate)
 }
 
 #[cfg(test)]

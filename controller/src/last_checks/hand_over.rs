@@ -75,7 +75,7 @@ pub(super) fn unstarted_job_until(
 
 /// How far the calls and Jobs of its hooks have got with a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Progress {
+enum HandOverProgress {
     NotBegun,
     /// A call or Job began while the pod was not ready.
     BegunUnready,
@@ -89,7 +89,7 @@ enum Progress {
 #[derive(Debug)]
 pub struct HandOver<'a> {
     pod: &'a Pod,
-    progress: Progress,
+    progress: HandOverProgress,
     /// The hooks whose Job began when the pod was ready.
     job_hooks: Vec<String>,
 }
@@ -98,16 +98,16 @@ impl<'a> HandOver<'a> {
     /// Reads the progress from the pod's slots in the status of its hooks.
     #[must_use]
     pub fn of(stores: &Stores, pod: &'a Pod) -> Self {
-        let (mut progress, mut job_hooks) = (Progress::NotBegun, Vec::new());
+        let (mut progress, mut job_hooks) = (HandOverProgress::NotBegun, Vec::new());
         for hook in stores.hooks_with_slot_for(pod) {
             for slot in slots(&hook).iter().filter(|slot| slot.uid == pod.uid()) {
                 progress = progress.max(match slot.hand_over_time {
-                    Some(_) if slot.phase == Phase::Evicting => Progress::Done,
-                    Some(_) => Progress::Begun,
+                    Some(_) if slot.phase == Phase::Evicting => HandOverProgress::Done,
+                    Some(_) => HandOverProgress::Begun,
                     None if hooks::calls_or_runs_job(&hook.spec) && slot.attempt.is_some() => {
-                        Progress::BegunUnready
+                        HandOverProgress::BegunUnready
                     }
-                    None => Progress::NotBegun,
+                    None => HandOverProgress::NotBegun,
                 });
                 if hook.spec.job.is_some() && slot.hand_over_time.is_some() {
                     job_hooks.push(hooks::name(&hook).to_owned());
@@ -124,7 +124,7 @@ impl<'a> HandOver<'a> {
     /// Whether a hook has begun a call or a Job.
     #[must_use]
     pub fn has_begun(&self) -> bool {
-        self.progress > Progress::NotBegun
+        self.progress > HandOverProgress::NotBegun
     }
 
     /// Whether the pod is not ready, perhaps because of its hook. This includes a pod that was already unready when the hook
@@ -137,13 +137,14 @@ impl<'a> HandOver<'a> {
     /// Whether the pod was ready until a hook acted, and is not ready now.
     #[must_use]
     pub fn has_ended_readiness(&self) -> bool {
-        self.progress >= Progress::Begun && self.may_keep_unready()
+        self.progress >= HandOverProgress::Begun && self.may_keep_unready()
     }
 
     /// Whether a hook has acted on the pod while it was ready, and has since released it for eviction or made it unready.
     #[must_use]
     pub fn has_taken_effect(&self) -> bool {
-        self.progress == Progress::Done || (self.progress == Progress::Begun && !self.pod.is_ready())
+        self.progress == HandOverProgress::Done
+            || (self.progress == HandOverProgress::Begun && !self.pod.is_ready())
     }
 
     /// Whether the pod has become unready under a hook's Job, and that hook has completed. A Job cannot be undone, so only
@@ -171,7 +172,7 @@ pub fn ranking(stores: &Stores, namespace: &str) -> EvictionRanking {
 /// Until when this request can be expected to make progress by itself, so that another pod may wait for it. After that time, the
 /// request's active interceptor may in turn be waiting for that other pod.
 #[must_use]
-pub fn moves_until(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Timestamp {
+pub fn progresses_until(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Timestamp {
     let Some(status) = &request.status else {
         return Timestamp::MAX;
     };
@@ -201,7 +202,7 @@ pub fn moves_until(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Tim
 /// For a pod that will be killed whatever Drydock does, because its node has a shutdown notice or is shutting down: when half of
 /// the time until the request's deadline has passed. The second half is reserved for the pod's hooks.
 #[must_use]
-pub fn half_time(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
+pub fn halfway_to_kill(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
     let deadline = deadlines::deadline(request)?;
     let of_drainer = DrainDeadlines::of(request).and_then(|terms| terms.notice);
     let announcements = [
@@ -217,7 +218,11 @@ pub fn half_time(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Optio
 
 /// When the request's pending HTTP and Job hooks must start in order to get their time before `deadline`.
 #[must_use]
-pub fn hook_time(stores: &Stores, request: &EvictionRequest, deadline: Timestamp) -> Option<Timestamp> {
+pub fn latest_hook_start(
+    stores: &Stores,
+    request: &EvictionRequest,
+    deadline: Timestamp,
+) -> Option<Timestamp> {
     let namespace = request.metadata.namespace.as_deref()?;
     let pending = request.status.as_ref()?.pending_interceptors();
     let pending: Vec<_> = pending
@@ -238,8 +243,8 @@ pub fn surge_end(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Optio
         .flat_map(EvictionRequestStatus::pending_interceptors);
     let has_hook = pending.any(|name| hook_name(name).is_some());
     let earlier = [
-        half_time(stores, request, pod).filter(|_| has_hook),
-        hook_time(stores, request, deadline),
+        halfway_to_kill(stores, request, pod).filter(|_| has_hook),
+        latest_hook_start(stores, request, deadline),
     ];
     Some(earlier.into_iter().flatten().fold(deadline, Timestamp::min))
 }

@@ -1,6 +1,6 @@
 //! Whether a pod is the last replica of its workload, that is, whether no other pod can stand in for it.
 //!
-//! Which other pods count depends on the decision, so each caller names its [`Scope`]. Only the surge does not use this module.
+//! Which other pods count depends on the decision, so each caller names its [`ReplicaScope`]. Only the surge does not use this module.
 //! It decides for all pods of a Deployment in one round, and lowers its [`Counts`](drydock_drain::surge::Counts) for each pod
 //! that it releases for eviction.
 
@@ -14,15 +14,15 @@ use jiff::Timestamp;
 
 use super::caller::{idle_since, is_abandoned};
 use super::hand_over::HandOver;
-use super::held::is_drain_under_way;
+use super::worth_waiting::is_drain_under_way;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
 /// Which other replicas stand in for a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Scope {
+pub enum ReplicaScope {
     /// Replicas that are bound to a node, ready or not. This tells whether the cluster has capacity for the workload.
-    Placed,
+    Scheduled,
     /// Ready replicas. This tells whether the workload is down now, since traffic does not wait for `minReadySeconds`.
     Ready,
     /// Available replicas on another node that is not cordoned or otherwise marked for a drain. Cordoned nodes do not count,
@@ -40,7 +40,7 @@ pub enum Scope {
     Staying,
 }
 
-impl Scope {
+impl ReplicaScope {
     /// Whether no other pod of its controller stands in for the pod.
     #[must_use]
     pub fn is_last(self, stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
@@ -61,7 +61,9 @@ impl Scope {
         let is_in_service =
             || is_elsewhere && stores.node_of(other).is_some_and(|node| !is_being_drained(&node));
         match self {
-            Self::Placed => other.spec.node_name.is_some() && !other.is_terminating() && !other.is_terminal(),
+            Self::Scheduled => {
+                other.spec.node_name.is_some() && !other.is_terminating() && !other.is_terminal()
+            }
             Self::Ready => other.is_ready() && !other.is_terminating(),
             _ if !stores.is_available(other, now) => false,
             Self::NodesInService => is_in_service(),
@@ -70,7 +72,7 @@ impl Scope {
             Self::Unreplaced => stores
                 .request_of(other)
                 .is_none_or(|theirs| replaced_by(&theirs, other).is_none()),
-            Self::Staying if !is_let_go(stores, other) => true,
+            Self::Staying if !has_surge_ended(stores, other) => true,
             Self::Staying if is_elsewhere => is_abandoned(stores, other, now),
             // A drainer evicts all pods of a node at once, perhaps through different replicas of the bridge. So that all replicas
             // agree, the pod with the lowest UID counts as staying.
@@ -80,7 +82,7 @@ impl Scope {
 }
 
 /// Whether the pod's surge has ended.
-fn is_let_go(stores: &Stores, pod: &Pod) -> bool {
+fn has_surge_ended(stores: &Stores, pod: &Pod) -> bool {
     stores
         .open_request_of(pod)
         .is_some_and(|request| InterceptorOutcome::of_completed(&request, DEPLOYMENT_INTERCEPTOR).is_some())
@@ -104,7 +106,7 @@ pub(super) fn has_lost_replacement(
     pod: &Pod,
     at: Timestamp,
 ) -> bool {
-    replaced_by(request, pod).is_some() && Scope::Unreplaced.is_last(stores, pod, at)
+    replaced_by(request, pod).is_some() && ReplicaScope::Unreplaced.is_last(stores, pod, at)
 }
 
 /// Whether the pod has become the last available replica since its surge ended, while it waits for the drainer's next attempt.
@@ -145,7 +147,7 @@ pub fn has_become_last(
         }
         _ => false,
     };
-    has_changed && Scope::Staying.is_last_among(stores, pod, &others, now)
+    has_changed && ReplicaScope::Staying.is_last_among(stores, pod, &others, now)
 }
 
 /// Whether the pod is not ready, and was created or became unready after `since`.

@@ -1,7 +1,7 @@
 //! Delays the eviction of a workload's last serving replica while other pods on its node wait for their surges or hooks. The
 //! [rules](drydock_drain::leaves_last) call that *leaving last*. A replica that can run on no other node is *pinned*.
 //!
-//! This module gathers the facts about each of the other pods, and two pure functions decide: [`Progress::is_worth_waiting`] and
+//! This module gathers the facts about each of the other pods, and two pure functions decide: [`NeighborProgress::is_worth_waiting`] and
 //! [`stays_for`]. A fact that needs an API call is read only if the answer can depend on it.
 
 mod drain;
@@ -24,19 +24,19 @@ use tokio::time::Instant;
 
 pub use self::drain::{CurrentDrain, EvictionOrder};
 pub use self::interceptors::InterceptorLookup;
-use self::interceptors::{Unknown, has_surge, would_hold};
-use self::progress::Progress;
+use self::interceptors::{UnknownInterceptors, has_surge, predicted_delay};
+use self::progress::NeighborProgress;
 use super::LastChecks;
 use super::hand_over::HandOver;
-use super::held::STAY_UNASKED;
-use super::last_replica::Scope;
+use super::last_replica::ReplicaScope;
+use super::worth_waiting::WAIT_FOR_UNREQUESTED;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 use crate::runtime::informer::Watch as _;
 
 /// How long the controller may read for one decision.
-const READ_TIME: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether the pod may be ready by now, and so get a surge, although the cache shows it unready.
 fn may_have_recovered(stores: &Stores, lookup: &dyn InterceptorLookup, other: &Pod) -> bool {
@@ -52,7 +52,7 @@ fn is_independent_surge(stores: &Stores, lookup: &dyn InterceptorLookup, other: 
 }
 
 /// Whether the pod is a last replica without a surge of its own, and another pod on its node has a surge. Makes no API call.
-fn may_stay_for_surges(
+fn may_wait_for_surges(
     context: &Context,
     lookup: &dyn InterceptorLookup,
     pod: &Arc<Pod>,
@@ -64,12 +64,12 @@ fn may_stay_for_surges(
         && neighbors(stores, pod)
             .iter()
             .any(|other| is_independent_surge(stores, lookup, other))
-        && Scope::UndrainedNodes.is_last(stores, pod, now)
+        && ReplicaScope::UndrainedNodes.is_last(stores, pod, now)
 }
 
 /// Whether the pod belongs to an application, and is not terminating or finished. DaemonSet pods and Drydock's own pods do not
 /// count, since they are evicted even later.
-fn is_ordinary(pod: &Pod) -> bool {
+fn is_application_pod(pod: &Pod) -> bool {
     let is_own = pod
         .labels()
         .get(PART_OF.0)
@@ -83,21 +83,21 @@ fn neighbors(stores: &Stores, pod: &Pod) -> Vec<Arc<Pod>> {
     others.retain(|other| {
         let is_sibling =
             other.namespace() == pod.namespace() && workload(&other.metadata) == workload(&pod.metadata);
-        is_ordinary(other) && !is_sibling
+        is_application_pod(other) && !is_sibling
     });
     others
 }
 
 fn is_serving(pod: &Pod) -> bool {
     pod.is_ready()
-        && is_ordinary(pod)
+        && is_application_pod(pod)
         && pod.group_name().is_none()
         && is_replica(&pod.metadata, pod.spec.can_finish, pod.spec.is_probed)
 }
 
 /// Whether the pod serves, and no other replica does on a node that stays in service.
 fn is_last_serving(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
-    is_serving(pod) && Scope::NodesInService.is_last(stores, pod, now)
+    is_serving(pod) && ReplicaScope::NodesInService.is_last(stores, pod, now)
 }
 
 impl LastChecks {
@@ -113,7 +113,7 @@ impl LastChecks {
         let (stores, node) = (&context.stores, pod.spec.node_name.as_deref().unwrap_or_default());
         let may_stay = match self.pins.known(stores, pod, node) {
             Some(_) => is_last_serving(stores, pod, context.clock.now()),
-            None => may_stay_for_surges(context, lookup, pod, request),
+            None => may_wait_for_surges(context, lookup, pod, request),
         };
         may_stay && !HandOver::of(stores, pod).has_begun()
     }
@@ -125,7 +125,7 @@ impl LastChecks {
         request: &EvictionRequest,
         pod: &Pod,
     ) -> bool {
-        let until = Instant::now() + READ_TIME;
+        let until = Instant::now() + READ_TIMEOUT;
         deadlines::is_for_drain(request)
             && self
                 .pins
@@ -144,7 +144,7 @@ impl LastChecks {
             .lookup
             .get()
             .and_then(Weak::upgrade)
-            .unwrap_or_else(|| Arc::new(Unknown));
+            .unwrap_or_else(|| Arc::new(UnknownInterceptors));
         if !self.may_leave_last(context, pod, Some(request), &*lookup) {
             return None;
         }
@@ -155,7 +155,7 @@ impl LastChecks {
             Some(request),
             &drain,
             &*lookup,
-            Instant::now() + READ_TIME,
+            Instant::now() + READ_TIMEOUT,
         ))
         .await
     }
@@ -176,14 +176,14 @@ impl LastChecks {
             context.clock.now(),
             pod.spec.node_name.as_deref()?,
         );
-        let own = would_hold(lookup, pod, request, until).await;
+        let own = predicted_delay(lookup, pod, request, until).await;
         let stays_for_surges = !drain.may_be_spot
             && own != Some(DelayReason::HookOrWork)
-            && may_stay_for_surges(context, lookup, pod, request);
-        let is_early = now.duration_since(drain.since) < STAY_UNASKED;
+            && may_wait_for_surges(context, lookup, pod, request);
+        let is_early = now.duration_since(drain.since) < WAIT_FOR_UNREQUESTED;
         let mut pin = self.pins.known(stores, pod, node);
         let mut others = neighbors(stores, pod);
-        others.retain(|other| drain.reaches(other, pod));
+        others.retain(|other| drain.can_evict_before(other, pod));
         // A stable order keeps the message naming the same pod. Each change of the message costs a write.
         others.sort_by(|a, b| a.uid().cmp(b.uid()));
         for other in others {
@@ -196,16 +196,20 @@ impl LastChecks {
                 .open_request_of(&other)
                 .filter(|one| deadlines::is_for_drain(one) || one.is_cancellation_forbidden());
             let progress = match &theirs {
-                Some(theirs) => Progress::of_request(stores, &self.rechecks, theirs, &other, pod, now),
-                None => Progress::without_request(stores, &other, drain, now),
+                Some(theirs) => {
+                    NeighborProgress::of_request(stores, &self.rechecks, theirs, &other, pod, now)
+                }
+                None => NeighborProgress::without_request(stores, &other, drain, now),
             };
-            let held = match progress {
+            let delay_reason = match progress {
                 _ if !progress.is_worth_waiting(drain.since, now) => None,
-                Progress::Busy => Some(DelayReason::HookOrWork),
+                NeighborProgress::Busy => Some(DelayReason::HookOrWork),
                 _ if is_early && may_have_recovered(stores, lookup, &other) => Some(DelayReason::Unknown),
-                _ => would_hold(lookup, &other, theirs.as_deref(), until).await,
+                _ => predicted_delay(lookup, &other, theirs.as_deref(), until).await,
             };
-            let Some(held) = held else { continue };
+            let Some(delay_reason) = delay_reason else {
+                continue;
+            };
             pin = self.pins.read(context, pod, node, until).await;
             let their_pin = if is_last_serving(stores, &other, now) {
                 self.pins.read(context, &other, node, until).await
@@ -213,11 +217,11 @@ impl LastChecks {
                 None
             };
             let neighbor = DelayedNeighbor {
-                delay: held,
+                delay: delay_reason,
                 pin: their_pin,
                 has_independent_surge: is_awaited_surge,
                 is_tied: pin.is_some()
-                    && held == DelayReason::Surge
+                    && delay_reason == DelayReason::Surge
                     && self.pins.is_tied(context, &other, |_, _| true, until).await,
             };
             if stays_for(pin.as_ref(), own.is_some(), &neighbor) {

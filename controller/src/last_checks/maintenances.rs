@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use kube::ResourceExt;
 
 use super::called_off::ends_with_its_requester;
-use super::last_replica::Scope;
+use super::last_replica::ReplicaScope;
 use crate::cache::node_state;
 use crate::cache::pod::{Pod, Volume};
 use crate::cache::stores::Stores;
@@ -88,9 +88,9 @@ fn drains(stores: &Stores, pod: &Pod, now: Timestamp) -> Vec<(Arc<NodeMaintenanc
 
 /// The drain plans of one node.
 #[derive(Debug)]
-pub struct Plans(Vec<(DrainRules, Timestamp)>);
+pub struct NodeDrainPlans(Vec<(DrainRules, Timestamp)>);
 
-impl Plans {
+impl NodeDrainPlans {
     /// `None` if no maintenance drains the pod's node.
     pub(super) fn of(stores: &Stores, pod: &Pod, now: Timestamp) -> Option<Self> {
         let drains = drains(stores, pod, now).into_iter();
@@ -101,7 +101,7 @@ impl Plans {
     }
 
     /// Whether a plan evicts `other` together with `pod`, or before it.
-    pub(super) fn reach(&self, other: &Pod, pod: &Pod) -> bool {
+    pub(super) fn evict_no_later(&self, other: &Pod, pod: &Pod) -> bool {
         self.0.iter().any(|(rules, _)| {
             let entry = |pod| match rules.treat(&profile(pod)) {
                 PodTreatment::Evict(entry) | PodTreatment::Block(entry, _) => Some(entry),
@@ -156,7 +156,7 @@ pub fn prolongs_outage(stores: &Stores, request: &EvictionRequest, pod: &Pod, no
         .iter()
         .map(|(_, start)| *start)
         .min()
-        .filter(|_| returns && Scope::Placed.is_last(stores, pod, now))
+        .filter(|_| returns && ReplicaScope::Scheduled.is_last(stores, pod, now))
     else {
         return false;
     };
@@ -176,7 +176,7 @@ pub fn prolongs_outage(stores: &Stores, request: &EvictionRequest, pod: &Pod, no
             evicted
                 .entry(namespace.as_str())
                 .or_default()
-                .extend([target.name.as_str(), stem(&target.name)]);
+                .extend([target.name.as_str(), generated_name_prefix(&target.name)]);
         }
     }
     unschedulable.iter().any(|new| {
@@ -189,16 +189,16 @@ pub fn prolongs_outage(stores: &Stores, request: &EvictionRequest, pod: &Pod, no
                 && names.contains(if keeps_name() {
                     new.name()
                 } else {
-                    stem(new.name())
+                    generated_name_prefix(new.name())
                 })
                 && is_replica(&new.metadata, new.spec.can_finish, new.spec.is_probed)
-                && Scope::Ready.is_last(stores, new, now)
+                && ReplicaScope::Ready.is_last(stores, new, now)
         })
     })
 }
 
 /// What the generated names of one controller's pods have in common.
-fn stem(name: &str) -> &str {
+fn generated_name_prefix(name: &str) -> &str {
     let stem = name.get(..name.len().saturating_sub(RANDOM_SUFFIX));
     stem.filter(|stem| !stem.is_empty()).unwrap_or(name)
 }

@@ -1,5 +1,5 @@
 //! The last checks before a pod is evicted, or its hook is started. The pod's earlier interceptors are done, but the conditions
-//! under which they released it may no longer hold. Every actor ([`WayOut`]) runs these checks just before it takes a pod out of
+//! under which they released it may no longer hold. Every actor ([`Evictor`]) runs these checks just before it takes a pod out of
 //! service. Start at [`decide()`], which has every rule and every exemption.
 //!
 //! ```text
@@ -9,9 +9,9 @@
 //! | module | finds out |
 //! | --- | --- |
 //! | `rechecks` | whether the pod has taken on new work, or has lost its replacement |
-//! | `budget_claims` | whether another pod's hand-over needs the disruption that their PDB allows |
+//! | `pdb_reservations` | whether another pod's hand-over needs the disruption that their PDB allows |
 //! | `rolling_updates` | whether a rolling update is about to take that disruption |
-//! | `leaves_last` | whether a last replica waits for other pods on its node; uses `pins`, `held` and `maintenances` |
+//! | `leaves_last` | whether a last replica waits for other pods on its node; uses `pins`, `worth_waiting` and `maintenances` |
 //! | [`last_replica`] | whether another pod of its workload stands in for it |
 //! | [`hand_over`] | what hooks have done to a pod, and how much time they still need |
 //! | [`caller`] | whether only the program whose eviction the bridge has rejected may evict the pod |
@@ -20,21 +20,21 @@
 //! A *hand-over* is the call or the Job of a hook. It may take the pod out of service for good.
 
 mod admitted;
-mod budget_claims;
 pub mod called_off;
 pub mod caller;
 mod decide;
 pub mod hand_over;
-pub(crate) mod held;
 pub mod last_replica;
 mod leaves_last;
 mod maintenances;
+mod pdb_reservations;
 mod pins;
 mod rechecks;
 mod resumed;
 mod rolling_updates;
 #[cfg(test)]
 mod tests;
+pub(crate) mod worth_waiting;
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -43,15 +43,18 @@ use drydock_drain::leaves_last::LeavesLast;
 use drydock_drain::node_drain::deadlines;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
-use self::admitted::Admitted;
-pub use self::admitted::InFlight;
-pub use self::budget_claims::may_bind;
-pub use self::decide::{Cause, Claim, Facts, ResumedWait, SharedBudget, Stay, WayOut, decide};
-use self::hand_over::{half_time, unstarted_job_until};
+use self::admitted::AdmittedEvictions;
+pub use self::admitted::InFlightEviction;
+pub use self::decide::{
+    EvictionBlocked, EvictionBlocker, Evictor, LastCheckFacts, ReservedDisruption, ResumedWait, SharedBudget,
+    decide,
+};
+use self::hand_over::{halfway_to_kill, unstarted_job_until};
 pub use self::leaves_last::{CurrentDrain, EvictionOrder, InterceptorLookup};
 use self::maintenances::is_for_ended_maintenance;
-pub use self::maintenances::{Plans, prolongs_outage};
-use self::pins::Pins;
+pub use self::maintenances::{NodeDrainPlans, prolongs_outage};
+pub use self::pdb_reservations::may_have_pdb_reservation;
+use self::pins::NodePins;
 pub use self::resumed::Rechecks;
 use self::rolling_updates::RollingUpdates;
 use crate::cache::context::Context;
@@ -60,16 +63,16 @@ use crate::runtime::informer::Store;
 
 /// The facts that the caller of the checks has to supply.
 #[derive(Debug)]
-pub struct Occasion<'a> {
+pub struct EvictorFacts<'a> {
     /// The pod's request, if its interceptors have released the pod.
     pub request: Option<&'a EvictionRequest>,
-    /// See [`Facts::is_dry_run`].
+    /// See [`LastCheckFacts::is_dry_run`].
     pub is_dry_run: bool,
     /// Whether the node has a shutdown notice that the request may not show yet.
     pub is_under_notice: bool,
-    /// See [`Facts::are_slots_stale`].
+    /// See [`LastCheckFacts::are_slots_stale`].
     pub are_slots_stale: bool,
-    /// See [`Facts::leaves_last`].
+    /// See [`LastCheckFacts::leaves_last`].
     pub leaves_last: Option<LeavesLast>,
 }
 
@@ -78,8 +81,8 @@ pub struct Occasion<'a> {
 pub struct LastChecks {
     /// The `wait` hooks that apply again after they had completed, and other changes since a pod passed its interceptors.
     pub rechecks: Rechecks,
-    admitted: Admitted,
-    pins: Pins,
+    admitted: AdmittedEvictions,
+    pins: NodePins,
     updates: RollingUpdates,
     /// A weak reference avoids a cycle: the lookup refers to the interceptors, which refer to these checks.
     lookup: OnceLock<Weak<dyn InterceptorLookup>>,
@@ -100,11 +103,11 @@ impl LastChecks {
     pub async fn check(
         &self,
         context: &Context,
-        way: WayOut,
+        evictor: Evictor,
         request: &EvictionRequest,
         pod: &Arc<Pod>,
-    ) -> Result<(), Stay> {
-        let occasion = Occasion {
+    ) -> Result<(), EvictionBlocked> {
+        let evictor_facts = EvictorFacts {
             request: Some(request),
             is_dry_run: false,
             is_under_notice: false,
@@ -113,18 +116,23 @@ impl LastChecks {
             are_slots_stale: false,
             leaves_last: self.requested_leaves_last(context, request, pod).await,
         };
-        let facts = self.observe(context, pod, occasion).await;
-        self.admit(context, way, pod, facts)
+        let facts = self.observe(context, pod, evictor_facts).await;
+        self.admit(context, evictor, pod, facts)
     }
 
     /// Gathers the facts about a pod, except the reservations of its PDB. Only a pod that has passed a `wait` hook by an
     /// expression costs an API call. While that hook blocks the pod again, the call is repeated only when the pod or the hook
     /// changes.
-    pub async fn observe(&self, context: &Context, pod: &Pod, occasion: Occasion<'_>) -> Facts {
-        let (stores, now, request) = (&context.stores, context.clock.now(), occasion.request);
-        let mut facts = Facts {
+    pub async fn observe(
+        &self,
+        context: &Context,
+        pod: &Pod,
+        evictor_facts: EvictorFacts<'_>,
+    ) -> LastCheckFacts {
+        let (stores, now, request) = (&context.stores, context.clock.now(), evictor_facts.request);
+        let mut facts = LastCheckFacts {
             now,
-            is_dry_run: occasion.is_dry_run,
+            is_dry_run: evictor_facts.is_dry_run,
             is_catching_up: request.is_some() && stores.servers.drydock.catching_up().is_some(),
             is_maintenance_over: request.is_some_and(|one| is_for_ended_maintenance(stores, one, pod, now)),
             is_out_of_time: pod.is_terminating()
@@ -132,15 +140,15 @@ impl LastChecks {
             ignores_budgets: request
                 .and_then(|one| one.spec.ignore_budgets_after())
                 .is_some_and(|at| at <= now),
-            is_doomed: occasion.is_under_notice
-                || request.is_some_and(|one| half_time(stores, one, pod).is_some()),
-            are_slots_stale: occasion.are_slots_stale,
+            is_killed_anyway: evictor_facts.is_under_notice
+                || request.is_some_and(|one| halfway_to_kill(stores, one, pod).is_some()),
+            are_slots_stale: evictor_facts.are_slots_stale,
             unstarted_job_until: request.and_then(|one| unstarted_job_until(stores, one, pod, now)),
-            leaves_last: occasion.leaves_last,
+            leaves_last: evictor_facts.leaves_last,
             races_update: self.updates.compete_with(stores, pod, now),
             // `Rechecks::observe` fills in the next four fields below.
             resumed_wait: None,
-            new_mark: None,
+            new_do_not_evict: None,
             unreplaced_until: None,
             unconfirmed_failure: None,
             // `admit` counts the PDB's pods while it holds its lock.
@@ -158,13 +166,19 @@ impl LastChecks {
     /// # Errors
     ///
     /// Why the pod must keep running for now.
-    pub fn admit(&self, context: &Context, way: WayOut, pod: &Pod, mut facts: Facts) -> Result<(), Stay> {
+    pub fn admit(
+        &self,
+        context: &Context,
+        evictor: Evictor,
+        pod: &Pod,
+        mut facts: LastCheckFacts,
+    ) -> Result<(), EvictionBlocked> {
         let (stores, now) = (&context.stores, context.clock.now());
         let mut admitted = self.admitted.recent(now);
-        if way.takes_disruption() {
-            facts.budget = budget_claims::count(stores, pod, &admitted, now);
+        if evictor.takes_disruption() {
+            facts.budget = pdb_reservations::shared_budget(stores, pod, &admitted, now);
         }
-        decide(way, &facts)?;
+        decide(evictor, &facts)?;
         // An eviction that is exempt from reservations is recorded too, since it uses a disruption that other pods then cannot
         // have.
         if facts.budget.is_some() && !facts.is_dry_run {
@@ -175,7 +189,7 @@ impl LastChecks {
     }
 
     /// Keeps counting an admitted pod as gone, however long its eviction takes.
-    pub fn in_flight<'a>(&'a self, context: &'a Context, pod: &'a Pod) -> InFlight<'a> {
+    pub fn in_flight<'a>(&'a self, context: &'a Context, pod: &'a Pod) -> InFlightEviction<'a> {
         self.admitted.in_flight(pod.uid(), &*context.clock)
     }
 }

@@ -22,7 +22,7 @@ const MAX_VOLUMES: usize = 10_000;
 /// A cache of each `PersistentVolume`'s node affinity. The volumes are not watched, but read one by one when a decision needs
 /// them, which the RBAC roles of every release allow.
 #[derive(Debug, Default)]
-pub(super) struct Pins {
+pub(super) struct NodePins {
     pub(super) claims: OnceLock<Store<PersistentVolumeClaim>>,
     /// The nodes that each volume is limited to, by the UID of its PVC.
     volumes: Mutex<HashMap<Option<String>, Option<NodeSelector>>>,
@@ -32,7 +32,7 @@ fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.volume_name.as_deref()
 }
 
-impl Pins {
+impl NodePins {
     /// The pod's bound PVCs. The PVC of an ephemeral volume is left out, since it is deleted with the pod.
     fn claims(&self, pod: &Pod) -> Vec<Arc<PersistentVolumeClaim>> {
         let claims = pod.spec.volumes.iter().filter_map(|volume| match volume {

@@ -19,11 +19,11 @@ use drydock_drain::{plan, pods};
 use jiff::{SignedDuration, Timestamp};
 use kube::ResourceExt;
 
-use super::decide::{Facts, ResumedWait};
+use super::decide::{LastCheckFacts, ResumedWait};
 use super::hand_over::surge_end;
 use super::last_replica::{has_lost_replacement, replaced_by};
 use super::maintenances::prolongs_outage;
-use super::resumed::{Rechecks, Seen};
+use super::resumed::{Rechecks, WaitEvaluation};
 use crate::cache::context::Context;
 use crate::cache::hooks::selects;
 use crate::cache::node_state;
@@ -38,16 +38,16 @@ impl Rechecks {
         context: &Context,
         request: &EvictionRequest,
         pod: &Pod,
-        facts: &mut Facts,
+        facts: &mut LastCheckFacts,
     ) {
         let (stores, now) = (&context.stores, facts.now);
-        let passed = Passed::of(stores, request, pod);
+        let passed = PassedInterceptors::of(stores, request, pod);
         for hook in passed.waits {
             let name = interceptor_name(hooks::name(&hook));
             match Box::pin(recheck(self, context, request, pod, hook)).await {
-                Rechecked::Over => {}
-                Rechecked::GivenUp => note_expiry(request, name, facts),
-                Rechecked::Waiting(wait) => {
+                WaitRecheck::Over => {}
+                WaitRecheck::GivenUp => note_expiry(request, name, facts),
+                WaitRecheck::Waiting(wait) => {
                     facts.resumed_wait = Some(wait);
                     return;
                 }
@@ -56,8 +56,9 @@ impl Rechecks {
         if passed.has_acted {
             return;
         }
-        facts.new_mark = new_mark(self, stores, request, pod, now).filter(|_| passed.heeds_marks);
-        if facts.new_mark.is_none() {
+        facts.new_do_not_evict =
+            new_do_not_evict(self, stores, request, pod, now).filter(|_| passed.heeds_do_not_evict);
+        if facts.new_do_not_evict.is_none() {
             facts.unreplaced_until = unreplaced_until(self, stores, request, pod, now);
         }
         if facts.unreplaced_until.is_some_and(|until| until <= now)
@@ -69,35 +70,35 @@ impl Rechecks {
 }
 
 /// Records a timeout during a recheck as a failure of that interceptor, like a timeout while the interceptor is active.
-fn note_expiry(request: &EvictionRequest, interceptor: String, facts: &mut Facts) {
+fn note_expiry(request: &EvictionRequest, interceptor: String, facts: &mut LastCheckFacts) {
     if deadlines::has_retrying_caller(request) && !deadlines::has_given_up(request, &interceptor) {
         facts.unconfirmed_failure = Some(interceptor);
     }
 }
 
-enum Rechecked {
+enum WaitRecheck {
     Over,
     GivenUp,
     Waiting(ResumedWait),
 }
 
 /// What has to be rechecked, given the interceptors that have been active for the request.
-struct Passed {
+struct PassedInterceptors {
     /// The `wait` hooks that released the pod because of an expression or their selector, unless a later interceptor has acted on
     /// the pod.
     waits: Vec<Arc<EvictionHook>>,
     /// Whether do-not-evict annotations and labels count. False if a `wait` hook has applied to the pod, since the hook knows
     /// better whether the pod is busy.
-    heeds_marks: bool,
+    heeds_do_not_evict: bool,
     /// Whether a hook or an interceptor of the application may have taken the pod out of service.
     has_acted: bool,
 }
 
-impl Passed {
+impl PassedInterceptors {
     fn of(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Self {
         let mut passed = Self {
             waits: Vec::new(),
-            heeds_marks: true,
+            heeds_do_not_evict: true,
             has_acted: false,
         };
         let Some(status) = &request.status else {
@@ -115,7 +116,7 @@ impl Passed {
                 Some(None) => false,
                 Some(Some(hook)) if hook.spec.wait.is_some() => {
                     let ending = InterceptorOutcome::of(entry);
-                    passed.heeds_marks &= ending == Some(InterceptorOutcome::NotApplicable);
+                    passed.heeds_do_not_evict &= ending == Some(InterceptorOutcome::NotApplicable);
                     if matches!(
                         ending,
                         Some(
@@ -148,7 +149,7 @@ async fn recheck(
     request: &EvictionRequest,
     pod: &Pod,
     hook: Arc<EvictionHook>,
-) -> Rechecked {
+) -> WaitRecheck {
     let (stores, name, uid) = (
         &context.stores,
         hooks::name(&hook),
@@ -156,14 +157,14 @@ async fn recheck(
     );
     if !selects(&stores.selectors, &hook, pod) {
         memory.forget(&uid, name);
-        return Rechecked::Over;
+        return WaitRecheck::Over;
     }
     let versions = Some((pod.resource_version(), hook.metadata.generation));
     let seen = match memory.get(&uid, name) {
         Some(seen) if seen.versions == versions => seen,
         before => {
             let evaluated = evaluate(context, pod, &hook).await;
-            Seen {
+            WaitEvaluation {
                 since: before.map_or_else(|| context.clock.now(), |before| before.since),
                 versions: versions.filter(|_| evaluated.is_ok()),
                 evaluation: evaluated.unwrap_or_else(HookEvaluation::Error),
@@ -180,12 +181,12 @@ async fn recheck(
         memory.remember(&stores.requests, request, name, seen);
     }
     let (state, has_failed) = match state {
-        WaitState::NotApplicable | WaitState::Over => return Rechecked::Over,
-        WaitState::GivenUp(_) => return Rechecked::GivenUp,
+        WaitState::NotApplicable | WaitState::Over => return WaitRecheck::Over,
+        WaitState::GivenUp(_) => return WaitRecheck::GivenUp,
         WaitState::Waiting(sentence) => (format!("{sentence} It times out at {end:.0}."), false),
         WaitState::Faulty(sentence) | WaitState::Blocked(sentence) => (sentence, true),
     };
-    Rechecked::Waiting(ResumedWait {
+    WaitRecheck::Waiting(ResumedWait {
         hook: name.to_owned(),
         state,
         has_failed,
@@ -215,16 +216,16 @@ async fn evaluate(context: &Context, pod: &Pod, hook: &Arc<EvictionHook>) -> Res
 
 /// A do-not-evict annotation or label that the pod has got since its surge began, or since Karpenter tried to evict it. The
 /// result says until when the eviction waits for it.
-fn new_mark(
+fn new_do_not_evict(
     memory: &Rechecks,
     stores: &Stores,
     request: &EvictionRequest,
     pod: &Pod,
     now: Timestamp,
 ) -> Option<DoNotEvict> {
-    let mark = pod.do_not_evict()?;
+    let do_not_evict = pod.do_not_evict()?;
     let is_since_surge = Detachment::of(&pod.metadata).is_some_and(|detachment| detachment.was_unmarked)
-        || memory.has_new_mark(&request.uid().unwrap_or_default());
+        || memory.has_new_do_not_evict(&request.uid().unwrap_or_default());
     let node = stores.node_of(pod)?;
     let mut requesters = request.spec.requesters.iter();
     if !requesters.any(|requester| requester.name == NODE_MAINTENANCE_REQUESTER) {
@@ -237,7 +238,7 @@ fn new_mark(
         let counts = is_karpenters && (is_since_surge || drains_alone) && deadlines::is_for_drain(request);
         return pod
             .do_not_evict_by(DoNotEvict::for_karpenter)
-            .filter(|mark| counts && mark.lasts(now));
+            .filter(|do_not_evict| counts && do_not_evict.lasts(now));
     }
     let record = node_state::record(&node).filter(|_| is_since_surge)?;
     let ends = record.drainers().map(|drainer| {
@@ -247,14 +248,15 @@ fn new_mark(
             .find(|stage| stage.name == Stage::Drain)?
             .start_timestamp
             .as_ref()?;
-        plan::busy_until(&maintenance.spec, mark, start.0)
+        plan::busy_until(&maintenance.spec, do_not_evict, start.0)
     });
     // The maintenance with the shortest wait decides. A maintenance that does not wait for busy pods gives `None`, which sorts
     // first.
     let until = ends.min().flatten();
-    until
-        .filter(|until| now < *until)
-        .map(|_| DoNotEvict { until, ..mark })
+    until.filter(|until| now < *until).map(|_| DoNotEvict {
+        until,
+        ..do_not_evict
+    })
 }
 
 /// If a replaced pod is the only available pod of its ReplicaSet again: until when it waits for another replacement.
@@ -275,10 +277,10 @@ fn unreplaced_until(
         .iter()
         .filter(|other| !other.is_terminating() && !other.is_terminal() && !stores.is_available(other, now))
         .peekable();
-    let lacks_room = coming.peek().is_some()
+    let lacks_capacity = coming.peek().is_some()
         && coming.all(|other| other.unschedulable().is_some() && other.status.nominated_node.is_none());
-    let is_short =
-        lacks_room && (deadlines::caller_may_time_out(request) || prolongs_outage(stores, request, pod, now));
+    let is_short = lacks_capacity
+        && (deadlines::caller_may_time_out(request) || prolongs_outage(stores, request, pod, now));
     let timeout = since
         .checked_add(if is_short {
             CAPACITY_WAIT.unsigned_abs()
@@ -304,7 +306,7 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{api_double, clock_at, context, empty_stores, merge, pod, typed};
-    use crate::last_checks::{LastChecks, WayOut};
+    use crate::last_checks::{Evictor, LastChecks};
     use crate::runtime::informer::Store;
 
     /// What blocks a busy pod at first and after its `wait` hook's timeout, if that hook has ended with this message.
@@ -336,7 +338,7 @@ mod tests {
         let (clock, pod) = (clock_at(5000), Arc::new(pod(&json!({}))));
         let context = context(stores, clients, &clock);
         let checks = LastChecks::default();
-        let check = || checks.check(&context, WayOut::Controller, &request, &pod);
+        let check = || checks.check(&context, Evictor::Controller, &request, &pod);
         let first = check().await;
         clock.advance(Duration::from_mins(1));
         [first, check().await].map(|answer| answer.err().map(|stay| stay.cause.reason()))
@@ -410,7 +412,7 @@ mod tests {
             let annotations =
                 json!({EVICTION_BRIDGE_ANNOTATION: "{}", deadlines::GAVE_UP_ANNOTATION: gave_up});
             let request = json!({"metadata": {"annotations": annotations}, "spec": {"requesters": [{"name": requester}]}});
-            let mut facts = Facts::default();
+            let mut facts = LastCheckFacts::default();
             note_expiry(&typed(request), "idle".to_owned(), &mut facts);
             assert_eq!(
                 facts.unconfirmed_failure.as_deref(),
@@ -509,7 +511,7 @@ mod tests {
                 .nodes
                 .put(typed(json!({"metadata": {"name": "one"}, "spec": scene["node"]})));
             let context = context(stores, api_double(|_| (200, json!({}))).0, &clock_at(5000));
-            for way in [WayOut::Controller, WayOut::Bridge, WayOut::HandOver] {
+            for way in [Evictor::Controller, Evictor::Bridge, Evictor::HandOver] {
                 let answer = checks.check(&context, way, &request, &worker).await;
                 assert_eq!(answer.is_err(), stays, "{way:?} {patch}");
             }

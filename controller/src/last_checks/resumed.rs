@@ -14,21 +14,21 @@ use crate::runtime::sync::lock;
 /// The waits that have begun again, by the UID of the request. No API object stores them, so their timeouts start anew after a
 /// restart.
 #[derive(Debug, Default)]
-pub struct Rechecks(Mutex<HashMap<String, Resumed>>);
+pub struct Rechecks(Mutex<HashMap<String, RecheckState>>);
 
 #[derive(Debug, Default)]
-struct Resumed {
+struct RecheckState {
     /// The namespace and the name of the request.
     key: (String, String),
-    hooks: HashMap<String, Seen>,
+    hooks: HashMap<String, WaitEvaluation>,
     /// Whether the pod got a do-not-evict annotation or label during its surge.
-    has_new_mark: bool,
+    has_new_do_not_evict: bool,
     /// When the pod was first found to have lost its replacement.
     unreplaced_since: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Seen {
+pub(super) struct WaitEvaluation {
     pub(super) since: Timestamp,
     /// The cached pod's resource version and the hook's generation, for which the evaluation is valid.
     pub(super) versions: Option<(Option<String>, Option<i64>)>,
@@ -44,7 +44,7 @@ impl Rechecks {
             .is_some_and(|resumed| !resumed.hooks.is_empty())
     }
 
-    pub(super) fn get(&self, request: &str, hook: &str) -> Option<Seen> {
+    pub(super) fn get(&self, request: &str, hook: &str) -> Option<WaitEvaluation> {
         lock(&self.0).get(request)?.hooks.get(hook).cloned()
     }
 
@@ -59,7 +59,7 @@ impl Rechecks {
         requests: &Store<EvictionRequest>,
         request: &EvictionRequest,
         hook: &str,
-        seen: Seen,
+        seen: WaitEvaluation,
     ) {
         self.update(requests, request, |resumed| {
             resumed.hooks.insert(hook.to_owned(), seen)
@@ -67,14 +67,14 @@ impl Rechecks {
     }
 
     /// Records that the request's pod got a do-not-evict annotation or label during its surge.
-    pub fn note_new_mark(&self, requests: &Store<EvictionRequest>, request: &EvictionRequest) {
-        self.update(requests, request, |resumed| resumed.has_new_mark = true);
+    pub fn note_new_do_not_evict(&self, requests: &Store<EvictionRequest>, request: &EvictionRequest) {
+        self.update(requests, request, |resumed| resumed.has_new_do_not_evict = true);
     }
 
-    pub(super) fn has_new_mark(&self, request: &str) -> bool {
+    pub(super) fn has_new_do_not_evict(&self, request: &str) -> bool {
         lock(&self.0)
             .get(request)
-            .is_some_and(|resumed| resumed.has_new_mark)
+            .is_some_and(|resumed| resumed.has_new_do_not_evict)
     }
 
     /// When the pod was first found to have lost its replacement. The first call for a request records `now`.
@@ -93,7 +93,7 @@ impl Rechecks {
         &self,
         requests: &Store<EvictionRequest>,
         request: &EvictionRequest,
-        change: impl FnOnce(&mut Resumed) -> T,
+        change: impl FnOnce(&mut RecheckState) -> T,
     ) -> T {
         let (mut all, uid) = (lock(&self.0), request.uid().unwrap_or_default());
         if !all.contains_key(&uid) {
@@ -103,9 +103,9 @@ impl Rechecks {
                     .is_some_and(|cached| cached.metadata.uid.as_ref() == Some(uid) && !cached.is_finished())
             });
         }
-        let resumed = all.entry(uid).or_insert_with(|| Resumed {
+        let resumed = all.entry(uid).or_insert_with(|| RecheckState {
             key: (request.namespace().unwrap_or_default(), request.name_any()),
-            ..Resumed::default()
+            ..RecheckState::default()
         });
         change(resumed)
     }

@@ -9,7 +9,7 @@ use drydock_drain::surge::DETACHED_KEY;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{Cause, LastChecks, WayOut};
+use super::{EvictionBlocker, Evictor, LastChecks};
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Informers, Stores};
 use crate::fixtures::obstacles::Obstacle;
@@ -58,7 +58,7 @@ impl Scene {
     }
 
     /// Why the controller may not evict the pod for a requester with these fields.
-    async fn cause(self, fields: &Value) -> Option<Cause> {
+    async fn cause(self, fields: &Value) -> Option<EvictionBlocker> {
         let mut requester = json!({"name": "a.example.com"});
         merge(&mut requester, fields);
         let request = typed(json!({
@@ -68,7 +68,7 @@ impl Scene {
         let (clients, _) = api_double(move |_| self.read.clone());
         let context = context(self.stores, clients, &clock_at(NOW));
         let (checks, pod) = (LastChecks::default(), Arc::new(self.pod));
-        let result = Box::pin(checks.check(&context, WayOut::Controller, &request, &pod)).await;
+        let result = Box::pin(checks.check(&context, Evictor::Controller, &request, &pod)).await;
         result.err().map(|stay| stay.cause)
     }
 }
@@ -81,7 +81,11 @@ async fn a_hand_over_keeps_its_disruption_past_a_deadline_until_pdbs_are_ignored
         (json!({"ignoreBudgetsAfter": at(NOW)}), false),
     ] {
         let cause = Scene::behind(Obstacle::Claim).cause(&requester).await;
-        assert_eq!(matches!(cause, Some(Cause::Claim(_))), stays, "{requester}");
+        assert_eq!(
+            matches!(cause, Some(EvictionBlocker::PdbReserved(_))),
+            stays,
+            "{requester}"
+        );
     }
 }
 
@@ -99,7 +103,11 @@ async fn only_a_healthy_member_makes_room_beside_a_hand_over() {
         );
         scene.stores.pods.put(ready_pod(&third));
         let cause = scene.cause(&json!({})).await;
-        assert_eq!(matches!(cause, Some(Cause::Claim(_))), stays, "{third}");
+        assert_eq!(
+            matches!(cause, Some(EvictionBlocker::PdbReserved(_))),
+            stays,
+            "{third}"
+        );
     }
 }
 
@@ -112,7 +120,7 @@ async fn a_wait_that_has_begun_again_holds_until_the_escalation_is_due() {
         for (due, stays) in [(NOW + 1, true), (NOW, false)] {
             let cause = Scene::after_wait(until).cause(&json!({step: at(due)})).await;
             assert_eq!(
-                matches!(cause, Some(Cause::ResumedWait(_))),
+                matches!(cause, Some(EvictionBlocker::ResumedWait(_))),
                 stays,
                 "{step} {due}"
             );
@@ -127,7 +135,7 @@ async fn a_pod_that_cannot_be_read_does_not_count_as_idle() {
     scene.read = failure(500, "InternalError", "down", json!({}));
     assert!(matches!(
         scene.cause(&json!({})).await,
-        Some(Cause::ResumedWait(_))
+        Some(EvictionBlocker::ResumedWait(_))
     ));
 }
 
@@ -157,7 +165,7 @@ async fn a_mark_that_is_set_during_a_surge_holds_until_the_timeout_for_busy_pods
         }}));
         let cause = scene.cause(&json!({"name": NODE_MAINTENANCE_REQUESTER})).await;
         assert_eq!(
-            matches!(cause, Some(Cause::NewMark(_))),
+            matches!(cause, Some(EvictionBlocker::NewDoNotEvict(_))),
             stays,
             "{was_unmarked} {began}"
         );
@@ -166,7 +174,7 @@ async fn a_mark_that_is_set_during_a_surge_holds_until_the_timeout_for_busy_pods
 
 #[tokio::test]
 async fn a_rolling_update_gets_the_disruption_of_a_pdb_that_has_just_opened() {
-    for (revision, expected) in [("old", None), ("new", Some(Cause::RollingUpdate))] {
+    for (revision, expected) in [("old", None), ("new", Some(EvictionBlocker::RollingUpdate))] {
         let scene = Scene::behind(Obstacle::None);
         for (name, revision) in [("db-0", "old"), ("db-1", revision)] {
             let metadata =
@@ -187,5 +195,5 @@ async fn no_pod_goes_while_hooks_are_listed_again_after_a_restore() {
     watched.hooks.health().listing();
     watched.servers.drydock.expired();
     scene.stores.servers = watched.servers;
-    assert_eq!(scene.cause(&json!({})).await, Some(Cause::CatchingUp));
+    assert_eq!(scene.cause(&json!({})).await, Some(EvictionBlocker::CatchingUp));
 }

@@ -12,7 +12,7 @@ use super::blocked::{Blocked, BlockedUpdate};
 use super::decide::{ActivationReason, FinishReason, RequestWarning, Step};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::last_checks::held::can_start;
+use crate::last_checks::worth_waiting::can_start;
 use crate::runtime::events::{EventContent, EventType, object_reference};
 
 pub(super) struct Announcer<'a> {

@@ -7,7 +7,7 @@ use prometheus_client::registry::Registry;
 
 use crate::cache::request::requester_names;
 use crate::cache::stores::Stores;
-use crate::last_checks::{Cause, ResumedWait};
+use crate::last_checks::{EvictionBlocker, ResumedWait};
 use crate::runtime::metrics::{Counts, Label, MetricSet, PlainCounter, expose};
 
 /// The counters. Get them with `Metrics::of`.
@@ -160,7 +160,9 @@ fn is_in_running_wait(stores: &Stores, request: &EvictionRequest) -> bool {
             state: String::new(),
             has_failed: false,
         };
-        active.message.starts_with(&Cause::ResumedWait(wait).to_string())
+        active
+            .message
+            .starts_with(&EvictionBlocker::ResumedWait(wait).to_string())
     };
     hook.is_some_and(|hook| hook.spec.wait.is_some())
         || status

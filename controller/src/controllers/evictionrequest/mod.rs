@@ -44,7 +44,7 @@ use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::pod_groups::PodGroups;
 use crate::controllers::evictioninterceptor::rules::InterceptorRuleCache;
-use crate::last_checks::{Cause, LastChecks, Stay, WayOut};
+use crate::last_checks::{EvictionBlocked, EvictionBlocker, Evictor, LastChecks};
 use crate::runtime::api::Error;
 use crate::runtime::informer::ObjectKey;
 use crate::runtime::sync::lock;
@@ -278,7 +278,7 @@ impl Controller {
         };
         let checked = self
             .last_checks
-            .check(&self.context, WayOut::Controller, request, pod);
+            .check(&self.context, Evictor::Controller, request, pod);
         if let Err(stay) = checked.await {
             return self.postpone(key, request, pod, step, stay).await;
         }
@@ -362,11 +362,11 @@ impl Controller {
         request: &Arc<EvictionRequest>,
         pod: &Pod,
         step: &Step,
-        Stay { cause, next }: Stay,
+        EvictionBlocked { cause, next }: EvictionBlocked,
     ) -> Result<StepResult, Error> {
         // A request that waits for a rolling update keeps its grant from the broker, since the PDB's other requests would be
         // stopped too.
-        if cause != Cause::RollingUpdate {
+        if cause != EvictionBlocker::RollingUpdate {
             self.unready_setter.forget(key);
             self.wake(self.broker.forget(key));
         }
@@ -375,7 +375,7 @@ impl Controller {
             (Some(remaining_step), _) => (remaining_step, now),
             (_, None) => match cause {
                 _ if cause.is_brief() => return Ok(StepResult::End(Outcome::Wait(Some(next)))),
-                Cause::UnconfirmedFailure(interceptor) => {
+                EvictionBlocker::UnconfirmedFailure(interceptor) => {
                     let names = deadlines::with_give_up(deadlines::gave_up(request), &interceptor);
                     (Step::recording_give_up(names), next)
                 }

@@ -8,7 +8,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
-use crate::last_checks::hand_over::{HandOver, half_time};
+use crate::last_checks::hand_over::{HandOver, halfway_to_kill};
 use crate::runtime::informer::{ObjectKey, key_of};
 use crate::runtime::sync::lock;
 
@@ -26,7 +26,7 @@ impl UnreadyPodDeletions {
     pub(super) fn admit(&self, stores: &Stores, budget: &PodDisruptionBudget, pod: &Pod) -> bool {
         let is_doomed = |pod: &Pod| {
             let request = stores.open_request_of(pod);
-            request.is_some_and(|one| half_time(stores, &one, pod).is_some())
+            request.is_some_and(|one| halfway_to_kill(stores, &one, pod).is_some())
         };
         if !is_doomed(pod) {
             return requires_no_pod(budget);

@@ -16,7 +16,9 @@ use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::integrations::lookup::{InterceptorFinder, PredictedInterceptors};
 use crate::interceptors::workloads::replicas::WorkloadLookup;
-use crate::last_checks::{CurrentDrain, EvictionOrder, Facts, InterceptorLookup, LastChecks, Occasion};
+use crate::last_checks::{
+    CurrentDrain, EvictionOrder, EvictorFacts, InterceptorLookup, LastCheckFacts, LastChecks,
+};
 use crate::registry::Registry;
 
 impl Bridge {
@@ -69,9 +71,9 @@ impl Bridge {
         drain: Option<&BridgedDrain>,
         leaves_last: Option<LeavesLast>,
         reads: &mut ReviewReads,
-    ) -> Facts {
+    ) -> LastCheckFacts {
         let observe = |request| {
-            let evictor_facts = Occasion {
+            let evictor_facts = EvictorFacts {
                 request,
                 is_dry_run: eviction.review.is_dry_run,
                 is_under_notice: drain.is_some_and(|drain| drain.deadlines.notice.is_some()),

@@ -13,7 +13,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use crate::cache::pod::Pod;
 use crate::last_checks::hand_over::JOB_DELETION;
-use crate::last_checks::held::tier;
+use crate::last_checks::worth_waiting::karpenter_tier;
 use crate::runtime::conditions::whole_seconds;
 
 /// How long each round of evictions under a PDB takes, apart from the start of a replacement: the drainer has to retry, and the
@@ -160,9 +160,11 @@ pub(super) fn later_tiers_time(pod: &Pod, neighbors: &[Arc<Pod>]) -> SignedDurat
     let mut longest = BTreeMap::new();
     for other in neighbors
         .iter()
-        .filter(|other| tier(other) > tier(pod) && is_evicted(other))
+        .filter(|other| karpenter_tier(other) > karpenter_tier(pod) && is_evicted(other))
     {
-        let grace = longest.entry(tier(other)).or_insert(SignedDuration::ZERO);
+        let grace = longest
+            .entry(karpenter_tier(other))
+            .or_insert(SignedDuration::ZERO);
         *grace = grace_period(other, None).max(*grace);
     }
     longest
@@ -182,7 +184,7 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{pod, typed};
-    use crate::last_checks::held::CRITICAL_PRIORITY;
+    use crate::last_checks::worth_waiting::CRITICAL_PRIORITY;
 
     fn window(seconds: i64) -> TimeSpan {
         TimeSpan {

@@ -18,8 +18,8 @@ use super::verdict::InterceptorVerdict;
 use super::{Bridge, ReviewedEviction, is_bridged};
 use crate::cache::pod::Pod;
 use crate::last_checks::hand_over::{HandOver, surge_end};
-use crate::last_checks::held::is_drain_under_way;
-use crate::last_checks::last_replica::Scope;
+use crate::last_checks::last_replica::ReplicaScope;
+use crate::last_checks::worth_waiting::is_drain_under_way;
 use crate::runtime::events::{EventContent, node_reference};
 
 /// The drain of a pod's node.
@@ -180,7 +180,8 @@ impl Bridge {
             reserved_time.pdb_batches = deadline::pdb_batch_time(pod, grace, overhead, budget, &peers);
         }
         if drain.notice.is_some() {
-            reserved_time.is_last_replica = Scope::UnderNotice.is_last(stores, pod, self.context.clock.now());
+            reserved_time.is_last_replica =
+                ReplicaScope::UnderNotice.is_last(stores, pod, self.context.clock.now());
         }
         if drain.notice.is_some() && drain.drainer.order == DaemonSetOrder::Tiers {
             let neighbors = stores.pods_on(pod.spec.node_name.as_deref().unwrap_or_default());

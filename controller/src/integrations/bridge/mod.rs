@@ -80,7 +80,7 @@ use crate::integrations::lookup::InterceptorFinder;
 use crate::integrations::temporary_requests::ExpiringRequester;
 use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::last_checks::hand_over::{HandOver, has_unstarted_job};
-use crate::last_checks::{self, Cause, LastChecks, Stay, WayOut};
+use crate::last_checks::{self, EvictionBlocked, EvictionBlocker, Evictor, LastChecks};
 use crate::runtime::api::Clients;
 use crate::runtime::lease_fence::LeaseFence;
 
@@ -282,7 +282,7 @@ impl Bridge {
             && self
                 .last_checks
                 .may_leave_last(&self.context, pod, eviction.request, self);
-        let may_be_reserved = last_checks::may_bind(&self.context.stores, pod);
+        let may_be_reserved = last_checks::may_have_pdb_reservation(&self.context.stores, pod);
         let may_wait =
             may_leave_last || !matches!(verdict, InterceptorVerdict::Pass(pass) if pass != PassReason::Done);
         let depends_on_drain = may_wait || pod.is_daemon_set_pod() || may_be_reserved;
@@ -343,7 +343,7 @@ impl Bridge {
         eviction: &ReviewedEviction<'_>,
         drain: Option<&BridgedDrain>,
         pass: PassReason,
-        facts: last_checks::Facts,
+        facts: last_checks::LastCheckFacts,
     ) -> Reply {
         let ReviewedEviction { review, pod, .. } = *eviction;
         let overdue = drain.filter(|_| pass == PassReason::Deadline);
@@ -364,10 +364,12 @@ impl Bridge {
                 requests::request_update(eviction, &self.options, drain, attempt, self.context.clock.now());
             self.writer.start(eviction, asked, false);
         }
-        let facts = facts.past_waiting(unstarted_job_until);
-        if let Err(Stay { cause, .. }) = self.last_checks.admit(&self.context, WayOut::Bridge, pod, facts) {
+        let facts = facts.ignoring_interceptors(unstarted_job_until);
+        if let Err(EvictionBlocked { cause, .. }) =
+            self.last_checks.admit(&self.context, Evictor::Bridge, pod, facts)
+        {
             let (outcome, clause) = match cause {
-                Cause::Claim(reservation) => ("claimed", reservation.to_string()),
+                EvictionBlocker::PdbReserved(reservation) => ("claimed", reservation.to_string()),
                 other => ("waiting", other.to_string()),
             };
             let clause = clause.trim_end_matches('.');
@@ -407,7 +409,7 @@ impl Bridge {
         eviction: &ReviewedEviction<'_>,
         drain: Option<&BridgedDrain>,
         wait: &InterceptorWait,
-        facts: last_checks::Facts,
+        facts: last_checks::LastCheckFacts,
     ) -> Result<Reply, ReviewError> {
         let ReviewedEviction { review, pod, .. } = *eviction;
         let (name, now) = (name_of(pod), self.context.clock.now());

@@ -19,7 +19,9 @@ use super::{Bridge, Reply, ReviewedEviction, name_of, retry_later};
 use crate::cache::pod::Pod;
 use crate::cache::related::CONTROLLER;
 use crate::cache::server_pods::{SERVER, component};
-use crate::last_checks::held::{LONGEST_STAY, STAY_UNASKED, can_start, has_returned, is_stuck};
+use crate::last_checks::worth_waiting::{
+    LONGEST_EVICTION_DELAY, WAIT_FOR_UNREQUESTED, can_start, is_stuck, was_scheduled_despite_cordon,
+};
 
 impl Bridge {
     /// Answers the eviction of one of Drydock's own pods. It never writes an EvictionRequest.
@@ -47,7 +49,7 @@ impl Bridge {
         };
         let (requested, unrequested) = self.dependents(pod);
         let briefly = since
-            .checked_add(STAY_UNASKED)
+            .checked_add(WAIT_FOR_UNREQUESTED)
             .map_or(latest, |at| at.min(latest));
         for (pods, until) in [(requested, latest), (unrequested, briefly)] {
             if self.context.clock.now() >= until {
@@ -94,7 +96,8 @@ impl Bridge {
                 // A controller pod on another node counts only while that node's drainer is active. A drainer may cordon many
                 // nodes, and begin with the next only when the server's node is empty.
                 let is_evicted = is_server_node || self.has_recent_attempt(&node);
-                let may_move = is_evicted && !is_controller_stuck && !has_returned(&pod, &node);
+                let may_move =
+                    is_evicted && !is_controller_stuck && !was_scheduled_despite_cordon(&pod, &node);
                 if !is_controller(&pod) || !pod.is_ready() || !may_move {
                     continue;
                 }
@@ -110,7 +113,7 @@ impl Bridge {
                 is_server_node || DrainDeadlines::of(&request).is_some_and(is_under_way)
             } else if self.writer.is_writing(pod.uid()) {
                 true
-            } else if pod.is_daemon_set_pod() || has_returned(&pod, &node) {
+            } else if pod.is_daemon_set_pod() || was_scheduled_despite_cordon(&pod, &node) {
                 continue;
             } else {
                 false
@@ -133,7 +136,7 @@ fn server_wait_window(drain: &BridgedDrain, grace: SignedDuration) -> Option<(Ti
     let latest = match drain.of_node.limit {
         // The server's deadline is one safety margin later than the last deadline of the other pods.
         Some(limit) => before_limit(limit, grace.saturating_sub(margin(limit))),
-        None => since.checked_add(LONGEST_STAY).ok()?,
+        None => since.checked_add(LONGEST_EVICTION_DELAY).ok()?,
     };
     Some(match drain.of_node.notice {
         Some(ShutdownNotice::Announced(notice) | ShutdownNotice::Guessed(notice)) => {

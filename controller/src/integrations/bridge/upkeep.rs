@@ -23,7 +23,7 @@ use crate::cache::pod::Pod;
 use crate::integrations::temporary_requests::metrics::ExpiringRequesterMetrics;
 use crate::integrations::temporary_requests::{EvictionAttempt, PodToRequest, target_of};
 use crate::last_checks::called_off::is_called_off;
-use crate::last_checks::caller::{idle_since, is_in_the_way};
+use crate::last_checks::caller::{blocks_another_eviction, idle_since};
 use crate::registry::Registry;
 use crate::runtime::api::Error;
 use crate::runtime::informer::{ObjectKey, key_of};
@@ -103,7 +103,7 @@ impl Upkeep {
             return done;
         };
         let now = self.context.clock.now();
-        if !request.is_cancellation_forbidden() && is_in_the_way(stores, &request, &pod, now) {
+        if !request.is_cancellation_forbidden() && blocks_another_eviction(stores, &request, &pod, now) {
             self.withdraw(&request, &target, "its caller has stopped, and another pod waits")
                 .await?;
             return done;

@@ -10,8 +10,8 @@ use super::review::Answer;
 use crate::cache::pod::Pod;
 use crate::integrations::lookup::PredictedInterceptors;
 use crate::interceptors::workloads::surge_result::SurgeResult;
-use crate::last_checks::held::blocked_reason;
-use crate::last_checks::{self, Cause, Facts, WayOut};
+use crate::last_checks::worth_waiting::blocked_reason;
+use crate::last_checks::{self, EvictionBlocker, Evictor, LastCheckFacts};
 
 /// The words by which the descheduler knows that an eviction is in progress and has not failed.
 pub(super) const IN_PROGRESS: &str = "Eviction triggered evacuation";
@@ -79,7 +79,7 @@ pub(super) struct InterceptorWait {
     /// Why the active interceptor makes no progress, as a phrase.
     pub(super) obstacle: Option<&'static str>,
     /// The last check that blocks the eviction although no interceptor is pending.
-    pub(super) blocker: Option<Cause>,
+    pub(super) blocker: Option<EvictionBlocker>,
 }
 
 /// Why the eviction passes regardless of the pod's interceptors, if it does.
@@ -153,8 +153,8 @@ pub(super) fn by_declaration(
 }
 
 /// Turns a pass into a wait if one of the last checks blocks the pod.
-pub(super) fn by_last_checks(verdict: InterceptorVerdict, facts: &Facts) -> InterceptorVerdict {
-    match (verdict, last_checks::decide(WayOut::Bridge, facts)) {
+pub(super) fn by_last_checks(verdict: InterceptorVerdict, facts: &LastCheckFacts) -> InterceptorVerdict {
+    match (verdict, last_checks::decide(Evictor::Bridge, facts)) {
         (InterceptorVerdict::Pass(_), Err(stay)) => InterceptorVerdict::Wait(InterceptorWait {
             blocker: Some(stay.cause),
             ..InterceptorWait::default()
@@ -209,7 +209,7 @@ impl InterceptorWait {
                     obstacle.unwrap_or_default()
                 )
             }
-            (None, Some(Cause::LeavesLast(stay))) => {
+            (None, Some(EvictionBlocker::LeavesLast(stay))) => {
                 let other = stay.after.as_deref().unwrap_or("other pods");
                 format!("last replica, waiting for {other} to be evicted first")
             }

@@ -31,7 +31,7 @@ use crate::controllers::evictionrequest::budget::{Budget, KnownBudgets};
 use crate::controllers::evictionrequest::observe::budget_of;
 use crate::controllers::evictionrequest::snapshot::EvictionExemption;
 use crate::controllers::nodemaintenance::drain_reason;
-use crate::last_checks::{LastChecks, Stay, WayOut};
+use crate::last_checks::{EvictionBlocked, Evictor, LastChecks};
 use crate::runtime::informer::{Change, ObjectKey, key_of};
 use crate::runtime::sync::lock;
 use crate::runtime::work_queue::{Outcome, WorkQueue};
@@ -117,7 +117,7 @@ impl DaemonSetInterceptor {
         }
         let checked = self
             .last_checks
-            .check(&self.context, WayOut::DaemonSet, &request, &pod);
+            .check(&self.context, Evictor::DaemonSet, &request, &pod);
         if let Err(stay) = Box::pin(checked).await {
             *lock(&active.last) = None;
             return postpone(turn, &stay);
@@ -252,7 +252,7 @@ fn changes_spec<K: Resource>(change: &Change<K>) -> bool {
 }
 
 /// Reports why a pre-eviction check has stopped the eviction, and schedules the next check.
-fn postpone(turn: &Turn, Stay { cause, next }: &Stay) -> Outcome {
+fn postpone(turn: &Turn, EvictionBlocked { cause, next }: &EvictionBlocked) -> Outcome {
     match cause.reason() {
         Some(reason) => turn.blocked(reason, cause.to_string()),
         None if cause.is_brief() => {}

@@ -14,7 +14,7 @@ use drydock_machinery::interceptors::hook::Selection;
 use jiff::Timestamp;
 
 use crate::controllers::evictionrequest::budget::Budget;
-use crate::last_checks::Stay;
+use crate::last_checks::EvictionBlocked;
 
 /// The input of a decision.
 #[derive(Debug, Clone, Copy)]
@@ -139,7 +139,7 @@ pub(super) struct HookRequest {
     pub(super) latest_hook_start: Option<Timestamp>,
     /// Why a pre-eviction check keeps the pod, for example because an earlier `wait` hook is waiting again. No action starts
     /// meanwhile.
-    pub(super) failed_check: Option<Stay>,
+    pub(super) failed_check: Option<EvictionBlocked>,
     /// Whether the PDB will allow the disruption only after this hook, once a surge's replacement is ready.
     pub(super) will_surge: bool,
     /// Whether the pod is a DaemonSet's, which nothing evicts until its node is drained.

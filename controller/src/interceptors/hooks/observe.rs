@@ -30,7 +30,9 @@ use crate::cache::stores::Stores;
 use crate::controllers::evictionrequest::budget::Budget;
 use crate::controllers::evictionrequest::observe::{budget_of, selects};
 use crate::interceptors::workloads::replicas::WorkloadLookup;
-use crate::last_checks::hand_over::{HandOver, half_time, hook_time, moves_until, ranking};
+use crate::last_checks::hand_over::{
+    HandOver, halfway_to_kill, latest_hook_start, progresses_until, ranking,
+};
 use crate::last_checks::last_replica::replaced_by;
 
 const SURGES: [&str; 2] = [DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR];
@@ -359,11 +361,11 @@ impl HookPodBuilder<'_> {
         if let HookStage::Active(_) = stage {
             seen.passed = passed.iter().map(|name| (*name).to_owned()).collect();
             seen.awaits_drain = awaits_drain(request, pod, to_come);
-            seen.halfway_to_kill = half_time(self.stores, request, pod);
-            seen.latest_hook_start =
-                deadlines::deadline(request).and_then(|deadline| hook_time(self.stores, request, deadline));
+            seen.halfway_to_kill = halfway_to_kill(self.stores, request, pod);
+            seen.latest_hook_start = deadlines::deadline(request)
+                .and_then(|deadline| latest_hook_start(self.stores, request, deadline));
         } else if active != self.interceptor {
-            seen.progresses_until = moves_until(self.stores, request, pod);
+            seen.progresses_until = progresses_until(self.stores, request, pod);
         }
         HookRequest { active, ..seen }
     }

@@ -42,7 +42,9 @@ use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 use crate::interceptors::turns::{pod_of, record_give_up};
 use crate::last_checks::caller::{is_abandoned, is_wanted};
-use crate::last_checks::hand_over::{HandOver, half_time, hook_time, moves_until, ranking, surge_end};
+use crate::last_checks::hand_over::{
+    HandOver, halfway_to_kill, latest_hook_start, progresses_until, ranking, surge_end,
+};
 use crate::last_checks::prolongs_outage;
 use crate::runtime::events::EventContent;
 use crate::runtime::sync::lock;
@@ -231,7 +233,7 @@ impl Reconciler {
         let mut later = order.skip_while(|one| one.name != self.interceptor.declaration.name);
         later.any(|one| hook_name(&one.name).is_some())
             && pod_of(&context.stores, turn)
-                .and_then(|pod| half_time(&context.stores, &request, &pod))
+                .and_then(|pod| halfway_to_kill(&context.stores, &request, &pod))
                 .is_some_and(|at| at <= context.clock.now())
     }
 
@@ -446,7 +448,7 @@ impl Reconciler {
             member.prolongs_outage = prolongs_outage(&context.stores, &request, pod, context.clock.now());
         }
         if member.stage == WorkloadStage::Before && !ranking.is_empty() {
-            member.progresses_until = moves_until(&context.stores, &request, pod);
+            member.progresses_until = progresses_until(&context.stores, &request, pod);
         }
         // Once `ignoreBudgetsAfter` has passed, the pod no longer waits for the order that hooks set.
         if request
@@ -568,7 +570,7 @@ impl Reconciler {
             self.cluster
                 .last_checks
                 .rechecks
-                .note_new_mark(&stores.requests, &pending.turn.request());
+                .note_new_do_not_evict(&stores.requests, &pending.turn.request());
         }
     }
 
@@ -593,7 +595,7 @@ impl Reconciler {
             (WorkloadVerdict::Wait(..), None) if member.deadline.is_some_and(|end| end <= now) => {
                 let request = pending.turn.request();
                 let due = deadlines::surge_deadline(&request)
-                    .and_then(|deadline| hook_time(stores, &request, deadline));
+                    .and_then(|deadline| latest_hook_start(stores, &request, deadline));
                 if due.is_some_and(|due| due <= now) {
                     let message = InterceptorOutcome::Stopped
                         .message("the pod's hook needs the time that is left until the deadline");

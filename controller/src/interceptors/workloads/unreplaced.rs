@@ -15,7 +15,7 @@ use super::cluster::WorkloadCaches;
 use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 use crate::last_checks::hand_over::HandOver;
-use crate::last_checks::last_replica::Scope;
+use crate::last_checks::last_replica::ReplicaScope;
 use crate::registry::Registry;
 use crate::runtime::metrics::{MetricSet, registered};
 
@@ -93,7 +93,7 @@ fn was_last(cluster: &WorkloadCaches, pod: &Pod) -> bool {
     let key = key.or_else(|| Key::of_controller(pod));
     let is_last = |key| {
         let replicas = with_same_traffic(pod, cluster.pods(&key), splits_traffic);
-        Scope::Ready.is_last_among(
+        ReplicaScope::Ready.is_last_among(
             &cluster.context.stores,
             pod,
             &replicas,
@@ -136,7 +136,12 @@ mod tests {
             let all = [replica("old", "blue", "True"), replica("new", set, ready)];
             let replicas = with_same_traffic(&all[0], all.to_vec(), splits_traffic);
             assert_eq!(
-                !Scope::Ready.is_last_among(&empty_stores(), &all[0], &replicas, jiff::Timestamp::UNIX_EPOCH),
+                !ReplicaScope::Ready.is_last_among(
+                    &empty_stores(),
+                    &all[0],
+                    &replicas,
+                    jiff::Timestamp::UNIX_EPOCH
+                ),
                 expected,
                 "{set} {ready}"
             );

@@ -159,7 +159,7 @@ fn an_abandoned_pod_with_a_hook_gives_way_only_to_a_drain_that_goes_on() {
         stores.pods.put(replica("b", true, &on_two()));
         attempted(&stores, "one", last_attempts[0]);
         attempted(&stores, "two", last_attempts[1]);
-        let found = is_in_the_way(&stores, &own, &replica("a", true, &json!({})), at(500));
+        let found = blocks_another_eviction(&stores, &own, &replica("a", true, &json!({})), at(500));
         assert_eq!(found, expected, "{last_attempts:?} {since} {reason}");
     }
 }

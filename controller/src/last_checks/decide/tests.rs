@@ -1,21 +1,21 @@
 use super::*;
 
-const WAYS: [WayOut; 4] = [
-    WayOut::Controller,
-    WayOut::DaemonSet,
-    WayOut::Bridge,
-    WayOut::HandOver,
+const WAYS: [Evictor; 4] = [
+    Evictor::Controller,
+    Evictor::DaemonSet,
+    Evictor::Bridge,
+    Evictor::HandOver,
 ];
 
 fn at(second: i64) -> Timestamp {
     Timestamp::from_second(second).unwrap()
 }
 
-fn job(facts: &mut Facts) {
+fn job(facts: &mut LastCheckFacts) {
     facts.unstarted_job_until = Some(at(101));
 }
 
-fn resumed(facts: &mut Facts) {
+fn resumed(facts: &mut LastCheckFacts) {
     facts.resumed_wait = Some(ResumedWait {
         hook: "idle".to_owned(),
         state: String::new(),
@@ -23,18 +23,18 @@ fn resumed(facts: &mut Facts) {
     });
 }
 
-fn marked(facts: &mut Facts) {
-    facts.new_mark = Some(DoNotEvict {
+fn marked(facts: &mut LastCheckFacts) {
+    facts.new_do_not_evict = Some(DoNotEvict {
         key: drydock_drain::busy::DO_NOT_DISRUPT,
         until: None,
     });
 }
 
-fn unreplaced(facts: &mut Facts) {
+fn unreplaced(facts: &mut LastCheckFacts) {
     facts.unreplaced_until = Some(at(101));
 }
 
-fn pinned(facts: &mut Facts) {
+fn pinned(facts: &mut LastCheckFacts) {
     facts.leaves_last = Some(LeavesLast {
         pin: Some(drydock_drain::leaves_last::NodePin::Template),
         after: None,
@@ -42,26 +42,26 @@ fn pinned(facts: &mut Facts) {
 }
 
 /// Of three pods, two must be healthy, and one hands over.
-fn claimed(facts: &mut Facts) {
+fn claimed(facts: &mut LastCheckFacts) {
     facts.budget = Some(SharedBudget {
         name: "db".to_owned(),
         desired_healthy: 2,
         healthy: 1,
-        holders: vec![Holder {
+        reserving_pods: vec![ReservingPod {
             name: "leader".to_owned(),
             is_healthy: true,
-            moves_on: true,
+            is_progressing: true,
         }],
     });
 }
 
-fn holder(facts: &mut Facts) -> &mut Holder {
-    &mut facts.budget.as_mut().unwrap().holders[0]
+fn holder(facts: &mut LastCheckFacts) -> &mut ReservingPod {
+    &mut facts.budget.as_mut().unwrap().reserving_pods[0]
 }
 
-type Change = fn(&mut Facts);
+type Change = fn(&mut LastCheckFacts);
 
-fn nothing(_: &mut Facts) {}
+fn nothing(_: &mut LastCheckFacts) {}
 
 /// An obstacle, a further fact, and an x for each of [`WAYS`] whose pod stays.
 #[rustfmt::skip]
@@ -70,7 +70,7 @@ const TABLE: &[(&str, Change, Change, &str)] = &[
     ("caches that catch up", |it| it.is_catching_up = true, |it| it.is_out_of_time = true, "xxxx"),
     ("a maintenance that has ended", |it| it.is_maintenance_over = true, |it| it.is_out_of_time = true, "xx.x"),
     ("a Job that has not started", job, nothing, "xxx."),
-    ("the same, on a doomed pod", job, |it| it.is_doomed = true, "xx.."),
+    ("the same, on a doomed pod", job, |it| it.is_killed_anyway = true, "xx.."),
     ("the same, past the deadline", job, |it| it.is_out_of_time = true, "xxx."),
     ("the same, for too long", job, |it| it.now = at(101), "...."),
     ("a wait that began again", resumed, nothing, "xxxx"),
@@ -83,25 +83,25 @@ const TABLE: &[(&str, Change, Change, &str)] = &[
     ("a wait that has run out", |it| it.unconfirmed_failure = Some(String::new()), nothing, "x..."),
     ("a pod that leaves last", pinned, nothing, "x.xx"),
     ("the same, past the request's deadline", pinned, |it| it.is_out_of_time = true, "..x."),
-    ("the same, on a doomed pod", pinned, |it| it.is_doomed = true, "...."),
+    ("the same, on a doomed pod", pinned, |it| it.is_killed_anyway = true, "...."),
     ("a claim", claimed, nothing, "xxx."),
     ("the same, past the deadline", claimed, |it| it.is_out_of_time = true, "xxx."),
     ("the same, with a pod to spare", claimed, |it| it.budget.as_mut().unwrap().healthy = 2, "...."),
-    ("the same, on a doomed pod", claimed, |it| it.is_doomed = true, "...."),
+    ("the same, on a doomed pod", claimed, |it| it.is_killed_anyway = true, "...."),
     ("the same, bypassing PDBs", claimed, |it| it.ignores_budgets = true, "..x."),
     ("the same, by stale slots", claimed, |it| it.are_slots_stale = true, "xx.."),
-    ("the same, by a pod that is held back", claimed, |it| holder(it).moves_on = false, "..x."),
+    ("the same, by a pod that is held back", claimed, |it| holder(it).is_progressing = false, "..x."),
     ("a rolling update", |it| it.races_update = true, |it| it.is_out_of_time = true, "xx.x"),
-    ("the same, on a doomed pod", |it| it.races_update = true, |it| it.is_doomed = true, "xx.."),
+    ("the same, on a doomed pod", |it| it.races_update = true, |it| it.is_killed_anyway = true, "xx.."),
     ("the same, bypassing PDBs", |it| it.races_update = true, |it| it.ignores_budgets = true, "...."),
 ];
 
 #[test]
 fn every_way_out_against_every_check() {
     for (row, (case, obstacle, change, expected)) in TABLE.iter().copied().enumerate() {
-        let mut facts = Facts {
+        let mut facts = LastCheckFacts {
             now: at(100),
-            ..Facts::default()
+            ..LastCheckFacts::default()
         };
         obstacle(&mut facts);
         change(&mut facts);
@@ -113,12 +113,12 @@ fn every_way_out_against_every_check() {
 #[test]
 fn a_pod_that_stays_is_told_why_and_when_to_ask_again() {
     let stay = |obstacle: Change| {
-        let mut facts = Facts {
+        let mut facts = LastCheckFacts {
             now: at(100),
-            ..Facts::default()
+            ..LastCheckFacts::default()
         };
         obstacle(&mut facts);
-        let Stay { cause, next } = decide(WayOut::Controller, &facts).unwrap_err();
+        let EvictionBlocked { cause, next } = decide(Evictor::Controller, &facts).unwrap_err();
         (cause.reason(), next.as_millisecond())
     };
     let expected = [(None, 100_200), (None, 102_000), (Some(Reason::Budget), 102_000)];

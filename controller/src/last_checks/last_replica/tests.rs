@@ -6,14 +6,14 @@ use serde_json::{Value, json};
 use super::*;
 use crate::fixtures::{empty_stores, merge, pod, typed};
 
-const SCOPES: [Scope; 7] = [
-    Scope::Placed,
-    Scope::Ready,
-    Scope::NodesInService,
-    Scope::UndrainedNodes,
-    Scope::UnderNotice,
-    Scope::Unreplaced,
-    Scope::Staying,
+const SCOPES: [ReplicaScope; 7] = [
+    ReplicaScope::Scheduled,
+    ReplicaScope::Ready,
+    ReplicaScope::NodesInService,
+    ReplicaScope::UndrainedNodes,
+    ReplicaScope::UnderNotice,
+    ReplicaScope::Unreplaced,
+    ReplicaScope::Staying,
 ];
 
 fn at(second: i64) -> Timestamp {

@@ -11,8 +11,8 @@ use kube::ResourceExt;
 
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
-use crate::last_checks::held::tier;
-use crate::last_checks::maintenances::{Plans, is_for_maintenance};
+use crate::last_checks::maintenances::{NodeDrainPlans, is_for_maintenance};
+use crate::last_checks::worth_waiting::karpenter_tier;
 
 /// Which pods a drain evicts together.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub enum EvictionOrder {
     /// The order of another program that drains the node.
     Drainer(DaemonSetOrder),
     /// The order of the maintenances' drain plans, which evict the pods of one entry together.
-    Plans(Plans),
+    Plans(NodeDrainPlans),
 }
 
 /// The drain in which a pod may have to wait for other pods.
@@ -51,7 +51,7 @@ impl CurrentDrain {
         let (since, order) = if is_for_maintenance(request) {
             (
                 request.creation_timestamp()?.0,
-                Plans::of(stores, pod, now).map(EvictionOrder::Plans),
+                NodeDrainPlans::of(stores, pod, now).map(EvictionOrder::Plans),
             )
         } else {
             let node = stores.node_of(pod)?;
@@ -79,10 +79,12 @@ impl CurrentDrain {
     }
 
     /// Whether the drain can evict `other` while `pod` is still on the node.
-    pub(super) fn reaches(&self, other: &Pod, pod: &Pod) -> bool {
+    pub(super) fn can_evict_before(&self, other: &Pod, pod: &Pod) -> bool {
         match &self.order {
-            EvictionOrder::Drainer(order) => *order != DaemonSetOrder::Tiers || tier(other) <= tier(pod),
-            EvictionOrder::Plans(plans) => plans.reach(other, pod),
+            EvictionOrder::Drainer(order) => {
+                *order != DaemonSetOrder::Tiers || karpenter_tier(other) <= karpenter_tier(pod)
+            }
+            EvictionOrder::Plans(plans) => plans.evict_no_later(other, pod),
         }
     }
 }

@@ -26,9 +26,9 @@ pub trait InterceptorLookup: Send + Sync {
 
 /// The fallback once the real lookup has been dropped at shutdown. It reports all interceptors as unknown, so that the shutdown
 /// lets no pod be evicted sooner.
-pub(super) struct Unknown;
+pub(super) struct UnknownInterceptors;
 
-impl InterceptorLookup for Unknown {
+impl InterceptorLookup for UnknownInterceptors {
     fn interceptors<'a>(&'a self, _: &'a Arc<Pod>) -> BoxFuture<'a, Option<Vec<String>>> {
         Box::pin(async { None })
     }
@@ -49,8 +49,8 @@ pub(super) fn has_surge(
     request: Option<&EvictionRequest>,
 ) -> bool {
     let awaits = |name: &str| lookup.awaits_replacement(name, pod);
-    match request.filter(|request| is_ordered(request)) {
-        Some(request) => order(request).any(|name| {
+    match request.filter(|request| lists_interceptors(request)) {
+        Some(request) => interceptor_names(request).any(|name| {
             !InterceptorOutcome::of_completed(request, name).is_some_and(|(ending, _)| ending.is_skip())
                 && awaits(name)
         }),
@@ -60,14 +60,14 @@ pub(super) fn has_surge(
 
 /// What the pod's eviction would wait for; `None` if the pod has no surge and no hook, and so would leave at once. No other pod
 /// waits for such a pod, so it can wait for others without forming a cycle, even if it is not pinned to its node.
-pub(super) async fn would_hold(
+pub(super) async fn predicted_delay(
     lookup: &dyn InterceptorLookup,
     pod: &Arc<Pod>,
     request: Option<&EvictionRequest>,
     until: Instant,
 ) -> Option<DelayReason> {
-    let has_hook = match request.filter(|request| is_ordered(request)) {
-        Some(request) => order(request).any(is_application_interceptor),
+    let has_hook = match request.filter(|request| lists_interceptors(request)) {
+        Some(request) => interceptor_names(request).any(is_application_interceptor),
         None => match timeout_at(until, lookup.interceptors(pod)).await {
             Ok(Some(names)) if names.is_empty() => return None,
             Ok(Some(names)) => names.iter().any(|name| is_application_interceptor(name)),
@@ -80,7 +80,7 @@ pub(super) async fn would_hold(
     has_surge(lookup, pod, request).then_some(DelayReason::Surge)
 }
 
-pub(super) fn order(request: &EvictionRequest) -> impl Iterator<Item = &str> {
+pub(super) fn interceptor_names(request: &EvictionRequest) -> impl Iterator<Item = &str> {
     let order = request
         .status
         .iter()
@@ -88,6 +88,6 @@ pub(super) fn order(request: &EvictionRequest) -> impl Iterator<Item = &str> {
     order.map(|one| one.name.as_str())
 }
 
-pub(super) fn is_ordered(request: &EvictionRequest) -> bool {
-    !request.is_finished() && order(request).next().is_some()
+pub(super) fn lists_interceptors(request: &EvictionRequest) -> bool {
+    !request.is_finished() && interceptor_names(request).next().is_some()
 }

@@ -12,17 +12,18 @@ use jiff::Timestamp;
 use kube::ResourceExt;
 
 use super::drain::{CurrentDrain, EvictionOrder};
-use super::interceptors::{is_ordered, order};
+use super::interceptors::{interceptor_names, lists_interceptors};
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 use crate::last_checks::caller::idle_since;
-use crate::last_checks::held::{
-    LONGEST_STAY, STAY_UNASKED, blocked_reason, budget_peers, has_returned, is_replacing, is_stuck,
-};
 use crate::last_checks::resumed::Rechecks;
+use crate::last_checks::worth_waiting::{
+    LONGEST_EVICTION_DELAY, WAIT_FOR_UNREQUESTED, blocked_reason, budget_peers, is_replacing, is_stuck,
+    was_scheduled_despite_cordon,
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Progress {
+pub(super) enum NeighborProgress {
     /// A maintenance lets the pod finish its work before requesting its eviction.
     Busy,
     /// The pod has no request. Its drainer may be about to evict it, or may skip it.
@@ -40,11 +41,11 @@ pub(super) enum Progress {
     Stuck,
 }
 
-impl Progress {
+impl NeighborProgress {
     pub(super) fn is_worth_waiting(self, drain_start: Timestamp, now: Timestamp) -> bool {
         match self {
             Self::Busy | Self::Requested => true,
-            Self::NotRequested => now.duration_since(drain_start) < STAY_UNASKED,
+            Self::NotRequested => now.duration_since(drain_start) < WAIT_FOR_UNREQUESTED,
             // Limit the wait: a drainer that evicts one pod at a time does not retry this pod until the waiting last replica is
             // gone.
             Self::Due {
@@ -52,9 +53,9 @@ impl Progress {
                 has_starting_peer,
             } => {
                 let limit = if has_starting_peer {
-                    LONGEST_STAY
+                    LONGEST_EVICTION_DELAY
                 } else {
-                    STAY_UNASKED
+                    WAIT_FOR_UNREQUESTED
                 };
                 now.duration_since(since.max(drain_start)) < limit
             }
@@ -72,7 +73,7 @@ impl Progress {
             EvictionOrder::Plans(plans) if plans.let_finish(other, now) => Self::Busy,
             _ if stores
                 .node_of(other)
-                .is_some_and(|node| has_returned(other, &node)) =>
+                .is_some_and(|node| was_scheduled_despite_cordon(other, &node)) =>
             {
                 Self::Stuck
             }
@@ -89,7 +90,7 @@ impl Progress {
         staying: &Pod,
         now: Timestamp,
     ) -> Self {
-        if !is_ordered(request) {
+        if !lists_interceptors(request) {
             return Self::Requested;
         }
         if is_stuck(stores, request, other, now) || may_await(stores, request, staying) {
@@ -112,14 +113,14 @@ fn due_since(
     pod: &Pod,
 ) -> Option<Timestamp> {
     let status = request.status.as_ref()?;
-    let is_held_again = is_postponed(status)
+    let is_blocked_again = is_postponed(status)
         || blocked_reason(request)
             .is_some_and(|reason| Reason::is_by_budget(reason) || reason == Reason::HookFailed.as_str())
         || rechecks.is_waiting(&request.uid().unwrap_or_default());
     let evictors = status
         .interceptors
         .iter()
-        .filter(|entry| !delays_eviction(&entry.name) && !is_held_again);
+        .filter(|entry| !delays_eviction(&entry.name) && !is_blocked_again);
     let done = evictors.filter_map(|entry| timestamp(entry.activation_time.as_ref()));
     let idle = idle_since(stores, request, pod).filter(|_| deadlines::awaits_caller(request));
     done.chain(idle).chain(deadlines::deadline(request)).min()
@@ -133,12 +134,13 @@ fn may_await(stores: &Stores, theirs: &EvictionRequest, pod: &Pod) -> bool {
     if blocked_reason(theirs) == Some(Reason::HookSlot.as_str())
         && theirs.metadata.namespace == pod.metadata.namespace
     {
-        let mut hooks = order(&own).filter_map(|name| stores.hooks.get(pod.namespace(), hook_name(name)?));
+        let mut hooks =
+            interceptor_names(&own).filter_map(|name| stores.hooks.get(pod.namespace(), hook_name(name)?));
         return !stores.hooks_with_slot_for(pod).is_empty()
             || hooks.any(|hook| EvictionRanking::includes(&hook));
     }
     // Both pods may share an operator's interceptor, and the operator may move its pods one at a time.
     let mut foreign =
-        order(&own).filter(|name| is_application_interceptor(name) && hook_name(name).is_none());
+        interceptor_names(&own).filter(|name| is_application_interceptor(name) && hook_name(name).is_none());
     foreign.any(|name| status.active_interceptors.iter().any(|active| active == name))
 }

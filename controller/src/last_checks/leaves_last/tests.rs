@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::fixtures::{api_double, clock_at, context, empty_stores, failure, merge, typed};
-use crate::last_checks::{WayOut, prolongs_outage};
+use crate::last_checks::{Evictor, prolongs_outage};
 use crate::runtime::informer::Store;
 
 const HOST: &str = "kubernetes.io/hostname";
@@ -112,7 +112,7 @@ fn stores(scene: &Value) -> Stores {
 }
 
 /// When `db-0` may go, and how many calls it took to find that out.
-async fn departure(way: WayOut, patch: &Value) -> (i64, usize) {
+async fn departure(way: Evictor, patch: &Value) -> (i64, usize) {
     let (scene, clock, checks) = (scene(patch), clock_at(0), LastChecks::default());
     let volume = scene.get("volume").cloned();
     let (clients, received) = api_double(move |_| {
@@ -141,7 +141,7 @@ async fn departure(way: WayOut, patch: &Value) -> (i64, usize) {
 
 async fn expect(table: &[(Value, i64)]) {
     for (patch, expected) in table {
-        for way in [WayOut::Controller, WayOut::HandOver] {
+        for way in [Evictor::Controller, Evictor::HandOver] {
             assert_eq!(
                 Box::pin(departure(way, patch)).await.0,
                 *expected,
@@ -415,7 +415,7 @@ async fn a_volume_is_read_once_and_only_if_the_decision_depends_on_it() {
         (json!({"pods": {"db-1": replica("StatefulSet", "db", "two")}}), 0),
     ] {
         assert_eq!(
-            Box::pin(departure(WayOut::Controller, &patch)).await.1,
+            Box::pin(departure(Evictor::Controller, &patch)).await.1,
             expected,
             "{patch}"
         );

@@ -134,7 +134,7 @@ async fn slow_eviction_keeps_its_disruption_from_other_pods() {
         let (replica, third) = (Arc::clone(&replica), Arc::new(third.clone()));
         move || {
             let ((checks, context), request) = (replica.get().unwrap(), EvictionRequest::default());
-            let checked = checks.check(context, WayOut::Controller, &request, &third);
+            let checked = checks.check(context, Evictor::Controller, &request, &third);
             checked.now_or_never().unwrap().is_ok()
         }
     };

@@ -133,7 +133,7 @@ fn a_node_counts_every_unfinished_request_except_in_a_running_wait() {
         typed(json!({"metadata": {"name": action, "namespace": "shop"}, "spec": {action: {}}}))
     };
     let (wait, job) = (interceptor_name("wait"), interceptor_name("job"));
-    let resumed = Cause::ResumedWait(ResumedWait {
+    let resumed = EvictionBlocker::ResumedWait(ResumedWait {
         hook: "wait".to_owned(),
         state: "Waiting.".to_owned(),
         has_failed: false,

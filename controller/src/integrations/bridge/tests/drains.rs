@@ -606,7 +606,7 @@ async fn an_eviction_by_the_controller_takes_the_spare_disruption_from_the_bridg
         let (request, evicted) = (typed(json!({})), Arc::new(pod(&replica("StatefulSet", 3, "one"))));
         let checked = bridge
             .last_checks
-            .check(&bridge.context, WayOut::Controller, &request, &evicted);
+            .check(&bridge.context, Evictor::Controller, &request, &evicted);
         assert_eq!(checked.await, Ok(()));
         assert_eq!(outcome(&bridge, &json!({})).await, "claimed", "{theirs:?}");
     }

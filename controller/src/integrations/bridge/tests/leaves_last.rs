@@ -169,8 +169,11 @@ async fn the_controller_the_server_and_daemon_sets_wait_with_it() {
         .unwrap();
     let checked = bridge
         .last_checks
-        .check(&bridge.context, WayOut::HandOver, &request, &pinned);
-    assert!(matches!(checked.await.unwrap_err().cause, Cause::LeavesLast(_)));
+        .check(&bridge.context, Evictor::HandOver, &request, &pinned);
+    assert!(matches!(
+        checked.await.unwrap_err().cause,
+        EvictionBlocker::LeavesLast(_)
+    ));
 
     stores.pods.delete("shop", "web-2");
     assert_eq!(others().await, ["agent_needed", "server_needed"]);

@@ -18,7 +18,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::budgets::{PdbReservations, pdb_reservations_of};
 use super::{HookRound, NOT_SELECTED, after, attempt};
 use crate::interceptors::hooks::model::{HookPod, HookStage, MemberHealth};
-use crate::last_checks::{Cause, Stay};
+use crate::last_checks::{EvictionBlocked, EvictionBlocker};
 use crate::runtime::conditions::whole_seconds;
 
 /// How long a pod waits for a slot at least, however short its hook's timeout is.
@@ -36,7 +36,7 @@ enum SlotBlocker<'a> {
     /// The group has no free slot. Has the cause, as part of a sentence, and the time at which the pod stops waiting.
     Slot(String, Option<Timestamp>),
     /// A pre-eviction check has stopped the action, for example because an earlier `wait` hook is waiting for the pod again.
-    LastCheck(Stay),
+    LastCheck(EvictionBlocked),
     Budget(Reason, String),
 }
 
@@ -340,7 +340,7 @@ impl<'a> HookRound<'a> {
         }
         // A pod that waits for a rolling update keeps its share of the group and of the PDB, since all other pods would be
         // stopped too.
-        if matches!(&blocker, SlotBlocker::LastCheck(stay) if stay.cause == Cause::RollingUpdate) {
+        if matches!(&blocker, SlotBlocker::LastCheck(stay) if stay.cause == EvictionBlocker::RollingUpdate) {
             admission.group.take(&member.of_group(), "goes next");
             admission.pdb_reservations.add(pdb_reservations_of(member));
         }
@@ -360,7 +360,7 @@ impl<'a> HookRound<'a> {
                 "This pod is evicted last. Waiting to see whether other pods of its group are to be evicted too.".to_owned(),
                 Some(until),
             ),
-            SlotBlocker::LastCheck(Stay { cause, next }) => (cause.reason(), cause.to_string(), Some(next)),
+            SlotBlocker::LastCheck(EvictionBlocked { cause, next }) => (cause.reason(), cause.to_string(), Some(next)),
             SlotBlocker::Slot(cause, _) => (
                 Some(Reason::HookSlot),
                 format!("Waiting for a slot in the hook's group: {cause}."),

@@ -16,7 +16,7 @@ use crate::controllers::evictionrequest::budget::Budget;
 use crate::controllers::evictionrequest::observe::budget_of;
 use crate::interceptors::hooks::model::{Decision, HookPod, RequiredDisruptions, is_reserved};
 use crate::interceptors::hooks::observe::ObservedHookPods;
-use crate::last_checks::WayOut;
+use crate::last_checks::Evictor;
 use crate::runtime::api::{Error, call};
 
 /// How many pods one reconcile evaluates, so that a large hook does not keep a worker from the others.
@@ -99,7 +99,7 @@ impl ReconcilePass<'_> {
                 let checked = self
                     .reconciler
                     .last_checks
-                    .check(context, WayOut::HandOver, &request, pod);
+                    .check(context, Evictor::HandOver, &request, pod);
                 member.request.failed_check = checked.await.err();
                 has_found |=
                     member.request.failed_check.is_some() || Box::pin(self.reread_budget(member, pod)).await;

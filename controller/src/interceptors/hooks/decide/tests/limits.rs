@@ -3,7 +3,7 @@
 use jiff::SignedDuration;
 
 use super::*;
-use crate::last_checks::{Cause, ResumedWait, Stay};
+use crate::last_checks::{EvictionBlocked, EvictionBlocker, ResumedWait};
 
 fn call(patch: &Value) -> Value {
     let mut spec = json!({"http": {"port": "admin"}, "onFailure": "Continue"});
@@ -68,8 +68,8 @@ fn an_implied_group_gives_way_when_the_calls_need_the_time_before_a_deadline() {
 fn a_pod_that_is_at_work_again_is_not_called_and_takes_no_slot() {
     let mut world = requested(2, call(&json!({})), &["db-0", "db-1"]);
     let message = "It works.".to_owned();
-    world.pod("db-1").member.request.failed_check = Some(Stay {
-        cause: Cause::ResumedWait(ResumedWait {
+    world.pod("db-1").member.request.failed_check = Some(EvictionBlocked {
+        cause: EvictionBlocker::ResumedWait(ResumedWait {
             hook: "idle".to_owned(),
             state: message,
             has_failed: false,
@@ -89,8 +89,8 @@ fn a_pod_that_is_at_work_again_is_not_called_and_takes_no_slot() {
 #[test]
 fn a_pod_that_yields_to_a_rolling_update_keeps_its_turn() {
     let mut world = requested(2, call(&json!({})), &["db-0", "db-1"]);
-    world.pod("db-1").member.request.failed_check = Some(Stay {
-        cause: Cause::RollingUpdate,
+    world.pod("db-1").member.request.failed_check = Some(EvictionBlocked {
+        cause: EvictionBlocker::RollingUpdate,
         next: world.now,
     });
     world.settle();

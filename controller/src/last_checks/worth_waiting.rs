@@ -17,17 +17,17 @@ use crate::cache::stores::Stores;
 
 /// How long the server's eviction is delayed if the drainer has no known time limit. Also how long a new replacement counts as
 /// starting.
-pub(crate) const LONGEST_STAY: SignedDuration = SignedDuration::from_mins(10);
+pub(crate) const LONGEST_EVICTION_DELAY: SignedDuration = SignedDuration::from_mins(10);
 /// How long an eviction waits for pods that nobody has tried to evict yet. Their drainer may be about to try, or may skip them.
-pub(crate) const STAY_UNASKED: SignedDuration = SignedDuration::from_secs(30);
+pub(crate) const WAIT_FOR_UNREQUESTED: SignedDuration = SignedDuration::from_secs(30);
 /// The uncertainty of a cordon's timestamp: a pod that was created up to this long before it may still be younger than the
 /// cordon.
-const CORDON_DOUBT: SignedDuration = SignedDuration::from_secs(5);
+const CORDON_TIME_SLACK: SignedDuration = SignedDuration::from_secs(5);
 /// The priority of `system-cluster-critical`. That of `system-node-critical` is higher.
 pub(crate) const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 
 /// The pod's tier in Karpenter's eviction order. Karpenter evicts a tier only when the pods of all lower tiers are gone.
-pub(crate) fn tier(pod: &Pod) -> (bool, bool) {
+pub(crate) fn karpenter_tier(pod: &Pod) -> (bool, bool) {
     (
         pod.spec.priority >= Some(CRITICAL_PRIORITY),
         pod.is_daemon_set_pod(),
@@ -89,14 +89,14 @@ pub(crate) fn is_stuck(stores: &Stores, request: &EvictionRequest, pod: &Pod, no
 pub(super) fn is_replacing(peers: &[Arc<Pod>], pod: &Pod, now: Timestamp) -> bool {
     let is_new = |peer: &Pod| {
         let created = peer.metadata.creation_timestamp.as_ref();
-        created.is_some_and(|time| now.duration_since(time.0) < LONGEST_STAY)
+        created.is_some_and(|time| now.duration_since(time.0) < LONGEST_EVICTION_DELAY)
     };
     // A peer still counts shortly after it has become ready, since the PDB's status and the request are updated with a delay.
     let is_just_ready = |peer: &Pod| {
         peer.ready_since()
-            .is_some_and(|since| now.duration_since(since) < STAY_UNASKED)
+            .is_some_and(|since| now.duration_since(since) < WAIT_FOR_UNREQUESTED)
     };
-    let is_on_its_way = |peer: &Pod| {
+    let is_in_transition = |peer: &Pod| {
         peer.is_terminating()
             || (is_new(peer)
                 && if peer.is_ready() {
@@ -107,14 +107,14 @@ pub(super) fn is_replacing(peers: &[Arc<Pod>], pod: &Pod, now: Timestamp) -> boo
     };
     peers
         .iter()
-        .any(|peer| peer.uid() != pod.uid() && !peer.is_terminal() && is_on_its_way(peer))
+        .any(|peer| peer.uid() != pod.uid() && !peer.is_terminal() && is_in_transition(peer))
 }
 
 /// Whether the pod was scheduled to the node in spite of the cordon. A drainer that has already listed the node's pods never
 /// evicts it.
-pub(crate) fn has_returned(pod: &Pod, node: &Node) -> bool {
+pub(crate) fn was_scheduled_despite_cordon(pod: &Pod, node: &Node) -> bool {
     let created = pod.metadata.creation_timestamp.as_ref();
-    let created = created.and_then(|time| time.0.checked_add(CORDON_DOUBT).ok());
+    let created = created.and_then(|time| time.0.checked_add(CORDON_TIME_SLACK).ok());
     pod.comes_back().is_some() && is_unschedulable(node) && !is_cordoned_or_tainted_after(node, created)
 }
 

@@ -13,23 +13,23 @@ use drydock_drain::node_drain::deadlines::delays_eviction;
 use jiff::Timestamp;
 
 use super::caller::is_abandoned;
-use super::decide::{Holder, SharedBudget};
-use super::hand_over::moves_until;
+use super::decide::{ReservingPod, SharedBudget};
+use super::hand_over::progresses_until;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
 /// The UIDs of the pods in the namespace that occupy a slot of an `http` or `job` hook, except slots that only wait for a
 /// replacement. Empty if `pod` needs no further disruption, because it is unready or is one of those pods.
-fn holders(stores: &Stores, pod: &Pod) -> HashSet<String> {
+fn pods_with_slots(stores: &Stores, pod: &Pod) -> HashSet<String> {
     let hooks = stores.acting_hooks(pod.namespace());
-    let holders: HashSet<_> = hooks
+    let with_slots: HashSet<_> = hooks
         .iter()
         .flat_map(|hook| slots(hook))
         .filter(|slot| slot.phase != Phase::Replacing)
         .map(|slot| slot.uid.clone())
         .collect();
-    if pod.is_ready() && !holders.contains(pod.uid()) {
-        holders
+    if pod.is_ready() && !with_slots.contains(pod.uid()) {
+        with_slots
     } else {
         HashSet::new()
     }
@@ -37,20 +37,20 @@ fn holders(stores: &Stores, pod: &Pod) -> HashSet<String> {
 
 /// Whether a hook in the pod's namespace may have reserved the disruption that the pod's eviction needs.
 #[must_use]
-pub fn may_bind(stores: &Stores, pod: &Pod) -> bool {
-    !holders(stores, pod).is_empty()
+pub fn may_have_pdb_reservation(stores: &Stores, pod: &Pod) -> bool {
+    !pods_with_slots(stores, pod).is_empty()
 }
 
 /// The state of the pod's PDB, if a hook may have reserved its disruption. The healthy pods are counted here, since the PDB's
 /// status lags when a hook makes a pod unready. Pods whose eviction was just `admitted` count as gone.
-pub(super) fn count(
+pub(super) fn shared_budget(
     stores: &Stores,
     pod: &Pod,
     admitted: &HashMap<String, Timestamp>,
     now: Timestamp,
 ) -> Option<SharedBudget> {
-    let holders = holders(stores, pod);
-    if holders.is_empty() {
+    let with_slots = pods_with_slots(stores, pod);
+    if with_slots.is_empty() {
         return None;
     }
     let budget = stores.budgets_of(pod).into_iter().next()?;
@@ -58,29 +58,29 @@ pub(super) fn count(
     members.retain(|other| other.uid() != pod.uid());
     let is_healthy =
         |member: &Pod| member.is_ready() && !member.is_terminating() && !admitted.contains_key(member.uid());
-    let (holding, others): (Vec<_>, Vec<_>) = members
+    let (reserving, others): (Vec<_>, Vec<_>) = members
         .iter()
-        .partition(|one| holders.contains(one.uid()) && !is_abandoned(stores, one, now));
-    let holding = holding.into_iter().map(|holder| Holder {
-        name: holder.name().to_owned(),
-        is_healthy: is_healthy(holder),
-        moves_on: moves_on(stores, holder, now),
+        .partition(|one| with_slots.contains(one.uid()) && !is_abandoned(stores, one, now));
+    let reserving = reserving.into_iter().map(|reserver| ReservingPod {
+        name: reserver.name().to_owned(),
+        is_healthy: is_healthy(reserver),
+        is_progressing: is_progressing(stores, reserver, now),
     });
     Some(SharedBudget {
         name: budgets::name(&budget).to_owned(),
         desired_healthy: usize::try_from(budget.status.as_ref()?.desired_healthy?).ok()?,
         healthy: others.into_iter().filter(|one| is_healthy(one)).count(),
-        holders: holding.collect(),
+        reserving_pods: reserving.collect(),
     })
 }
 
-fn moves_on(stores: &Stores, holder: &Pod, now: Timestamp) -> bool {
-    let request = stores.request_of(holder);
+fn is_progressing(stores: &Stores, reserver: &Pod, now: Timestamp) -> bool {
+    let request = stores.request_of(reserver);
     request.is_some_and(|request| {
         let mut active = request
             .status
             .iter()
             .flat_map(|status| &status.active_interceptors);
-        active.any(|name| !delays_eviction(name)) || now < moves_until(stores, &request, holder)
+        active.any(|name| !delays_eviction(name)) || now < progresses_until(stores, &request, reserver)
     })
 }
