@@ -21,7 +21,7 @@ use crate::cache::context::Context;
 use crate::cache::own_pod::OwnPod;
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Informers, Servers, Stores};
-use crate::registry::{Parts, Registry, SecurePort};
+use crate::registry::{Registrations, Registry, SecurePort};
 use crate::runtime::access::Access;
 use crate::runtime::action_log::ActionLog;
 use crate::runtime::api::Clients;
@@ -199,7 +199,7 @@ pub(crate) fn registry(clients: &Clients) -> Registry {
             clients.clone(),
             Access::new(clients.host.clone(), Vec::new(), clock),
         ),
-        parts: Parts::default(),
+        registrations: Registrations::default(),
     }
 }
 

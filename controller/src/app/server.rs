@@ -26,7 +26,7 @@ use crate::cache::own_pod::{LAST_REVIEWS, OwnPod};
 use crate::cache::stores::Informers;
 use crate::cache::watch_metrics::WatchFailures;
 use crate::history;
-use crate::registry::{Parts, Register, Registry, SecurePort};
+use crate::registry::{Register, Registrations, Registry, SecurePort};
 use crate::runtime::access::Access;
 use crate::runtime::action_log::ActionLog;
 use crate::runtime::api::Clients;
@@ -164,7 +164,7 @@ pub async fn run_until(
         unfenced: unfenced.clone(),
         fence: Arc::clone(&fence),
         secure_port: SecurePort::new(served, access),
-        parts: Parts::default(),
+        registrations: Registrations::default(),
     };
     registry.share(machine.dialer());
     if let Some(namespace) = config.history_namespace {
@@ -194,7 +194,7 @@ pub async fn run_until(
     };
     let candidate = config.election.map(|ElectionConfig { namespace, timing }| {
         let clock = Arc::clone(&replica.context.clock);
-        let annotations = registry.parts.lease_annotations.subscribe();
+        let annotations = registry.registrations.lease_annotations.subscribe();
         Election::new(lease_client, &namespace, identity, timing, clock, fence).following(annotations)
     });
     let watches = connections.watches;

@@ -87,7 +87,7 @@ async fn a_controller_that_is_off_serves_nothing() {
 #[tokio::test]
 async fn the_self_test_needs_the_bridge_and_a_namespace() {
     let (clients, _) = api_double(empty_list);
-    let loops = |flags: &[&str]| registered(&clients, flags).parts.leading.len();
+    let loops = |flags: &[&str]| registered(&clients, flags).registrations.leading.len();
     for (bridge, namespace, added) in [(true, "default", 1), (true, "", 0), (false, "default", 0)] {
         let bridge = format!("--eviction-bridge={bridge}");
         let test = format!("--eviction-bridge-self-test-namespace={namespace}");

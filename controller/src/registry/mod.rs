@@ -66,12 +66,12 @@ pub struct Registry {
     /// What is served over HTTPS.
     pub secure_port: SecurePort,
     pub(crate) pod: OwnPod,
-    pub(crate) parts: Parts,
+    pub(crate) registrations: Registrations,
 }
 
 /// What was registered.
 #[derive(Default)]
-pub(crate) struct Parts {
+pub(crate) struct Registrations {
     /// The optional informers. The key begins with the type's name, so that watches start in the same order in every build.
     watches: BTreeMap<(&'static str, TypeId), Box<dyn AnyInformer>>,
     shared: Extensions,
@@ -80,7 +80,7 @@ pub(crate) struct Parts {
     pub(crate) lease_annotations: LeaseAnnotations,
 }
 
-impl std::fmt::Debug for Parts {
+impl std::fmt::Debug for Registrations {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Parts")
     }
@@ -110,7 +110,7 @@ impl Registry {
     /// run under older roles: the process works without it, and `Store::unavailable` says why it is missing.
     pub fn watch<K: Cached>(&mut self) -> &mut Informer<K> {
         let key = (type_name::<K>(), TypeId::of::<K>());
-        let informer = self.parts.watches.entry(key).or_insert_with(|| {
+        let informer = self.registrations.watches.entry(key).or_insert_with(|| {
             let (informer, store) = Informer::new(K::trim);
             lock(&self.context.stores.registered).push(Arc::new(store));
             let servers = &self.context.stores.servers;
@@ -129,18 +129,20 @@ impl Registry {
 
     /// The shared instance of `T`, created on first use.
     pub fn shared<T: Default + Send + Sync + 'static>(&mut self) -> Arc<T> {
-        Arc::clone(self.parts.shared.get_or_insert_default())
+        Arc::clone(self.registrations.shared.get_or_insert_default())
     }
 
     /// Sets the shared instance of `T`. Call it before any controller has asked for that instance.
     pub(crate) fn share<T: Send + Sync + 'static>(&mut self, value: T) {
-        self.parts.shared.insert(Arc::new(value));
+        self.registrations.shared.insert(Arc::new(value));
     }
 
     /// Publishes a setting of the leader as an annotation of the Lease, for other programs. An empty value means that the setting
     /// is off.
     pub fn lease_annotation(&mut self, key: impl Into<String>, value: impl Into<String>) {
-        self.parts.lease_annotations.set(&key.into(), value.into());
+        self.registrations
+            .lease_annotations
+            .set(&key.into(), value.into());
     }
 
     /// Creates a work queue with this name in the metrics. `is_gone` tells whether a key's object no longer exists.
@@ -256,7 +258,9 @@ impl Registry {
     where
         R: Future<Output = ()> + Send + 'static,
     {
-        self.parts.leading.push(Box::new(|cancel| run(cancel).boxed()));
+        self.registrations
+            .leading
+            .push(Box::new(|cancel| run(cancel).boxed()));
     }
 
     /// Runs a loop in every replica. If the loop ends before it is cancelled, the process exits.
@@ -264,7 +268,9 @@ impl Registry {
     where
         R: Future<Output = ()> + Send + 'static,
     {
-        self.parts.background.push(Box::new(|cancel| run(cancel).boxed()));
+        self.registrations
+            .background
+            .push(Box::new(|cancel| run(cancel).boxed()));
     }
 
     /// Starts the watches and background loops. Returns what is to be served, and what the leader is to run.
@@ -275,12 +281,12 @@ impl Registry {
         tasks: &mut JoinSet<()>,
     ) -> (SecurePort, Vec<Task>) {
         self.informers.spawn(watches, cancel, tasks);
-        for informer in self.parts.watches.into_values() {
+        for informer in self.registrations.watches.into_values() {
             tasks.spawn(informer.start(watches, cancel.clone()));
         }
-        for task in self.parts.background {
+        for task in self.registrations.background {
             tasks.spawn(task(cancel.clone()));
         }
-        (self.secure_port, self.parts.leading)
+        (self.secure_port, self.registrations.leading)
     }
 }

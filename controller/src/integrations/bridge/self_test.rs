@@ -137,7 +137,7 @@ pub(super) fn register(registry: &mut Registry, namespace: Option<String>, inter
         pod: registry.pod.clone(),
         fence: Arc::clone(&registry.fence),
         grace: registry.secure_port.ready_grace.clone(),
-        annotations: registry.parts.lease_annotations.clone(),
+        annotations: registry.registrations.lease_annotations.clone(),
     };
     registry.while_leading(move |cancel| async move {
         cancel.run_until_cancelled(Box::pin(test.run(interval))).await;

@@ -120,7 +120,7 @@ impl Scene {
         registry.pod = OwnPod::new(&registry.context, "shop", "web_1_0a");
         register(&mut registry, namespace.map(str::to_owned), INTERVAL);
         let cancel = CancellationToken::new();
-        for task in registry.parts.leading.drain(..) {
+        for task in registry.registrations.leading.drain(..) {
             tokio::spawn(task(cancel.clone()));
         }
         Self {
@@ -140,7 +140,13 @@ impl Scene {
 
     /// The note for the Lease, and whether the gauge is set.
     fn reported(&self) -> (Option<BridgeFailure>, bool) {
-        let annotations = self.registry.parts.lease_annotations.subscribe().borrow().clone();
+        let annotations = self
+            .registry
+            .registrations
+            .lease_annotations
+            .subscribe()
+            .borrow()
+            .clone();
         let [(key, note)] = annotations.try_into().unwrap();
         assert_eq!(key, FAILURE_ANNOTATION);
         let metrics = self.registry.context.metrics.render();
