@@ -22,7 +22,7 @@ use crate::cache::own_pod::OwnPod;
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Informers, Servers, Stores};
 use crate::registry::{Registrations, Registry, SecurePort};
-use crate::runtime::access::Access;
+use crate::runtime::access::SecurePortAuthorizer;
 use crate::runtime::action_log::ActionLog;
 use crate::runtime::api::Clients;
 use crate::runtime::events::EventRecorder;
@@ -197,7 +197,7 @@ pub(crate) fn registry(clients: &Clients) -> Registry {
         fence: Arc::new(LeaseFence::open()),
         secure_port: SecurePort::new(
             clients.clone(),
-            Access::new(clients.host.clone(), Vec::new(), clock),
+            SecurePortAuthorizer::new(clients.host.clone(), Vec::new(), clock),
         ),
         registrations: Registrations::default(),
     }

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cache::stores::Stores;
 use crate::registry::ReadyGrace;
-use crate::runtime::access::Access;
+use crate::runtime::access::SecurePortAuthorizer;
 use crate::runtime::metrics::Metrics;
 
 /// How long a task may wait to be scheduled before `/livez` reports the controllers as blocked. A relist of a large cluster takes
@@ -25,7 +25,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 pub struct Health {
     stores: Stores,
     metrics: Metrics,
-    access: Arc<Access>,
+    access: Arc<SecurePortAuthorizer>,
     /// How long the watch of a kind may fail before the process counts as not ready.
     grace: ReadyGrace,
     shutdown: CancellationToken,
@@ -39,7 +39,7 @@ impl Health {
     pub fn new(
         stores: Stores,
         metrics: Metrics,
-        access: Arc<Access>,
+        access: Arc<SecurePortAuthorizer>,
         grace: impl Into<ReadyGrace>,
         shutdown: CancellationToken,
         controllers: Handle,
@@ -134,7 +134,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn process_whose_watch_fails_is_not_ready_and_names_it() {
         let stores = empty_stores();
-        let access = Arc::new(Access::new(host(), Vec::new(), clock_at(0)));
+        let access = Arc::new(SecurePortAuthorizer::new(host(), Vec::new(), clock_at(0)));
         let metrics = Metrics::default();
         metrics.register_collector(WatchFailures(stores.clone()));
         let health = Health::new(
@@ -173,7 +173,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn process_with_the_bridge_stays_ready_longer_than_the_bridge_is_patient() {
         let stores = empty_stores();
-        let access = Arc::new(Access::new(host(), Vec::new(), clock_at(0)));
+        let access = Arc::new(SecurePortAuthorizer::new(host(), Vec::new(), clock_at(0)));
         let grace = ReadyGrace::from(crate::integrations::bridge::READY_GRACE);
         let health = Health::new(
             stores.clone(),
@@ -211,7 +211,11 @@ mod tests {
             let health = Health::new(
                 empty_stores(),
                 Metrics::default(),
-                Arc::new(Access::new(host(), vec!["/livez".to_owned()], clock_at(0))),
+                Arc::new(SecurePortAuthorizer::new(
+                    host(),
+                    vec!["/livez".to_owned()],
+                    clock_at(0),
+                )),
                 READY_GRACE,
                 CancellationToken::new(),
                 controllers,
@@ -227,7 +231,7 @@ mod tests {
         let (_informers, stores) = Informers::new();
         let shutdown = CancellationToken::new();
         let clock = clock_at(0);
-        let access = Arc::new(Access::new(host(), Vec::new(), clock));
+        let access = Arc::new(SecurePortAuthorizer::new(host(), Vec::new(), clock));
         let health = Health::new(
             stores,
             Metrics::default(),

@@ -130,7 +130,7 @@ impl Replica {
         let deadline = self.watch_failure_deadline;
         let renewing = AbortOnDropHandle::new(self.election.spawn(async move {
             let ended = tokio::select! {
-                end = election.hold(|| watched.is_current(), &cancel) => match end {
+                end = election.keep_leading(|| watched.is_current(), &cancel) => match end {
                     LeadershipEnd::Cancelled => Ok(()),
                     LeadershipEnd::Lost => Err(ExitReason::LeadershipLost),
                 },

@@ -27,7 +27,7 @@ use crate::cache::stores::Informers;
 use crate::cache::watch_metrics::WatchFailures;
 use crate::history;
 use crate::registry::{Register, Registrations, Registry, SecurePort};
-use crate::runtime::access::Access;
+use crate::runtime::access::SecurePortAuthorizer;
 use crate::runtime::action_log::ActionLog;
 use crate::runtime::api::Clients;
 use crate::runtime::connections;
@@ -150,7 +150,8 @@ pub async fn run_until(
         clock,
     });
 
-    let access = Access::new(served.host.clone(), config.open_paths, Arc::clone(&context.clock));
+    let access =
+        SecurePortAuthorizer::new(served.host.clone(), config.open_paths, Arc::clone(&context.clock));
     // Trust only the service account's namespace as Drydock's own. The namespace of a kubeconfig or of the Lease may be open to
     // tenants.
     let own_namespace = host.is_none().then(|| unfenced.host.default_namespace());
@@ -195,7 +196,7 @@ pub async fn run_until(
     let candidate = config.election.map(|ElectionConfig { namespace, timing }| {
         let clock = Arc::clone(&replica.context.clock);
         let annotations = registry.registrations.lease_annotations.subscribe();
-        Election::new(lease_client, &namespace, identity, timing, clock, fence).following(annotations)
+        Election::new(lease_client, &namespace, identity, timing, clock, fence).with_annotations(annotations)
     });
     let watches = connections.watches;
     let running = run_registered(replica, candidate, registry, &watches, serve, secure_port);

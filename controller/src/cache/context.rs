@@ -11,7 +11,7 @@ use kube::Resource;
 use crate::cache::pod::Pod;
 use crate::cache::request::requester_names;
 use crate::cache::stores::Stores;
-use crate::runtime::action_log::{ActionLog, Subject};
+use crate::runtime::action_log::{ActionLog, LogSubject};
 use crate::runtime::api::{Clients, Error};
 use crate::runtime::events::{EventContent, EventRecorder, object_reference};
 use crate::runtime::metrics::Metrics;
@@ -48,7 +48,7 @@ impl Context {
 
     /// As [`Self::log_step`], with an explicit node, for a pod that may be gone.
     pub fn log_step_on(&self, request: &EvictionRequest, node: &str, key: impl Hash, content: &EventContent) {
-        let subject = Subject {
+        let subject = LogSubject {
             namespace: request.metadata.namespace.as_deref().unwrap_or_default(),
             pod: request.spec.target.pod.as_ref().map_or("", |pod| &pod.name),
             node,

@@ -35,7 +35,7 @@ use crate::cache::request;
 use crate::cache::selectors::Selectors;
 use crate::runtime::api::Clients;
 use crate::runtime::informer::{Informer, Object, Store, Watch};
-use crate::runtime::recovery::{Need, Recovery};
+use crate::runtime::recovery::{ServerRecovery, WatchImportance};
 use crate::runtime::sync::lock;
 use crate::runtime::watch_health::WatchFailure;
 
@@ -63,9 +63,9 @@ const NODE_ANNOTATIONS: [&str; 7] = [
 #[derive(Debug, Clone, Default)]
 pub struct Servers {
     /// drydock-apiserver.
-    pub drydock: Arc<Recovery>,
+    pub drydock: Arc<ServerRecovery>,
     /// kube-apiserver.
-    pub host: Arc<Recovery>,
+    pub host: Arc<ServerRecovery>,
 }
 
 /// The watches that controllers have registered. Clones share them.
@@ -193,8 +193,8 @@ impl Stores {
             .listed_late_at()
             .max(self.requests.state().listed_late_at());
         self.collect(|watch, need| {
-            let is_settled =
-                watch.is_listed() || (need == Need::Optional && watch.state().is_overdue(outage_end));
+            let is_settled = watch.is_listed()
+                || (need == WatchImportance::Optional && watch.state().is_overdue(outage_end));
             (!is_settled && !watch.state().has_delivered()).then(|| watch.resource().into_owned())
         })
     }
@@ -226,8 +226,8 @@ impl Stores {
     #[must_use]
     pub fn is_current(&self) -> bool {
         let is_behind = |watch: &dyn Watch, need| match need {
-            Need::Essential => !watch.is_listed() || !watch.state().is_current(),
-            Need::Optional => {
+            WatchImportance::Essential => !watch.is_listed() || !watch.state().is_current(),
+            WatchImportance::Optional => {
                 watch.state().is_listing_without_error()
                     && watch
                         .state()
@@ -288,7 +288,7 @@ impl Stores {
         failure: impl Fn(&dyn Watch) -> Option<WatchFailure>,
     ) -> Option<String> {
         let failing = self.collect(|watch, need| {
-            let failure = (need == Need::Essential).then(|| failure(watch))??;
+            let failure = (need == WatchImportance::Essential).then(|| failure(watch))??;
             Some((watch.resource(), failure))
         });
         let failing: Vec<String> = failing
@@ -318,7 +318,7 @@ impl Stores {
         loop {
             let failed = self.collect(|watch, need| {
                 let state = Some(watch.state())
-                    .filter(|state| need == Need::Essential && state.still_fails_after(bound))?;
+                    .filter(|state| need == WatchImportance::Essential && state.still_fails_after(bound))?;
                 Some((watch.resource().into_owned(), state.stall()?))
             });
             if let Some(longest) = failed.into_iter().max_by_key(|(_, failure)| failure.lasting) {
@@ -433,8 +433,8 @@ mod tests {
 
     use super::*;
     use crate::fixtures::empty_stores;
-    use crate::runtime::watch_health::LAST_ATTEMPT;
     use crate::runtime::watch_health::READY_GRACE;
+    use crate::runtime::watch_health::RETRY_WINDOW;
     use tokio::time::advance;
 
     #[tokio::test(start_paused = true)]
@@ -445,7 +445,7 @@ mod tests {
             (vec![0, 115, 124], None, Some(124)),
             (vec![0, 119], Some(129), None),
             // Its last attempt hangs.
-            (vec![0], None, Some(120 + LAST_ATTEMPT.as_secs())),
+            (vec![0], None, Some(120 + RETRY_WINDOW.as_secs())),
         ] {
             let (stores, mut given_up) = (empty_stores(), None);
             for second in 0..200 {

@@ -120,7 +120,7 @@ async fn serve_term(
         holder: identity.clone(),
         ..Watermark::default()
     }));
-    let mut election = election.named(LEASE).following(latest);
+    let mut election = election.named(LEASE).with_annotations(latest);
     if !election.acquire(|| observer.why_cannot_record(), cancel).await {
         return;
     }

@@ -26,7 +26,7 @@ use crate::runtime::api::{CALL_DEADLINE, Clients};
 use crate::runtime::informer::{Informer, ObjectKey};
 use crate::runtime::leader::LeaseAnnotations;
 use crate::runtime::lease_fence::LeaseFence;
-use crate::runtime::recovery::Need;
+use crate::runtime::recovery::WatchImportance;
 use crate::runtime::sync::lock;
 use crate::runtime::work_queue::{self, Outcome, WorkQueue};
 
@@ -119,7 +119,7 @@ impl Registry {
             } else {
                 &servers.host
             };
-            Box::new(informer.of_server(server, Need::Optional))
+            Box::new(informer.of_server(server, WatchImportance::Optional))
         });
         let informer: &mut dyn Any = &mut **informer;
         informer
@@ -160,7 +160,7 @@ impl Registry {
             stores,
             ..
         } = &*self.context;
-        let queue = Arc::new(WorkQueue::new(Arc::clone(clock), metrics.queue(name)).forgetting(is_gone));
+        let queue = Arc::new(WorkQueue::new(Arc::clone(clock), metrics.queue(name)).with_is_gone(is_gone));
         let shown = Arc::clone(&queue);
         metrics.add_unfinished_work(name, move || shown.processing());
         for server in [&stores.servers.drydock, &stores.servers.host] {

@@ -13,7 +13,7 @@ use http::{Request, Response};
 use http_body_util::Full;
 use hyper::body::Incoming;
 
-use crate::runtime::access::Access;
+use crate::runtime::access::SecurePortAuthorizer;
 use crate::runtime::api::Clients;
 use crate::runtime::listener::Peer;
 use crate::runtime::sync::lock;
@@ -68,7 +68,7 @@ pub struct SecurePort {
     /// Clients for handlers. They need no Lease.
     pub clients: Clients,
     /// Checks bearer tokens. Each handler authenticates its own callers.
-    pub access: Arc<Access>,
+    pub access: Arc<SecurePortAuthorizer>,
     /// The CA of client certificates; `None` asks clients for none.
     pub client_authority: Option<PathBuf>,
     /// How long a watch may fail before the process is not ready, and its Service leaves it out.
@@ -85,7 +85,7 @@ impl std::fmt::Debug for SecurePort {
 impl SecurePort {
     /// A port without routes.
     #[must_use]
-    pub fn new(clients: Clients, access: Access) -> Self {
+    pub fn new(clients: Clients, access: SecurePortAuthorizer) -> Self {
         Self {
             clients,
             access: Arc::new(access),

@@ -29,14 +29,14 @@ const BURST: f64 = 20.0;
 const MAX_TOKEN_BYTES: usize = 16 * 1024;
 
 /// Reviews requests.
-pub struct Access {
+pub struct SecurePortAuthorizer {
     host: Client,
     open_paths: Vec<String>,
     clock: Arc<dyn Clock>,
     reviews: TokenBucket,
 }
 
-impl Debug for Access {
+impl Debug for SecurePortAuthorizer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Access")
             .field("open_paths", &self.open_paths)
@@ -45,9 +45,9 @@ impl Debug for Access {
 }
 
 /// Why a request is not answered: the status and the text of the response.
-pub type Refusal = (StatusCode, String);
+pub type AccessDenial = (StatusCode, String);
 
-impl Access {
+impl SecurePortAuthorizer {
     /// Has `host` review the requests for all paths except `open_paths`.
     #[must_use]
     pub fn new(host: Client, open_paths: Vec<String>, clock: Arc<dyn Clock>) -> Self {
@@ -64,7 +64,7 @@ impl Access {
     ///
     /// # Errors
     /// 401 without a valid token, 403 for a user who may not, 429 above the limit, 500 if the host cannot be asked.
-    pub async fn check(&self, path: &str, authorization: Option<&str>) -> Result<(), Refusal> {
+    pub async fn check(&self, path: &str, authorization: Option<&str>) -> Result<(), AccessDenial> {
         if self.open_paths.iter().any(|open| open == path) {
             return Ok(());
         }
@@ -97,7 +97,11 @@ impl Access {
     ///
     /// # Errors
     /// 401 without a valid token, 429 above the limit, 500 if the host cannot be asked.
-    pub async fn authenticate(&self, path: &str, authorization: Option<&str>) -> Result<UserInfo, Refusal> {
+    pub async fn authenticate(
+        &self,
+        path: &str,
+        authorization: Option<&str>,
+    ) -> Result<UserInfo, AccessDenial> {
         let unauthorized = || (StatusCode::UNAUTHORIZED, "Unauthorized\n".to_owned());
         let token = authorization
             .and_then(bearer)
@@ -115,7 +119,7 @@ impl Access {
     ///
     /// # Errors
     /// 500 if the host cannot be asked.
-    pub async fn may_evict(&self, user: &UserInfo, namespace: &str) -> Result<bool, Refusal> {
+    pub async fn may_evict(&self, user: &UserInfo, namespace: &str) -> Result<bool, AccessDenial> {
         let eviction = ResourceAttributes {
             namespace: Some(namespace.to_owned()),
             verb: Some("create".to_owned()),
@@ -177,7 +181,7 @@ impl Access {
 }
 
 /// The refusal of a request that the host could not review.
-fn failed(what: &str, error: &crate::runtime::api::Error) -> Refusal {
+fn failed(what: &str, error: &crate::runtime::api::Error) -> AccessDenial {
     tracing::warn!(%error, what, "a request cannot be reviewed");
     let text = "the request cannot be reviewed\n";
     (StatusCode::INTERNAL_SERVER_ERROR, text.to_owned())
@@ -230,9 +234,9 @@ pub(crate) mod tests {
         Client::new(service, "default")
     }
 
-    fn access(clock: &Arc<ManualClock>) -> Access {
+    fn access(clock: &Arc<ManualClock>) -> SecurePortAuthorizer {
         let open = DEFAULT_OPEN_PATHS.split(',').map(str::to_owned).collect();
-        Access::new(host(), open, Arc::clone(clock) as Arc<dyn Clock>)
+        SecurePortAuthorizer::new(host(), open, Arc::clone(clock) as Arc<dyn Clock>)
     }
 
     #[tokio::test]

@@ -14,7 +14,7 @@ const REMEMBERED: usize = 100_000;
 
 /// What a line is about. Fields that do not apply are empty.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Subject<'a> {
+pub struct LogSubject<'a> {
     /// The namespace of the pod.
     pub namespace: &'a str,
     /// The name of the pod.
@@ -26,8 +26,8 @@ pub struct Subject<'a> {
 }
 
 /// Writes one line. Only fields are quoted in the text format, so whatever a user can influence is a field.
-pub fn write(subject: Subject<'_>, content: &EventContent) {
-    let Subject {
+pub fn write(subject: LogSubject<'_>, content: &EventContent) {
+    let LogSubject {
         namespace,
         pod,
         node,
@@ -49,17 +49,17 @@ pub fn write(subject: Subject<'_>, content: &EventContent) {
 #[derive(Debug, Default)]
 pub struct ActionLog {
     hasher: RandomState,
-    written: Mutex<Written>,
+    written: Mutex<WrittenLines>,
 }
 
 /// The hashes of written lines. Dropping only the older half keeps those that are still being retried.
 #[derive(Debug, Default)]
-struct Written {
+struct WrittenLines {
     recent: HashSet<u64>,
     older: HashSet<u64>,
 }
 
-impl Written {
+impl WrittenLines {
     /// Returns whether the hash is new.
     fn insert(&mut self, hash: u64) -> bool {
         if self.recent.len() >= REMEMBERED {
@@ -71,7 +71,7 @@ impl Written {
 
 impl ActionLog {
     /// Writes a line, unless one with this key and the same reason has been written.
-    pub fn write_once(&self, key: impl Hash, subject: Subject<'_>, content: &EventContent) {
+    pub fn write_once(&self, key: impl Hash, subject: LogSubject<'_>, content: &EventContent) {
         let hash = self.hasher.hash_one((key, content.reason));
         if lock(&self.written).insert(hash) {
             write(subject, content);
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn a_line_that_is_still_retried_outlasts_any_number_of_others() {
-        let mut written = Written::default();
+        let mut written = WrittenLines::default();
         assert!(written.insert(0));
         for other in (1..).take(3 * REMEMBERED) {
             assert!(written.insert(other));
@@ -98,9 +98,9 @@ mod tests {
     #[test]
     fn a_users_text_adds_neither_a_line_nor_a_field() {
         let (log, text) = (Log::capture(), "x\" pod=\"db\"\n INFO Evict\u{1b}[2J");
-        let subject = Subject {
+        let subject = LogSubject {
             requester: text,
-            ..Subject::default()
+            ..LogSubject::default()
         };
         write(
             subject,

@@ -355,7 +355,7 @@ pub fn status_patch<S: Serialize>(
     for (name, value) in members(&after) {
         match before.remove(&name) {
             Some(old) if old.get() == value.get() => {}
-            Some(old) => drop(changes.insert(name, Some(replacing(old, value)))),
+            Some(old) => drop(changes.insert(name, Some(with_removed_fields(old, value)))),
             None => drop(changes.insert(name, Some(value.to_owned()))),
         }
     }
@@ -364,7 +364,7 @@ pub fn status_patch<S: Serialize>(
 }
 
 /// A merge patch merges objects, so it must name the fields that the new object no longer has.
-fn replacing(old: &RawValue, new: &RawValue) -> Box<RawValue> {
+fn with_removed_fields(old: &RawValue, new: &RawValue) -> Box<RawValue> {
     if !new.get().starts_with('{') {
         return new.to_owned();
     }

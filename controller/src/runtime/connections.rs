@@ -104,7 +104,7 @@ impl Connections {
             };
             Clients { host, drydock }
         };
-        let shared = |target: &Target, options| sharing(target, options, transport);
+        let shared = |target: &Target, options| http2_client(target, options, transport);
         Self {
             calls: clients(&shared, DIRECT_CONNECT_TIMEOUT),
             watches: clients(&shared, DIRECT_CONNECT_TIMEOUT),
@@ -124,7 +124,7 @@ async fn target(path: &Path) -> Result<Target, Error> {
 }
 
 /// A client whose calls share one HTTP/2 connection, and go through the `transport` middleware.
-fn sharing(target: &Target, mut options: Options, transport: &TransportLayer) -> Client {
+fn http2_client(target: &Target, mut options: Options, transport: &TransportLayer) -> Client {
     options.protocol = Protocol::Http2 { ping: PING_INTERVAL };
     target.builder(options).with_layer(transport).build()
 }

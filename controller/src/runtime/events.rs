@@ -38,9 +38,9 @@ const MAX_NAME_PREFIX: usize = 200;
 /// The longest note that the API accepts, in bytes.
 pub(super) const MAX_NOTE: usize = 1024;
 /// The burst of the rate limit for Normal Events about namespaced objects.
-const USUAL_BURST: f64 = 100.0;
+const NORMAL_EVENT_BURST: f64 = 100.0;
 /// How many such Events are published a second after the burst.
-const USUAL_RATE: f64 = 2.0;
+const NORMAL_EVENT_RATE: f64 = 2.0;
 /// How many Events are written concurrently. Each write lasts at least until the writer's task is next polled.
 const CONCURRENT_WRITES: usize = 8;
 /// The deadline of one write.
@@ -125,20 +125,20 @@ type Published = Arc<Mutex<HashMap<EventKey, Timestamp>>>;
 
 /// The token bucket that limits Normal Events about namespaced objects.
 #[derive(Debug, Default)]
-struct UsualRate {
+struct NormalEventLimiter {
     used: f64,
     at: Option<Timestamp>,
 }
 
-impl UsualRate {
+impl NormalEventLimiter {
     /// Takes a token; `false` when there is none.
     fn take(&mut self, now: Timestamp) -> bool {
         let passed = self
             .at
             .replace(now)
             .map_or(0.0, |at| now.duration_since(at).as_secs_f64());
-        self.used = (self.used - passed.max(0.0) * USUAL_RATE).max(0.0);
-        let is_free = self.used + 1.0 <= USUAL_BURST;
+        self.used = (self.used - passed.max(0.0) * NORMAL_EVENT_RATE).max(0.0);
+        let is_free = self.used + 1.0 <= NORMAL_EVENT_BURST;
         if is_free {
             self.used += 1.0;
         }
@@ -169,7 +169,7 @@ pub struct EventRecorder {
     queue: mpsc::Sender<QueuedEvent>,
     published: Published,
     hasher: RandomState,
-    usual: Arc<Mutex<UsualRate>>,
+    normal_limiter: Arc<Mutex<NormalEventLimiter>>,
     instance: Arc<str>,
     serial: Arc<AtomicU64>,
 }
@@ -184,7 +184,7 @@ impl EventRecorder {
             queue,
             published: Arc::default(),
             hasher: RandomState::new(),
-            usual: Arc::default(),
+            normal_limiter: Arc::default(),
             instance: instance.into(),
             serial: Arc::default(),
         };
@@ -207,7 +207,7 @@ impl EventRecorder {
             cause,
         ));
         let is_usual = content.event_type == EventType::Normal && regarding.namespace.is_some();
-        if self.is_published(key, now) || (is_usual && !lock(&self.usual).take(now)) {
+        if self.is_published(key, now) || (is_usual && !lock(&self.normal_limiter).take(now)) {
             return;
         }
         self.remember(key, now);
@@ -227,13 +227,15 @@ impl EventRecorder {
     /// Whether an equal Event was published within the last hour.
     fn is_published(&self, key: EventKey, now: Timestamp) -> bool {
         let published = lock(&self.published);
-        published.get(&key).is_some_and(|at| *at > oldest(now))
+        published
+            .get(&key)
+            .is_some_and(|at| *at > deduplication_start(now))
     }
 
     fn remember(&self, key: EventKey, now: Timestamp) {
         let mut published = lock(&self.published);
         if published.len() >= MAX_REMEMBERED {
-            published.retain(|_, at| *at > oldest(now));
+            published.retain(|_, at| *at > deduplication_start(now));
         }
         if published.len() >= MAX_REMEMBERED {
             published.clear();
@@ -279,7 +281,7 @@ impl EventRecorder {
 }
 
 /// The start of the deduplication period. Earlier Events no longer suppress equal ones.
-fn oldest(now: Timestamp) -> Timestamp {
+fn deduplication_start(now: Timestamp) -> Timestamp {
     now.checked_sub(DEDUPLICATION_PERIOD).unwrap_or(Timestamp::MIN)
 }
 

@@ -18,38 +18,38 @@ const FRESH: Duration = Duration::from_secs(30);
 const KEPT: Duration = Duration::from_secs(90);
 
 /// When an object was read, and what was found.
-type Read<K> = (Instant, Option<Arc<K>>);
+type FetchResult<K> = (Instant, Option<Arc<K>>);
 
 /// By namespace and name.
 #[derive(Debug)]
-pub(super) struct Fetched<K>(Mutex<HashMap<(String, String), Read<K>>>);
+pub(super) struct FetchedObjects<K>(Mutex<HashMap<(String, String), FetchResult<K>>>);
 
-impl<K> Default for Fetched<K> {
+impl<K> Default for FetchedObjects<K> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<K> Fetched<K> {
+impl<K> FetchedObjects<K> {
     pub(super) fn get(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
-        self.younger(KEPT, namespace, name)?.1
+        self.fetched_within(KEPT, namespace, name)?.1
     }
 
-    fn younger(&self, age: Duration, namespace: &str, name: &str) -> Option<Read<K>> {
+    fn fetched_within(&self, age: Duration, namespace: &str, name: &str) -> Option<FetchResult<K>> {
         let all = Some(lock(&self.0)).filter(|all| !all.is_empty())?;
         let read = all.get(&(namespace.to_owned(), name.to_owned()));
         read.filter(|(at, _)| at.elapsed() < age).cloned()
     }
 }
 
-impl<K: Resource<DynamicType = ()> + Clone + DeserializeOwned> Fetched<K> {
+impl<K: Resource<DynamicType = ()> + Clone + DeserializeOwned> FetchedObjects<K> {
     pub(super) async fn fetch(
         &self,
         client: &Client,
         namespace: &str,
         name: &str,
     ) -> Result<Option<Arc<K>>, Error> {
-        if let Some((_, found)) = self.younger(FRESH, namespace, name) {
+        if let Some((_, found)) = self.fetched_within(FRESH, namespace, name) {
             return Ok(found);
         }
         let found = match call(Self::read(client, namespace, name)).await {

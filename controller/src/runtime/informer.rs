@@ -15,8 +15,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::runtime::api::{Error, call};
-use crate::runtime::fetched::Fetched;
-use crate::runtime::recovery::{Need, Recovery};
+use crate::runtime::fetched::FetchedObjects;
+use crate::runtime::recovery::{ServerRecovery, WatchImportance};
 pub use crate::runtime::store::{ObjectKey, Store, Watch, key_of};
 use crate::runtime::store::{Objects, insert};
 use crate::runtime::store_index::LazyIndex;
@@ -68,10 +68,10 @@ type ListHandler = Box<dyn Fn(bool) + Send + Sync>;
 pub struct Informer<K> {
     objects: Arc<RwLock<Objects<K>>>,
     index: Arc<LazyIndex<K>>,
-    fetched: Arc<Fetched<K>>,
+    fetched: Arc<FetchedObjects<K>>,
     synced: watch::Sender<bool>,
     health: Arc<WatchHealth>,
-    server: Arc<Recovery>,
+    server: Arc<ServerRecovery>,
     handlers: Vec<ChangeHandler<K>>,
     deletion_handlers: Vec<DeletionHandler<K>>,
     list_handlers: Vec<ListHandler>,
@@ -135,7 +135,7 @@ where
 
     /// Registers this watch with its server's recovery state, which all watches of that server share.
     #[must_use]
-    pub fn of_server(mut self, server: &Arc<Recovery>, need: Need) -> Self {
+    pub fn of_server(mut self, server: &Arc<ServerRecovery>, need: WatchImportance) -> Self {
         server.add_watch(Arc::clone(&self.health), need);
         self.server = Arc::clone(server);
         self

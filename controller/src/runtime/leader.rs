@@ -86,7 +86,7 @@ impl LeaseAnnotations {
         });
     }
 
-    /// For [`Election::following`].
+    /// For [`Election::with_annotations`].
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<Vec<(String, String)>> {
         self.0.subscribe()
@@ -94,7 +94,7 @@ impl LeaseAnnotations {
 }
 
 /// The last known Lease.
-struct Observed {
+struct ObservedLease {
     lease: Lease,
     /// From when another candidate may acquire it.
     expires_at: Instant,
@@ -111,9 +111,9 @@ pub struct Election {
     /// For the times in the Lease, which are only shown.
     clock: Arc<dyn Clock>,
     fence: Arc<LeaseFence>,
-    observed: Option<Observed>,
+    observed: Option<ObservedLease>,
     /// Whether the last call was answered with the Lease.
-    is_in_touch: bool,
+    last_call_succeeded: bool,
     /// How long this candidate waits before it acts, after it has found no Lease.
     first_wait: Duration,
     acts_from: Instant,
@@ -140,7 +140,7 @@ impl Election {
             clock,
             fence,
             observed: None,
-            is_in_touch: false,
+            last_call_succeeded: false,
             first_wait: Duration::ZERO,
             acts_from: Instant::now(),
             annotations: watch::channel(Vec::new()).1,
@@ -161,7 +161,7 @@ impl Election {
 
     /// Each renewal sets the latest of these annotations. An empty value removes one, also if an earlier leader has set it.
     #[must_use]
-    pub fn following(self, annotations: watch::Receiver<Vec<(String, String)>>) -> Self {
+    pub fn with_annotations(self, annotations: watch::Receiver<Vec<(String, String)>>) -> Self {
         Self { annotations, ..self }
     }
 
@@ -172,7 +172,7 @@ impl Election {
     /// [`Error`] of a call. Whether the write was executed is then unknown.
     pub async fn try_acquire_or_renew(&mut self) -> Result<Leadership, Error> {
         let stored = self.read().await?;
-        if let Some(Observed {
+        if let Some(ObservedLease {
             lease, expires_at, ..
         }) = &self.observed
             && self.is_held_by_another(lease)
@@ -183,7 +183,11 @@ impl Election {
                 leader: holder(lease).to_owned(),
             });
         }
-        if stored.is_none() && !self.known().is_some_and(|lease| self.is_held_by_another(lease)) {
+        if stored.is_none()
+            && !self
+                .last_known_lease()
+                .is_some_and(|lease| self.is_held_by_another(lease))
+        {
             self.acts_from = Instant::now() + self.first_wait;
         }
         let until = self.write(stored.as_ref()).await?;
@@ -198,12 +202,15 @@ impl Election {
         !["", &self.identity].contains(&holder(lease))
     }
 
-    fn known(&self) -> Option<&Lease> {
+    fn last_known_lease(&self) -> Option<&Lease> {
         self.observed.as_ref().map(|observed| &observed.lease)
     }
 
     /// Limits a call to the renew deadline. A later response would be too old to allow any writes.
-    async fn in_time<T>(&self, request: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    async fn within_renew_deadline<T>(
+        &self,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
         let limit = self.timing.renew_deadline;
         timeout(limit, request)
             .await
@@ -211,9 +218,9 @@ impl Election {
     }
 
     async fn read(&mut self) -> Result<Option<Lease>, Error> {
-        let was_in_touch = std::mem::take(&mut self.is_in_touch);
-        let stored = self.in_time(find(&self.leases, self.name)).await?;
-        self.is_in_touch = true;
+        let had_succeeded = std::mem::take(&mut self.last_call_succeeded);
+        let stored = self.within_renew_deadline(find(&self.leases, self.name)).await?;
+        self.last_call_succeeded = true;
         // The holder of a deleted Lease may not have noticed, so the deletion counts as a last renewal. That renewal lasts only the
         // configured duration, because the Lease that an uninstall writes never expires, and a reinstall deletes it.
         let deleted = || {
@@ -221,7 +228,7 @@ impl Election {
                 metadata: ObjectMeta::default(),
                 spec: Some(LeaseSpec {
                     lease_duration_seconds: None,
-                    ..self.known()?.spec.clone()?
+                    ..self.last_known_lease()?.spec.clone()?
                 }),
             })
         };
@@ -233,7 +240,7 @@ impl Election {
         if let Some(observed) = self
             .observed
             .as_mut()
-            .filter(|one| !was_in_touch && !one.is_extended)
+            .filter(|one| !had_succeeded && !one.is_extended)
             && observed.expires_at <= Instant::now()
         {
             (observed.expires_at, observed.is_extended) = (Instant::now() + self.timing.renew_deadline, true);
@@ -244,22 +251,25 @@ impl Election {
     /// Writes the Lease with this candidate as its holder, unless the Lease has changed since `stored`. Returns until when this
     /// candidate may act.
     async fn write(&mut self, stored: Option<&Lease>) -> Result<Instant, Error> {
-        let (sent, held, params) = (Instant::now(), self.held_lease(stored), PostParams::default());
-        self.is_in_touch = false;
+        let (sent, desired, params) = (Instant::now(), self.lease_to_write(stored), PostParams::default());
+        self.last_call_succeeded = false;
         let lease = match stored {
             Some(_) => {
-                self.in_time(call(self.leases.replace(self.name, &params, &held)))
+                self.within_renew_deadline(call(self.leases.replace(self.name, &params, &desired)))
                     .await?
             }
-            None => self.in_time(call(self.leases.create(&params, &held))).await?,
+            None => {
+                self.within_renew_deadline(call(self.leases.create(&params, &desired)))
+                    .await?
+            }
         };
-        self.is_in_touch = true;
+        self.last_call_succeeded = true;
         self.observe(lease);
         Ok(sent + self.timing.renew_deadline)
     }
 
     fn observe(&mut self, lease: Lease) {
-        if self.known() == Some(&lease) {
+        if self.last_known_lease() == Some(&lease) {
             return;
         }
         if self.is_held_by_another(&lease) {
@@ -270,7 +280,7 @@ impl Election {
             .as_ref()
             .and_then(|spec| u64::try_from(spec.lease_duration_seconds?).ok())
             .map_or(self.timing.lease_duration, Duration::from_secs);
-        self.observed = Some(Observed {
+        self.observed = Some(ObservedLease {
             lease,
             expires_at: Instant::now() + duration,
             is_extended: false,
@@ -278,7 +288,7 @@ impl Election {
     }
 
     /// The Lease as this candidate writes it, from the stored one.
-    fn held_lease(&self, before: Option<&Lease>) -> Lease {
+    fn lease_to_write(&self, before: Option<&Lease>) -> Lease {
         let now = MicroTime(self.clock.now());
         let old = before.and_then(|lease| lease.spec.as_ref());
         let is_renewal = old.is_some_and(|spec| spec.holder_identity.as_deref() == Some(&self.identity));
@@ -319,7 +329,10 @@ impl Election {
     /// Clears the holder of the Lease, if it is this candidate, so that others need not wait for its expiry.
     pub async fn release(self) {
         self.fence.close();
-        let Some(lease) = self.known().filter(|lease| lease.metadata.name.is_some()) else {
+        let Some(lease) = self
+            .last_known_lease()
+            .filter(|lease| lease.metadata.name.is_some())
+        else {
             return;
         };
         match self.clear_holder(lease.clone()).await {
@@ -411,7 +424,11 @@ impl Election {
     /// Renews the Lease until its term ends or `cancel` is cancelled. A missed renew deadline only closes the fence, which pauses
     /// all writes. Renewals then wait for `is_current` to report that the caches have caught up, and the next renewal reopens the
     /// fence.
-    pub async fn hold(&mut self, is_current: impl Fn() -> bool, cancel: &CancellationToken) -> LeadershipEnd {
+    pub async fn keep_leading(
+        &mut self,
+        is_current: impl Fn() -> bool,
+        cancel: &CancellationToken,
+    ) -> LeadershipEnd {
         let renewing = async {
             let (mut begun, mut unconfirmed) = (Instant::now(), 0);
             loop {
@@ -428,18 +445,18 @@ impl Election {
             return LeadershipEnd::Cancelled;
         }
         self.fence.close();
-        tracing::error!(holder = self.known().map(holder), "the lease is lost");
+        tracing::error!(holder = self.last_known_lease().map(holder), "the lease is lost");
         LeadershipEnd::Lost
     }
 
     /// One renewal, which is a single call while all is well. Returns whether the term goes on.
     async fn renew(&mut self, is_current: impl Fn() -> bool, unconfirmed: &mut u8) -> Result<bool, Error> {
-        let Some(mut lease) = self.known().cloned() else {
+        let Some(mut lease) = self.last_known_lease().cloned() else {
             return Ok(false);
         };
         let fence = Arc::clone(&self.fence);
         let can_act = || fence.is_open() || is_current();
-        let mut must_read = !self.is_in_touch || !fence.is_open();
+        let mut must_read = !self.last_call_succeeded || !fence.is_open();
         loop {
             if must_read {
                 let Some(stored) = self.read().await?.filter(|stored| term(stored) == term(&lease)) else {
@@ -455,7 +472,7 @@ impl Election {
                 Err(error) if !must_read && (error.is_conflict() || error.is_not_found()) => must_read = true,
                 Err(error) => return Err(error),
                 // An update recreates a Lease that was deleted. The new UID then ends the term.
-                Ok(_) if self.known().map(term) != Some(term(&lease)) => return Ok(false),
+                Ok(_) if self.last_known_lease().map(term) != Some(term(&lease)) => return Ok(false),
                 Ok(until) => {
                     *unconfirmed = 0;
                     if can_act() {
@@ -467,12 +484,12 @@ impl Election {
         }
     }
 
-    /// As [`hold`](Self::hold), for work that does not pause: a missed renew deadline is a loss.
+    /// As [`keep_leading`](Self::keep_leading), for work that does not pause: a missed renew deadline is a loss.
     pub async fn renew_until_lost(&mut self, cancel: &CancellationToken) -> LeadershipEnd {
         let fence = Arc::clone(&self.fence);
         tokio::select! {
             biased;
-            end = self.hold(|| false, cancel) => end,
+            end = self.keep_leading(|| false, cancel) => end,
             () = fence.until_closed() => {
                 tracing::error!("the lease was not renewed within the renew deadline");
                 LeadershipEnd::Lost

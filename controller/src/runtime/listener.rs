@@ -43,7 +43,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this time a client is asked to open a new connection, which may reach another replica.
 const MAX_CONNECTION_AGE: Duration = Duration::from_mins(5);
 /// How long the requests in flight on an HTTP/2 connection may take after its GOAWAY.
-const LAST_REQUESTS: Duration = Duration::from_secs(10);
+const GOAWAY_GRACE: Duration = Duration::from_secs(10);
 /// How long open connections are served at shutdown. Autoscalers retry their evictions every 10 s, and a review takes up to 2 s.
 pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(12);
 
@@ -149,7 +149,7 @@ impl Listener {
             };
             // A dual-stack socket reports IPv4 peers as ::ffff:a.b.c.d.
             let address = remote.ip().to_canonical();
-            make_way(&mut open, limit);
+            close_oldest_if_full(&mut open, limit);
             let tls = TlsAcceptor::from(Arc::clone(&self.tls.config));
             let (responder, is_trusted) = (Arc::clone(&responder), Arc::<Mutex<bool>>::default());
             let (trusted, cancel) = (Arc::clone(&is_trusted), cancel.clone());
@@ -162,7 +162,7 @@ impl Listener {
                     Ok(()) => {}
                 }
             });
-            open.push_back(Open {
+            open.push_back(OpenConnection {
                 address,
                 connection,
                 is_trusted,
@@ -175,7 +175,7 @@ impl Listener {
 }
 
 /// An open connection.
-struct Open {
+struct OpenConnection {
     address: IpAddr,
     connection: AbortHandle,
     /// Set after the handshake when the client has a certificate.
@@ -184,7 +184,7 @@ struct Open {
 
 /// At the limit, closes the oldest connection of the address that has the most, but never one with a client certificate. The
 /// kubelet's probes use few connections and are answered at once, so they always get through.
-fn make_way(open: &mut VecDeque<Open>, limit: usize) {
+fn close_oldest_if_full(open: &mut VecDeque<OpenConnection>, limit: usize) {
     open.retain(|one| !one.connection.is_finished());
     if open.len() < limit {
         return;
@@ -243,7 +243,7 @@ async fn serve_connection(
         served = connection.as_mut() => return Ok(served?),
         _ = tokio::time::timeout_at(old_at, cancel.cancelled()) => connection.as_mut().graceful_shutdown(),
     }
-    Ok(tokio::time::timeout(LAST_REQUESTS, connection).await??)
+    Ok(tokio::time::timeout(GOAWAY_GRACE, connection).await??)
 }
 
 /// The common name of a certificate.

@@ -17,7 +17,7 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(50);
 
 /// Whether the process can act without knowing the objects of a kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Need {
+pub enum WatchImportance {
     /// The process cannot act without this kind.
     Essential,
     /// The process can act without this kind.
@@ -28,13 +28,13 @@ type Handler = Box<dyn Fn() + Send + Sync>;
 
 /// The state of one server, as its watches see it.
 #[derive(Default)]
-pub struct Recovery {
+pub struct ServerRecovery {
     state: Mutex<State>,
     returns: watch::Sender<()>,
     handlers: Mutex<Vec<Handler>>,
 }
 
-impl std::fmt::Debug for Recovery {
+impl std::fmt::Debug for ServerRecovery {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Recovery").field(&self.state).finish()
     }
@@ -42,15 +42,15 @@ impl std::fmt::Debug for Recovery {
 
 #[derive(Debug, Default)]
 struct State {
-    is_away: bool,
+    is_unavailable: bool,
     returned_at: Option<Instant>,
     /// When a watch got 410, until all kinds are current again.
     expired_at: Option<Instant>,
-    watches: Vec<(Arc<WatchHealth>, Need)>,
+    watches: Vec<(Arc<WatchHealth>, WatchImportance)>,
 }
 
-impl Recovery {
-    pub(super) fn add_watch(&self, health: Arc<WatchHealth>, need: Need) {
+impl ServerRecovery {
+    pub(super) fn add_watch(&self, health: Arc<WatchHealth>, need: WatchImportance) {
         lock(&self.state).watches.push((health, need));
     }
 
@@ -67,12 +67,12 @@ impl Recovery {
 
     /// A watch has found the server unavailable.
     pub(super) fn unavailable(&self) {
-        lock(&self.state).is_away = true;
+        lock(&self.state).is_unavailable = true;
     }
 
     /// The server has accepted a watch. The first time after an outage, that ends every backoff.
     pub(super) fn succeeded(&self) {
-        if std::mem::take(&mut lock(&self.state).is_away) {
+        if std::mem::take(&mut lock(&self.state).is_unavailable) {
             lock(&self.state).returned_at = Some(Instant::now());
             self.returns.send_replace(());
             lock(&self.handlers).iter().for_each(|handler| handler());
@@ -89,8 +89,8 @@ impl Recovery {
     pub fn catching_up(&self) -> Option<Duration> {
         let mut state = lock(&self.state);
         let lasting = state.expired_at?.elapsed();
-        let is_awaited = |(health, need): &(Arc<WatchHealth>, Need)| {
-            let may_return = *need == Need::Essential || lasting < READY_GRACE;
+        let is_awaited = |(health, need): &(Arc<WatchHealth>, WatchImportance)| {
+            let may_return = *need == WatchImportance::Essential || lasting < READY_GRACE;
             health.is_listing() || (may_return && health.failure().is_some())
         };
         if !state.watches.iter().any(is_awaited) {

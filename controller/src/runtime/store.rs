@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::runtime::api::Error;
-use crate::runtime::fetched::Fetched;
+use crate::runtime::fetched::FetchedObjects;
 use crate::runtime::store_index::{Index, Indexed, LazyIndex, Term};
 use crate::runtime::store_view::View;
 use crate::runtime::watch_health::{READY_GRACE, WatchFailure, WatchHealth};
@@ -35,7 +35,7 @@ pub fn key_of<K: Resource>(object: &K) -> ObjectKey {
 pub struct Store<K> {
     pub(super) objects: Arc<RwLock<Objects<K>>>,
     pub(super) index: Arc<LazyIndex<K>>,
-    pub(super) fetched: Arc<Fetched<K>>,
+    pub(super) fetched: Arc<FetchedObjects<K>>,
     pub(super) synced: watch::Receiver<bool>,
     pub(super) health: Arc<WatchHealth>,
 }

@@ -37,7 +37,7 @@ pub trait Indexed: Resource + 'static {
     fn terms(&self, add: &mut dyn FnMut(Term<'_>));
 }
 
-type Terms<K> = fn(&K, &mut dyn FnMut(Term<'_>));
+type IndexFn<K> = fn(&K, &mut dyn FnMut(Term<'_>));
 
 /// The index of one store, once it is built, and its views.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl<K> Default for LazyIndex<K> {
 /// nobody can craft a collision.
 #[derive(Debug)]
 pub(super) struct Index<K> {
-    terms: Terms<K>,
+    terms: IndexFn<K>,
     hasher: RandomState,
     /// By term, then by object.
     entries: HashMap<u64, HashMap<u64, Arc<K>>>,

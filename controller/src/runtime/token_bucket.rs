@@ -10,18 +10,18 @@ use crate::runtime::sync::lock;
 #[derive(Debug)]
 pub struct TokenBucket {
     per_second: f64,
-    at_once: f64,
+    burst: f64,
     state: Mutex<(f64, Timestamp)>,
 }
 
 impl TokenBucket {
     /// A full bucket.
     #[must_use]
-    pub fn new(per_second: f64, at_once: f64, now: Timestamp) -> Self {
+    pub fn new(per_second: f64, burst: f64, now: Timestamp) -> Self {
         Self {
             per_second,
-            at_once,
-            state: Mutex::new((at_once, now)),
+            burst,
+            state: Mutex::new((burst, now)),
         }
     }
 
@@ -31,7 +31,7 @@ impl TokenBucket {
         let mut state = lock(&self.state);
         let (left, since) = *state;
         let gained = now.duration_since(since).as_secs_f64().max(0.0) * self.per_second;
-        let left = (left + gained).min(self.at_once);
+        let left = (left + gained).min(self.burst);
         let is_enough = left >= 1.0;
         *state = (if is_enough { left - 1.0 } else { left }, now.max(since));
         is_enough

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use crate::runtime::backoff::backoff;
-use crate::runtime::recovery::Recovery;
+use crate::runtime::recovery::ServerRecovery;
 use crate::runtime::watch_health::{LONGEST_PAUSE_IN_OUTAGE, is_unavailable};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(800);
@@ -28,7 +28,7 @@ pub(super) struct WatchBackoff {
 
 impl WatchBackoff {
     /// Pauses after an error with this status code, or without a response. `had_worked` says whether the watch worked until then.
-    pub(super) async fn pause(&mut self, code: Option<u16>, had_worked: bool, server: &Recovery) {
+    pub(super) async fn pause(&mut self, code: Option<u16>, had_worked: bool, server: &ServerRecovery) {
         let is_unavailable = is_unavailable(code);
         // An answer of another kind, such as the 410 after a restore, does not inherit the backoff of the outage before it.
         let is_first = self
@@ -72,7 +72,7 @@ mod tests {
             };
             for (code, limit) in [(code, 10); 9].into_iter().chain([(410, 1)]) {
                 let began = Instant::now();
-                backoff.pause(Some(code), false, &Recovery::default()).await;
+                backoff.pause(Some(code), false, &ServerRecovery::default()).await;
                 assert!(began.elapsed().as_secs() <= limit, "{code}");
             }
         }

@@ -28,7 +28,7 @@ pub(super) const RESUME_TIME: Duration = Duration::from_secs(1);
 pub(super) const LONGEST_PAUSE_IN_OUTAGE: Duration = Duration::from_secs(10);
 /// Within this time after its last error, a watch of an unavailable server has retried, and counts as working if the retry
 /// succeeded.
-pub(crate) const LAST_ATTEMPT: Duration =
+pub(crate) const RETRY_WINDOW: Duration =
     Duration::from_secs(LONGEST_PAUSE_IN_OUTAGE.as_secs() + STABLE_AFTER.as_secs() + 1);
 /// How long a server may take to begin the response to a list. A watch that is resumed has the deadline of a call.
 const OPEN_DEADLINE: Duration = Duration::from_mins(1);
@@ -73,28 +73,28 @@ struct State {
     listed_late_at: Option<Instant>,
     /// When the last error came that waiting is not likely to cure.
     given_up_at: Option<Instant>,
-    list: Option<List>,
+    list: Option<ListProgress>,
     last_error: Option<Instant>,
-    server: Contact,
+    server: ServerContact,
     /// The first admission review during a failure.
     reviewed_at: Option<Instant>,
 }
 
 /// A list that is not complete, with all its attempts.
 #[derive(Debug)]
-struct List {
+struct ListProgress {
     /// How many objects this attempt has received; `None` after it has failed.
     received: Option<usize>,
     /// The most that any attempt has received, and when. An attempt that only repeats an earlier one makes no progress.
-    record: (usize, Instant),
+    best_progress: (usize, Instant),
     has_failed: bool,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
-enum Contact {
+enum ServerContact {
     #[default]
-    Unbroken,
-    Silent,
+    AlwaysAvailable,
+    Unavailable,
     BackSince(Instant),
 }
 
@@ -105,14 +105,14 @@ impl State {
 
     /// Since when there is neither a working watch nor progress of a list.
     fn stalled_since(&self, now: Instant) -> Option<Instant> {
-        let progress = self.list.as_ref().map(|list| list.record.1);
+        let progress = self.list.as_ref().map(|list| list.best_progress.1);
         progress.or_else(|| Some(self.failing(now)?.0))
     }
 
     fn answered(&mut self) {
         self.is_opening = false;
-        if matches!(self.server, Contact::Silent) {
-            self.server = Contact::BackSince(Instant::now());
+        if matches!(self.server, ServerContact::Unavailable) {
+            self.server = ServerContact::BackSince(Instant::now());
         }
     }
 
@@ -152,10 +152,10 @@ impl WatchHealth {
     /// A list has begun, or is about to.
     pub fn listing(&self) {
         let (now, mut state) = (Instant::now(), lock(&self.0));
-        let record = (0, state.stalled_since(now).unwrap_or(now));
-        let list = state.list.get_or_insert(List {
+        let best_progress = (0, state.stalled_since(now).unwrap_or(now));
+        let list = state.list.get_or_insert(ListProgress {
             received: None,
-            record,
+            best_progress,
             has_failed: false,
         });
         list.received = Some(0);
@@ -165,15 +165,15 @@ impl WatchHealth {
     pub fn received(&self) {
         let mut state = lock(&self.0);
         state.answered();
-        if let Some(List {
+        if let Some(ListProgress {
             received: Some(count),
-            record,
+            best_progress,
             ..
         }) = &mut state.list
         {
             *count += 1;
-            if *count > record.0 {
-                *record = (*count, Instant::now());
+            if *count > best_progress.0 {
+                *best_progress = (*count, Instant::now());
             }
         }
     }
@@ -205,9 +205,9 @@ impl WatchHealth {
     #[must_use]
     pub fn answered_for(&self) -> Option<Duration> {
         match lock(&self.0).server {
-            Contact::Unbroken => Some(Duration::MAX),
-            Contact::Silent => None,
-            Contact::BackSince(at) => Some(at.elapsed()),
+            ServerContact::AlwaysAvailable => Some(Duration::MAX),
+            ServerContact::Unavailable => None,
+            ServerContact::BackSince(at) => Some(at.elapsed()),
         }
     }
 
@@ -235,7 +235,7 @@ impl WatchHealth {
             return false;
         };
         let quiet = lock(&self.0).last_error.map_or(lasting, |at| at.elapsed());
-        lasting.saturating_sub(quiet.min(LAST_ATTEMPT)) >= bound
+        lasting.saturating_sub(quiet.min(RETRY_WINDOW)) >= bound
     }
 
     /// Whether anything was ever delivered.
@@ -274,7 +274,7 @@ impl WatchHealth {
         self.fail(cause, grace);
         let mut state = lock(&self.0);
         if is_unavailable(code) {
-            state.server = Contact::Silent;
+            state.server = ServerContact::Unavailable;
         } else {
             state.answered();
         }

@@ -83,7 +83,7 @@ impl<K: std::fmt::Debug> std::fmt::Debug for WorkQueue<K> {
 #[derive(Debug)]
 struct State<K> {
     /// Whether workers take keys.
-    is_run: bool,
+    has_workers: bool,
     /// The number of ready keys at which the keys of deleted objects are next dropped.
     forget_at: usize,
     /// Keys for the next workers, in order.
@@ -122,7 +122,7 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
         Self {
             is_gone: Box::new(|_| false),
             state: Mutex::new(State {
-                is_run: false,
+                has_workers: false,
                 forget_at: FORGET_FROM,
                 ready: VecDeque::new(),
                 keys: HashMap::new(),
@@ -138,7 +138,7 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
 
     /// The same queue, which forgets keys for which `is_gone` holds while no worker runs. `is_gone` must not use the queue.
     #[must_use]
-    pub fn forgetting(mut self, is_gone: impl Fn(&K) -> bool + Send + Sync + 'static) -> Self {
+    pub fn with_is_gone(mut self, is_gone: impl Fn(&K) -> bool + Send + Sync + 'static) -> Self {
         self.is_gone = Box::new(is_gone);
         self
     }
@@ -183,7 +183,7 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
             state.keys.insert(key.clone(), known);
         }
         state.ready.push_back(key);
-        if !state.is_run && state.ready.len() >= state.forget_at {
+        if !state.has_workers && state.ready.len() >= state.forget_at {
             self.forget_gone(state);
         }
         self.metrics.added(state.ready.len());
@@ -207,7 +207,7 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
     fn begin(&self) {
         let now = self.clock.now();
         let mut state = lock(&self.state);
-        state.is_run = true;
+        state.has_workers = true;
         self.forget_gone(&mut state);
         // The time as a standby is no wait for a worker, and would raise `DrydockControllerLags` at each change of leader.
         for known in state.keys.values_mut() {
@@ -534,7 +534,7 @@ mod tests {
     async fn keys_of_objects_that_are_gone_are_forgotten_while_nobody_works() {
         let present: Arc<Mutex<HashSet<u32>>> = Arc::default();
         let clock = Arc::new(TokioClock(Instant::now()));
-        let queue = WorkQueue::new(clock, Metrics::default().queue("test")).forgetting({
+        let queue = WorkQueue::new(clock, Metrics::default().queue("test")).with_is_gone({
             let present = Arc::clone(&present);
             move |key| !lock(&present).contains(key)
         });

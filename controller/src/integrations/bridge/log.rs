@@ -5,7 +5,7 @@ use drydock_drain::node_drain::signaled_at;
 use super::review::Answer;
 use super::{Bridge, Reply, ReviewError, ReviewedEviction};
 use crate::integrations::temporary_requests::recorded_name;
-use crate::runtime::action_log::Subject;
+use crate::runtime::action_log::LogSubject;
 use crate::runtime::events::EventContent;
 
 impl Bridge {
@@ -26,7 +26,7 @@ impl Bridge {
             Ok((_, Answer::Gone { .. } | Answer::Probed)) => return,
             Err(failure) => EventContent::warning("ReviewFailed", "Review", failure.to_string()),
         };
-        let subject = Subject {
+        let subject = LogSubject {
             namespace: pod.namespace(),
             pod: pod.name(),
             node: pod.spec.node_name.as_deref().unwrap_or_default(),

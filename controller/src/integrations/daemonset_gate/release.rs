@@ -14,7 +14,7 @@ use super::metrics::GateMetrics;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::controllers::nodemaintenance::own_pods::rescue::RescuedNodes;
-use crate::runtime::action_log::{self, Subject};
+use crate::runtime::action_log::{self, LogSubject};
 use crate::runtime::api;
 use crate::runtime::events::{EventContent, object_reference};
 use crate::runtime::informer::ObjectKey;
@@ -101,7 +101,7 @@ impl GateRemover {
 }
 
 fn log_deletion(pod: &Pod) {
-    let subject = Subject {
+    let subject = LogSubject {
         namespace: pod.namespace(),
         pod: pod.name(),
         node: pod.spec.affinity.pinned_node.as_deref().unwrap_or_default(),

@@ -31,7 +31,7 @@ use crate::integrations::descheduler::metrics::NominationMetrics;
 use crate::integrations::lookup::InterceptorFinder;
 use crate::integrations::temporary_requests::metrics::ExpiringRequesterMetrics;
 use crate::integrations::temporary_requests::{EvictionAttempt, ExpiringRequester, PodToRequest};
-use crate::runtime::access::{Access, Refusal};
+use crate::runtime::access::{AccessDenial, SecurePortAuthorizer};
 use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::sync::lock;
 
@@ -67,7 +67,7 @@ pub struct Options {
 #[derive(Debug)]
 pub struct NominationRequester {
     context: Arc<Context>,
-    access: Arc<Access>,
+    access: Arc<SecurePortAuthorizer>,
     fence: Arc<LeaseFence>,
     lookup: InterceptorFinder,
     options: Options,
@@ -115,7 +115,7 @@ impl NominationRequester {
     #[must_use]
     pub fn new(
         context: Arc<Context>,
-        access: Arc<Access>,
+        access: Arc<SecurePortAuthorizer>,
         fence: Arc<LeaseFence>,
         lookup: InterceptorFinder,
         options: Options,
@@ -157,7 +157,7 @@ impl NominationRequester {
         response
     }
 
-    async fn read_and_answer(&self, request: Request<Incoming>) -> Result<String, Refusal> {
+    async fn read_and_answer(&self, request: Request<Incoming>) -> Result<String, AccessDenial> {
         if request.method() != Method::POST {
             return Err((StatusCode::METHOD_NOT_ALLOWED, "only POST\n".to_owned()));
         }
@@ -184,7 +184,11 @@ impl NominationRequester {
     }
 
     /// Requests the pods that fit into the limits. Returns the outcome of each nomination.
-    async fn nominate(&self, user: &UserInfo, nominations: &[Nomination]) -> Result<Vec<Outcome>, Refusal> {
+    async fn nominate(
+        &self,
+        user: &UserInfo,
+        nominations: &[Nomination],
+    ) -> Result<Vec<Outcome>, AccessDenial> {
         let not_leading = || {
             let text = "this replica does not lead, or is not ready: try again\n";
             (StatusCode::SERVICE_UNAVAILABLE, text.to_owned())
@@ -401,7 +405,7 @@ mod tests {
     fn requester(stores: Stores, fence: LeaseFence) -> (NominationRequester, crate::fixtures::Received) {
         let clock = clock_at(NOW);
         let (clients, received) = api_double(|request| (200, request.body.clone()));
-        let access = Access::new(host(), Vec::new(), Arc::clone(&clock) as _);
+        let access = SecurePortAuthorizer::new(host(), Vec::new(), Arc::clone(&clock) as _);
         let options = Options {
             limits: NominationLimits {
                 per_node: 2,

@@ -139,7 +139,7 @@ async fn call(client: &Client, method: &str) -> kube::Result<serde_json::Value> 
 #[tokio::test]
 async fn calls_share_a_connection_where_the_server_offers_http_2() {
     let server = Server::offering(&PROTOCOLS).await;
-    let client = sharing(&server.config, CLIENT, &transport(LeaseFence::open()));
+    let client = http2_client(&server.config, CLIENT, &transport(LeaseFence::open()));
     call(&client, "GET").await.unwrap();
     for response in join_all((0..20).map(|_| call(&client, "POST"))).await {
         response.unwrap();
@@ -159,7 +159,7 @@ async fn calls_share_a_connection_where_the_server_offers_http_2() {
 async fn calls_are_sent_to_servers_that_offer_only_http_1() {
     for protocols in [&[][..], &[&b"http/1.1"[..]][..]] {
         let server = Server::offering(protocols).await;
-        let client = sharing(&server.config, CLIENT, &transport(LeaseFence::open()));
+        let client = http2_client(&server.config, CLIENT, &transport(LeaseFence::open()));
         call(&client, "POST").await.unwrap();
         let requests = server.requests.lock().unwrap();
         assert_eq!(requests[0], (Version::HTTP_11, Some(AGENT)));
@@ -169,7 +169,7 @@ async fn calls_are_sent_to_servers_that_offer_only_http_1() {
 #[tokio::test]
 async fn calls_pass_the_fence_of_the_lease() {
     let server = Server::offering(&PROTOCOLS).await;
-    let client = sharing(&server.config, CLIENT, &transport(LeaseFence::closed()));
+    let client = http2_client(&server.config, CLIENT, &transport(LeaseFence::closed()));
     call(&client, "GET").await.unwrap();
     let error = call(&client, "POST").await.unwrap_err();
     let kube::Error::Service(error) = error else {

@@ -111,7 +111,7 @@ impl LeaseApi {
                 CancellationToken::new(),
             );
             candidate.acquire(|| is_stale().then(String::new), &cancel).await;
-            candidate.hold(|| !is_stale(), &cancel).await
+            candidate.keep_leading(|| !is_stale(), &cancel).await
         });
         pass(1).await;
         (fence, running)
@@ -157,7 +157,7 @@ async fn advance(seconds: u64) {
 #[tokio::test(start_paused = true)]
 async fn renewals_keep_the_latest_annotations_on_the_lease() {
     let (api, annotations) = (LeaseApi::new(), LeaseAnnotations::default());
-    let mut leader = api.candidate("a").following(annotations.subscribe());
+    let mut leader = api.candidate("a").with_annotations(annotations.subscribe());
     assert_eq!(leader.try_acquire_or_renew().await.unwrap(), Leadership::Leading);
     for (value, expected) in [("on", Some("on")), ("other", Some("other")), ("", None)] {
         annotations.set("setting", value.to_owned());

@@ -50,7 +50,7 @@ pub(super) async fn serve<R: Future<Output = Response<Full<Bytes>>>>(
 ) -> hyper::Result<()> {
     let (stage, mut stages) = watch::channel(Stage::Idle { is_reader: false });
     let (reader, writer) = tokio::io::split(stream);
-    let stream = tokio::io::join(Observed(reader, stage.clone()), writer);
+    let stream = tokio::io::join(FirstByteReader(reader, stage.clone()), writer);
     let (stage, is_in_service) = (&stage, &is_in_service);
     let service = service_fn(move |request: Request<Incoming>| {
         stage.send_replace(Stage::Answering);
@@ -93,9 +93,9 @@ pub(super) async fn serve<R: Future<Output = Response<Full<Bytes>>>>(
 }
 
 /// Notes the first byte of each request.
-struct Observed<R>(R, watch::Sender<Stage>);
+struct FirstByteReader<R>(R, watch::Sender<Stage>);
 
-impl<R: AsyncRead + Unpin> AsyncRead for Observed<R> {
+impl<R: AsyncRead + Unpin> AsyncRead for FirstByteReader<R> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -10,9 +10,14 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 /// A connection that never ends.
-fn connect(connections: &mut JoinSet<()>, open: &mut VecDeque<Open>, address: IpAddr, is_trusted: bool) {
-    make_way(open, LIMIT);
-    open.push_back(Open {
+fn connect(
+    connections: &mut JoinSet<()>,
+    open: &mut VecDeque<OpenConnection>,
+    address: IpAddr,
+    is_trusted: bool,
+) {
+    close_oldest_if_full(open, LIMIT);
+    open.push_back(OpenConnection {
         address,
         connection: connections.spawn(std::future::pending()),
         is_trusted: Arc::new(Mutex::new(is_trusted)),

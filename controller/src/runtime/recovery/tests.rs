@@ -42,7 +42,7 @@ fn server(is_up: &Arc<AtomicBool>) -> Client {
 #[tokio::test(start_paused = true)]
 async fn the_first_success_after_an_outage_ends_the_backoff_of_all_watches_once() {
     let (recovery, is_up, cancel) = (
-        Arc::<Recovery>::default(),
+        Arc::<ServerRecovery>::default(),
         Arc::default(),
         CancellationToken::new(),
     );
@@ -52,7 +52,7 @@ async fn the_first_success_after_an_outage_ends_the_backoff_of_all_watches_once(
     let mut stores = Vec::new();
     for _ in 0..5 {
         let (informer, store) = Informer::<ConfigMap>::new(|_| {});
-        let informer = informer.of_server(&recovery, Need::Essential);
+        let informer = informer.of_server(&recovery, WatchImportance::Essential);
         tokio::spawn(informer.run(server(&is_up), cancel.clone()));
         stores.push(store);
         sleep(Duration::from_secs(1)).await;
@@ -74,8 +74,13 @@ async fn the_first_success_after_an_outage_ends_the_backoff_of_all_watches_once(
 
 #[tokio::test(start_paused = true)]
 async fn after_a_410_the_caches_are_current_when_each_kind_that_can_be_read_is() {
-    let recovery = Recovery::default();
-    let [first, second, optional] = [Need::Essential, Need::Essential, Need::Optional].map(|need| {
+    let recovery = ServerRecovery::default();
+    let [first, second, optional] = [
+        WatchImportance::Essential,
+        WatchImportance::Essential,
+        WatchImportance::Optional,
+    ]
+    .map(|need| {
         let health = Arc::<WatchHealth>::default();
         health.failed("unavailable (503)".to_owned());
         recovery.add_watch(Arc::clone(&health), need);
@@ -97,8 +102,8 @@ async fn after_a_410_the_caches_are_current_when_each_kind_that_can_be_read_is()
 
 #[tokio::test(start_paused = true)]
 async fn work_that_the_return_wakes_waits_for_a_410_that_follows_it() {
-    let (recovery, health) = (Recovery::default(), Arc::<WatchHealth>::default());
-    recovery.add_watch(Arc::clone(&health), Need::Essential);
+    let (recovery, health) = (ServerRecovery::default(), Arc::<WatchHealth>::default());
+    recovery.add_watch(Arc::clone(&health), WatchImportance::Essential);
     recovery.unavailable();
     recovery.succeeded();
     let began = Instant::now();

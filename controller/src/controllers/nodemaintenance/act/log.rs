@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
 use crate::cache::node_state::{self, NodeAction, is_unschedulable};
-use crate::runtime::action_log::{self, ActionLog, Subject};
+use crate::runtime::action_log::{self, ActionLog, LogSubject};
 use crate::runtime::events::EventContent;
 
 /// Logs a cordon or release. It is called only after a successful write, so retries log no duplicates. `node` is the version
@@ -38,10 +38,10 @@ pub(super) fn node_change(node: &Node, action: &NodeAction) {
         }
         _ => return,
     };
-    let subject = Subject {
+    let subject = LogSubject {
         node: &node.name_any(),
         requester: &record.map(node_state::NodeRecord::names).unwrap_or_default(),
-        ..Subject::default()
+        ..LogSubject::default()
     };
     action_log::write(subject, &content);
 }
@@ -54,7 +54,7 @@ pub(super) fn blockers(log: &ActionLog, maintenance: &NodeMaintenance, status: &
         if is_reason_of_request && !blocker.request.is_empty() {
             continue;
         }
-        let subject = Subject {
+        let subject = LogSubject {
             namespace: &blocker.namespace,
             pod: &blocker.pod,
             node: &blocker.node,

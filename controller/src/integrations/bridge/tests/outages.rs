@@ -9,7 +9,7 @@ use http_body_util::BodyExt as _;
 use super::drains::{all, at, cordoned, cordoned_by, node, replica, surging};
 use super::*;
 use crate::runtime::informer::Informer;
-use crate::runtime::recovery::Need;
+use crate::runtime::recovery::WatchImportance;
 
 /// A bridge over these stores, where calls with this method take so long; the number of those that ended; its clock.
 fn slow(
@@ -318,7 +318,7 @@ async fn while_the_caches_catch_up_evictions_wait_until_the_list_stalls_also_tho
         let web = all(&[&intercepted(), &json!({"metadata": {"namespace": namespace}})]);
         let stores = on_cordoned_node(stores(&web, request));
         let (informer, hooks) = Informer::<drydock_client::evictionhook::EvictionHook>::new(|_| {});
-        drop(informer.of_server(&stores.servers.drydock, Need::Optional));
+        drop(informer.of_server(&stores.servers.drydock, WatchImportance::Optional));
         hooks.health().listing();
         stores.servers.drydock.expired();
         let web = all(&[&json!({"metadata": {"name": "web", "uid": "uid-1"}}), &web]);
