@@ -13,7 +13,7 @@ pub(crate) use self::selectors::{field_requirements, label_requirements};
 use crate::{
     error::{ApiError, DeniedResource},
     host::{AccessReview, AccessVerdict, Attributes, HostError, ResourceAttributes, reviews::Reviews},
-    metrics::{Metrics, Outcome},
+    metrics::{AuthResult, Metrics},
     request::{Query, RequestInfo, Verb, user::MASTERS},
 };
 
@@ -22,8 +22,8 @@ pub const DEFAULT_ALWAYS_ALLOW: [&str; 3] = ["/healthz", "/readyz", "/livez"];
 
 /// Selectors above these limits are left out of reviews, which are then about all objects: the host is not sent what
 /// strangers may make as large as they like.
-const SELECTOR_BYTES: usize = 4096;
-const SELECTOR_TERMS: usize = 100;
+const MAX_SELECTOR_BYTES: usize = 4096;
+const MAX_SELECTOR_TERMS: usize = 100;
 
 /// The outcome of an authorization.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,10 +90,10 @@ impl Authorizer {
         let before = Instant::now();
         let forbid = |reason: String| (Decision::Forbid(reason.clone()), reason);
         let (result, outcome) = match self.verdict(review, earlier).await {
-            Ok(AccessVerdict::Allowed(reason)) => (Ok((Decision::Allow, reason)), Outcome::Allowed),
-            Ok(AccessVerdict::Denied(reason)) => (Ok(forbid(reason)), Outcome::Denied),
-            Ok(AccessVerdict::NoOpinion(reason)) => (Ok(forbid(reason)), Outcome::NoOpinion),
-            Err(error) => (Err(error), Outcome::Error),
+            Ok(AccessVerdict::Allowed(reason)) => (Ok((Decision::Allow, reason)), AuthResult::Allowed),
+            Ok(AccessVerdict::Denied(reason)) => (Ok(forbid(reason)), AuthResult::Denied),
+            Ok(AccessVerdict::NoOpinion(reason)) => (Ok(forbid(reason)), AuthResult::NoOpinion),
+            Err(error) => (Err(error), AuthResult::Error),
         };
         self.metrics.authorized(outcome, before.elapsed());
         result
@@ -101,7 +101,7 @@ impl Authorizer {
 
     /// Whether everybody is allowed, without a review.
     #[must_use]
-    pub fn is_open(&self, attributes: &Attributes) -> bool {
+    pub fn is_always_allowed(&self, attributes: &Attributes) -> bool {
         match attributes {
             Attributes::Path { path, .. } => self.always_allow.iter().any(|rule| matches_rule(rule, path)),
             Attributes::Resource(_) => false,
@@ -116,7 +116,7 @@ impl Authorizer {
         if review.user.in_group(MASTERS) {
             return Ok(AccessVerdict::Allowed(String::new()));
         }
-        if self.is_open(&review.attributes) {
+        if self.is_always_allowed(&review.attributes) {
             return Ok(AccessVerdict::Allowed(String::new()));
         }
         let (verdict, _) = match earlier {
@@ -135,7 +135,7 @@ fn matches_rule(rule: &str, path: &str) -> bool {
 }
 
 /// The response to a review that has failed: 429 if too many are waiting, so that the client retries, and else `otherwise`.
-pub(crate) fn unreviewed(otherwise: ApiError, error: Arc<HostError>) -> ApiError {
+pub(crate) fn review_failure_response(otherwise: ApiError, error: Arc<HostError>) -> ApiError {
     match *error {
         HostError::Overloaded => ApiError::overloaded(),
         _ => otherwise,
@@ -176,9 +176,9 @@ pub fn attributes(info: &RequestInfo, query: &Query) -> Attributes {
     let requirements = |parameter: &str, parse: fn(&str) -> Vec<_>| {
         let selector = query
             .first(parameter)
-            .filter(|text| selects && text.len() <= SELECTOR_BYTES);
+            .filter(|text| selects && text.len() <= MAX_SELECTOR_BYTES);
         let parsed = selector.map(parse).unwrap_or_default();
-        if parsed.len() <= SELECTOR_TERMS {
+        if parsed.len() <= MAX_SELECTOR_TERMS {
             parsed
         } else {
             Vec::new()

@@ -31,12 +31,12 @@ pub trait Backend: Store {
     fn register_metrics(&self, registry: &mut Registry);
 
     /// Changes of the members behind the store, for people; none for an embedded store.
-    fn notices(&self) -> Option<broadcast::Receiver<EtcdNotice>> {
+    fn member_notices(&self) -> Option<broadcast::Receiver<EtcdNotice>> {
         None
     }
 
     /// For people, where backups are taken if this store takes none.
-    fn backups_are_elsewhere(&self) -> Option<&'static str> {
+    fn external_backup_hint(&self) -> Option<&'static str> {
         None
     }
 
@@ -117,11 +117,11 @@ impl Backend for EtcdStore {
         self.metrics().register(registry);
     }
 
-    fn notices(&self) -> Option<broadcast::Receiver<EtcdNotice>> {
+    fn member_notices(&self) -> Option<broadcast::Receiver<EtcdNotice>> {
         Some(Self::notices(self))
     }
 
-    fn backups_are_elsewhere(&self) -> Option<&'static str> {
+    fn external_backup_hint(&self) -> Option<&'static str> {
         Some(ETCD_BACKUPS)
     }
 
@@ -154,7 +154,7 @@ pub enum OpenError {
     Refused(#[source] Box<dyn Error + Send + Sync>),
     /// Values are sealed, and no configuration says how: new ones would be written in clear.
     #[error("{values} values are encrypted, such as {first}, and --encryption-provider-config is missing")]
-    Sealed {
+    Encrypted {
         /// How many.
         values: u64,
         /// Why the first one does not open; names it.
@@ -171,7 +171,7 @@ pub enum OpenError {
 /// The options of a store, for a server and for work on its files alike.
 pub(crate) fn options(config: &StorageConfig, encryption: &Encryption) -> Options {
     Options {
-        seal: encryption.seal(),
+        seal: encryption.transformer(),
         durability: match config.durability {
             Durability::Strict => drydock_storage::Durability::Strict,
             Durability::Relaxed(interval) => drydock_storage::Durability::Relaxed { interval },
@@ -187,7 +187,7 @@ pub(crate) fn options(config: &StorageConfig, encryption: &Encryption) -> Option
 /// The options of a store in etcd.
 pub(crate) fn etcd_options(config: &EtcdConfig, encryption: &Encryption) -> EtcdOptions {
     EtcdOptions {
-        seal: encryption.seal(),
+        seal: encryption.transformer(),
         tls: EtcdTls {
             ca: config.files.ca.clone(),
             certificate: config.files.certificate.clone(),
@@ -232,14 +232,14 @@ async fn open_etcd(config: &EtcdConfig, encryption: &Encryption) -> Result<EtcdS
 /// Opens the embedded store on a thread of its own, whose rank the threads of the store inherit: see [`crate::threads`].
 async fn open_rocks(config: &StorageConfig, encryption: &Encryption) -> Result<RocksStore, OpenError> {
     let options = options(config, encryption);
-    let (store, report) = threads::beside_workers(move || RocksStore::open(options))
+    let (store, report) = threads::run_on_new_thread(move || RocksStore::open(options))
         .await
         .map_err(OpenError::NoThread)?
         .ok_or(OpenError::Panicked)?
         .map_err(|error| OpenError::Refused(error.into()))?;
     log_opened(&report, config.durability);
     match report.unopened_because {
-        Some(first) if config.encryption.is_none() => Err(OpenError::Sealed {
+        Some(first) if config.encryption.is_none() => Err(OpenError::Encrypted {
             values: report.unopened,
             first,
         }),

@@ -6,7 +6,7 @@
 //! missing files are copied. A backup continues when the client disconnects; only one runs at a time.
 //!
 //! Only callers who may also `delete` the path remove older backups: all but the newest three, or as many as `?keep=` says.
-//! For others nothing is removed, and there is an end of backups when [`MOST`] exist. With a [`Schedule`], its retention
+//! For others nothing is removed, and there is an end of backups when [`MAX_BACKUPS`] exist. With a [`BackupScheduler`], its retention
 //! is the default for incremental backups, and the backups that it keeps do not count against that limit.
 
 mod schedule;
@@ -17,8 +17,8 @@ use std::sync::Arc;
 use http::{HeaderMap, Method, StatusCode};
 use tokio::sync::Semaphore;
 
-pub(crate) use self::schedule::Schedule;
-use crate::authorization::{Authorizer, Decision, denial, unreviewed};
+pub(crate) use self::schedule::BackupScheduler;
+use crate::authorization::{Authorizer, Decision, denial, review_failure_response};
 use crate::backend::Backend;
 use crate::config::StorageConfig;
 use crate::error::ApiError;
@@ -31,9 +31,9 @@ const PATH: &str = "/storage/backups";
 /// The folder of whole backups below the data folder.
 const FOLDER: &str = "backups";
 /// How many backups are kept without `?keep=`.
-const KEEP: usize = 3;
+const DEFAULT_KEEP: usize = 3;
 /// How many backups may exist when a caller who may not remove any takes one more.
-const MOST: usize = 10;
+const MAX_BACKUPS: usize = 10;
 
 /// Takes backups of a store.
 pub(crate) struct Backups<S> {
@@ -65,7 +65,7 @@ impl<S: Backend> Backups<S> {
     /// # Errors
     /// 403 for a caller who names a number and may not remove backups, 400 for a negative number, 500 if the host cannot be
     /// asked.
-    async fn kept(
+    async fn backups_to_keep(
         &self,
         query: &Query,
         user: &Arc<UserInfo>,
@@ -86,7 +86,7 @@ impl<S: Backend> Backups<S> {
             },
         };
         let decision = self.authorizer.decide(&review).await.map_err(|error| {
-            unreviewed(
+            review_failure_response(
                 ApiError::internal("the permission to remove backups could not be reviewed"),
                 error,
             )
@@ -98,18 +98,20 @@ impl<S: Backend> Backups<S> {
         }
     }
 
-    async fn take(
+    async fn take_backup(
         &self,
         query: &Query,
         user: &Arc<UserInfo>,
     ) -> Result<http::Response<ResponseBody>, ApiError> {
-        if let Some(elsewhere) = self.store.backups_are_elsewhere() {
+        if let Some(elsewhere) = self.store.external_backup_hint() {
             return Err(ApiError::bad_request(elsewhere));
         }
         let incremental = query.boolean("incremental").unwrap_or(false);
         let scheduled = self.scheduled_keep.filter(|_| incremental);
-        let keep = self.kept(query, user, scheduled.unwrap_or(KEEP)).await?;
-        let most = MOST.saturating_add(scheduled.unwrap_or(0));
+        let keep = self
+            .backups_to_keep(query, user, scheduled.unwrap_or(DEFAULT_KEEP))
+            .await?;
+        let most = MAX_BACKUPS.saturating_add(scheduled.unwrap_or(0));
         let folder = if incremental {
             self.incremental_folder.clone().ok_or_else(|| {
                 ApiError::bad_request("this server has no --incremental-backup-dir to put the backup into")
@@ -161,11 +163,11 @@ impl<S: Backend> Backups<S> {
 }
 
 impl<S: Backend> Extension for Backups<S> {
-    fn claims(&self, _: &ResourceRequest) -> bool {
+    fn serves(&self, _: &ResourceRequest) -> bool {
         false
     }
 
-    fn claims_path(&self, path: &str) -> bool {
+    fn serves_path(&self, path: &str) -> bool {
         path.trim_end_matches('/') == PATH
     }
 
@@ -174,7 +176,7 @@ impl<S: Backend> Extension for Backups<S> {
             if context.info.method != Method::POST {
                 return Err(ApiError::method_not_allowed());
             }
-            self.take(&context.query, &context.user).await
+            self.take_backup(&context.query, &context.user).await
         })
     }
 }
@@ -249,7 +251,7 @@ mod tests {
         let backups = Backups::new(store.clone(), &settings(folder.path()), authorizer());
         let jane = user("people");
         for keep in ["keep=0", "keep=1"] {
-            let refused = backups.take(&Query::parse(keep), &jane).await.unwrap_err();
+            let refused = backups.take_backup(&Query::parse(keep), &jane).await.unwrap_err();
             assert_eq!(
                 (refused.code().as_u16(), refused.to_string().as_str()),
                 (
@@ -259,7 +261,7 @@ mod tests {
             );
         }
         let found = || count(&folder.path().join(FOLDER), false);
-        for number in 0..=MOST {
+        for number in 0..=MAX_BACKUPS {
             let value = Value {
                 bytes: "{}".into(),
                 form: "v1".into(),
@@ -267,15 +269,18 @@ mod tests {
             };
             let key = Key::new("g", "r", "ns", &format!("n{number}")).unwrap();
             store.transact(Transaction::create(key, value)).await.unwrap();
-            let taken = backups.take(&Query::default(), &jane).await;
+            let taken = backups.take_backup(&Query::default(), &jane).await;
             assert_eq!(
                 taken.map_err(|error| error.code().as_u16()).err(),
-                (number == MOST).then_some(429)
+                (number == MAX_BACKUPS).then_some(429)
             );
         }
-        assert_eq!(found(), MOST);
-        backups.take(&Query::default(), &user(MASTERS)).await.unwrap();
-        assert_eq!(found(), KEEP);
+        assert_eq!(found(), MAX_BACKUPS);
+        backups
+            .take_backup(&Query::default(), &user(MASTERS))
+            .await
+            .unwrap();
+        assert_eq!(found(), DEFAULT_KEEP);
     }
 
     #[tokio::test]
@@ -285,7 +290,11 @@ mod tests {
         let nowhere = Backups::new(store.clone(), &settings(folder.path()), authorizer());
         let query = Query::parse("incremental=true&keep=2");
         assert_eq!(
-            nowhere.take(&query, &user(MASTERS)).await.unwrap_err().code(),
+            nowhere
+                .take_backup(&query, &user(MASTERS))
+                .await
+                .unwrap_err()
+                .code(),
             400
         );
         let backups = Backups::new(
@@ -298,7 +307,11 @@ mod tests {
         );
         for _ in 0..3 {
             assert_eq!(
-                backups.take(&query, &user(MASTERS)).await.unwrap().status(),
+                backups
+                    .take_backup(&query, &user(MASTERS))
+                    .await
+                    .unwrap()
+                    .status(),
                 StatusCode::CREATED
             );
         }
@@ -329,7 +342,7 @@ mod tests {
             let key = Key::new("g", "r", "ns", name).unwrap();
             store.transact(Transaction::create(key, value)).await.unwrap();
             let response = backups
-                .take(&Query::parse("keep=2"), &user(MASTERS))
+                .take_backup(&Query::parse("keep=2"), &user(MASTERS))
                 .await
                 .unwrap();
             assert_eq!(response.status(), StatusCode::CREATED);
@@ -353,7 +366,7 @@ mod tests {
         let backups = Backups::new(store, &settings(folder.path()), authorizer());
         assert_eq!(
             backups
-                .take(&Query::parse("keep=-1"), &user(MASTERS))
+                .take_backup(&Query::parse("keep=-1"), &user(MASTERS))
                 .await
                 .unwrap_err()
                 .code(),
@@ -362,7 +375,7 @@ mod tests {
         let _running = backups.permit.acquire().await.unwrap();
         assert_eq!(
             backups
-                .take(&Query::default(), &user(MASTERS))
+                .take_backup(&Query::default(), &user(MASTERS))
                 .await
                 .unwrap_err()
                 .code(),
@@ -381,7 +394,7 @@ mod tests {
             ("/storage", false),
             ("/apis", false),
         ] {
-            assert_eq!(backups.claims_path(path), claimed, "{path}");
+            assert_eq!(backups.serves_path(path), claimed, "{path}");
         }
     }
 
@@ -393,16 +406,16 @@ mod tests {
             incremental_backup_dir: Some(copies.path().to_owned()),
             backup_schedule: Some(crate::config::BackupSchedule {
                 interval: Duration::from_hours(1),
-                keep: MOST,
+                keep: MAX_BACKUPS,
             }),
             ..settings(data.path())
         };
         let backups = Backups::new(store, &config, authorizer());
         let query = Query::parse("incremental=true");
-        for _ in 0..=MOST {
-            backups.take(&query, &user("people")).await.unwrap();
+        for _ in 0..=MAX_BACKUPS {
+            backups.take_backup(&query, &user("people")).await.unwrap();
         }
-        backups.take(&query, &user(MASTERS)).await.unwrap();
-        assert_eq!(count(copies.path(), true), MOST);
+        backups.take_backup(&query, &user(MASTERS)).await.unwrap();
+        assert_eq!(count(copies.path(), true), MAX_BACKUPS);
     }
 }

@@ -12,7 +12,7 @@ use crate::request::Query;
 
 /// The paths that a check is part of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub enum HealthCheckScope {
     /// All three: a failure is a reason to restart the process.
     All,
     /// `/healthz` and `/livez` only: the check of this name for `/readyz` is another one.
@@ -23,19 +23,19 @@ pub enum Scope {
 
 type Probe = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
 
-struct Check {
+struct HealthCheck {
     name: String,
-    scope: Scope,
+    scope: HealthCheckScope,
     probe: Probe,
 }
 
 /// Collects checks before the server starts.
 #[derive(Default)]
-pub struct HealthBuilder(Vec<Check>);
+pub struct HealthBuilder(Vec<HealthCheck>);
 
 /// The checks of a server. Clones share them.
 #[derive(Clone)]
-pub struct Health(Arc<[Check]>);
+pub struct Health(Arc<[HealthCheck]>);
 
 impl fmt::Debug for Health {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -50,8 +50,8 @@ impl HealthBuilder {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
-            .check("ping", Scope::All, || Ok(()))
-            .check("log", Scope::All, || Ok(()))
+            .check("ping", HealthCheckScope::All, || Ok(()))
+            .check("log", HealthCheckScope::All, || Ok(()))
     }
 
     /// Adds a check. It must return at once, from state in memory. Names that dashboards use: `etcd` (storage), `informer-sync`, `etcd-readiness`, `shutdown`, `poststarthook/NAME`.
@@ -59,10 +59,10 @@ impl HealthBuilder {
     pub fn check(
         mut self,
         name: impl Into<String>,
-        scope: Scope,
+        scope: HealthCheckScope,
         probe: impl Fn() -> Result<(), String> + Send + Sync + 'static,
     ) -> Self {
-        self.0.push(Check {
+        self.0.push(HealthCheck {
             name: name.into(),
             scope,
             probe: Box::new(probe),
@@ -71,12 +71,12 @@ impl HealthBuilder {
     }
 
     /// Adds `poststarthook/NAME`, which passes once the returned mark is set.
-    pub fn post_start_hook(&mut self, name: &str) -> Mark {
-        let mark = Mark::default();
-        let seen = mark.clone();
-        self.0.push(Check {
+    pub fn post_start_hook(&mut self, name: &str) -> OnceFlag {
+        let flag = OnceFlag::default();
+        let seen = flag.clone();
+        self.0.push(HealthCheck {
             name: format!("poststarthook/{name}"),
-            scope: Scope::All,
+            scope: HealthCheckScope::All,
             probe: Box::new(move || {
                 if seen.is_set() {
                     Ok(())
@@ -85,7 +85,7 @@ impl HealthBuilder {
                 }
             }),
         });
-        mark
+        flag
     }
 
     /// The finished set.
@@ -97,9 +97,9 @@ impl HealthBuilder {
 
 /// A flag that is set once.
 #[derive(Clone, Debug, Default)]
-pub struct Mark(Arc<OnceLock<()>>);
+pub struct OnceFlag(Arc<OnceLock<()>>);
 
-impl Mark {
+impl OnceFlag {
     /// Sets the flag.
     pub fn set(&self) {
         // Setting it twice has no effect.
@@ -115,13 +115,13 @@ impl Mark {
 
 /// One of the three paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Endpoint {
+enum HealthEndpoint {
     Healthz,
     Livez,
     Readyz,
 }
 
-impl Endpoint {
+impl HealthEndpoint {
     const fn as_str(self) -> &'static str {
         match self {
             Self::Healthz => "healthz",
@@ -132,8 +132,12 @@ impl Endpoint {
 }
 
 /// Splits `/readyz/etcd` into endpoint and check; none for other paths.
-fn endpoint(path: &str) -> Option<(Endpoint, Option<&str>)> {
-    for endpoint in [Endpoint::Healthz, Endpoint::Livez, Endpoint::Readyz] {
+fn endpoint(path: &str) -> Option<(HealthEndpoint, Option<&str>)> {
+    for endpoint in [
+        HealthEndpoint::Healthz,
+        HealthEndpoint::Livez,
+        HealthEndpoint::Readyz,
+    ] {
         let Some(rest) = path
             .strip_prefix('/')
             .and_then(|path| path.strip_prefix(endpoint.as_str()))
@@ -178,18 +182,19 @@ impl Health {
     /// Whether `/readyz` passes.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.checks(Endpoint::Readyz).all(|check| (check.probe)().is_ok())
+        self.checks(HealthEndpoint::Readyz)
+            .all(|check| (check.probe)().is_ok())
     }
 
-    fn checks(&self, endpoint: Endpoint) -> impl Iterator<Item = &Check> {
+    fn checks(&self, endpoint: HealthEndpoint) -> impl Iterator<Item = &HealthCheck> {
         self.0.iter().filter(move |check| match check.scope {
-            Scope::All => true,
-            Scope::Live => endpoint != Endpoint::Readyz,
-            Scope::Ready => endpoint == Endpoint::Readyz,
+            HealthCheckScope::All => true,
+            HealthCheckScope::Live => endpoint != HealthEndpoint::Readyz,
+            HealthCheckScope::Ready => endpoint == HealthEndpoint::Readyz,
         })
     }
 
-    fn respond_all(&self, endpoint: Endpoint, query: &Query) -> Response<Bytes> {
+    fn respond_all(&self, endpoint: HealthEndpoint, query: &Query) -> Response<Bytes> {
         let excluded: Vec<&str> = query.all("exclude").filter(|name| !name.is_empty()).collect();
         let mut used = vec![false; excluded.len()];
         let mut report: Vec<String> = Vec::new();
@@ -279,7 +284,7 @@ mod tests {
 
     fn health(storage: &Arc<AtomicBool>) -> Health {
         let storage = Arc::clone(storage);
-        let mut builder = HealthBuilder::new().check("etcd", Scope::All, move || {
+        let mut builder = HealthBuilder::new().check("etcd", HealthCheckScope::All, move || {
             if storage.load(Ordering::Relaxed) {
                 Ok(())
             } else {
@@ -288,7 +293,9 @@ mod tests {
         });
         builder.post_start_hook("a").set();
         builder.post_start_hook("b").set();
-        builder.check("shutdown", Scope::Ready, || Ok(())).build()
+        builder
+            .check("shutdown", HealthCheckScope::Ready, || Ok(()))
+            .build()
     }
 
     fn check(ok: bool, target: &str, code: u16, body: &str) {
@@ -361,7 +368,7 @@ mod tests {
     #[test]
     fn unfinished_hooks_fail_readiness() {
         let mut builder = HealthBuilder::new();
-        let mark = builder.post_start_hook("cache");
+        let flag = builder.post_start_hook("cache");
         let health = builder.build();
         let code = || {
             health
@@ -369,7 +376,7 @@ mod tests {
                 .map(|r| r.status())
         };
         assert_eq!(code(), Some(StatusCode::INTERNAL_SERVER_ERROR));
-        mark.set();
+        flag.set();
         assert_eq!(code(), Some(StatusCode::OK));
     }
 }

@@ -16,11 +16,11 @@ use crate::backend::{EtcdMemberChange, EtcdNotice};
 use crate::host::{Host, HostEvent};
 
 /// The shortest time between two events of one kind about one member.
-const AGAIN: Duration = Duration::from_mins(1);
+const MIN_EVENT_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Records events until `stopped`, or until the store is gone.
 pub(crate) async fn run(mut notices: Receiver<EtcdNotice>, host: Arc<dyn Host>, stopped: CancellationToken) {
-    let mut reported = Reported::default();
+    let mut reported = LastReported::default();
     loop {
         let notice = tokio::select! {
             () = stopped.cancelled() => return,
@@ -40,9 +40,9 @@ pub(crate) async fn run(mut notices: Receiver<EtcdNotice>, host: Arc<dyn Host>, 
 
 /// When what was reported last. Bounded by the number of endpoints.
 #[derive(Default)]
-struct Reported(HashMap<(String, &'static str), Instant>);
+struct LastReported(HashMap<(String, &'static str), Instant>);
 
-impl Reported {
+impl LastReported {
     fn is_due(&mut self, notice: &EtcdNotice, now: Instant) -> bool {
         let last = self.0.entry((notice.endpoint.clone(), reason(&notice.change)));
         match last {
@@ -51,7 +51,7 @@ impl Reported {
                 true
             }
             std::collections::hash_map::Entry::Occupied(mut entry) => {
-                let is_due = now.duration_since(*entry.get()) >= AGAIN;
+                let is_due = now.duration_since(*entry.get()) >= MIN_EVENT_INTERVAL;
                 if is_due {
                     entry.insert(now);
                 }
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_member_that_comes_and_goes_is_reported_once_a_minute() {
-        let (mut reported, began) = (Reported::default(), Instant::now());
+        let (mut reported, began) = (LastReported::default(), Instant::now());
         let mut is_due =
             |endpoint, seconds| reported.is_due(&gone(endpoint, "x"), began + Duration::from_secs(seconds));
         assert_eq!(

@@ -24,7 +24,7 @@ pub use self::{
     audit::AuditMetrics,
     exposition::Exposition,
     flow_control::{FlowExecuting, FlowMetrics, FlowWaiting},
-    labels::{Outcome, RequestLabels, ServedResource},
+    labels::{AuthResult, RequestLabels, ServedResource},
 };
 use self::{
     labels::{
@@ -235,7 +235,7 @@ impl Metrics {
     }
 
     /// Counts an authentication, with the user's name if it succeeded.
-    pub fn authenticated(&self, outcome: Outcome, user: Option<&str>, took: Duration) {
+    pub fn authenticated(&self, outcome: AuthResult, user: Option<&str>, took: Duration) {
         let result = ResultLabels {
             result: outcome.as_str(),
         };
@@ -253,7 +253,7 @@ impl Metrics {
     }
 
     /// Counts an authorization.
-    pub fn authorized(&self, outcome: Outcome, took: Duration) {
+    pub fn authorized(&self, outcome: AuthResult, took: Duration) {
         let result = ResultLabels {
             result: outcome.as_str(),
         };
@@ -380,7 +380,7 @@ mod tests {
         let labels = metrics.labels(&info, false).unwrap();
         metrics.responded(&labels, 200, Duration::from_millis(30), Some(2000));
         drop(metrics.in_flight(true));
-        metrics.authenticated(Outcome::Success, Some("a@b"), Duration::ZERO);
+        metrics.authenticated(AuthResult::Success, Some("a@b"), Duration::ZERO);
         metrics.access_review(None, Duration::ZERO);
         let response = Exposition::new(registry).respond();
         let text = std::str::from_utf8(response.body()).unwrap();

@@ -3,10 +3,10 @@
 //! Start: log, host, storage, caches, filters, listener. The listener opens as soon as the storage is open, so that
 //! probes are answered while the caches load; until they are loaded, reads are answered with 429 and readiness fails.
 //!
-//! Stop, in reverse: [`Stages`] is the order towards clients; then the background tasks end, and the storage closes last.
+//! Stop, in reverse: [`ShutdownStages`] is the order towards clients; then the background tasks end, and the storage closes last.
 
-mod end;
 mod error;
+mod shutdown_trigger;
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -23,27 +23,27 @@ use prometheus_client::registry::Registry;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use self::end::wait_for_shutdown;
 pub use self::error::RunError;
+use self::shutdown_trigger::wait_for_shutdown;
 use crate::admission::cluster_policy::ClusterPolicy;
 use crate::admission::policy::PolicyContext;
-use crate::admission::{self, AdmissionSettings, NamespaceRecords, PluginName, StoredRules};
+use crate::admission::{self, AdmissionSettings, NamespaceRecords, PluginName, StoredInterceptorRules};
 use crate::audit::{Auditor, Route};
 use crate::authorization::Authorizer;
 use crate::backend::{self, Backend, ServerStore};
-use crate::backups::{Backups, Schedule};
+use crate::backups::{BackupScheduler, Backups};
 use crate::cache::{CacheConfig, CacheLimits, CacheMetrics, CatchUp, WatchCache};
 use crate::config::{CertificateFiles, ServeConfig, ServerConfig};
 use crate::config_warnings::ConfigWarnings;
 use crate::encryption::{Encryption, Probe};
-use crate::filters::{AnonymousAccess, Authenticator, Chain, ChainParts};
+use crate::filters::{AnonymousAccess, Authenticator, FilterChain, FilterChainParts};
 use crate::handlers::{Api, Extension};
-use crate::health::{Health, HealthBuilder, Mark, Scope};
+use crate::health::{Health, HealthBuilder, HealthCheckScope, OnceFlag};
 use crate::host::Host;
 use crate::host::kube::KubeHost;
 use crate::host::reviews::Reviews;
 use crate::http::listener::Listener;
-use crate::http::shutdown::Stages;
+use crate::http::shutdown::ShutdownStages;
 use crate::http::tls::{CertificateSource, Tls};
 use crate::member_events;
 use crate::metrics::{Exposition, Metrics, ServedResource};
@@ -55,7 +55,7 @@ use crate::registry::registration::UnusableSchema;
 use crate::registry::resource::Resource;
 use crate::registry::store::ResourceStore;
 use crate::telemetry;
-use crate::telemetry::spans::Spans;
+use crate::telemetry::spans::RequestTracer;
 
 /// The window within which watches end, staggered, when the server stops.
 const WATCH_TERMINATION_WINDOW: Duration = Duration::from_secs(3);
@@ -72,7 +72,7 @@ pub async fn serve(config: ServeConfig) -> Result<(), RunError> {
     telemetry::init(&config.server.log)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
     let resources = own_resources(&config.server)?;
-    let base = Base::new(clock, &resources);
+    let base = ServerBase::new(clock, &resources);
     let host = KubeHost::start(
         &config.host,
         &config.authentication,
@@ -81,7 +81,7 @@ pub async fn serve(config: ServeConfig) -> Result<(), RunError> {
         base.stages.stopped().clone(),
     )
     .await?;
-    refuse_claimed(&*host).await?;
+    fail_if_host_serves_our_versions(&*host).await?;
     let CertificateFiles { certificate, key } =
         config.server.certificate.clone().ok_or(RunError::NoCertificate)?;
     let encryption = Encryption::load(config.server.storage.encryption.clone()).await?;
@@ -91,7 +91,7 @@ pub async fn serve(config: ServeConfig) -> Result<(), RunError> {
         host: Arc::<KubeHost>::clone(&host),
         resources,
         plugins: config.plugins,
-        extend: Box::new(|_, _| Extended::default()),
+        extend: Box::new(|_, _| ServerAdditions::default()),
     };
     let certificate = CertificateSource::Files { certificate, key };
     base.serve(config.server, store, parts, certificate).await?;
@@ -100,11 +100,14 @@ pub async fn serve(config: ServeConfig) -> Result<(), RunError> {
 }
 
 /// Refuses to start if the host serves one of our versions itself: both would serve the same objects.
-async fn refuse_claimed(host: &dyn Host) -> Result<(), RunError> {
+async fn fail_if_host_serves_our_versions(host: &dyn Host) -> Result<(), RunError> {
     let local = host.served_locally(GROUP).await.map_err(RunError::Lookup)?;
-    let mut versions = KINDS.iter().flat_map(|kind| kind.faces).map(|face| face.version);
+    let mut versions = KINDS
+        .iter()
+        .flat_map(|kind| kind.faces)
+        .map(|served_version| served_version.version);
     match versions.find(|version| local.iter().any(|served| served == version)) {
-        Some(version) => Err(RunError::Claimed { version }),
+        Some(version) => Err(RunError::VersionServedByHost { version }),
         None => Ok(()),
     }
 }
@@ -125,13 +128,13 @@ fn allowed_names(config: &ServerConfig) -> AllowedNames {
 }
 
 /// What every mode of serving begins with.
-pub struct Base {
+pub struct ServerBase {
     /// The server's clock.
     pub clock: Arc<dyn Clock>,
     /// The server's metrics.
     pub metrics: Metrics,
     /// The stages of a stop.
-    pub stages: Stages,
+    pub stages: ShutdownStages,
     registry: Registry,
 }
 
@@ -150,17 +153,17 @@ pub struct ServerParts<S: Store> {
 }
 
 /// Extends a server, given the store of each resource and the address it listens on.
-pub type Extend<S> = Box<dyn FnOnce(&[Arc<ResourceStore<S>>], SocketAddr) -> Extended + Send>;
+pub type Extend<S> = Box<dyn FnOnce(&[Arc<ResourceStore<S>>], SocketAddr) -> ServerAdditions + Send>;
 
 /// What a mode of serving adds to the server.
-pub struct Extended {
+pub struct ServerAdditions {
     /// Routes beside those of the resources.
     pub extensions: Vec<Box<dyn Extension>>,
     /// Runs beside the server once its caches are filled; the stop waits for its end.
     pub task: BoxFuture<'static, ()>,
 }
 
-impl Default for Extended {
+impl Default for ServerAdditions {
     fn default() -> Self {
         Self {
             extensions: Vec::new(),
@@ -170,21 +173,21 @@ impl Default for Extended {
 }
 
 /// A server that answers requests, and has no listener. Dropping it ends its background tasks.
-pub struct Assembled<S: Store> {
+pub struct AssembledServer<S: Store> {
     /// The filters and the handlers.
-    pub chain: Arc<Chain<Api<S>>>,
+    pub chain: Arc<FilterChain<Api<S>>>,
     tasks: JoinSet<()>,
     feeders: JoinSet<()>,
-    records: Records,
+    audit_and_tracing: AuditAndTracing,
 }
 
 /// What is recorded of requests, elsewhere than in the log.
-struct Records {
+struct AuditAndTracing {
     auditor: Option<Arc<Auditor>>,
-    spans: Option<Arc<Spans>>,
+    spans: Option<Arc<RequestTracer>>,
 }
 
-impl Records {
+impl AuditAndTracing {
     /// Delivers what is recorded so far.
     async fn close(self) {
         if let Some(auditor) = self.auditor {
@@ -197,13 +200,13 @@ impl Records {
 }
 
 /// Who may do what, and which writes are admitted.
-struct Access {
+struct AccessControl {
     reviews: Arc<Reviews>,
     authorizer: Arc<Authorizer>,
-    admission: Arc<admission::Chain>,
+    admission: Arc<admission::AdmissionChain>,
 }
 
-impl Base {
+impl ServerBase {
     /// With metrics for these resources.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>, resources: &[Arc<Resource>]) -> Self {
@@ -211,18 +214,21 @@ impl Base {
         let served: Vec<ServedResource> = resources
             .iter()
             .flat_map(|resource| {
-                resource.faces.iter().map(|face| ServedResource {
-                    group: resource.group,
-                    version: face.version,
-                    resource: face.names.plural,
-                })
+                resource
+                    .served_versions
+                    .iter()
+                    .map(|served_version| ServedResource {
+                        group: resource.group,
+                        version: served_version.version,
+                        resource: served_version.names.plural,
+                    })
             })
             .collect();
         let metrics = Metrics::register(&mut registry, served);
         Self {
             clock,
             metrics,
-            stages: Stages::new(),
+            stages: ShutdownStages::new(),
             registry,
         }
     }
@@ -261,11 +267,11 @@ impl Base {
                 source,
             })?;
         let assembled = self.assemble(&config, store.clone(), parts, listener.address());
-        let Assembled {
+        let AssembledServer {
             chain,
             mut tasks,
             mut feeders,
-            records,
+            audit_and_tracing,
         } = assembled.await?;
         let (tls, reloader) = Tls::load(certificate, config.min_tls_version, host.authentication()).await?;
         tasks.spawn(reloader.run(metrics.clone(), clock, stages.stopped().clone()));
@@ -275,7 +281,7 @@ impl Base {
         stages.stop(config.shutdown_delay).await;
         while tasks.join_next().await.is_some() {}
         while feeders.join_next().await.is_some() {}
-        records.close().await;
+        audit_and_tracing.close().await;
         store.close(CLOSE_GRACE).await.map_err(RunError::Close)?;
         tracing::info!("stopped");
         ended
@@ -291,7 +297,7 @@ impl Base {
         store: S,
         parts: ServerParts<S>,
         address: SocketAddr,
-    ) -> Result<Assembled<S>, RunError> {
+    ) -> Result<AssembledServer<S>, RunError> {
         let ServerParts {
             encryption,
             host,
@@ -301,12 +307,12 @@ impl Base {
         } = parts;
         store.register_metrics(&mut self.registry);
         encryption.register_metrics(&mut self.registry);
-        let records = self.records(config).await?;
-        let on_reload = self.report_configuration(&resources, &plugins, &records, &encryption);
+        let audit_and_tracing = self.start_audit_and_tracing(config).await?;
+        let on_reload = self.report_configuration(&resources, &plugins, &audit_and_tracing, &encryption);
         let access = self.access(&host, &plugins, config)?;
         let mut feeders = JoinSet::new();
         let stores = self.resource_stores(&resources, &store, &access.admission, config, &mut feeders);
-        let Extended { mut extensions, task } = extend(&stores, address);
+        let ServerAdditions { mut extensions, task } = extend(&stores, address);
         let backups = Backups::new(store.clone(), &config.storage, Arc::clone(&access.authorizer));
         extensions.push(Box::new(backups));
 
@@ -317,15 +323,15 @@ impl Base {
         let (health, filled) = self.health(&store, catch_up, &host, &access.admission, of_encryption);
         let namespaces = NamespaceRecords::new(store.clone(), Arc::clone(&host), &resources);
         let namespaces = Arc::new(namespaces);
-        access.admission.guard_namespaces(Arc::clone(&namespaces) as _);
+        access.admission.set_namespace_guard(Arc::clone(&namespaces) as _);
         tasks.spawn(namespaces.run(self.stages.stopped().clone()));
         if config.reload_encryption {
-            tasks.spawn(encryption.follow_file(self.stages.stopped().clone(), on_reload));
+            tasks.spawn(encryption.poll_file(self.stages.stopped().clone(), on_reload));
         }
         let stopped = self.stages.stopped().clone();
         tasks.spawn(run_once_filled(caches.clone(), filled, task, stopped));
         tasks.spawn(end_watches(caches, self.stages.ending().clone()));
-        if let Some(schedule) = Schedule::new(
+        if let Some(schedule) = BackupScheduler::new(
             store.clone(),
             Arc::clone(&host),
             &config.storage,
@@ -333,20 +339,20 @@ impl Base {
         ) {
             tasks.spawn(schedule.run(Arc::clone(&self.clock), self.stages.unready().clone()));
         }
-        if let Some(notices) = store.notices() {
+        if let Some(notices) = store.member_notices() {
             let stopped = self.stages.stopped().clone();
             tasks.spawn(member_events::run(notices, Arc::clone(&host), stopped));
         }
 
         let catalog = Catalog::new(resources);
         let api = Api::new(catalog, stores, extensions, Arc::clone(&self.clock));
-        let routes_installed = Mark::default();
+        let routes_installed = OnceFlag::default();
         routes_installed.set();
-        let chain = Chain::new(ChainParts {
+        let chain = FilterChain::new(FilterChainParts {
             authenticator: Authenticator::new(access.reviews, Arc::clone(&self.clock), self.metrics.clone()),
             authorizer: access.authorizer,
-            spans: records.spans.clone(),
-            auditor: records.auditor.clone(),
+            spans: audit_and_tracing.spans.clone(),
+            auditor: audit_and_tracing.auditor.clone(),
             anonymous: AnonymousAccess::OpenPaths,
             limits: config.limits,
             request_timeout: config.request_timeout,
@@ -357,11 +363,11 @@ impl Base {
             stages: self.stages.clone(),
             handler: api,
         });
-        Ok(Assembled {
+        Ok(AssembledServer {
             chain: Arc::new(chain),
             tasks,
             feeders,
-            records,
+            audit_and_tracing,
         })
     }
 
@@ -370,12 +376,12 @@ impl Base {
         &mut self,
         resources: &[Arc<Resource>],
         plugins: &AdmissionSettings,
-        records: &Records,
+        audit_and_tracing: &AuditAndTracing,
         encryption: &Encryption,
     ) -> impl Fn(&Encryption) + Send + use<> {
         let warnings = ConfigWarnings::new(&mut self.registry);
         warnings.report("admission", &plugins.warnings);
-        if let Some(auditor) = &records.auditor {
+        if let Some(auditor) = &audit_and_tracing.auditor {
             warnings.report("audit", &auditor.warnings(&routes(resources)));
         }
         let stored: Vec<_> = resources.iter().map(|one| (one.group, one.plural)).collect();
@@ -386,7 +392,7 @@ impl Base {
     }
 
     /// Opens the audit log if there is a policy, and prepares the export of spans if there is a collector.
-    async fn records(&self, config: &ServerConfig) -> Result<Records, RunError> {
+    async fn start_audit_and_tracing(&self, config: &ServerConfig) -> Result<AuditAndTracing, RunError> {
         let auditor = match &config.audit {
             Some(settings) => {
                 let metrics = self.metrics.audit().clone();
@@ -395,10 +401,10 @@ impl Base {
             None => None,
         };
         let spans = match &config.tracing {
-            Some(settings) => Some(Spans::start(settings, &instance())?),
+            Some(settings) => Some(RequestTracer::start(settings, &instance())?),
             None => None,
         };
-        Ok(Records { auditor, spans })
+        Ok(AuditAndTracing { auditor, spans })
     }
 
     fn access(
@@ -406,9 +412,9 @@ impl Base {
         host: &Arc<dyn Host>,
         plugins: &AdmissionSettings,
         config: &ServerConfig,
-    ) -> Result<Access, RunError> {
+    ) -> Result<AccessControl, RunError> {
         let reviews = Reviews::new(Arc::clone(host), config.review_ttls)
-            .map_err(|_| RunError::Machine("randomness"))?
+            .map_err(|_| RunError::OperatingSystem("randomness"))?
             .with_bulk_users(config.bulk_users.clone())
             .reviewing_every_name(config.review_every_name);
         let reviews = Arc::new(reviews);
@@ -419,13 +425,13 @@ impl Base {
         ));
         let policies = PolicyContext::new(Arc::clone(host), Arc::clone(&authorizer), &mut self.registry);
         let own_node = std::env::var(NODE_NAME).ok().filter(|name| !name.is_empty());
-        let admission = admission::Chain::new(Arc::clone(host), Arc::clone(&authorizer), own_node)
-            .checking_namespaces(plugins.enabled.has(PluginName::NamespaceLifecycle))
-            .limiting_hooks(plugins.hooks)
+        let admission = admission::AdmissionChain::new(Arc::clone(host), Arc::clone(&authorizer), own_node)
+            .with_namespace_check(plugins.enabled.is_enabled(PluginName::NamespaceLifecycle))
+            .with_hook_limits(plugins.hooks)
             .enforcing_owner_references(
                 plugins
                     .enabled
-                    .has(PluginName::OwnerReferencesPermissionEnforcement),
+                    .is_enabled(PluginName::OwnerReferencesPermissionEnforcement),
             )
             .with_policy(ClusterPolicy::of_host(
                 host,
@@ -435,7 +441,7 @@ impl Base {
                 &policies,
             ));
         let admission = Arc::new(admission);
-        Ok(Access {
+        Ok(AccessControl {
             reviews,
             authorizer,
             admission,
@@ -446,7 +452,7 @@ impl Base {
         &mut self,
         resources: &[Arc<Resource>],
         store: &S,
-        admission: &Arc<admission::Chain>,
+        admission: &Arc<admission::AdmissionChain>,
         config: &ServerConfig,
         feeders: &mut JoinSet<()>,
     ) -> Vec<Arc<ResourceStore<S>>> {
@@ -482,8 +488,8 @@ impl Base {
                 ))
             })
             .collect();
-        if let Some(rules) = StoredRules::of(&stores, allowed_names(config)) {
-            admission.read_interceptors(Arc::new(rules));
+        if let Some(rules) = StoredInterceptorRules::of(&stores, allowed_names(config)) {
+            admission.set_interceptor_rules(Arc::new(rules));
         }
         stores
     }
@@ -512,25 +518,27 @@ impl Base {
         store: &S,
         catch_up: CatchUp,
         host: &Arc<dyn Host>,
-        admission: &Arc<admission::Chain>,
+        admission: &Arc<admission::AdmissionChain>,
         of_encryption: Option<(&'static str, Probe)>,
-    ) -> (Health, Mark) {
+    ) -> (Health, OnceFlag) {
         let mut health = HealthBuilder::new();
         let filled = health.post_start_hook("start-watch-caches");
         if let Some((name, probe)) = of_encryption {
-            health = health.check(name, Scope::All, probe);
+            health = health.check(name, HealthCheckScope::All, probe);
         }
         let (ready, store) = (store.clone(), store.clone());
         let (host, admission) = (Arc::clone(host), Arc::clone(admission));
         let unready = self.stages.unready().clone();
         let health = health
-            .check("etcd", Scope::Live, move || match store.health() {
+            .check("etcd", HealthCheckScope::Live, move || match store.health() {
                 StoreHealth::Failed(reason) => Err(reason),
                 // A restart would not help.
                 StoreHealth::Ready | StoreHealth::ReadOnly(_) | StoreHealth::Unreachable(_) => Ok(()),
             })
-            .check("etcd", Scope::Ready, move || catch_up.readiness(ready.health()))
-            .check("informer-sync", Scope::Ready, move || {
+            .check("etcd", HealthCheckScope::Ready, move || {
+                catch_up.readiness(ready.health())
+            })
+            .check("informer-sync", HealthCheckScope::Ready, move || {
                 if !host.is_synced() {
                     return Err("the cluster's namespaces or nodes are not loaded yet".to_owned());
                 }
@@ -539,7 +547,7 @@ impl Base {
                     missing => Err(format!("not loaded yet: {}", missing.join("; "))),
                 }
             })
-            .check("shutdown", Scope::Ready, move || {
+            .check("shutdown", HealthCheckScope::Ready, move || {
                 if unready.is_cancelled() {
                     Err("the server is stopping".to_owned())
                 } else {
@@ -556,9 +564,9 @@ fn routes(resources: &[Arc<Resource>]) -> Vec<Route> {
     for resource in resources {
         let more = resource.capabilities.more_subresources.iter().map(|one| one.name);
         for subresource in more.chain(resource.has_status.then_some("status")).chain([""]) {
-            routes.extend(resource.faces.iter().map(|face| Route {
+            routes.extend(resource.served_versions.iter().map(|served_version| Route {
                 group: resource.group,
-                resource: face.names.plural,
+                resource: served_version.names.plural,
                 subresource,
                 is_namespaced: resource.is_namespaced(),
             }));
@@ -575,7 +583,7 @@ fn instance() -> String {
 /// Sets `filled` and runs `task` once every cache is filled.
 async fn run_once_filled<S: Store>(
     caches: Vec<WatchCache<S>>,
-    filled: Mark,
+    filled: OnceFlag,
     task: impl Future<Output = ()>,
     stopped: CancellationToken,
 ) {

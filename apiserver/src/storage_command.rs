@@ -24,7 +24,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 use serde_json::Value;
 
-use self::restored::Marker;
+use self::restored::RestoreAnnotator;
 use crate::backend;
 use crate::config::{ConfigError, StorageCommand, StorageFlags};
 use crate::encryption::{Encryption, EncryptionError};
@@ -82,7 +82,7 @@ pub enum CommandError {
         "{key} cannot be decrypted: {reason}. That is not corruption. Pass --encryption-provider-config with its key; \
          docs/operations/encryption.md says what to do if the key is lost"
     )]
-    Sealed {
+    Undecryptable {
         /// The object.
         key: String,
         /// Why it does not open.
@@ -98,13 +98,13 @@ pub enum CommandError {
     },
     /// An object cannot be annotated as restored.
     #[error("{0} cannot be marked as restored")]
-    Mark(String, #[source] Box<ApiError>),
+    AnnotateRestored(String, #[source] Box<ApiError>),
     /// A schema of our own kinds cannot be read: a bug of this program.
     #[error(transparent)]
     Schema(#[from] UnusableSchema),
     /// Verification found damaged values.
     #[error("{count} stored values are corrupted: they are named in the report")]
-    Damaged {
+    Corrupt {
         /// How many.
         count: usize,
     },
@@ -119,7 +119,7 @@ pub enum CommandError {
 impl From<StoreError> for CommandError {
     fn from(error: StoreError) -> Self {
         match error {
-            StoreError::Sealed { key, reason } => Self::Sealed { key, reason },
+            StoreError::Sealed { key, reason } => Self::Undecryptable { key, reason },
             error => Self::Store(error),
         }
     }
@@ -143,7 +143,7 @@ pub async fn run(command: StorageCommand) -> Result<(), CommandError> {
 }
 
 fn execute(command: &StorageCommand, encryption: &Encryption) -> Result<(), CommandError> {
-    let bar = Bar::new();
+    let bar = StderrProgressBar::new();
     let options = |store: &StorageFlags| options(store, encryption);
     let open = |store: &StorageFlags| open(store, encryption);
     if let Some(etcd) = etcd_of(command, encryption)? {
@@ -159,7 +159,7 @@ fn execute(command: &StorageCommand, encryption: &Encryption) -> Result<(), Comm
             let count = report.damaged.len() + report.damaged_history.len();
             print(&report)?;
             if count > 0 {
-                Err(CommandError::Damaged { count })
+                Err(CommandError::Corrupt { count })
             } else {
                 Ok(())
             }
@@ -195,8 +195,8 @@ fn execute(command: &StorageCommand, encryption: &Encryption) -> Result<(), Comm
             backup,
             replace_once,
         } => {
-            let (options, marker) = (options(store)?, Marker::new(clock::SystemClock.now())?);
-            let edit: rocks::Edit<'_> = &|key, value| Ok(marker.mark(key, &value)?.unwrap_or(value));
+            let (options, annotator) = (options(store)?, RestoreAnnotator::new(clock::SystemClock.now())?);
+            let edit: rocks::Edit<'_> = &|key, value| Ok(annotator.annotate(key, &value)?.unwrap_or(value));
             let find = || find_backup(from, *backup);
             let Some(id) = replace_once else {
                 return print(&rocks::restore_with(&find()?, &options, edit, &progress)?);
@@ -237,7 +237,7 @@ async fn execute_on_etcd(
     command: &StorageCommand,
     options: EtcdOptions,
     encryption: &Encryption,
-    bar: &Bar,
+    bar: &StderrProgressBar,
 ) -> Result<(), CommandError> {
     let rocks_only = |command, instead| Err(CommandError::RocksOnly { command, instead });
     let progress = |step, done, total| {
@@ -269,7 +269,7 @@ async fn execute_on_etcd(
             let parsed = Key::parse(key).map_err(StoreError::from)?;
             let store = EtcdStore::open(options).await?.0;
             match store.remove_damaged(&parsed, Removable::Damaged).await? {
-                Outcome::Committed { revision } => print(&Removed {
+                Outcome::Committed { revision } => print(&RemovalReport {
                     removed: key,
                     revision: revision.0,
                 }),
@@ -290,16 +290,16 @@ async fn execute_on_etcd(
 
 /// What `remove-damaged` did.
 #[derive(Debug, Serialize)]
-struct Removed<'a> {
+struct RemovalReport<'a> {
     removed: &'a str,
     revision: u64,
 }
 
-fn remove_damaged<'a>(store: &RocksStore, key: &'a str) -> Result<Removed<'a>, CommandError> {
+fn remove_damaged<'a>(store: &RocksStore, key: &'a str) -> Result<RemovalReport<'a>, CommandError> {
     let parsed = Key::parse(key).map_err(StoreError::from)?;
     let removal = store.remove_damaged(&parsed, Removable::Damaged);
     match tokio::runtime::Handle::current().block_on(removal)? {
-        Outcome::Committed { revision } => Ok(Removed {
+        Outcome::Committed { revision } => Ok(RemovalReport {
             removed: key,
             revision: revision.0,
         }),
@@ -310,7 +310,7 @@ fn remove_damaged<'a>(store: &RocksStore, key: &'a str) -> Result<Removed<'a>, C
 
 /// What `rewrite` or `mark-restored` did.
 #[derive(Debug, Serialize)]
-struct Rewritten {
+struct RewriteReport {
     /// Objects that were looked at.
     objects: u64,
     /// Objects that were written again.
@@ -318,10 +318,10 @@ struct Rewritten {
 }
 
 /// How many objects are read at once: of the largest objects, 96 MiB.
-const PAGE: usize = 64;
+const PAGE_SIZE: usize = 64;
 
 /// Writes every stale object again, as it is. One that is written meanwhile is fresh.
-async fn rewrite<S: Store>(store: &S, bar: &Bar) -> Result<Rewritten, CommandError> {
+async fn rewrite<S: Store>(store: &S, bar: &StderrProgressBar) -> Result<RewriteReport, CommandError> {
     update_all(store, bar, async |key, entry| {
         let is_stale = store.is_stale(key, entry.modified).await?;
         Ok(is_stale.then(|| entry.value.clone()))
@@ -329,12 +329,12 @@ async fn rewrite<S: Store>(store: &S, bar: &Bar) -> Result<Rewritten, CommandErr
     .await
 }
 
-async fn mark_restored<S: Store>(store: &S, bar: &Bar) -> Result<Rewritten, CommandError> {
-    let marker = Marker::new(clock::SystemClock.now())?;
+async fn mark_restored<S: Store>(store: &S, bar: &StderrProgressBar) -> Result<RewriteReport, CommandError> {
+    let annotator = RestoreAnnotator::new(clock::SystemClock.now())?;
     update_all(store, bar, async |key, entry| {
-        marker
-            .mark(key, &entry.value)
-            .map_err(|error| CommandError::Mark(key.to_string(), Box::new(error)))
+        annotator
+            .annotate(key, &entry.value)
+            .map_err(|error| CommandError::AnnotateRestored(key.to_string(), Box::new(error)))
     })
     .await
 }
@@ -342,10 +342,10 @@ async fn mark_restored<S: Store>(store: &S, bar: &Bar) -> Result<Rewritten, Comm
 /// Writes every object for which `change` returns a value. After a conflict it decides again.
 async fn update_all<S: Store>(
     store: &S,
-    bar: &Bar,
+    bar: &StderrProgressBar,
     change: impl AsyncFn(&Key, &Entry) -> Result<Option<drydock_storage::Value>, CommandError>,
-) -> Result<Rewritten, CommandError> {
-    let mut report = Rewritten {
+) -> Result<RewriteReport, CommandError> {
+    let mut report = RewriteReport {
         objects: 0,
         rewritten: 0,
     };
@@ -353,7 +353,7 @@ async fn update_all<S: Store>(
     loop {
         let page = Page {
             after,
-            limit: PAGE,
+            limit: PAGE_SIZE,
             ..Page::default()
         };
         let scan = store.scan(&KeyRange::all(), At::Latest, page).await?;
@@ -407,9 +407,9 @@ fn print(report: &impl Serialize) -> Result<(), CommandError> {
 }
 
 /// A progress bar on standard error; not shown if that is not a terminal.
-struct Bar(Mutex<ProgressBar>);
+struct StderrProgressBar(Mutex<ProgressBar>);
 
-impl Bar {
+impl StderrProgressBar {
     fn new() -> Self {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
         if let Ok(style) = ProgressStyle::with_template("{msg:8} {wide_bar} {human_pos}/{human_len} {eta}") {

@@ -4,7 +4,7 @@
 //! many times the time of the disk. So everything that can wait has a lower priority than the commit thread: workers, which
 //! read, decode and encode, by [`WORKER_NICENESS`], and the background work of the storage engine by still more. Priorities
 //! are niceness values, which any thread may raise and none may lower without privilege, and which a thread inherits from
-//! the one that started it. So the commit thread must not be started by a worker: see [`beside_workers`].
+//! the one that started it. So the commit thread must not be started by a worker: see [`run_on_new_thread`].
 
 use std::cell::Cell;
 use std::ffi::OsStr;
@@ -71,7 +71,7 @@ pub fn runtime() -> io::Result<Runtime> {
 ///
 /// # Errors
 /// The system cannot create a thread.
-pub async fn beside_workers<T: Send + 'static>(
+pub async fn run_on_new_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<Option<T>> {
     let (sender, receiver) = oneshot::channel();
@@ -81,28 +81,28 @@ pub async fn beside_workers<T: Send + 'static>(
     Ok(receiver.await.ok())
 }
 
-/// Bodies and objects from this size on are processed beside the workers, see [`Heavy`]: they take some milliseconds.
+/// Bodies and objects from this size on are processed beside the workers, see [`CpuHeavy`]: they take some milliseconds.
 pub const HEAVY_BYTES: usize = 64 * 1024;
 /// How many heavy requests compute at the same time, on any number of cores.
 const HEAVY_AT_ONCE: usize = 4;
-static HEAVY: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(HEAVY_AT_ONCE)));
+static HEAVY_PERMITS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(HEAVY_AT_ONCE)));
 
 thread_local! {
-    /// Whether a [`Heavy`] future is being polled on this thread.
+    /// Whether a [`CpuHeavy`] future is being polled on this thread.
     static IS_HEAVY: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Marks the thread until dropped, also by a panic.
-struct Inside;
+struct HeavyPollGuard;
 
-impl Inside {
+impl HeavyPollGuard {
     fn enter() -> Self {
         IS_HEAVY.set(true);
         Self
     }
 }
 
-impl Drop for Inside {
+impl Drop for HeavyPollGuard {
     fn drop(&mut self) {
         IS_HEAVY.set(false);
     }
@@ -115,29 +115,29 @@ impl Drop for Inside {
 /// order of their arrival; one that awaits something lets the next compute. Inside another one it needs no place of its
 /// own: with a place each, requests that hold the outer ones would wait for the inner ones for ever. Within a runtime of a
 /// single thread, as in tests, it is polled like any other future.
-pub struct Heavy<F> {
+pub struct CpuHeavy<F> {
     inner: Pin<Box<F>>,
-    slots: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     waiting: Option<BoxFuture<'static, Result<OwnedSemaphorePermit, AcquireError>>>,
 }
 
-impl<F> Heavy<F> {
+impl<F> CpuHeavy<F> {
     /// Computes `inner` beside the workers.
     #[must_use]
     pub fn new(inner: F) -> Self {
-        Self::among(inner, &HEAVY)
+        Self::with_permits(inner, &HEAVY_PERMITS)
     }
 
-    fn among(inner: F, slots: &Arc<Semaphore>) -> Self {
+    fn with_permits(inner: F, permits: &Arc<Semaphore>) -> Self {
         Self {
             inner: Box::pin(inner),
-            slots: Arc::clone(slots),
+            permits: Arc::clone(permits),
             waiting: None,
         }
     }
 }
 
-impl<F: Future> Future for Heavy<F> {
+impl<F: Future> Future for CpuHeavy<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
@@ -145,15 +145,15 @@ impl<F: Future> Future for Heavy<F> {
         if IS_HEAVY.get() {
             return this.inner.as_mut().poll(context);
         }
-        let slots = &this.slots;
+        let permits = &this.permits;
         let waiting = this
             .waiting
-            .get_or_insert_with(|| Arc::clone(slots).acquire_owned().boxed());
+            .get_or_insert_with(|| Arc::clone(permits).acquire_owned().boxed());
         // The semaphore is never closed. If it were, the future would run without a place.
-        let _place = ready!(waiting.poll_unpin(context)).ok();
+        let _permit = ready!(waiting.poll_unpin(context)).ok();
         this.waiting = None;
         let inner = this.inner.as_mut();
-        let _inside = Inside::enter();
+        let _inside = HeavyPollGuard::enter();
         match Handle::current().runtime_flavor() {
             RuntimeFlavor::MultiThread => block_in_place(|| inner.poll(context)),
             _ => inner.poll(context),
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn heavy_futures_leave_the_workers_to_others() {
         let runtime = Builder::new_multi_thread().worker_threads(1).build().unwrap();
-        let slots = Arc::new(Semaphore::new(2));
+        let permits = Arc::new(Semaphore::new(2));
         let (started, starts) = mpsc::sync_channel(3);
         let mut ends = BTreeMap::new();
         let mut tasks = Vec::new();
@@ -225,7 +225,7 @@ mod tests {
                 told.recv().unwrap();
                 index
             };
-            tasks.push(runtime.spawn(Heavy::among(work, &slots)));
+            tasks.push(runtime.spawn(CpuHeavy::with_permits(work, &permits)));
         }
         let computing = [starts.recv().unwrap(), starts.recv().unwrap()];
         // Nothing but this task can have made the worker free: both futures compute, and the third waits for a place.
@@ -244,10 +244,10 @@ mod tests {
     /// A future that awaits gives its place to another.
     #[tokio::test]
     async fn heavy_futures_inside_others_need_no_place() {
-        let slots = Arc::new(Semaphore::new(1));
+        let permits = Arc::new(Semaphore::new(1));
         let nested = || {
-            let inner = Heavy::among(tokio::task::yield_now(), &slots);
-            Heavy::among(inner, &slots)
+            let inner = CpuHeavy::with_permits(tokio::task::yield_now(), &permits);
+            CpuHeavy::with_permits(inner, &permits)
         };
         let all = futures_util::future::join_all((0..8).map(|_| nested()));
         tokio::time::timeout(Duration::from_mins(1), all).await.unwrap();
@@ -255,10 +255,10 @@ mod tests {
 
     #[tokio::test]
     async fn heavy_futures_hold_a_place_only_while_they_compute() {
-        let slots = Arc::new(Semaphore::new(1));
+        let permits = Arc::new(Semaphore::new(1));
         let (teller, told) = oneshot::channel();
-        let waits = Heavy::among(told, &slots);
-        let tells = Heavy::among(async { teller.send(7) }, &slots);
+        let waits = CpuHeavy::with_permits(told, &permits);
+        let tells = CpuHeavy::with_permits(async { teller.send(7) }, &permits);
         assert_eq!(tokio::join!(waits, tells), (Ok(7), Ok(())));
     }
 

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use drydock_apiserver::error::{ApiError, Reason};
-use drydock_apiserver::registry::part::Part;
+use drydock_apiserver::registry::part::ObjectPart;
 use drydock_storage::Store;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Value, json};
@@ -201,7 +201,7 @@ impl<S: Store> Reconcile for Budgets<S> {
                 update_status(budget, &selected, &workloads, now);
                 Ok(())
             };
-            let written = self.objects.edit(at, Part::Status, edit).await;
+            let written = self.objects.edit(at, ObjectPart::Status, edit).await;
             tolerate(written, &[Reason::NotFound])?;
             let has_disrupted = budget.pointer("/status/disruptedPods").is_some();
             if has_disrupted {

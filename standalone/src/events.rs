@@ -8,7 +8,7 @@ use std::sync::Arc;
 use drydock_apiserver::error::{ApiError, Reason};
 use drydock_apiserver::host::HostEvent;
 use drydock_apiserver::registry::metadata::time_text;
-use drydock_apiserver::registry::part::Part;
+use drydock_apiserver::registry::part::ObjectPart;
 use drydock_storage::Store;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -83,7 +83,7 @@ impl<S: Store> EventMirror<S> {
             members().for_each(|(member, value)| set(object, member, value.clone()));
             Ok(())
         };
-        self.objects.edit(at, Part::Main, edit).await.map(drop)
+        self.objects.edit(at, ObjectPart::Main, edit).await.map(drop)
     }
 
     /// Deletes an event that is too old. Returns when a newer one will be.

@@ -11,7 +11,7 @@ use drydock_apiserver::http::body::{RequestBody, ResponseBody};
 use drydock_apiserver::registry::caller::Caller;
 use drydock_apiserver::registry::endpoint::Endpoint;
 use drydock_apiserver::registry::metadata::time_text;
-use drydock_apiserver::registry::part::Part;
+use drydock_apiserver::registry::part::ObjectPart;
 use drydock_apiserver::registry::store::DeleteRequest;
 use drydock_apiserver::request::options::{DeleteOptions, WriteOptions};
 use drydock_apiserver::request::{Query, RequestContext, ResourceRequest, Verb};
@@ -245,7 +245,7 @@ impl<S: Store> Evictions<S> {
         }
         let at = ObjectRef::to(Kind::BUDGETS, budget);
         self.objects
-            .edit(at, Part::Status, |budget| charge(budget, pod.name, now))
+            .edit(at, ObjectPart::Status, |budget| charge(budget, pod.name, now))
             .await
             .map(drop)
     }
@@ -278,7 +278,7 @@ impl<S: Store> Evictions<S> {
             let mut is_written = false;
             let written = self
                 .objects
-                .edit(at, Part::Status, |pod| {
+                .edit(at, ObjectPart::Status, |pod| {
                     // Any other pod is left as it is; the delete below reports the failed precondition.
                     is_written = meets_preconditions(pod);
                     if is_written {
@@ -328,7 +328,7 @@ impl<S: Store> Evictions<S> {
 }
 
 impl<S: Store> Extension for Evictions<S> {
-    fn claims(&self, resource: &ResourceRequest) -> bool {
+    fn serves(&self, resource: &ResourceRequest) -> bool {
         resource.group.is_empty()
             && resource.version == "v1"
             && resource.resource == "pods"

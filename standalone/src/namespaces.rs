@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use drydock_apiserver::error::{ApiError, Reason};
-use drydock_apiserver::registry::part::Part;
+use drydock_apiserver::registry::part::ObjectPart;
 use drydock_storage::Store;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -64,7 +64,7 @@ impl<S: Store> Namespaces<S> {
         let at = ObjectRef::to(Kind::NAMESPACES, namespace);
         if text(namespace, "/status/phase") != "Terminating" {
             self.objects
-                .edit(at, Part::Status, |object| {
+                .edit(at, ObjectPart::Status, |object| {
                     set(member_mut(object, "status"), "phase", json!("Terminating"));
                     Ok(())
                 })
@@ -74,7 +74,7 @@ impl<S: Store> Namespaces<S> {
             return Ok(false);
         }
         self.objects
-            .edit(at, Part::Main, |object| {
+            .edit(at, ObjectPart::Main, |object| {
                 let mut finalizers = items(object, "/metadata/finalizers").to_vec();
                 finalizers.retain(|finalizer| finalizer != CONTENT_FINALIZER);
                 let metadata = member_mut(object, "metadata");

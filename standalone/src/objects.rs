@@ -8,9 +8,11 @@ use std::sync::Arc;
 use drydock_apiserver::error::ApiError;
 use drydock_apiserver::registry::caller::Caller;
 use drydock_apiserver::registry::endpoint::Endpoint;
-use drydock_apiserver::registry::part::Part;
+use drydock_apiserver::registry::part::ObjectPart;
 use drydock_apiserver::registry::resource::Resource;
-use drydock_apiserver::registry::store::{Change, DeleteRequest, Ownership, ResourceStore, WriteRequest};
+use drydock_apiserver::registry::store::{
+    Change, DeleteRequest, ManagedFieldsSource, ResourceStore, WriteRequest,
+};
 use drydock_apiserver::request::options::{DeleteOptions, Preconditions, WriteOptions};
 use drydock_apiserver::request::user::MASTERS;
 use drydock_apiserver::request::{AuditRecord, UserInfo, Warnings};
@@ -189,13 +191,17 @@ impl<S: Store> Objects<S> {
         let own = self.store_of(kind)?;
         let endpoint = Endpoint::stored(&own.resource);
         set(&mut object, "kind", json!(own.resource.kind));
-        set(&mut object, "apiVersion", json!(&*endpoint.face().api_version));
+        set(
+            &mut object,
+            "apiVersion",
+            json!(&*endpoint.served_version().api_version),
+        );
         let request = WriteRequest {
             caller: self.caller(),
             options: &self.options,
             endpoint: &endpoint,
-            part: Part::Main,
-            ownership: Ownership::Recorded,
+            part: ObjectPart::Main,
+            ownership: ManagedFieldsSource::Recorded,
         };
         own.create(request, namespace, object).await.map(drop)
     }
@@ -204,11 +210,18 @@ impl<S: Store> Objects<S> {
     pub(crate) async fn edit(
         &self,
         at: ObjectRef<'_>,
-        part: Part,
+        part: ObjectPart,
         edit: impl FnMut(&mut Value) -> Result<(), ApiError> + Send,
     ) -> Result<Option<Revision>, ApiError> {
-        self.edit_as(self.caller(), &self.options, Ownership::Recorded, at, part, edit)
-            .await
+        self.edit_as(
+            self.caller(),
+            &self.options,
+            ManagedFieldsSource::Recorded,
+            at,
+            part,
+            edit,
+        )
+        .await
     }
 
     /// As [`Objects::edit`], but nobody becomes the manager of the changed fields.
@@ -220,9 +233,9 @@ impl<S: Store> Objects<S> {
         self.edit_as(
             self.caller(),
             &self.options,
-            Ownership::Applied,
+            ManagedFieldsSource::Applied,
             at,
-            Part::Main,
+            ObjectPart::Main,
             edit,
         )
         .await
@@ -233,9 +246,9 @@ impl<S: Store> Objects<S> {
         &self,
         caller: Caller<'_>,
         options: &WriteOptions,
-        ownership: Ownership,
+        ownership: ManagedFieldsSource,
         at: ObjectRef<'_>,
-        part: Part,
+        part: ObjectPart,
         edit: impl FnMut(&mut Value) -> Result<(), ApiError> + Send,
     ) -> Result<Option<Revision>, ApiError> {
         let own = self.store_of(at.kind)?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use drydock_apiserver::error::{ApiError, Reason};
 use drydock_apiserver::registry::metadata::time_text;
-use drydock_apiserver::registry::part::Part;
+use drydock_apiserver::registry::part::ObjectPart;
 use drydock_storage::Store;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
@@ -203,7 +203,7 @@ impl<S: Store> PodLifeCycle<S> {
         edit: impl Fn(&mut Value) + Send + Sync,
     ) -> Result<(), ApiError> {
         self.objects
-            .edit(at, Part::Status, |pod| {
+            .edit(at, ObjectPart::Status, |pod| {
                 same(pod)?;
                 edit(pod);
                 Ok(())

@@ -133,7 +133,7 @@ impl Reviews {
 }
 
 impl Extension for Reviews {
-    fn claims(&self, resource: &ResourceRequest) -> bool {
+    fn serves(&self, resource: &ResourceRequest) -> bool {
         resource.version == "v1"
             && resource.subresource.is_empty()
             && resource.surplus_segments == 0

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use drydock_apiserver::error::ApiError;
 use drydock_apiserver::handlers::{Extension, ResponseFuture};
 use drydock_apiserver::http::body::{RequestBody, ResponseBody};
-use drydock_apiserver::registry::part::Part;
-use drydock_apiserver::registry::store::Ownership;
+use drydock_apiserver::registry::part::ObjectPart;
+use drydock_apiserver::registry::store::ManagedFieldsSource;
 use drydock_apiserver::request::options::WriteOptions;
 use drydock_apiserver::request::{RequestContext, ResourceRequest, Verb};
 use drydock_machinery::codec;
@@ -96,7 +96,14 @@ impl<S: Store> Scales<S> {
         let caller = (&context).into();
         if let Some(revision) = self
             .objects
-            .edit_as(caller, &options, Ownership::Recorded, at, Part::Main, edit)
+            .edit_as(
+                caller,
+                &options,
+                ManagedFieldsSource::Recorded,
+                at,
+                ObjectPart::Main,
+                edit,
+            )
             .await?
         {
             set(
@@ -110,7 +117,7 @@ impl<S: Store> Scales<S> {
 }
 
 impl<S: Store> Extension for Scales<S> {
-    fn claims(&self, resource: &ResourceRequest) -> bool {
+    fn serves(&self, resource: &ResourceRequest) -> bool {
         kind_of(resource).is_some()
             && resource.version == "v1"
             && resource.subresource == "scale"

@@ -12,7 +12,7 @@ use drydock_apiserver::host::trust::{TrustBundle, TrustError};
 use drydock_apiserver::http::tls::CertificateSource;
 use drydock_apiserver::registry::registration::UnusableSchema;
 use drydock_apiserver::registry::resource::Resource;
-use drydock_apiserver::server::{self, Base, Extend, Extended, ServerParts};
+use drydock_apiserver::server::{self, Extend, ServerAdditions, ServerBase, ServerParts};
 use drydock_apiserver::telemetry::{self, TelemetryError};
 use drydock_machinery::clock::{Clock, SystemClock};
 use drydock_machinery::schema::SchemaError;
@@ -101,18 +101,18 @@ pub fn parts(
     clock: Arc<dyn Clock>,
     client_ca: TrustBundle,
     announce: Box<dyn FnOnce(SocketAddr) + Send>,
-) -> Result<(Base, ServerParts<ServerStore>), RunError> {
+) -> Result<(ServerBase, ServerParts<ServerStore>), RunError> {
     let built_in = kinds::resources().map_err(RunError::BuiltIn)?;
     let built_in: Vec<Arc<Resource>> = built_in.into_iter().map(Arc::new).collect();
     let mut resources = server::own_resources(config)?;
     resources.extend(built_in.iter().cloned());
-    let base = Base::new(Arc::clone(&clock), &resources);
+    let base = ServerBase::new(Arc::clone(&clock), &resources);
     let (host, reported) = StandaloneHost::new(store.clone(), client_ca, group_versions(&built_in));
     let stopped = base.stages.stopped().clone();
     let own_store = store.clone();
     let extend: Extend<_> = Box::new(move |stores, address| {
         let embedded = EmbeddedHost::new(own_store, stores.to_vec(), clock, reported);
-        Extended {
+        ServerAdditions {
             extensions: embedded.extensions(),
             task: Box::pin(async move {
                 if let Err(error) = embedded.prepare().await {
@@ -139,7 +139,12 @@ pub fn parts(
 pub(crate) fn group_versions(resources: &[Arc<Resource>]) -> Vec<(&'static str, &'static str)> {
     let versions: BTreeSet<_> = resources
         .iter()
-        .flat_map(|resource| resource.faces.iter().map(|face| (resource.group, face.version)))
+        .flat_map(|resource| {
+            resource
+                .served_versions
+                .iter()
+                .map(|face| (resource.group, face.version))
+        })
         .collect();
     versions.into_iter().collect()
 }

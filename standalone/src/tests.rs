@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drydock_apiserver::admission::Chain;
+use drydock_apiserver::admission::AdmissionChain;
 use drydock_apiserver::authorization::Authorizer;
 use drydock_apiserver::cache::{CacheConfig, CacheLimits, CacheMetrics, WatchCache};
 use drydock_apiserver::error::ApiError;
@@ -58,7 +58,7 @@ impl World {
             Vec::new(),
             Metrics::register(&mut Registry::default(), []),
         ));
-        let chain = Arc::new(Chain::new(Arc::clone(&host), authorizer, None));
+        let chain = Arc::new(AdmissionChain::new(Arc::clone(&host), authorizer, None));
         let feeders = CancellationToken::new();
         let mut stores = Vec::new();
         for resource in built_in {

@@ -16,12 +16,12 @@ use drydock_proto::kinds::{evictionrequest, nodemaintenance};
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::rollout_access::is_marked;
-use super::rule::{Access, Right, is_of, metadata_entry};
+use super::rollout_access::has_rollout_metadata;
+use super::rule::{Permission, PermissionChecker, is_write_of_kind, metadata_entry};
 use crate::error::ApiError;
 use crate::host::Host;
 use crate::registry::admission::WriteAttributes;
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 
 const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 /// The key in a user's `extra` that names the node to which the token, or the token's pod, is bound.
@@ -29,13 +29,13 @@ const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 
 pub(super) struct AgentAccess {
-    pub(super) access: Access,
+    pub(super) access: PermissionChecker,
     pub(super) host: Arc<dyn Host>,
 }
 
 /// Which permission checks must still run after this check has allowed a write.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Remaining {
+pub(super) enum RemainingChecks {
     /// An agent writes its own maintenance, which requires no other permission.
     Nothing,
     /// The rules that apply to every user.
@@ -45,20 +45,20 @@ pub(super) enum Remaining {
 impl AgentAccess {
     /// # Errors
     /// 403 for a write that an agent may not make, 500 if a call to kube-apiserver fails.
-    pub(super) async fn check(&self, write: &WriteAttributes<'_>) -> Result<Remaining, ApiError> {
+    pub(super) async fn check(&self, write: &WriteAttributes<'_>) -> Result<RemainingChecks, ApiError> {
         if !self.is_agent(write).await? {
-            return Ok(Remaining::Rules);
+            return Ok(RemainingChecks::Rules);
         }
         let outcome = self.check_agent(write).await;
         write.record_target_authorization(outcome)?;
         Ok(match write.part {
-            Part::Main => Remaining::Nothing,
-            Part::Status => Remaining::Rules,
+            ObjectPart::Main => RemainingChecks::Nothing,
+            ObjectPart::Status => RemainingChecks::Rules,
         })
     }
 
     async fn is_agent(&self, write: &WriteAttributes<'_>) -> Result<bool, ApiError> {
-        let may = |verb| self.access.allows(write, Right::core(verb, "nodes", ""));
+        let may = |verb| self.access.allows(write, Permission::core(verb, "nodes", ""));
         // A wildcard role grants both verbs, and must not make its holder an agent.
         Ok(write.caller.user.name.starts_with(SERVICE_ACCOUNT_PREFIX)
             && may("maintain-own").await?
@@ -69,17 +69,17 @@ impl AgentAccess {
         let user = write.caller.user;
         let forbid = |why: &str| {
             let why = format!("User {} is a node agent, and {why}", quoted(&user.name));
-            ApiError::forbidden(write.endpoint.group_resource(), &write.shown_name(), why)
+            ApiError::forbidden(write.endpoint.group_resource(), &write.served_name(), why)
         };
         let Some([node]) = user.extra.get(NODE_NAME).map(Vec::as_slice) else {
             return Err(forbid("its token is not bound to a node"));
         };
         let is_own = match write.part {
-            Part::Main if is_of(write, &nodemaintenance::KIND) => {
+            ObjectPart::Main if is_write_of_kind(write, &nodemaintenance::KIND) => {
                 let mut objects = write.object.into_iter().chain(write.old);
                 objects.all(|object| is_shutdown_of(object, node))
             }
-            Part::Status if is_of(write, &evictionrequest::KIND) => {
+            ObjectPart::Status if is_write_of_kind(write, &evictionrequest::KIND) => {
                 self.is_for_mirror_pod(write, node).await?
             }
             _ => false,
@@ -113,5 +113,5 @@ fn is_shutdown_of(maintenance: &Value, node: &str) -> bool {
     let selector = maintenance.pointer("/spec/nodeSelector");
     selector.and_then(|selector| NodeSelector::deserialize(selector).ok()) == Some(selector_of(node))
         && metadata_entry(maintenance, "annotations", SHUTDOWN_ANNOTATION).is_some()
-        && !is_marked(maintenance)
+        && !has_rollout_metadata(maintenance)
 }

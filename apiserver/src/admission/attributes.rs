@@ -17,7 +17,7 @@ use crate::host::{Host, Namespace};
 use crate::registry::admission::{Operation, Options, WriteAttributes};
 use crate::registry::endpoint::Endpoint;
 use crate::registry::metadata::metadata_mut;
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 use crate::registry::resource::metadata_text;
 use crate::request::AuditRecord;
 use crate::request::options::{DeleteOptions, Propagation, WriteOptions};
@@ -32,10 +32,10 @@ pub enum Phase {
 }
 
 /// The labels of a namespace.
-type Labels = Arc<BTreeMap<String, String>>;
+type NamespaceLabels = Arc<BTreeMap<String, String>>;
 
 /// A write, and its objects in the versions that were asked for.
-pub struct Attributes<'a> {
+pub struct AdmissionAttributes<'a> {
     write: WriteAttributes<'a>,
     phase: Phase,
     host: &'a Arc<dyn Host>,
@@ -46,10 +46,10 @@ pub struct Attributes<'a> {
     /// The object converted to each served version on first use, in the order of `endpoints`.
     objects: Vec<OnceLock<Value>>,
     old_objects: Vec<OnceLock<Value>>,
-    namespace: OnceCell<Labels>,
+    namespace: OnceCell<NamespaceLabels>,
 }
 
-impl<'a> Attributes<'a> {
+impl<'a> AdmissionAttributes<'a> {
     /// Wraps a write for one phase of admission. `now` is used when a mutated object is converted back to the stored version.
     #[must_use]
     pub fn new(write: WriteAttributes<'a>, phase: Phase, host: &'a Arc<dyn Host>, now: Timestamp) -> Self {
@@ -84,8 +84,8 @@ impl<'a> Attributes<'a> {
     #[must_use]
     pub const fn subresource(&self) -> &'static str {
         match self.write.part {
-            Part::Main => "",
-            Part::Status => "status",
+            ObjectPart::Main => "",
+            ObjectPart::Status => "status",
         }
     }
 
@@ -96,13 +96,13 @@ impl<'a> Attributes<'a> {
         if self.write.of_collection || self.write.name.is_empty() {
             return Cow::Borrowed("");
         }
-        self.write.shown_name()
+        self.write.served_name()
     }
 
     /// The versions of the resource, that of the request first. The others are in the order of preference.
     pub fn versions(&self) -> impl Iterator<Item = &Endpoint> {
-        let requested = self.write.endpoint.face().id();
-        let is_other = move |endpoint: &&Endpoint| endpoint.face().id() != requested;
+        let requested = self.write.endpoint.served_version().id();
+        let is_other = move |endpoint: &&Endpoint| endpoint.served_version().id() != requested;
         std::iter::once(self.write.endpoint).chain(self.endpoints.iter().filter(is_other))
     }
 
@@ -128,7 +128,8 @@ impl<'a> Attributes<'a> {
         };
         // In the mutating phase an update has the resourceVersion that the client sent, if any.
         let revision = self.phase == Phase::Validating && self.write.operation == Operation::Update;
-        self.shown(&self.objects, endpoint, hub, revision).map(Some)
+        self.cached_in_version(&self.objects, endpoint, hub, revision)
+            .map(Some)
     }
 
     /// The stored object in a version; `None` for a create.
@@ -139,18 +140,22 @@ impl<'a> Attributes<'a> {
         let Some(hub) = self.old_hub() else {
             return Ok(None);
         };
-        self.shown(&self.old_objects, endpoint, hub, true).map(Some)
+        self.cached_in_version(&self.old_objects, endpoint, hub, true)
+            .map(Some)
     }
 
-    fn shown<'b>(
+    fn cached_in_version<'b>(
         &self,
         copies: &'b [OnceLock<Value>],
         endpoint: &Endpoint,
         hub: &Value,
         with_revision: bool,
     ) -> Result<&'b Value, ApiError> {
-        let id = endpoint.face().id();
-        let index = self.endpoints.iter().position(|own| own.face().id() == id);
+        let id = endpoint.served_version().id();
+        let index = self
+            .endpoints
+            .iter()
+            .position(|own| own.served_version().id() == id);
         let copy = index
             .and_then(|index| copies.get(index))
             .ok_or_else(|| ApiError::internal("a version of another resource"))?;
@@ -169,10 +174,10 @@ impl<'a> Attributes<'a> {
     ///
     /// # Errors
     /// 500 for an object of another kind, and for one that does not fit the schema.
-    pub fn change(&mut self, endpoint: &Endpoint, mut object: Value) -> Result<bool, ApiError> {
+    pub fn replace_object(&mut self, endpoint: &Endpoint, mut object: Value) -> Result<bool, ApiError> {
         let text = |member: &str| object.get(member).and_then(Value::as_str).unwrap_or_default();
         let (version, kind) = (text("apiVersion"), text("kind"));
-        if *version != *endpoint.face().api_version || kind != endpoint.kind() {
+        if *version != *endpoint.served_version().api_version || kind != endpoint.kind() {
             return Err(ApiError::internal(format_args!(
                 "the object became a {kind} in version {version}"
             )));
@@ -214,7 +219,7 @@ impl<'a> Attributes<'a> {
     ///
     /// # Errors
     /// 404 if there is no such namespace, 500 or 503 if it cannot be looked up.
-    pub async fn namespace_labels(&self) -> Result<Option<&Labels>, ApiError> {
+    pub async fn namespace_labels(&self) -> Result<Option<&NamespaceLabels>, ApiError> {
         if self.write.namespace.is_empty() {
             return Ok(None);
         }
@@ -248,7 +253,7 @@ impl<'a> Attributes<'a> {
 /// A 403 that rejects `write`, with `why` as the explanation. An object without a name is named by its `generateName`.
 #[must_use]
 pub fn forbidden(write: &WriteAttributes<'_>, why: impl std::fmt::Display) -> ApiError {
-    let shown = write.shown_name();
+    let shown = write.served_name();
     let generated = || write.object.map(|object| metadata_text(object, "generateName"));
     let name = if shown.is_empty() {
         generated().unwrap_or_default()

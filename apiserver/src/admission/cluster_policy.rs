@@ -11,11 +11,11 @@ use futures_util::future::BoxFuture;
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
-use super::attributes::{Attributes, Phase, forbidden};
+use super::attributes::{AdmissionAttributes, Phase, forbidden};
 use super::configuration::AdmissionSettings;
 use super::enabled::PluginName;
 use super::matching::operation;
-use super::plugin::{MutatingPlugin, Mutation, Plugin, ValidatingPlugin};
+use super::plugin::{MutatingPass, MutatingPlugin, Plugin, ValidatingPlugin};
 use super::policy::PolicyContext;
 use super::policy::conditions::PolicyConditions;
 use super::policy::mutating::MutatingPolicies;
@@ -68,7 +68,7 @@ impl ClusterPolicy {
         policies: &Arc<PolicyContext>,
     ) -> Self {
         let plugins = &settings.enabled;
-        let follow = |name, kind| plugins.has(name).then(|| host.follow(kind)).flatten();
+        let follow = |name, kind| plugins.is_enabled(name).then(|| host.follow(kind)).flatten();
         let webhooks = WebhookContext {
             client: Arc::new(Client::new(SystemResolver)),
             metrics: metrics.clone(),
@@ -76,7 +76,7 @@ impl ClusterPolicy {
             credentials: Arc::clone(&settings.mutating_webhooks),
         };
         let mut mutating: Vec<Box<dyn MutatingPlugin>> = Vec::new();
-        if plugins.has(PluginName::MutatingAdmissionPolicy)
+        if plugins.is_enabled(PluginName::MutatingAdmissionPolicy)
             && let Some(plugin) = MutatingPolicies::new(policies)
         {
             mutating.push(Box::new(plugin));
@@ -85,7 +85,7 @@ impl ClusterPolicy {
             mutating.push(Box::new(MutatingWebhooks::new(followed, webhooks.clone())));
         }
         let mut validating: Vec<Box<dyn ValidatingPlugin>> = Vec::new();
-        if plugins.has(PluginName::ValidatingAdmissionPolicy)
+        if plugins.is_enabled(PluginName::ValidatingAdmissionPolicy)
             && let Some(plugin) = ValidatingPolicies::new(policies)
         {
             validating.push(Box::new(plugin));
@@ -114,7 +114,7 @@ impl ClusterPolicy {
         let sources = self.plugins().flat_map(Plugin::sources);
         sources
             .filter(|source| !source.is_synced())
-            .map(|source| source.state())
+            .map(|source| source.readiness_text())
             .collect()
     }
 
@@ -123,7 +123,7 @@ impl ClusterPolicy {
     pub fn mutates(&self, write: &WriteAttributes<'_>) -> bool {
         self.mutating
             .iter()
-            .any(|plugin| is_concerned(plugin.plugin(), write))
+            .any(|plugin| may_match_write(plugin.plugin(), write))
     }
 
     /// Runs the mutating phase. Returns the changed object.
@@ -140,17 +140,17 @@ impl ClusterPolicy {
     }
 
     async fn run_mutating(&self, write: &WriteAttributes<'_>) -> Result<Option<Value>, ApiError> {
-        let attributes = Attributes::new(*write, Phase::Mutating, &self.host, self.clock.now());
-        let mut mutation = Mutation::new(attributes);
+        let attributes = AdmissionAttributes::new(*write, Phase::Mutating, &self.host, self.clock.now());
+        let mut mutation = MutatingPass::new(attributes);
         loop {
             for plugin in &self.mutating {
                 wait_until_loaded(plugin.plugin(), write).await?;
-                if plugin.plugin().concerns(write) {
+                if plugin.plugin().may_apply(write) {
                     let run = plugin.admit(&mut mutation);
                     self.timed("admit", plugin.plugin(), write, run).await?;
                 }
             }
-            if !mutation.starts_again() {
+            if !mutation.start_second_round() {
                 return Ok(mutation.attributes.into_changed());
             }
         }
@@ -164,7 +164,7 @@ impl ClusterPolicy {
         if !self
             .validating
             .iter()
-            .any(|plugin| is_concerned(plugin.plugin(), write))
+            .any(|plugin| may_match_write(plugin.plugin(), write))
         {
             return Ok(());
         }
@@ -177,10 +177,10 @@ impl ClusterPolicy {
     }
 
     async fn run_validating(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
-        let attributes = Attributes::new(*write, Phase::Validating, &self.host, self.clock.now());
+        let attributes = AdmissionAttributes::new(*write, Phase::Validating, &self.host, self.clock.now());
         for plugin in &self.validating {
             wait_until_loaded(plugin.plugin(), write).await?;
-            if plugin.plugin().concerns(write) {
+            if plugin.plugin().may_apply(write) {
                 let run = plugin.validate(&attributes);
                 self.timed("validate", plugin.plugin(), write, run).await?;
             }
@@ -206,8 +206,8 @@ impl ClusterPolicy {
 }
 
 /// Whether the plugin may match this write, or cannot tell because its configuration is not loaded yet.
-fn is_concerned(plugin: &dyn Plugin, write: &WriteAttributes<'_>) -> bool {
-    plugin.sources().iter().any(|source| !source.is_synced()) || plugin.concerns(write)
+fn may_match_write(plugin: &dyn Plugin, write: &WriteAttributes<'_>) -> bool {
+    plugin.sources().iter().any(|source| !source.is_synced()) || plugin.may_apply(write)
 }
 
 async fn wait_until_loaded(plugin: &dyn Plugin, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
@@ -233,22 +233,22 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{FakeHost, noon};
-    use crate::host::{AuthenticationConfig, Followed, FollowedKind};
+    use crate::host::{AuthenticationConfig, HostKind, KindCache};
     use crate::metrics::Metrics;
 
     /// A plugin that is configured by one kind.
-    struct Configured(Arc<Followed>);
+    struct Configured(Arc<KindCache>);
 
     impl Plugin for Configured {
         fn name(&self) -> &'static str {
             "Configured"
         }
 
-        fn sources(&self) -> Vec<&Arc<Followed>> {
+        fn sources(&self) -> Vec<&Arc<KindCache>> {
             vec![&self.0]
         }
 
-        fn concerns(&self, _: &WriteAttributes<'_>) -> bool {
+        fn may_apply(&self, _: &WriteAttributes<'_>) -> bool {
             true
         }
     }
@@ -258,18 +258,14 @@ mod tests {
             self
         }
 
-        fn validate<'a>(&'a self, _: &'a Attributes<'_>) -> BoxFuture<'a, Result<(), ApiError>> {
+        fn validate<'a>(&'a self, _: &'a AdmissionAttributes<'_>) -> BoxFuture<'a, Result<(), ApiError>> {
             std::future::ready(Ok(())).boxed()
         }
     }
 
     #[test]
     fn what_is_not_loaded_is_named_with_the_reason() {
-        let followed = Arc::new(Followed::new(FollowedKind::of_admission(
-            "things",
-            "Thing",
-            &["v1"],
-        )));
+        let followed = Arc::new(KindCache::new(HostKind::of_admission("things", "Thing", &["v1"])));
         let policy = ClusterPolicy::new(
             FakeHost::new(AuthenticationConfig::default()),
             Arc::new(ManualClock::new(noon())),

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use arc_swap::ArcSwap;
 use serde_json::Value;
 
-use crate::host::Followed;
+use crate::host::KindCache;
 
 /// A configuration object from kube-apiserver, and its compiled form.
-pub struct Item<T> {
+pub struct CompiledObject<T> {
     /// The object.
     pub source: Arc<Value>,
     /// The compiled form of `source`.
@@ -16,17 +16,17 @@ pub struct Item<T> {
 }
 
 /// A snapshot of all objects of one kind, with their compiled forms.
-pub struct Items<T> {
-    number: u64,
+pub struct CompiledSnapshot<T> {
+    sequence: u64,
     /// Sorted by namespace and name.
-    pub items: Vec<Arc<Item<T>>>,
+    pub items: Vec<Arc<CompiledObject<T>>>,
 }
 
-impl<T> Items<T> {
+impl<T> CompiledSnapshot<T> {
     /// The snapshot's sequence number, which grows with every change of the objects.
     #[must_use]
-    pub const fn number(&self) -> u64 {
-        self.number
+    pub const fn sequence(&self) -> u64 {
+        self.sequence
     }
 }
 
@@ -34,22 +34,25 @@ impl<T> Items<T> {
 type Compile<T> = dyn Fn(&Arc<Value>) -> T + Send + Sync;
 
 /// A watch cache of one kind, with the compiled form of each object.
-pub struct Compiled<T> {
-    followed: Arc<Followed>,
+pub struct CompiledCache<T> {
+    source_cache: Arc<KindCache>,
     compile: Box<Compile<T>>,
-    current: ArcSwap<Items<T>>,
+    current: ArcSwap<CompiledSnapshot<T>>,
     compiling: Mutex<()>,
 }
 
-impl<T> Compiled<T> {
+impl<T> CompiledCache<T> {
     /// Compiles the objects when they are used. `compile` is called once for each state of an object.
     #[must_use]
-    pub fn new(followed: Arc<Followed>, compile: impl Fn(&Arc<Value>) -> T + Send + Sync + 'static) -> Self {
+    pub fn new(
+        source_cache: Arc<KindCache>,
+        compile: impl Fn(&Arc<Value>) -> T + Send + Sync + 'static,
+    ) -> Self {
         Self {
-            followed,
+            source_cache,
             compile: Box::new(compile),
-            current: ArcSwap::from_pointee(Items {
-                number: 0,
+            current: ArcSwap::from_pointee(CompiledSnapshot {
+                sequence: 0,
                 items: Vec::new(),
             }),
             compiling: Mutex::default(),
@@ -58,35 +61,35 @@ impl<T> Compiled<T> {
 
     /// The watch cache that holds the source objects.
     #[must_use]
-    pub const fn followed(&self) -> &Arc<Followed> {
-        &self.followed
+    pub const fn source_cache(&self) -> &Arc<KindCache> {
+        &self.source_cache
     }
 
     /// The current snapshot. First compiles the objects that have changed since the last call.
     #[must_use]
-    pub fn items(&self) -> Arc<Items<T>> {
+    pub fn items(&self) -> Arc<CompiledSnapshot<T>> {
         let current = self.current.load();
-        if current.number == self.followed.objects().number {
+        if current.sequence == self.source_cache.objects().sequence {
             return Arc::clone(&current);
         }
         drop(current);
         let _one_at_a_time = self.compiling.lock().unwrap_or_else(PoisonError::into_inner);
-        let objects = Arc::clone(&self.followed.objects());
+        let objects = Arc::clone(&self.source_cache.objects());
         let before = self.current.load_full();
-        if before.number == objects.number {
+        if before.sequence == objects.sequence {
             return before;
         }
         let item = |source: &Arc<Value>| {
             let known = before.items.iter().find(|item| Arc::ptr_eq(&item.source, source));
             known.cloned().unwrap_or_else(|| {
-                Arc::new(Item {
+                Arc::new(CompiledObject {
                     source: Arc::clone(source),
                     compiled: (self.compile)(source),
                 })
             })
         };
-        let after = Arc::new(Items {
-            number: objects.number,
+        let after = Arc::new(CompiledSnapshot {
+            sequence: objects.sequence,
             items: objects.items.iter().map(item).collect(),
         });
         self.current.store(Arc::clone(&after));
@@ -101,14 +104,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::host::FollowedKind;
+    use crate::host::HostKind;
 
     #[test]
     fn an_object_is_compiled_once_for_each_of_its_states() {
-        let followed = Arc::new(Followed::new(FollowedKind::of_admission("ts", "T", &["v1"])));
+        let followed = Arc::new(KindCache::new(HostKind::of_admission("ts", "T", &["v1"])));
         let compilations = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&compilations);
-        let compiled = Compiled::new(Arc::clone(&followed), move |object| {
+        let compiled = CompiledCache::new(Arc::clone(&followed), move |object| {
             counted.fetch_add(1, Ordering::Relaxed);
             object["metadata"]["name"].clone()
         });

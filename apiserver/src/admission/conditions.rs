@@ -3,12 +3,12 @@
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::admissionregistration::v1::MatchCondition;
 
-use super::attributes::Attributes;
+use super::attributes::AdmissionAttributes;
 use crate::registry::endpoint::Endpoint;
 
 /// What the conditions of a webhook say about a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum MatchConditionsVerdict {
     /// All are true: the webhook is called.
     Met,
     /// A condition is false: the webhook is not called, even if another condition cannot be evaluated.
@@ -20,17 +20,17 @@ pub enum Verdict {
 /// Compiles conditions.
 pub trait ConditionCompiler: Send + Sync {
     /// Compiles a webhook's conditions, once for each change of its configuration. Compile errors are reported on evaluation.
-    fn compile(&self, conditions: &[MatchCondition]) -> Box<dyn Conditions>;
+    fn compile(&self, conditions: &[MatchCondition]) -> Box<dyn CompiledConditions>;
 }
 
 /// The compiled conditions of a webhook. There is at least one.
-pub trait Conditions: Send + Sync {
+pub trait CompiledConditions: Send + Sync {
     /// Evaluates the conditions for a write, with its objects in the version in which the webhook matched.
     fn evaluate<'a>(
         &'a self,
-        attributes: &'a Attributes<'_>,
+        attributes: &'a AdmissionAttributes<'_>,
         endpoint: &'a Endpoint,
-    ) -> BoxFuture<'a, Verdict>;
+    ) -> BoxFuture<'a, MatchConditionsVerdict>;
 }
 
 /// For tests without policies. Evaluates nothing: the failure policy of each webhook with conditions decides.
@@ -39,15 +39,21 @@ pub(crate) struct Unevaluated;
 
 #[cfg(test)]
 impl ConditionCompiler for Unevaluated {
-    fn compile(&self, _: &[MatchCondition]) -> Box<dyn Conditions> {
+    fn compile(&self, _: &[MatchCondition]) -> Box<dyn CompiledConditions> {
         Box::new(Self)
     }
 }
 
 #[cfg(test)]
-impl Conditions for Unevaluated {
-    fn evaluate<'a>(&'a self, _: &'a Attributes<'_>, _: &'a Endpoint) -> BoxFuture<'a, Verdict> {
+impl CompiledConditions for Unevaluated {
+    fn evaluate<'a>(
+        &'a self,
+        _: &'a AdmissionAttributes<'_>,
+        _: &'a Endpoint,
+    ) -> BoxFuture<'a, MatchConditionsVerdict> {
         let text = "this server cannot evaluate matchConditions";
-        Box::pin(std::future::ready(Verdict::Failed(text.to_owned())))
+        Box::pin(std::future::ready(MatchConditionsVerdict::Failed(
+            text.to_owned(),
+        )))
     }
 }

@@ -93,7 +93,7 @@ impl AdmissionSettings {
             text,
         };
         let file: ConfigurationFile = decode(&text).map_err(invalid)?;
-        expect(&file.api_version, &file.kind, &API_VERSIONS, KIND).map_err(invalid)?;
+        check_type_meta(&file.api_version, &file.kind, &API_VERSIONS, KIND).map_err(invalid)?;
         let mut settings = Self {
             enabled,
             ..Self::default()
@@ -114,7 +114,7 @@ impl AdmissionSettings {
                     .warnings
                     .push(format!("plugins[{index}] ({name}): {text}"));
             };
-            if !settings.enabled.has(name) {
+            if !settings.enabled.is_enabled(name) {
                 warn("the plugin is disabled");
             }
             if plugin.configuration.is_some() && !plugin.path.is_empty() {
@@ -146,7 +146,7 @@ impl AdmissionSettings {
 
 impl WebhookConfiguration {
     fn credentials(self) -> Result<WebhookCredentials, String> {
-        expect(
+        check_type_meta(
             &self.api_version,
             &self.kind,
             &[WEBHOOK_API_VERSION],
@@ -178,7 +178,7 @@ fn decode<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     serde_saphyr::from_str(text).map_err(|error| first_line(error.to_string()))
 }
 
-fn expect(api_version: &str, kind: &str, versions: &[&str], expected: &str) -> Result<(), String> {
+fn check_type_meta(api_version: &str, kind: &str, versions: &[&str], expected: &str) -> Result<(), String> {
     if versions.contains(&api_version) && kind == expected {
         return Ok(());
     }

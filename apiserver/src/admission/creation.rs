@@ -8,13 +8,13 @@ use crate::registry::admission::{Operation, Options, WriteAttributes};
 use crate::registry::caller::Caller;
 use crate::registry::endpoint::Endpoint;
 use crate::registry::evictionrequest;
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 use crate::registry::resource::Resource;
 use crate::request::options::WriteOptions;
 use crate::request::{AuditLevel, AuditRecord, UserInfo, Warnings};
 
 /// Owns the values that a test's `WriteAttributes` borrows.
-pub(super) struct Creation {
+pub(super) struct CreateFixture {
     resource: Arc<Resource>,
     endpoint: Endpoint,
     user: Arc<UserInfo>,
@@ -25,7 +25,7 @@ pub(super) struct Creation {
     object: Value,
 }
 
-impl Creation {
+impl CreateFixture {
     /// A create of an object with the label `app: web`.
     pub(super) fn new() -> Self {
         let resource = Arc::new(evictionrequest::REGISTRATION.resource(&Arc::default()).unwrap());
@@ -51,7 +51,7 @@ impl Creation {
                 warnings: &self.warnings,
                 audit: &self.audit,
             },
-            part: Part::Main,
+            part: ObjectPart::Main,
             namespace: "shop",
             name: "x",
             object: Some(&self.object),

@@ -68,7 +68,7 @@ impl EnabledPlugins {
 
     /// Whether a plugin runs.
     #[must_use]
-    pub fn has(&self, name: PluginName) -> bool {
+    pub fn is_enabled(&self, name: PluginName) -> bool {
         let by_default = name != PluginName::OwnerReferencesPermissionEnforcement;
         (by_default || self.enabled.contains(&name)) && !self.disabled.contains(&name)
     }

@@ -10,7 +10,7 @@ use drydock_proto::kinds::evictionhook::KIND;
 use serde::Deserialize as _;
 
 use super::pod_interceptors::InterceptorRules;
-use super::rule::{Access, Right, is_of};
+use super::rule::{Permission, PermissionChecker, is_write_of_kind};
 use crate::error::ApiError;
 use crate::registry::admission::WriteAttributes;
 
@@ -33,7 +33,7 @@ impl Default for HookLimits {
 }
 
 pub(super) struct HookAccess {
-    pub(super) access: Access,
+    pub(super) access: PermissionChecker,
     pub(super) limits: HookLimits,
 }
 
@@ -45,7 +45,7 @@ impl HookAccess {
         stored: Option<&Arc<dyn InterceptorRules>>,
     ) -> Result<(), ApiError> {
         let [new, old] = [write.object, write.old].map(|object| object?.get("spec"));
-        let Some(new) = new.filter(|_| is_of(write, &KIND) && new != old) else {
+        let Some(new) = new.filter(|_| is_write_of_kind(write, &KIND) && new != old) else {
             return Ok(());
         };
         let spec =
@@ -65,9 +65,9 @@ impl HookAccess {
         spec: &EvictionHookSpec,
     ) -> Result<(), ApiError> {
         if spec.job.is_some() {
-            let right = Right {
+            let right = Permission {
                 group: "batch",
-                ..Right::core("create", "jobs", write.namespace)
+                ..Permission::core("create", "jobs", write.namespace)
             };
             self.access
                 .require(write, right, "spec.job requires this permission")
@@ -76,7 +76,7 @@ impl HookAccess {
         if spec.http.is_some() {
             // Calling the hook through the pod proxy would take POST and DELETE, which are authorized as these verbs.
             for verb in ["create", "delete"] {
-                let right = Right::core(verb, "pods/proxy", write.namespace);
+                let right = Permission::core(verb, "pods/proxy", write.namespace);
                 self.access
                     .require(write, right, "spec.http requires this permission")
                     .await?;
@@ -100,7 +100,7 @@ impl HookAccess {
         let error = FieldError::invalid(&FieldPath::new("spec").child("timeoutSeconds"), seconds, &detail);
         Err(ApiError::invalid_fields(
             write.endpoint.group_kind(),
-            &write.shown_name(),
+            &write.served_name(),
             &error.into(),
         ))
     }
@@ -122,7 +122,7 @@ impl HookAccess {
         );
         Err(ApiError::forbidden(
             write.endpoint.group_resource(),
-            &write.shown_name(),
+            &write.served_name(),
             why,
         ))
     }

@@ -11,11 +11,11 @@ use k8s_openapi::api::admissionregistration::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::Value;
 
-use super::attributes::Attributes;
+use super::attributes::AdmissionAttributes;
 use crate::error::ApiError;
 use crate::registry::admission::{Operation, WriteAttributes};
 use crate::registry::endpoint::Endpoint;
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 
 /// Selects the writes that a webhook, policy or binding applies to. Without rules, a policy or binding matches every resource,
 /// and a webhook matches none.
@@ -23,8 +23,8 @@ use crate::registry::part::Part;
 pub struct Matcher {
     namespace_selector: Result<Selector, String>,
     object_selector: Result<Selector, String>,
-    excluded: Vec<Rule>,
-    rules: Vec<Rule>,
+    excluded: Vec<MatchRule>,
+    rules: Vec<MatchRule>,
     /// Whether every resource matches: true for a policy or binding without `resourceRules`.
     any_resource: bool,
     /// `matchPolicy: Equivalent`.
@@ -33,23 +33,23 @@ pub struct Matcher {
 
 /// One rule of a webhook or policy. An empty `names` matches every name.
 #[derive(Debug)]
-struct Rule {
+struct MatchRule {
     operations: Vec<String>,
     groups: Vec<String>,
     versions: Vec<String>,
     resources: Vec<(String, String)>,
-    scope: Scope,
+    scope: RuleScope,
     names: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Scope {
+enum RuleScope {
     All,
     Namespaced,
     Cluster,
 }
 
-impl Scope {
+impl RuleScope {
     fn parse(text: Option<&str>) -> Self {
         match text {
             Some("Namespaced") => Self::Namespaced,
@@ -70,7 +70,7 @@ fn resources(listed: Option<&[String]>) -> Vec<(String, String)> {
 
 /// The attributes of a write that rules are matched against.
 #[derive(Debug, Clone, Copy)]
-struct Target<'a> {
+struct MatchAttributes<'a> {
     operation: &'static str,
     group: &'a str,
     version: &'a str,
@@ -79,16 +79,16 @@ struct Target<'a> {
     is_namespaced: bool,
 }
 
-impl<'a> Target<'a> {
+impl<'a> MatchAttributes<'a> {
     fn of(write: &WriteAttributes<'a>, endpoint: &Endpoint) -> Self {
         Self {
             operation: operation(write.operation),
             group: endpoint.resource().group,
-            version: endpoint.face().version,
-            resource: endpoint.face().names.plural,
+            version: endpoint.served_version().version,
+            resource: endpoint.served_version().names.plural,
             subresource: match write.part {
-                Part::Main => "",
-                Part::Status => "status",
+                ObjectPart::Main => "",
+                ObjectPart::Status => "status",
             },
             is_namespaced: !write.namespace.is_empty(),
         }
@@ -109,14 +109,14 @@ fn has(list: &[String], value: &str) -> bool {
     list.iter().any(|own| own == "*" || own == value)
 }
 
-impl Rule {
+impl MatchRule {
     fn of_webhook(rule: &RuleWithOperations) -> Self {
         Self {
             operations: rule.operations.clone().unwrap_or_default(),
             groups: rule.api_groups.clone().unwrap_or_default(),
             versions: rule.api_versions.clone().unwrap_or_default(),
             resources: resources(rule.resources.as_deref()),
-            scope: Scope::parse(rule.scope.as_deref()),
+            scope: RuleScope::parse(rule.scope.as_deref()),
             names: Vec::new(),
         }
     }
@@ -127,17 +127,17 @@ impl Rule {
             groups: rule.api_groups.clone().unwrap_or_default(),
             versions: rule.api_versions.clone().unwrap_or_default(),
             resources: resources(rule.resources.as_deref()),
-            scope: Scope::parse(rule.scope.as_deref()),
+            scope: RuleScope::parse(rule.scope.as_deref()),
             names: rule.resource_names.clone().unwrap_or_default(),
         }
     }
 
     /// Whether the rule matches `target`, ignoring `resourceNames`.
-    fn matches(&self, target: Target<'_>) -> bool {
+    fn matches(&self, target: MatchAttributes<'_>) -> bool {
         let is_in_scope = match self.scope {
-            Scope::All => true,
-            Scope::Namespaced => target.is_namespaced,
-            Scope::Cluster => !target.is_namespaced,
+            RuleScope::All => true,
+            RuleScope::Namespaced => target.is_namespaced,
+            RuleScope::Cluster => !target.is_namespaced,
         };
         is_in_scope
             && has(&self.operations, target.operation)
@@ -177,7 +177,7 @@ impl Matcher {
             namespace_selector: selector(namespace_selector),
             object_selector: selector(object_selector),
             excluded: Vec::new(),
-            rules: rules.into_iter().flatten().map(Rule::of_webhook).collect(),
+            rules: rules.into_iter().flatten().map(MatchRule::of_webhook).collect(),
             any_resource: false,
             equivalent: match_policy != Some("Exact"),
         }
@@ -186,8 +186,8 @@ impl Matcher {
     /// The writes that a policy or a binding is for. A binding without `matchResources` matches whatever its policy does.
     #[must_use]
     pub fn of_policy(resources: Option<&MatchResources>) -> Self {
-        let rules = |rules: Option<&Vec<NamedRuleWithOperations>>| -> Vec<Rule> {
-            rules.into_iter().flatten().map(Rule::of_policy).collect()
+        let rules = |rules: Option<&Vec<NamedRuleWithOperations>>| -> Vec<MatchRule> {
+            rules.into_iter().flatten().map(MatchRule::of_policy).collect()
         };
         let own = rules(resources.and_then(|resources| resources.resource_rules.as_ref()));
         Self {
@@ -209,7 +209,7 @@ impl Matcher {
             return true;
         }
         let matches = |endpoint: &Endpoint| {
-            let target = Target::of(write, endpoint);
+            let target = MatchAttributes::of(write, endpoint);
             self.rules.iter().any(|rule| rule.matches(target))
         };
         matches(write.endpoint)
@@ -220,7 +220,7 @@ impl Matcher {
     ///
     /// # Errors
     /// 404 for a missing namespace, 500 or 503 if the namespace cannot be looked up, 500 if a selector is invalid.
-    pub async fn find(&self, attributes: &Attributes<'_>) -> Result<Option<Endpoint>, ApiError> {
+    pub async fn find(&self, attributes: &AdmissionAttributes<'_>) -> Result<Option<Endpoint>, ApiError> {
         // Check the rules first, because that needs no lookup. The order changes only one result: a write that matches no rule
         // cannot fail on the lookup of its namespace.
         if !self.may_match(attributes.write())
@@ -239,11 +239,16 @@ impl Matcher {
     }
 
     /// The version of the first rule that matches: the version of the request if any rule matches it.
-    fn first_match<'a>(&self, rules: &[Rule], attributes: &'a Attributes<'_>) -> Option<&'a Endpoint> {
+    fn first_match<'a>(
+        &self,
+        rules: &[MatchRule],
+        attributes: &'a AdmissionAttributes<'_>,
+    ) -> Option<&'a Endpoint> {
         let write = attributes.write();
         let name = attributes.name();
-        let matches =
-            |rule: &Rule, endpoint: &Endpoint| rule.matches(Target::of(write, endpoint)) && rule.names(&name);
+        let matches = |rule: &MatchRule, endpoint: &Endpoint| {
+            rule.matches(MatchAttributes::of(write, endpoint)) && rule.names(&name)
+        };
         let mut versions = attributes.versions();
         let requested = versions.next()?;
         if rules.iter().any(|rule| matches(rule, requested)) {
@@ -258,7 +263,7 @@ impl Matcher {
             .find_map(|rule| others.iter().find(|endpoint| matches(rule, endpoint)).copied())
     }
 
-    async fn matches_namespace(&self, attributes: &Attributes<'_>) -> Result<bool, ApiError> {
+    async fn matches_namespace(&self, attributes: &AdmissionAttributes<'_>) -> Result<bool, ApiError> {
         let selector = self.namespace_selector.as_ref().map_err(ApiError::internal)?;
         if selector.is_everything() {
             return Ok(true);
@@ -269,7 +274,7 @@ impl Matcher {
         Ok(selector.matches(|key| labels.get(key).map(String::as_str)))
     }
 
-    fn matches_object(&self, attributes: &Attributes<'_>) -> Result<bool, ApiError> {
+    fn matches_object(&self, attributes: &AdmissionAttributes<'_>) -> Result<bool, ApiError> {
         let selector = self.object_selector.as_ref().map_err(ApiError::internal)?;
         if selector.is_everything() {
             return Ok(true);

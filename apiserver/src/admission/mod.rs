@@ -58,7 +58,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 
-use self::agent_access::{AgentAccess, Remaining};
+use self::agent_access::{AgentAccess, RemainingChecks};
 use self::cluster_policy::ClusterPolicy;
 pub use self::configuration::{AdmissionFileError, AdmissionSettings};
 pub use self::enabled::{EnabledPlugins, PluginName};
@@ -66,9 +66,9 @@ use self::hook_access::HookAccess;
 pub use self::hook_access::HookLimits;
 pub use self::namespace_records::{NamespaceGuard, NamespaceRecords, restored_record};
 pub use self::pod_interceptors::InterceptorRules;
-use self::rule::{Access, Rule};
-pub use self::stored_rules::StoredRules;
-use crate::authorization::{Authorizer, Decision, denial, unreviewed};
+use self::rule::{AdmissionRule, PermissionChecker};
+pub use self::stored_rules::StoredInterceptorRules;
+use crate::authorization::{Authorizer, Decision, denial, review_failure_response};
 use crate::error::ApiError;
 use crate::host::{AccessReview, Attributes, Host, Namespace, ResourceAttributes};
 use crate::registry::admission::{Admission, WriteAttributes};
@@ -79,10 +79,10 @@ use crate::registry::endpoint::Endpoint;
 const UNSAFE_DELETE_VERB: &str = "unsafe-delete-ignore-read-errors";
 
 /// The admission rules and the policy of the cluster, in the order in which they run.
-pub struct Chain {
+pub struct AdmissionChain {
     host: Arc<dyn Host>,
     agents: AgentAccess,
-    rules: Vec<Box<dyn Rule>>,
+    rules: Vec<Box<dyn AdmissionRule>>,
     hooks: HookAccess,
     lookup: target_lookup::TargetLookup,
     authorizer: Arc<Authorizer>,
@@ -91,18 +91,18 @@ pub struct Chain {
     policy: Option<ClusterPolicy>,
 }
 
-impl Chain {
+impl AdmissionChain {
     /// The rules of a server. `own_node` is the node that the server runs on, if any: maintenances that select it get a
     /// warning.
     #[must_use]
     pub fn new(host: Arc<dyn Host>, authorizer: Arc<Authorizer>, own_node: Option<String>) -> Self {
-        let access = Access::new(Arc::clone(&authorizer));
+        let access = PermissionChecker::new(Arc::clone(&authorizer));
         let nodes = node_access::NodeAccess {
             access: access.clone(),
             host: Arc::clone(&host),
             own_node,
         };
-        let rules: Vec<Box<dyn Rule>> = vec![
+        let rules: Vec<Box<dyn AdmissionRule>> = vec![
             Box::new(target_access::TargetAccess {
                 access: access.clone(),
             }),
@@ -148,14 +148,14 @@ impl Chain {
 
     /// Replaces the default limits on EvictionHooks.
     #[must_use]
-    pub fn limiting_hooks(mut self, limits: HookLimits) -> Self {
+    pub fn with_hook_limits(mut self, limits: HookLimits) -> Self {
         self.hooks.limits = limits;
         self
     }
 
     /// Sets whether to reject new objects in namespaces that are missing or being deleted. The default is to reject them.
     #[must_use]
-    pub fn checking_namespaces(self, checks_namespaces: bool) -> Self {
+    pub fn with_namespace_check(self, checks_namespaces: bool) -> Self {
         Self {
             checks_namespaces,
             ..self
@@ -164,13 +164,13 @@ impl Chain {
 
     /// Sets where admission reads EvictionInterceptors and EvictionHooks. Without this call, only the controller determines a
     /// request's interceptors. Later calls are ignored.
-    pub fn read_interceptors(&self, rules: Arc<dyn InterceptorRules>) {
+    pub fn set_interceptor_rules(&self, rules: Arc<dyn InterceptorRules>) {
         self.lookup.rules.get_or_init(|| rules);
     }
 
     /// Sets the guard that, before a write, removes objects left by a deleted namespace of the same name. Later calls are
     /// ignored.
-    pub fn guard_namespaces(&self, guard: Arc<dyn NamespaceGuard>) {
+    pub fn set_namespace_guard(&self, guard: Arc<dyn NamespaceGuard>) {
         self.namespaces.get_or_init(|| guard);
     }
 
@@ -197,7 +197,7 @@ impl Chain {
             Ok(Decision::Forbid(reason)) => Err(forbid(format!(
                 "not permitted to do \"{UNSAFE_DELETE_VERB}\", reason: {reason}"
             ))),
-            Err(error) => Err(unreviewed(
+            Err(error) => Err(review_failure_response(
                 forbid(format!(
                     "error while checking permission for \"{UNSAFE_DELETE_VERB}\""
                 )),
@@ -214,8 +214,8 @@ fn review(caller: Caller<'_>, verb: &str, endpoint: &Endpoint, namespace: &str, 
         attributes: Attributes::Resource(ResourceAttributes {
             verb: verb.to_owned(),
             group: endpoint.resource().group.to_owned(),
-            version: endpoint.face().version.to_owned(),
-            resource: endpoint.face().names.plural.to_owned(),
+            version: endpoint.served_version().version.to_owned(),
+            resource: endpoint.served_version().names.plural.to_owned(),
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             ..ResourceAttributes::default()
@@ -223,7 +223,7 @@ fn review(caller: Caller<'_>, verb: &str, endpoint: &Endpoint, namespace: &str, 
     }
 }
 
-impl Admission for Chain {
+impl Admission for AdmissionChain {
     fn check_namespace<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>> {
         async move {
             if !self.checks_namespaces {
@@ -253,7 +253,7 @@ impl Admission for Chain {
 
     fn check<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<Option<Value>, ApiError>> {
         async move {
-            if self.agents.check(write).await? == Remaining::Rules {
+            if self.agents.check(write).await? == RemainingChecks::Rules {
                 for rule in &self.rules {
                     rule.admit(write).await?;
                 }
@@ -262,7 +262,7 @@ impl Admission for Chain {
                 guard.before_write(write).await?;
             }
             self.hooks.check(write, self.lookup.rules.get()).await?;
-            self.lookup.complete(write).await
+            self.lookup.add_interceptors(write).await
         }
         .boxed()
     }
@@ -289,7 +289,7 @@ impl Admission for Chain {
             match self.authorizer.decide(&review).await {
                 Ok(Decision::Allow) => Ok(()),
                 Ok(Decision::Forbid(reason)) => Err(denial(&review, &reason)),
-                Err(error) => Err(unreviewed(
+                Err(error) => Err(review_failure_response(
                     ApiError::internal("the permission to create could not be reviewed"),
                     error,
                 )),

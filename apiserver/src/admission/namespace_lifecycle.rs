@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde_json::Value;
 
 use crate::error::ApiError;
-use crate::host::{FollowedKind, Host, HostError, Namespace, Versions};
+use crate::host::{Host, HostError, HostKind, KindVersions, Namespace};
 use crate::registry::admission::WriteAttributes;
 
 /// Checks the namespace of a new object.
@@ -31,11 +31,11 @@ pub(super) async fn check(host: &dyn Host, write: &WriteAttributes<'_>) -> Resul
 
 /// Reads the namespace from the host cluster, bypassing the cache; `None` if it does not exist.
 pub(super) async fn read_namespace(host: &dyn Host, name: &str) -> Result<Option<Value>, ApiError> {
-    let kind = FollowedKind {
+    let kind = HostKind {
         group: Cow::Borrowed(""),
         resource: Cow::Borrowed("namespaces"),
         kind: Cow::Borrowed("Namespace"),
-        versions: Versions::Known(&["v1"]),
+        versions: KindVersions::Known(&["v1"]),
     };
     host.read(&kind, "", name).await.map_err(namespace_not_read)
 }

@@ -20,27 +20,27 @@ use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 
 use super::namespace_lifecycle::{namespace_not_read, read_namespace};
-use super::rule::is_of;
+use super::rule::is_write_of_kind;
 use crate::error::ApiError;
 use crate::host::Host;
 use crate::registry::admission::{Operation, WriteAttributes};
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 use crate::registry::resource::Resource;
 
 /// The resource name in the storage keys of the records. The API does not serve this resource.
-const RECORDS: &str = "namespacerecords";
+const RECORDS_RESOURCE: &str = "namespacerecords";
 /// The namespace whose UID identifies a cluster: it cannot be deleted.
 const CLUSTER_NAMESPACE: &str = "kube-system";
 const SWEEP_PERIOD: Duration = Duration::from_secs(10);
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Record {
+struct NamespaceRecord {
     cluster: String,
     namespace: String,
 }
 
-impl Record {
+impl NamespaceRecord {
     fn of(entry: &Entry) -> Option<Self> {
         serde_json::from_slice(&entry.value.bytes).ok()
     }
@@ -58,11 +58,11 @@ impl Record {
 /// restored objects are kept even if their namespace was recreated after the backup.
 #[must_use]
 pub fn restored_record(key: &Key, value: &Value) -> Option<Value> {
-    if (key.group(), key.resource()) != (GROUP, RECORDS) {
+    if (key.group(), key.resource()) != (GROUP, RECORDS_RESOURCE) {
         return None;
     }
-    let stored: Record = serde_json::from_slice(&value.bytes).ok()?;
-    let restored = Record {
+    let stored: NamespaceRecord = serde_json::from_slice(&value.bytes).ok()?;
+    let restored = NamespaceRecord {
         cluster: String::new(),
         namespace: stored.namespace,
     };
@@ -84,10 +84,10 @@ pub struct NamespaceRecords<S: Store> {
     host: Arc<dyn Host>,
     resources: Vec<Arc<Resource>>,
     /// One cell for each namespace name and UID. The cell is set once that namespace's record is up to date.
-    settled: Mutex<Settled>,
+    reconciled: Mutex<ReconciledNamespaces>,
 }
 
-type Settled = HashMap<(String, String), Arc<OnceCell<()>>>;
+type ReconciledNamespaces = HashMap<(String, String), Arc<OnceCell<()>>>;
 
 impl<S: Store> NamespaceRecords<S> {
     /// The returned value removes nothing unless the host implements [`Host::namespace_uid`].
@@ -101,7 +101,7 @@ impl<S: Store> NamespaceRecords<S> {
                 .filter(|one| one.is_namespaced())
                 .cloned()
                 .collect(),
-            settled: Mutex::default(),
+            reconciled: Mutex::default(),
         }
     }
 
@@ -127,7 +127,7 @@ impl<S: Store> NamespaceRecords<S> {
     /// Reconciles each namespace whose record differs from the namespace cache. With `adopt`, also creates records for namespaces
     /// that have objects but no record. A failure in one namespace does not skip the others.
     pub(crate) async fn sweep(&self, cluster: &str, adopt: bool) -> Result<(), ApiError> {
-        self.settled()
+        self.lock_reconciled()
             .retain(|(name, uid), _| self.host.namespace_uid(name).as_ref() == Some(uid));
         let mut due = BTreeSet::new();
         for resource in self.resources.iter().filter(|_| adopt) {
@@ -137,7 +137,7 @@ impl<S: Store> NamespaceRecords<S> {
         }
         let compare = |key: Key, entry: Option<Entry>| {
             let is_current = match (
-                entry.as_ref().and_then(Record::of),
+                entry.as_ref().and_then(NamespaceRecord::of),
                 self.host.namespace_uid(key.name()),
             ) {
                 (Some(record), Some(uid)) => record.cluster == cluster && record.namespace == uid,
@@ -150,17 +150,18 @@ impl<S: Store> NamespaceRecords<S> {
                 due.insert(key.name().to_owned());
             }
         };
-        self.scan(&KeyRange::resource(GROUP, RECORDS), compare).await?;
+        self.scan(&KeyRange::resource(GROUP, RECORDS_RESOURCE), compare)
+            .await?;
         let mut result = Ok(());
         for namespace in due {
-            result = result.and(self.settle(cluster, &namespace).await);
+            result = result.and(self.reconcile_namespace(cluster, &namespace).await);
         }
         result
     }
 
     /// Brings the record of a namespace up to date, after removing the objects of its predecessor.
-    async fn settle(&self, cluster: &str, namespace: &str) -> Result<(), ApiError> {
-        let key = Key::new(GROUP, RECORDS, "", namespace)
+    async fn reconcile_namespace(&self, cluster: &str, namespace: &str) -> Result<(), ApiError> {
+        let key = Key::new(GROUP, RECORDS_RESOURCE, "", namespace)
             .map_err(|error| ApiError::internal("the namespace has no valid key").because(error))?;
         // Read the record before the namespace: if their UIDs differ, the namespace is then known to be the newer of the two.
         let found = match self.store.get(&key).await {
@@ -176,13 +177,13 @@ impl<S: Store> NamespaceRecords<S> {
         };
         let live = match read_namespace(&*self.host, namespace).await? {
             None => None,
-            Some(object) => Some(Record {
+            Some(object) => Some(NamespaceRecord {
                 cluster: cluster.to_owned(),
                 namespace: text(&object, "/metadata/uid")
                     .ok_or_else(|| ApiError::internal("the namespace has no UID"))?,
             }),
         };
-        let stored = found.entry.as_ref().and_then(Record::of);
+        let stored = found.entry.as_ref().and_then(NamespaceRecord::of);
         if stored == live {
             return Ok(());
         }
@@ -190,7 +191,7 @@ impl<S: Store> NamespaceRecords<S> {
             self.remove_objects(namespace, found.revision, live.is_some())
                 .await?;
         }
-        let value = live.as_ref().map(Record::to_value);
+        let value = live.as_ref().map(NamespaceRecord::to_value);
         let transaction = match (found.entry, value) {
             (None, None) => return Ok(()),
             (None, Some(value)) => Transaction::create(key, value),
@@ -273,7 +274,7 @@ impl<S: Store> NamespaceRecords<S> {
         loop {
             let page = Page {
                 after: after.clone(),
-                limit: PAGE,
+                limit: PAGE_SIZE,
                 damaged: Damaged::SetApart,
             };
             let scan = self.store.scan(range, At::Latest, page).await?;
@@ -288,8 +289,8 @@ impl<S: Store> NamespaceRecords<S> {
         }
     }
 
-    fn settled(&self) -> MutexGuard<'_, Settled> {
-        self.settled.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_reconciled(&self) -> MutexGuard<'_, ReconciledNamespaces> {
+        self.reconciled.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -298,8 +299,9 @@ impl<S: Store> NamespaceGuard for NamespaceRecords<S> {
         async move {
             // Check updates of hooks too, and bypass the cache. An apply could update a leftover hook of the same name, and no
             // field of a hook shows which namespace UID it was created under.
-            let is_hook =
-                is_of(write, &evictionhook::KIND) && write.part == Part::Main && write.object.is_some();
+            let is_hook = is_write_of_kind(write, &evictionhook::KIND)
+                && write.part == ObjectPart::Main
+                && write.object.is_some();
             if write.namespace.is_empty()
                 || write.dry_run
                 || !(is_hook || write.operation == Operation::Create)
@@ -309,12 +311,12 @@ impl<S: Store> NamespaceGuard for NamespaceRecords<S> {
             let Some(cluster) = self.host.namespace_uid(CLUSTER_NAMESPACE) else {
                 return Ok(());
             };
-            let settle = || self.settle(&cluster, write.namespace).boxed();
+            let settle = || self.reconcile_namespace(&cluster, write.namespace).boxed();
             let Some(uid) = self.host.namespace_uid(write.namespace).filter(|_| !is_hook) else {
                 return settle().await;
             };
             let cell = Arc::clone(
-                self.settled()
+                self.lock_reconciled()
                     .entry((write.namespace.to_owned(), uid))
                     .or_default(),
             );
@@ -335,7 +337,7 @@ mod tests {
     #[test]
     fn a_restored_record_belongs_to_no_cluster() {
         let record = |cluster: &str| {
-            Record {
+            NamespaceRecord {
                 cluster: cluster.to_owned(),
                 namespace: "uid".to_owned(),
             }
@@ -343,8 +345,11 @@ mod tests {
         };
         let restored =
             |resource, value| restored_record(&Key::new(GROUP, resource, "", "shop").unwrap(), &value);
-        assert_eq!(restored(RECORDS, record("here")).unwrap().bytes, record("").bytes);
-        assert!(restored(RECORDS, record("")).is_none());
+        assert_eq!(
+            restored(RECORDS_RESOURCE, record("here")).unwrap().bytes,
+            record("").bytes
+        );
+        assert!(restored(RECORDS_RESOURCE, record("")).is_none());
         assert!(restored("nodemaintenances", record("here")).is_none());
     }
 }

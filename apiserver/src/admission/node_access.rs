@@ -36,13 +36,13 @@ use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::rule::{Access, Right, Rule, metadata_entry};
+use super::rule::{AdmissionRule, Permission, PermissionChecker, metadata_entry};
 use crate::authorization::Decision;
 use crate::error::ApiError;
 use crate::host::{Host, NodeMetadata};
 use crate::registry::admission::{Operation, WriteAttributes};
 use crate::registry::metadata::is_terminating;
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 
 /// The user needs one of these verbs on nodes.
 const VERBS: [&str; 2] = ["maintain", "delete"];
@@ -51,26 +51,26 @@ const MAX_REVIEWS: usize = 500;
 /// How many reviews run concurrently.
 const CONCURRENT_REVIEWS: usize = 16;
 /// How many of the denied nodes a message names.
-const NODES_NAMED: usize = 3;
+const MAX_NODES_NAMED: usize = 3;
 /// The most comparisons (nodes times selector terms) to spend on warnings. A selector that needs more gets no warning.
 const MAX_COMPARISONS: usize = 1_000_000;
 /// The label of control-plane nodes.
-const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
+const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 
 /// The permissions that identify the rollout controller. `coordinate` alone is not enough, because a wildcard role meant for
 /// Leases, which are in the same API group, grants it too.
-pub(super) const RUN_ROLLOUTS: [Right<'static>; 2] = [
-    Right {
+pub(super) const ROLLOUT_CONTROLLER_PERMISSIONS: [Permission<'static>; 2] = [
+    Permission {
         group: GROUP,
         version: "v1alpha3",
-        ..Right::core("coordinate", noderollout::KIND.plural, "")
+        ..Permission::core("coordinate", noderollout::KIND.plural, "")
     },
-    Right::core("patch", "nodes", ""),
+    Permission::core("patch", "nodes", ""),
 ];
 
 #[derive(Clone)]
 pub(super) struct NodeAccess {
-    pub(super) access: Access,
+    pub(super) access: PermissionChecker,
     pub(super) host: Arc<dyn Host>,
     pub(super) own_node: Option<String>,
 }
@@ -86,7 +86,7 @@ fn selector(object: &Value) -> Option<NodeSelector> {
 }
 
 /// The nodes that a selector lists by name; `None` for any other selector.
-fn listed(selector: &NodeSelector) -> Option<BTreeSet<&str>> {
+fn nodes_listed_by_name(selector: &NodeSelector) -> Option<BTreeSet<&str>> {
     let is_by_name = |term: &NodeSelectorTerm| {
         let mut fields = term.match_fields.iter();
         term.match_expressions.is_empty()
@@ -107,7 +107,7 @@ fn listed(selector: &NodeSelector) -> Option<BTreeSet<&str>> {
 
 /// Whether the write needs permission on nodes: a create, a delete, or a change of the spec or of the binding to a Node. The
 /// module's documentation lists the exceptions.
-fn needs_right(write: &WriteAttributes<'_>) -> bool {
+fn needs_node_permission(write: &WriteAttributes<'_>) -> bool {
     let (Some(new), Some(old)) = (write.object, write.old) else {
         let deleted = write.old.and_then(spec);
         return !deleted
@@ -120,11 +120,11 @@ fn needs_right(write: &WriteAttributes<'_>) -> bool {
     if new.get("spec") == old.get("spec") {
         return false;
     }
-    !(is_terminating(old) && only_ends(new, old))
+    !(is_terminating(old) && only_sets_complete(new, old))
 }
 
 /// Whether the stage becomes `Complete` and nothing else of the spec changes.
-fn only_ends(new: &Value, old: &Value) -> bool {
+fn only_sets_complete(new: &Value, old: &Value) -> bool {
     let (Some(new), Some(mut ended)) = (new.get("spec"), old.get("spec").cloned()) else {
         return false;
     };
@@ -141,12 +141,13 @@ pub(super) fn is_forced(spec: &NodeMaintenanceSpec) -> bool {
 }
 
 /// Whether a maintenance belongs to a rollout: it has the rollout's UID label, and selects exactly one node by name.
-fn is_child(object: &Value) -> bool {
+fn belongs_to_rollout(object: &Value) -> bool {
     metadata_entry(object, "labels", UID_LABEL).is_some()
-        && selector(object).is_some_and(|selector| listed(&selector).is_some_and(|names| names.len() == 1))
+        && selector(object)
+            .is_some_and(|selector| nodes_listed_by_name(&selector).is_some_and(|names| names.len() == 1))
 }
 
-fn selected(nodes: &[NodeMetadata], selector: &NodeSelector) -> Vec<NodeMetadata> {
+fn selected_nodes(nodes: &[NodeMetadata], selector: &NodeSelector) -> Vec<NodeMetadata> {
     // Validation has rejected selectors that cannot be parsed.
     let matcher = NodeMatcher::try_from(selector).unwrap_or_default();
     let is_selected =
@@ -157,33 +158,33 @@ fn selected(nodes: &[NodeMetadata], selector: &NodeSelector) -> Vec<NodeMetadata
 impl NodeAccess {
     async fn check(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
         let applies = write.resource.group == GROUP && write.resource.plural == nodemaintenance::KIND.plural;
-        if !applies || write.part == Part::Status || !needs_right(write) {
+        if !applies || write.part == ObjectPart::Status || !needs_node_permission(write) {
             return Ok(());
         }
-        write.record_target_authorization(self.check_rights(write).await)?;
+        write.record_target_authorization(self.check_permissions(write).await)?;
         if write.operation != Operation::Delete {
             self.warn(write).await;
         }
         Ok(())
     }
 
-    async fn check_rights(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
+    async fn check_permissions(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
         let ends = write
             .object
             .zip(write.old)
-            .is_some_and(|(new, old)| only_ends(new, old));
+            .is_some_and(|(new, old)| only_sets_complete(new, old));
         if ends && self.may_complete_by_uncordon(write).await? {
             return Ok(());
         }
-        let of_rollout = write.old.into_iter().chain(write.object).all(is_child);
+        let of_rollout = write.old.into_iter().chain(write.object).all(belongs_to_rollout);
         if !(of_rollout && self.may_run_rollouts(write).await?) {
             self.check_nodes(write).await?;
         }
         // Check every change except completion: a new stage or selector would apply another user's escalation to more pods.
         let is_forced = !ends && write.object.and_then(spec).as_ref().is_some_and(is_forced);
-        let right = Right::core("delete", "pods", "");
+        let right = Permission::core("delete", "pods", "");
         if is_forced && self.access.decide(write, right).await? != Decision::Allow {
-            return Err(right.missing(
+            return Err(right.missing_error(
                 write,
                 "spec.gracePeriodSeconds and spec.escalation require this permission",
             ));
@@ -192,7 +193,7 @@ impl NodeAccess {
     }
 
     async fn may_run_rollouts(&self, write: &WriteAttributes<'_>) -> Result<bool, ApiError> {
-        let [coordinate, patch] = RUN_ROLLOUTS;
+        let [coordinate, patch] = ROLLOUT_CONTROLLER_PERMISSIONS;
         Ok(self.access.allows(write, coordinate).await? && self.access.allows(write, patch).await?)
     }
 
@@ -210,10 +211,10 @@ impl NodeAccess {
         let names = spec
             .node_selector
             .as_ref()
-            .and_then(listed)
+            .and_then(nodes_listed_by_name)
             .filter(|names| names.len() == 1);
         let name = names.and_then(|mut names| names.pop_first()).unwrap_or_default();
-        let right = Right::core("patch", "nodes", "").on(name);
+        let right = Permission::core("patch", "nodes", "").on_object(name);
         Ok(self.access.decide(write, right).await? == Decision::Allow)
     }
 
@@ -231,7 +232,7 @@ impl NodeAccess {
             .collect();
         let mut names = BTreeSet::new();
         for selector in &selectors {
-            let listed = listed(selector).ok_or_else(|| {
+            let listed = nodes_listed_by_name(selector).ok_or_else(|| {
                 missing(
                     write,
                     "a selector other than matchFields of metadata.name with In requires permission for all nodes",
@@ -258,7 +259,11 @@ impl NodeAccess {
         if denied.is_empty() {
             return Ok(());
         }
-        let shown: Vec<String> = denied.iter().take(NODES_NAMED).map(|name| quoted(name)).collect();
+        let shown: Vec<String> = denied
+            .iter()
+            .take(MAX_NODES_NAMED)
+            .map(|name| quoted(name))
+            .collect();
         let others = denied.len() - shown.len();
         let rest = if others > 0 {
             format!(" and {others} more")
@@ -271,7 +276,7 @@ impl NodeAccess {
     /// Whether the user has one of the verbs on a node; an empty name stands for all nodes.
     async fn may_maintain(&self, write: &WriteAttributes<'_>, name: &str) -> Result<bool, ApiError> {
         for verb in VERBS {
-            let right = Right::core(verb, "nodes", "").on(name);
+            let right = Permission::core(verb, "nodes", "").on_object(name);
             if self.access.decide(write, right).await? == Decision::Allow {
                 return Ok(true);
             }
@@ -296,11 +301,11 @@ impl NodeAccess {
         if nodes.len().saturating_mul(selector.node_selector_terms.len()) > MAX_COMPARISONS {
             return;
         }
-        let matching = selected(&nodes, &selector);
+        let matching = selected_nodes(&nodes, &selector);
         if matching.is_empty() {
             return;
         }
-        let is_control_plane = |node: &NodeMetadata| node.labels.contains_key(CONTROL_PLANE);
+        let is_control_plane = |node: &NodeMetadata| node.labels.contains_key(CONTROL_PLANE_LABEL);
         let warnings = write.caller.warnings;
         let control_plane_nodes = nodes.iter().filter(|node| is_control_plane(node)).count();
         if matching.len() == nodes.len() {
@@ -321,10 +326,10 @@ impl NodeAccess {
 }
 
 fn missing(write: &WriteAttributes<'_>, about: &str) -> ApiError {
-    Right::core("maintain", "nodes", "").missing(write, about)
+    Permission::core("maintain", "nodes", "").missing_error(write, about)
 }
 
-impl Rule for NodeAccess {
+impl AdmissionRule for NodeAccess {
     fn admit<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>> {
         self.check(write).boxed()
     }

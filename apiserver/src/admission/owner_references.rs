@@ -12,20 +12,20 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 
-use super::rule::Rule;
-use super::{Chain, review};
-use crate::authorization::{Authorizer, Decision, unreviewed};
+use super::rule::AdmissionRule;
+use super::{AdmissionChain, review};
+use crate::authorization::{Authorizer, Decision, review_failure_response};
 use crate::error::ApiError;
 use crate::host::{AccessReview, Attributes, Host, HostResource, ResourceAttributes};
 use crate::registry::admission::{Operation, WriteAttributes};
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 
 struct OwnerReferences {
     host: Arc<dyn Host>,
     authorizer: Arc<Authorizer>,
 }
 
-impl Chain {
+impl AdmissionChain {
     /// Adds the rule, if it is enabled.
     #[must_use]
     pub fn enforcing_owner_references(mut self, enabled: bool) -> Self {
@@ -50,31 +50,31 @@ fn text<'a>(owner: &'a Value, member: &str) -> &'a str {
     owner.get(member).and_then(Value::as_str).unwrap_or_default()
 }
 
-fn blocks(owner: &Value) -> bool {
+fn blocks_owner_deletion(owner: &Value) -> bool {
     owner.get("blockOwnerDeletion").and_then(Value::as_bool) == Some(true)
 }
 
 /// The owners whose deletion the write newly blocks.
-fn newly_blocked<'a>(new: &'a [Value], old: &[Value]) -> Vec<&'a Value> {
+fn newly_blocked_owners<'a>(new: &'a [Value], old: &[Value]) -> Vec<&'a Value> {
     let blocked_before = |owner: &Value| {
         let mut before = old
             .iter()
             .filter(|before| text(before, "uid") == text(owner, "uid"));
-        before.any(blocks)
+        before.any(blocks_owner_deletion)
     };
     new.iter()
-        .filter(|owner| blocks(owner) && !blocked_before(owner))
+        .filter(|owner| blocks_owner_deletion(owner) && !blocked_before(owner))
         .collect()
 }
 
 impl OwnerReferences {
     async fn check(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
         let (new, old) = (owners(write.object), owners(write.old));
-        if write.part == Part::Status || write.operation == Operation::Delete || new == old {
+        if write.part == ObjectPart::Status || write.operation == Operation::Delete || new == old {
             return Ok(());
         }
         if write.operation != Operation::Create {
-            let name = write.shown_name();
+            let name = write.served_name();
             let delete = review(write.caller, "delete", write.endpoint, write.namespace, &name);
             self.require(
                 write,
@@ -83,9 +83,12 @@ impl OwnerReferences {
             )
             .await?;
         }
-        let blocked = newly_blocked(new, old);
+        let blocked = newly_blocked_owners(new, old);
         if blocked.is_empty()
-            || self.decide(&finalizers(write, "*", "*", "*", "", "*")).await? == Decision::Allow
+            || self
+                .decide(&finalizers_review(write, "*", "*", "*", "", "*"))
+                .await?
+                == Decision::Allow
         {
             return Ok(());
         }
@@ -98,7 +101,7 @@ impl OwnerReferences {
                 } else {
                     ""
                 };
-                let update = finalizers(
+                let update = finalizers_review(
                     write,
                     group,
                     version,
@@ -142,7 +145,7 @@ impl OwnerReferences {
 
     async fn decide(&self, review: &AccessReview) -> Result<Decision, ApiError> {
         self.authorizer.decide(review).await.map_err(|error| {
-            unreviewed(
+            review_failure_response(
                 ApiError::internal("permissions on owners could not be reviewed"),
                 error,
             )
@@ -164,7 +167,7 @@ impl OwnerReferences {
 }
 
 fn forbidden(write: &WriteAttributes<'_>, why: String) -> ApiError {
-    ApiError::forbidden(write.endpoint.group_resource(), &write.shown_name(), why)
+    ApiError::forbidden(write.endpoint.group_resource(), &write.served_name(), why)
 }
 
 fn group_version(api_version: &str) -> (&str, &str) {
@@ -172,7 +175,7 @@ fn group_version(api_version: &str) -> (&str, &str) {
 }
 
 /// A review of the right to update the finalizers of an object.
-fn finalizers(
+fn finalizers_review(
     write: &WriteAttributes<'_>,
     group: &str,
     version: &str,
@@ -195,7 +198,7 @@ fn finalizers(
     }
 }
 
-impl Rule for OwnerReferences {
+impl AdmissionRule for OwnerReferences {
     fn admit<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>> {
         self.check(write).boxed()
     }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
-use super::attributes::Attributes;
+use super::attributes::AdmissionAttributes;
 use crate::error::ApiError;
-use crate::host::Followed;
+use crate::host::KindCache;
 use crate::registry::admission::WriteAttributes;
 
 /// What mutating and validating plugins have in common: a name and configuration objects.
@@ -16,11 +16,11 @@ pub trait Plugin: Send + Sync {
     fn name(&self) -> &'static str;
 
     /// The watch caches of the plugin's configuration objects. Writes wait until these are loaded.
-    fn sources(&self) -> Vec<&Arc<Followed>>;
+    fn sources(&self) -> Vec<&Arc<KindCache>>;
 
     /// Whether the plugin may apply to this write. Called for every write, so it must be cheap, and does not read the write's
     /// objects.
-    fn concerns(&self, write: &WriteAttributes<'_>) -> bool;
+    fn may_apply(&self, write: &WriteAttributes<'_>) -> bool;
 }
 
 /// A plugin of the mutating phase.
@@ -28,11 +28,11 @@ pub trait MutatingPlugin: Send + Sync {
     /// Its name and configuration.
     fn plugin(&self) -> &dyn Plugin;
 
-    /// Changes the object through [`Attributes::change`], or rejects the write.
+    /// Changes the object through [`AdmissionAttributes::change`], or rejects the write.
     ///
     /// # Errors
     /// The response to the client.
-    fn admit<'a>(&'a self, mutation: &'a mut Mutation<'_>) -> BoxFuture<'a, Result<(), ApiError>>;
+    fn admit<'a>(&'a self, mutation: &'a mut MutatingPass<'_>) -> BoxFuture<'a, Result<(), ApiError>>;
 }
 
 /// A plugin of the validating phase.
@@ -44,7 +44,8 @@ pub trait ValidatingPlugin: Send + Sync {
     ///
     /// # Errors
     /// The response to the client.
-    fn validate<'a>(&'a self, attributes: &'a Attributes<'_>) -> BoxFuture<'a, Result<(), ApiError>>;
+    fn validate<'a>(&'a self, attributes: &'a AdmissionAttributes<'_>)
+    -> BoxFuture<'a, Result<(), ApiError>>;
 }
 
 /// `reinvocationPolicy` of a mutating webhook or policy.
@@ -57,9 +58,9 @@ pub enum Reinvocation {
 }
 
 /// A mutating pass over one write: at most two rounds over all plugins.
-pub struct Mutation<'a> {
+pub struct MutatingPass<'a> {
     /// The write and the object as changed so far.
-    pub attributes: Attributes<'a>,
+    pub attributes: AdmissionAttributes<'a>,
     round: u8,
     /// How many changes were made.
     changes: u32,
@@ -67,10 +68,10 @@ pub struct Mutation<'a> {
     ran: HashMap<String, u32>,
 }
 
-impl<'a> Mutation<'a> {
+impl<'a> MutatingPass<'a> {
     /// The start of the first round.
     #[must_use]
-    pub fn new(attributes: Attributes<'a>) -> Self {
+    pub fn new(attributes: AdmissionAttributes<'a>) -> Self {
         Self {
             attributes,
             round: 0,
@@ -87,7 +88,7 @@ impl<'a> Mutation<'a> {
 
     /// Whether a webhook or a policy runs in this round. `id` must be unique across all plugins.
     #[must_use]
-    pub fn runs(&self, id: &str, reinvocation: Reinvocation) -> bool {
+    pub fn should_run(&self, id: &str, reinvocation: Reinvocation) -> bool {
         if self.round == 0 {
             return true;
         }
@@ -95,14 +96,14 @@ impl<'a> Mutation<'a> {
             && self.ran.get(id).is_some_and(|&changes| changes < self.changes)
     }
 
-    /// Records that the webhook or policy `id` has run, and whether it changed the object through [`Attributes::change`].
-    pub fn ran(&mut self, id: &str, changed: bool) {
+    /// Records that the webhook or policy `id` has run, and whether it changed the object through [`AdmissionAttributes::change`].
+    pub fn record_run(&mut self, id: &str, changed: bool) {
         self.changes += u32::from(changed);
         self.ran.insert(id.to_owned(), self.changes);
     }
 
     /// Starts the second round if anything has changed in the first.
-    pub(super) fn starts_again(&mut self) -> bool {
+    pub(super) fn start_second_round(&mut self) -> bool {
         let starts = self.round == 0 && self.changes > 0;
         self.round += u8::from(starts);
         starts

@@ -26,9 +26,9 @@ use crate::host::{Host, HostEvent, Namespace};
 
 /// Limits how many creates evaluate CEL conditions at once. An evaluation keeps running, and keeps its permit, after its request
 /// ends.
-static EVALUATIONS: Semaphore = Semaphore::const_new(4);
+static EVALUATION_PERMITS: Semaphore = Semaphore::const_new(4);
 /// Caches compiled rules with conditions. A pod seldom matches more rules than this capacity.
-static COMPILED: CompiledRules = CompiledRules::new(256);
+static COMPILED_RULES: CompiledRules = CompiledRules::new(256);
 
 /// Gives access to the EvictionInterceptors and EvictionHooks, and to the names that interceptors may use.
 pub trait InterceptorRules: Send + Sync {
@@ -69,7 +69,7 @@ pub(super) struct PodInterceptors {
 ///
 /// # Errors
 /// The rules cannot be read, or a call to kube-apiserver fails.
-pub(super) async fn order(
+pub(super) async fn interceptor_order(
     host: &dyn Host,
     rules: &dyn InterceptorRules,
     namespace: &str,
@@ -81,7 +81,7 @@ pub(super) async fn order(
     let all = rules.all().await?;
     let mut declarations = Declarations::of_pod(pod);
     declarations.keep_responders(|name| all.iter().any(|rule| rule.spec.interceptor_name == name));
-    let Some(matching) = matching(host, all, namespace, pod).await? else {
+    let Some(matching) = matching_interceptors(host, all, namespace, pod).await? else {
         return Ok(None);
     };
     let hooks = rules.hooks(namespace).await?;
@@ -126,7 +126,7 @@ pub(super) fn warning_event(pod: &Value, warning: &str) -> HostEvent {
 }
 
 /// The EvictionInterceptors that match the pod; `None` if any of them cannot be evaluated.
-async fn matching(
+async fn matching_interceptors(
     host: &dyn Host,
     all: Vec<EvictionInterceptor>,
     namespace: &str,
@@ -157,12 +157,12 @@ async fn matching(
     };
     let pod = pod.clone();
     let failed = "the conditions of interceptors could not be evaluated";
-    let place = EVALUATIONS.acquire().await;
-    let place = place.map_err(|error| ApiError::internal(failed).because(error))?;
+    let permit = EVALUATION_PERMITS.acquire().await;
+    let permit = permit.map_err(|error| ApiError::internal(failed).because(error))?;
     // Evaluating conditions takes milliseconds, and so does compiling them the first time.
     let evaluated = tokio::task::spawn_blocking(move || {
-        let _place = place;
-        holding(selected, &pod, &namespace)
+        let _permit = permit;
+        filter_by_conditions(selected, &pod, &namespace)
     });
     evaluated
         .await
@@ -170,19 +170,19 @@ async fn matching(
 }
 
 /// The EvictionInterceptors whose `matchConditions` are true; `None` if any of them cannot be evaluated.
-fn holding(
+fn filter_by_conditions(
     objects: Vec<EvictionInterceptor>,
     pod: &Value,
     namespace: &KubeNamespace,
 ) -> Option<Vec<EvictionInterceptor>> {
-    let mut held = Vec::new();
+    let mut matched = Vec::new();
     for object in objects {
-        let rule = COMPILED.of(&object).ok()?;
+        let rule = COMPILED_RULES.get_or_compile(&object).ok()?;
         if rule.conditions_hold(pod, Some(namespace)).ok()? {
-            held.push(object);
+            matched.push(object);
         }
     }
-    Some(held)
+    Some(matched)
 }
 
 /// The namespace with its labels, from the cache.

@@ -4,7 +4,7 @@
 //!
 //! The labels and annotations that tie a maintenance to a rollout can reboot a node and exempt pods from drains, and the
 //! controller drains the nodes that a rollout's status lists. So writing these labels, annotations or status fields requires the
-//! controller's own permissions: [`RUN_ROLLOUTS`].
+//! controller's own permissions: [`ROLLOUT_CONTROLLER_PERMISSIONS`].
 
 use drydock_client::noderollout::{
     Gate, JOB_ANNOTATION, NAME_LABEL, NodeRolloutSpec, REBOOT_ANNOTATION, UID_LABEL,
@@ -17,13 +17,13 @@ use futures_util::future::BoxFuture;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::node_access::{NodeAccess, RUN_ROLLOUTS, is_forced};
-use super::rule::{Right, Rule, is_of, metadata_entry};
+use super::node_access::{NodeAccess, ROLLOUT_CONTROLLER_PERMISSIONS, is_forced};
+use super::rule::{AdmissionRule, Permission, is_write_of_kind, metadata_entry};
 use crate::error::ApiError;
 use crate::registry::admission::WriteAttributes;
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 
-const MARKS: [(&str, &str); 4] = [
+const ROLLOUT_METADATA_KEYS: [(&str, &str); 4] = [
     ("labels", NAME_LABEL),
     ("labels", UID_LABEL),
     ("annotations", REBOOT_ANNOTATION),
@@ -35,9 +35,9 @@ pub(super) struct RolloutAccess {
 }
 
 /// Whether a maintenance has a label or annotation that only the controller of rollouts sets.
-pub(super) fn is_marked(object: &Value) -> bool {
-    let mut marks = MARKS.into_iter();
-    marks.any(|(map, key)| metadata_entry(object, map, key).is_some())
+pub(super) fn has_rollout_metadata(object: &Value) -> bool {
+    let mut keys = ROLLOUT_METADATA_KEYS.into_iter();
+    keys.any(|(map, key)| metadata_entry(object, map, key).is_some())
 }
 
 fn spec(object: &Value) -> Option<NodeRolloutSpec> {
@@ -46,17 +46,17 @@ fn spec(object: &Value) -> Option<NodeRolloutSpec> {
 
 impl RolloutAccess {
     async fn check(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
-        if write.part == Part::Status {
+        if write.part == ObjectPart::Status {
             return self.check_status(write).await;
         }
-        if is_of(write, &nodemaintenance::KIND) {
-            return self.check_marks(write).await;
+        if is_write_of_kind(write, &nodemaintenance::KIND) {
+            return self.check_rollout_metadata(write).await;
         }
         let keeps_spec = write
             .object
             .zip(write.old)
             .is_some_and(|(new, old)| new.get("spec") == old.get("spec"));
-        if !is_of(write, &noderollout::KIND) || keeps_spec {
+        if !is_write_of_kind(write, &noderollout::KIND) || keeps_spec {
             return Ok(());
         }
         write.record_target_authorization(self.check_author(write).await)
@@ -83,13 +83,13 @@ impl RolloutAccess {
             let about =
                 "spec.template.gracePeriodSeconds and spec.template.escalation require this permission";
             access
-                .require(write, Right::core("delete", "pods", ""), about)
+                .require(write, Permission::core("delete", "pods", ""), about)
                 .await?;
         }
         if let Some(job) = &new.action.job {
-            let right = Right {
+            let right = Permission {
                 group: "batch",
-                ..Right::core("create", "jobs", &job.namespace)
+                ..Permission::core("create", "jobs", &job.namespace)
             };
             access
                 .require(write, right, "spec.action.job requires this permission")
@@ -110,10 +110,10 @@ impl RolloutAccess {
                 continue;
             };
             let (group, version) = objects.group_version();
-            let right = Right {
+            let right = Permission {
                 group,
                 version,
-                ..Right::core("list", &objects.resource, &objects.namespace).on(&objects.name)
+                ..Permission::core("list", &objects.resource, &objects.namespace).on_object(&objects.name)
             };
             let about = format!("spec.gates[{index}].objects requires this permission");
             self.nodes.access.require(write, right, &about).await?;
@@ -121,8 +121,8 @@ impl RolloutAccess {
         Ok(())
     }
 
-    async fn check_marks(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
-        let set = MARKS.into_iter().find(|(map, key)| {
+    async fn check_rollout_metadata(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
+        let set = ROLLOUT_METADATA_KEYS.into_iter().find(|(map, key)| {
             let [new, old] = [write.object, write.old].map(|object| metadata_entry(object?, map, key));
             new.is_some() && new != old
         });
@@ -139,7 +139,7 @@ impl RolloutAccess {
             new != old
         };
         let guarded = ["/status/nodes", "/status/jobTemplateHash", "/status/breaker"];
-        if !is_of(write, &noderollout::KIND) || !guarded.into_iter().any(is_changed) {
+        if !is_write_of_kind(write, &noderollout::KIND) || !guarded.into_iter().any(is_changed) {
             return Ok(());
         }
         let about = "status.breaker, status.nodes and status.jobTemplateHash require this permission";
@@ -147,14 +147,14 @@ impl RolloutAccess {
     }
 
     async fn require_controller(&self, write: &WriteAttributes<'_>, about: &str) -> Result<(), ApiError> {
-        for right in RUN_ROLLOUTS {
+        for right in ROLLOUT_CONTROLLER_PERMISSIONS {
             self.nodes.access.require(write, right, about).await?;
         }
         Ok(())
     }
 }
 
-impl Rule for RolloutAccess {
+impl AdmissionRule for RolloutAccess {
     fn admit<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>> {
         self.check(write).boxed()
     }

@@ -7,19 +7,19 @@ use drydock_proto::kinds::{GROUP, Kind};
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 
-use crate::authorization::{Authorizer, Decision, unreviewed};
+use crate::authorization::{Authorizer, Decision, review_failure_response};
 use crate::error::ApiError;
 use crate::host::{AccessReview, Attributes, ResourceAttributes};
 use crate::registry::admission::WriteAttributes;
 
 /// A rule that may reject a write.
-pub(super) trait Rule: Send + Sync {
+pub(super) trait AdmissionRule: Send + Sync {
     /// Allows or rejects the write. The write is rejected if the decision cannot be made.
     fn admit<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>>;
 }
 
 /// Whether the write is to an object of this kind, in any version.
-pub(super) fn is_of(write: &WriteAttributes<'_>, kind: &Kind) -> bool {
+pub(super) fn is_write_of_kind(write: &WriteAttributes<'_>, kind: &Kind) -> bool {
     write.resource.group == GROUP && write.resource.plural == kind.plural
 }
 
@@ -30,7 +30,7 @@ pub(super) fn metadata_entry<'a>(object: &'a Value, map: &str, key: &str) -> Opt
 
 /// A permission: a verb on one object, or on all objects of a resource.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Right<'a> {
+pub(super) struct Permission<'a> {
     pub(super) verb: &'a str,
     /// Empty for core.
     pub(super) group: &'a str,
@@ -43,7 +43,7 @@ pub(super) struct Right<'a> {
     pub(super) name: &'a str,
 }
 
-impl<'a> Right<'a> {
+impl<'a> Permission<'a> {
     /// A verb on all objects of a resource of the core group.
     pub(super) const fn core(verb: &'a str, resource: &'a str, namespace: &'a str) -> Self {
         Self {
@@ -57,13 +57,13 @@ impl<'a> Right<'a> {
     }
 
     /// The same verb on one object.
-    pub(super) const fn on(self, name: &'a str) -> Self {
+    pub(super) const fn on_object(self, name: &'a str) -> Self {
         Self { name, ..self }
     }
 
     /// The 403 for a user who lacks this permission, worded as in kube-apiserver. `about` says what needs the permission, and may
     /// be empty.
-    pub(super) fn missing(self, write: &WriteAttributes<'_>, about: &str) -> ApiError {
+    pub(super) fn missing_error(self, write: &WriteAttributes<'_>, about: &str) -> ApiError {
         let scope = match self.namespace {
             "" => " at the cluster scope".to_owned(),
             namespace => format!(" in the namespace \"{namespace}\""),
@@ -76,17 +76,17 @@ impl<'a> Right<'a> {
             self.resource,
             self.group,
         );
-        ApiError::forbidden(write.endpoint.group_resource(), &write.shown_name(), why)
+        ApiError::forbidden(write.endpoint.group_resource(), &write.served_name(), why)
     }
 }
 
 /// Reviews the rights of a user.
 #[derive(Clone)]
-pub(super) struct Access {
+pub(super) struct PermissionChecker {
     authorizer: Arc<Authorizer>,
 }
 
-impl Access {
+impl PermissionChecker {
     pub(super) const fn new(authorizer: Arc<Authorizer>) -> Self {
         Self { authorizer }
     }
@@ -95,7 +95,7 @@ impl Access {
     pub(super) async fn allows(
         &self,
         write: &WriteAttributes<'_>,
-        right: Right<'_>,
+        right: Permission<'_>,
     ) -> Result<bool, ApiError> {
         Ok(self.decide(write, right).await? == Decision::Allow)
     }
@@ -104,13 +104,13 @@ impl Access {
     pub(super) async fn require(
         &self,
         write: &WriteAttributes<'_>,
-        right: Right<'_>,
+        right: Permission<'_>,
         about: &str,
     ) -> Result<(), ApiError> {
         if self.allows(write, right).await? {
             return Ok(());
         }
-        Err(right.missing(write, about))
+        Err(right.missing_error(write, about))
     }
 
     /// Whether the user who writes has the right.
@@ -120,7 +120,7 @@ impl Access {
     pub(super) async fn decide(
         &self,
         write: &WriteAttributes<'_>,
-        right: Right<'_>,
+        right: Permission<'_>,
     ) -> Result<Decision, ApiError> {
         let (resource, subresource) = right.resource.split_once('/').unwrap_or((right.resource, ""));
         let review = AccessReview {
@@ -141,7 +141,7 @@ impl Access {
                 "the permission to {} {} could not be reviewed",
                 right.verb, right.resource
             ));
-            unreviewed(failure, error)
+            review_failure_response(failure, error)
         })
     }
 }

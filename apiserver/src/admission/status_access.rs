@@ -23,22 +23,22 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use super::rule::{Access, Right, Rule};
+use super::rule::{AdmissionRule, Permission, PermissionChecker};
 use crate::authorization::Decision;
 use crate::error::ApiError;
 use crate::registry::admission::WriteAttributes;
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 
 /// The condition types that only a user with the verb `coordinate` may change.
-const DECIDING: [&str; 3] = [EVICTED, CANCELED, "Blocked"];
+const COORDINATOR_CONDITIONS: [&str; 3] = [EVICTED, CANCELED, "Blocked"];
 
 pub(super) struct StatusAccess {
-    pub(super) access: Access,
+    pub(super) access: PermissionChecker,
 }
 
 /// The rights that a change of a status requires.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Required<'a> {
+struct RequiredPermissions<'a> {
     coordinate: bool,
     /// The interceptors for each of which `intercept` is required.
     intercept: BTreeSet<&'a str>,
@@ -55,7 +55,7 @@ fn status(object: Option<&Value>) -> Option<EvictionRequestStatus> {
     }
 }
 
-impl<'a> Required<'a> {
+impl<'a> RequiredPermissions<'a> {
     fn of(new: &'a EvictionRequestStatus, old: &'a EvictionRequestStatus) -> Self {
         let mut required = Self::default();
         required.entries(&new.interceptors, &old.interceptors);
@@ -108,7 +108,7 @@ impl<'a> Required<'a> {
         let (new, old) = (by_type(new), by_type(old));
         for type_ in new.keys().chain(old.keys()) {
             if new.get(type_) != old.get(type_) {
-                let decides = DECIDING.contains(type_);
+                let decides = COORDINATOR_CONDITIONS.contains(type_);
                 self.coordinate |= decides;
                 self.any |= !decides;
             }
@@ -126,14 +126,14 @@ fn by_type(conditions: &[Condition]) -> BTreeMap<&str, &Condition> {
 impl StatusAccess {
     async fn check(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
         let applies = write.resource.group == GROUP && write.resource.plural == evictionrequest::KIND.plural;
-        if !applies || write.part != Part::Status {
+        if !applies || write.part != ObjectPart::Status {
             return Ok(());
         }
         // Validation rejects a status that cannot be decoded. Should one get here, treat every field as changed.
         let (Some(new), Some(old)) = (status(write.object), status(write.old)) else {
             return self.require_coordinate(write).await;
         };
-        let required = Required::of(&new, &old);
+        let required = RequiredPermissions::of(&new, &old);
         for name in &required.intercept {
             self.require_intercept(write, name).await?;
         }
@@ -143,7 +143,9 @@ impl StatusAccess {
         let others: Vec<&str> = required.either.difference(&required.intercept).copied().collect();
         for name in others {
             if !self.may_intercept(write, name).await? && !self.may_coordinate(write).await? {
-                return Err(intercept(write, &resource_name(name)).missing(write, &about(name)));
+                return Err(
+                    intercept(write, &resource_name(name)).missing_error(write, &describe_interceptor(name))
+                );
             }
         }
         let has_one = !required.intercept.is_empty() || !required.either.is_empty();
@@ -173,7 +175,7 @@ impl StatusAccess {
         let right = coordinate(write);
         match self.access.decide(write, right).await? {
             Decision::Allow => Ok(()),
-            Decision::Forbid(reason) => Err(right.missing(write, &reason)),
+            Decision::Forbid(reason) => Err(right.missing_error(write, &reason)),
         }
     }
 
@@ -181,26 +183,26 @@ impl StatusAccess {
         if self.may_intercept(write, name).await? {
             return Ok(());
         }
-        Err(intercept(write, &resource_name(name)).missing(write, &about(name)))
+        Err(intercept(write, &resource_name(name)).missing_error(write, &describe_interceptor(name)))
     }
 }
 
-fn coordinate<'a>(write: &WriteAttributes<'a>) -> Right<'a> {
-    Right {
+fn coordinate<'a>(write: &WriteAttributes<'a>) -> Permission<'a> {
+    Permission {
         verb: "coordinate",
         group: GROUP,
-        version: write.resource.storage_face().version,
+        version: write.resource.storage_version().version,
         resource: evictionrequest::KIND.plural,
         namespace: write.namespace,
         name: write.name,
     }
 }
 
-fn intercept<'a>(write: &WriteAttributes<'a>, name: &'a str) -> Right<'a> {
-    Right {
+fn intercept<'a>(write: &WriteAttributes<'a>, name: &'a str) -> Permission<'a> {
+    Permission {
         verb: "intercept",
         group: GROUP,
-        version: write.resource.storage_face().version,
+        version: write.resource.storage_version().version,
         resource: evictioninterceptor::KIND.plural,
         namespace: "",
         name,
@@ -215,11 +217,11 @@ fn resource_name(interceptor: &str) -> String {
     interceptor.replace('/', ".")
 }
 
-fn about(interceptor: &str) -> String {
+fn describe_interceptor(interceptor: &str) -> String {
     format!("interceptor {}", quoted(interceptor))
 }
 
-impl Rule for StatusAccess {
+impl AdmissionRule for StatusAccess {
     fn admit<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>> {
         self.check(write).boxed()
     }

@@ -16,13 +16,13 @@ use crate::error::ApiError;
 use crate::registry::store::ResourceStore;
 
 /// The stored objects, and the names that interceptors may have.
-pub struct StoredRules<S: Store> {
+pub struct StoredInterceptorRules<S: Store> {
     interceptors: Arc<ResourceStore<S>>,
     hooks: Arc<ResourceStore<S>>,
     names: AllowedNames,
 }
 
-impl<S: Store> StoredRules<S> {
+impl<S: Store> StoredInterceptorRules<S> {
     /// `None` if the server does not serve both kinds.
     #[must_use]
     pub fn of(stores: &[Arc<ResourceStore<S>>], names: AllowedNames) -> Option<Self> {
@@ -40,7 +40,7 @@ impl<S: Store> StoredRules<S> {
     }
 }
 
-impl<S: Store> InterceptorRules for StoredRules<S> {
+impl<S: Store> InterceptorRules for StoredInterceptorRules<S> {
     fn all(&self) -> BoxFuture<'_, Result<Vec<EvictionInterceptor>, ApiError>> {
         self.interceptors.objects(Scope::All).boxed()
     }

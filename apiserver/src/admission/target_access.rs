@@ -8,14 +8,14 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 
-use super::rule::{Access, Right, Rule};
+use super::rule::{AdmissionRule, Permission, PermissionChecker};
 use crate::authorization::Decision;
 use crate::error::ApiError;
 use crate::registry::admission::WriteAttributes;
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 
 pub(super) struct TargetAccess {
-    pub(super) access: Access,
+    pub(super) access: PermissionChecker,
 }
 
 fn pod_name(object: &Value) -> Option<&str> {
@@ -28,13 +28,13 @@ fn pod_name(object: &Value) -> Option<&str> {
 impl TargetAccess {
     async fn check(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
         let applies = write.resource.group == GROUP && write.resource.plural == evictionrequest::KIND.plural;
-        if !applies || write.part == Part::Status || write.changes_nothing() {
+        if !applies || write.part == ObjectPart::Status || write.changes_nothing() {
             return Ok(());
         }
-        write.record_target_authorization(self.check_rights(write).await)
+        write.record_target_authorization(self.check_permissions(write).await)
     }
 
-    async fn check_rights(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
+    async fn check_permissions(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
         let mut pods: Vec<&str> = write
             .old
             .into_iter()
@@ -43,17 +43,17 @@ impl TargetAccess {
             .collect();
         pods.dedup();
         for pod in pods {
-            let right = Right::core("delete", "pods", write.namespace).on(pod);
+            let right = Permission::core("delete", "pods", write.namespace).on_object(pod);
             if let Decision::Forbid(reason) = self.access.decide(write, right).await? {
                 let separator = if reason.is_empty() { "" } else { ": " };
-                return Err(right.missing(write, &format!("pod \"{pod}\"{separator}{reason}")));
+                return Err(right.missing_error(write, &format!("pod \"{pod}\"{separator}{reason}")));
             }
         }
         Ok(())
     }
 }
 
-impl Rule for TargetAccess {
+impl AdmissionRule for TargetAccess {
     fn admit<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>> {
         self.check(write).boxed()
     }

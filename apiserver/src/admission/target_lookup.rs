@@ -34,19 +34,22 @@ impl TargetLookup {
     ///
     /// # Errors
     /// 404 if there is no such pod, 422 if it has another UID, 500 if a call to kube-apiserver fails.
-    pub(super) async fn complete(&self, write: &WriteAttributes<'_>) -> Result<Option<Value>, ApiError> {
+    pub(super) async fn add_interceptors(
+        &self,
+        write: &WriteAttributes<'_>,
+    ) -> Result<Option<Value>, ApiError> {
         let applies = write.operation == Operation::Create
             && write.resource.group == GROUP
             && write.resource.plural == evictionrequest::KIND.plural
-            && !write.endpoint.face().is_hub();
+            && !write.endpoint.served_version().is_hub();
         let Some(object) = write.object.filter(|_| applies) else {
             return Ok(None);
         };
-        let pod = self.target(write, object).await?;
+        let pod = self.target_pod(write, object).await?;
         let Some(rules) = self.rules.get() else {
             return Ok(None);
         };
-        let order = pod_interceptors::order(&*self.host, &**rules, write.namespace, &pod).await?;
+        let order = pod_interceptors::interceptor_order(&*self.host, &**rules, write.namespace, &pod).await?;
         let Some(order) = order else {
             return Ok(None);
         };
@@ -63,7 +66,7 @@ impl TargetLookup {
     }
 
     /// The pod that the request names.
-    async fn target(&self, write: &WriteAttributes<'_>, object: &Value) -> Result<Value, ApiError> {
+    async fn target_pod(&self, write: &WriteAttributes<'_>, object: &Value) -> Result<Value, ApiError> {
         let string = |pointer: &str| {
             object
                 .pointer(pointer)
@@ -86,8 +89,8 @@ impl TargetLookup {
         let errors = ErrorList::from(FieldError::invalid(&path, uid, &detail));
         Err(ApiError::invalid_fields(
             write.endpoint.group_kind(),
-            &write.shown_name(),
-            &write.endpoint.shown_errors(errors),
+            &write.served_name(),
+            &write.endpoint.errors_in_served_version(errors),
         ))
     }
 }

@@ -10,7 +10,7 @@ use crate::host::reviews::{ReviewTtls, Reviews};
 use crate::host::{AccessVerdict, AuthenticationConfig, HostError, HostEvent, NodeMetadata, TokenVerdict};
 use crate::metrics::{Metrics, ServedResource};
 use crate::registry::admission::{Operation, Options};
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 use crate::registry::registration::Registration;
 use crate::registry::{evictionrequest, nodemaintenance};
 use crate::request::audit::TARGET_AUTHORIZATION;
@@ -127,7 +127,7 @@ struct Write {
     registration: &'static Registration,
     namespace: &'static str,
     operation: Operation,
-    part: Part,
+    part: ObjectPart,
     object: Option<Value>,
     old: Option<Value>,
 }
@@ -148,7 +148,7 @@ impl Write {
             registration,
             namespace,
             operation,
-            part: Part::Main,
+            part: ObjectPart::Main,
             object,
             old,
         }
@@ -166,7 +166,7 @@ impl Write {
         let metrics = Metrics::register(&mut Registry::default(), [served]);
         let reviews = Arc::new(Reviews::new(Arc::clone(&host), ReviewTtls::default()).unwrap());
         let authorizer = Arc::new(Authorizer::new(reviews, Vec::new(), metrics));
-        let chain = Chain::new(host, authorizer, Some("own".to_owned()));
+        let chain = AdmissionChain::new(host, authorizer, Some("own".to_owned()));
         let resource = Arc::new(self.registration.resource(&Arc::default()).unwrap());
         let endpoint = Endpoint::stored(&resource);
         let user = Arc::new(UserInfo {
@@ -335,7 +335,7 @@ async fn status_updates_and_no_op_updates_require_no_permission_on_the_target() 
         Some(request("web-1")),
         Some(request("web-0")),
     );
-    status.part = Part::Status;
+    status.part = ObjectPart::Status;
     assert_eq!(status.outcome(may(&[])).await, (Ok(Vec::new()), Vec::new()));
 }
 
@@ -744,7 +744,7 @@ mod status_access {
             Some(with(&status)),
             Some(with(&stored())),
         );
-        write.part = Part::Status;
+        write.part = ObjectPart::Status;
         write
     }
 
@@ -820,7 +820,7 @@ mod status_access {
     async fn a_status_that_does_not_change_is_not_reviewed() {
         let mut write = sets("/activeInterceptors", &json!(["acme.io/foo"]));
         assert_eq!(write.outcome(may(&[])).await, (Ok(Vec::new()), Vec::new()));
-        write.part = Part::Main;
+        write.part = ObjectPart::Main;
         assert_eq!(write.outcome(may(&[])).await, (Ok(Vec::new()), Vec::new()));
     }
 

@@ -7,7 +7,7 @@ use drydock_proto::kinds::{evictionhook, noderollout};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 
-use super::rule::{Rule, is_of};
+use super::rule::{AdmissionRule, is_write_of_kind};
 use crate::error::ApiError;
 use crate::host::Host;
 use crate::registry::admission::WriteAttributes;
@@ -18,9 +18,9 @@ pub(super) struct TopologyKeys {
 
 impl TopologyKeys {
     async fn warning(&self, write: &WriteAttributes<'_>) -> Option<String> {
-        let (field, pointer) = if is_of(write, &evictionhook::KIND) {
+        let (field, pointer) = if is_write_of_kind(write, &evictionhook::KIND) {
             ("spec.group.topologyKey", "/spec/group/topologyKey")
-        } else if is_of(write, &noderollout::KIND) {
+        } else if is_write_of_kind(write, &noderollout::KIND) {
             ("spec.topologyKey", "/spec/topologyKey")
         } else {
             return None;
@@ -39,7 +39,7 @@ impl TopologyKeys {
     }
 }
 
-impl Rule for TopologyKeys {
+impl AdmissionRule for TopologyKeys {
     fn admit<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>> {
         async move {
             if let Some(warning) = self.warning(write).await {

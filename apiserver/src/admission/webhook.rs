@@ -19,31 +19,31 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 pub use self::credentials::{KubeconfigProblem, UserProblem, WebhookCredentials};
-use self::hook::{Hook, HookCompiler};
-use self::review::{Answer, AnswerError, ReviewVersion, denial, question};
-use super::attributes::Attributes;
-use super::compiled::Compiled;
-use super::conditions::{ConditionCompiler, Verdict};
+use self::hook::{CompiledWebhook, WebhookCompiler};
+use self::review::{ReviewVersion, WebhookResponse, WebhookResponseError, denial, review_request};
+use super::attributes::AdmissionAttributes;
+use super::compiled::CompiledCache;
+use super::conditions::{ConditionCompiler, MatchConditionsVerdict};
 use super::enabled::PluginName;
 use super::matching::operation;
-use super::plugin::{MutatingPlugin, Mutation, Plugin, ValidatingPlugin};
+use super::plugin::{MutatingPass, MutatingPlugin, Plugin, ValidatingPlugin};
 use crate::error::ApiError;
-use crate::host::{Followed, FollowedKind};
+use crate::host::{HostKind, KindCache};
 use crate::http::client::Client;
-use crate::metrics::admission::{AdmissionMetrics, Call, RejectedBy};
+use crate::metrics::admission::{AdmissionCall, AdmissionMetrics, RejectedBy};
 use crate::registry::admission::WriteAttributes;
 use crate::registry::endpoint::Endpoint;
 use crate::request::AuditLevel;
 use crate::telemetry::spans;
 
 /// The configurations of mutating webhooks.
-pub const MUTATING: FollowedKind = FollowedKind::of_admission(
+pub const MUTATING: HostKind = HostKind::of_admission(
     "mutatingwebhookconfigurations",
     "MutatingWebhookConfiguration",
     &["v1"],
 );
 /// The configurations of validating webhooks.
-pub const VALIDATING: FollowedKind = FollowedKind::of_admission(
+pub const VALIDATING: HostKind = HostKind::of_admission(
     "validatingwebhookconfigurations",
     "ValidatingWebhookConfiguration",
     &["v1"],
@@ -57,7 +57,7 @@ const MAX_ANSWER_BYTES: usize = 8 * 1024 * 1024;
 struct Webhooks {
     name: PluginName,
     step: &'static str,
-    configurations: Compiled<Vec<Hook>>,
+    configurations: CompiledCache<Vec<CompiledWebhook>>,
     client: Arc<Client>,
     metrics: AdmissionMetrics,
 }
@@ -69,7 +69,7 @@ pub struct MutatingWebhooks(Webhooks);
 pub struct ValidatingWebhooks(Webhooks);
 
 /// Why a webhook does not let a request go on.
-enum Failure {
+enum WebhookFailure {
     /// The call failed, so `failurePolicy` decides. In the error message, this text follows the webhook's name.
     Call(String),
     /// The webhook denied the request with this error.
@@ -78,7 +78,7 @@ enum Failure {
     Internal(ApiError),
 }
 
-impl Failure {
+impl WebhookFailure {
     fn internal(text: impl std::fmt::Display) -> Self {
         Self::Internal(ApiError::internal(text))
     }
@@ -100,7 +100,7 @@ pub struct WebhookContext {
 impl MutatingWebhooks {
     /// The webhooks of these configurations.
     #[must_use]
-    pub fn new(followed: Arc<Followed>, context: WebhookContext) -> Self {
+    pub fn new(followed: Arc<KindCache>, context: WebhookContext) -> Self {
         let name = PluginName::MutatingAdmissionWebhook;
         Self(Webhooks::new(name, "admit", followed, context))
     }
@@ -109,26 +109,30 @@ impl MutatingWebhooks {
 impl ValidatingWebhooks {
     /// The webhooks of these configurations.
     #[must_use]
-    pub fn new(followed: Arc<Followed>, context: WebhookContext) -> Self {
+    pub fn new(followed: Arc<KindCache>, context: WebhookContext) -> Self {
         let name = PluginName::ValidatingAdmissionWebhook;
         Self(Webhooks::new(name, "validating", followed, context))
     }
 }
 
 impl Webhooks {
-    fn new(name: PluginName, step: &'static str, followed: Arc<Followed>, context: WebhookContext) -> Self {
-        let compiler = HookCompiler::new(context.conditions, context.credentials);
+    fn new(name: PluginName, step: &'static str, followed: Arc<KindCache>, context: WebhookContext) -> Self {
+        let compiler = WebhookCompiler::new(context.conditions, context.credentials);
         Self {
             name,
             step,
-            configurations: Compiled::new(followed, move |object| compiler.compile(object)),
+            configurations: CompiledCache::new(followed, move |object| compiler.compile(object)),
             client: context.client,
             metrics: context.metrics,
         }
     }
 
-    fn call_of<'a>(&self, hook: &'a Hook, attributes: &Attributes<'_>) -> Call<'a> {
-        Call {
+    fn call_labels<'a>(
+        &self,
+        hook: &'a CompiledWebhook,
+        attributes: &AdmissionAttributes<'_>,
+    ) -> AdmissionCall<'a> {
+        AdmissionCall {
             name: &hook.name,
             step: self.step,
             operation: operation(attributes.operation()),
@@ -136,7 +140,11 @@ impl Webhooks {
     }
 
     /// The version in which a webhook is called for a write; `None` if it is not.
-    async fn matched(&self, hook: &Hook, attributes: &Attributes<'_>) -> Result<Option<Endpoint>, ApiError> {
+    async fn matched_endpoint(
+        &self,
+        hook: &CompiledWebhook,
+        attributes: &AdmissionAttributes<'_>,
+    ) -> Result<Option<Endpoint>, ApiError> {
         let Some(endpoint) = hook.matcher.find(attributes).await? else {
             return Ok(None);
         };
@@ -145,49 +153,52 @@ impl Webhooks {
         };
         let started = Instant::now();
         let verdict = conditions.evaluate(attributes, &endpoint).await;
-        let (excluded, failed) = (verdict == Verdict::NotMet, matches!(verdict, Verdict::Failed(_)));
-        let call = self.call_of(hook, attributes);
+        let (excluded, failed) = (
+            verdict == MatchConditionsVerdict::NotMet,
+            matches!(verdict, MatchConditionsVerdict::Failed(_)),
+        );
+        let call = self.call_labels(hook, attributes);
         self.metrics
             .conditions(call, "webhook", excluded, failed, started.elapsed());
         match verdict {
-            Verdict::Met => Ok(Some(endpoint)),
-            Verdict::NotMet => Ok(None),
-            Verdict::Failed(text) if hook.fails_open => {
+            MatchConditionsVerdict::Met => Ok(Some(endpoint)),
+            MatchConditionsVerdict::NotMet => Ok(None),
+            MatchConditionsVerdict::Failed(text) if hook.fails_open => {
                 tracing::warn!(webhook = hook.name, text, "match conditions failed: not called");
                 Ok(None)
             }
-            Verdict::Failed(text) => Err(attributes.forbidden(text)),
+            MatchConditionsVerdict::Failed(text) => Err(attributes.forbidden(text)),
         }
     }
 
     /// Calls a webhook. Adds its warnings and audit annotations.
-    async fn ask(
+    async fn call_webhook(
         &self,
-        hook: &Hook,
-        attributes: &Attributes<'_>,
+        hook: &CompiledWebhook,
+        attributes: &AdmissionAttributes<'_>,
         endpoint: &Endpoint,
         is_mutating: bool,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<WebhookResponse, WebhookFailure> {
         if attributes.write().dry_run && !hook.allows_dry_run {
-            return Err(Failure::Internal(ApiError::bad_request(format!(
+            return Err(WebhookFailure::Internal(ApiError::bad_request(format!(
                 "admission webhook {:?} does not support dry run",
                 hook.name
             ))));
         }
         let version = hook.version.ok_or_else(|| {
             let text = "webhook does not accept known AdmissionReview versions (v1, v1beta1)";
-            Failure::Call(format!("could not create admission objects: {text}"))
+            WebhookFailure::Call(format!("could not create admission objects: {text}"))
         })?;
         let uid = uuid::Uuid::new_v4().to_string();
-        let body = question(attributes, endpoint, version, &uid).map_err(Failure::Internal)?;
+        let body = review_request(attributes, endpoint, version, &uid).map_err(WebhookFailure::Internal)?;
         let name = if is_mutating {
             "Call mutating webhook"
         } else {
             "Call validating webhook"
         };
         let exchange = self.exchange(hook, body, version, &uid, is_mutating);
-        let answer = spans::within(name, exchange).await;
-        let answer = answer.map_err(|error| Failure::Call(error.to_string()))?;
+        let answer = spans::in_child_span(name, exchange).await;
+        let answer = answer.map_err(|error| WebhookFailure::Call(error.to_string()))?;
         for (key, value) in &answer.audit_annotations {
             attributes
                 .audit()
@@ -199,22 +210,22 @@ impl Webhooks {
         if answer.allowed {
             Ok(answer)
         } else {
-            Err(Failure::Denied(denial(&hook.name, answer.status)))
+            Err(WebhookFailure::Denied(denial(&hook.name, answer.status)))
         }
     }
 
     async fn exchange(
         &self,
-        hook: &Hook,
+        hook: &CompiledWebhook,
         body: Bytes,
         version: ReviewVersion,
         uid: &str,
         is_mutating: bool,
-    ) -> Result<Answer, AnswerError> {
+    ) -> Result<WebhookResponse, WebhookResponseError> {
         let address = hook
             .address
             .as_ref()
-            .map_err(|problem| AnswerError::Call(format!("could not get REST client: {problem}")))?;
+            .map_err(|problem| WebhookResponseError::Call(format!("could not get REST client: {problem}")))?;
         let deadline = Instant::now() + hook.timeout;
         let path = address.path(hook.timeout);
         let mut headers = HeaderMap::new();
@@ -224,7 +235,9 @@ impl Webhooks {
             .client
             .post(&address.target, &path, &headers, body, MAX_ANSWER_BYTES, deadline)
             .await
-            .map_err(|error| AnswerError::Call(format!("Post \"{}\": {error}", address.url(hook.timeout))))?;
+            .map_err(|error| {
+                WebhookResponseError::Call(format!("Post \"{}\": {error}", address.url(hook.timeout)))
+            })?;
         review::read(
             response.code,
             &response.headers,
@@ -236,21 +249,21 @@ impl Webhooks {
     }
 
     /// Records a call's outcome in the metrics, and applies `failurePolicy`. `Ok(None)` means that the call failed open.
-    fn settle<T>(
+    fn apply_failure_policy<T>(
         &self,
-        hook: &Hook,
-        attributes: &Attributes<'_>,
+        hook: &CompiledWebhook,
+        attributes: &AdmissionAttributes<'_>,
         started: Instant,
-        result: Result<T, Failure>,
+        result: Result<T, WebhookFailure>,
     ) -> Result<Option<T>, ApiError> {
-        let call = self.call_of(hook, attributes);
+        let call = self.call_labels(hook, attributes);
         let (code, by) = match &result {
             Ok(_) => (200, None),
-            Err(Failure::Call(_)) => (500, Some(RejectedBy::Call)),
-            Err(Failure::Denied(error)) => (error.status().code, Some(RejectedBy::Webhook)),
-            Err(Failure::Internal(_)) => (500, Some(RejectedBy::Internal)),
+            Err(WebhookFailure::Call(_)) => (500, Some(RejectedBy::Call)),
+            Err(WebhookFailure::Denied(error)) => (error.status().code, Some(RejectedBy::Webhook)),
+            Err(WebhookFailure::Internal(_)) => (500, Some(RejectedBy::Internal)),
         };
-        let goes_on = result.is_ok() || matches!(result, Err(Failure::Call(_))) && hook.fails_open;
+        let goes_on = result.is_ok() || matches!(result, Err(WebhookFailure::Call(_))) && hook.fails_open;
         self.metrics.called(call, code, !goes_on, started.elapsed());
         if let Some(by) = by.filter(|_| !goes_on) {
             let code = if by == RejectedBy::Internal { 0 } else { code };
@@ -258,7 +271,7 @@ impl Webhooks {
         }
         match result {
             Ok(answer) => Ok(Some(answer)),
-            Err(Failure::Call(text)) => {
+            Err(WebhookFailure::Call(text)) => {
                 tracing::warn!(
                     webhook = hook.name,
                     configuration = hook.configuration,
@@ -275,46 +288,53 @@ impl Webhooks {
                     hook.name
                 )))
             }
-            Err(Failure::Denied(error) | Failure::Internal(error)) => Err(error),
+            Err(WebhookFailure::Denied(error) | WebhookFailure::Internal(error)) => Err(error),
         }
     }
 
     /// Calls a mutating webhook and applies its patch. Returns whether the object changed.
     async fn mutate(
         &self,
-        hook: &Hook,
-        mutation: &mut Mutation<'_>,
+        hook: &CompiledWebhook,
+        mutation: &mut MutatingPass<'_>,
         endpoint: &Endpoint,
         suffix: &str,
-    ) -> Result<bool, Failure> {
-        let answer = self.ask(hook, &mutation.attributes, endpoint, true).await?;
+    ) -> Result<bool, WebhookFailure> {
+        let answer = self
+            .call_webhook(hook, &mutation.attributes, endpoint, true)
+            .await?;
         let is_empty = |patch: &[u8]| match serde_json::from_slice::<Value>(patch) {
             Ok(Value::Array(operations)) => Ok(operations.is_empty()),
             Ok(Value::Null) => Ok(true),
             Ok(_) => Err("it is not a list".to_owned()),
             Err(error) => Err(error.to_string()),
         };
-        let undecodable =
-            |text: String| Failure::Call(format!("received undecodable patch in webhook response: {text}"));
+        let undecodable = |text: String| {
+            WebhookFailure::Call(format!("received undecodable patch in webhook response: {text}"))
+        };
         if answer.patch.is_empty() || is_empty(&answer.patch).map_err(undecodable)? {
             return Ok(false);
         }
-        let Some(object) = mutation.attributes.object(endpoint).map_err(Failure::Internal)? else {
-            return Err(Failure::internal(format_args!(
+        let Some(object) = mutation
+            .attributes
+            .object(endpoint)
+            .map_err(WebhookFailure::Internal)?
+        else {
+            return Err(WebhookFailure::internal(format_args!(
                 "admission webhook {:?} attempted to modify the object, which is not supported for this operation",
                 hook.name
             )));
         };
         if answer.patch_type != "JSONPatch" {
-            return Err(Failure::Call(format!(
+            return Err(WebhookFailure::Call(format!(
                 "unsupported patch type {:?}",
                 answer.patch_type
             )));
         }
         let patched = match patch::json::apply(object, &answer.patch) {
             Ok(patched) => patched.value,
-            Err(PatchError::Operation { source, .. }) => return Err(Failure::internal(source)),
-            Err(error @ PatchError::TooManyOperations { .. }) => return Err(Failure::internal(error)),
+            Err(PatchError::Operation { source, .. }) => return Err(WebhookFailure::internal(source)),
+            Err(error @ PatchError::TooManyOperations { .. }) => return Err(WebhookFailure::internal(error)),
             Err(error) => return Err(undecodable(error.to_string())),
         };
         let audit = mutation.attributes.audit();
@@ -327,8 +347,8 @@ impl Webhooks {
         }
         mutation
             .attributes
-            .change(endpoint, patched)
-            .map_err(Failure::Internal)
+            .replace_object(endpoint, patched)
+            .map_err(WebhookFailure::Internal)
     }
 }
 
@@ -337,11 +357,11 @@ impl Plugin for Webhooks {
         self.name.as_str()
     }
 
-    fn sources(&self) -> Vec<&Arc<Followed>> {
-        vec![self.configurations.followed()]
+    fn sources(&self) -> Vec<&Arc<KindCache>> {
+        vec![self.configurations.source_cache()]
     }
 
-    fn concerns(&self, write: &WriteAttributes<'_>) -> bool {
+    fn may_apply(&self, write: &WriteAttributes<'_>) -> bool {
         let configurations = self.configurations.items();
         let mut hooks = configurations.items.iter().flat_map(|item| &item.compiled);
         hooks.any(|hook| hook.matcher.may_match(write))
@@ -353,15 +373,15 @@ impl MutatingPlugin for MutatingWebhooks {
         &self.0
     }
 
-    fn admit<'a>(&'a self, mutation: &'a mut Mutation<'_>) -> BoxFuture<'a, Result<(), ApiError>> {
+    fn admit<'a>(&'a self, mutation: &'a mut MutatingPass<'_>) -> BoxFuture<'a, Result<(), ApiError>> {
         async move {
             let configurations = self.0.configurations.items();
             let hooks = configurations.items.iter().flat_map(|item| &item.compiled);
             for (index, hook) in hooks.enumerate() {
-                if !mutation.runs(&hook.id, hook.reinvocation) {
+                if !mutation.should_run(&hook.id, hook.reinvocation) {
                     continue;
                 }
-                let Some(endpoint) = self.0.matched(hook, &mutation.attributes).await? else {
+                let Some(endpoint) = self.0.matched_endpoint(hook, &mutation.attributes).await? else {
                     continue;
                 };
                 let suffix = format!("round_{}_index_{index}", mutation.round());
@@ -370,11 +390,15 @@ impl MutatingPlugin for MutatingWebhooks {
                 let changed = matches!(result, Ok(true));
                 let attributes = &mutation.attributes;
                 annotate_mutation(hook, attributes, &suffix, changed);
-                if self.0.settle(hook, attributes, started, result)?.is_none() {
+                if self
+                    .0
+                    .apply_failure_policy(hook, attributes, started, result)?
+                    .is_none()
+                {
                     let key = format!("failed-open.mutation.webhook.admission.k8s.io/{suffix}");
                     attributes.audit().annotate(key, hook.name.as_str());
                 }
-                mutation.ran(&hook.id, changed);
+                mutation.record_run(&hook.id, changed);
             }
             Ok(())
         }
@@ -382,7 +406,12 @@ impl MutatingPlugin for MutatingWebhooks {
     }
 }
 
-fn annotate_mutation(hook: &Hook, attributes: &Attributes<'_>, suffix: &str, changed: bool) {
+fn annotate_mutation(
+    hook: &CompiledWebhook,
+    attributes: &AdmissionAttributes<'_>,
+    suffix: &str,
+    changed: bool,
+) {
     let audit = attributes.audit();
     if !audit.includes(AuditLevel::Metadata) {
         return;
@@ -399,13 +428,16 @@ impl ValidatingPlugin for ValidatingWebhooks {
         &self.0
     }
 
-    fn validate<'a>(&'a self, attributes: &'a Attributes<'_>) -> BoxFuture<'a, Result<(), ApiError>> {
+    fn validate<'a>(
+        &'a self,
+        attributes: &'a AdmissionAttributes<'_>,
+    ) -> BoxFuture<'a, Result<(), ApiError>> {
         async move {
             let configurations = self.0.configurations.items();
             let hooks = configurations.items.iter().flat_map(|item| &item.compiled);
             let mut calls = Vec::new();
             for hook in hooks {
-                if let Some(endpoint) = self.0.matched(hook, attributes).await? {
+                if let Some(endpoint) = self.0.matched_endpoint(hook, attributes).await? {
                     // The index in audit annotations counts only the matching webhooks. For mutating webhooks, it counts all of
                     // them.
                     calls.push(self.validate_by(hook, attributes, endpoint, calls.len()));
@@ -420,14 +452,18 @@ impl ValidatingPlugin for ValidatingWebhooks {
 impl ValidatingWebhooks {
     async fn validate_by(
         &self,
-        hook: &Hook,
-        attributes: &Attributes<'_>,
+        hook: &CompiledWebhook,
+        attributes: &AdmissionAttributes<'_>,
         endpoint: Endpoint,
         index: usize,
     ) -> Result<(), ApiError> {
         let started = Instant::now();
-        let result = self.0.ask(hook, attributes, &endpoint, false).await;
-        if self.0.settle(hook, attributes, started, result)?.is_none() {
+        let result = self.0.call_webhook(hook, attributes, &endpoint, false).await;
+        if self
+            .0
+            .apply_failure_policy(hook, attributes, started, result)?
+            .is_none()
+        {
             let key = format!("failed-open.validating.webhook.admission.k8s.io/round_0_index_{index}");
             attributes.audit().annotate(key, hook.name.as_str());
         }

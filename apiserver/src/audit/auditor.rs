@@ -8,12 +8,12 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
-use super::batch::Batches;
+use super::batch::BatchQueue;
 use super::error::AuditError;
-use super::event::{Event, TRUNCATED};
+use super::event::{Event, TRUNCATED_ANNOTATION};
 use super::file::LogOutput;
-use super::output::{Encoded, lost};
-use super::policy::{Policy, Route};
+use super::output::{EncodedEvent, count_lost};
+use super::policy::{AuditPolicy, Route};
 use super::settings::{AuditSettings, BatchSettings, LogFormat, LogSettings, WebhookSettings};
 use super::sink::{NotStored, Sink};
 use super::webhook::WebhookOutput;
@@ -27,16 +27,16 @@ const TRUNCATE: &str = "truncate";
 const CLOSE_GRACE: Duration = Duration::from_secs(10);
 
 /// One encoding of an event for each sink, in the order of `sinks`; `None` where the event exceeds the sink's size limit.
-pub(super) struct Encodings(pub(super) Vec<Option<Arc<Encoded>>>);
+pub(super) struct SinkEncodings(pub(super) Vec<Option<Arc<EncodedEvent>>>);
 
 /// The audit log of a server.
 pub struct Auditor {
-    pub(super) policy: Policy,
+    pub(super) policy: AuditPolicy,
     pub(super) sinks: Vec<Sink>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) metrics: AuditMetrics,
     /// The background tasks that encode and store events. Shutdown waits for them.
-    pub(super) late: TaskTracker,
+    pub(super) background_tasks: TaskTracker,
 }
 
 impl std::fmt::Debug for Auditor {
@@ -57,7 +57,7 @@ impl Auditor {
         clock: Arc<dyn Clock>,
         metrics: AuditMetrics,
     ) -> Result<Arc<Self>, AuditError> {
-        let policy = Policy::read(&settings.policy)?;
+        let policy = AuditPolicy::read(&settings.policy)?;
         let mut sinks = Vec::new();
         if let Some(log) = &settings.log {
             sinks.push(log_sink(log, &clock, &metrics)?);
@@ -70,7 +70,7 @@ impl Auditor {
             sinks,
             clock,
             metrics,
-            late: TaskTracker::new(),
+            background_tasks: TaskTracker::new(),
         }))
     }
 
@@ -86,19 +86,19 @@ impl Auditor {
     }
 
     /// Encodes an event for every destination.
-    pub(super) fn encode(&self, event: &mut Event<'_>) -> Option<Encodings> {
-        self.metrics.made();
+    pub(super) fn encode(&self, event: &mut Event<'_>) -> Option<SinkEncodings> {
+        self.metrics.count_event();
         let legacy = if self.sinks.iter().any(|sink| sink.needs_legacy) {
             event.to_line()
         } else {
             String::new()
         };
         // An event holds text and JSON that was parsed, so encoding cannot fail.
-        let whole = Arc::new(Encoded {
+        let whole = Arc::new(EncodedEvent {
             json: event.to_json().ok()?,
             legacy,
         });
-        let mut reduced: Option<Arc<Encoded>> = None;
+        let mut reduced: Option<Arc<EncodedEvent>> = None;
         let mut encodings = Vec::with_capacity(self.sinks.len());
         for sink in &self.sinks {
             let limit = sink.max_event_bytes.unwrap_or(usize::MAX);
@@ -111,15 +111,17 @@ impl Auditor {
             } else {
                 event.request_object = None;
                 event.response_object = None;
-                event.annotations.insert(TRUNCATED.to_owned(), "true".to_owned());
+                event
+                    .annotations
+                    .insert(TRUNCATED_ANNOTATION.to_owned(), "true".to_owned());
                 let legacy = whole.legacy.clone();
                 let json = event.to_json().ok()?;
-                Arc::clone(reduced.insert(Arc::new(Encoded { json, legacy })))
+                Arc::clone(reduced.insert(Arc::new(EncodedEvent { json, legacy })))
             };
             encodings.push(if smaller.json.len() <= limit {
                 Some(smaller)
             } else {
-                lost(
+                count_lost(
                     &self.metrics,
                     TRUNCATE,
                     1,
@@ -128,17 +130,17 @@ impl Auditor {
                 None
             });
         }
-        Some(Encodings(encodings))
+        Some(SinkEncodings(encodings))
     }
 
     /// Counts an event as lost for every destination.
-    pub(super) fn lose(&self, why: &str) {
+    pub(super) fn count_lost(&self, why: &str) {
         for sink in &self.sinks {
-            sink.lost(why);
+            sink.count_lost(why);
         }
     }
 
-    pub(super) async fn store(&self, Encodings(events): &Encodings) -> Result<(), NotStored> {
+    pub(super) async fn store(&self, SinkEncodings(events): &SinkEncodings) -> Result<(), NotStored> {
         let stores = self
             .sinks
             .iter()
@@ -150,19 +152,19 @@ impl Auditor {
         join_all(stores).await.into_iter().collect()
     }
 
-    pub(super) fn offer(&self, Encodings(events): &Encodings) {
+    pub(super) fn store_without_waiting(&self, SinkEncodings(events): &SinkEncodings) {
         for (sink, event) in self.sinks.iter().zip(events) {
             if let Some(event) = event {
-                sink.offer(Arc::clone(event));
+                sink.store_without_waiting(Arc::clone(event));
             }
         }
     }
 
     /// Delivers what was written so far, for up to 10 s. Call it when no request is left.
     pub async fn close(&self) {
-        self.late.close();
+        self.background_tasks.close();
         let all = async {
-            self.late.wait().await;
+            self.background_tasks.wait().await;
             join_all(self.sinks.iter().map(Sink::close)).await;
         };
         if timeout(CLOSE_GRACE, all).await.is_err() {
@@ -187,7 +189,7 @@ fn log_sink(
         parallel: 1,
     };
     let own = metrics.clone();
-    let queue = |output| Batches::start(LOG, output, batches, None, own);
+    let queue = |output| BatchQueue::start(LOG, output, batches, None, own);
     let mut sink = Sink::new(LOG, output, settings.mode, queue, metrics.clone());
     sink.max_event_bytes = settings.truncate.map(|truncate| truncate.max_event_bytes);
     sink.needs_legacy = settings.format == LogFormat::Legacy;
@@ -198,7 +200,7 @@ async fn webhook_sink(settings: &WebhookSettings, metrics: &AuditMetrics) -> Res
     let output = Arc::new(WebhookOutput::start(settings).await?);
     let max_bytes = settings.truncate.map(|truncate| truncate.max_batch_bytes);
     let (batches, own) = (settings.batch, metrics.clone());
-    let queue = |output| Batches::start(WEBHOOK, output, batches, max_bytes, own);
+    let queue = |output| BatchQueue::start(WEBHOOK, output, batches, max_bytes, own);
     let mut sink = Sink::new(WEBHOOK, output, settings.mode, queue, metrics.clone());
     sink.max_event_bytes = settings.truncate.map(|truncate| truncate.max_event_bytes);
     Ok(sink)

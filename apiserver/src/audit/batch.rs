@@ -11,7 +11,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::output::{Encoded, Output, lost};
+use super::output::{AuditOutput, EncodedEvent, count_lost};
 use super::settings::{BatchSettings, Throttle};
 use crate::metrics::AuditMetrics;
 
@@ -23,32 +23,32 @@ const QUEUE_UNITS: usize = 64 * 1024;
 const BUFFERED: &str = "buffered";
 
 /// A queued event, and the permit for its share of the byte budget.
-struct Queued {
-    event: Arc<Encoded>,
-    share: OwnedSemaphorePermit,
+struct QueuedAuditEvent {
+    event: Arc<EncodedEvent>,
+    bytes_permit: OwnedSemaphorePermit,
 }
 
 /// The queue and the task that empties it.
-pub(super) struct Batches {
-    queue: mpsc::Sender<Queued>,
+pub(super) struct BatchQueue {
+    queue: mpsc::Sender<QueuedAuditEvent>,
     units: Arc<Semaphore>,
     closing: CancellationToken,
     task: Mutex<Option<JoinHandle<()>>>,
     metrics: AuditMetrics,
 }
 
-impl Batches {
+impl BatchQueue {
     /// Starts the task that sends batches. `name` labels the output in metrics. A batch larger than `max_bytes` is split.
     pub(super) fn start(
         name: &'static str,
-        output: Arc<dyn Output>,
+        output: Arc<dyn AuditOutput>,
         settings: BatchSettings,
         max_bytes: Option<usize>,
         metrics: AuditMetrics,
     ) -> Self {
         let (queue, events) = mpsc::channel(settings.buffer_size.max(1));
         let closing = CancellationToken::new();
-        let emptier = Emptier {
+        let emptier = BatchSender {
             name,
             output,
             settings,
@@ -66,12 +66,16 @@ impl Batches {
     }
 
     /// Queues an event, or drops and counts it if the queue is full.
-    pub(super) fn offer(&self, event: Arc<Encoded>) {
+    pub(super) fn enqueue_or_drop(&self, event: Arc<EncodedEvent>) {
         let units = u32::try_from(event.json.len() / UNIT_BYTES + 1).unwrap_or(u32::MAX);
-        let share = Arc::clone(&self.units).try_acquire_many_owned(units);
-        let added = share.is_ok_and(|share| self.queue.try_send(Queued { event, share }).is_ok());
+        let bytes_permit = Arc::clone(&self.units).try_acquire_many_owned(units);
+        let added = bytes_permit.is_ok_and(|bytes_permit| {
+            self.queue
+                .try_send(QueuedAuditEvent { event, bytes_permit })
+                .is_ok()
+        });
         if !added {
-            lost(&self.metrics, BUFFERED, 1, "the queue of audit events is full");
+            count_lost(&self.metrics, BUFFERED, 1, "the queue of audit events is full");
         }
     }
 
@@ -87,36 +91,36 @@ impl Batches {
 }
 
 /// Empties the queue.
-struct Emptier {
+struct BatchSender {
     name: &'static str,
-    output: Arc<dyn Output>,
+    output: Arc<dyn AuditOutput>,
     settings: BatchSettings,
     max_bytes: usize,
     closing: CancellationToken,
     metrics: AuditMetrics,
 }
 
-impl Emptier {
-    async fn run(self, mut events: mpsc::Receiver<Queued>) {
-        let mut pace = self.settings.throttle.map(Pace::new);
-        let mut under_way = JoinSet::new();
+impl BatchSender {
+    async fn run(self, mut events: mpsc::Receiver<QueuedAuditEvent>) {
+        let mut pace = self.settings.throttle.map(BatchRateLimiter::new);
+        let mut in_flight = JoinSet::new();
         while let Some(collected) = self.collect(&mut events).await {
             for batch in split(collected, self.max_bytes) {
                 if let Some(pace) = &mut pace {
                     pace.wait(&self.closing).await;
                 }
-                if under_way.len() >= self.settings.parallel {
-                    under_way.join_next().await;
+                if in_flight.len() >= self.settings.parallel {
+                    in_flight.join_next().await;
                 }
-                under_way.spawn(self.delivery(batch));
+                in_flight.spawn(self.delivery(batch));
             }
-            while under_way.try_join_next().is_some() {}
+            while in_flight.try_join_next().is_some() {}
         }
-        while under_way.join_next().await.is_some() {}
+        while in_flight.join_next().await.is_some() {}
     }
 
     /// The next batch; none once the queue is closed and empty.
-    async fn collect(&self, events: &mut mpsc::Receiver<Queued>) -> Option<Vec<Queued>> {
+    async fn collect(&self, events: &mut mpsc::Receiver<QueuedAuditEvent>) -> Option<Vec<QueuedAuditEvent>> {
         let first = tokio::select! {
             first = events.recv() => first,
             () = self.closing.cancelled() => {
@@ -142,23 +146,23 @@ impl Emptier {
         Some(batch)
     }
 
-    fn delivery(&self, batch: Vec<Queued>) -> impl Future<Output = ()> + Send + use<> {
+    fn delivery(&self, batch: Vec<QueuedAuditEvent>) -> impl Future<Output = ()> + Send + use<> {
         let (output, metrics, name) = (Arc::clone(&self.output), self.metrics.clone(), self.name);
         async move {
             let (events, _shares): (Vec<_>, Vec<_>) = batch
                 .into_iter()
-                .map(|queued| (queued.event, queued.share))
+                .map(|queued| (queued.event, queued.bytes_permit))
                 .unzip();
             if let Err(why) = output.deliver(&events).await {
-                lost(&metrics, name, events.len(), &why);
+                count_lost(&metrics, name, events.len(), &why);
             }
         }
     }
 }
 
 /// Splits a batch into parts of at most `max_bytes`, or of one event.
-fn split(batch: Vec<Queued>, max_bytes: usize) -> Vec<Vec<Queued>> {
-    let mut parts: Vec<Vec<Queued>> = Vec::new();
+fn split(batch: Vec<QueuedAuditEvent>, max_bytes: usize) -> Vec<Vec<QueuedAuditEvent>> {
+    let mut parts: Vec<Vec<QueuedAuditEvent>> = Vec::new();
     let mut bytes = 0;
     for queued in batch {
         let length = queued.event.json.len();
@@ -177,14 +181,14 @@ fn split(batch: Vec<Queued>, max_bytes: usize) -> Vec<Vec<Queued>> {
 }
 
 /// A token bucket that limits the rate of batches.
-struct Pace {
+struct BatchRateLimiter {
     interval: Duration,
     burst: u32,
     /// When the bucket would be full.
     full_at: Instant,
 }
 
-impl Pace {
+impl BatchRateLimiter {
     fn new(throttle: Throttle) -> Self {
         Self {
             interval: Duration::from_secs_f32(1.0 / throttle.per_second),

@@ -8,12 +8,12 @@ use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::policy::Stage;
+use super::policy::AuditStage;
 use crate::error::{Status, StatusDetails};
 use crate::request::UserInfo;
 
 /// The key of the annotation that says that an event's request or response body was left out.
-pub(super) const TRUNCATED: &str = "audit.k8s.io/truncated";
+pub(super) const TRUNCATED_ANNOTATION: &str = "audit.k8s.io/truncated";
 
 /// An event, as it is encoded.
 #[derive(Serialize)]
@@ -183,7 +183,7 @@ pub(super) fn micro_time(time: Timestamp) -> String {
 }
 
 /// The name of the stage in events.
-pub(super) const fn stage_name(stage: Stage) -> &'static str {
+pub(super) const fn stage_name(stage: AuditStage) -> &'static str {
     stage.as_str()
 }
 
@@ -207,7 +207,7 @@ pub(super) fn remove_managed_fields(object: &mut Value) {
 }
 
 /// Removes the whitespace between JSON tokens. A body may be indented, but the log needs one line per event.
-pub(super) fn on_one_line(json: &[u8]) -> Vec<u8> {
+pub(super) fn compact_json(json: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(json.len());
     let (mut in_text, mut escaped) = (false, false);
     for &byte in json {
@@ -234,7 +234,7 @@ mod tests {
         Event {
             level: "Metadata",
             audit_id: "id",
-            stage: stage_name(Stage::ResponseComplete),
+            stage: stage_name(AuditStage::ResponseComplete),
             request_uri: "/apis/g/v/namespaces/ns/rs?limit=1",
             verb: "list",
             user: user.into(),
@@ -303,7 +303,7 @@ mod tests {
             (r#"{"a \" b": "c\\" }"#, r#"{"a \" b":"c\\"}"#),
             ("\" \\\\\" ", r#"" \\""#),
         ] {
-            assert_eq!(on_one_line(json.as_bytes()), expected.as_bytes(), "{json}");
+            assert_eq!(compact_json(json.as_bytes()), expected.as_bytes(), "{json}");
         }
     }
 }

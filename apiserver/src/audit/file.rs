@@ -25,19 +25,19 @@ use jiff::tz::TimeZone;
 use tokio::sync::{mpsc, oneshot};
 
 use super::error::AuditError;
-use super::output::{Encoded, Output};
+use super::output::{AuditOutput, EncodedEvent};
 use super::settings::{LogFormat, LogSettings};
 
 /// The path that stands for standard output.
 const STDOUT: &str = "-";
 /// The format of the timestamp in a rotated file's name.
 const TIME_IN_NAME: &str = "%Y-%m-%dT%H-%M-%S.%3f";
-const COMPRESSED: &str = ".gz";
+const COMPRESSED_SUFFIX: &str = ".gz";
 /// How many batches of lines wait for the disk.
-const WAITING: usize = 1024;
+const MAX_QUEUED_BATCHES: usize = 1024;
 
 /// Lines to write, and the channel for the result of the write.
-struct Job {
+struct WriteJob {
     lines: Vec<Bytes>,
     done: oneshot::Sender<io::Result<()>>,
 }
@@ -45,7 +45,7 @@ struct Job {
 /// The log as an output of events. Lines are written by one thread, in order.
 pub(super) struct LogOutput {
     format: LogFormat,
-    jobs: mpsc::Sender<Job>,
+    jobs: mpsc::Sender<WriteJob>,
 }
 
 impl LogOutput {
@@ -56,16 +56,16 @@ impl LogOutput {
             source,
         };
         let mut target = if settings.path == Path::new(STDOUT) {
-            Target::Stdout
+            LogDestination::Stdout
         } else {
             let mut file = LogFile::new(settings.clone(), clock);
             file.open().map_err(unusable)?;
             file.start_housekeeping().map_err(unusable)?;
-            Target::File(file)
+            LogDestination::File(file)
         };
-        let (jobs, mut queue) = mpsc::channel::<Job>(WAITING);
+        let (jobs, mut queue) = mpsc::channel::<WriteJob>(MAX_QUEUED_BATCHES);
         let write_all = move || {
-            while let Some(Job { lines, done }) = queue.blocking_recv() {
+            while let Some(WriteJob { lines, done }) = queue.blocking_recv() {
                 let written = lines.iter().try_for_each(|line| target.write(line));
                 // The caller may have stopped waiting for the result.
                 done.send(written).ok();
@@ -82,13 +82,13 @@ impl LogOutput {
     }
 }
 
-impl Output for LogOutput {
-    fn deliver(&self, events: &[Arc<Encoded>]) -> BoxFuture<'_, Result<(), String>> {
+impl AuditOutput for LogOutput {
+    fn deliver(&self, events: &[Arc<EncodedEvent>]) -> BoxFuture<'_, Result<(), String>> {
         let lines = events.iter().map(|event| event.line(self.format)).collect();
         async move {
             let (done, written) = oneshot::channel();
             let ended = "the thread that writes the log has ended";
-            let sent = self.jobs.send(Job { lines, done }).await;
+            let sent = self.jobs.send(WriteJob { lines, done }).await;
             sent.map_err(|_| ended.to_owned())?;
             let written = written.await.map_err(|_| ended.to_owned())?;
             written.map_err(|error| error.to_string())
@@ -97,12 +97,12 @@ impl Output for LogOutput {
     }
 }
 
-enum Target {
+enum LogDestination {
     Stdout,
     File(LogFile),
 }
 
-impl Target {
+impl LogDestination {
     fn write(&mut self, line: &[u8]) -> io::Result<()> {
         match self {
             Self::Stdout => {
@@ -120,7 +120,7 @@ struct LogFile {
     settings: LogSettings,
     clock: Arc<dyn Clock>,
     open: Option<(File, u64)>,
-    replaced: Option<SyncSender<()>>,
+    notify_rotated: Option<SyncSender<()>>,
 }
 
 impl LogFile {
@@ -129,7 +129,7 @@ impl LogFile {
             settings,
             clock,
             open: None,
-            replaced: None,
+            notify_rotated: None,
         }
     }
 
@@ -140,12 +140,12 @@ impl LogFile {
         std::thread::Builder::new()
             .name("audit-files".to_owned())
             .spawn(move || {
-                tidy_or_log(&settings, clock.now());
+                prune_and_compress_or_log(&settings, clock.now());
                 while additions.recv().is_ok() {
-                    tidy_or_log(&settings, clock.now());
+                    prune_and_compress_or_log(&settings, clock.now());
                 }
             })?;
-        self.replaced = Some(replaced);
+        self.notify_rotated = Some(replaced);
         Ok(())
     }
 
@@ -173,7 +173,7 @@ impl LogFile {
         let size = self.open.as_ref().map_or(0, |(_, size)| *size);
         if limit > 0 && size > 0 && size + line.len() as u64 > limit {
             // If rotation fails, keep appending to the oversized file.
-            if let Err(error) = self.replace() {
+            if let Err(error) = self.rotate() {
                 tracing::error!(%error, "the audit log cannot be replaced");
             }
         }
@@ -193,7 +193,7 @@ impl LogFile {
         }
     }
 
-    fn replace(&mut self) -> io::Result<()> {
+    fn rotate(&mut self) -> io::Result<()> {
         self.open = None;
         let mut time = self.clock.now();
         let mut old = backup_path(&self.settings.path, time);
@@ -203,7 +203,7 @@ impl LogFile {
             old = backup_path(&self.settings.path, time);
         }
         fs::rename(&self.settings.path, old)?;
-        if let Some(replaced) = &self.replaced {
+        if let Some(replaced) = &self.notify_rotated {
             // If the channel is full, a wake-up is already pending, and the thread will find this file too.
             replaced.try_send(()).ok();
         }
@@ -219,7 +219,7 @@ fn backup_path(path: &Path, time: Timestamp) -> PathBuf {
 
 fn compressed(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
-    name.push(COMPRESSED);
+    name.push(COMPRESSED_SUFFIX);
     name.into()
 }
 
@@ -234,14 +234,14 @@ fn name_parts(path: &Path) -> (String, String) {
 }
 
 /// A rotated file, with the time parsed from its name.
-struct Backup {
+struct RotatedFile {
     path: PathBuf,
     time: Timestamp,
     is_compressed: bool,
 }
 
 /// The rotated files of a log, newest first.
-fn backups(log: &Path) -> io::Result<Vec<Backup>> {
+fn backups(log: &Path) -> io::Result<Vec<RotatedFile>> {
     let (stem, extension) = name_parts(log);
     let folder = match log.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
@@ -255,7 +255,7 @@ fn backups(log: &Path) -> io::Result<Vec<Backup>> {
             .unwrap_or_default()
             .to_string_lossy()
             .into_owned();
-        let plain = name.strip_suffix(COMPRESSED);
+        let plain = name.strip_suffix(COMPRESSED_SUFFIX);
         let time = plain
             .unwrap_or(&name)
             .strip_prefix(&format!("{stem}-"))
@@ -263,7 +263,7 @@ fn backups(log: &Path) -> io::Result<Vec<Backup>> {
             .and_then(|time| DateTime::strptime(TIME_IN_NAME, time).ok())
             .and_then(|time| time.to_zoned(TimeZone::UTC).ok());
         if let Some(time) = time {
-            found.push(Backup {
+            found.push(RotatedFile {
                 time: time.timestamp(),
                 is_compressed: plain.is_some(),
                 path,
@@ -274,14 +274,14 @@ fn backups(log: &Path) -> io::Result<Vec<Backup>> {
     Ok(found)
 }
 
-fn tidy_or_log(settings: &LogSettings, now: Timestamp) {
-    if let Err(error) = tidy(settings, now) {
+fn prune_and_compress_or_log(settings: &LogSettings, now: Timestamp) {
+    if let Err(error) = prune_and_compress(settings, now) {
         tracing::warn!(%error, "old audit logs cannot be removed or compressed");
     }
 }
 
 /// Removes rotated files beyond the count or age limit, and compresses the rest if compression is enabled.
-fn tidy(settings: &LogSettings, now: Timestamp) -> io::Result<()> {
+fn prune_and_compress(settings: &LogSettings, now: Timestamp) -> io::Result<()> {
     let oldest =
         (!settings.max_age.is_zero()).then(|| now.checked_sub(settings.max_age).unwrap_or(Timestamp::MIN));
     for (index, backup) in backups(&settings.path)?.into_iter().enumerate() {

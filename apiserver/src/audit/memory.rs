@@ -9,22 +9,22 @@ use serde_json::Value;
 use tokio_util::task::TaskTracker;
 
 use super::auditor::{Auditor, LOG};
-use super::output::{Encoded, Output};
-use super::policy::Policy;
+use super::output::{AuditOutput, EncodedEvent};
+use super::policy::AuditPolicy;
 use super::settings::Mode;
 use super::sink::Sink;
 use crate::metrics::AuditMetrics;
 
 /// The events of an audit log.
 #[derive(Default)]
-pub(crate) struct Memory {
+pub(crate) struct MemoryOutput {
     events: Mutex<Vec<Value>>,
     /// Whether every event is lost from now on.
     pub(crate) fails: AtomicBool,
 }
 
-impl Output for Memory {
-    fn deliver(&self, events: &[Arc<Encoded>]) -> BoxFuture<'_, Result<(), String>> {
+impl AuditOutput for MemoryOutput {
+    fn deliver(&self, events: &[Arc<EncodedEvent>]) -> BoxFuture<'_, Result<(), String>> {
         let result = if self.fails.load(Ordering::Relaxed) {
             Err("told to fail".to_owned())
         } else {
@@ -38,7 +38,7 @@ impl Output for Memory {
     }
 }
 
-impl Memory {
+impl MemoryOutput {
     /// The events since the last call.
     pub(crate) fn take(&self) -> Vec<Value> {
         std::mem::take(&mut self.events.lock().unwrap())
@@ -52,8 +52,8 @@ pub(crate) fn auditor(
     max_event_bytes: Option<usize>,
     clock: Arc<dyn Clock>,
     metrics: &AuditMetrics,
-) -> (Arc<Auditor>, Arc<Memory>) {
-    let memory = Arc::new(Memory::default());
+) -> (Arc<Auditor>, Arc<MemoryOutput>) {
+    let memory = Arc::new(MemoryOutput::default());
     let mut sink = Sink::new(
         LOG,
         Arc::clone(&memory) as _,
@@ -63,11 +63,11 @@ pub(crate) fn auditor(
     );
     sink.max_event_bytes = max_event_bytes;
     let auditor = Auditor {
-        policy: Policy::parse(&format!("apiVersion: audit.k8s.io/v1\nkind: Policy\n{rules}")).unwrap(),
+        policy: AuditPolicy::parse(&format!("apiVersion: audit.k8s.io/v1\nkind: Policy\n{rules}")).unwrap(),
         sinks: vec![sink],
         clock,
         metrics: metrics.clone(),
-        late: TaskTracker::new(),
+        background_tasks: TaskTracker::new(),
     };
     (Arc::new(auditor), memory)
 }

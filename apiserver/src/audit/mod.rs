@@ -1,7 +1,7 @@
 //! The audit log: who did what, written where the operator says.
 //!
-//! A policy decides how much of each request is recorded. A request that is recorded has a [`Trail`], which the audit filter
-//! makes after authentication; it writes an event per [`Stage`] to a log on disk and to a webhook. Without a policy there is no
+//! A policy decides how much of each request is recorded. A request that is recorded has a [`AuditTrail`], which the audit filter
+//! makes after authentication; it writes an event per [`AuditStage`] to a log on disk and to a webhook. Without a policy there is no
 //! [`Auditor`], and requests pay nothing. `docs/operations/audit.md` is the page for operators.
 //!
 //! Events never change a response, with one exception: in mode `blocking-strict` a request whose first event cannot be stored
@@ -25,8 +25,10 @@ mod webhook;
 
 pub use self::auditor::Auditor;
 pub use self::error::AuditError;
-pub use self::policy::{Route, Stage, fuzz_parse};
+pub use self::policy::{AuditStage, Route, fuzz_parse};
 pub use self::settings::{
     AuditSettings, BatchSettings, LogFormat, LogSettings, Mode, Throttle, TruncateSettings, WebhookSettings,
 };
-pub use self::trail::{Arrival, Outcome, RESPONSE_BYTES, ResponseContents, StoreFailed, Trail};
+pub use self::trail::{
+    AuditTrail, AuditedRequest, AuditedResponse, RESPONSE_BYTES, ResponseContents, StoreFailed,
+};

@@ -10,14 +10,14 @@ use crate::metrics::AuditMetrics;
 
 /// An encoded event.
 #[derive(Debug)]
-pub(super) struct Encoded {
+pub(super) struct EncodedEvent {
     /// A JSON object without `kind` and `apiVersion`.
     pub(super) json: Vec<u8>,
     /// The form of the log format `legacy`, if a log needs it.
     pub(super) legacy: String,
 }
 
-impl Encoded {
+impl EncodedEvent {
     /// The event as a log line, including the trailing newline.
     pub(super) fn line(&self, format: LogFormat) -> Bytes {
         let mut line = Vec::with_capacity(self.json.len() + 64);
@@ -34,14 +34,14 @@ impl Encoded {
 }
 
 /// Where events go.
-pub(super) trait Output: Send + Sync + 'static {
+pub(super) trait AuditOutput: Send + Sync + 'static {
     /// Delivers events in order. On an error, the whole batch counts as lost, and the text says why.
-    fn deliver(&self, events: &[Arc<Encoded>]) -> BoxFuture<'_, Result<(), String>>;
+    fn deliver(&self, events: &[Arc<EncodedEvent>]) -> BoxFuture<'_, Result<(), String>>;
 }
 
 /// Counts lost events. Logs only the first loss and each doubling of the total, because an unavailable destination loses
 /// thousands of events a second.
-pub(super) fn lost(metrics: &AuditMetrics, plugin: &'static str, events: usize, why: &str) {
+pub(super) fn count_lost(metrics: &AuditMetrics, plugin: &'static str, events: usize, why: &str) {
     let in_all = metrics.lost(plugin, events);
     let before = in_all.saturating_sub(events as u64);
     if before == 0 || before.ilog2() < in_all.ilog2() {

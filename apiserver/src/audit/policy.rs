@@ -21,7 +21,7 @@ const API_VERSION: &str = "audit.k8s.io/v1";
 
 /// A moment in the life of a request at which an event is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stage {
+pub enum AuditStage {
     /// The request was authenticated, and nothing else has happened.
     RequestReceived,
     /// The head of the response is sent: watches, and requests that failed to authenticate.
@@ -32,7 +32,7 @@ pub enum Stage {
     Panic,
 }
 
-impl Stage {
+impl AuditStage {
     const ALL: [Self; 4] = [
         Self::RequestReceived,
         Self::ResponseStarted,
@@ -54,33 +54,33 @@ impl Stage {
 
 /// What the policy decides about a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Decision {
+pub(super) struct AuditDecision {
     /// How much is recorded.
     pub(super) level: AuditLevel,
     /// Stages without an event.
-    pub(super) omit_stages: BTreeSet<Stage>,
+    pub(super) omit_stages: BTreeSet<AuditStage>,
     /// Whether `metadata.managedFields` of bodies is left out.
     pub(super) omit_managed_fields: bool,
 }
 
 /// A policy that was read and found valid.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Policy {
-    rules: Vec<Rule>,
-    unmatched: Decision,
+pub(super) struct AuditPolicy {
+    rules: Vec<AuditRule>,
+    unmatched: AuditDecision,
     /// The paths of unknown fields.
     unknown: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Rule {
+struct AuditRule {
     users: Vec<String>,
     groups: Vec<String>,
     verbs: Vec<String>,
     resources: Vec<GroupResources>,
     namespaces: Vec<String>,
     paths: Vec<String>,
-    decision: Decision,
+    decision: AuditDecision,
 }
 
 /// The members of a policy file.
@@ -128,7 +128,7 @@ struct GroupResources {
     resource_names: Vec<String>,
 }
 
-impl Policy {
+impl AuditPolicy {
     /// Reads a policy file.
     ///
     /// # Errors
@@ -168,14 +168,14 @@ impl Policy {
             omit_stages.extend(&omitted);
             check_paths(&path, &rule, &mut wrong);
             check_resources(&path, &rule.resources, &mut wrong);
-            rules.push(Rule {
+            rules.push(AuditRule {
                 users: rule.users,
                 groups: rule.user_groups,
                 verbs: rule.verbs,
                 resources: rule.resources,
                 namespaces: rule.namespaces,
                 paths: rule.non_resource_urls,
-                decision: Decision {
+                decision: AuditDecision {
                     level,
                     omit_stages,
                     omit_managed_fields: rule.omit_managed_fields.unwrap_or(file.omit_managed_fields),
@@ -188,7 +188,7 @@ impl Policy {
         if wrong.is_empty() {
             Ok(Self {
                 rules,
-                unmatched: Decision::default(),
+                unmatched: AuditDecision::default(),
                 unknown,
             })
         } else {
@@ -197,13 +197,13 @@ impl Policy {
     }
 
     /// The decision of the first rule that matches the request. `user` is `None` if authentication failed.
-    pub(super) fn decide(&self, user: Option<&UserInfo>, info: &RequestInfo) -> &Decision {
+    pub(super) fn decide(&self, user: Option<&UserInfo>, info: &RequestInfo) -> &AuditDecision {
         let rule = self.rules.iter().find(|rule| rule.matches(user, info));
         rule.map_or(&self.unmatched, |rule| &rule.decision)
     }
 }
 
-impl Rule {
+impl AuditRule {
     fn matches(&self, user: Option<&UserInfo>, info: &RequestInfo) -> bool {
         let is_listed = |list: &[String], value: &str| list.iter().any(|own| own == value);
         let is_user = self.users.is_empty() || user.is_some_and(|user| is_listed(&self.users, &user.name));
@@ -283,16 +283,16 @@ fn level(path: &str, text: &str, wrong: &mut Vec<String>) -> AuditLevel {
     AuditLevel::None
 }
 
-fn stages(path: &str, texts: &[String], wrong: &mut Vec<String>) -> BTreeSet<Stage> {
+fn stages(path: &str, texts: &[String], wrong: &mut Vec<String>) -> BTreeSet<AuditStage> {
     let mut stages = BTreeSet::new();
     for (index, text) in texts.iter().enumerate() {
-        match Stage::ALL.into_iter().find(|stage| stage.as_str() == text) {
+        match AuditStage::ALL.into_iter().find(|stage| stage.as_str() == text) {
             Some(stage) => {
                 stages.insert(stage);
             }
             None => wrong.push(format!(
                 "{path}[{index}]: Invalid value: {text:?}: allowed stages are {}",
-                Stage::ALL.map(Stage::as_str).join(",")
+                AuditStage::ALL.map(AuditStage::as_str).join(",")
             )),
         }
     }
@@ -397,7 +397,9 @@ pub fn fuzz_parse(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
     };
-    let Ok(policy) = Policy::parse(text) else { return };
+    let Ok(policy) = AuditPolicy::parse(text) else {
+        return;
+    };
     let path = "/apis/coordination.k8s.io/v1alpha3/namespaces/shop/evictionrequests/web/status";
     if let Ok(info) = RequestInfo::parse(&http::Method::GET, path, &Query::default()) {
         std::hint::black_box(policy.decide(Some(&UserInfo::default()), &info));

@@ -8,26 +8,26 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::batch::Batches;
-use super::output::{Encoded, Output, lost};
+use super::batch::BatchQueue;
+use super::output::{AuditOutput, EncodedEvent, count_lost};
 use super::settings::Mode;
 use crate::metrics::AuditMetrics;
 
 /// How long a request waits for its event to be stored. Delivery continues after this timeout.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STORE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many events may be on their way to one destination in the blocking modes.
-pub(super) const UNDER_WAY: usize = 1000;
+pub(super) const MAX_IN_FLIGHT: usize = 1000;
 
 /// The event was not stored, and its request has to be rejected.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct NotStored;
 
 /// How events reach an output.
-enum Way {
-    Queue(Batches),
+enum DeliveryMode {
+    Queue(BatchQueue),
     /// Each event is delivered by its own task. The semaphore limits the events in flight.
     Direct {
-        under_way: Arc<Semaphore>,
+        in_flight: Arc<Semaphore>,
         is_strict: bool,
     },
 }
@@ -38,10 +38,10 @@ pub(super) struct Sink {
     name: &'static str,
     /// The size limit for an event, in bytes; `None` for no limit.
     pub(super) max_event_bytes: Option<usize>,
-    /// Whether events need [`Encoded::legacy`].
+    /// Whether events need [`EncodedEvent::legacy`].
     pub(super) needs_legacy: bool,
-    output: Arc<dyn Output>,
-    way: Way,
+    output: Arc<dyn AuditOutput>,
+    delivery_mode: DeliveryMode,
     metrics: AuditMetrics,
 }
 
@@ -49,15 +49,15 @@ impl Sink {
     /// `name` labels the destination in metrics. `queue` builds the batch queue, and is called only in mode [`Mode::Batch`].
     pub(super) fn new(
         name: &'static str,
-        output: Arc<dyn Output>,
+        output: Arc<dyn AuditOutput>,
         mode: Mode,
-        queue: impl FnOnce(Arc<dyn Output>) -> Batches,
+        queue: impl FnOnce(Arc<dyn AuditOutput>) -> BatchQueue,
         metrics: AuditMetrics,
     ) -> Self {
-        let way = match mode {
-            Mode::Batch => Way::Queue(queue(Arc::clone(&output))),
-            Mode::Blocking | Mode::BlockingStrict => Way::Direct {
-                under_way: Arc::new(Semaphore::new(UNDER_WAY)),
+        let delivery_mode = match mode {
+            Mode::Batch => DeliveryMode::Queue(queue(Arc::clone(&output))),
+            Mode::Blocking | Mode::BlockingStrict => DeliveryMode::Direct {
+                in_flight: Arc::new(Semaphore::new(MAX_IN_FLIGHT)),
                 is_strict: mode == Mode::BlockingStrict,
             },
         };
@@ -66,7 +66,7 @@ impl Sink {
             max_event_bytes: None,
             needs_legacy: false,
             output,
-            way,
+            delivery_mode,
             metrics,
         }
     }
@@ -76,16 +76,16 @@ impl Sink {
     ///
     /// # Errors
     /// The event is lost, or not stored after 30 s, and the mode is [`Mode::BlockingStrict`].
-    pub(super) async fn store(&self, event: Arc<Encoded>) -> Result<(), NotStored> {
-        let Way::Direct { under_way, is_strict } = &self.way else {
-            self.offer(event);
+    pub(super) async fn store(&self, event: Arc<EncodedEvent>) -> Result<(), NotStored> {
+        let DeliveryMode::Direct { in_flight, is_strict } = &self.delivery_mode else {
+            self.store_without_waiting(event);
             return Ok(());
         };
-        let stored = if let Ok(permit) = Arc::clone(under_way).try_acquire_owned() {
+        let stored = if let Ok(permit) = Arc::clone(in_flight).try_acquire_owned() {
             let delivery = tokio::spawn(self.delivery(event, permit));
-            matches!(timeout(PATIENCE, delivery).await, Ok(Ok(true)))
+            matches!(timeout(STORE_TIMEOUT, delivery).await, Ok(Ok(true)))
         } else {
-            self.lost("too many events are under way");
+            self.count_lost("too many events are under way");
             false
         };
         if stored || !is_strict {
@@ -96,15 +96,15 @@ impl Sink {
     }
 
     /// Stores an event without waiting for it.
-    pub(super) fn offer(&self, event: Arc<Encoded>) {
-        match &self.way {
-            Way::Queue(batches) => batches.offer(event),
-            Way::Direct { under_way, .. } => {
+    pub(super) fn store_without_waiting(&self, event: Arc<EncodedEvent>) {
+        match &self.delivery_mode {
+            DeliveryMode::Queue(batches) => batches.enqueue_or_drop(event),
+            DeliveryMode::Direct { in_flight, .. } => {
                 // A connection may be dropped after the runtime has ended.
-                let (permit, runtime) = (Arc::clone(under_way).try_acquire_owned(), Handle::try_current());
+                let (permit, runtime) = (Arc::clone(in_flight).try_acquire_owned(), Handle::try_current());
                 match (permit, runtime) {
                     (Ok(permit), Ok(runtime)) => drop(runtime.spawn(self.delivery(event, permit))),
-                    _ => self.lost("too many events are under way, or the server ends"),
+                    _ => self.count_lost("too many events are under way, or the server ends"),
                 }
             }
         }
@@ -112,34 +112,34 @@ impl Sink {
 
     fn delivery(
         &self,
-        event: Arc<Encoded>,
+        event: Arc<EncodedEvent>,
         permit: OwnedSemaphorePermit,
     ) -> impl Future<Output = bool> + Send + use<> {
         let (output, metrics, name) = (Arc::clone(&self.output), self.metrics.clone(), self.name);
         async move {
-            let _under_way = permit;
+            let _permit = permit;
             let delivered = output.deliver(&[event]).await;
             if let Err(why) = &delivered {
-                lost(&metrics, name, 1, why);
+                count_lost(&metrics, name, 1, why);
             }
             delivered.is_ok()
         }
     }
 
     /// Counts an event that is lost.
-    pub(super) fn lost(&self, why: &str) {
-        lost(&self.metrics, self.name, 1, why);
+    pub(super) fn count_lost(&self, why: &str) {
+        count_lost(&self.metrics, self.name, 1, why);
     }
 
     /// Waits until the events so far are delivered or lost; later ones are lost.
     pub(super) async fn close(&self) {
-        match &self.way {
-            Way::Queue(batches) => batches.close().await,
-            Way::Direct { under_way, .. } => {
+        match &self.delivery_mode {
+            DeliveryMode::Queue(batches) => batches.close().await,
+            DeliveryMode::Direct { in_flight, .. } => {
                 // Holding all permits means that no delivery is in flight. The semaphore is never closed, and has exactly this
                 // many.
-                let all = u32::try_from(UNDER_WAY).unwrap_or(u32::MAX);
-                if let Ok(permits) = under_way.acquire_many(all).await {
+                let all = u32::try_from(MAX_IN_FLIGHT).unwrap_or(u32::MAX);
+                if let Ok(permits) = in_flight.acquire_many(all).await {
                     permits.forget();
                 }
             }

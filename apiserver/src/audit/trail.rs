@@ -16,12 +16,12 @@ use serde_json::value::RawValue;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::auditor::{Auditor, Encodings};
+use super::auditor::{Auditor, SinkEncodings};
 use super::event::{
-    Event, ObjectReference, ResponseStatus, TRUNCATED, micro_time, on_one_line, remove_managed_fields,
-    stage_name,
+    Event, ObjectReference, ResponseStatus, TRUNCATED_ANNOTATION, compact_json, micro_time,
+    remove_managed_fields, stage_name,
 };
-use super::policy::{Decision, Stage};
+use super::policy::{AuditDecision, AuditStage};
 use super::sink::NotStored;
 use crate::error::{Status, StatusDetails};
 use crate::request::audit::{AuditContents, RecordedRequest};
@@ -30,22 +30,22 @@ use crate::request::{AuditLevel, AuditRecord, RequestInfo, UserInfo};
 
 /// The most bytes of `User-Agent` that an event has.
 const USER_AGENT_BYTES: usize = 1024;
-const CUT: &str = "...TRUNCATED";
+const TRUNCATION_SUFFIX: &str = "...TRUNCATED";
 /// The most `X-Forwarded-For` addresses that an event lists. A client can send as many as fit into its headers.
-const ADDRESSES: usize = 64;
+const MAX_SOURCE_IPS: usize = 64;
 /// The largest response that is recorded.
 pub const RESPONSE_BYTES: u64 = 10 << 20;
-/// A request that takes longer than this gets the `LATENCY` annotation.
-const SLOW: Duration = Duration::from_millis(500);
+/// A request that takes longer than this gets the `LATENCY_ANNOTATION` annotation.
+const SLOW_REQUEST_THRESHOLD: Duration = Duration::from_millis(500);
 /// The key of the annotation with a slow request's duration.
-const LATENCY: &str = "apiserver.latency.k8s.io/total";
+const LATENCY_ANNOTATION: &str = "apiserver.latency.k8s.io/total";
 /// The code of a request whose client disconnected before there was a response. There is no HTTP status for it; proxies log
 /// this one.
-const CLIENT_GONE: u16 = 499;
+const CLIENT_CLOSED_REQUEST: u16 = 499;
 
 /// A request when it arrives at the audit log.
 #[derive(Debug)]
-pub struct Arrival<'a> {
+pub struct AuditedRequest<'a> {
     /// The request's audit ID.
     pub audit_id: &'a HeaderValue,
     /// Verb, resource and name.
@@ -64,7 +64,7 @@ pub struct Arrival<'a> {
 
 /// A response as the audit log sees it.
 #[derive(Clone, Default)]
-pub struct Outcome {
+pub struct AuditedResponse {
     /// HTTP code.
     pub code: u16,
     /// The Status that the response has, if any.
@@ -87,9 +87,9 @@ pub struct ResponseContents {
 }
 
 /// Writes the audit events of one request. If dropped before the final event, it records that the connection closed early.
-pub struct Trail {
+pub struct AuditTrail {
     auditor: Arc<Auditor>,
-    decision: Decision,
+    decision: AuditDecision,
     record: AuditRecord,
     info: RequestInfo,
     user: Option<Arc<UserInfo>>,
@@ -103,8 +103,8 @@ pub struct Trail {
     is_complete: AtomicBool,
 }
 
-impl Trail {
-    pub(super) fn new(auditor: &Arc<Auditor>, decision: Decision, arrival: &Arrival<'_>) -> Self {
+impl AuditTrail {
+    pub(super) fn new(auditor: &Arc<Auditor>, decision: AuditDecision, arrival: &AuditedRequest<'_>) -> Self {
         let target = arrival.uri.path_and_query().map_or("/", |target| target.as_str());
         let now = auditor.clock.now();
         Self {
@@ -137,7 +137,7 @@ impl Trail {
     }
 
     /// Records the user that the request impersonates.
-    pub fn impersonates(&self, user: &Arc<UserInfo>) {
+    pub fn set_impersonated(&self, user: &Arc<UserInfo>) {
         // A request is impersonated once.
         self.impersonated.set(Arc::clone(user)).ok();
     }
@@ -147,8 +147,12 @@ impl Trail {
     ///
     /// # Errors
     /// A destination in mode `blocking-strict` has not stored it.
-    pub async fn write(self: &Arc<Self>, stage: Stage, outcome: Option<Outcome>) -> Result<(), StoreFailed> {
-        if !self.starts(stage) {
+    pub async fn write(
+        self: &Arc<Self>,
+        stage: AuditStage,
+        outcome: Option<AuditedResponse>,
+    ) -> Result<(), StoreFailed> {
+        if !self.enter_stage(stage) {
             return Ok(());
         }
         if !self.has_bodies(stage) {
@@ -160,64 +164,68 @@ impl Trail {
         }
         let trail = Arc::clone(self);
         let write = async move {
-            match trail.encode_beside(stage, outcome).await {
+            match trail.encode_on_blocking_thread(stage, outcome).await {
                 Some(encoded) => trail.auditor.store(&encoded).await,
                 None => Ok(()),
             }
         };
-        match self.auditor.late.spawn(write).await {
+        match self.auditor.background_tasks.spawn(write).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(NotStored)) | Err(_) => Err(StoreFailed),
         }
     }
 
     /// Writes the event of a stage without waiting for it.
-    pub fn write_later(self: &Arc<Self>, stage: Stage, outcome: Outcome) {
-        if !self.starts(stage) {
+    pub fn write_later(self: &Arc<Self>, stage: AuditStage, outcome: AuditedResponse) {
+        if !self.enter_stage(stage) {
             return;
         }
         let trail = Arc::clone(self);
         let write = async move {
             let encoded = if trail.has_bodies(stage) {
-                trail.encode_beside(stage, Some(outcome)).await
+                trail.encode_on_blocking_thread(stage, Some(outcome)).await
             } else {
                 trail.encode_now(stage, Some(&outcome))
             };
             if let Some(encoded) = encoded {
-                trail.auditor.offer(&encoded);
+                trail.auditor.store_without_waiting(&encoded);
             }
         };
         // A connection may be dropped after the runtime has ended.
         if let Ok(runtime) = Handle::try_current() {
-            self.auditor.late.spawn_on(write, &runtime);
+            self.auditor.background_tasks.spawn_on(write, &runtime);
         }
     }
 
     /// Marks the trail as complete if this is the request's final stage. Returns false if the policy omits the stage.
-    fn starts(&self, stage: Stage) -> bool {
-        if matches!(stage, Stage::ResponseComplete | Stage::Panic) || !self.is_authenticated() {
+    fn enter_stage(&self, stage: AuditStage) -> bool {
+        if matches!(stage, AuditStage::ResponseComplete | AuditStage::Panic) || !self.is_authenticated() {
             self.is_complete.store(true, Ordering::Relaxed);
         }
         !self.decision.omit_stages.contains(&stage)
     }
 
     /// Whether the event of a stage may have bodies, which may be large.
-    fn has_bodies(&self, stage: Stage) -> bool {
-        stage != Stage::RequestReceived && self.record.includes(AuditLevel::Request)
+    fn has_bodies(&self, stage: AuditStage) -> bool {
+        stage != AuditStage::RequestReceived && self.record.includes(AuditLevel::Request)
     }
 
     /// Encodes the event on a blocking thread, so that large bodies do not stall the threads that serve requests.
-    async fn encode_beside(self: &Arc<Self>, stage: Stage, outcome: Option<Outcome>) -> Option<Encodings> {
+    async fn encode_on_blocking_thread(
+        self: &Arc<Self>,
+        stage: AuditStage,
+        outcome: Option<AuditedResponse>,
+    ) -> Option<SinkEncodings> {
         let trail = Arc::clone(self);
         let encode = move || trail.encode_now(stage, outcome.as_ref());
         let encoded = tokio::task::spawn_blocking(encode).await;
         encoded.unwrap_or_else(|_| {
-            self.auditor.lose("an event could not be encoded");
+            self.auditor.count_lost("an event could not be encoded");
             None
         })
     }
 
-    fn encode_now(&self, stage: Stage, outcome: Option<&Outcome>) -> Option<Encodings> {
+    fn encode_now(&self, stage: AuditStage, outcome: Option<&AuditedResponse>) -> Option<SinkEncodings> {
         let contents = self.record.contents();
         let omit = self.decision.omit_managed_fields;
         let request = contents
@@ -233,7 +241,9 @@ impl Trail {
             body.is_some_and(|body| body.media_type == protobuf::MEDIA_TYPE && body.message.is_none())
         });
         if is_binary_list {
-            event.annotations.insert(TRUNCATED.to_owned(), "true".to_owned());
+            event
+                .annotations
+                .insert(TRUNCATED_ANNOTATION.to_owned(), "true".to_owned());
         }
         event.request_object = request.as_deref();
         event.response_object = response.as_deref();
@@ -242,21 +252,24 @@ impl Trail {
 
     fn event<'a>(
         &'a self,
-        stage: Stage,
-        outcome: Option<&'a Outcome>,
+        stage: AuditStage,
+        outcome: Option<&'a AuditedResponse>,
         contents: &'a AuditContents,
     ) -> Event<'a> {
         let stage_time = match stage {
-            Stage::RequestReceived => self.received_at,
+            AuditStage::RequestReceived => self.received_at,
             _ => self.auditor.clock.now(),
         };
         let mut annotations = contents.annotations.clone();
         if outcome.is_some_and(|outcome| outcome.is_truncated) {
-            annotations.insert(TRUNCATED.to_owned(), "true".to_owned());
+            annotations.insert(TRUNCATED_ANNOTATION.to_owned(), "true".to_owned());
         }
         let took = self.received.elapsed();
-        if stage == Stage::ResponseComplete && took > SLOW && !self.info.is_long_running() {
-            annotations.insert(LATENCY.to_owned(), format!("{}s", took.as_secs_f64()));
+        if stage == AuditStage::ResponseComplete
+            && took > SLOW_REQUEST_THRESHOLD
+            && !self.info.is_long_running()
+        {
+            annotations.insert(LATENCY_ANNOTATION.to_owned(), format!("{}s", took.as_secs_f64()));
         }
         Event {
             level: self.decision.level.as_str(),
@@ -310,7 +323,7 @@ impl Trail {
     }
 }
 
-impl Drop for Trail {
+impl Drop for AuditTrail {
     fn drop(&mut self) {
         if *self.is_complete.get_mut() {
             return;
@@ -321,15 +334,15 @@ impl Drop for Trail {
             details: None,
             ..Status::success(StatusDetails::default())
         };
-        let outcome = Outcome {
-            code: CLIENT_GONE,
+        let outcome = AuditedResponse {
+            code: CLIENT_CLOSED_REQUEST,
             status: Some(Arc::new(status)),
-            ..Outcome::default()
+            ..AuditedResponse::default()
         };
-        if !self.decision.omit_stages.contains(&Stage::ResponseComplete)
-            && let Some(encoded) = self.encode_now(Stage::ResponseComplete, Some(&outcome))
+        if !self.decision.omit_stages.contains(&AuditStage::ResponseComplete)
+            && let Some(encoded) = self.encode_now(AuditStage::ResponseComplete, Some(&outcome))
         {
-            self.auditor.offer(&encoded);
+            self.auditor.store_without_waiting(&encoded);
         }
     }
 }
@@ -342,17 +355,18 @@ pub struct StoreFailed;
 impl Auditor {
     /// The trail of a request; none if the policy does not record it.
     #[must_use]
-    pub fn begin(self: &Arc<Self>, arrival: &Arrival<'_>) -> Option<Arc<Trail>> {
+    pub fn begin(self: &Arc<Self>, arrival: &AuditedRequest<'_>) -> Option<Arc<AuditTrail>> {
         let decision = self.policy.decide(arrival.user.map(|user| &**user), arrival.info);
-        self.metrics.decided(decision.level);
-        (decision.level > AuditLevel::None).then(|| Arc::new(Trail::new(self, decision.clone(), arrival)))
+        self.metrics.count_level(decision.level);
+        (decision.level > AuditLevel::None)
+            .then(|| Arc::new(AuditTrail::new(self, decision.clone(), arrival)))
     }
 }
 
 /// The body of a request as JSON on one line.
 fn request_json(request: &RecordedRequest, omit_managed_fields: bool) -> Option<Box<RawValue>> {
     match request {
-        RecordedRequest::Patch(patch) => raw(on_one_line(patch)),
+        RecordedRequest::Patch(patch) => raw(compact_json(patch)),
         RecordedRequest::Object(object) if omit_managed_fields => {
             let mut object = object.clone();
             remove_managed_fields(&mut object);
@@ -366,7 +380,7 @@ fn request_json(request: &RecordedRequest, omit_managed_fields: bool) -> Option<
 fn response_json(body: &ResponseContents, omit_managed_fields: bool) -> Option<Box<RawValue>> {
     let bytes = body.chunks.concat();
     let decoded: Value = match body.media_type.as_str() {
-        "application/json" if !omit_managed_fields => return raw(on_one_line(&bytes)),
+        "application/json" if !omit_managed_fields => return raw(compact_json(&bytes)),
         "application/json" => serde_json::from_slice(&bytes).ok()?,
         "application/yaml" => yaml::decode(&bytes).ok()?.value,
         "application/cbor" => cbor::decode(&bytes).ok()?,
@@ -387,7 +401,7 @@ fn raw(json: Vec<u8>) -> Option<Box<RawValue>> {
 fn agent(headers: &HeaderMap) -> String {
     let agent = user_agent(headers);
     match agent.get(..USER_AGENT_BYTES) {
-        Some(start) if agent.len() > USER_AGENT_BYTES => format!("{start}{CUT}"),
+        Some(start) if agent.len() > USER_AGENT_BYTES => format!("{start}{TRUNCATION_SUFFIX}"),
         _ => agent.to_owned(),
     }
 }
@@ -404,7 +418,7 @@ fn addresses(headers: &HeaderMap, remote: IpAddr) -> Vec<IpAddr> {
     let mut found: Vec<IpAddr> = text("x-forwarded-for")
         .split(',')
         .filter_map(|part| part.trim().parse().ok())
-        .take(ADDRESSES)
+        .take(MAX_SOURCE_IPS)
         .collect();
     if let Ok(address) = text("x-real-ip").trim().parse()
         && !found.contains(&address)
@@ -440,7 +454,7 @@ mod tests {
         let (auditor, memory) = memory::auditor(rules, Mode::Blocking, None, clock, metrics.audit());
         let path = "/apis/g/v/namespaces/ns/rs";
         let info = RequestInfo::parse(&Method::GET, path, &Query::default()).unwrap();
-        let trail = auditor.begin(&Arrival {
+        let trail = auditor.begin(&AuditedRequest {
             audit_id: &HeaderValue::from_static("mine"),
             info: &info,
             user: Some(&Arc::default()),
@@ -450,16 +464,18 @@ mod tests {
             received: Instant::now(),
         });
         let trail = trail.unwrap();
-        let outcome = Outcome {
+        let outcome = AuditedResponse {
             code: 200,
             body: Some(ResponseContents {
                 media_type: "application/json".to_owned(),
                 chunks: vec![Bytes::from_static(b"{}")],
                 message: None,
             }),
-            ..Outcome::default()
+            ..AuditedResponse::default()
         };
-        let write = trail.write(Stage::ResponseComplete, Some(outcome)).now_or_never();
+        let write = trail
+            .write(AuditStage::ResponseComplete, Some(outcome))
+            .now_or_never();
         assert!(write.is_none(), "the event is encoded on another thread");
         drop(trail);
         auditor.close().await;
@@ -512,7 +528,7 @@ mod tests {
         headers.insert("x-forwarded-for", many.parse().unwrap());
         assert_eq!(
             addresses(&headers, "10.0.0.9".parse().unwrap()).len(),
-            ADDRESSES + 1
+            MAX_SOURCE_IPS + 1
         );
     }
 

@@ -16,7 +16,7 @@ use kube::Client;
 use kube::client::Body;
 
 use super::error::AuditError;
-use super::output::{Encoded, Output};
+use super::output::{AuditOutput, EncodedEvent};
 use super::settings::WebhookSettings;
 
 const CLIENT: Options = Options::new(concat!("drydock-apiserver/", env!("CARGO_PKG_VERSION")));
@@ -90,15 +90,15 @@ impl WebhookOutput {
     }
 }
 
-impl Output for WebhookOutput {
-    fn deliver(&self, events: &[Arc<Encoded>]) -> BoxFuture<'_, Result<(), String>> {
+impl AuditOutput for WebhookOutput {
+    fn deliver(&self, events: &[Arc<EncodedEvent>]) -> BoxFuture<'_, Result<(), String>> {
         let list = list(events);
         self.post_with_retries(list).boxed()
     }
 }
 
 /// An `EventList`.
-fn list(events: &[Arc<Encoded>]) -> Vec<u8> {
+fn list(events: &[Arc<EncodedEvent>]) -> Vec<u8> {
     let mut list = br#"{"kind":"EventList","apiVersion":"audit.k8s.io/v1","metadata":{},"items":["#.to_vec();
     for (index, event) in events.iter().enumerate() {
         if index > 0 {

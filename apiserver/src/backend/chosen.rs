@@ -126,12 +126,12 @@ impl Backend for ServerStore {
         of!(self, store => store.register_metrics(registry));
     }
 
-    fn notices(&self) -> Option<broadcast::Receiver<EtcdNotice>> {
-        of!(self, store => Backend::notices(store))
+    fn member_notices(&self) -> Option<broadcast::Receiver<EtcdNotice>> {
+        of!(self, store => Backend::member_notices(store))
     }
 
-    fn backups_are_elsewhere(&self) -> Option<&'static str> {
-        of!(self, store => store.backups_are_elsewhere())
+    fn external_backup_hint(&self) -> Option<&'static str> {
+        of!(self, store => store.external_backup_hint())
     }
 
     fn last_backup(&self, directory: &Path) -> Result<Option<jiff::Timestamp>, BackupError> {

@@ -16,11 +16,11 @@ use crate::host::{Host, HostEvent};
 use crate::metrics::register;
 
 /// The longest backoff after a failure.
-const RETRY: Duration = Duration::from_mins(1);
+const MAX_RETRY_BACKOFF: Duration = Duration::from_mins(1);
 const ACTION: &str = "BackUp";
 
 /// The scheduled backups of a store.
-pub(crate) struct Schedule<S> {
+pub(crate) struct BackupScheduler<S> {
     store: S,
     /// It gets an event for each failure, and for the success that follows. `doctor` reads them.
     host: Arc<dyn Host>,
@@ -32,7 +32,7 @@ pub(crate) struct Schedule<S> {
     failures: Counter,
 }
 
-impl<S: Backend> Schedule<S> {
+impl<S: Backend> BackupScheduler<S> {
     /// The configured schedule, if any.
     pub(crate) fn new(
         store: S,
@@ -93,7 +93,7 @@ impl<S: Backend> Schedule<S> {
                 .record_event(HostEvent::about_server(true, "BackupFailed", ACTION, note));
             self.failures.inc();
             self.is_failing = true;
-            RETRY.min(self.settings.interval)
+            MAX_RETRY_BACKOFF.min(self.settings.interval)
         })
     }
 
@@ -143,7 +143,7 @@ mod tests {
         RocksStore::open(options).unwrap().0
     }
 
-    fn hourly(store: RocksStore, root: &Path) -> Schedule<RocksStore> {
+    fn hourly(store: RocksStore, root: &Path) -> BackupScheduler<RocksStore> {
         let config = StorageConfig {
             incremental_backup_dir: Some(root.join("backups")),
             backup_schedule: Some(BackupSchedule {
@@ -153,7 +153,7 @@ mod tests {
             ..settings(root)
         };
         let host = FakeHost::new(AuthenticationConfig::default());
-        Schedule::new(store, host, &config, &mut Registry::default()).unwrap()
+        BackupScheduler::new(store, host, &config, &mut Registry::default()).unwrap()
     }
 
     fn numbers(root: &Path) -> Vec<u32> {
@@ -189,7 +189,7 @@ mod tests {
         let mut emptied = hourly(open(&root.path().join("new"), &clock), root.path());
         let host = FakeHost::new(AuthenticationConfig::default());
         emptied.host = host.clone();
-        assert_eq!(emptied.step(noon()), RETRY);
+        assert_eq!(emptied.step(noon()), MAX_RETRY_BACKOFF);
         assert_eq!((emptied.failures.get(), emptied.last_success.get()), (1, 0));
         assert_eq!(numbers(root.path()), [1]);
         std::fs::remove_dir_all(root.path().join("backups")).unwrap();

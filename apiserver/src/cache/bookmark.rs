@@ -17,14 +17,14 @@ const PERIOD: Duration = Duration::from_mins(1);
 const JITTER: f64 = 0.02;
 
 /// How long before the timeout of a watch its last bookmark is sent.
-const LAST_BEFORE_END: Duration = Duration::from_secs(2);
+const FINAL_BOOKMARK_LEAD: Duration = Duration::from_secs(2);
 
 /// When to try again after a newer event was sent already.
 const RETRY: Duration = Duration::from_millis(50);
 
 /// The bookmarks of one watch.
 #[derive(Debug)]
-pub(super) struct Bookmarks {
+pub(super) struct BookmarkSchedule {
     /// The revision after which the watch started. The client knows it, so it needs no bookmark.
     after: Revision,
     due: Instant,
@@ -33,14 +33,16 @@ pub(super) struct Bookmarks {
     random: fastrand::Rng,
 }
 
-impl Bookmarks {
+impl BookmarkSchedule {
     /// Bookmarks of a watch that starts after `after` and ends at `deadline`.
     pub(super) fn new(after: Revision, deadline: Instant, random: fastrand::Rng) -> Self {
         let now = Instant::now();
         let mut bookmarks = Self {
             after,
             due: now,
-            last: deadline.checked_sub(LAST_BEFORE_END).filter(|last| *last > now),
+            last: deadline
+                .checked_sub(FINAL_BOOKMARK_LEAD)
+                .filter(|last| *last > now),
             random,
         };
         bookmarks.schedule(now);
@@ -78,13 +80,13 @@ impl Bookmarks {
 mod tests {
     use super::*;
 
-    fn bookmarks(after: u64, timeout: u64) -> Bookmarks {
+    fn bookmarks(after: u64, timeout: u64) -> BookmarkSchedule {
         let deadline = Instant::now() + Duration::from_secs(timeout);
-        Bookmarks::new(Revision(after), deadline, fastrand::Rng::with_seed(7))
+        BookmarkSchedule::new(Revision(after), deadline, fastrand::Rng::with_seed(7))
     }
 
     /// The seconds at which bookmarks are due, to a second.
-    async fn times(mut bookmarks: Bookmarks, timeout: u64) -> Vec<u64> {
+    async fn times(mut bookmarks: BookmarkSchedule, timeout: u64) -> Vec<u64> {
         let start = Instant::now();
         let mut times = Vec::new();
         while bookmarks.next_at() < start + Duration::from_secs(timeout) {

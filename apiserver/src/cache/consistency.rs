@@ -18,7 +18,7 @@ pub(super) async fn run_checks<S: Store>(cache: &CacheParts<S>, mut random: fast
             continue;
         };
         match first_difference(cache, &root).await {
-            Ok(None) => cache.metrics.checked(CheckResult::Equal),
+            Ok(None) => cache.metrics.count_check(CheckResult::Equal),
             Ok(Some(difference)) => {
                 tracing::error!(
                     resource = cache.source.resource,
@@ -32,7 +32,7 @@ pub(super) async fn run_checks<S: Store>(cache: &CacheParts<S>, mut random: fast
                 cache.repairs.request_reload();
             }
             Err(error) => {
-                cache.metrics.checked(CheckResult::Skipped);
+                cache.metrics.count_check(CheckResult::Skipped);
                 tracing::info!(
                     resource = cache.source.resource,
                     error = &error as &dyn std::error::Error,
@@ -58,10 +58,10 @@ async fn first_difference<S: Store>(
     let source = &cache.source;
     let mut cached = root.objects.cursor().peekable();
     let mut after = String::new();
-    let mut damaged = BTreeSet::new();
+    let mut unreadable = BTreeSet::new();
     // Whether the store can now decrypt a value that it could not decrypt earlier. That is no inconsistency, but the cache must
     // be reloaded to get the object.
-    let mut opens_again = false;
+    let mut is_decryptable_again = false;
     loop {
         let page = ScanPage {
             after: after.clone(),
@@ -70,11 +70,11 @@ async fn first_difference<S: Store>(
         };
         let scan = source.store.scan(&source.range, At::Exactly(root.revision), page);
         let scan = scan.await?;
-        damaged.extend(scan.damaged.into_iter().map(|(key, _)| key));
+        unreadable.extend(scan.damaged.into_iter().map(|(key, _)| key));
         // Skips cached objects whose stored value has become unreadable, because they cannot be compared.
         let mut next = |until: Option<&Key>| loop {
             let object = cached.next_if(|object| until.is_none_or(|key| object.key() <= key))?;
-            if !damaged.contains(object.key()) {
+            if !unreadable.contains(object.key()) {
                 return Some(object);
             }
         };
@@ -84,8 +84,8 @@ async fn first_difference<S: Store>(
                 Some(object) if object.key() == key && Some(object.modified()) == stored => continue,
                 Some(object) if object.key() == key => (key.clone(), Some(object.modified()), stored),
                 Some(object) => (object.key().clone(), Some(object.modified()), None),
-                None if root.is_sealed(key) => {
-                    opens_again = true;
+                None if root.is_undecryptable(key) => {
+                    is_decryptable_again = true;
                     continue;
                 }
                 None => (key.clone(), None, stored),
@@ -106,15 +106,15 @@ async fn first_difference<S: Store>(
             }
         }
     }
-    if opens_again {
+    if is_decryptable_again {
         cache.repairs.request_reload();
     }
     let gone = root
-        .damaged
+        .unreadable
         .keys()
-        .find(|key| !damaged.contains(*key) && !root.is_sealed(key));
-    if gone.is_none() && root.damaged.len() < damaged.len() {
-        cache.repairs.suspect(damaged);
+        .find(|key| !unreadable.contains(*key) && !root.is_undecryptable(key));
+    if gone.is_none() && root.unreadable.len() < unreadable.len() {
+        cache.repairs.request_key_check(unreadable);
         return Ok(None);
     }
     Ok(gone.map(|key| Difference {

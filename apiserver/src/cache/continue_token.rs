@@ -24,7 +24,7 @@ const LATEST: i64 = -1;
 
 /// Which state a page is read from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PageOf {
+pub enum PageRevision {
     /// The state of the list's first page.
     Revision(Revision),
     /// The newest state: the list is not consistent any more, which its client has accepted.
@@ -35,7 +35,7 @@ pub enum PageOf {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContinueToken {
     /// Which state the page is read from.
-    pub of: PageOf,
+    pub revision: PageRevision,
     /// Where it starts, relative to the prefix of the list's scope; see [`super::Query::start`].
     pub start: String,
 }
@@ -58,7 +58,7 @@ pub enum TokenError {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Wire {
+struct TokenWire {
     #[serde(rename = "v", default)]
     version: String,
     #[serde(rename = "rv", default)]
@@ -71,11 +71,11 @@ impl ContinueToken {
     /// The text for `metadata.continue`.
     #[must_use]
     pub fn encode(&self) -> String {
-        let revision = match self.of {
-            PageOf::Revision(revision) => i64::try_from(revision.0).unwrap_or(i64::MAX),
-            PageOf::Latest => LATEST,
+        let revision = match self.revision {
+            PageRevision::Revision(revision) => i64::try_from(revision.0).unwrap_or(i64::MAX),
+            PageRevision::Latest => LATEST,
         };
-        let wire = Wire {
+        let wire = TokenWire {
             version: VERSION.to_owned(),
             revision,
             start: self.start.clone(),
@@ -94,10 +94,10 @@ impl ContinueToken {
         let json = BASE64_URL_SAFE_NO_PAD.decode(text).map_err(|error| {
             malformed(&format_args!(
                 "illegal base64 data at input byte {}",
-                position(&error)
+                base64_error_offset(&error)
             ))
         })?;
-        let wire: Wire = serde_json::from_slice(&json).map_err(|error| malformed(&error))?;
+        let wire: TokenWire = serde_json::from_slice(&json).map_err(|error| malformed(&error))?;
         if wire.version != VERSION {
             return Err(TokenError::Version(wire.version));
         }
@@ -115,9 +115,9 @@ impl ContinueToken {
             return Err(TokenError::Malformed(wire.start));
         }
         Ok(Self {
-            of: match u64::try_from(wire.revision) {
-                Ok(revision) => PageOf::Revision(Revision(revision)),
-                Err(_) => PageOf::Latest,
+            revision: match u64::try_from(wire.revision) {
+                Ok(revision) => PageRevision::Revision(Revision(revision)),
+                Err(_) => PageRevision::Latest,
             },
             start: wire.start,
         })
@@ -127,7 +127,7 @@ impl ContinueToken {
     #[must_use]
     pub fn at_latest(&self) -> Self {
         Self {
-            of: PageOf::Latest,
+            revision: PageRevision::Latest,
             start: self.start.clone(),
         }
     }
@@ -147,7 +147,7 @@ pub fn fuzz_continue_token(bytes: &[u8]) {
 }
 
 /// The byte offset that Go's base64 decoder would report for this error.
-fn position(error: &DecodeError) -> usize {
+fn base64_error_offset(error: &DecodeError) -> usize {
     match error {
         DecodeError::InvalidByte(position, _) => *position,
         DecodeError::InvalidLength(length) => length.saturating_sub(1),
@@ -165,10 +165,10 @@ mod tests {
 
     #[test]
     fn encoded_tokens_decode_to_themselves() {
-        for of in [PageOf::Revision(Revision(42)), PageOf::Latest] {
+        for revision in [PageRevision::Revision(Revision(42)), PageRevision::Latest] {
             for start in ["ns/name\0", "name\0", "/name\0"] {
                 let token = ContinueToken {
-                    of,
+                    revision,
                     start: start.to_owned(),
                 };
                 let back = ContinueToken::decode(&token.encode()).unwrap();
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn the_wire_format_is_that_of_kubernetes() {
         let token = ContinueToken {
-            of: PageOf::Revision(Revision(7)),
+            revision: PageRevision::Revision(Revision(7)),
             start: "a/b\0".to_owned(),
         };
         let json = BASE64_URL_SAFE_NO_PAD.decode(token.encode()).unwrap();
@@ -188,7 +188,7 @@ mod tests {
             String::from_utf8(json).unwrap(),
             r#"{"v":"meta.k8s.io/v1","rv":7,"start":"a/b\u0000"}"#
         );
-        assert_eq!(token.at_latest().of, PageOf::Latest);
+        assert_eq!(token.at_latest().revision, PageRevision::Latest);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use drydock_storage::{At, Damaged, Key, KeyRange, Page as ScanPage, Store, Store
 use super::error::ReadError;
 use super::object::CachedObject;
 use super::parts::CacheParts;
-use super::snapshot::{Objects, Page, Query};
+use super::snapshot::{ListQuery, Page, SnapshotObjects};
 use crate::request::freshness::{Freshness, ListState};
 
 /// The most objects of a page. A client that asks for more gets a continue token for the rest.
@@ -36,7 +36,7 @@ pub(super) async fn get<S: Store>(
 }
 
 /// Whether [`list`] serves such a list: it has a limit and no selectors.
-pub(super) fn can_list(query: &Query) -> bool {
+pub(super) fn can_list(query: &ListQuery) -> bool {
     query.limit > 0 && !query.selection.has_selectors()
 }
 
@@ -46,7 +46,7 @@ pub(super) fn can_list(query: &Query) -> bool {
 /// As from the cache.
 pub(super) async fn list<S: Store>(
     cache: &CacheParts<S>,
-    query: &Query,
+    query: &ListQuery,
     state: ListState,
 ) -> Result<Page, ReadError> {
     let (at, at_least) = match state {
@@ -70,9 +70,12 @@ pub(super) async fn list<S: Store>(
         StoreError::Future { requested, current } => {
             ReadError::TooLargeResourceVersion { requested, current }
         }
-        StoreError::Compacted { requested, floor } => cache.expired(requested, floor),
+        StoreError::Compacted {
+            requested,
+            floor: compaction_revision,
+        } => cache.expired(requested, compaction_revision),
         StoreError::Sealed { key, reason } => match Key::parse(&key) {
-            Ok(key) => ReadError::Sealed(vec![(key, reason.into())]),
+            Ok(key) => ReadError::Undecryptable(vec![(key, reason.into())]),
             Err(_) => StoreError::Sealed { key, reason }.into(),
         },
         error => error.into(),
@@ -89,7 +92,7 @@ pub(super) async fn list<S: Store>(
     let objects = objects.map(|(key, entry)| Arc::new(cache.source.object(key, entry)));
     Ok(Page {
         revision: scan.revision,
-        objects: Objects::collected(objects.collect()),
+        objects: SnapshotObjects::collected(objects.collect()),
         next,
         // Counting the remaining objects would take as long as filling the cache.
         remaining: None,

@@ -30,7 +30,7 @@ pub enum WatchKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct EncoderId {
     /// The served version or resource.
-    pub face: &'static str,
+    pub served_version: &'static str,
     /// What is shown of an object.
     pub projection: Projection,
     /// How it is written.
@@ -71,32 +71,32 @@ pub trait EventEncoder: Send + Sync {
 
     /// The encoder for every frame after a stream's first, if that needs a different encoder. In a watch of tables, only the
     /// first frame has the column definitions.
-    fn following(&self) -> Option<&dyn EventEncoder> {
+    fn for_later_frames(&self) -> Option<&dyn EventEncoder> {
         None
     }
 }
 
 /// The encoded frames of one event: a list that only grows and is read without locks.
 #[derive(Debug)]
-pub(super) struct Encodings {
-    first: OnceLock<Box<Slot>>,
+pub(super) struct EncodedFrames {
+    first: OnceLock<Box<EncodedFrame>>,
     /// Bytes of all encoded frames of the cache.
-    held: Arc<AtomicU64>,
+    total_bytes: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
-struct Slot {
+struct EncodedFrame {
     encoder: EncoderId,
     kind: WatchKind,
     frame: OnceLock<Result<Bytes, EncodeError>>,
-    next: OnceLock<Box<Slot>>,
+    next: OnceLock<Box<EncodedFrame>>,
 }
 
-impl Encodings {
-    pub(super) fn new(held: Arc<AtomicU64>) -> Self {
+impl EncodedFrames {
+    pub(super) fn new(total_bytes: Arc<AtomicU64>) -> Self {
         Self {
             first: OnceLock::new(),
-            held,
+            total_bytes,
         }
     }
 
@@ -108,22 +108,22 @@ impl Encodings {
         kind: WatchKind,
         encode: impl FnOnce() -> Result<Bytes, EncodeError>,
     ) -> (Result<Bytes, EncodeError>, bool) {
-        let slot = self.slot(encoder, kind);
+        let slot = self.find_or_insert(encoder, kind);
         let mut existed = true;
         let frame = slot.frame.get_or_init(|| {
             existed = false;
             let frame = encode();
-            self.held.fetch_add(length(&frame), Ordering::Relaxed);
+            self.total_bytes.fetch_add(length(&frame), Ordering::Relaxed);
             frame
         });
         (frame.clone(), existed)
     }
 
-    fn slot(&self, encoder: EncoderId, kind: WatchKind) -> &Slot {
-        let mut place = &self.first;
+    fn find_or_insert(&self, encoder: EncoderId, kind: WatchKind) -> &EncodedFrame {
+        let mut cell = &self.first;
         loop {
-            let slot = place.get_or_init(|| {
-                Box::new(Slot {
+            let slot = cell.get_or_init(|| {
+                Box::new(EncodedFrame {
                     encoder,
                     kind,
                     frame: OnceLock::new(),
@@ -133,25 +133,25 @@ impl Encodings {
             if slot.encoder == encoder && slot.kind == kind {
                 return slot;
             }
-            place = &slot.next;
+            cell = &slot.next;
         }
     }
 
     /// The size of all frames.
     pub(super) fn bytes(&self) -> u64 {
         let mut bytes = 0;
-        let mut place = self.first.get();
-        while let Some(slot) = place {
+        let mut cell = self.first.get();
+        while let Some(slot) = cell {
             bytes += slot.frame.get().map_or(0, length);
-            place = slot.next.get();
+            cell = slot.next.get();
         }
         bytes
     }
 }
 
-impl Drop for Encodings {
+impl Drop for EncodedFrames {
     fn drop(&mut self) {
-        self.held.fetch_sub(self.bytes(), Ordering::Relaxed);
+        self.total_bytes.fetch_sub(self.bytes(), Ordering::Relaxed);
     }
 }
 
@@ -166,35 +166,35 @@ mod tests {
 
     #[test]
     fn each_encoder_and_kind_is_encoded_once_by_any_number_of_threads() {
-        let held = Arc::new(AtomicU64::new(0));
-        let encodings = Encodings::new(Arc::clone(&held));
+        let total_bytes = Arc::new(AtomicU64::new(0));
+        let encodings = EncodedFrames::new(Arc::clone(&total_bytes));
         let calls = AtomicU64::new(0);
         std::thread::scope(|scope| {
             for thread in 0..8 {
                 let (encodings, calls) = (&encodings, &calls);
                 scope.spawn(move || {
                     for round in 0..100 {
-                        let face = ["a", "b", "c", "d", "e"][(round + thread) % 5];
+                        let served_version = ["a", "b", "c", "d", "e"][(round + thread) % 5];
                         let projection = Projection::Object;
                         let id = EncoderId {
-                            face,
+                            served_version,
                             projection,
                             media_type: MediaType::Json,
                         };
                         let kind = [WatchKind::Added, WatchKind::Deleted][round % 2];
                         let (frame, _) = encodings.get(id, kind, || {
                             calls.fetch_add(1, Ordering::Relaxed);
-                            Ok(format!("{face} {kind:?}").into())
+                            Ok(format!("{served_version} {kind:?}").into())
                         });
-                        assert_eq!(frame.unwrap(), format!("{face} {kind:?}"));
+                        assert_eq!(frame.unwrap(), format!("{served_version} {kind:?}"));
                     }
                 });
             }
         });
         assert_eq!(calls.load(Ordering::Relaxed), 10);
-        assert_eq!(held.load(Ordering::Relaxed), encodings.bytes());
+        assert_eq!(total_bytes.load(Ordering::Relaxed), encodings.bytes());
         assert_eq!(encodings.bytes(), 5 * 7 + 5 * 9);
         drop(encodings);
-        assert_eq!(held.load(Ordering::Relaxed), 0);
+        assert_eq!(total_bytes.load(Ordering::Relaxed), 0);
     }
 }

@@ -42,7 +42,7 @@ pub enum ReadError {
     /// Some values of the result cannot be decrypted: 500, never a list without them. Holds the first of their keys, each with
     /// the reason.
     #[error("values cannot be decrypted")]
-    Sealed(Vec<(Key, Arc<str>)>),
+    Undecryptable(Vec<(Key, Arc<str>)>),
     /// The store failed.
     #[error("the store cannot be read")]
     Store(#[from] StoreError),

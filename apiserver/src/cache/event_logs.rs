@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::class::{Class, Classes, Member};
 use super::history::{CacheEvent, History};
 use super::lock::lock;
 use super::selection::Selection;
+use super::watch_class::{WatchClass, WatchClassMembership, WatchClasses};
 
 /// The event logs of a cache. See the module.
 #[derive(Debug)]
 pub(super) struct EventLogs {
     history: History,
-    classes: Mutex<Classes>,
+    classes: Mutex<WatchClasses>,
 }
 
 /// What the logs hold.
@@ -35,7 +35,7 @@ impl EventLogs {
         let of_classes = bytes / 8;
         Self {
             history: History::new(bytes - 2 * of_classes, window),
-            classes: Mutex::new(Classes::new(of_classes)),
+            classes: Mutex::new(WatchClasses::new(of_classes)),
         }
     }
 
@@ -44,13 +44,13 @@ impl EventLogs {
     }
 
     /// Appends events, in order. Returns the classes whose watches have to be woken.
-    pub(super) fn append(&self, events: &[Arc<CacheEvent>]) -> Vec<Arc<Class>> {
+    pub(super) fn append(&self, events: &[Arc<CacheEvent>]) -> Vec<Arc<WatchClass>> {
         self.history.append(events);
         lock(&self.classes).dispatch(events)
     }
 
     /// Joins the class of a selection: from here on, events that match it are noted in the class log.
-    pub(super) fn join(&self, selection: &Selection) -> Member {
+    pub(super) fn join(&self, selection: &Selection) -> WatchClassMembership {
         lock(&self.classes).join(selection)
     }
 
@@ -78,7 +78,7 @@ impl EventLogs {
 
     /// Locks the classes, so that a test can block every task that needs them.
     #[cfg(test)]
-    pub(super) fn lock_classes(&self) -> std::sync::MutexGuard<'_, Classes> {
+    pub(super) fn lock_classes(&self) -> std::sync::MutexGuard<'_, WatchClasses> {
         lock(&self.classes)
     }
 }

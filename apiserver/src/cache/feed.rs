@@ -14,20 +14,20 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::class::Class;
 use super::consistency;
 use super::history::CacheEvent;
 use super::parts::CacheParts;
 use super::root::Root;
+use super::watch_class::WatchClass;
 
 /// The most events applied before they are published.
-const BATCH: usize = 512;
+const MAX_BATCH_EVENTS: usize = 512;
 
 /// How often old events, states and classes are dropped.
-const HOUSEKEEPING: Duration = Duration::from_secs(1);
+const HOUSEKEEPING_PERIOD: Duration = Duration::from_secs(1);
 
-/// How many undecryptable values are read again every [`HOUSEKEEPING`], to see whether they can be decrypted by now.
-const TRIED_AT_ONCE: usize = 4;
+/// How many undecryptable values are read again every [`HOUSEKEEPING_PERIOD`], to see whether they can be decrypted by now.
+const KEYS_PER_DECRYPTION_CHECK: usize = 4;
 
 /// The first and the longest wait after the store failed.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
@@ -36,14 +36,14 @@ const BACK_OFF: (Duration, Duration) = (Duration::from_millis(100), Duration::fr
 pub struct Feeder<S: Store> {
     cache: Arc<CacheParts<S>>,
     /// Classes with new events whose watches were woken too recently.
-    paced: Vec<Arc<Class>>,
-    /// When to wake the watches of the classes in `paced`.
-    pace: Option<Instant>,
+    deferred_wakes: Vec<Arc<WatchClass>>,
+    /// When to wake the watches of the classes in `deferred_wakes`.
+    next_wake_at: Option<Instant>,
     /// The cache was found to differ from the store and has not been reloaded since.
-    is_wrong: bool,
+    differs_from_store: bool,
     /// The task that checks whether undecryptable values can be decrypted by now. It runs apart from the feed, because with etcd
     /// a read may wait for a key management service.
-    trial: Option<AbortOnDropHandle<bool>>,
+    decryption_check: Option<AbortOnDropHandle<bool>>,
     random: fastrand::Rng,
 }
 
@@ -56,16 +56,16 @@ enum StreamEnd {
 }
 
 /// An event contradicts what the cache has.
-struct Contradiction;
+struct EventContradictsCache;
 
 impl<S: Store> Feeder<S> {
     pub(super) fn new(cache: Arc<CacheParts<S>>, random: fastrand::Rng) -> Self {
         Self {
             cache,
-            paced: Vec::new(),
-            pace: None,
-            is_wrong: false,
-            trial: None,
+            deferred_wakes: Vec::new(),
+            next_wake_at: None,
+            differs_from_store: false,
+            decryption_check: None,
             random,
         }
     }
@@ -107,17 +107,17 @@ impl<S: Store> Feeder<S> {
     /// Loads the whole resource and publishes it as a fresh start: no events lead from the previous root to the new root.
     async fn load(&mut self) -> Result<Root, StoreError> {
         // A running decryption check is about the previously loaded values, so abort it.
-        self.trial = None;
+        self.decryption_check = None;
         let cache = Arc::clone(&self.cache);
         let position = |revision| cache.logs.history().restart(revision);
         let root = cache.source.root(At::Latest, position).await?;
-        self.log_unread(&root);
-        let was_wrong = std::mem::take(&mut self.is_wrong);
-        self.start_over(&root, was_wrong);
+        self.log_unreadable(&root);
+        let was_wrong = std::mem::take(&mut self.differs_from_store);
+        self.publish_after_gap(&root, was_wrong);
         Ok(root)
     }
 
-    fn log_damage(&self, key: &Key) {
+    fn log_corrupt_value(&self, key: &Key) {
         tracing::error!(
             resource = self.cache.source.resource,
             %key,
@@ -126,12 +126,12 @@ impl<S: Store> Feeder<S> {
     }
 
     /// Logs each corrupt value, but all undecryptable values in one line, because a missing encryption key affects them all.
-    fn log_unread(&self, root: &Root) {
+    fn log_unreadable(&self, root: &Root) {
         let mut sealed = 0;
         let mut first = None;
-        for (key, unread) in &*root.damaged {
+        for (key, unread) in &*root.unreadable {
             match unread {
-                Unread::Damaged => self.log_damage(key),
+                Unread::Damaged => self.log_corrupt_value(key),
                 Unread::Sealed(reason) => {
                     sealed += 1;
                     first.get_or_insert((key, reason));
@@ -151,7 +151,7 @@ impl<S: Store> Feeder<S> {
 
     /// Publishes a root that does not continue the previous root, so open watches have missed events. If the previous root
     /// `was_wrong`, those watches expire instead of resuming from the store's history.
-    fn start_over(&self, root: &Root, was_wrong: bool) {
+    fn publish_after_gap(&self, root: &Root, was_wrong: bool) {
         let cache = &self.cache;
         cache.published.clear_past();
         let is_first = cache.published.head().is_none();
@@ -174,21 +174,21 @@ impl<S: Store> Feeder<S> {
     }
 
     /// Whether an event removes an object that the cache never could read.
-    fn removes_unread(event: &Event, root: &Root) -> bool {
+    fn deletes_unreadable(event: &Event, root: &Root) -> bool {
         event.kind == EventKind::Deleted
-            && root.damaged.contains_key(&event.key)
+            && root.unreadable.contains_key(&event.key)
             && root.objects.get(event.key.as_str()).is_none()
     }
 
     /// Applies the deletion of an object that the cache could not read. Watches cannot be sent the object's last state, so they
     /// all end and their clients list again.
-    fn drop_unread(&self, key: &Key, revision: Revision, root: &mut Root) {
+    fn apply_delete_of_unreadable(&self, key: &Key, revision: Revision, root: &mut Root) {
         let resource = self.cache.source.resource.as_str();
         tracing::warn!(resource, %key, "a value that could not be read was removed");
-        root.clear_damage(key);
+        root.clear_unreadable(key);
         root.revision = revision;
         root.position = self.cache.logs.history().restart(revision);
-        self.start_over(root, true);
+        self.publish_after_gap(root, true);
     }
 
     /// Makes events that were applied visible to everyone.
@@ -227,10 +227,10 @@ impl<S: Store> Feeder<S> {
 
     async fn drain(&mut self, mut events: S::Events, root: &mut Root) -> StreamEnd {
         let cache = Arc::clone(&self.cache);
-        let mut housekeeping = tokio::time::interval(HOUSEKEEPING);
+        let mut housekeeping = tokio::time::interval(HOUSEKEEPING_PERIOD);
         housekeeping.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            let pace = self.pace;
+            let pace = self.next_wake_at;
             tokio::select! {
                 signal = events.next() => {
                     if let ControlFlow::Break(end) = self.apply_batch(signal, &mut events, root) {
@@ -238,28 +238,28 @@ impl<S: Store> Feeder<S> {
                     }
                 }
                 () = tokio::time::sleep_until(pace.unwrap_or_else(Instant::now)), if pace.is_some() => {
-                    self.pace = None;
-                    let paced = std::mem::take(&mut self.paced);
+                    self.next_wake_at = None;
+                    let paced = std::mem::take(&mut self.deferred_wakes);
                     self.wake(paced);
                 }
                 _ = housekeeping.tick() => {
                     self.do_housekeeping();
-                    self.begin_trial(root);
+                    self.start_decryption_check(root);
                 }
-                has_opened = Self::trial_ended(&mut self.trial) => {
+                has_opened = Self::decryption_check_ended(&mut self.decryption_check) => {
                     if has_opened {
                         tracing::info!(
                             resource = self.cache.source.resource,
                             "values can be decrypted again: the cache is reloaded"
                         );
                         // Watches that began without these objects must not continue.
-                        self.is_wrong = true;
+                        self.differs_from_store = true;
                         return StreamEnd::Reload;
                     }
                 }
-                () = cache.repairs.suspected() => self.check_suspects(root).await,
+                () = cache.repairs.key_check_requested() => self.check_suspects(root).await,
                 () = cache.repairs.reload_requested() => {
-                    self.is_wrong = true;
+                    self.differs_from_store = true;
                     return StreamEnd::Reload;
                 }
             }
@@ -281,11 +281,11 @@ impl<S: Store> Feeder<S> {
             match next {
                 Some(Signal::Change(event)) if event.revision > root.revision => {
                     let revision = event.revision;
-                    if Self::removes_unread(&event, root) {
+                    if Self::deletes_unreadable(&event, root) {
                         if root.revision > before {
                             self.publish_batch(&std::mem::take(&mut batch), root);
                         }
-                        self.drop_unread(&event.key, revision, root);
+                        self.apply_delete_of_unreadable(&event.key, revision, root);
                         before = revision;
                         signal = stream.next().now_or_never();
                         continue;
@@ -293,7 +293,7 @@ impl<S: Store> Feeder<S> {
                     root.revision = revision;
                     let Ok(event) = self.apply(event, root) else {
                         // The earlier events of this batch are not published either: they may build on a wrong state.
-                        self.is_wrong = true;
+                        self.differs_from_store = true;
                         return ControlFlow::Break(StreamEnd::Reload);
                     };
                     batch.push(event);
@@ -304,7 +304,7 @@ impl<S: Store> Feeder<S> {
                 Some(Signal::Compacted(_)) => flow = ControlFlow::Break(StreamEnd::Reload),
                 None => flow = ControlFlow::Break(StreamEnd::Resume),
             }
-            let is_full = batch.len() >= BATCH || flow.is_break();
+            let is_full = batch.len() >= MAX_BATCH_EVENTS || flow.is_break();
             signal = if is_full {
                 None
             } else {
@@ -317,10 +317,10 @@ impl<S: Store> Feeder<S> {
         flow
     }
 
-    fn apply(&mut self, event: Event, root: &mut Root) -> Result<Arc<CacheEvent>, Contradiction> {
+    fn apply(&mut self, event: Event, root: &mut Root) -> Result<Arc<CacheEvent>, EventContradictsCache> {
         self.check(&event, root)?;
         let Event { key, new, .. } = event;
-        root.clear_damage(&key);
+        root.clear_unreadable(&key);
         let metrics = &self.cache.metrics;
         // Versions and index entries share one allocation of the key.
         let key = root
@@ -341,7 +341,7 @@ impl<S: Store> Feeder<S> {
     }
 
     /// Checks that the event's previous state of the object matches the cached object.
-    fn check(&self, event: &Event, root: &Root) -> Result<(), Contradiction> {
+    fn check(&self, event: &Event, root: &Root) -> Result<(), EventContradictsCache> {
         let cached = root.objects.get(event.key.as_str());
         let cached = cached.map(|object| object.modified());
         // A backend may omit the old value, but the event's kind still says whether the object existed.
@@ -363,20 +363,20 @@ impl<S: Store> Feeder<S> {
             "an event contradicts the cache, which is reloaded"
         );
         self.cache.report_difference();
-        Err(Contradiction)
+        Err(EventContradictsCache)
     }
 
     /// Reads the keys that were reported as unreadable from the store, and publishes a root that records those that really are.
     async fn check_suspects(&self, root: &mut Root) {
-        let before = root.damaged.len();
+        let before = root.unreadable.len();
         for key in self.cache.repairs.take_suspects() {
             let read = self.cache.source.store.get(&key).await;
             let unread = read.err().as_ref().and_then(Unread::of);
             if let Some(unread) = unread
-                && !root.damaged.contains_key(&key)
+                && !root.unreadable.contains_key(&key)
             {
                 match &unread {
-                    Unread::Damaged => self.log_damage(&key),
+                    Unread::Damaged => self.log_corrupt_value(&key),
                     Unread::Sealed(reason) => tracing::error!(
                         resource = self.cache.source.resource,
                         %key,
@@ -384,21 +384,21 @@ impl<S: Store> Feeder<S> {
                         "a stored value can no longer be decrypted"
                     ),
                 }
-                Arc::make_mut(&mut root.damaged).insert(key, unread);
+                Arc::make_mut(&mut root.unreadable).insert(key, unread);
             }
         }
-        if root.damaged.len() > before {
+        if root.unreadable.len() > before {
             self.cache.published.publish(root);
         }
     }
 
     /// Starts a task that reads a few undecryptable values again, to detect that the store has been given their encryption key.
-    fn begin_trial(&mut self, root: &Root) {
-        if self.trial.is_some() {
+    fn start_decryption_check(&mut self, root: &Root) {
+        if self.decryption_check.is_some() {
             return;
         }
         let sealed: Vec<&Key> = root
-            .damaged
+            .unreadable
             .iter()
             .filter(|(_, unread)| matches!(unread, Unread::Sealed(_)))
             .map(|(key, _)| key)
@@ -409,11 +409,11 @@ impl<S: Store> Feeder<S> {
         let from = self.random.usize(..sealed.len());
         let tried = sealed.iter().cycle().skip(from);
         let tried: Vec<Key> = tried
-            .take(TRIED_AT_ONCE.min(sealed.len()))
+            .take(KEYS_PER_DECRYPTION_CHECK.min(sealed.len()))
             .map(|key| (*key).clone())
             .collect();
         let cache = Arc::clone(&self.cache);
-        self.trial = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+        self.decryption_check = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             for key in &tried {
                 if cache.source.store.get(key).await.is_ok() {
                     return true;
@@ -425,7 +425,7 @@ impl<S: Store> Feeder<S> {
 
     /// Waits for the decryption check to end, or for ever if none is running. Returns whether a value could be decrypted. Cancel
     /// safe.
-    async fn trial_ended(trial: &mut Option<AbortOnDropHandle<bool>>) -> bool {
+    async fn decryption_check_ended(trial: &mut Option<AbortOnDropHandle<bool>>) -> bool {
         let Some(running) = trial else {
             return std::future::pending().await;
         };
@@ -435,12 +435,12 @@ impl<S: Store> Feeder<S> {
         ended.unwrap_or(false)
     }
 
-    fn wake(&mut self, classes: Vec<Arc<Class>>) {
+    fn wake(&mut self, classes: Vec<Arc<WatchClass>>) {
         let now = Instant::now();
         for class in classes {
             if let Some(due) = class.wake(now) {
-                self.pace = Some(self.pace.map_or(due, |pace| pace.min(due)));
-                self.paced.push(class);
+                self.next_wake_at = Some(self.next_wake_at.map_or(due, |pace| pace.min(due)));
+                self.deferred_wakes.push(class);
             }
         }
     }
@@ -457,12 +457,12 @@ impl<S: Store> Feeder<S> {
         metrics
             .history_seconds
             .set(as_gauge(history.window(now).as_secs()));
-        let roots = cache.published.thin(now, history.floor());
+        let roots = cache.published.prune(now, history.compaction_revision());
         metrics.roots.set(as_gauge(roots));
         if let Some(root) = cache.published.newest() {
             metrics.objects.set(as_gauge(root.objects.count()));
             metrics.object_bytes.set(as_gauge(root.objects.bytes()));
-            metrics.damaged.set(as_gauge(root.damaged.len()));
+            metrics.unreadable.set(as_gauge(root.unreadable.len()));
         }
         let applied = cache.published.applied();
         let lags = cache.watches.lags(history, applied, now);

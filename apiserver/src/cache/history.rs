@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use drydock_storage::Revision;
 use tokio::time::Instant;
 
-use super::encode_once::{EncodeError, Encodings, EventEncoder, WatchKind};
+use super::encode_once::{EncodeError, EncodedFrames, EventEncoder, WatchKind};
 use super::object::CachedObject;
 use super::selection::Selection;
 
@@ -29,7 +29,7 @@ pub(super) struct CacheEvent {
     pub(super) new: Option<Arc<CachedObject>>,
     /// When it entered the cache.
     pub(super) at: Instant,
-    encodings: Encodings,
+    encodings: EncodedFrames,
 }
 
 impl CacheEvent {
@@ -44,7 +44,7 @@ impl CacheEvent {
     }
 
     /// The object to send: for a deletion its last state.
-    fn shown(&self, kind: WatchKind) -> Option<&CachedObject> {
+    fn object_to_send(&self, kind: WatchKind) -> Option<&CachedObject> {
         match kind {
             WatchKind::Added | WatchKind::Modified => self.new.as_deref(),
             WatchKind::Deleted => self.old.as_deref(),
@@ -59,7 +59,7 @@ impl CacheEvent {
     ) -> (Result<Bytes, EncodeError>, bool) {
         self.encodings.get(encoder.id(), kind, || {
             let mut out = BytesMut::new();
-            if let Some(object) = self.shown(kind) {
+            if let Some(object) = self.object_to_send(kind) {
                 encoder.event(kind, object, self.revision, &mut out)?;
             }
             Ok(out.freeze())
@@ -88,9 +88,9 @@ pub(super) fn kind_for(
 
 /// For one buffer of frames: when its first added, modified and deleted event entered the cache. Used for the latency metric.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Entered([Option<Instant>; 3]);
+pub(super) struct FirstEventTimes([Option<Instant>; 3]);
 
-impl Entered {
+impl FirstEventTimes {
     pub(super) fn note(&mut self, kind: WatchKind, at: Instant) {
         let [added, modified, deleted] = &mut self.0;
         let of_kind = match kind {
@@ -114,7 +114,7 @@ impl Entered {
 /// The event log of a resource. See the module.
 #[derive(Debug)]
 pub(super) struct History {
-    log: RwLock<Log>,
+    log: RwLock<HistoryLog>,
     /// Bytes of the encoded frames of all events in memory.
     encoded: Arc<AtomicU64>,
     budget: u64,
@@ -122,25 +122,25 @@ pub(super) struct History {
 }
 
 #[derive(Debug)]
-struct Log {
+struct HistoryLog {
     /// The position of the first event held.
     first: u64,
     events: VecDeque<Arc<CacheEvent>>,
     bytes: u64,
     /// Every event after this revision is held.
-    floor: Revision,
-    /// When `floor` was the newest revision: a client that was up to date then, or later, can resume.
-    floor_at: Instant,
+    compaction_revision: Revision,
+    /// When `compaction_revision` was the newest revision: a client that was up to date then, or later, can resume.
+    compacted_at: Instant,
 }
 
-impl Log {
+impl HistoryLog {
     fn end(&self) -> u64 {
         self.first + u64::try_from(self.events.len()).unwrap_or(u64::MAX)
     }
 
     fn between(&self, after: Revision, through: Revision) -> Option<Range<usize>> {
         let index = |revision| self.events.partition_point(|event| event.revision <= revision);
-        (after >= self.floor && through >= after).then(|| index(after)..index(through))
+        (after >= self.compaction_revision && through >= after).then(|| index(after)..index(through))
     }
 
     fn index(&self, position: u64) -> Option<usize> {
@@ -151,12 +151,12 @@ impl Log {
 impl History {
     pub(super) fn new(budget: u64, window: Duration) -> Self {
         Self {
-            log: RwLock::new(Log {
+            log: RwLock::new(HistoryLog {
                 first: 0,
                 events: VecDeque::new(),
                 bytes: 0,
-                floor: Revision(0),
-                floor_at: Instant::now(),
+                compaction_revision: Revision(0),
+                compacted_at: Instant::now(),
             }),
             encoded: Arc::default(),
             budget,
@@ -164,21 +164,21 @@ impl History {
         }
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Log> {
+    fn read(&self) -> RwLockReadGuard<'_, HistoryLog> {
         self.log.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Empties the log after the cache has missed events: no event up to revision `floor` is held. Returns the position of the
+    /// Empties the log after the cache has missed events: no event up to revision `compaction_revision` is held. Returns the position of the
     /// next event, which no event had before.
-    pub(super) fn restart(&self, floor: Revision) -> u64 {
+    pub(super) fn restart(&self, compaction_revision: Revision) -> u64 {
         let mut log = self.log.write().unwrap_or_else(PoisonError::into_inner);
         let next = log.end() + 1;
-        *log = Log {
+        *log = HistoryLog {
             first: next,
             events: VecDeque::new(),
             bytes: 0,
-            floor,
-            floor_at: Instant::now(),
+            compaction_revision,
+            compacted_at: Instant::now(),
         };
         next
     }
@@ -198,7 +198,7 @@ impl History {
             old,
             new,
             at,
-            encodings: Encodings::new(Arc::clone(&self.encoded)),
+            encodings: EncodedFrames::new(Arc::clone(&self.encoded)),
         })
     }
 
@@ -223,7 +223,7 @@ impl History {
         drop(gone);
     }
 
-    fn shrink(&self, log: &mut Log, now: Option<Instant>) -> Vec<Arc<CacheEvent>> {
+    fn shrink(&self, log: &mut HistoryLog, now: Option<Instant>) -> Vec<Arc<CacheEvent>> {
         let mut gone = Vec::new();
         let mut encoded = self.encoded.load(Ordering::Relaxed);
         while let Some(oldest) = log.events.front() {
@@ -237,8 +237,8 @@ impl History {
             log.first += 1;
             log.bytes -= event.bytes();
             encoded = encoded.saturating_sub(event.encodings.bytes());
-            log.floor = event.revision;
-            log.floor_at = event.at;
+            log.compaction_revision = event.revision;
+            log.compacted_at = event.at;
             gone.push(event);
         }
         gone
@@ -268,7 +268,7 @@ impl History {
     /// The position of the first event after `revision`; none if any event after `revision` has been dropped.
     pub(super) fn position_after(&self, revision: Revision) -> Option<u64> {
         let log = self.read();
-        if revision < log.floor {
+        if revision < log.compaction_revision {
             return None;
         }
         let index = log.events.partition_point(|event| event.revision <= revision);
@@ -292,8 +292,8 @@ impl History {
     }
 
     /// Every event after this revision is held.
-    pub(super) fn floor(&self) -> Revision {
-        self.read().floor
+    pub(super) fn compaction_revision(&self) -> Revision {
+        self.read().compaction_revision
     }
 
     /// The size of the log, with encoded frames.
@@ -303,6 +303,6 @@ impl History {
 
     /// How far back a watch can be resumed from memory. Grows as long as no event is dropped, even if none is added.
     pub(super) fn window(&self, now: Instant) -> Duration {
-        now.duration_since(self.read().floor_at)
+        now.duration_since(self.read().compacted_at)
     }
 }

@@ -1,7 +1,7 @@
 //! The index of labels and declared fields, which finds the candidates for a selector with an equality.
 //!
 //! Clients choose the number of labels, so the entries of an object are limited by its stored size, which the storage
-//! limit counts. An object with more labels has one entry, [`Term::ANY`], and is a candidate for every selector.
+//! limit counts. An object with more labels has one entry, [`IndexKey::ANY`], and is a candidate for every selector.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -9,7 +9,7 @@ use std::iter::{Peekable, Take};
 
 use drydock_storage::Key;
 
-use super::object::{CachedObject, Term};
+use super::object::{CachedObject, IndexKey};
 use super::tree::{Builder, Cursor, Item, Tree};
 
 /// An object is indexed if it has at least this many stored bytes per label, within the two bounds below. An index entry takes
@@ -20,20 +20,20 @@ const MIN_LABELS: usize = 2;
 /// Objects with more labels are never indexed, which bounds the work for one write.
 const MAX_LABELS: usize = 64;
 
-/// An index entry: the object under `key` has the label or field value `term`. The entry holds the key instead of the object, so
+/// An index entry: the object under `key` has the label or field value `index_key`. The entry holds the key instead of the object, so
 /// that writes which change neither labels nor fields leave the index alone.
 #[derive(Clone, Debug)]
-struct Posting {
-    term: Term,
+struct IndexEntry {
+    index_key: IndexKey,
     key: Key,
 }
 
-impl Item for Posting {
+impl Item for IndexEntry {
     type Separator = Self;
-    type Probe<'a> = (Term, &'a str);
+    type Probe<'a> = (IndexKey, &'a str);
 
-    fn probe(&self) -> (Term, &str) {
-        (self.term, self.key.as_str())
+    fn probe(&self) -> (IndexKey, &str) {
+        (self.index_key, self.key.as_str())
     }
 
     fn separator(&self) -> Self {
@@ -44,11 +44,11 @@ impl Item for Posting {
         0
     }
 
-    fn compare(&self, probe: (Term, &str)) -> Ordering {
+    fn compare(&self, probe: (IndexKey, &str)) -> Ordering {
         self.probe().cmp(&probe)
     }
 
-    fn compare_separator(separator: &Self, probe: (Term, &str)) -> Ordering {
+    fn compare_separator(separator: &Self, probe: (IndexKey, &str)) -> Ordering {
         separator.compare(probe)
     }
 }
@@ -57,25 +57,25 @@ fn is_indexed(object: &CachedObject) -> bool {
     object.label_count() <= (object.value().bytes.len() / BYTES_PER_LABEL).clamp(MIN_LABELS, MAX_LABELS)
 }
 
-fn terms(object: &CachedObject) -> BTreeSet<Term> {
+fn index_keys_of(object: &CachedObject) -> BTreeSet<IndexKey> {
     if is_indexed(object) {
-        object.terms().collect()
+        object.index_keys().collect()
     } else {
-        [Term::ANY].into()
+        [IndexKey::ANY].into()
     }
 }
 
 /// The index of one state. Cloning is cheap.
 #[derive(Clone, Debug)]
-pub(super) struct Index(Tree<Posting>);
+pub(super) struct Index(Tree<IndexEntry>);
 
 impl Index {
     pub(super) fn build(objects: impl Iterator<Item = impl AsRef<CachedObject>>) -> Self {
         let mut postings = Vec::new();
         for object in objects {
             let object = object.as_ref();
-            postings.extend(terms(object).into_iter().map(|term| Posting {
-                term,
+            postings.extend(index_keys_of(object).into_iter().map(|index_key| IndexEntry {
+                index_key,
                 key: object.key().clone(),
             }));
         }
@@ -95,53 +95,56 @@ impl Index {
     /// Replaces the entries of `old` by those of `new`.
     pub(super) fn update(&mut self, key: &Key, old: Option<&CachedObject>, new: Option<&CachedObject>) {
         if let (Some(old), Some(new)) = (old, new)
-            && old.has_terms_of(new)
+            && old.has_same_index_keys(new)
             && is_indexed(old) == is_indexed(new)
         {
             return;
         }
-        let [old, new] = [old, new].map(|object| object.map(terms).unwrap_or_default());
-        for &term in old.difference(&new) {
-            self.0.remove((term, key.as_str()));
+        let [old, new] = [old, new].map(|object| object.map(index_keys_of).unwrap_or_default());
+        for &index_key in old.difference(&new) {
+            self.0.remove((index_key, key.as_str()));
         }
-        for &term in new.difference(&old) {
-            self.0.insert(Posting {
-                term,
+        for &index_key in new.difference(&old) {
+            self.0.insert(IndexEntry {
+                index_key,
                 key: key.clone(),
             });
         }
     }
 
-    /// The keys from `start` and before `end` whose objects may have all `terms`, if they are fewer than `limit`.
+    /// The keys from `start` and before `end` whose objects may have all `index_keys`, if they are fewer than `limit`.
     pub(super) fn candidates(
         &self,
-        terms: &[Term],
+        index_keys: &[IndexKey],
         start: &str,
         end: &str,
         limit: u64,
     ) -> Option<Candidates> {
-        let count = |term| {
+        let count = |index_key| {
             self.0
-                .rank((term, end))
-                .saturating_sub(self.0.rank((term, start)))
+                .rank((index_key, end))
+                .saturating_sub(self.0.rank((index_key, start)))
         };
-        let (indexed, rarest) = terms.iter().map(|&term| (count(term), term)).min()?;
-        let unindexed = count(Term::ANY);
-        let postings = |term, count| {
+        let (indexed, rarest) = index_keys
+            .iter()
+            .map(|&index_key| (count(index_key), index_key))
+            .min()?;
+        let unindexed = count(IndexKey::ANY);
+        let postings = |index_key, count| {
             let count = usize::try_from(count).unwrap_or(usize::MAX);
-            self.0.cursor_from((term, start)).take(count).peekable()
+            self.0.cursor_from((index_key, start)).take(count).peekable()
         };
         (indexed + unindexed < limit).then(|| Candidates {
             indexed: postings(rarest, indexed),
-            unindexed: postings(Term::ANY, unindexed),
+            unindexed: postings(IndexKey::ANY, unindexed),
         })
     }
 }
 
 /// Keys in order, each once.
 pub(super) struct Candidates {
-    indexed: Peekable<Take<Cursor<Posting>>>,
-    unindexed: Peekable<Take<Cursor<Posting>>>,
+    indexed: Peekable<Take<Cursor<IndexEntry>>>,
+    unindexed: Peekable<Take<Cursor<IndexEntry>>>,
 }
 
 impl Iterator for Candidates {

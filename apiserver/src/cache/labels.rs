@@ -18,13 +18,13 @@ impl Labels {
     /// every object that the server has stored.
     #[must_use]
     pub fn from_json(json: &Bytes) -> Self {
-        Self::in_place(json).unwrap_or_else(|| {
+        Self::from_canonical_json(json).unwrap_or_else(|| {
             let labels: BTreeMap<String, String> = serde_json::from_slice(json).unwrap_or_default();
             labels.into_iter().collect()
         })
     }
 
-    fn in_place(json: &Bytes) -> Option<Self> {
+    fn from_canonical_json(json: &Bytes) -> Option<Self> {
         let text = json.strip_prefix(b"{")?.strip_suffix(b"}")?;
         let (mut count, mut previous) = (0, None);
         for label in text.split(|byte| *byte == b',') {

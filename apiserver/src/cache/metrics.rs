@@ -21,7 +21,7 @@ pub struct CacheMetrics {
     history_seconds: Gauges,
     objects: Gauges,
     object_bytes: Gauges,
-    damaged: Gauges,
+    unreadable: Gauges,
     roots: Gauges,
     watchers: Gauges,
     watchers_lagging: Gauges,
@@ -132,7 +132,7 @@ impl CacheMetrics {
             ),
             objects: register(r, "cache_objects", "Objects in the cache"),
             object_bytes: register(r, "cache_object_bytes", "Payload bytes in the cache"),
-            damaged: register(r, "cache_damaged", "Objects whose stored value cannot be read"),
+            unreadable: register(r, "cache_damaged", "Objects whose stored value cannot be read"),
             roots: register(r, "roots", "Past states held in memory"),
             watchers: register(r, "watchers", "Open watches"),
             watchers_lagging: register(
@@ -206,7 +206,7 @@ impl CacheMetrics {
             history_seconds: self.history_seconds.get_or_create(label).clone(),
             objects: self.objects.get_or_create(label).clone(),
             object_bytes: self.object_bytes.get_or_create(label).clone(),
-            damaged: self.damaged.get_or_create(label).clone(),
+            unreadable: self.unreadable.get_or_create(label).clone(),
             roots: self.roots.get_or_create(label).clone(),
             watchers: self.watchers.get_or_create(label).clone(),
             watchers_lagging: self.watchers_lagging.get_or_create(label).clone(),
@@ -242,7 +242,7 @@ pub(super) struct ResourceMetrics {
     pub(super) history_seconds: Gauge,
     pub(super) objects: Gauge,
     pub(super) object_bytes: Gauge,
-    pub(super) damaged: Gauge,
+    pub(super) unreadable: Gauge,
     pub(super) roots: Gauge,
     pub(super) watchers: Gauge,
     pub(super) watchers_lagging: Gauge,
@@ -262,7 +262,7 @@ pub(super) struct ResourceMetrics {
 
 impl ResourceMetrics {
     /// Counts a requested frame as a hit if it had already been encoded, and otherwise as a miss.
-    pub(super) fn frame(&self, was_encoded: bool) {
+    pub(super) fn count_frame(&self, was_encoded: bool) {
         let counter = if was_encoded {
             &self.encodings_shared
         } else {
@@ -280,7 +280,7 @@ impl ResourceMetrics {
         }
     }
 
-    pub(super) fn checked(&self, result: CheckResult) {
+    pub(super) fn count_check(&self, result: CheckResult) {
         let resource = self.resource.clone();
         self.checks.get_or_create(&CheckLabels { resource, result }).inc();
     }
@@ -298,7 +298,7 @@ mod tests {
         series.read_wait_seconds.observe(0.1);
         series.watcher_lag_revisions.observe(1.0);
         series.publish_to_socket(WatchKind::Deleted).observe(0.1);
-        series.checked(CheckResult::Equal);
+        series.count_check(CheckResult::Equal);
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
         for line in [

@@ -10,7 +10,6 @@
 
 mod bookmark;
 mod catch_up;
-mod class;
 mod config;
 mod consistency;
 mod continue_token;
@@ -35,7 +34,7 @@ mod published;
 mod reads;
 mod repairs;
 mod replay;
-mod replays;
+mod replay_limiter;
 mod root;
 mod selection;
 mod snapshot;
@@ -43,20 +42,21 @@ mod source;
 mod termination;
 mod tree;
 mod watch_cache;
+mod watch_class;
 mod watcher;
 
 pub use crate::request::freshness::{Freshness, ListState, WatchStart};
 pub use catch_up::CatchUp;
 pub use config::{CacheConfig, CacheLimits};
-pub use continue_token::{ContinueToken, EXPIRED_WITH_TOKEN, PageOf, TokenError, fuzz_continue_token};
+pub use continue_token::{ContinueToken, EXPIRED_WITH_TOKEN, PageRevision, TokenError, fuzz_continue_token};
 pub use encode_once::{EncodeError, EncoderId, EventEncoder, WatchKind};
 pub use error::{ReadError, WatchEnd};
 pub use feed::Feeder;
 pub use labels::Labels;
 pub use metrics::CacheMetrics;
-pub use object::{Attributes, CachedObject, Extract};
+pub use object::{CachedObject, Extract, SelectableAttributes};
 pub use selection::{Predicate, Scope, Selection};
-pub use snapshot::{Objects, Page, Query};
+pub use snapshot::{ListQuery, Page, SnapshotObjects};
 pub use watch_cache::WatchCache;
 pub use watcher::{WatchRequest, Watcher};
 

@@ -12,7 +12,7 @@ use super::tree::Item;
 
 /// What is read from a stored object once, when it enters the cache.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Attributes {
+pub struct SelectableAttributes {
     /// `metadata.labels`.
     pub labels: Labels,
     /// The fields a field selector may name, apart from `metadata.name` and `metadata.namespace`.
@@ -20,11 +20,11 @@ pub struct Attributes {
 }
 
 /// Reads the attributes of a payload; supplied by the registry of the kind.
-pub type Extract = dyn Fn(&Key, &Value) -> Attributes + Send + Sync;
+pub type Extract = dyn Fn(&Key, &Value) -> SelectableAttributes + Send + Sync;
 
 /// Whether an index key is made from a label or from a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum TermKind {
+pub(super) enum IndexKeyKind {
     /// A label of the object.
     Label,
     /// A declared field of the object.
@@ -34,14 +34,14 @@ pub(super) enum TermKind {
 /// The hash of a label or field with its value, as a key of the index. The index only finds candidates, which are then matched
 /// against the selectors, so a hash collision changes no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Term(u64);
+pub(super) struct IndexKey(u64);
 
-impl Term {
+impl IndexKey {
     /// Stands in for all terms of an object that has too many to index. No other term equals it.
     pub(super) const ANY: Self = Self(0);
 
     /// The term of a name and a value.
-    pub(super) fn new(kind: TermKind, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
+    pub(super) fn new(kind: IndexKeyKind, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
         Self(HASHER.hash_one((kind, name.as_ref(), value.as_ref())) | 1)
     }
@@ -61,7 +61,7 @@ impl CachedObject {
     /// The object of an entry of the store.
     #[must_use]
     pub fn new(key: Key, entry: Entry, extract: &Extract) -> Self {
-        let Attributes { labels, fields } = extract(&key, &entry.value);
+        let SelectableAttributes { labels, fields } = extract(&key, &entry.value);
         Self {
             key,
             value: entry.value,
@@ -120,18 +120,18 @@ impl CachedObject {
         }
     }
 
-    pub(super) fn terms(&self) -> impl Iterator<Item = Term> {
+    pub(super) fn index_keys(&self) -> impl Iterator<Item = IndexKey> {
         let (labels, fields) = (self.labels.iter(), self.fields.iter());
         labels
-            .map(|(name, value)| Term::new(TermKind::Label, name, value))
-            .chain(fields.map(|(name, value)| Term::new(TermKind::Field, name, value)))
+            .map(|(name, value)| IndexKey::new(IndexKeyKind::Label, name, value))
+            .chain(fields.map(|(name, value)| IndexKey::new(IndexKeyKind::Field, name, value)))
     }
 
     pub(super) fn label_count(&self) -> usize {
         self.labels.count()
     }
 
-    pub(super) fn has_terms_of(&self, other: &Self) -> bool {
+    pub(super) fn has_same_index_keys(&self, other: &Self) -> bool {
         self.labels == other.labels && self.fields == other.fields
     }
 
@@ -192,7 +192,7 @@ mod tests {
             created: Revision(2),
             modified: Revision(7),
         };
-        let extract = |_: &Key, _: &Value| Attributes {
+        let extract = |_: &Key, _: &Value| SelectableAttributes {
             labels: Labels::from_json(&r#"{"b":"2","a":""}"#.into()),
             fields: vec![("spec.x".to_owned(), "1".to_owned())],
         };

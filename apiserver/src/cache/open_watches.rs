@@ -9,17 +9,17 @@ use std::time::Duration;
 use drydock_storage::Revision;
 use tokio::time::Instant;
 
-use super::class::Class;
 use super::history::History;
 use super::lock::lock;
+use super::watch_class::WatchClass;
 
 /// A watch lags when an event has been waiting for it for this long.
-const LAGGING: Duration = Duration::from_secs(1);
+const LAG_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Where a watch is.
 #[derive(Debug)]
-pub(super) struct Cursor {
-    class: Arc<Class>,
+pub(super) struct WatchCursor {
+    class: Arc<WatchClass>,
     /// The position of the next event to look at, or [`NOT_LIVE`].
     next: AtomicU64,
     /// Every event up to this revision has been sent.
@@ -32,7 +32,7 @@ const NOT_LIVE: u64 = u64::MAX;
 /// Sentinel position: the watch has ended. Greater than every real position, so that such a watch does not lag.
 const ENDED: u64 = u64::MAX - 1;
 
-impl Cursor {
+impl WatchCursor {
     /// The watch reads events in memory, from `next` on.
     pub(super) fn set_live(&self, next: u64, seen: Revision) {
         self.set(next, seen);
@@ -53,7 +53,7 @@ impl Cursor {
         self.next.store(next, Ordering::Relaxed);
     }
 
-    /// The number of revisions from the first event that has been waiting for [`LAGGING`] up to `applied`; 0 for a
+    /// The number of revisions from the first event that has been waiting for [`LAG_THRESHOLD`] up to `applied`; 0 for a
     /// watch that does not lag.
     fn lag(&self, history: &History, applied: Revision, now: Instant) -> u64 {
         let next = self.next.load(Ordering::Relaxed);
@@ -65,9 +65,9 @@ impl Cursor {
             return 0;
         };
         match history.at(std::iter::once(pending)).first() {
-            Some(event) if now.duration_since(event.at) < LAGGING => 0,
+            Some(event) if now.duration_since(event.at) < LAG_THRESHOLD => 0,
             Some(event) => behind(event.revision.previous()),
-            None => behind(history.floor()).max(1),
+            None => behind(history.compaction_revision()).max(1),
         }
     }
 }
@@ -75,16 +75,16 @@ impl Cursor {
 /// The cursors of all open watches of a cache.
 #[derive(Debug)]
 pub(super) struct OpenWatches {
-    cursors: Mutex<HashMap<u64, Arc<Cursor>>>,
+    cursors: Mutex<HashMap<u64, Arc<WatchCursor>>>,
     opened: AtomicU64,
     random: Mutex<fastrand::Rng>,
 }
 
 /// What a watch gets when it is opened.
-pub(super) struct Opened {
+pub(super) struct OpenedWatch {
     /// Identifies the watch among all watches of the cache.
     pub(super) id: u64,
-    pub(super) cursor: Arc<Cursor>,
+    pub(super) cursor: Arc<WatchCursor>,
     /// The watch's own source of jitter.
     pub(super) random: fastrand::Rng,
 }
@@ -99,15 +99,15 @@ impl OpenWatches {
     }
 
     /// Registers a watch of `class` at position `next`. The caller must call `close` when the watch ends.
-    pub(super) fn open(&self, class: &Arc<Class>, next: u64, seen: Revision) -> Opened {
+    pub(super) fn open(&self, class: &Arc<WatchClass>, next: u64, seen: Revision) -> OpenedWatch {
         let id = self.opened.fetch_add(1, Ordering::Relaxed);
-        let cursor = Arc::new(Cursor {
+        let cursor = Arc::new(WatchCursor {
             class: Arc::clone(class),
             next: AtomicU64::new(next),
             seen: AtomicU64::new(seen.0),
         });
         lock(&self.cursors).insert(id, Arc::clone(&cursor));
-        Opened {
+        OpenedWatch {
             id,
             cursor,
             random: lock(&self.random).fork(),

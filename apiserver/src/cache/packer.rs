@@ -3,20 +3,20 @@
 use bytes::{Bytes, BytesMut};
 
 /// Frames are packed into buffers of this size; only a single larger frame makes a larger one.
-pub(super) const BUFFER: usize = 64 << 10;
+pub(super) const BUFFER_BYTES: usize = 64 << 10;
 
 /// Joins frames. A single frame is passed on without a copy.
 #[derive(Default)]
-pub(super) struct Packer {
+pub(super) struct FramePacker {
     single: Option<Bytes>,
     joined: BytesMut,
 }
 
-impl Packer {
+impl FramePacker {
     /// Whether another frame fits.
-    pub(super) fn has_room(&self, frame: &Bytes) -> bool {
+    pub(super) fn has_capacity(&self, frame: &Bytes) -> bool {
         let length = self.single.as_ref().map_or(self.joined.len(), Bytes::len);
-        length + frame.len() <= BUFFER
+        length + frame.len() <= BUFFER_BYTES
     }
 
     pub(super) fn add(&mut self, frame: Bytes) {

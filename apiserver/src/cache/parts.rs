@@ -7,28 +7,28 @@ use super::error::ReadError;
 use super::event_logs::EventLogs;
 use super::metrics::{CheckResult, ResourceMetrics};
 use super::open_watches::OpenWatches;
-use super::published::Published;
-use super::repairs::Repairs;
-use super::replays::Replays;
-use super::source::Source;
-use super::termination::Termination;
+use super::published::PublishedRoots;
+use super::repairs::RepairRequests;
+use super::replay_limiter::ReplayLimiter;
+use super::source::StoreSource;
+use super::termination::WatchTermination;
 
 /// The parts of one cache. See the module.
 pub(super) struct CacheParts<S: Store> {
     /// The resource in the store, from which the cache is filled.
-    pub(super) source: Source<S>,
+    pub(super) source: StoreSource<S>,
     /// The snapshots that gets and lists read.
-    pub(super) published: Published,
+    pub(super) published: PublishedRoots,
     /// The event logs that watches read.
     pub(super) logs: EventLogs,
     /// The position of each open watch.
     pub(super) watches: OpenWatches,
     /// When watches end early.
-    pub(super) termination: Termination,
+    pub(super) termination: WatchTermination,
     /// Which watches may read the store's history.
-    pub(super) replays: Replays<S::Events>,
+    pub(super) replays: ReplayLimiter<S::Events>,
     /// Requests to the feeder.
-    pub(super) repairs: Repairs,
+    pub(super) repairs: RepairRequests,
     pub(super) limits: CacheLimits,
     pub(super) metrics: ResourceMetrics,
 }
@@ -37,13 +37,13 @@ impl<S: Store> CacheParts<S> {
     pub(super) fn new(store: S, config: CacheConfig, random: fastrand::Rng) -> Self {
         let limits = &config.limits;
         Self {
-            source: Source::new(store, &config),
-            published: Published::new(limits.window),
+            source: StoreSource::new(store, &config),
+            published: PublishedRoots::new(limits.window),
             logs: EventLogs::new(limits.history_bytes, limits.window),
             watches: OpenWatches::new(random),
-            termination: Termination::new(limits.stagger),
-            replays: Replays::new(limits.replays, limits.read_wait),
-            repairs: Repairs::default(),
+            termination: WatchTermination::new(limits.stagger),
+            replays: ReplayLimiter::new(limits.replays, limits.read_wait),
+            repairs: RepairRequests::default(),
             metrics: config.metrics.of(&config.resource),
             limits: config.limits,
         }
@@ -66,7 +66,7 @@ impl<S: Store> CacheParts<S> {
     /// # Aborts
     /// With [`CacheLimits::abort_on_difference`].
     pub(super) fn report_difference(&self) {
-        self.metrics.checked(CheckResult::Different);
+        self.metrics.count_check(CheckResult::Different);
         if self.limits.abort_on_difference {
             tracing::error!(
                 resource = self.source.resource,

@@ -21,14 +21,14 @@ const SPACING: [(Duration, Duration); 3] = [
 ];
 
 /// The most roots kept for the next pages of lists.
-const MOST_PINNED: usize = 64;
+const MAX_PINNED: usize = 64;
 
 /// The most roots kept that were read from the store. Such a root shares no objects with others.
-const MOST_LOADED: usize = 2;
+const MAX_LOADED: usize = 2;
 
 /// Roots of the past. See the module.
 #[derive(Debug)]
-pub(super) struct Past {
+pub(super) struct PastRoots {
     window: Duration,
     /// Oldest first.
     roots: VecDeque<(Instant, Arc<Root>)>,
@@ -37,7 +37,7 @@ pub(super) struct Past {
     loaded: VecDeque<(Instant, Arc<Root>)>,
 }
 
-impl Past {
+impl PastRoots {
     pub(super) fn new(window: Duration) -> Self {
         Self {
             window,
@@ -70,7 +70,7 @@ impl Past {
         {
             return;
         }
-        if self.pinned.len() >= MOST_PINNED {
+        if self.pinned.len() >= MAX_PINNED {
             self.pinned.pop_front();
         }
         self.pinned
@@ -79,7 +79,7 @@ impl Past {
 
     /// Keeps a root that was read from the store.
     pub(super) fn keep_loaded(&mut self, root: &Arc<Root>) {
-        if self.loaded.len() >= MOST_LOADED {
+        if self.loaded.len() >= MAX_LOADED {
             self.loaded.pop_front();
         }
         self.loaded.push_back((Instant::now(), Arc::clone(root)));
@@ -106,10 +106,11 @@ impl Past {
     }
 
     /// Drops roots that are too close together, too old, or older than the event history.
-    pub(super) fn thin(&mut self, now: Instant, history_floor: Revision) {
+    pub(super) fn prune(&mut self, now: Instant, compaction_revision: Revision) {
         let window = self.window;
-        let is_kept =
-            |at: Instant, root: &Root| now.duration_since(at) < window && root.revision >= history_floor;
+        let is_kept = |at: Instant, root: &Root| {
+            now.duration_since(at) < window && root.revision >= compaction_revision
+        };
         self.pinned.retain(|(at, root)| is_kept(*at, root));
         self.loaded.retain(|(at, _)| now.duration_since(*at) < window);
         // Oldest first: whether a root stays depends only on older ones, whose own spacing is at least as large.
@@ -154,10 +155,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn kept_roots_are_spaced_further_apart_with_age() {
-        let mut past = Past::new(Duration::from_mins(5));
+        let mut past = PastRoots::new(Duration::from_mins(5));
         for second in 0..600 {
             past.retain(&root(second), Instant::now());
-            past.thin(Instant::now(), Revision(0));
+            past.prune(Instant::now(), Revision(0));
             tokio::time::advance(Duration::from_secs(1)).await;
         }
         let ages: Vec<u64> = past
@@ -180,18 +181,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn pinned_roots_are_bounded_by_number_age_and_history() {
-        let mut past = Past::new(Duration::from_mins(5));
+        let mut past = PastRoots::new(Duration::from_mins(5));
         for revision in 0..100 {
             past.pin(&root(revision));
             past.pin(&root(revision));
         }
-        assert_eq!(past.pinned.len(), MOST_PINNED);
+        assert_eq!(past.pinned.len(), MAX_PINNED);
         assert!(past.pinned(Revision(99)).is_some());
         assert!(past.pinned(Revision(3)).is_none());
-        past.thin(Instant::now(), Revision(99));
+        past.prune(Instant::now(), Revision(99));
         assert_eq!(past.pinned.len(), 1);
         tokio::time::advance(Duration::from_mins(5)).await;
-        past.thin(Instant::now(), Revision(99));
+        past.prune(Instant::now(), Revision(99));
         assert_eq!(past.count(), 0);
     }
 }

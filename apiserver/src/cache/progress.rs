@@ -4,12 +4,12 @@ use drydock_storage::Revision;
 
 use super::encode_once::EventEncoder;
 use super::error::WatchEnd;
-use super::history::Entered;
+use super::history::FirstEventTimes;
 use super::metrics::ResourceMetrics;
 
 /// How far a watch has got.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(super) struct WatchProgress {
     /// The position of the next event to look at; meaningful while the watch is live.
     pub(super) next: u64,
     /// Every event up to here has been sent, or does not match the selection.
@@ -17,15 +17,15 @@ pub(super) struct Progress {
     /// Whether a frame has been sent.
     pub(super) has_begun: bool,
     /// When the events of the last buffer entered the cache. Their latency is recorded once the connection has taken the buffer.
-    pub(super) pending: Entered,
+    pub(super) pending: FirstEventTimes,
 }
 
-impl Progress {
+impl WatchProgress {
     /// The encoder for the next frame, if the current buffer already has `frames` frames. A stream's first frame may need its own
     /// encoder.
     pub(super) fn encoder<'e>(&self, encoder: &'e dyn EventEncoder, frames: usize) -> &'e dyn EventEncoder {
         if self.has_begun || frames > 0 {
-            encoder.following().unwrap_or(encoder)
+            encoder.for_later_frames().unwrap_or(encoder)
         } else {
             encoder
         }

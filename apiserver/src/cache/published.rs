@@ -11,27 +11,27 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::lock::lock;
-use super::past::Past;
+use super::past::PastRoots;
 use super::root::Root;
 use super::snapshot::Snapshot;
 
 /// The published states of a cache. See the module.
 #[derive(Debug)]
-pub(super) struct Published {
+pub(super) struct PublishedRoots {
     /// None until the first load.
     newest: ArcSwapOption<Root>,
     /// The revision of `newest`, for readers that wait for a revision. Updated after `newest`.
     applied: watch::Sender<Revision>,
-    past: Arc<Mutex<Past>>,
+    past: Arc<Mutex<PastRoots>>,
 }
 
-impl Published {
+impl PublishedRoots {
     /// Nothing yet; past roots are kept for `window`.
     pub(super) fn new(window: Duration) -> Self {
         Self {
             newest: ArcSwapOption::empty(),
             applied: watch::Sender::new(Revision(0)),
-            past: Arc::new(Mutex::new(Past::new(window))),
+            past: Arc::new(Mutex::new(PastRoots::new(window))),
         }
     }
 
@@ -59,7 +59,7 @@ impl Published {
         *self.applied.borrow()
     }
 
-    /// Follows [`Published::applied`].
+    /// Follows [`PublishedRoots::applied`].
     pub(super) fn subscribe(&self) -> watch::Receiver<Revision> {
         self.applied.subscribe()
     }
@@ -91,9 +91,9 @@ impl Published {
 
     /// Drops past roots that are too close together, too old, or older than the event history. Returns how many are
     /// left.
-    pub(super) fn thin(&self, now: Instant, history_floor: Revision) -> usize {
+    pub(super) fn prune(&self, now: Instant, compaction_revision: Revision) -> usize {
         let mut past = lock(&self.past);
-        past.thin(now, history_floor);
+        past.prune(now, compaction_revision);
         past.count()
     }
 

@@ -23,17 +23,17 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 const BUSY_RETRY: Duration = Duration::from_secs(1);
 
 /// The reads of one cache. See the module.
-pub(super) struct Reads<S: Store> {
+pub(super) struct CacheReader<S: Store> {
     parts: Arc<CacheParts<S>>,
     /// One permit for each past state that is being read from the store.
-    loads: Semaphore,
+    load_permits: Semaphore,
     started: Instant,
 }
 
-impl<S: Store> Reads<S> {
+impl<S: Store> CacheReader<S> {
     pub(super) fn new(parts: Arc<CacheParts<S>>) -> Self {
         Self {
-            loads: Semaphore::new(parts.limits.past_reads),
+            load_permits: Semaphore::new(parts.limits.past_reads),
             started: Instant::now(),
             parts,
         }
@@ -54,7 +54,7 @@ impl<S: Store> Reads<S> {
     /// The newest state, once it is as recent as required.
     ///
     /// # Errors
-    /// [`ReadError::NotReady`]; those of [`Reads::fresh`] and [`Reads::not_older_than`].
+    /// [`ReadError::NotReady`]; those of [`CacheReader::fresh`] and [`CacheReader::not_older_than`].
     pub(super) async fn current(&self, freshness: Freshness) -> Result<Snapshot, ReadError> {
         match freshness {
             Freshness::MostRecent => self.fresh().await,
@@ -81,7 +81,7 @@ impl<S: Store> Reads<S> {
     pub(super) async fn fresh(&self) -> Result<Snapshot, ReadError> {
         self.newest()?;
         let current = self.parts.source.store.current_revision().await?;
-        if self.reach(current).await {
+        if self.wait_for_revision(current).await {
             self.newest()
         } else {
             Err(ReadError::Busy {
@@ -96,7 +96,7 @@ impl<S: Store> Reads<S> {
     /// [`ReadError::NotReady`]; [`ReadError::TooLargeResourceVersion`] when the revision is not reached in time.
     pub(super) async fn not_older_than(&self, revision: Revision) -> Result<Snapshot, ReadError> {
         self.newest()?;
-        if self.reach(revision).await {
+        if self.wait_for_revision(revision).await {
             return self.newest();
         }
         Err(ReadError::TooLargeResourceVersion {
@@ -106,7 +106,7 @@ impl<S: Store> Reads<S> {
     }
 
     /// Waits until `revision` can be read; returns whether it can.
-    async fn reach(&self, revision: Revision) -> bool {
+    async fn wait_for_revision(&self, revision: Revision) -> bool {
         let parts = &self.parts;
         if parts.published.applied() >= revision {
             return true;
@@ -130,7 +130,7 @@ impl<S: Store> Reads<S> {
     /// The state right after `revision`.
     ///
     /// # Errors
-    /// As [`Reads::not_older_than`]; [`ReadError::Expired`] when the state is not kept any more;
+    /// As [`CacheReader::not_older_than`]; [`ReadError::Expired`] when the state is not kept any more;
     /// [`ReadError::Busy`] when too many past states are being read from the store.
     pub(super) async fn exactly(&self, revision: Revision) -> Result<Snapshot, ReadError> {
         let newest = self.not_older_than(revision).await?;
@@ -148,10 +148,10 @@ impl<S: Store> Reads<S> {
     }
 
     /// The state at `revision` that the first page of a list was read from. It may be kept a little longer than
-    /// [`Reads::exactly`] allows.
+    /// [`CacheReader::exactly`] allows.
     ///
     /// # Errors
-    /// As [`Reads::exactly`].
+    /// As [`CacheReader::exactly`].
     pub(super) async fn continued(&self, revision: Revision) -> Result<Snapshot, ReadError> {
         match self.parts.published.pinned(revision) {
             Some(snapshot) => Ok(snapshot),
@@ -183,7 +183,7 @@ impl<S: Store> Reads<S> {
     /// The state at `revision`, from the store.
     async fn load(&self, revision: Revision) -> Result<Snapshot, ReadError> {
         let parts = &self.parts;
-        let permit = tokio::time::timeout(parts.limits.read_wait, self.loads.acquire());
+        let permit = tokio::time::timeout(parts.limits.read_wait, self.load_permits.acquire());
         let _permit = permit.await.ok().and_then(Result::ok).ok_or(ReadError::Busy {
             retry_after: BUSY_RETRY,
         })?;
@@ -193,7 +193,10 @@ impl<S: Store> Reads<S> {
         }
         let root = parts.source.root(At::Exactly(revision), |_| 0).await;
         let root = root.map_err(|error| match error {
-            StoreError::Compacted { requested, floor } => parts.expired(requested, floor),
+            StoreError::Compacted {
+                requested,
+                floor: compaction_revision,
+            } => parts.expired(requested, compaction_revision),
             error => error.into(),
         })?;
         Ok(parts.published.keep_loaded(root))

@@ -11,21 +11,21 @@ use super::lock::lock;
 
 /// Pending requests to the feeder.
 #[derive(Debug, Default)]
-pub(super) struct Repairs {
+pub(super) struct RepairRequests {
     suspects: Mutex<BTreeSet<Key>>,
     suspected: Notify,
     reload: Notify,
 }
 
-impl Repairs {
+impl RepairRequests {
     /// Asks for a check of keys whose value may be damaged.
-    pub(super) fn suspect(&self, keys: impl IntoIterator<Item = Key>) {
+    pub(super) fn request_key_check(&self, keys: impl IntoIterator<Item = Key>) {
         lock(&self.suspects).extend(keys);
         self.suspected.notify_one();
     }
 
     /// Waits until a check of keys is requested. Cancel safe.
-    pub(super) async fn suspected(&self) {
+    pub(super) async fn key_check_requested(&self) {
         self.suspected.notified().await;
     }
 

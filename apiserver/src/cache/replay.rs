@@ -8,9 +8,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::encode_once::{EventEncoder, WatchKind};
 use super::error::WatchEnd;
 use super::history::kind_for;
-use super::packer::BUFFER;
+use super::packer::BUFFER_BYTES;
 use super::parts::CacheParts;
-use super::progress::Progress;
+use super::progress::WatchProgress;
 use super::selection::Selection;
 
 /// A watch that reads the store's history. While the client reads a buffer, the stream is parked elsewhere: see
@@ -20,14 +20,14 @@ pub(super) struct Replay<E> {
 }
 
 /// The next signal from the store's history, with the permit under which the watch may read further signals that are ready.
-pub(super) enum Next {
+pub(super) enum ReplaySignal {
     Signal(Option<Signal>, Option<OwnedSemaphorePermit>),
     /// Nothing came in time.
     Nothing,
 }
 
 /// A buffer of frames, and the reason why the replay ends after it, if it does.
-pub(super) struct Filled {
+pub(super) struct ReplayBuffer {
     pub(super) frames: BytesMut,
     pub(super) end: Option<ReplayEnd>,
 }
@@ -63,7 +63,7 @@ impl<E: Events> Replay<E> {
         cache: &CacheParts<S>,
         range: &drydock_storage::KeyRange,
         seen: Revision,
-    ) -> Result<Next, StoreError> {
+    ) -> Result<ReplaySignal, StoreError> {
         let permit = cache.replays.permit().await;
         let stream = if let Some(stream) = &mut self.stream {
             stream
@@ -74,8 +74,8 @@ impl<E: Events> Replay<E> {
         // The store should have an event, or the watch would be reading from memory. If none arrives in time, release the permit
         // for other watches.
         match tokio::time::timeout(cache.limits.read_wait, stream.next()).await {
-            Ok(signal) => Ok(Next::Signal(signal, permit)),
-            Err(_) => Ok(Next::Nothing),
+            Ok(signal) => Ok(ReplaySignal::Signal(signal, permit)),
+            Err(_) => Ok(ReplaySignal::Nothing),
         }
     }
 
@@ -85,9 +85,9 @@ impl<E: Events> Replay<E> {
         first: Option<Signal>,
         cache: &CacheParts<S>,
         selection: &Selection,
-        progress: &mut Progress,
+        progress: &mut WatchProgress,
         encoder: &dyn EventEncoder,
-    ) -> Filled {
+    ) -> ReplayBuffer {
         let mut frames = BytesMut::new();
         let mut end = None;
         let mut count = 0;
@@ -111,11 +111,11 @@ impl<E: Events> Replay<E> {
                 None => self.stream = None,
             }
             signal = match &mut self.stream {
-                Some(stream) if end.is_none() && frames.len() < BUFFER => stream.next().now_or_never(),
+                Some(stream) if end.is_none() && frames.len() < BUFFER_BYTES => stream.next().now_or_never(),
                 _ => None,
             };
         }
-        Filled { frames, end }
+        ReplayBuffer { frames, end }
     }
 }
 
@@ -123,7 +123,7 @@ impl<E: Events> Replay<E> {
 fn append<S: Store>(
     cache: &CacheParts<S>,
     selection: &Selection,
-    progress: &Progress,
+    progress: &WatchProgress,
     event: Event,
     encoder: &dyn EventEncoder,
     out: &mut BytesMut,

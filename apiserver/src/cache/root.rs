@@ -14,7 +14,7 @@ use super::selection::Selection;
 use super::tree::Tree;
 
 /// The most keys that an error about undecryptable values lists.
-const MOST_NAMED: usize = 100;
+const MAX_KEYS_NAMED: usize = 100;
 
 /// The objects and their index at one revision.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub(super) struct Root {
     /// See [`Root::without_index`].
     pub(super) index: Option<Index>,
     /// Keys whose value the store cannot read. Some may be among the objects, with the value they had before.
-    pub(super) damaged: Arc<BTreeMap<Key, Unread>>,
+    pub(super) unreadable: Arc<BTreeMap<Key, Unread>>,
 }
 
 impl Root {
@@ -37,7 +37,7 @@ impl Root {
             position,
             index: Some(Index::build(objects.cursor())),
             objects,
-            damaged: Arc::default(),
+            unreadable: Arc::default(),
         }
     }
 
@@ -60,20 +60,20 @@ impl Root {
     /// # Errors
     /// [`ReadError::Sealed`] if values cannot be decrypted; else [`StoreError::Corrupt`] with the first corrupt key.
     pub(super) fn check_readable(&self, selection: &Selection) -> Result<(), ReadError> {
-        let damaged = self.damaged.iter().filter(|(key, _)| selection.may_match(key));
-        let mut first_damaged = None;
-        let mut sealed = Vec::new();
-        for (key, unread) in damaged {
+        let unreadable = self.unreadable.iter().filter(|(key, _)| selection.may_match(key));
+        let mut first_corrupt = None;
+        let mut undecryptable = Vec::new();
+        for (key, unread) in unreadable {
             match unread {
-                Unread::Sealed(reason) if sealed.len() < MOST_NAMED => {
-                    sealed.push((key.clone(), Arc::clone(reason)));
+                Unread::Sealed(reason) if undecryptable.len() < MAX_KEYS_NAMED => {
+                    undecryptable.push((key.clone(), Arc::clone(reason)));
                 }
                 Unread::Sealed(_) => break,
-                Unread::Damaged => first_damaged = first_damaged.or(Some(key)),
+                Unread::Damaged => first_corrupt = first_corrupt.or(Some(key)),
             }
         }
-        match first_damaged {
-            _ if !sealed.is_empty() => Err(ReadError::Sealed(sealed)),
+        match first_corrupt {
+            _ if !undecryptable.is_empty() => Err(ReadError::Undecryptable(undecryptable)),
             Some(key) => Err(Unread::Damaged.error(key).into()),
             None => Ok(()),
         }
@@ -84,7 +84,7 @@ impl Root {
     /// # Errors
     /// [`StoreError::Corrupt`] or [`StoreError::Sealed`] when the store cannot read it.
     pub(super) fn get(&self, key: &Key) -> Result<Option<Arc<CachedObject>>, StoreError> {
-        if let Some(unread) = self.damaged.get(key) {
+        if let Some(unread) = self.unreadable.get(key) {
             return Err(unread.error(key));
         }
         Ok(self.objects.get(key.as_str()).cloned())
@@ -113,7 +113,7 @@ impl Root {
         for (object, state) in changes {
             if let Some(object) = object {
                 root.set(object.key(), state.as_ref());
-                root.clear_damage(object.key());
+                root.clear_unreadable(object.key());
             }
         }
         root.revision = revision;
@@ -121,14 +121,14 @@ impl Root {
     }
 
     /// Whether the value under `key` is encrypted and could not be decrypted.
-    pub(super) fn is_sealed(&self, key: &Key) -> bool {
-        matches!(self.damaged.get(key), Some(Unread::Sealed(_)))
+    pub(super) fn is_undecryptable(&self, key: &Key) -> bool {
+        matches!(self.unreadable.get(key), Some(Unread::Sealed(_)))
     }
 
     /// Stops treating `key` as unreadable, because an event has given its state.
-    pub(super) fn clear_damage(&mut self, key: &Key) {
-        if self.damaged.contains_key(key) {
-            Arc::make_mut(&mut self.damaged).remove(key);
+    pub(super) fn clear_unreadable(&mut self, key: &Key) {
+        if self.unreadable.contains_key(key) {
+            Arc::make_mut(&mut self.unreadable).remove(key);
         }
     }
 }
@@ -138,7 +138,7 @@ mod tests {
     use bytes::Bytes;
     use drydock_storage::{Entry, Value};
 
-    use super::super::object::Attributes;
+    use super::super::object::SelectableAttributes;
     use super::*;
 
     /// Regression test: a value that is corrupt now must not make past states unreadable in which the object was absent or
@@ -156,13 +156,13 @@ mod tests {
             modified: Revision(3),
         };
         let object = Arc::new(CachedObject::new(key.clone(), entry, &|_, _| {
-            Attributes::default()
+            SelectableAttributes::default()
         }));
         let mut root = Root::empty(Revision(5));
-        root.damaged = Arc::new([(key, Unread::Damaged)].into());
+        root.unreadable = Arc::new([(key, Unread::Damaged)].into());
         for state in [None, Some(Arc::clone(&object))] {
             let past = root.changed(Revision(2), [(Some(&object), &state)].into_iter());
-            assert!(past.damaged.is_empty());
+            assert!(past.unreadable.is_empty());
             assert_eq!(past.objects.count(), u64::from(state.is_some()));
         }
     }

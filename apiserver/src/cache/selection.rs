@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use drydock_storage::{Key, KeyRange};
 
-use super::object::{CachedObject, Term, TermKind};
+use super::object::{CachedObject, IndexKey, IndexKeyKind};
 
 /// The part of a resource that a request covers.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -47,7 +47,7 @@ struct Inner {
     scope: Scope,
     labels: Option<Box<dyn Predicate>>,
     fields: Option<Box<dyn Predicate>>,
-    equalities: Vec<Term>,
+    equalities: Vec<IndexKey>,
     /// The one name that may match, when the scope spans namespaces.
     name: Option<String>,
     identity: String,
@@ -69,15 +69,16 @@ impl Selection {
             Scope::All | Scope::Name { .. } => format!("{group}/{resource}/"),
             Scope::Namespace(namespace) => format!("{group}/{resource}/{namespace}/"),
         };
-        let label_terms = labels.iter().flat_map(|labels| labels.equalities());
-        let field_terms = fields.iter().flat_map(|fields| fields.equalities());
-        let label_terms = label_terms.map(|(name, value)| Term::new(TermKind::Label, &name, &value));
-        let (key_fields, field_terms): (Vec<_>, Vec<_>) =
-            field_terms.partition(|(name, _)| name == "metadata.name" || name == "metadata.namespace");
-        let field_terms = field_terms
+        let label_equalities = labels.iter().flat_map(|labels| labels.equalities());
+        let field_equalities = fields.iter().flat_map(|fields| fields.equalities());
+        let label_equalities =
+            label_equalities.map(|(name, value)| IndexKey::new(IndexKeyKind::Label, &name, &value));
+        let (key_fields, field_equalities): (Vec<_>, Vec<_>) =
+            field_equalities.partition(|(name, _)| name == "metadata.name" || name == "metadata.namespace");
+        let field_equalities = field_equalities
             .iter()
-            .map(|(name, value)| Term::new(TermKind::Field, name, value));
-        let equalities = label_terms.chain(field_terms).collect();
+            .map(|(name, value)| IndexKey::new(IndexKeyKind::Field, name, value));
+        let equalities = label_equalities.chain(field_equalities).collect();
         let (scope, name) = narrow(scope, &key_fields);
         let range = range(group, resource, &scope);
         let text = |selector: &Option<Box<dyn Predicate>>| selector.as_ref().map(ToString::to_string);
@@ -138,7 +139,7 @@ impl Selection {
     }
 
     /// The index keys of the label and field values that every matching object has.
-    pub(super) fn equalities(&self) -> &[Term] {
+    pub(super) fn equalities(&self) -> &[IndexKey] {
         &self.inner.equalities
     }
 

@@ -13,14 +13,14 @@ use super::error::ReadError;
 use super::index::Candidates;
 use super::lock::lock;
 use super::object::CachedObject;
-use super::past::Past;
+use super::past::PastRoots;
 use super::root::Root;
 use super::selection::Selection;
 use super::tree::{Cursor, Tree};
 
 /// What a list asks for.
 #[derive(Debug, Clone)]
-pub struct Query {
+pub struct ListQuery {
     /// Scope and selectors.
     pub selection: Selection,
     /// Only keys at or after this text, relative to [`Selection::prefix`], as continue tokens hold it.
@@ -29,7 +29,7 @@ pub struct Query {
     pub limit: usize,
 }
 
-impl Query {
+impl ListQuery {
     /// The first key that the page may hold. A start before the scope is moved into it.
     pub(super) fn first_key(&self) -> Cow<'_, str> {
         let first = self.selection.range().start.as_str();
@@ -48,13 +48,13 @@ impl Query {
     }
 }
 
-/// The result of a [`Query`].
+/// The result of a [`ListQuery`].
 #[derive(Debug)]
 pub struct Page {
     /// The revision of the snapshot: the list's resourceVersion.
     pub revision: Revision,
     /// The matches in key order, read lazily where possible.
-    pub objects: Objects,
+    pub objects: SnapshotObjects,
     /// Where the next page starts, relative to [`Selection::prefix`]; none on the last page.
     pub next: Option<String>,
     /// The exact number of objects after this page; only with `next` and without selectors.
@@ -65,11 +65,11 @@ pub struct Page {
 #[derive(Clone)]
 pub(super) struct Snapshot {
     root: Arc<Root>,
-    past: Arc<Mutex<Past>>,
+    past: Arc<Mutex<PastRoots>>,
 }
 
 impl Snapshot {
-    pub(super) fn new(root: Arc<Root>, past: Arc<Mutex<Past>>) -> Self {
+    pub(super) fn new(root: Arc<Root>, past: Arc<Mutex<PastRoots>>) -> Self {
         Self { root, past }
     }
 
@@ -104,14 +104,14 @@ impl Snapshot {
 
     /// All matches in key order, read lazily.
     #[must_use]
-    pub(super) fn matches(&self, selection: &Selection) -> Objects {
+    pub(super) fn matches(&self, selection: &Selection) -> SnapshotObjects {
         self.matches_from(selection, selection.range().start.as_str())
     }
 
     /// A page of a list. When another page follows, this state is kept for a while, so that the next page has the
     /// same revision.
     #[must_use]
-    pub(super) fn select(&self, query: &Query) -> Page {
+    pub(super) fn select(&self, query: &ListQuery) -> Page {
         let selection = &query.selection;
         let start = &*query.first_key();
         let mut page = Page {
@@ -128,7 +128,7 @@ impl Snapshot {
             let last = matches.last().map(|object| object.key().clone());
             let more = page.objects.next().is_some();
             matches.shrink_to_fit();
-            page.objects = Objects(Source::Collected(matches.into_iter()));
+            page.objects = SnapshotObjects(ObjectWalk::Collected(matches.into_iter()));
             last.filter(|_| more)
         } else {
             let (first, end) = (
@@ -136,7 +136,7 @@ impl Snapshot {
                 self.end_rank(&selection.range().end),
             );
             let limit = u64::try_from(query.limit).unwrap_or(u64::MAX);
-            if let Source::Range { left, .. } = &mut page.objects.0 {
+            if let ObjectWalk::Range { left, .. } = &mut page.objects.0 {
                 *left = limit;
             }
             let next = first.saturating_add(limit);
@@ -163,9 +163,9 @@ impl Snapshot {
         }
     }
 
-    fn matches_from(&self, selection: &Selection, start: &str) -> Objects {
+    fn matches_from(&self, selection: &Selection, start: &str) -> SnapshotObjects {
         if let Some(name) = selection.name() {
-            return Objects(Source::Name {
+            return SnapshotObjects(ObjectWalk::Name {
                 objects: self.root.objects.clone(),
                 name: name.to_owned(),
                 start: start.to_owned(),
@@ -177,18 +177,18 @@ impl Snapshot {
         let index = self.root.index.as_ref();
         let source =
             match index.and_then(|index| index.candidates(selection.equalities(), start, end, in_range)) {
-                Some(keys) => Source::Candidates {
+                Some(keys) => ObjectWalk::Candidates {
                     keys,
                     objects: self.root.objects.clone(),
                     selection: selection.clone(),
                 },
-                None => Source::Range {
+                None => ObjectWalk::Range {
                     cursor: self.root.objects.cursor_from(start),
                     left: u64::MAX,
                     selection: selection.clone(),
                 },
             };
-        Objects(source)
+        SnapshotObjects(source)
     }
 }
 
@@ -202,9 +202,9 @@ impl fmt::Debug for Snapshot {
 }
 
 /// Objects of a snapshot in key order. Owns what it reads, so it may be held and advanced at any pace.
-pub struct Objects(Source);
+pub struct SnapshotObjects(ObjectWalk);
 
-enum Source {
+enum ObjectWalk {
     /// A walk over a range of keys. `left` is how many more matches may be returned.
     Range {
         cursor: Cursor<Arc<CachedObject>>,
@@ -247,12 +247,12 @@ fn in_next_namespace(
     Some((found.cloned(), format!("{namespace}0")))
 }
 
-impl Iterator for Objects {
+impl Iterator for SnapshotObjects {
     type Item = Arc<CachedObject>;
 
     fn next(&mut self) -> Option<Arc<CachedObject>> {
         match &mut self.0 {
-            Source::Range {
+            ObjectWalk::Range {
                 cursor,
                 left,
                 selection,
@@ -269,7 +269,7 @@ impl Iterator for Objects {
                 }
                 None
             }
-            Source::Candidates {
+            ObjectWalk::Candidates {
                 keys,
                 objects,
                 selection,
@@ -277,7 +277,7 @@ impl Iterator for Objects {
                 let object = objects.get(key.as_str())?;
                 selection.selects(object).then(|| Arc::clone(object))
             }),
-            Source::Name {
+            ObjectWalk::Name {
                 objects,
                 name,
                 start,
@@ -289,19 +289,19 @@ impl Iterator for Objects {
                     return Some(object);
                 }
             },
-            Source::Collected(objects) => objects.next(),
+            ObjectWalk::Collected(objects) => objects.next(),
         }
     }
 }
 
-impl Objects {
+impl SnapshotObjects {
     /// Objects that were collected before, in order.
     pub(super) fn collected(objects: Vec<Arc<CachedObject>>) -> Self {
-        Self(Source::Collected(objects.into_iter()))
+        Self(ObjectWalk::Collected(objects.into_iter()))
     }
 }
 
-impl fmt::Debug for Objects {
+impl fmt::Debug for SnapshotObjects {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Objects").finish_non_exhaustive()
     }

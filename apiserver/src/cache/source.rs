@@ -17,7 +17,7 @@ use super::tree::Builder;
 pub(super) const SCAN_PAGE: usize = 25_000;
 
 /// One resource of a store.
-pub(super) struct Source<S> {
+pub(super) struct StoreSource<S> {
     pub(super) store: S,
     /// The plural name of the resource.
     pub(super) resource: String,
@@ -27,7 +27,7 @@ pub(super) struct Source<S> {
     pub(super) extract: Arc<Extract>,
 }
 
-impl<S: Store> Source<S> {
+impl<S: Store> StoreSource<S> {
     pub(super) fn new(store: S, config: &CacheConfig) -> Self {
         Self {
             store,
@@ -49,7 +49,7 @@ impl<S: Store> Source<S> {
         position: impl FnOnce(Revision) -> u64,
     ) -> Result<Root, StoreError> {
         let mut builder = Builder::default();
-        let mut damaged = BTreeMap::new();
+        let mut unreadable = BTreeMap::new();
         let mut scan = self.store.scan(&self.range, at, page(at, String::new())).await?;
         let revision = scan.revision;
         loop {
@@ -57,14 +57,14 @@ impl<S: Store> Source<S> {
             for (key, entry) in scan.entries {
                 builder.push(Arc::new(self.object(key, entry)));
             }
-            damaged.extend(scan.damaged);
+            unreadable.extend(scan.damaged);
             let Some(last) = last.filter(|_| scan.more) else {
                 break;
             };
             scan = self.next_page(at, revision, page(at, last)).await?;
         }
         let mut root = Root::build(revision, position(revision), builder.finish());
-        root.damaged = Arc::new(damaged);
+        root.unreadable = Arc::new(unreadable);
         Ok(root)
     }
 
@@ -73,12 +73,18 @@ impl<S: Store> Source<S> {
         let exactly = At::Exactly(revision);
         match self.store.scan(&self.range, exactly, page.clone()).await {
             // The store may keep only its newest state, which is the one wanted if nothing was written since.
-            Err(StoreError::Compacted { requested, floor }) if at == At::Latest => {
+            Err(StoreError::Compacted {
+                requested,
+                floor: compaction_revision,
+            }) if at == At::Latest => {
                 let scan = self.store.scan(&self.range, At::Latest, page).await?;
                 if scan.revision == revision {
                     Ok(scan)
                 } else {
-                    Err(StoreError::Compacted { requested, floor })
+                    Err(StoreError::Compacted {
+                        requested,
+                        floor: compaction_revision,
+                    })
                 }
             }
             scan => scan,

@@ -19,7 +19,7 @@ use super::lock::lock;
 
 /// The early ends of all watches of a cache. See the module.
 #[derive(Debug)]
-pub(super) struct Termination {
+pub(super) struct WatchTermination {
     /// When the server's shutdown began to end watches, and the time over which their ends are spread.
     shutdown: OnceLock<(Instant, Duration)>,
     /// When the cache was last reloaded from the store.
@@ -29,7 +29,7 @@ pub(super) struct Termination {
     window: Duration,
 }
 
-impl Termination {
+impl WatchTermination {
     pub(super) fn new(window: Duration) -> Self {
         Self {
             shutdown: OnceLock::new(),

@@ -268,11 +268,11 @@ impl<T: Item> Builder<T> {
         self.leaf.push(item);
         if self.leaf.len() == FAN_OUT {
             let leaf = std::mem::replace(&mut self.leaf, Vec::with_capacity(FAN_OUT));
-            self.lift(0, Node::Leaf(leaf));
+            self.push_node(0, Node::Leaf(leaf));
         }
     }
 
-    fn lift(&mut self, level: usize, node: Node<T>) {
+    fn push_node(&mut self, level: usize, node: Node<T>) {
         let Some(child) = Child::new(node) else { return };
         match self.levels.get_mut(level) {
             None => self.levels.push(vec![child]),
@@ -280,7 +280,7 @@ impl<T: Item> Builder<T> {
                 children.push(child);
                 if children.len() == FAN_OUT {
                     let full = std::mem::take(children);
-                    self.lift(level + 1, Node::Branch(full));
+                    self.push_node(level + 1, Node::Branch(full));
                 }
             }
         }
@@ -398,7 +398,9 @@ fn insert_below<T: Item>(node: &mut Arc<Node<T>>, item: T) -> (Option<T>, Option
     match Arc::make_mut(node) {
         Node::Leaf(items) => match items.binary_search_by(|other| other.compare(item.probe())) {
             Ok(index) => {
-                let old = items.get_mut(index).map(|place| std::mem::replace(place, item));
+                let old = items
+                    .get_mut(index)
+                    .map(|existing| std::mem::replace(existing, item));
                 (old, None)
             }
             Err(index) => {

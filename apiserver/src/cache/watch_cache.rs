@@ -20,14 +20,14 @@ use super::error::ReadError;
 use super::feed::Feeder;
 use super::object::CachedObject;
 use super::parts::CacheParts;
-use super::reads::Reads;
-use super::snapshot::{Page, Query};
+use super::reads::CacheReader;
+use super::snapshot::{ListQuery, Page};
 use super::watcher::{WatchRequest, Watcher};
 use crate::request::freshness::{Freshness, ListState};
 
 /// The cache of one resource. Clones share it.
 pub struct WatchCache<S: Store> {
-    pub(super) reads: Arc<Reads<S>>,
+    pub(super) reads: Arc<CacheReader<S>>,
 }
 
 impl<S: Store> Clone for WatchCache<S> {
@@ -44,7 +44,7 @@ impl<S: Store> WatchCache<S> {
     pub fn new(store: S, config: CacheConfig) -> (Self, Feeder<S>) {
         let mut random = fastrand::Rng::with_seed(config.seed);
         let parts = Arc::new(CacheParts::new(store, config, random.fork()));
-        let reads = Arc::new(Reads::new(Arc::clone(&parts)));
+        let reads = Arc::new(CacheReader::new(Arc::clone(&parts)));
         (Self { reads }, Feeder::new(parts, random))
     }
 
@@ -89,7 +89,7 @@ impl<S: Store> WatchCache<S> {
     /// - [`ReadError::TooLargeResourceVersion`] when the revision is not reached in time;
     /// - [`ReadError::Expired`] when the state is not kept any more;
     /// - [`ReadError::Busy`] when the cache does not catch up, or too many past states are being read.
-    pub async fn list(&self, query: &Query, state: ListState) -> Result<Page, ReadError> {
+    pub async fn list(&self, query: &ListQuery, state: ListState) -> Result<Page, ReadError> {
         if !self.is_ready() {
             return if direct::can_list(query) {
                 direct::list(self.parts(), query, state).await
@@ -104,7 +104,7 @@ impl<S: Store> WatchCache<S> {
         };
         snapshot.check_readable(&query.selection)?;
         let is_any = state == ListState::Newest(Freshness::Any);
-        Ok(snapshot.select(&Query {
+        Ok(snapshot.select(&ListQuery {
             limit: if is_any { 0 } else { query.limit },
             ..query.clone()
         }))
@@ -126,11 +126,11 @@ impl<S: Store> WatchCache<S> {
 
     /// Reports that the store could not read the value of this key. The feeder reads the key again, and records it if it is
     /// unreadable.
-    pub fn suspect(&self, key: &str) {
+    pub fn report_unreadable(&self, key: &str) {
         if let Ok(key) = Key::parse(key)
             && self.parts().source.range.contains(key.as_str())
         {
-            self.parts().repairs.suspect([key]);
+            self.parts().repairs.request_key_check([key]);
         }
     }
 }

@@ -20,24 +20,24 @@ use drydock_storage::{Revision, Store, StoreError};
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
-use super::bookmark::Bookmarks;
-use super::class::Member;
+use super::bookmark::BookmarkSchedule;
 use super::encode_once::{EventEncoder, WatchKind};
 use super::error::{ReadError, WatchEnd};
-use super::history::Entered;
-use super::live::{Live, Pulled};
-use super::open_watches::{Cursor, Opened};
-use super::packer::BUFFER;
+use super::history::FirstEventTimes;
+use super::live::{LiveRead, LiveReader};
+use super::open_watches::{OpenedWatch, WatchCursor};
+use super::packer::BUFFER_BYTES;
 use super::parts::CacheParts;
-use super::progress::Progress;
-use super::reads::Reads;
-use super::replay::{Filled, Next, Replay, ReplayEnd};
+use super::progress::WatchProgress;
+use super::reads::CacheReader;
+use super::replay::{Replay, ReplayBuffer, ReplayEnd, ReplaySignal};
 use super::selection::Selection;
-use super::snapshot::Objects;
+use super::snapshot::SnapshotObjects;
+use super::watch_class::WatchClassMembership;
 use crate::request::freshness::{Freshness, WatchStart};
 
 /// How often a watch that waits for a future revision checks whether the store has reached it: ten times the wait of a read.
-const ASK_EVERY: Duration = Duration::from_secs(30);
+const STORE_REVISION_CHECK_PERIOD: Duration = Duration::from_secs(30);
 /// How long a watch may still send pending events after the server's shutdown has ended it.
 const DRAIN_TIME: Duration = Duration::from_secs(1);
 
@@ -59,14 +59,14 @@ pub struct Watcher<S: Store> {
     parts: Arc<CacheParts<S>>,
     /// Identifies the watch among all watches of the cache.
     id: u64,
-    cursor: Arc<Cursor>,
-    class: Member,
+    cursor: Arc<WatchCursor>,
+    class: WatchClassMembership,
     woken: watch::Receiver<u64>,
     state: State<S>,
     /// The cache's generation when the watch began. It increases when the cache turns out to be wrong, which expires the watch.
     generation: u64,
-    progress: Progress,
-    bookmarks: Option<Bookmarks>,
+    progress: WatchProgress,
+    bookmarks: Option<BookmarkSchedule>,
     deadline: Instant,
     /// Offset (0–1) within the staggered termination window.
     stagger: f64,
@@ -78,7 +78,7 @@ enum State<S: Store> {
     /// revision.
     Await(Revision, watch::Receiver<Revision>, Instant),
     /// Sends the objects of a state, at its revision.
-    Initial(Objects, Revision),
+    Initial(SnapshotObjects, Revision),
     Live,
     Replay(Replay<S::Events>),
     /// Ends with this error, at this time.
@@ -95,7 +95,7 @@ enum Step {
 }
 
 impl<S: Store> Watcher<S> {
-    pub(super) async fn begin(reads: &Reads<S>, request: WatchRequest) -> Result<Self, ReadError> {
+    pub(super) async fn begin(reads: &CacheReader<S>, request: WatchRequest) -> Result<Self, ReadError> {
         let parts = Arc::clone(reads.parts());
         // Read the generation before any snapshot: if that snapshot later turns out to be wrong, this watch then counts as
         // outdated.
@@ -106,7 +106,7 @@ impl<S: Store> Watcher<S> {
         let class = parts.logs.join(&request.selection);
         let (next, seen) = (newest.position(), newest.revision());
         drop(newest);
-        let Opened {
+        let OpenedWatch {
             id,
             cursor,
             mut random,
@@ -120,33 +120,35 @@ impl<S: Store> Watcher<S> {
             class,
             state: State::Live,
             generation,
-            progress: Progress {
+            progress: WatchProgress {
                 next,
                 seen,
                 has_begun: false,
-                pending: Entered::default(),
+                pending: FirstEventTimes::default(),
             },
             bookmarks: None,
             deadline,
             stagger: random.f64(),
             timer: Box::pin(tokio::time::sleep_until(deadline)),
         };
-        watcher.place(reads, request.start, &request.selection).await?;
+        watcher
+            .seek_to_start(reads, request.start, &request.selection)
+            .await?;
         watcher.update_cursor();
         watcher.bookmarks = request
             .bookmarks
-            .then(|| Bookmarks::new(watcher.progress.seen, deadline, random));
+            .then(|| BookmarkSchedule::new(watcher.progress.seen, deadline, random));
         Ok(watcher)
     }
 
-    async fn place(
+    async fn seek_to_start(
         &mut self,
-        reads: &Reads<S>,
+        reads: &CacheReader<S>,
         start: WatchStart,
         selection: &Selection,
     ) -> Result<(), ReadError> {
         let freshness = match start {
-            WatchStart::After(revision) => return self.place_after(revision).await,
+            WatchStart::After(revision) => return self.seek_after(revision).await,
             WatchStart::InitialEvents(freshness) => freshness,
             WatchStart::Now => Freshness::MostRecent,
         };
@@ -169,12 +171,12 @@ impl<S: Store> Watcher<S> {
         Ok(())
     }
 
-    async fn place_after(&mut self, revision: Revision) -> Result<(), ReadError> {
+    async fn seek_after(&mut self, revision: Revision) -> Result<(), ReadError> {
         self.progress.seen = revision;
-        if self.join_memory() {
+        if self.try_switch_to_live() {
             return Ok(());
         }
-        if let Some(end) = self.expiry() {
+        if let Some(end) = self.expiry_error() {
             self.fail_at(end, Instant::now());
         } else {
             // If no permit to read the store's history becomes free in time, refuse the watch now instead of opening a silent
@@ -191,13 +193,13 @@ impl<S: Store> Watcher<S> {
 
     /// Switches to events in memory if the event history has everything after `seen`, or to waiting if the cache has not reached
     /// `seen`. Returns false if memory no longer has the next event.
-    fn join_memory(&mut self) -> bool {
+    fn try_switch_to_live(&mut self) -> bool {
         let seen = self.progress.seen;
         // A replay from the store may be ahead of the cache. The events after `seen` have no log position until the cache reaches
         // `seen`.
         let mut applied = self.parts.published.subscribe();
         if seen > *applied.borrow_and_update() {
-            self.state = State::Await(seen, applied, Instant::now() + ASK_EVERY);
+            self.state = State::Await(seen, applied, Instant::now() + STORE_REVISION_CHECK_PERIOD);
             return true;
         }
         let Some(position) = self.parts.logs.history().position_after(seen) else {
@@ -209,8 +211,8 @@ impl<S: Store> Watcher<S> {
     }
 
     /// The error to end with if the store does not have what follows `seen` either, or if what was sent may be wrong.
-    fn expiry(&self) -> Option<WatchEnd> {
-        if let Some(end) = self.outdated() {
+    fn expiry_error(&self) -> Option<WatchEnd> {
+        if let Some(end) = self.outdated_error() {
             return Some(end);
         }
         let oldest = self.parts.source.store.floors().watchable_from;
@@ -219,8 +221,8 @@ impl<S: Store> Watcher<S> {
 
     /// The error to end with if what was sent may be wrong: the cache was found to differ from the store since the
     /// watch began.
-    fn outdated(&self) -> Option<WatchEnd> {
-        let oldest = || self.parts.logs.history().floor().next();
+    fn outdated_error(&self) -> Option<WatchEnd> {
+        let oldest = || self.parts.logs.history().compaction_revision().next();
         self.is_outdated().then(|| self.expired(oldest()))
     }
 
@@ -246,7 +248,7 @@ impl<S: Store> Watcher<S> {
     }
 
     fn update_cursor(&self) {
-        let Progress { next, seen, .. } = self.progress;
+        let WatchProgress { next, seen, .. } = self.progress;
         match self.state {
             State::Live => self.cursor.set_live(next, seen),
             State::Await(..) | State::Initial(..) | State::Replay(_) => self.cursor.set_not_live(seen),
@@ -269,12 +271,12 @@ impl<S: Store> Watcher<S> {
                 State::Await(revision, applied, ask_at) => {
                     let revision = *revision;
                     if *applied.borrow() >= revision {
-                        if self.is_outdated() || !self.join_memory() {
-                            self.leave_memory();
+                        if self.is_outdated() || !self.try_switch_to_live() {
+                            self.switch_to_replay();
                         }
                         Step::Again
                     } else if *ask_at <= Instant::now() {
-                        self.ask_store(revision).await
+                        self.check_store_revision(revision).await
                     } else {
                         Step::Wait
                     }
@@ -301,10 +303,10 @@ impl<S: Store> Watcher<S> {
 
     /// Ends the watch if the store itself has not reached the revision. The revision is then from another incarnation of the
     /// store, and no event would be sent until this store has counted up to it. Cancel safe: the store is asked again.
-    async fn ask_store(&mut self, requested: Revision) -> Step {
+    async fn check_store_revision(&mut self, requested: Revision) -> Step {
         let current = self.parts.source.store.current_revision().await;
         if let State::Await(_, _, ask_at) = &mut self.state {
-            *ask_at = Instant::now() + ASK_EVERY;
+            *ask_at = Instant::now() + STORE_REVISION_CHECK_PERIOD;
         }
         match current {
             Ok(current) if current < requested => {
@@ -332,13 +334,13 @@ impl<S: Store> Watcher<S> {
         if is_live && self.deadline > now && now < ended_at + DRAIN_TIME {
             loop {
                 match self.pull(encoder) {
-                    Ok(Pulled::Frames(bytes)) => return Some(bytes),
-                    Ok(Pulled::NoMatch) => {}
-                    Ok(Pulled::Head(applied)) => {
+                    Ok(LiveRead::Frames(bytes)) => return Some(bytes),
+                    Ok(LiveRead::NoMatch) => {}
+                    Ok(LiveRead::CaughtUp(applied)) => {
                         self.state = State::Ended;
                         return self.bookmark(encoder, applied);
                     }
-                    Ok(Pulled::NotInMemory) | Err(_) => break,
+                    Ok(LiveRead::NotInMemory) | Err(_) => break,
                 }
             }
         }
@@ -382,9 +384,9 @@ impl<S: Store> Watcher<S> {
     }
 
     fn send_initial(&mut self, encoder: &dyn EventEncoder) -> Step {
-        let mut out = BytesMut::with_capacity(BUFFER);
+        let mut out = BytesMut::with_capacity(BUFFER_BYTES);
         let mut count = 0;
-        while out.len() < BUFFER {
+        while out.len() < BUFFER_BYTES {
             let State::Initial(objects, revision) = &mut self.state else {
                 break;
             };
@@ -410,10 +412,10 @@ impl<S: Store> Watcher<S> {
         frames_or_again(out)
     }
 
-    fn pull(&mut self, encoder: &dyn EventEncoder) -> Result<Pulled, WatchEnd> {
+    fn pull(&mut self, encoder: &dyn EventEncoder) -> Result<LiveRead, WatchEnd> {
         let parts = &*self.parts;
         let head = parts.published.head();
-        let live = Live {
+        let live = LiveReader {
             history: parts.logs.history(),
             metrics: &parts.metrics,
             class: &self.class,
@@ -425,17 +427,17 @@ impl<S: Store> Watcher<S> {
 
     fn send_live(&mut self, encoder: &dyn EventEncoder) -> Step {
         match self.pull(encoder) {
-            Ok(Pulled::Frames(bytes)) => Step::Frames(bytes),
-            Ok(Pulled::NoMatch) => Step::Again,
-            Ok(Pulled::Head(applied)) => {
-                let due = self.bookmarks.as_ref().map(Bookmarks::next_at);
+            Ok(LiveRead::Frames(bytes)) => Step::Frames(bytes),
+            Ok(LiveRead::NoMatch) => Step::Again,
+            Ok(LiveRead::CaughtUp(applied)) => {
+                let due = self.bookmarks.as_ref().map(BookmarkSchedule::next_at);
                 if due.is_none_or(|due| due > Instant::now()) {
                     return Step::Wait;
                 }
                 self.bookmark(encoder, applied).map_or(Step::Wait, Step::Frames)
             }
-            Ok(Pulled::NotInMemory) => {
-                self.leave_memory();
+            Ok(LiveRead::NotInMemory) => {
+                self.switch_to_replay();
                 Step::Again
             }
             Err(end) => Step::Failed(end),
@@ -452,8 +454,8 @@ impl<S: Store> Watcher<S> {
     }
 
     /// Continues with the store's history, or ends when that does not reach back far enough.
-    fn leave_memory(&mut self) {
-        match self.expiry() {
+    fn switch_to_replay(&mut self) {
+        match self.expiry_error() {
             Some(end) => self.expire(end),
             None => self.state = State::Replay(Replay::new()),
         }
@@ -466,11 +468,11 @@ impl<S: Store> Watcher<S> {
         if !replay.has_stream() {
             replay.set_stream(self.parts.replays.unpark(self.id));
         }
-        if let Some(end) = self.outdated() {
+        if let Some(end) = self.outdated_error() {
             self.expire(end);
             return Step::Again;
         }
-        if self.join_memory() {
+        if self.try_switch_to_live() {
             return Step::Again;
         }
         self.set_timer();
@@ -484,16 +486,20 @@ impl<S: Store> Watcher<S> {
             () = self.timer.as_mut() => return Step::Again,
         };
         let (signal, _permit) = match next {
-            Ok(Next::Signal(signal, permit)) => (signal, permit),
-            Ok(Next::Nothing) => return Step::Again,
-            Err(StoreError::Compacted { floor, .. }) => {
-                self.expire(self.expired(floor));
+            Ok(ReplaySignal::Signal(signal, permit)) => (signal, permit),
+            Ok(ReplaySignal::Nothing) => return Step::Again,
+            Err(StoreError::Compacted {
+                floor: compaction_revision,
+                ..
+            }) => {
+                self.expire(self.expired(compaction_revision));
                 return Step::Again;
             }
             Err(error) => return Step::Failed(WatchEnd::Store(error)),
         };
         let selection = &self.class.selection;
-        let Filled { frames, end } = replay.fill(signal, &self.parts, selection, &mut self.progress, encoder);
+        let ReplayBuffer { frames, end } =
+            replay.fill(signal, &self.parts, selection, &mut self.progress, encoder);
         // The client may be slow to read the frames, so park the stream. Other watches use the permit meanwhile.
         if !frames.is_empty()
             && end.is_none()

@@ -12,7 +12,7 @@ use crate::audit::{
 const DAY: Duration = Duration::from_hours(24);
 const MEGABYTE: u64 = 1024 * 1024;
 /// How many batches are on their way to the webhook at once.
-const WEBHOOK_BATCHES: usize = 16;
+const WEBHOOK_BATCHES_IN_FLIGHT: usize = 16;
 
 /// The flags of the audit log.
 #[derive(Clone, Debug, PartialEq, Args)]
@@ -274,7 +274,7 @@ impl WebhookFlags {
                 max_size: self.audit_webhook_batch_max_size,
                 max_wait: self.audit_webhook_batch_max_wait.0,
                 throttle: self.audit_webhook_batch_throttle_enable.then_some(throttle),
-                parallel: WEBHOOK_BATCHES,
+                parallel: WEBHOOK_BATCHES_IN_FLIGHT,
             },
             truncate: self.audit_webhook_truncate_enabled.then_some(truncate),
         }))

@@ -19,7 +19,7 @@ pub(super) fn read(path: &Path, program: &Command) -> Result<Vec<Setting>, Confi
         path: path.to_owned(),
         source,
     })?;
-    serde_saphyr::with_deserializer_from_str(&text, |file| file.deserialize_map(Members(program)))
+    serde_saphyr::with_deserializer_from_str(&text, |file| file.deserialize_map(SettingsVisitor(program)))
         .map_err(|error| invalid(path, &error))
 }
 
@@ -34,9 +34,9 @@ pub(super) fn invalid(path: &Path, error: &impl ToString) -> ConfigError {
 }
 
 /// Reads each member as the type of its flag. Null counts as absent.
-struct Members<'a>(&'a Command);
+struct SettingsVisitor<'a>(&'a Command);
 
-impl<'de> Visitor<'de> for Members<'_> {
+impl<'de> Visitor<'de> for SettingsVisitor<'_> {
     type Value = Vec<Setting>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

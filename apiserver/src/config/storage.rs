@@ -8,7 +8,7 @@ use super::{
     error::ConfigError,
     etcd::EtcdFlags,
     settings::StorageConfig,
-    values::{Bytes, Durability, GoDuration},
+    values::{ByteQuantity, Durability, GoDuration},
 };
 
 const DEFAULT_DATA_DIR: &str = "/var/lib/drydock";
@@ -47,7 +47,7 @@ pub struct StorageFlags {
         default_value = "1536Mi",
         value_name = "BYTES"
     )]
-    storage_object_bytes_limit: Bytes,
+    storage_object_bytes_limit: ByteQuantity,
     /// Accept file systems that cannot guarantee that a synced write is on disk: network mounts, overlays, tmpfs.
     #[arg(
         long,

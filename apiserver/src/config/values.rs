@@ -44,9 +44,9 @@ impl fmt::Display for Durability {
 
 /// A number of bytes, whole or with a suffix of two letters: `1536Mi`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Bytes(pub(super) u64);
+pub(super) struct ByteQuantity(pub(super) u64);
 
-impl FromStr for Bytes {
+impl FromStr for ByteQuantity {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {

@@ -100,15 +100,15 @@ impl Discovery {
     #[must_use]
     pub fn respond(&self, path: &str, headers: &HeaderMap) -> Option<Response<ResponseBody>> {
         let path = path.trim_end_matches('/');
-        let wanted = matches!(path, "/apis" | "/api").then(|| asked_form(headers));
+        let wanted = matches!(path, "/apis" | "/api").then(|| requested_format(headers));
         match wanted {
-            Some(Form::Aggregated) if path == "/apis" => {
-                Some(tagged(&self.aggregated, &self.entity_tag, headers))
+            Some(DiscoveryFormat::Aggregated) if path == "/apis" => {
+                Some(respond_with_etag(&self.aggregated, &self.entity_tag, headers))
             }
-            Some(Form::Aggregated) if self.documents.contains_key("/api") => {
-                Some(tagged(&self.aggregated_core, &self.core_entity_tag, headers))
-            }
-            Some(Form::Unacceptable) if self.documents.contains_key(path) => {
+            Some(DiscoveryFormat::Aggregated) if self.documents.contains_key("/api") => Some(
+                respond_with_etag(&self.aggregated_core, &self.core_entity_tag, headers),
+            ),
+            Some(DiscoveryFormat::Unacceptable) if self.documents.contains_key(path) => {
                 Some(ApiError::not_acceptable(crate::request::negotiate::OBJECT_TYPES).into_response())
             }
             _ => self.documents.get(path).map(|document| {
@@ -122,14 +122,14 @@ impl Discovery {
     }
 }
 
-enum Form {
+enum DiscoveryFormat {
     Aggregated,
     Legacy,
     Unacceptable,
 }
 
 /// The first clause of `Accept` that can be served: aggregated discovery in v2, or plain JSON.
-fn asked_form(headers: &HeaderMap) -> Form {
+fn requested_format(headers: &HeaderMap) -> DiscoveryFormat {
     let texts: Vec<&str> = headers
         .get_all(ACCEPT)
         .iter()
@@ -151,20 +151,20 @@ fn asked_form(headers: &HeaderMap) -> Form {
             "application/json"
                 if has("as=APIGroupDiscoveryList") && has("g=apidiscovery.k8s.io") && has("v=v2") =>
             {
-                return Form::Aggregated;
+                return DiscoveryFormat::Aggregated;
             }
-            "application/json" | "*/*" | "application/*" if is_plain => return Form::Legacy,
+            "application/json" | "*/*" | "application/*" if is_plain => return DiscoveryFormat::Legacy,
             _ => {}
         }
     }
     if clauses.is_empty() {
-        Form::Legacy
+        DiscoveryFormat::Legacy
     } else {
-        Form::Unacceptable
+        DiscoveryFormat::Unacceptable
     }
 }
 
-fn tagged(document: &Bytes, tag: &HeaderValue, headers: &HeaderMap) -> Response<ResponseBody> {
+fn respond_with_etag(document: &Bytes, tag: &HeaderValue, headers: &HeaderMap) -> Response<ResponseBody> {
     let unchanged = headers.get(IF_NONE_MATCH) == Some(tag);
     let body = if unchanged {
         ResponseBody::empty()
@@ -251,7 +251,7 @@ fn storage_version_hash(resource: &Resource) -> String {
     let text = format!(
         "{}/{}/{}",
         resource.group,
-        resource.storage_face().version,
+        resource.storage_version().version,
         resource.kind
     );
     let hash = digest(&SHA256, text.as_bytes());
@@ -262,7 +262,7 @@ fn resource_list(catalog: &Catalog, group: &str, version: &str) -> Value {
     let mut entries: Vec<(String, Value)> = Vec::new();
     for endpoint in catalog.of_group_version(group, version) {
         let resource = endpoint.resource();
-        let names = endpoint.face().names;
+        let names = endpoint.served_version().names;
         let mut entry = json!({
             "name": names.plural,
             "singularName": names.singular,
@@ -280,7 +280,7 @@ fn resource_list(catalog: &Catalog, group: &str, version: &str) -> Value {
             }
         }
         entries.push((names.plural.to_owned(), entry));
-        for subresource in resource.subresources(endpoint.face()) {
+        for subresource in resource.subresources(endpoint.served_version()) {
             let name = format!("{}/{}", names.plural, subresource.name);
             let mut entry = json!({
                 "name": name,
@@ -333,7 +333,7 @@ fn aggregated_document(catalog: &Catalog, groups: &[&str]) -> Value {
 }
 
 fn aggregated_resource(endpoint: &Endpoint) -> Value {
-    let (resource, face) = (endpoint.resource(), endpoint.face());
+    let (resource, face) = (endpoint.resource(), endpoint.served_version());
     let (names, version) = (face.names, face.version);
     let kind = |kind: &str| json!({ "group": resource.group, "version": version, "kind": kind });
     let subresources: Vec<Value> = resource

@@ -18,14 +18,14 @@ use zeroize::Zeroizing;
 const API_VERSION: &str = "apiserver.config.k8s.io/v1";
 const KIND: &str = "EncryptionConfiguration";
 /// The default timeout for a call to a KMS plugin.
-const TIMEOUT: &str = "3s";
+const DEFAULT_KMS_TIMEOUT: &str = "3s";
 /// The pattern `*.*`, which matches every resource.
-const ANYTHING: Pattern<'static> = Pattern {
+const ALL_RESOURCES: Pattern<'static> = Pattern {
     resource: "*",
     group: "*",
 };
 /// The maximum length of each list in the file: far more than any key rotation needs.
-const MOST: usize = 256;
+const MAX_LIST_LENGTH: usize = 256;
 
 /// What is wrong with a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -213,14 +213,14 @@ pub(super) fn unmatched(patterns: &[String], stored: &[(&str, &str)]) -> Vec<Str
 }
 
 /// A parsed encryption rule, before any KMS plugin is contacted.
-pub(super) struct RulePlan {
+pub(super) struct ParsedRule {
     pub(super) resources: Vec<String>,
-    pub(super) providers: Vec<ProviderPlan>,
+    pub(super) providers: Vec<ParsedProvider>,
 }
 
 /// A parsed provider, before its KMS plugin is contacted.
 #[derive(Clone)]
-pub(super) enum ProviderPlan {
+pub(super) enum ParsedProvider {
     Identity,
     Static(Arc<StaticKeys>),
     Kms(KmsOptions),
@@ -235,20 +235,20 @@ pub fn check(content: &[u8]) -> Result<(), ConfigurationError> {
 }
 
 /// Reads the content of a file.
-pub(super) fn parse(content: &[u8]) -> Result<Vec<RulePlan>, ConfigurationError> {
+pub(super) fn parse(content: &[u8]) -> Result<Vec<ParsedRule>, ConfigurationError> {
     if content.is_empty() {
         return Err(ConfigurationError::Empty);
     }
     let text = std::str::from_utf8(content).map_err(|error| ConfigurationError::Yaml(error.to_string()))?;
     let configuration: Configuration =
-        serde_saphyr::from_str(text).map_err(|error| ConfigurationError::Yaml(place_of(&error)))?;
+        serde_saphyr::from_str(text).map_err(|error| ConfigurationError::Yaml(redact_parse_error(&error)))?;
     if (configuration.api_version.as_str(), configuration.kind.as_str()) != (API_VERSION, KIND) {
         return Err(ConfigurationError::Kind {
             kind: configuration.kind,
             api_version: configuration.api_version,
         });
     }
-    let mut check = Check::default();
+    let mut check = ConfigValidator::default();
     let elements = check.elements(configuration.resources);
     if check.errors.is_empty() {
         rules(elements)
@@ -259,10 +259,10 @@ pub(super) fn parse(content: &[u8]) -> Result<Vec<RulePlan>, ConfigurationError>
 
 /// Builds one rule for each resource pattern. If a later entry repeats a pattern, its providers are appended, and so only
 /// decrypt.
-fn rules(elements: Vec<RulePlan>) -> Result<Vec<RulePlan>, ConfigurationError> {
-    let mut rules: Vec<RulePlan> = Vec::new();
-    let position = |rules: &[RulePlan], name: &str| {
-        let is_named = |rule: &RulePlan| rule.resources.iter().any(|one| one == name);
+fn rules(elements: Vec<ParsedRule>) -> Result<Vec<ParsedRule>, ConfigurationError> {
+    let mut rules: Vec<ParsedRule> = Vec::new();
+    let position = |rules: &[ParsedRule], name: &str| {
+        let is_named = |rule: &ParsedRule| rule.resources.iter().any(|one| one == name);
         rules.iter().position(is_named)
     };
     for element in elements {
@@ -277,7 +277,7 @@ fn rules(elements: Vec<RulePlan>) -> Result<Vec<RulePlan>, ConfigurationError> {
             let providers = element.providers.iter().cloned();
             match position(&rules, &resource).and_then(|at| rules.get_mut(at)) {
                 Some(rule) => rule.providers.extend(providers),
-                None => rules.push(RulePlan {
+                None => rules.push(ParsedRule {
                     resources: vec![resource],
                     providers: providers.collect(),
                 }),
@@ -289,7 +289,7 @@ fn rules(elements: Vec<RulePlan>) -> Result<Vec<RulePlan>, ConfigurationError> {
 
 /// Reduces a parser error to its first line, without quoted text. The parser may quote an encryption key: as a value of the wrong
 /// type, or as part of a field name if the space after the colon is missing.
-fn place_of(error: &serde_saphyr::Error) -> String {
+fn redact_parse_error(error: &serde_saphyr::Error) -> String {
     let text = error.to_string();
     let line = text.lines().next().unwrap_or_default();
     match line.find("invalid ") {
@@ -304,12 +304,12 @@ fn place_of(error: &serde_saphyr::Error) -> String {
 
 /// Collects what is wrong.
 #[derive(Default)]
-struct Check {
+struct ConfigValidator {
     errors: Vec<String>,
     kms_names: BTreeSet<String>,
 }
 
-impl Check {
+impl ConfigValidator {
     fn required(&mut self, path: &str, text: &str) {
         self.errors.push(format!("{path}: Required value: {text}"));
     }
@@ -320,15 +320,15 @@ impl Check {
     }
 
     fn count(&mut self, path: &str, count: usize) -> bool {
-        if count > MOST {
+        if count > MAX_LIST_LENGTH {
             self.errors.push(format!(
-                "{path}: Too many: {count}: must have at most {MOST} items"
+                "{path}: Too many: {count}: must have at most {MAX_LIST_LENGTH} items"
             ));
         }
-        count <= MOST
+        count <= MAX_LIST_LENGTH
     }
 
-    fn elements(&mut self, configured: Vec<ResourceConfiguration>) -> Vec<RulePlan> {
+    fn elements(&mut self, configured: Vec<ResourceConfiguration>) -> Vec<ParsedRule> {
         if configured.is_empty() {
             self.required("resources", "at least one resources is required");
         }
@@ -351,7 +351,7 @@ impl Check {
             for (at, provider) in one.providers.into_iter().enumerate() {
                 providers.extend(self.provider(&format!("{providers_path}[{at}]"), provider));
             }
-            elements.push(RulePlan {
+            elements.push(ParsedRule {
                 resources: one.resources,
                 providers,
             });
@@ -366,7 +366,7 @@ impl Check {
         if !self.count(path, resources.len()) {
             return;
         }
-        let (has_duplicates, has_overlaps) = clashes(resources);
+        let (has_duplicates, has_overlaps) = duplicates_and_overlaps(resources);
         for (is_so, text) in [
             (
                 has_duplicates,
@@ -411,7 +411,7 @@ impl Check {
         }
     }
 
-    fn provider(&mut self, path: &str, provider: ProviderConfiguration) -> Option<ProviderPlan> {
+    fn provider(&mut self, path: &str, provider: ProviderConfiguration) -> Option<ParsedProvider> {
         let ProviderConfiguration {
             aesgcm,
             aescbc,
@@ -441,7 +441,7 @@ impl Check {
             ),
         }
         if let Some(kms) = kms {
-            return self.kms(&format!("{path}.kms"), kms).map(ProviderPlan::Kms);
+            return self.kms(&format!("{path}.kms"), kms).map(ParsedProvider::Kms);
         }
         let keys = [
             (CipherKind::AesGcm, aesgcm),
@@ -450,10 +450,10 @@ impl Check {
         ];
         let keys = keys.into_iter().find_map(|(kind, keys)| Some((kind, keys?)));
         let Some((kind, keys)) = keys else {
-            return identity.map(|Identity {}| ProviderPlan::Identity);
+            return identity.map(|Identity {}| ParsedProvider::Identity);
         };
         let keys = self.keys(&format!("{path}.{}.keys", kind.name()), kind, keys.keys);
-        Some(ProviderPlan::Static(Arc::new(StaticKeys { kind, keys })))
+        Some(ParsedProvider::Static(Arc::new(StaticKeys { kind, keys })))
     }
 
     fn keys(&mut self, path: &str, kind: CipherKind, keys: Vec<Key>) -> Vec<StaticKey> {
@@ -511,7 +511,10 @@ impl Check {
             let text = format!("duplicate KMS provider name {}, names must be unique", kms.name);
             self.invalid(&at("name"), &quoted(&kms.name), &text);
         }
-        let timeout = self.timeout(&at("timeout"), kms.timeout.as_deref().unwrap_or(TIMEOUT));
+        let timeout = self.timeout(
+            &at("timeout"),
+            kms.timeout.as_deref().unwrap_or(DEFAULT_KMS_TIMEOUT),
+        );
         let endpoint = if kms.endpoint.is_empty() {
             self.invalid(&at("endpoint"), "\"\"", "endpoint is a mandatory field for a kms");
             None
@@ -571,7 +574,7 @@ impl Check {
 
 /// Returns whether the list has duplicate patterns, and whether it has overlapping patterns. As in kube-apiserver, a repeated
 /// wildcard counts as both.
-fn clashes(resources: &[String]) -> (bool, bool) {
+fn duplicates_and_overlaps(resources: &[String]) -> (bool, bool) {
     let patterns: Vec<_> = resources.iter().map(|text| Pattern::parse(text)).collect();
     let (mut has_duplicates, mut has_overlaps) = (false, false);
     for (index, one) in patterns.iter().enumerate() {
@@ -581,7 +584,7 @@ fn clashes(resources: &[String]) -> (bool, bool) {
                 continue;
             }
             let is_wildcard = one.resource == "*" || other.resource == "*";
-            has_overlaps |= *one == ANYTHING || (one.group == other.group && is_wildcard);
+            has_overlaps |= *one == ALL_RESOURCES || (one.group == other.group && is_wildcard);
         }
     }
     (has_duplicates, has_overlaps)

@@ -26,11 +26,11 @@ pub fn fuzz_configuration(bytes: &[u8]) {
 /// # Panics
 /// If an authenticated cipher accepts the bytes, or a KMS envelope with an invalid key ID is decoded.
 pub fn fuzz_sealed_value(bytes: &[u8]) {
-    static SEALER: OnceLock<Option<Sealer>> = OnceLock::new();
-    let Some(all) = SEALER.get_or_init(sealer) else {
+    static TRANSFORMER: OnceLock<Option<Sealer>> = OnceLock::new();
+    let Some(all) = TRANSFORMER.get_or_init(build_transformer) else {
         return;
     };
-    let Some((kind, sealed)) = bytes.split_first() else {
+    let Some((kind, encrypted)) = bytes.split_first() else {
         return;
     };
     let prefix = match kind % 4 {
@@ -38,7 +38,7 @@ pub fn fuzz_sealed_value(bytes: &[u8]) {
         1 => "k8s:enc:aescbc:v1:k:",
         2 => "k8s:enc:secretbox:v1:k:",
         _ => {
-            if let Ok(object) = decode_envelope(sealed) {
+            if let Ok(object) = decode_envelope(encrypted) {
                 assert!(!object.key_id.is_empty() && object.key_id.len() <= 1024);
             }
             return;
@@ -46,12 +46,12 @@ pub fn fuzz_sealed_value(bytes: &[u8]) {
     };
     let key = "g/r/n/a";
     // Only CBC, which has no integrity check, may decrypt arbitrary bytes without an error.
-    let opened = all.open(key, prefix, sealed.to_vec());
+    let opened = all.open(key, prefix, encrypted.to_vec());
     assert!(opened.is_err() || kind % 4 == 1);
-    all.is_stale(key, prefix, sealed);
+    all.is_stale(key, prefix, encrypted);
 }
 
-fn sealer() -> Option<Sealer> {
+fn build_transformer() -> Option<Sealer> {
     let keys = |kind| {
         let key = StaticKey::new(kind, "k", &Zeroizing::new(vec![7; 32]))?;
         Some(Provider::Static(Arc::new(StaticKeys {

@@ -21,13 +21,13 @@ use uuid::Uuid;
 use zeroize::Zeroizing;
 
 pub use self::file::{ConfigurationError, check};
-use self::file::{ProviderPlan, RulePlan};
+use self::file::{ParsedProvider, ParsedRule};
 pub use self::fuzz::{fuzz_configuration, fuzz_sealed_value};
 
 /// The name of the health check of the KMS plugins.
-const KEY_SERVICES: &str = "kms-providers";
+const KMS_HEALTH_CHECK: &str = "kms-providers";
 /// The largest file that is read.
-const MOST_BYTES: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Why encryption cannot be configured.
 #[derive(Debug, thiserror::Error)]
@@ -43,14 +43,14 @@ pub enum EncryptionError {
     },
     /// The file is world-writable, so anyone could change the keys.
     #[error("encryption provider configuration file {path:?} may be written by everybody (mode {mode:o})")]
-    OpenToAll {
+    WorldWritable {
         /// The file.
         path: PathBuf,
         /// Its mode.
         mode: u32,
     },
     /// The file is larger than any configuration.
-    #[error("encryption provider configuration file {path:?} has more than {MOST_BYTES} bytes")]
+    #[error("encryption provider configuration file {path:?} has more than {MAX_FILE_BYTES} bytes")]
     TooLarge {
         /// The file.
         path: PathBuf,
@@ -74,36 +74,36 @@ pub enum EncryptionError {
     },
     /// A KMS plugin of the reloaded configuration is unhealthy, so that configuration is not applied.
     #[error("{0}")]
-    Unwell(String),
+    KmsUnhealthy(String),
     /// The task that loads the configuration panicked.
     #[error("reading the encryption provider configuration panicked")]
     Panicked,
 }
 
 /// A file that was read, and its digest.
-struct Content {
+struct ConfigFileContent {
     bytes: Zeroizing<Vec<u8>>,
     digest: Vec<u8>,
 }
 
 /// Encryption at rest of this process.
 pub struct Encryption {
-    configured: Option<Configured>,
+    configured: Option<ActiveEncryption>,
 }
 
-struct Configured {
+struct ActiveEncryption {
     path: PathBuf,
     /// The SHA-256 digest of the file as read at startup.
     digest: Vec<u8>,
     /// The resource patterns of the active configuration.
     patterns: ArcSwap<Vec<String>>,
-    sealer: Arc<Sealer>,
-    services: Services,
+    transformer: Arc<Sealer>,
+    services: KmsClientContext,
 }
 
 /// The shared state that every KMS client is started with.
 #[derive(Clone)]
-struct Services {
+struct KmsClientContext {
     generation: Arc<AtomicU64>,
     clock: Arc<dyn Clock>,
     metrics: SealMetrics,
@@ -120,7 +120,7 @@ impl Encryption {
             return Ok(Self { configured: None });
         };
         let load = move || {
-            let services = Services {
+            let services = KmsClientContext {
                 generation: Arc::default(),
                 clock: Arc::new(SystemClock),
                 metrics: SealMetrics::new(&Uuid::new_v4().to_string()),
@@ -129,11 +129,11 @@ impl Encryption {
             let rules = rules(&path, &content, &services)?;
             let (generation, metrics) = (Arc::clone(&services.generation), services.metrics.clone());
             Ok(Self {
-                configured: Some(Configured {
+                configured: Some(ActiveEncryption {
                     path,
                     digest: content.digest,
                     patterns: ArcSwap::new(patterns(&rules)),
-                    sealer: Arc::new(Sealer::new(rules, generation, metrics)),
+                    transformer: Arc::new(Sealer::new(rules, generation, metrics)),
                     services,
                 }),
             })
@@ -144,9 +144,9 @@ impl Encryption {
 
     /// The transformer that encrypts and decrypts stored values. Without a configuration, it encrypts nothing.
     #[must_use]
-    pub fn seal(&self) -> Arc<dyn Seal> {
+    pub fn transformer(&self) -> Arc<dyn Seal> {
         match &self.configured {
-            Some(configured) => Arc::<Sealer>::clone(&configured.sealer),
+            Some(configured) => Arc::<Sealer>::clone(&configured.transformer),
             None => Arc::new(Unsealed),
         }
     }
@@ -168,13 +168,13 @@ impl Encryption {
 
     /// The health check of the KMS plugins. `None` if there are no plugins and no reload can add any.
     pub(crate) fn check(&self, is_reloaded: bool) -> Option<(&'static str, Probe)> {
-        let sealer = &self.configured.as_ref()?.sealer;
-        if !is_reloaded && sealer.key_services().is_empty() {
+        let transformer = &self.configured.as_ref()?.transformer;
+        if !is_reloaded && transformer.key_services().is_empty() {
             return None;
         }
-        let sealer = Arc::clone(sealer);
+        let transformer = Arc::clone(transformer);
         let probe: Probe = Box::new(move || {
-            let services = sealer.key_services();
+            let services = transformer.key_services();
             let services = services.iter().enumerate();
             let troubles =
                 services.filter_map(|(index, kms)| Some(format!("kms-provider-{index}: {}", kms.trouble()?)));
@@ -184,7 +184,7 @@ impl Encryption {
                 several => Err(format!("[{}]", several.join(", "))),
             }
         });
-        Some((KEY_SERVICES, probe))
+        Some((KMS_HEALTH_CHECK, probe))
     }
 }
 
@@ -196,7 +196,7 @@ fn patterns(rules: &[Rule]) -> Arc<Vec<String>> {
 }
 
 /// Reads the file, which holds keys.
-fn read(path: &Path) -> Result<Content, EncryptionError> {
+fn read(path: &Path) -> Result<ConfigFileContent, EncryptionError> {
     use std::io::Read as _;
     let failed = |source| EncryptionError::Read {
         path: path.to_owned(),
@@ -206,7 +206,7 @@ fn read(path: &Path) -> Result<Content, EncryptionError> {
     let metadata = file.metadata().map_err(failed)?;
     let mode = metadata.mode() & 0o777;
     if mode & 0o002 != 0 {
-        return Err(EncryptionError::OpenToAll {
+        return Err(EncryptionError::WorldWritable {
             path: path.to_owned(),
             mode,
         });
@@ -220,9 +220,9 @@ fn read(path: &Path) -> Result<Content, EncryptionError> {
     }
     // Allocate the whole buffer at once: a reallocation would leave a copy of the keys in memory that is not zeroized.
     let mut bytes = Zeroizing::new(Vec::with_capacity(
-        usize::try_from(metadata.len().min(MOST_BYTES)).unwrap_or_default() + 1,
+        usize::try_from(metadata.len().min(MAX_FILE_BYTES)).unwrap_or_default() + 1,
     ));
-    let limit = MOST_BYTES + 1;
+    let limit = MAX_FILE_BYTES + 1;
     file.take(limit).read_to_end(&mut bytes).map_err(failed)?;
     if bytes.len() as u64 == limit {
         return Err(EncryptionError::TooLarge {
@@ -230,27 +230,31 @@ fn read(path: &Path) -> Result<Content, EncryptionError> {
         });
     }
     let digest = digest(&SHA256, &bytes).as_ref().to_vec();
-    Ok(Content { bytes, digest })
+    Ok(ConfigFileContent { bytes, digest })
 }
 
 /// Parses the file into rules, and starts their KMS clients. Blocks until each plugin has been asked for its status once.
-fn rules(path: &Path, content: &Content, services: &Services) -> Result<Vec<Rule>, EncryptionError> {
+fn rules(
+    path: &Path,
+    content: &ConfigFileContent,
+    services: &KmsClientContext,
+) -> Result<Vec<Rule>, EncryptionError> {
     let plans = file::parse(&content.bytes).map_err(|source| EncryptionError::Configuration {
         path: path.to_owned(),
         source,
     })?;
     let started = start(&plans, services)?;
-    let provider = |plan: ProviderPlan| {
+    let provider = |plan: ParsedProvider| {
         Ok(match plan {
-            ProviderPlan::Identity => Provider::Identity,
-            ProviderPlan::Static(keys) => Provider::Static(keys),
-            ProviderPlan::Kms(options) => Provider::Kms(match started.get(&options.name) {
+            ParsedProvider::Identity => Provider::Identity,
+            ParsedProvider::Static(keys) => Provider::Static(keys),
+            ParsedProvider::Kms(options) => Provider::Kms(match started.get(&options.name) {
                 Some(kms) => Arc::clone(kms),
                 None => start_one(options, services)?,
             }),
         })
     };
-    let rule = |plan: RulePlan| {
+    let rule = |plan: ParsedRule| {
         Ok(Rule {
             resources: plan.resources,
             providers: plan
@@ -265,11 +269,14 @@ fn rules(path: &Path, content: &Content, services: &Services) -> Result<Vec<Rule
 
 /// Starts one client for each KMS plugin name, which several rules may share. The plugins are asked concurrently, so that the
 /// timeouts of unresponsive plugins do not add up.
-fn start(plans: &[RulePlan], services: &Services) -> Result<BTreeMap<String, Arc<Kms>>, EncryptionError> {
+fn start(
+    plans: &[ParsedRule],
+    services: &KmsClientContext,
+) -> Result<BTreeMap<String, Arc<Kms>>, EncryptionError> {
     let providers = plans.iter().flat_map(|plan| &plan.providers);
     let options = providers.filter_map(|provider| match provider {
-        ProviderPlan::Kms(options) => Some((options.name.as_str(), options)),
-        ProviderPlan::Identity | ProviderPlan::Static(_) => None,
+        ParsedProvider::Kms(options) => Some((options.name.as_str(), options)),
+        ParsedProvider::Identity | ParsedProvider::Static(_) => None,
     });
     let options: BTreeMap<_, _> = options.collect();
     std::thread::scope(|scope| {
@@ -290,7 +297,7 @@ fn start(plans: &[RulePlan], services: &Services) -> Result<BTreeMap<String, Arc
     })
 }
 
-fn start_one(options: KmsOptions, services: &Services) -> Result<Arc<Kms>, EncryptionError> {
+fn start_one(options: KmsOptions, services: &KmsClientContext) -> Result<Arc<Kms>, EncryptionError> {
     let name = options.name.clone();
     let started = Kms::start(
         options,

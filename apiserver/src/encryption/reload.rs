@@ -7,18 +7,18 @@ use std::time::Duration;
 use drydock_storage::seal::{Rule, key_services};
 use tokio_util::sync::CancellationToken;
 
-use super::{Configured, Content, Encryption, EncryptionError, patterns, read, rules};
+use super::{ActiveEncryption, ConfigFileContent, Encryption, EncryptionError, patterns, read, rules};
 
 /// How often the file is checked for changes. kube-apiserver checks once a minute.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const FILE_POLL_PERIOD: Duration = Duration::from_secs(5);
 /// The minimum time that a new configuration's KMS plugins get to become healthy.
-const WELL_WITHIN: Duration = Duration::from_secs(10);
+const KMS_HEALTHY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often unhealthy KMS plugins are polled during that time.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const KMS_POLL_PERIOD: Duration = Duration::from_secs(1);
 
 impl Encryption {
     /// Polls the file and applies its changes, until `stopped`.
-    pub(crate) async fn follow_file(self: Arc<Self>, stopped: CancellationToken, on_reload: impl Fn(&Self)) {
+    pub(crate) async fn poll_file(self: Arc<Self>, stopped: CancellationToken, on_reload: impl Fn(&Self)) {
         let Some(configured) = &self.configured else {
             return;
         };
@@ -27,7 +27,7 @@ impl Encryption {
         loop {
             tokio::select! {
                 () = stopped.cancelled() => return,
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(FILE_POLL_PERIOD) => {}
             }
             let (outcome, now) = tokio::select! {
                 () = stopped.cancelled() => return,
@@ -59,7 +59,7 @@ impl Encryption {
     }
 }
 
-impl Configured {
+impl ActiveEncryption {
     /// Applies the file and returns its digest, unless that digest equals `in_force`.
     pub(super) async fn reload(
         &self,
@@ -68,13 +68,13 @@ impl Configured {
     ) -> Result<Option<Vec<u8>>, EncryptionError> {
         let (path, services, in_force) = (self.path.clone(), self.services.clone(), in_force.to_vec());
         let stopped = stopped.clone();
-        let load = move || -> Result<Option<(Content, Vec<Rule>)>, EncryptionError> {
+        let load = move || -> Result<Option<(ConfigFileContent, Vec<Rule>)>, EncryptionError> {
             let content = read(&path)?;
             if content.digest == in_force {
                 return Ok(None);
             }
             let rules = rules(&path, &content, &services)?;
-            wait_until_well(&rules, &stopped)?;
+            wait_until_healthy(&rules, &stopped)?;
             Ok(Some((content, rules)))
         };
         let loaded = tokio::task::spawn_blocking(load).await;
@@ -82,25 +82,25 @@ impl Configured {
             return Ok(None);
         };
         self.patterns.store(patterns(&rules));
-        self.sealer.replace(rules);
+        self.transformer.replace(rules);
         Ok(Some(content.digest))
     }
 }
 
-/// Blocks until all KMS plugins are healthy, or `WELL_WITHIN` has passed. After `stopped`, no further call is started.
-fn wait_until_well(rules: &[Rule], stopped: &CancellationToken) -> Result<(), EncryptionError> {
+/// Blocks until all KMS plugins are healthy, or `KMS_HEALTHY_TIMEOUT` has passed. After `stopped`, no further call is started.
+fn wait_until_healthy(rules: &[Rule], stopped: &CancellationToken) -> Result<(), EncryptionError> {
     let services = key_services(rules);
-    let mut left = WELL_WITHIN;
+    let mut left = KMS_HEALTHY_TIMEOUT;
     loop {
         let troubles: Vec<_> = services.iter().filter_map(|kms| kms.trouble()).collect();
         if troubles.is_empty() {
             return Ok(());
         }
         if left.is_zero() || stopped.is_cancelled() {
-            return Err(EncryptionError::Unwell(troubles.join(", ")));
+            return Err(EncryptionError::KmsUnhealthy(troubles.join(", ")));
         }
-        std::thread::sleep(ASK_EVERY);
-        left = left.saturating_sub(ASK_EVERY);
+        std::thread::sleep(KMS_POLL_PERIOD);
+        left = left.saturating_sub(KMS_POLL_PERIOD);
         for kms in services.iter().filter(|kms| kms.trouble().is_some()) {
             if !stopped.is_cancelled() {
                 kms.ask();

@@ -323,7 +323,13 @@ async fn a_file_that_everybody_may_write_is_refused() {
 async fn without_a_configuration_nothing_is_sealed_or_checked() {
     let none = Encryption::load(None).await.unwrap();
     assert!(none.check(true).is_none());
-    assert!(none.seal().seal(KEY, Vec::new()).unwrap().key_id.is_empty());
+    assert!(
+        none.transformer()
+            .seal(KEY, Vec::new())
+            .unwrap()
+            .key_id
+            .is_empty()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -386,10 +392,10 @@ async fn another_file_is_put_into_force_and_a_bad_one_is_not() {
     let (old, new) = (key("aesgcm", "old", 1, 32), key("secretbox", "new", 2, 32));
     write(&providers(&old));
     let encryption = Arc::new(load(&path).await.unwrap());
-    let seal = encryption.seal();
+    let seal = encryption.transformer();
     let sealed = seal.seal(KEY, b"x".to_vec()).unwrap();
     let stopped = CancellationToken::new();
-    let following = tokio::spawn(Arc::clone(&encryption).follow_file(stopped.clone(), |_| {}));
+    let following = tokio::spawn(Arc::clone(&encryption).poll_file(stopped.clone(), |_| {}));
     let mut registry = Registry::default();
     encryption.register_metrics(&mut registry);
     let shows = |text: &str| {
@@ -431,7 +437,7 @@ async fn key_services_have_health_checks() {
         assert_eq!((name, probe()), ("kms-providers", Ok(())));
     }
     plugin.change(|it| it.healthz = "broken".to_owned());
-    for kms in encryption.configured.as_ref().unwrap().sealer.key_services() {
+    for kms in encryption.configured.as_ref().unwrap().transformer.key_services() {
         tokio::task::spawn_blocking(move || kms.ask()).await.unwrap();
     }
     let text = |number: usize, name: &str| {
@@ -464,7 +470,7 @@ async fn a_key_service_is_one_whatever_the_number_of_resources() {
             .configured
             .as_ref()
             .unwrap()
-            .sealer
+            .transformer
             .key_services()
             .len(),
         1
@@ -492,7 +498,7 @@ async fn a_key_service_that_does_not_seal_is_not_put_into_force() {
         .await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("failed to encrypt DEK"), "{refused}");
-    let prefix = || encryption.seal().seal(KEY, Vec::new()).unwrap().key_id;
+    let prefix = || encryption.transformer().seal(KEY, Vec::new()).unwrap().key_id;
     assert_eq!(prefix(), "k8s:enc:aesgcm:v1:old:");
     plugin.change(|it| it.fails_to_encrypt = false);
     let reloaded = configured

@@ -15,14 +15,14 @@ const MAX_CAUSES_BYTES: usize = 28 * 1024;
 const MAX_NAME_BYTES: usize = 1024;
 
 /// Cuts a message that is too long.
-pub(super) fn cut_message(message: &mut Cow<'static, str>) {
+pub(super) fn truncate_message(message: &mut Cow<'static, str>) {
     if let Cow::Owned(cut) = excerpt::cut(message, MAX_MESSAGE_BYTES) {
         *message = Cow::Owned(cut);
     }
 }
 
 /// The name, cut if it is too long.
-pub(super) fn cut_name(name: &str) -> Cow<'_, str> {
+pub(super) fn truncate_name(name: &str) -> Cow<'_, str> {
     excerpt::cut(name, MAX_NAME_BYTES)
 }
 
@@ -32,7 +32,7 @@ pub(super) fn first_causes(causes: impl IntoIterator<Item = StatusCause>) -> Vec
     let mut kept = Vec::new();
     for mut cause in causes.into_iter().take(MAX_ERRORS) {
         if kept.is_empty() {
-            cause.field = cut_name(&cause.field).into_owned();
+            cause.field = truncate_name(&cause.field).into_owned();
             cause.message = excerpt::cut(&cause.message, MAX_CAUSES_BYTES / 2).into_owned();
         }
         let Some(rest) = left.checked_sub(cause.field.len() + cause.message.len()) else {

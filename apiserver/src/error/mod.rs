@@ -78,7 +78,7 @@ impl ApiError {
     }
 
     fn from_status(mut status: Status) -> Self {
-        limits::cut_message(&mut status.message);
+        limits::truncate_message(&mut status.message);
         Self(Box::new(Inner {
             status,
             encoding: Encoding::Status,
@@ -94,9 +94,9 @@ impl ApiError {
         error
     }
 
-    fn about(mut self, object: GroupResource<'_>, name: &str) -> Self {
+    fn with_object(mut self, object: GroupResource<'_>, name: &str) -> Self {
         let details = self.0.status.details.get_or_insert_default();
-        details.name = limits::cut_name(name).into_owned();
+        details.name = limits::truncate_name(name).into_owned();
         object.group.clone_into(&mut details.group);
         object.resource.clone_into(&mut details.kind);
         self
@@ -136,7 +136,7 @@ impl ApiError {
     fn escaped(mut self) -> Self {
         if let Cow::Owned(escaped) = escape_html(&self.0.status.message) {
             self.0.status.message = Cow::Owned(escaped);
-            limits::cut_message(&mut self.0.status.message);
+            limits::truncate_message(&mut self.0.status.message);
         }
         self
     }

@@ -36,7 +36,7 @@ impl ApiError {
             Reason::NotFound,
             format!("{resource} {} not found", quoted_name(name)),
         )
-        .about(resource, name)
+        .with_object(resource, name)
     }
 
     /// 409: an object with this name exists.
@@ -46,7 +46,7 @@ impl ApiError {
             Reason::AlreadyExists,
             format!("{resource} {} already exists", quoted_name(name)),
         )
-        .about(resource, name)
+        .with_object(resource, name)
     }
 
     /// 409: an object with this name exists and is being deleted.
@@ -59,7 +59,7 @@ impl ApiError {
                 quoted_name(name)
             ),
         )
-        .about(resource, name)
+        .with_object(resource, name)
     }
 
     /// 409, retry after 1 s: every name that was generated is in use.
@@ -72,7 +72,7 @@ impl ApiError {
                 quoted_name(name)
             ),
         )
-        .about(resource, name)
+        .with_object(resource, name)
         .retry_after(1)
     }
 
@@ -86,7 +86,7 @@ impl ApiError {
                 quoted_name(name)
             ),
         )
-        .about(resource, name)
+        .with_object(resource, name)
     }
 
     /// 422: a patch changes `metadata.uid`.
@@ -160,7 +160,7 @@ impl ApiError {
             Reason::Invalid,
             format!("{kind} {} is invalid: {list}", quoted_name(name)),
         )
-        .about(kind, name)
+        .with_object(kind, name)
         .causes(causes)
     }
 
@@ -173,7 +173,7 @@ impl ApiError {
             field: error.field().to_owned(),
         });
         Self::new(Reason::Invalid, errors.invalid_message(&kind.to_string(), name))
-            .about(kind, name)
+            .with_object(kind, name)
             .causes(causes)
     }
 
@@ -185,7 +185,7 @@ impl ApiError {
         } else {
             format!("{resource} {} is forbidden: {why}", quoted_name(name))
         };
-        Self::new(Reason::Forbidden, message).about(resource, name)
+        Self::new(Reason::Forbidden, message).with_object(resource, name)
     }
 
     /// 403: no new objects in a namespace that is being deleted. Clients match the cause.
@@ -247,7 +247,7 @@ impl ApiError {
 
 /// A name in quotes, cut if it is too long to be valid.
 fn quoted_name(name: &str) -> String {
-    quoted(&limits::cut_name(name))
+    quoted(&limits::truncate_name(name))
 }
 
 /// `User "u" cannot delete resource "pods" in API group "" in the namespace "ns"`, with `: reason` if there is one.

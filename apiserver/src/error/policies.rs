@@ -61,7 +61,7 @@ impl ApiError {
             self.0.status.reason = Cow::Borrowed(reason.reason().as_str());
         }
         let mut message = Cow::Owned(messages.first().cloned().unwrap_or_default());
-        limits::cut_message(&mut message);
+        limits::truncate_message(&mut message);
         self.0.status.message = message;
         self.causes(messages.into_iter().map(|message| StatusCause {
             message,

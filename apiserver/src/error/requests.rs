@@ -40,7 +40,7 @@ impl ApiError {
 
     /// 404 as text: a path outside all groups and versions that are served.
     #[must_use]
-    pub fn no_page() -> Self {
+    pub fn path_not_found() -> Self {
         Self::text(
             StatusCode::NOT_FOUND,
             Some(Reason::NotFound),

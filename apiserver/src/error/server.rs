@@ -113,12 +113,12 @@ impl ApiError {
     pub fn rejected(code: u16, reason: &str, message: String, details: Option<StatusDetails>) -> Self {
         let mut status = Status::failure(StatusCode::BAD_REQUEST, None, message);
         status.code = code;
-        status.reason = Cow::Owned(limits::cut_name(reason).into_owned());
+        status.reason = Cow::Owned(limits::truncate_name(reason).into_owned());
         status.details = details.map(|details| StatusDetails {
-            name: limits::cut_name(&details.name).into_owned(),
-            group: limits::cut_name(&details.group).into_owned(),
-            kind: limits::cut_name(&details.kind).into_owned(),
-            uid: limits::cut_name(&details.uid).into_owned(),
+            name: limits::truncate_name(&details.name).into_owned(),
+            group: limits::truncate_name(&details.group).into_owned(),
+            kind: limits::truncate_name(&details.kind).into_owned(),
+            uid: limits::truncate_name(&details.uid).into_owned(),
             causes: limits::first_causes(details.causes),
             retry_after_seconds: details.retry_after_seconds,
         });

@@ -11,12 +11,14 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode, Uri, header};
 
 use super::state::RequestState;
 use crate::{
-    audit::{Arrival, Auditor, Outcome, RESPONSE_BYTES, ResponseContents, Stage, Trail},
+    audit::{
+        AuditStage, AuditTrail, AuditedRequest, AuditedResponse, Auditor, RESPONSE_BYTES, ResponseContents,
+    },
     error::{ApiError, Status},
     http::{
         body::ResponseBody,
         connection::Connection,
-        failure::{Failure, Reported},
+        failure::{ErrorExtension, StatusExtension},
     },
     request::{AuditLevel, RequestInfo, UserInfo, audit::ResponseMessage},
 };
@@ -37,7 +39,7 @@ pub(super) async fn begin(
     let Some(auditor) = auditor else {
         return Ok(());
     };
-    let begun = auditor.begin(&Arrival {
+    let begun = auditor.begin(&AuditedRequest {
         audit_id: &state.audit_id,
         info: &state.info,
         user,
@@ -53,11 +55,14 @@ pub(super) async fn begin(
     if user.is_none() {
         return Ok(());
     }
-    trail.write(Stage::RequestReceived, None).await.map_err(|error| {
-        auditor.rejected();
-        let target = uri.path_and_query();
-        ApiError::dependency_failed(target.map_or("/", |target| target.as_str()), &error).because(error)
-    })
+    trail
+        .write(AuditStage::RequestReceived, None)
+        .await
+        .map_err(|error| {
+            auditor.rejected();
+            let target = uri.path_and_query();
+            ApiError::dependency_failed(target.map_or("/", |target| target.as_str()), &error).because(error)
+        })
 }
 
 /// Writes the outcome of a request.
@@ -72,21 +77,21 @@ pub(super) async fn finish(
     // Only a first event that is not stored rejects a request.
     let write = async |stage, outcome| drop(trail.write(stage, Some(outcome)).await);
     if !trail.is_authenticated() {
-        write(Stage::ResponseStarted, outcome).await;
+        write(AuditStage::ResponseStarted, outcome).await;
         return response;
     }
     if state.panic().is_some() {
-        write(Stage::Panic, outcome).await;
+        write(AuditStage::Panic, outcome).await;
         return response;
     }
     if state.info.is_long_running() {
-        write(Stage::ResponseStarted, outcome.clone()).await;
+        write(AuditStage::ResponseStarted, outcome.clone()).await;
     }
     if !response.body().is_stream() {
-        write(Stage::ResponseComplete, outcome).await;
+        write(AuditStage::ResponseComplete, outcome).await;
         return response;
     }
-    let rest = Rest {
+    let rest = ResponseCompleteGuard {
         trail: Arc::clone(trail),
         outcome,
         sent: Arc::default(),
@@ -99,17 +104,21 @@ pub(super) async fn finish(
         } else {
             body
         };
-        body.holding(rest)
+        body.with_guard(rest)
     })
 }
 
 /// Whether the body of the response is recorded: objects, lists and errors of resources, and discovery.
-fn records_body(trail: &Trail, info: &RequestInfo) -> bool {
+fn records_body(trail: &AuditTrail, info: &RequestInfo) -> bool {
     let is_api = info.resource.is_some() || info.path.starts_with("/apis") || info.path.starts_with("/api");
     is_api && trail.record().includes(AuditLevel::RequestResponse)
 }
 
-fn outcome(response: &mut Response<ResponseBody>, state: &RequestState, trail: &Trail) -> Outcome {
+fn outcome(
+    response: &mut Response<ResponseBody>,
+    state: &RequestState,
+    trail: &AuditTrail,
+) -> AuditedResponse {
     let status = match state.panic() {
         Some(panic) => Some(Arc::new(Status {
             reason: "InternalError".into(),
@@ -117,7 +126,7 @@ fn outcome(response: &mut Response<ResponseBody>, state: &RequestState, trail: &
             details: None,
             ..ApiError::panicked().status().clone()
         })),
-        None => reported(response),
+        None => response_status(response),
     };
     let is_upgraded = response.body().is_stream() && state.is_upgrade;
     let code = if is_upgraded {
@@ -125,10 +134,10 @@ fn outcome(response: &mut Response<ResponseBody>, state: &RequestState, trail: &
     } else {
         response.status()
     };
-    let mut outcome = Outcome {
+    let mut outcome = AuditedResponse {
         code: code.as_u16(),
         status,
-        ..Outcome::default()
+        ..AuditedResponse::default()
     };
     if state.panic().is_none() && records_body(trail, &state.info) && response.body().is_document() {
         outcome.is_truncated = response.body().size().is_some_and(|size| size > RESPONSE_BYTES);
@@ -147,11 +156,11 @@ fn outcome(response: &mut Response<ResponseBody>, state: &RequestState, trail: &
 }
 
 /// The Status in a response; none in objects and plain text.
-fn reported(response: &mut Response<ResponseBody>) -> Option<Arc<Status>> {
-    if let Some(Reported(status)) = response.extensions_mut().remove::<Reported>() {
+fn response_status(response: &mut Response<ResponseBody>) -> Option<Arc<Status>> {
+    if let Some(StatusExtension(status)) = response.extensions_mut().remove::<StatusExtension>() {
         return Some(status);
     }
-    let Failure(error) = response.extensions().get::<Failure>()?;
+    let ErrorExtension(error) = response.extensions().get::<ErrorExtension>()?;
     (!error.is_text()).then(|| Arc::new(error.status().clone()))
 }
 
@@ -166,12 +175,12 @@ fn media_type(response: &Response<ResponseBody>) -> String {
 
 /// What was sent of a response whose length is not known before.
 #[derive(Default)]
-struct Sent {
+struct SentBody {
     chunks: Vec<Bytes>,
     bytes: u64,
 }
 
-impl Sent {
+impl SentBody {
     fn add(&mut self, bytes: &Bytes) {
         self.bytes += bytes.len() as u64;
         if self.bytes > RESPONSE_BYTES {
@@ -183,13 +192,13 @@ impl Sent {
 }
 
 /// The last event of a response that is still being sent. It is written when the response ends.
-struct Rest {
-    trail: Arc<Trail>,
-    outcome: Outcome,
-    sent: Arc<Mutex<Sent>>,
+struct ResponseCompleteGuard {
+    trail: Arc<AuditTrail>,
+    outcome: AuditedResponse,
+    sent: Arc<Mutex<SentBody>>,
 }
 
-impl Drop for Rest {
+impl Drop for ResponseCompleteGuard {
     fn drop(&mut self) {
         let sent = std::mem::take(&mut *self.sent.lock().unwrap_or_else(PoisonError::into_inner));
         let mut outcome = std::mem::take(&mut self.outcome);
@@ -199,6 +208,6 @@ impl Drop for Rest {
         } else if let Some(body) = &mut outcome.body {
             body.chunks = sent.chunks;
         }
-        self.trail.write_later(Stage::ResponseComplete, outcome);
+        self.trail.write_later(AuditStage::ResponseComplete, outcome);
     }
 }

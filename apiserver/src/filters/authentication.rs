@@ -22,10 +22,10 @@ use crate::{
     host::{
         AuthenticationConfig, HostError, TokenVerdict, TrustBundle,
         request_header::strip_standard,
-        reviews::{Reviews, Source},
+        reviews::{ReviewSource, Reviews},
     },
     http::{certificate::PeerCertificates, connection::Connection, streams::PeerKind, websocket},
-    metrics::{Metrics, Outcome},
+    metrics::{AuthResult, Metrics},
     request::{UserInfo, Warnings},
 };
 
@@ -65,14 +65,14 @@ pub(super) struct Authenticated {
 
 impl Authenticated {
     /// Whether the client has no credential of its own.
-    pub(super) fn is_stranger(&self) -> bool {
+    pub(super) fn is_direct_anonymous(&self) -> bool {
         self.user.is_anonymous() && !self.by_front_proxy
     }
 }
 
 /// Why it is unknown whether a token is valid.
 #[derive(Debug, thiserror::Error)]
-enum Unreviewed {
+enum TokenReviewError {
     #[error("too many token reviews in flight for this address")]
     TooMany,
     #[error(transparent)]
@@ -107,7 +107,7 @@ impl Authenticator {
         }
         match config.client_ca.as_ref().and_then(by) {
             Some(_) => PeerKind::Client,
-            None => PeerKind::Stranger,
+            None => PeerKind::NoTrustedCertificate,
         }
     }
 
@@ -124,11 +124,11 @@ impl Authenticator {
         let before = Instant::now();
         let result = self.authenticate(connection, headers, warnings).await;
         self.metrics.filtered("authentication", before.elapsed());
-        if connection.http2 && result.as_ref().map_or(true, Authenticated::is_stranger) {
+        if connection.http2 && result.as_ref().map_or(true, Authenticated::is_direct_anonymous) {
             connection.close();
         }
-        if result.as_ref().is_ok_and(|found| !found.is_stranger()) {
-            connection.set_known();
+        if result.as_ref().is_ok_and(|found| !found.is_direct_anonymous()) {
+            connection.set_authenticated();
         }
         result
     }
@@ -150,13 +150,13 @@ impl Authenticator {
             None => strip_standard(headers),
         }
         let (outcome, user) = match &result {
-            Ok(found) if found.user.is_anonymous() => (Outcome::Failure, None),
-            Ok(found) => (Outcome::Success, Some(found.user.name.as_str())),
-            Err(_) => (Outcome::Error, None),
+            Ok(found) if found.user.is_anonymous() => (AuthResult::Failure, None),
+            Ok(found) => (AuthResult::Success, Some(found.user.name.as_str())),
+            Err(_) => (AuthResult::Error, None),
         };
         self.metrics.authenticated(outcome, user, before.elapsed());
         result.map_err(|causes| {
-            let is_unreviewed = causes.iter().any(|cause| cause.is::<Unreviewed>());
+            let is_unreviewed = causes.iter().any(|cause| cause.is::<TokenReviewError>());
             let causes: Vec<String> = causes
                 .iter()
                 .map(|cause| drydock_connect::with_causes(&**cause))
@@ -182,7 +182,7 @@ impl Authenticator {
     ) -> Result<Authenticated, Vec<Cause>> {
         let mut causes: Vec<Cause> = Vec::new();
         let found = |mut user: UserInfo, by_front_proxy| {
-            user.mark_authenticated();
+            user.add_authenticated_group();
             Ok(Authenticated {
                 user: Arc::new(user),
                 by_front_proxy,
@@ -294,22 +294,22 @@ impl Authenticator {
     }
 
     async fn by_token(&self, token: &str, address: IpAddr) -> Result<Arc<UserInfo>, Cause> {
-        let _slot = self.begin_review(address).ok_or(Unreviewed::TooMany)?;
+        let _slot = self.begin_review(address).ok_or(TokenReviewError::TooMany)?;
         let (verdict, source) = self.reviews.token(token).await;
         match verdict {
             Ok(TokenVerdict::Authenticated(user)) => {
-                tracing::trace!(cached = source == Source::Cache, "token review");
+                tracing::trace!(cached = source == ReviewSource::Cache, "token review");
                 let mut marked = UserInfo::clone(&user);
-                marked.mark_authenticated();
+                marked.add_authenticated_group();
                 Ok(Arc::new(marked))
             }
             Ok(TokenVerdict::Unknown | TokenVerdict::Refused(_)) => Err("invalid bearer token".into()),
-            Err(error) => Err(Unreviewed::Host(error).into()),
+            Err(error) => Err(TokenReviewError::Host(error).into()),
         }
     }
 
     /// Counts a review of the address; none when it has too many.
-    fn begin_review(&self, address: IpAddr) -> Option<ReviewSlot> {
+    fn begin_review(&self, address: IpAddr) -> Option<TokenReviewPermit> {
         let mut counts = self
             .reviews_by_address
             .lock()
@@ -319,7 +319,7 @@ impl Authenticator {
             return None;
         }
         *count += 1;
-        Some(ReviewSlot {
+        Some(TokenReviewPermit {
             counts: Arc::clone(&self.reviews_by_address),
             address,
         })
@@ -327,12 +327,12 @@ impl Authenticator {
 }
 
 /// A token review in flight, until dropped.
-struct ReviewSlot {
+struct TokenReviewPermit {
     counts: Arc<Mutex<HashMap<IpAddr, usize>>>,
     address: IpAddr,
 }
 
-impl Drop for ReviewSlot {
+impl Drop for TokenReviewPermit {
     fn drop(&mut self) {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = counts.get_mut(&self.address) {

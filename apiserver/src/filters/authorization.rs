@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::state::RequestState;
 use crate::{
-    authorization::{AuthorizedBy, Authorizer, Decision, attributes, denial, unreviewed},
+    authorization::{AuthorizedBy, Authorizer, Decision, attributes, denial, review_failure_response},
     error::ApiError,
     health::is_health_path,
     host::AccessReview,
@@ -19,7 +19,7 @@ use crate::{
 ///
 /// # Errors
 /// 403, as if the host did not allow it.
-pub(super) fn refuse_stranger(
+pub(super) fn reject_direct_anonymous(
     authorizer: &Authorizer,
     state: &RequestState,
     user: &Arc<UserInfo>,
@@ -30,7 +30,7 @@ pub(super) fn refuse_stranger(
     };
     let is_public = state.info.resource.is_none()
         && (is_health_path(&state.info.path) || matches!(state.info.path.as_str(), "/version" | "/version/"));
-    if is_public || authorizer.is_open(&review.attributes) {
+    if is_public || authorizer.is_always_allowed(&review.attributes) {
         return Ok(());
     }
     record(state, "forbid", "");
@@ -65,7 +65,10 @@ pub(super) async fn filter(
         Err(error) => {
             state.audit().annotate(audit::REASON, "internal error");
             let target = uri.path_and_query().map_or("/", |target| target.as_str());
-            Err(unreviewed(ApiError::dependency_failed(target, &error), error))
+            Err(review_failure_response(
+                ApiError::dependency_failed(target, &error),
+                error,
+            ))
         }
     }
 }

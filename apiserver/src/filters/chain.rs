@@ -1,5 +1,5 @@
-//! The filter chain: [`Chain::serve`] lists every filter in order, from the outermost to authentication and back;
-//! [`Chain::serve_user`] those between the user and the handler.
+//! The filter chain: [`FilterChain::serve`] lists every filter in order, from the outermost to authentication and back;
+//! [`FilterChain::serve_user`] those between the user and the handler.
 
 use std::{future::Future, pin::pin, sync::Arc, time::Duration};
 
@@ -13,28 +13,28 @@ use super::{
     deadline::Deadlines,
     flow_control::{FlowControl, InFlightLimits},
     head,
-    impersonation::{self, Identity},
-    own_paths::OwnPaths,
+    impersonation::{self, RequestUsers},
+    operational_paths::OperationalPaths,
     panic, request_info, request_log, request_metrics, response_headers, routes_installed, shutdown,
     state::RequestState,
     upgrade,
-    websockets::WebSockets,
+    websockets::WebSocketLimiter,
 };
 use crate::{
     audit::Auditor,
     authorization::{AuthorizedBy, Authorizer},
     error::ApiError,
-    health::{Health, Mark},
+    health::{Health, OnceFlag},
     http::{
         body::{RequestBody, ResponseBody},
         certificate::PeerCertificates,
         connection::{Connection, Service},
-        shutdown::Stages,
+        shutdown::ShutdownStages,
         streams::PeerKind,
     },
     metrics::{Exposition, Metrics},
     request::{RequestContext, UserInfo, info::user_agent},
-    telemetry::spans::{RequestSpan, Spans},
+    telemetry::spans::{RequestSpan, RequestTracer},
 };
 
 /// What follows the filters: discovery, OpenAPI and the resources.
@@ -59,15 +59,15 @@ pub enum AnonymousAccess {
     Reviewed,
 }
 
-/// The parts of a [`Chain`].
+/// The parts of a [`FilterChain`].
 #[derive(Debug)]
-pub struct ChainParts<H> {
+pub struct FilterChainParts<H> {
     /// Identifies the user.
     pub authenticator: Authenticator,
     /// Decides what the user may do; shared with admission.
     pub authorizer: Arc<Authorizer>,
     /// Makes spans of requests, if there is a collector.
-    pub spans: Option<Arc<Spans>>,
+    pub spans: Option<Arc<RequestTracer>>,
     /// Writes audit events, if there is an audit policy.
     pub auditor: Option<Arc<Auditor>>,
     /// What clients without a credential may ask for.
@@ -77,7 +77,7 @@ pub struct ChainParts<H> {
     /// Time limit of a request that is not a watch.
     pub request_timeout: Duration,
     /// Set once every route is installed; until then a 404 may be wrong.
-    pub routes_installed: Mark,
+    pub routes_installed: OnceFlag,
     /// Serves the health paths.
     pub health: Health,
     /// Serves `/metrics`.
@@ -85,33 +85,33 @@ pub struct ChainParts<H> {
     /// Counts requests.
     pub metrics: Metrics,
     /// The stages of the server's shutdown.
-    pub stages: Stages,
+    pub stages: ShutdownStages,
     /// Handles everything else.
     pub handler: H,
 }
 
 /// The filters in order, around a [`Handler`].
 #[derive(Debug)]
-pub struct Chain<H> {
-    pub(super) routes_installed: Mark,
+pub struct FilterChain<H> {
+    pub(super) routes_installed: OnceFlag,
     authenticator: Authenticator,
     authorizer: Arc<Authorizer>,
-    spans: Option<Arc<Spans>>,
+    spans: Option<Arc<RequestTracer>>,
     auditor: Option<Arc<Auditor>>,
     flow_control: FlowControl,
     anonymous: AnonymousAccess,
     request_timeout: Duration,
-    own_paths: OwnPaths,
-    websockets: WebSockets,
+    operational_paths: OperationalPaths,
+    websockets: WebSocketLimiter,
     metrics: Metrics,
-    stages: Stages,
+    stages: ShutdownStages,
     handler: H,
 }
 
-impl<H: Handler> Chain<H> {
+impl<H: Handler> FilterChain<H> {
     /// Puts the filters around `parts.handler`.
     #[must_use]
-    pub fn new(parts: ChainParts<H>) -> Self {
+    pub fn new(parts: FilterChainParts<H>) -> Self {
         Self {
             routes_installed: parts.routes_installed,
             authenticator: parts.authenticator,
@@ -121,8 +121,8 @@ impl<H: Handler> Chain<H> {
             flow_control: FlowControl::new(parts.limits, &parts.metrics),
             anonymous: parts.anonymous,
             request_timeout: parts.request_timeout,
-            own_paths: OwnPaths::new(parts.health, parts.exposition),
-            websockets: WebSockets::default(),
+            operational_paths: OperationalPaths::new(parts.health, parts.exposition),
+            websockets: WebSocketLimiter::default(),
             metrics: parts.metrics,
             stages: parts.stages,
             handler: parts.handler,
@@ -132,7 +132,7 @@ impl<H: Handler> Chain<H> {
     fn context(
         &self,
         state: &RequestState,
-        identity: Identity,
+        identity: RequestUsers,
         connection: &Connection,
         request: &Request<RequestBody>,
         deadline: Option<Instant>,
@@ -154,7 +154,7 @@ impl<H: Handler> Chain<H> {
     }
 }
 
-impl<H: Handler> Chain<H> {
+impl<H: Handler> FilterChain<H> {
     /// The user of a request; begins its audit, also if the credentials are not valid.
     async fn authenticate(
         &self,
@@ -173,7 +173,7 @@ impl<H: Handler> Chain<H> {
         }
         if found
             .as_ref()
-            .is_ok_and(|found| found.is_direct && !found.is_stranger())
+            .is_ok_and(|found| found.is_direct && !found.is_direct_anonymous())
         {
             state.set_direct();
         }
@@ -205,8 +205,8 @@ impl<H: Handler> Chain<H> {
     ) -> Result<Response<ResponseBody>, ApiError> {
         let (metrics, authorizer) = (&self.metrics, &*self.authorizer);
         // Strangers: before anything that costs a review or takes a place. 403.
-        if found.is_stranger() && self.anonymous == AnonymousAccess::OpenPaths {
-            authorization::refuse_stranger(authorizer, state, &found.user)?;
+        if found.is_direct_anonymous() && self.anonymous == AnonymousAccess::OpenPaths {
+            authorization::reject_direct_anonymous(authorizer, state, &found.user)?;
         }
         // The front proxy has authorized the user that it names, not one whom that user impersonates here.
         let earlier = if found.by_front_proxy && !impersonation::is_requested(request.headers()) {
@@ -217,7 +217,7 @@ impl<H: Handler> Chain<H> {
         // Impersonation: all that follows concerns the impersonated user. 403.
         let identity = impersonation::filter(authorizer, found.user, request.headers_mut()).await?;
         if let (Some(trail), Some(_)) = (state.trail(), &identity.impersonator) {
-            trail.impersonates(&identity.user);
+            trail.set_impersonated(&identity.user);
         }
         // Flow control: by user, so after it is known. 429.
         let seat = self
@@ -228,10 +228,10 @@ impl<H: Handler> Chain<H> {
         authorization::filter(authorizer, state, &identity.user, earlier, request.uri(), metrics).await?;
         state.set_authorized();
         // Own paths: health, metrics and version need no handler.
-        if let Some(response) = self.own_paths.respond(&state.info, &state.query) {
+        if let Some(response) = self.operational_paths.respond(&state.info, &state.query) {
             return Ok(response);
         }
-        let _handling = request_metrics::handling(metrics, &state.info);
+        let _handling = request_metrics::in_flight_guard(metrics, &state.info);
         // WebSockets: after authorization, since only watches that start count.
         let socket = state
             .is_upgrade
@@ -242,7 +242,7 @@ impl<H: Handler> Chain<H> {
         let handled = pin!(self.handler.handle(context, request));
         let response = deadlines.limit_handler(handled).await?;
         Ok(match socket {
-            Some(open) if response.body().is_stream() => response.map(|body| body.holding(open)),
+            Some(open) if response.body().is_stream() => response.map(|body| body.with_guard(open)),
             _ => response,
         })
     }
@@ -253,22 +253,22 @@ async fn in_span(
     span: RequestSpan,
     served: impl Future<Output = Result<Response<ResponseBody>, ApiError>>,
 ) -> Result<Response<ResponseBody>, ApiError> {
-    let result = span.around(served).await;
+    let result = span.instrument(served).await;
     let code = match &result {
         Ok(response) => response.status(),
         Err(error) => error.code(),
     };
     span.responded(code.as_u16());
-    result.map(|response| response.map(|body| body.holding(span)))
+    result.map(|response| response.map(|body| body.with_guard(span)))
 }
 
-impl<H: Handler> Service for Chain<H> {
+impl<H: Handler> Service for FilterChain<H> {
     fn peer(&self, certificates: &PeerCertificates) -> PeerKind {
         self.authenticator.peer(certificates)
     }
 
     fn is_ready(&self) -> bool {
-        self.own_paths.health.is_ready()
+        self.operational_paths.health.is_ready()
     }
 
     async fn serve(
@@ -283,7 +283,7 @@ impl<H: Handler> Service for Chain<H> {
         // Audit id: log lines and the response carry it, whatever happens further in.
         let audit_id = audit_id::of(request.headers());
         // Request log: its span covers every other filter, and its line is written after all of them.
-        let log = request_log::Entry::new(connection, &request, &audit_id, received);
+        let log = request_log::RequestLogEntry::new(connection, &request, &audit_id, received);
         // Request info: the line is parsed once. A parse error is returned inside, where errors become responses.
         let (info, query, parsed) = request_info::parse(&request);
         let is_upgrade = request.headers().contains_key(header::UPGRADE);
@@ -310,11 +310,11 @@ impl<H: Handler> Service for Chain<H> {
                 }
             });
             let response = deadlines.limit_request(admitted, state, metrics).await?;
-            Ok(shutdown::hold(response, in_flight))
+            Ok(shutdown::keep_in_flight(response, in_flight))
         });
         let responded = async { filtered.await.unwrap_or_else(ApiError::into_response) };
         // Panic isolation: around everything above, so that a bug fails one request and its response is still counted.
-        let response = panic::isolate(log.in_span(responded), state, metrics).await;
+        let response = panic::catch_panic(log.in_span(responded), state, metrics).await;
         // Routes installed: replaces a 404 before it is counted.
         let response = routes_installed::check(response, &self.routes_installed, &state.info);
         // Audit: the outcome that the client gets, as it is before compression.

@@ -47,7 +47,7 @@ pub(super) async fn compress(response: Response<ResponseBody>, accepts: bool) ->
     }
     let (mut parts, mut body) = response.into_parts();
     // Guards belong to the body that is sent, not to the one that is read here.
-    let (guards, deadline) = (body.release(), body.deadline());
+    let (guards, deadline) = (body.take_guards(), body.deadline());
     // A stream does not know its size: read up to the threshold.
     let (mut head, mut length) = (Vec::new(), 0);
     while length <= THRESHOLD {
@@ -58,9 +58,9 @@ pub(super) async fn compress(response: Response<ResponseBody>, accepts: bool) ->
             }
             Some(Err(error)) => {
                 let cut = stream::iter(head.into_iter().map(Ok).chain([Err(error)]));
-                return Response::from_parts(parts, ResponseBody::abortable_stream(cut).holding(guards));
+                return Response::from_parts(parts, ResponseBody::abortable_stream(cut).with_guard(guards));
             }
-            None => return Response::from_parts(parts, ResponseBody::chunks(head).holding(guards)),
+            None => return Response::from_parts(parts, ResponseBody::chunks(head).with_guard(guards)),
         }
     }
     parts
@@ -73,8 +73,8 @@ pub(super) async fn compress(response: Response<ResponseBody>, accepts: bool) ->
     Response::from_parts(
         parts,
         ResponseBody::abortable_stream(gzip(head, body))
-            .due(deadline)
-            .holding(guards),
+            .with_deadline(deadline)
+            .with_guard(guards),
     )
 }
 
@@ -208,7 +208,7 @@ mod tests {
         for sizes in [&[1024][..], &[64 * 1024; 4]] {
             let (guard, mut dropped) = tokio::sync::oneshot::channel::<()>();
             let plain = stream::iter(parts(sizes)).map(Ok);
-            let body = ResponseBody::abortable_stream(plain).holding(guard);
+            let body = ResponseBody::abortable_stream(plain).with_guard(guard);
             let mut body = compress(Response::new(body), true).await.into_body();
             assert_eq!(
                 dropped.try_recv(),

@@ -60,7 +60,7 @@ impl Deadlines {
             return inner.await;
         };
         if let Ok(response) = timeout_at(deadline, inner).await {
-            return response.map(|response| response.map(|body| body.cut_at(deadline)));
+            return response.map(|response| response.map(|body| body.reset_at(deadline)));
         }
         if let Some(labels) = &state.labels {
             metrics.terminated(labels, StatusCode::GATEWAY_TIMEOUT.as_u16());

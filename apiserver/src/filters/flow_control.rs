@@ -13,7 +13,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use self::queues::{Queues, Seat, Shape};
+use self::queues::{LevelSizes, Queues, Seat};
 use super::state::RequestState;
 use crate::{
     error::ApiError,
@@ -48,7 +48,7 @@ impl Default for InFlightLimits {
 
 /// The importance of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Level {
+enum PriorityLevel {
     /// Never waits: health, discovery, watches, and `system:masters` with the availability checks of the front proxy.
     Exempt,
     /// Components and controllers of the host.
@@ -59,7 +59,7 @@ enum Level {
     Anonymous,
 }
 
-impl Level {
+impl PriorityLevel {
     const LIMITED: [Self; 3] = [Self::System, Self::Workload, Self::Anonymous];
 
     fn of(info: &RequestInfo, user: &UserInfo) -> Self {
@@ -87,41 +87,43 @@ impl Level {
     }
 
     /// The part of `seats` that belongs to the level, and its queues.
-    fn shape(self, seats: usize) -> Shape {
-        let (percent, queues, hand) = match self {
+    fn sizes(self, seats: usize) -> LevelSizes {
+        let (percent, queues, hand_size) = match self {
             Self::Exempt => (0, 1, 1),
             Self::System => (30, 16, 4),
             Self::Workload => (60, 64, 4),
             Self::Anonymous => (10, 1, 1),
         };
-        Shape {
+        LevelSizes {
             seats: (seats.saturating_mul(percent) / 100).max(1),
             queues,
-            hand,
-            length: 50,
+            hand_size,
+            queue_length: 50,
         }
     }
 }
 
 /// The seats of the levels for one kind of request; none without a limit.
 #[derive(Debug)]
-struct Levels(Option<[Queues; 3]>);
+struct PriorityLevels(Option<[Queues; 3]>);
 
-impl Levels {
+impl PriorityLevels {
     fn new(seats: usize) -> Self {
-        Self((seats > 0).then(|| Level::LIMITED.map(|level| Queues::new(level.shape(seats)))))
+        Self((seats > 0).then(|| PriorityLevel::LIMITED.map(|level| Queues::new(level.sizes(seats)))))
     }
 
-    fn of(&self, level: Level) -> Option<&Queues> {
-        let at = Level::LIMITED.iter().position(|limited| *limited == level)?;
+    fn of(&self, level: PriorityLevel) -> Option<&Queues> {
+        let at = PriorityLevel::LIMITED
+            .iter()
+            .position(|limited| *limited == level)?;
         self.0.as_ref()?.get(at)
     }
 }
 
 #[derive(Debug)]
 pub(super) struct FlowControl {
-    reading: Levels,
-    mutating: Levels,
+    reading: PriorityLevels,
+    mutating: PriorityLevels,
     hasher: RandomState,
 }
 
@@ -133,13 +135,13 @@ pub(super) struct Admitted {
 
 impl FlowControl {
     pub(super) fn new(limits: InFlightLimits, metrics: &Metrics) -> Self {
-        for level in Level::LIMITED {
-            let seats = [limits.reading, limits.mutating].map(|seats| level.shape(seats).seats);
+        for level in PriorityLevel::LIMITED {
+            let seats = [limits.reading, limits.mutating].map(|seats| level.sizes(seats).seats);
             metrics.flow().set_seats(level.as_str(), seats.iter().sum());
         }
         Self {
-            reading: Levels::new(limits.reading),
-            mutating: Levels::new(limits.mutating),
+            reading: PriorityLevels::new(limits.reading),
+            mutating: PriorityLevels::new(limits.mutating),
             hasher: RandomState::new(),
         }
     }
@@ -155,7 +157,7 @@ impl FlowControl {
         deadline: Option<Instant>,
         metrics: &Metrics,
     ) -> Result<Option<Admitted>, ApiError> {
-        let level = Level::of(&state.info, user);
+        let level = PriorityLevel::of(&state.info, user);
         let levels = if state.info.is_mutating() {
             &self.mutating
         } else {
@@ -192,7 +194,7 @@ mod tests {
     use super::*;
     use crate::request::Query;
 
-    fn level(target: &str, name: &str, groups: &[&str]) -> Level {
+    fn level(target: &str, name: &str, groups: &[&str]) -> PriorityLevel {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let info = RequestInfo::parse(&Method::GET, path, &Query::parse(query)).unwrap();
         let user = UserInfo {
@@ -200,33 +202,33 @@ mod tests {
             groups: groups.iter().map(|group| (*group).to_owned()).collect(),
             ..UserInfo::default()
         };
-        Level::of(&info, &user)
+        PriorityLevel::of(&info, &user)
     }
 
     #[test]
     fn requests_belong_to_a_level_by_their_user_and_path() {
         let list = "/apis/g/v/rs";
         for (target, name, groups, expected) in [
-            (list, "alice", &[][..], Level::Workload),
-            (list, "alice", &[MASTERS], Level::Exempt),
-            (list, "system:anonymous", &[], Level::Anonymous),
-            (list, "system:kube-scheduler", &[], Level::System),
-            (list, "system:node:n", &["system:nodes"], Level::System),
+            (list, "alice", &[][..], PriorityLevel::Workload),
+            (list, "alice", &[MASTERS], PriorityLevel::Exempt),
+            (list, "system:anonymous", &[], PriorityLevel::Anonymous),
+            (list, "system:kube-scheduler", &[], PriorityLevel::System),
+            (list, "system:node:n", &["system:nodes"], PriorityLevel::System),
             (
                 list,
                 "system:serviceaccount:a:b",
                 &["system:serviceaccounts:a"],
-                Level::Workload,
+                PriorityLevel::Workload,
             ),
             (
                 list,
                 "system:serviceaccount:kube-system:b",
                 &["system:serviceaccounts:kube-system"],
-                Level::System,
+                PriorityLevel::System,
             ),
-            ("/apis/g/v/rs?watch=1", "alice", &[], Level::Exempt),
-            ("/apis/g/v", "alice", &[], Level::Exempt),
-            ("/readyz", "system:anonymous", &[], Level::Exempt),
+            ("/apis/g/v/rs?watch=1", "alice", &[], PriorityLevel::Exempt),
+            ("/apis/g/v", "alice", &[], PriorityLevel::Exempt),
+            ("/readyz", "system:anonymous", &[], PriorityLevel::Exempt),
         ] {
             assert_eq!(level(target, name, groups), expected, "{target} {name}");
         }
@@ -234,11 +236,15 @@ mod tests {
 
     #[test]
     fn every_level_has_a_seat_of_each_kind() {
-        let levels = Levels::new(1);
-        assert!(Level::LIMITED.iter().all(|level| levels.of(*level).is_some()));
-        assert!(levels.of(Level::Exempt).is_none());
-        assert!(Levels::new(0).of(Level::Workload).is_none());
-        assert_eq!(Level::Workload.shape(200).seats, 120);
-        assert_eq!(Level::Anonymous.shape(usize::MAX).seats, usize::MAX / 100);
+        let levels = PriorityLevels::new(1);
+        assert!(
+            PriorityLevel::LIMITED
+                .iter()
+                .all(|level| levels.of(*level).is_some())
+        );
+        assert!(levels.of(PriorityLevel::Exempt).is_none());
+        assert!(PriorityLevels::new(0).of(PriorityLevel::Workload).is_none());
+        assert_eq!(PriorityLevel::Workload.sizes(200).seats, 120);
+        assert_eq!(PriorityLevel::Anonymous.sizes(usize::MAX).seats, usize::MAX / 100);
     }
 }

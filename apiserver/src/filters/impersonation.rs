@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use http::{HeaderMap, HeaderName};
 
 use crate::{
-    authorization::{Authorizer, Decision, denial, unreviewed},
+    authorization::{Authorizer, Decision, denial, review_failure_response},
     error::ApiError,
     host::{AccessReview, Attributes, ResourceAttributes, request_header::extra_key},
     request::{
@@ -26,7 +26,7 @@ const AUTHENTICATION_GROUP: &str = "authentication.k8s.io";
 
 /// The user that the headers name.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Requested {
+struct RequestedUser {
     user: String,
     groups: Vec<String>,
     uid: String,
@@ -34,7 +34,7 @@ struct Requested {
 }
 
 /// The users of a request.
-pub(super) struct Identity {
+pub(super) struct RequestUsers {
     /// As whom the request runs.
     pub(super) user: Arc<UserInfo>,
     /// Who sent it, when that is another user.
@@ -46,13 +46,13 @@ pub(super) async fn filter(
     authorizer: &Authorizer,
     user: Arc<UserInfo>,
     headers: &mut HeaderMap,
-) -> Result<Identity, ApiError> {
+) -> Result<RequestUsers, ApiError> {
     Ok(match impersonated(authorizer, &user, headers).await? {
-        Some(impersonated) => Identity {
+        Some(impersonated) => RequestUsers {
             user: impersonated,
             impersonator: Some(user),
         },
-        None => Identity {
+        None => RequestUsers {
             user,
             impersonator: None,
         },
@@ -72,7 +72,7 @@ async fn impersonated(
     if !is_requested(headers) {
         return Ok(None);
     }
-    let requested = take(headers)?;
+    let requested = take_headers(headers)?;
     if requested.user.is_empty() {
         let parts = [
             (!requested.groups.is_empty(), "groups"),
@@ -99,15 +99,15 @@ async fn impersonated(
         match authorizer.decide(&review).await {
             Ok(Decision::Allow) => {}
             Ok(Decision::Forbid(reason)) => return Err(denial(&review, &reason)),
-            Err(error) => return Err(unreviewed(denial(&review, ""), error)),
+            Err(error) => return Err(review_failure_response(denial(&review, ""), error)),
         }
     }
     Ok(Some(Arc::new(become_user(requested))))
 }
 
-fn take(headers: &mut HeaderMap) -> Result<Requested, ApiError> {
+fn take_headers(headers: &mut HeaderMap) -> Result<RequestedUser, ApiError> {
     let unreadable = || ApiError::bad_request("an impersonation header is not UTF-8");
-    let mut requested = Requested::default();
+    let mut requested = RequestedUser::default();
     let mut user = None;
     for (name, value) in headers.iter() {
         let name = name.as_str();
@@ -147,7 +147,7 @@ fn service_account(user: &str) -> Option<(&str, &str)> {
     (!namespace.is_empty() && !name.is_empty() && !name.contains(':')).then_some((namespace, name))
 }
 
-fn reviews(requested: &Requested) -> Vec<ResourceAttributes> {
+fn reviews(requested: &RequestedUser) -> Vec<ResourceAttributes> {
     let part =
         |group: &str, resource: &str, subresource: &str, namespace: &str, name: &str| ResourceAttributes {
             verb: "impersonate".to_owned(),
@@ -182,7 +182,7 @@ fn reviews(requested: &Requested) -> Vec<ResourceAttributes> {
     parts
 }
 
-fn become_user(requested: Requested) -> UserInfo {
+fn become_user(requested: RequestedUser) -> UserInfo {
     let mut user = UserInfo {
         name: requested.user,
         uid: requested.uid,
@@ -202,7 +202,7 @@ fn become_user(requested: Requested) -> UserInfo {
             user.groups.push(UNAUTHENTICATED.to_owned());
         }
     } else {
-        user.mark_authenticated();
+        user.add_authenticated_group();
     }
     user
 }
@@ -213,12 +213,12 @@ mod tests {
 
     use super::*;
 
-    fn requested(lines: &[(&'static str, &'static str)]) -> Requested {
+    fn requested(lines: &[(&'static str, &'static str)]) -> RequestedUser {
         let mut headers = HeaderMap::new();
         for (name, value) in lines {
             headers.append(HeaderName::from_static(name), HeaderValue::from_static(value));
         }
-        let requested = take(&mut headers).unwrap();
+        let requested = take_headers(&mut headers).unwrap();
         assert!(headers.is_empty());
         requested
     }

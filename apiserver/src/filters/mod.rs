@@ -13,7 +13,7 @@ mod deadline;
 mod flow_control;
 mod head;
 mod impersonation;
-mod own_paths;
+mod operational_paths;
 mod panic;
 mod request_info;
 mod request_log;
@@ -27,7 +27,7 @@ mod websockets;
 
 pub use self::{
     authentication::Authenticator,
-    chain::{AnonymousAccess, Chain, ChainParts, Handler},
+    chain::{AnonymousAccess, FilterChain, FilterChainParts, Handler},
     flow_control::InFlightLimits,
 };
 

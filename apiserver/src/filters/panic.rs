@@ -10,7 +10,7 @@ use crate::{error::ApiError, http::body::ResponseBody, metrics::Metrics};
 
 /// Runs the request, with a 500 in place of a panic. Unwinding is safe: state that a panic may leave half-changed is
 /// behind locks that are recovered or poisoned.
-pub(super) async fn isolate(
+pub(super) async fn catch_panic(
     request: impl Future<Output = Response<ResponseBody>>,
     state: &RequestState,
     metrics: &Metrics,

@@ -13,23 +13,23 @@ use crate::{
     http::{
         body::{RequestBody, ResponseBody},
         connection::Connection,
-        failure::Failure,
+        failure::ErrorExtension,
     },
     request::info::user_agent,
 };
 
 /// Successful requests that took longer than this are logged as slow. Watches are long by nature and are not.
-const SLOW: Duration = Duration::from_secs(1);
+const SLOW_REQUEST_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// What the log line of a request needs.
-pub(super) struct Entry {
+pub(super) struct RequestLogEntry {
     span: Span,
     method: Method,
     uri: Uri,
     received: Instant,
 }
 
-impl Entry {
+impl RequestLogEntry {
     pub(super) fn new(
         connection: &Connection,
         request: &Request<RequestBody>,
@@ -65,7 +65,7 @@ impl Entry {
         let _entered = self.span.enter();
         let took = self.received.elapsed();
         let (code, method, uri) = (response.status().as_u16(), &self.method, &self.uri);
-        let failure = response.extensions_mut().remove::<Failure>();
+        let failure = response.extensions_mut().remove::<ErrorExtension>();
         if code >= 500 {
             let error = failure.as_ref().map(|failure| failure.0.to_string());
             let cause = failure
@@ -75,7 +75,7 @@ impl Entry {
             tracing::error!(%method, %uri, code, ?took, error, cause, "request failed");
         } else if state.is_direct_write() {
             tracing::info!(%method, %uri, code, ?took, "direct write");
-        } else if took >= SLOW && !response.body().is_stream() {
+        } else if took >= SLOW_REQUEST_THRESHOLD && !response.body().is_stream() {
             tracing::warn!(%method, %uri, code, ?took, "slow request");
         } else {
             tracing::debug!(%method, %uri, code, ?took, "request");

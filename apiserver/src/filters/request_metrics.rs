@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Counts a request as being handled until dropped; none for watches, which are counted while they are open.
-pub(super) fn handling(metrics: &Metrics, info: &RequestInfo) -> Option<InFlight> {
+pub(super) fn in_flight_guard(metrics: &Metrics, info: &RequestInfo) -> Option<InFlight> {
     (!info.is_long_running()).then(|| metrics.in_flight(info.is_mutating()))
 }
 
@@ -27,7 +27,7 @@ pub(super) fn count(
     };
     if state.info.is_long_running() && response.body().is_stream() {
         let open = metrics.long_running(labels.clone(), code.as_u16(), state.received);
-        return response.map(|body| body.holding(open));
+        return response.map(|body| body.with_guard(open));
     }
     let size = response.body().size();
     metrics.responded(labels, code.as_u16(), state.received.elapsed(), size);

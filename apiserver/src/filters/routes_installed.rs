@@ -4,14 +4,14 @@ use http::{Response, StatusCode};
 
 use crate::{
     error::ApiError,
-    health::{Mark, is_health_path},
+    health::{OnceFlag, is_health_path},
     http::body::ResponseBody,
     request::RequestInfo,
 };
 
 pub(super) fn check(
     response: Response<ResponseBody>,
-    installed: &Mark,
+    installed: &OnceFlag,
     info: &RequestInfo,
 ) -> Response<ResponseBody> {
     if response.status() == StatusCode::NOT_FOUND && !installed.is_set() && !is_health_path(&info.path) {

@@ -8,7 +8,7 @@ use crate::{
     http::{
         body::ResponseBody,
         connection::Connection,
-        shutdown::{RequestInFlight, Stages},
+        shutdown::{RequestInFlight, ShutdownStages},
     },
     request::{RequestInfo, info::user_agent},
 };
@@ -18,7 +18,7 @@ use crate::{
 /// # Errors
 /// 429 once the listener is closed, so that the client tries another server, and 503 once watches end.
 pub(super) fn admit(
-    stages: &Stages,
+    stages: &ShutdownStages,
     info: &RequestInfo,
     headers: &HeaderMap,
     connection: &Connection,
@@ -37,12 +37,12 @@ pub(super) fn admit(
 }
 
 /// Keeps the request in flight until its response is sent.
-pub(super) fn hold(
+pub(super) fn keep_in_flight(
     response: Response<ResponseBody>,
     in_flight: Option<RequestInFlight>,
 ) -> Response<ResponseBody> {
     match in_flight {
-        Some(in_flight) => response.map(|body| body.holding(in_flight)),
+        Some(in_flight) => response.map(|body| body.with_guard(in_flight)),
         None => response,
     }
 }

@@ -9,7 +9,7 @@ use http::HeaderValue;
 use tokio::time::Instant;
 
 use crate::{
-    audit::Trail,
+    audit::AuditTrail,
     metrics::{Metrics, RequestLabels},
     request::{AuditRecord, Query, RequestInfo, Warnings},
 };
@@ -27,7 +27,7 @@ pub(super) struct RequestState {
     pub(super) is_upgrade: bool,
     authorized: AtomicBool,
     direct: AtomicBool,
-    trail: OnceLock<Arc<Trail>>,
+    trail: OnceLock<Arc<AuditTrail>>,
     panic: OnceLock<String>,
 }
 
@@ -68,13 +68,13 @@ impl RequestState {
     }
 
     /// The request is audited.
-    pub(super) fn audit_with(&self, trail: Arc<Trail>) {
+    pub(super) fn audit_with(&self, trail: Arc<AuditTrail>) {
         // The audit of a request begins once.
         self.trail.set(trail).ok();
     }
 
     /// Its audit events, if it is audited.
-    pub(super) fn trail(&self) -> Option<&Arc<Trail>> {
+    pub(super) fn trail(&self) -> Option<&Arc<AuditTrail>> {
         self.trail.get()
     }
 

@@ -11,38 +11,38 @@ use std::{
 use crate::{error::ApiError, request::UserInfo};
 
 /// How many a user may have open.
-const PER_USER: usize = 100;
+const MAX_PER_USER: usize = 100;
 
 /// The open watches over WebSocket, by user.
 #[derive(Debug, Default)]
-pub(super) struct WebSockets(Arc<Mutex<HashMap<String, usize>>>);
+pub(super) struct WebSocketLimiter(Arc<Mutex<HashMap<String, usize>>>);
 
 /// One of them, until dropped.
-pub(super) struct Open {
+pub(super) struct WebSocketPermit {
     counts: Arc<Mutex<HashMap<String, usize>>>,
     user: String,
 }
 
-impl WebSockets {
+impl WebSocketLimiter {
     /// Counts a watch of a user.
     ///
     /// # Errors
     /// 429 if the user has too many.
-    pub(super) fn open(&self, user: &UserInfo) -> Result<Open, ApiError> {
+    pub(super) fn open(&self, user: &UserInfo) -> Result<WebSocketPermit, ApiError> {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counts.entry(user.name.clone()).or_default();
-        if *count >= PER_USER {
+        if *count >= MAX_PER_USER {
             return Err(ApiError::overloaded());
         }
         *count += 1;
-        Ok(Open {
+        Ok(WebSocketPermit {
             counts: Arc::clone(&self.0),
             user: user.name.clone(),
         })
     }
 }
 
-impl Drop for Open {
+impl Drop for WebSocketPermit {
     fn drop(&mut self) {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = counts.get_mut(&self.user) {
@@ -64,8 +64,10 @@ mod tests {
             name: name.to_owned(),
             ..UserInfo::default()
         };
-        let watches = WebSockets::default();
-        let mut open: Vec<Open> = (0..PER_USER).map(|_| watches.open(&user("a")).unwrap()).collect();
+        let watches = WebSocketLimiter::default();
+        let mut open: Vec<WebSocketPermit> = (0..MAX_PER_USER)
+            .map(|_| watches.open(&user("a")).unwrap())
+            .collect();
         let error = watches.open(&user("a")).err().unwrap();
         assert_eq!(error.code(), 429);
         let other = watches.open(&user("b")).unwrap();

@@ -6,7 +6,7 @@ use http::{Response, StatusCode};
 use serde_json::{Map, Value};
 
 use super::body::check_sent;
-use super::call::Call;
+use super::call::ResourceCall;
 use crate::error::ApiError;
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::registry::endpoint::Endpoint;
@@ -15,7 +15,7 @@ use crate::request::negotiate::ResponseKind;
 use crate::request::options::WriteOptions;
 
 pub(super) async fn apply<S: Store>(
-    call: &Call<'_, S>,
+    call: &ResourceCall<'_, S>,
     body: RequestBody,
     is_cbor: bool,
 ) -> Result<Response<ResponseBody>, ApiError> {
@@ -44,7 +44,7 @@ pub(super) async fn apply<S: Store>(
             )));
         }
     };
-    call.context.audit.sent_configuration(&config);
+    call.context.audit.record_apply_configuration(&config);
     check_kind(&call.endpoint, &config)?;
     check_sent(&call.endpoint, &config, &call.context.warnings)?;
     let format = call.format(representation)?;
@@ -82,7 +82,7 @@ pub(super) async fn apply<S: Store>(
 fn check_kind(endpoint: &Endpoint, config: &Value) -> Result<(), ApiError> {
     let text = |member: &str| config.get(member).and_then(Value::as_str).unwrap_or_default();
     let (api_version, kind) = (text("apiVersion"), text("kind"));
-    if kind == endpoint.kind() && *api_version == *endpoint.face().api_version {
+    if kind == endpoint.kind() && *api_version == *endpoint.served_version().api_version {
         return Ok(());
     }
     let shown = if api_version.is_empty() { "/" } else { api_version };

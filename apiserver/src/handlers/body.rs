@@ -8,7 +8,7 @@ use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use serde_json::{Map, Value};
 
-use super::call::Call;
+use super::call::ResourceCall;
 use crate::error::ApiError;
 use crate::registry::catalog::Catalog;
 use crate::registry::endpoint::Endpoint;
@@ -60,7 +60,7 @@ fn decode(
         (MediaType::Protobuf, None) => return Err(Undecodable::Syntax("no protobuf message".to_owned())),
         (MediaType::Protobuf, Some(message)) => {
             protobuf::Envelope::parse(bytes).map_err(|error| syntax(&error))?;
-            protobuf::decode(bytes, message, Some(&endpoint.face().schema))
+            protobuf::decode(bytes, message, Some(&endpoint.served_version().schema))
                 .map_err(|error| Undecodable::Content(error.to_string()))?
         }
     };
@@ -113,7 +113,7 @@ pub fn decode_protobuf(bytes: &[u8], message: &Message) -> Result<Value, ApiErro
 /// 400 for a body that cannot be decoded, for another kind or version, and with strict validation for unknown and duplicate
 /// fields.
 pub(super) fn decode_object<S: Store>(
-    call: &Call<'_, S>,
+    call: &ResourceCall<'_, S>,
     bytes: &Bytes,
     media_type: MediaType,
     validation: FieldValidation,
@@ -124,7 +124,7 @@ pub(super) fn decode_object<S: Store>(
             value: decode(bytes)?,
             duplicates: Vec::new(),
         }),
-        _ => decode(bytes, media_type, endpoint, endpoint.face().message),
+        _ => decode(bytes, media_type, endpoint, endpoint.served_version().message),
     };
     let decoded = decoded.map_err(|why| match why {
         Undecodable::Syntax(error) if media_type == MediaType::Json => {
@@ -174,7 +174,7 @@ pub(super) fn check_sent(endpoint: &Endpoint, sent: &Value, warnings: &Warnings)
 fn cannot_be_handled(endpoint: &Endpoint, why: &dyn std::fmt::Display) -> ApiError {
     ApiError::bad_request(codec::cannot_be_handled(
         endpoint.kind(),
-        endpoint.face().version,
+        endpoint.served_version().version,
         why,
     ))
 }
@@ -218,7 +218,7 @@ fn check_type(
     object: &mut Value,
     bytes: &Bytes,
 ) -> Result<(), ApiError> {
-    let (kind, face) = (endpoint.kind(), endpoint.face());
+    let (kind, face) = (endpoint.kind(), endpoint.served_version());
     let Some(members) = object.as_object_mut() else {
         let error = DecodeError::wrong_type(object, "value", TYPE_META);
         return Err(undecodable(endpoint, bytes, &type_unknown(&error)));
@@ -238,8 +238,8 @@ fn check_type(
 
 /// The 400 of a body that names another kind or version than the endpoint's.
 fn wrong_type_meta(catalog: &Catalog, endpoint: &Endpoint, kind: &str, api_version: &str) -> ApiError {
-    let (expected, face) = (endpoint.kind(), endpoint.face());
-    let mut faces = catalog.iter().flat_map(|resource| &resource.faces);
+    let (expected, face) = (endpoint.kind(), endpoint.served_version());
+    let mut faces = catalog.iter().flat_map(|resource| &resource.served_versions);
     let is_known = faces.any(|face| face.names.kind == kind && *face.api_version == *api_version);
     if is_known && kind == expected {
         return ApiError::bad_request(format!(

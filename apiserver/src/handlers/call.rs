@@ -5,13 +5,13 @@ use std::sync::Arc;
 use drydock_storage::Store;
 use http::HeaderMap;
 
-use super::response::Format;
+use super::response::ResponseFormat;
 use crate::error::ApiError;
 use crate::registry::caller::Caller;
 use crate::registry::catalog::Catalog;
 use crate::registry::endpoint::Endpoint;
-use crate::registry::part::Part;
-use crate::registry::store::{Ownership, ResourceStore, WriteRequest};
+use crate::registry::part::ObjectPart;
+use crate::registry::store::{ManagedFieldsSource, ResourceStore, WriteRequest};
 use crate::request::RequestContext;
 use crate::request::negotiate::{self, Representation, ResponseKind};
 use crate::request::options::WriteOptions;
@@ -29,18 +29,18 @@ impl<'a> From<&'a RequestContext> for Caller<'a> {
 }
 
 /// A request for a resource, with everything that the handler of its verb needs.
-pub(super) struct Call<'a, S: Store> {
+pub(super) struct ResourceCall<'a, S: Store> {
     pub(super) catalog: &'a Catalog,
     pub(super) store: Arc<ResourceStore<S>>,
     pub(super) endpoint: Endpoint,
-    pub(super) part: Part,
+    pub(super) part: ObjectPart,
     pub(super) context: RequestContext,
     pub(super) headers: HeaderMap,
     pub(super) namespace: String,
     pub(super) name: String,
 }
 
-impl<S: Store> Call<'_, S> {
+impl<S: Store> ResourceCall<'_, S> {
     pub(super) fn caller(&self) -> Caller<'_> {
         (&self.context).into()
     }
@@ -51,7 +51,7 @@ impl<S: Store> Call<'_, S> {
             options,
             endpoint: &self.endpoint,
             part: self.part,
-            ownership: Ownership::Recorded,
+            ownership: ManagedFieldsSource::Recorded,
         }
     }
 
@@ -60,21 +60,22 @@ impl<S: Store> Call<'_, S> {
     /// # Errors
     /// 406 if there is none.
     pub(super) fn negotiate(&self, kind: ResponseKind) -> Result<Representation, ApiError> {
-        let has_protobuf = self.endpoint.face().message.is_some();
+        let has_protobuf = self.endpoint.served_version().message.is_some();
         negotiate::negotiate(&self.headers, &self.context.query, kind, has_protobuf)
     }
 
     /// Whether bodies may be protobuf.
     pub(super) fn reads_protobuf(&self) -> bool {
-        self.endpoint.face().message.is_some() || self.store.resource.capabilities.decode_protobuf.is_some()
+        self.endpoint.served_version().message.is_some()
+            || self.store.resource.capabilities.decode_protobuf.is_some()
     }
 
     /// The format of a response with one object.
     ///
     /// # Errors
     /// 400 for an invalid `includeObject`.
-    pub(super) fn format(&self, representation: Representation) -> Result<Format<'_>, ApiError> {
-        Ok(Format {
+    pub(super) fn format(&self, representation: Representation) -> Result<ResponseFormat<'_>, ApiError> {
+        Ok(ResponseFormat {
             endpoint: &self.endpoint,
             representation,
             include: IncludeObject::parse(&self.context.query, representation)?,

@@ -4,14 +4,14 @@ use drydock_storage::Store;
 use http::{Response, StatusCode};
 
 use super::body;
-use super::call::Call;
+use super::call::ResourceCall;
 use crate::error::ApiError;
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::request::negotiate::ResponseKind;
 use crate::request::options::WriteOptions;
 
 pub(super) async fn create<S: Store>(
-    call: &Call<'_, S>,
+    call: &ResourceCall<'_, S>,
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, ApiError> {
     let representation = call.negotiate(ResponseKind::Object)?;
@@ -21,7 +21,7 @@ pub(super) async fn create<S: Store>(
     let options = WriteOptions::parse("CreateOptions", &call.context.query)?;
     let format = call.format(representation)?;
     let object = body::decode_object(call, &bytes, media_type, options.field_validation)?;
-    call.context.audit.sent(&object);
+    call.context.audit.record_object(&object);
     let written = call
         .store
         .create(call.write_request(&options), &call.namespace, object)

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drydock_storage::Store;
 use http::{Response, StatusCode};
 
-use super::call::Call;
+use super::call::ResourceCall;
 use super::{body, response};
 use crate::error::{ApiError, Status, StatusDetails};
 use crate::http::body::{RequestBody, ResponseBody};
@@ -14,7 +14,7 @@ use crate::request::options::DeleteOptions;
 
 /// Parses `DeleteOptions` from the body, or from the query if there is no body.
 pub(super) async fn options<S: Store>(
-    call: &Call<'_, S>,
+    call: &ResourceCall<'_, S>,
     body: RequestBody,
 ) -> Result<DeleteOptions, ApiError> {
     let bytes: Bytes = body.read().await?;
@@ -23,14 +23,18 @@ pub(super) async fn options<S: Store>(
     } else {
         let media_type = body::content_type(&call.headers, true)?;
         let options = body::decode_options(&bytes, media_type)?;
-        call.context.audit.sent(&options);
+        call.context.audit.record_object(&options);
         Some(options)
     };
-    DeleteOptions::parse(&call.context.query, value, &call.endpoint.face().api_version)
+    DeleteOptions::parse(
+        &call.context.query,
+        value,
+        &call.endpoint.served_version().api_version,
+    )
 }
 
 pub(super) async fn delete<S: Store>(
-    call: &Call<'_, S>,
+    call: &ResourceCall<'_, S>,
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, ApiError> {
     let representation = call.negotiate(ResponseKind::Object)?;
@@ -57,12 +61,12 @@ pub(super) async fn delete<S: Store>(
                 name: call.name.clone(),
                 group: resource.group.to_owned(),
                 kind: resource.resource.to_owned(),
-                uid: endpoint.other_uid(&uid).into_owned(),
+                uid: endpoint.convert_uid(&uid).into_owned(),
                 ..StatusDetails::default()
             };
             response::status(&Status::success(details), representation)
         }
-        Deleted::Marked(written) => {
+        Deleted::Terminating(written) => {
             let code = if options.explicitly_not_orphaned {
                 StatusCode::ACCEPTED
             } else {

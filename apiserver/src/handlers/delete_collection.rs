@@ -5,7 +5,7 @@ use std::sync::Arc;
 use drydock_storage::Store;
 use http::Response;
 
-use super::call::Call;
+use super::call::ResourceCall;
 use super::page::Page;
 use super::{delete, list};
 use crate::cache::CachedObject;
@@ -19,7 +19,7 @@ use crate::request::projection::IncludeObject;
 const BATCH: usize = 1_000;
 
 pub(super) async fn delete_collection<S: Store>(
-    call: &Call<'_, S>,
+    call: &ResourceCall<'_, S>,
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, ApiError> {
     let representation = call.negotiate(ResponseKind::List)?;

@@ -12,13 +12,13 @@ use http::header::{CONTENT_TYPE, HeaderValue};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::call::Call;
-use super::list_binary::BinaryEncoder;
-use super::page::{Head, Objects, Page, PageEncoder};
-use super::response::{self, Shape};
+use super::call::ResourceCall;
+use super::list_binary::BinaryListEncoder;
+use super::page::{ListMetadata, Objects, Page, PageEncoder};
+use super::response::{self, BinaryFormat};
 use super::selection::selection;
 use crate::cache::{
-    CachedObject, ContinueToken, EXPIRED_WITH_TOKEN, Freshness, ListState, PageOf, Query, ReadError,
+    CachedObject, ContinueToken, EXPIRED_WITH_TOKEN, Freshness, ListQuery, ListState, PageRevision, ReadError,
 };
 use crate::error::ApiError;
 use crate::http::body::ResponseBody;
@@ -26,12 +26,12 @@ use crate::registry::endpoint::Endpoint;
 use crate::request::negotiate::{MediaType, Representation, ResponseKind, Transform};
 use crate::request::options::{ListOptions, ListStart};
 use crate::request::projection::IncludeObject;
-use crate::telemetry::spans::{self, OpenSpan};
+use crate::telemetry::spans::{self, ChildSpan};
 
 /// The size of an encoded buffer.
 const BUFFER_BYTES: usize = 64 * 1024;
 
-pub(super) async fn list<S: Store>(call: &Call<'_, S>) -> Result<Response<ResponseBody>, ApiError> {
+pub(super) async fn list<S: Store>(call: &ResourceCall<'_, S>) -> Result<Response<ResponseBody>, ApiError> {
     let representation = call.negotiate(ResponseKind::List)?;
     let include = IncludeObject::parse(&call.context.query, representation)?;
     let page = page(call).await?;
@@ -42,7 +42,7 @@ pub(super) async fn list<S: Store>(call: &Call<'_, S>) -> Result<Response<Respon
 ///
 /// # Errors
 /// 400 and 422 for parameters, 410 for a compacted revision, 429 and 504 for a future one.
-pub(super) async fn page<S: Store>(call: &Call<'_, S>) -> Result<Page, ApiError> {
+pub(super) async fn page<S: Store>(call: &ResourceCall<'_, S>) -> Result<Page, ApiError> {
     let options = ListOptions::parse(&call.context.query)?;
     let selection = selection(call).await?;
     let (state, start) = match options.start {
@@ -50,20 +50,22 @@ pub(super) async fn page<S: Store>(call: &Call<'_, S>) -> Result<Page, ApiError>
         ListStart::Token(text) => {
             let token = ContinueToken::decode(&text)
                 .map_err(|error| ApiError::bad_request(format!("invalid continue token: {error}")))?;
-            let state = match token.of {
-                PageOf::Latest => Freshness::MostRecent.into(),
-                PageOf::Revision(revision) => ListState::Continued(revision),
+            let state = match token.revision {
+                PageRevision::Latest => Freshness::MostRecent.into(),
+                PageRevision::Revision(revision) => ListState::Continued(revision),
             };
             (state, Some(token))
         }
     };
-    let inconsistent = start.as_ref().is_some_and(|token| token.of == PageOf::Latest);
-    let query = Query {
+    let inconsistent = start
+        .as_ref()
+        .is_some_and(|token| token.revision == PageRevision::Latest);
+    let query = ListQuery {
         selection,
         start: start.as_ref().map(|token| token.start.clone()),
         limit: options.limit,
     };
-    let read = spans::within("cacher.GetList", call.store.cache.list(&query, state));
+    let read = spans::in_child_span("cacher.GetList", call.store.cache.list(&query, state));
     let page = match (read.await, start) {
         (Err(ReadError::Expired { .. }), Some(token)) => {
             return Err(ApiError::expired(EXPIRED_WITH_TOKEN, token.at_latest().encode()));
@@ -73,14 +75,14 @@ pub(super) async fn page<S: Store>(call: &Call<'_, S>) -> Result<Page, ApiError>
     let continue_token = page.next.map(|start| {
         // After a page of an inconsistent list, all later pages are inconsistent too: they read the current state.
         let of = if inconsistent {
-            PageOf::Latest
+            PageRevision::Latest
         } else {
-            PageOf::Revision(page.revision)
+            PageRevision::Revision(page.revision)
         };
-        ContinueToken { of, start }.encode()
+        ContinueToken { revision: of, start }.encode()
     });
     Ok(Page {
-        head: Head {
+        head: ListMetadata {
             revision: page.revision,
             continue_token,
             remaining: page.remaining,
@@ -94,7 +96,7 @@ pub(super) async fn page<S: Store>(call: &Call<'_, S>) -> Result<Page, ApiError>
 /// # Errors
 /// 500 for a stored object that cannot be decoded or converted, if that is found before the response begins.
 pub(super) async fn render<S: Store>(
-    call: &Call<'_, S>,
+    call: &ResourceCall<'_, S>,
     representation: Representation,
     include: IncludeObject,
     page: Page,
@@ -102,11 +104,11 @@ pub(super) async fn render<S: Store>(
     let endpoint = call.endpoint.clone();
     let media_type = representation.media_type;
     if matches!(media_type, MediaType::Protobuf | MediaType::Cbor) {
-        let shape = Shape {
+        let shape = BinaryFormat {
             endpoint,
             representation,
         };
-        let (encoder, objects) = BinaryEncoder::prepare(shape, page.objects).await?;
+        let (encoder, objects) = BinaryListEncoder::prepare(shape, page.objects).await?;
         return stream_page(encoder, &page.head, objects, media_type);
     }
     let encoder = ListEncoder {
@@ -137,11 +139,11 @@ impl ListEncoder {
     }
 
     /// The document without its objects.
-    fn envelope(&self, head: &Head) -> Value {
+    fn envelope(&self, head: &ListMetadata) -> Value {
         let metadata = head.metadata();
         match self.representation.transform {
             Transform::Table(version) => {
-                let columns = Some(self.endpoint.face().table.columns);
+                let columns = Some(self.endpoint.served_version().table.columns);
                 let mut table = response::table(version, &metadata, columns, &[]);
                 if let Some(members) = table.as_object_mut() {
                     members.remove(self.member());
@@ -155,18 +157,20 @@ impl ListEncoder {
             }),
             Transform::None => json!({
                 "kind": format!("{}List", self.endpoint.kind()),
-                "apiVersion": &*self.endpoint.face().api_version,
+                "apiVersion": &*self.endpoint.served_version().api_version,
                 "metadata": metadata,
             }),
         }
     }
 
     fn value(&self, object: &CachedObject) -> Result<Value, ApiError> {
-        let served = self.endpoint.served(object.value(), Some(object.modified()))?;
+        let served = self
+            .endpoint
+            .decode_served(object.value(), Some(object.modified()))?;
         Ok(match self.representation.transform {
             Transform::Table(version) => response::row(
                 &served,
-                &(self.endpoint.face().table.cells)(&served, self.now),
+                &(self.endpoint.served_version().table.cells)(&served, self.now),
                 self.include,
                 version,
             ),
@@ -187,7 +191,7 @@ impl ListEncoder {
 }
 
 impl PageEncoder for ListEncoder {
-    fn write_start(&self, out: &mut BytesMut, head: &Head) -> Result<(), ApiError> {
+    fn write_start(&self, out: &mut BytesMut, head: &ListMetadata) -> Result<(), ApiError> {
         let envelope = response::encode(&self.envelope(head), self.representation, None)?;
         let member = self.member();
         // The closing brace is removed, so that one more member can follow.
@@ -266,7 +270,7 @@ fn write_indented(out: &mut BytesMut, text: &[u8], indent: &str) {
 /// A response with a page. The body is encoded while it is read. The objects come last, as in kube-apiserver.
 fn stream_page<E: PageEncoder>(
     encoder: E,
-    head: &Head,
+    head: &ListMetadata,
     objects: Objects,
     media_type: MediaType,
 ) -> Result<Response<ResponseBody>, ApiError> {
@@ -277,7 +281,7 @@ fn stream_page<E: PageEncoder>(
         objects: Some(objects),
         buffer: start,
         first: true,
-        _span: spans::open(response::SERIALIZE),
+        _span: spans::open(response::SERIALIZE_SPAN),
     };
     // A page that fits into one buffer is sent with a Content-Length. Only larger ones are streamed.
     let first = state.fill()?;
@@ -318,7 +322,7 @@ struct PageStream<E> {
     buffer: BytesMut,
     first: bool,
     /// Until the last object has been encoded, or the client is gone.
-    _span: Option<OpenSpan>,
+    _span: Option<ChildSpan>,
 }
 
 impl<E: PageEncoder> PageStream<E> {

@@ -10,8 +10,8 @@ use bytes::BytesMut;
 use drydock_machinery::codec::{cbor, protobuf};
 use drydock_proto::protobuf::META_V1_LIST_META;
 
-use super::page::{Head, Objects, PageEncoder};
-use super::response::{Shape, no_message, not_protobuf};
+use super::page::{ListMetadata, Objects, PageEncoder};
+use super::response::{BinaryFormat, no_message, not_protobuf};
 use crate::cache::CachedObject;
 use crate::error::ApiError;
 use crate::request::negotiate::MediaType;
@@ -23,23 +23,23 @@ const METADATA: u64 = 1;
 const ITEMS: u64 = 2;
 
 /// Encodes the objects of a list.
-pub(super) struct BinaryEncoder {
-    shape: Shape,
+pub(super) struct BinaryListEncoder {
+    format: BinaryFormat,
     /// How many objects there are.
     count: usize,
     /// The length of all objects in protobuf, keys included.
     length: usize,
 }
 
-impl BinaryEncoder {
+impl BinaryListEncoder {
     /// Counts and measures the objects. Returns them too.
     ///
     /// # Errors
     /// 500 for a stored object that cannot be decoded, converted or encoded.
-    pub(super) async fn prepare(shape: Shape, objects: Objects) -> Result<(Self, Objects), ApiError> {
+    pub(super) async fn prepare(format: BinaryFormat, objects: Objects) -> Result<(Self, Objects), ApiError> {
         let objects: Vec<Arc<CachedObject>> = objects.collect();
         let mut encoder = Self {
-            shape,
+            format,
             count: objects.len(),
             length: 0,
         };
@@ -56,14 +56,14 @@ impl BinaryEncoder {
     }
 
     fn is_protobuf(&self) -> bool {
-        self.shape.representation.media_type == MediaType::Protobuf
+        self.format.representation.media_type == MediaType::Protobuf
     }
 
     fn encoded(&self, object: &CachedObject) -> Result<Vec<u8>, ApiError> {
-        let value = self.shape.of(object.value(), Some(object.modified()))?;
+        let value = self.format.of(object.value(), Some(object.modified()))?;
         let mut out = Vec::with_capacity(1024);
         if self.is_protobuf() {
-            let message = self.shape.message().ok_or_else(no_message)?;
+            let message = self.format.message().ok_or_else(no_message)?;
             protobuf::encode_message(&value, message, &mut out).map_err(not_protobuf)?;
         } else {
             cbor::write(&value, &mut out);
@@ -73,22 +73,22 @@ impl BinaryEncoder {
 
     /// `apiVersion` and `kind` of the list.
     fn types(&self) -> (String, String) {
-        let endpoint = &self.shape.endpoint;
-        match self.shape.metadata_version() {
+        let endpoint = &self.format.endpoint;
+        match self.format.metadata_version() {
             Some(version) => (
                 version.api_version().to_owned(),
                 "PartialObjectMetadataList".to_owned(),
             ),
             None => (
-                endpoint.face().api_version.to_string(),
+                endpoint.served_version().api_version.to_string(),
                 format!("{}List", endpoint.kind()),
             ),
         }
     }
 }
 
-impl PageEncoder for BinaryEncoder {
-    fn write_start(&self, out: &mut BytesMut, head: &Head) -> Result<(), ApiError> {
+impl PageEncoder for BinaryListEncoder {
+    fn write_start(&self, out: &mut BytesMut, head: &ListMetadata) -> Result<(), ApiError> {
         let (api_version, kind) = self.types();
         let metadata = head.metadata();
         let mut start = Vec::with_capacity(256);

@@ -31,7 +31,7 @@ use drydock_machinery::field_error::quoted;
 use drydock_storage::Store;
 use http::{HeaderMap, Method, Request, Response};
 
-use self::call::Call;
+use self::call::ResourceCall;
 use crate::discovery::Discovery;
 use crate::error::ApiError;
 use crate::filters::Handler;
@@ -39,12 +39,12 @@ use crate::http::body::{RequestBody, ResponseBody};
 use crate::openapi::OpenApi;
 use crate::registry::catalog::Catalog;
 use crate::registry::endpoint::Endpoint;
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 use crate::registry::store::ResourceStore;
 use crate::request::negotiate::{self, Representation, ResponseKind};
 use crate::request::{RequestContext, ResourceRequest, Verb};
 use crate::telemetry::spans;
-use crate::threads::{HEAVY_BYTES, Heavy};
+use crate::threads::{CpuHeavy, HEAVY_BYTES};
 
 pub use self::body::{decode_protobuf, is_protobuf};
 
@@ -63,10 +63,10 @@ pub type ResponseFuture<'a> = futures_util::future::BoxFuture<'a, Result<Respons
 /// Routes besides those that every resource has: further subresources, access reviews, and non-resource paths.
 pub trait Extension: Send + Sync {
     /// Whether this extension serves the resource request.
-    fn claims(&self, resource: &ResourceRequest) -> bool;
+    fn serves(&self, resource: &ResourceRequest) -> bool;
 
     /// Whether this extension serves the non-resource path.
-    fn claims_path(&self, _path: &str) -> bool {
+    fn serves_path(&self, _path: &str) -> bool {
         false
     }
 
@@ -105,7 +105,7 @@ impl<S: Store> Api<S> {
             let extension = self
                 .extensions
                 .iter()
-                .find(|extension| extension.claims_path(path));
+                .find(|extension| extension.serves_path(path));
             return match extension {
                 Some(extension) => extension.handle(context, parts.headers, body).await,
                 None => self.handle_path(&context, &parts.headers),
@@ -114,7 +114,7 @@ impl<S: Store> Api<S> {
         if let Some(extension) = self
             .extensions
             .iter()
-            .find(|extension| extension.claims(&resource))
+            .find(|extension| extension.serves(&resource))
         {
             return extension.handle(context, parts.headers, body).await;
         }
@@ -125,11 +125,11 @@ impl<S: Store> Api<S> {
                 Verb::Get => get::get(&call).await,
                 Verb::List => list::list(&call).await,
                 Verb::Watch => watch::watch(&call).await,
-                _ if is_heavy => Heavy::new(write(&call, verb, body)).await,
+                _ if is_heavy => CpuHeavy::new(write(&call, verb, body)).await,
                 _ => write(&call, verb, body).await,
             }
         });
-        spans::within(span_name(verb), handled).await
+        spans::in_child_span(span_name(verb), handled).await
     }
 
     /// Finds the resource in its version, and checks that it serves the verb.
@@ -138,7 +138,7 @@ impl<S: Store> Api<S> {
         mut resource: ResourceRequest,
         context: RequestContext,
         headers: HeaderMap,
-    ) -> Result<(Call<'_, S>, Verb), ApiError> {
+    ) -> Result<(ResourceCall<'_, S>, Verb), ApiError> {
         if resource.group.is_empty() && resource.resource == "namespaces" {
             // The path of a Namespace object reads like a namespace, but the object is cluster-scoped.
             resource.namespace.clear();
@@ -154,15 +154,15 @@ impl<S: Store> Api<S> {
             if versions.next().is_some() {
                 ApiError::no_route()
             } else {
-                ApiError::no_page()
+                ApiError::path_not_found()
             }
         })?;
         let namespaced = store.resource.is_namespaced();
         let is_item = !resource.name.is_empty();
         let in_namespace = !resource.namespace.is_empty();
         let part = match resource.subresource.as_str() {
-            "" => Part::Main,
-            "status" if store.resource.has_status => Part::Status,
+            "" => ObjectPart::Main,
+            "status" if store.resource.has_status => ObjectPart::Status,
             _ => return Err(ApiError::no_route()),
         };
         if resource.surplus_segments > 0
@@ -175,13 +175,15 @@ impl<S: Store> Api<S> {
         let method = &context.info.method;
         let verb = resource.verb;
         let served = match (part, is_item) {
-            (Part::Status, _) => matches!(verb, Verb::Get | Verb::Update | Verb::Patch),
-            (Part::Main, true) => {
+            (ObjectPart::Status, _) => matches!(verb, Verb::Get | Verb::Update | Verb::Patch),
+            (ObjectPart::Main, true) => {
                 matches!(verb, Verb::Get | Verb::Update | Verb::Patch | Verb::Delete)
                     || (verb == Verb::Watch && resource.watch_prefix)
             }
-            (Part::Main, false) if namespaced && !in_namespace => matches!(verb, Verb::List | Verb::Watch),
-            (Part::Main, false) => {
+            (ObjectPart::Main, false) if namespaced && !in_namespace => {
+                matches!(verb, Verb::List | Verb::Watch)
+            }
+            (ObjectPart::Main, false) => {
                 matches!(
                     verb,
                     Verb::List | Verb::Watch | Verb::Create | Verb::DeleteCollection
@@ -194,7 +196,7 @@ impl<S: Store> Api<S> {
             return Err(ApiError::method_not_allowed());
         }
         check_name(&resource.name)?;
-        let call = Call {
+        let call = ResourceCall {
             catalog: &self.catalog,
             store: Arc::clone(store),
             endpoint,
@@ -222,7 +224,7 @@ impl<S: Store> Api<S> {
             return Err(if known {
                 ApiError::method_not_allowed()
             } else {
-                ApiError::no_page()
+                ApiError::path_not_found()
             });
         }
         if matches!(path, "/" | "/index.html") {
@@ -254,7 +256,7 @@ impl<S: Store> Api<S> {
         }
         self.discovery
             .respond(path, headers)
-            .ok_or_else(ApiError::no_page)
+            .ok_or_else(ApiError::path_not_found)
     }
 }
 
@@ -274,7 +276,7 @@ const fn span_name(verb: Verb) -> &'static str {
 }
 
 async fn write<S: Store>(
-    call: &Call<'_, S>,
+    call: &ResourceCall<'_, S>,
     verb: Verb,
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, ApiError> {

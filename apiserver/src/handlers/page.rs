@@ -14,13 +14,13 @@ pub(super) type Objects = Box<dyn Iterator<Item = Arc<CachedObject>> + Send>;
 
 /// The metadata of a list.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Head {
+pub(super) struct ListMetadata {
     pub(super) revision: Revision,
     pub(super) continue_token: Option<String>,
     pub(super) remaining: Option<u64>,
 }
 
-impl Head {
+impl ListMetadata {
     /// The `ListMeta`.
     pub(super) fn metadata(&self) -> Value {
         let mut metadata = json!({ "resourceVersion": self.revision.to_string() });
@@ -38,14 +38,14 @@ impl Head {
 
 /// A page of objects.
 pub(super) struct Page {
-    pub(super) head: Head,
+    pub(super) head: ListMetadata,
     pub(super) objects: Objects,
 }
 
 /// Encodes a page piece by piece.
 pub(super) trait PageEncoder: Send + 'static {
     /// Writes the document up to its first object.
-    fn write_start(&self, out: &mut BytesMut, head: &Head) -> Result<(), ApiError>;
+    fn write_start(&self, out: &mut BytesMut, head: &ListMetadata) -> Result<(), ApiError>;
 
     /// Writes an object.
     fn write(&self, out: &mut BytesMut, object: &CachedObject, first: bool) -> Result<(), ApiError>;

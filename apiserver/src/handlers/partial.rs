@@ -58,8 +58,8 @@ pub(super) fn envelope(
     version: MetaVersion,
 ) -> Result<Vec<u8>, ApiError> {
     let message = &META_V1_PARTIAL_OBJECT_METADATA;
-    if value.form != endpoint.resource().storage_face().api_version {
-        let object = response::partial(&endpoint.served(value, Some(revision))?, version);
+    if value.form != endpoint.resource().storage_version().api_version {
+        let object = response::partial(&endpoint.decode_served(value, Some(revision))?, version);
         return protobuf::encode(&object, message).map_err(response::not_protobuf);
     }
     let parts: Parts<'_> = parse(&value.bytes)?;
@@ -69,7 +69,7 @@ pub(super) fn envelope(
         with_raw_field_sets(parse(parts.metadata.get())?)?,
     );
     // Another version may derive metadata from the spec, as an Evacuation does its name and finalizers.
-    if let Some(spec) = parts.spec.filter(|_| !endpoint.face().is_hub()) {
+    if let Some(spec) = parts.spec.filter(|_| !endpoint.served_version().is_hub()) {
         hub.insert("spec".to_owned(), parse(spec.get())?);
     }
     let mut object = endpoint.from_hub(Value::Object(hub))?;

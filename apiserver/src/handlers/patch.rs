@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::apply;
 use super::body::check_sent;
-use super::call::Call;
+use super::call::ResourceCall;
 use crate::error::{ApiError, GroupResource, StatusCause};
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::registry::endpoint::Endpoint;
@@ -68,7 +68,7 @@ impl Change for Patch<'_> {
             PatchType::Merge => patch::merge::apply(current, &self.bytes, self.validation),
             PatchType::Strategic(Some(apply)) => apply(current, &self.bytes),
             PatchType::Strategic(None) => {
-                patch::strategic::apply(current, &self.bytes, &self.endpoint.face().schema)
+                patch::strategic::apply(current, &self.bytes, &self.endpoint.served_version().schema)
             }
         }
         .map_err(patch_error)?;
@@ -81,7 +81,7 @@ impl Change for Patch<'_> {
                 "the patch leaves the object without metadata",
             ));
         }
-        let (kind, api_version) = (self.endpoint.kind(), &*self.endpoint.face().api_version);
+        let (kind, api_version) = (self.endpoint.kind(), &*self.endpoint.served_version().api_version);
         let type_meta = [("kind", kind), ("apiVersion", api_version)];
         for (member, expected) in type_meta {
             // A patch may remove them. Then those of the URL are set, as for the body of an update.
@@ -135,7 +135,7 @@ fn patch_error(error: PatchError) -> ApiError {
 }
 
 pub(super) async fn patch<S: Store>(
-    call: &Call<'_, S>,
+    call: &ResourceCall<'_, S>,
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, ApiError> {
     let text = call
@@ -160,7 +160,7 @@ pub(super) async fn patch<S: Store>(
     if codec::json::decode(&bytes).is_err() {
         return Err(patch_error(PatchError::NotJson));
     }
-    call.context.audit.sent_patch(&bytes);
+    call.context.audit.record_patch(&bytes);
     let format = call.format(representation)?;
     let mut change = Patch {
         type_,

@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 
 use crate::error::{ApiError, Status};
 use crate::http::body::ResponseBody;
-use crate::http::failure::Reported;
+use crate::http::failure::StatusExtension;
 use crate::registry::endpoint::Endpoint;
-use crate::registry::store::Written;
+use crate::registry::store::WrittenObject;
 use crate::request::audit::ResponseMessage;
 use crate::request::negotiate::{MediaType, MetaVersion, Representation, Transform};
 use crate::request::projection::IncludeObject;
@@ -24,7 +24,7 @@ use crate::telemetry::spans;
 
 /// The format of a response with one object.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Format<'a> {
+pub(super) struct ResponseFormat<'a> {
     /// The version of the object.
     pub(super) endpoint: &'a Endpoint,
     /// The negotiated representation.
@@ -75,14 +75,14 @@ pub(super) fn table(
 
 /// The shape of objects in a binary encoding, where there are no tables.
 #[derive(Debug, Clone)]
-pub(super) struct Shape {
+pub(super) struct BinaryFormat {
     /// The version of the objects.
     pub(super) endpoint: Endpoint,
     /// The negotiated representation.
     pub(super) representation: Representation,
 }
 
-impl Shape {
+impl BinaryFormat {
     /// An object, or its metadata.
     ///
     /// # Errors
@@ -92,7 +92,7 @@ impl Shape {
         value: &drydock_storage::Value,
         revision: Option<Revision>,
     ) -> Result<Value, ApiError> {
-        let object = self.endpoint.served(value, revision)?;
+        let object = self.endpoint.decode_served(value, revision)?;
         Ok(match self.metadata_version() {
             Some(version) => partial(&object, version),
             None => object,
@@ -111,18 +111,18 @@ impl Shape {
     pub(super) fn message(&self) -> Option<&'static Message> {
         match self.metadata_version() {
             Some(_) => Some(&META_V1_PARTIAL_OBJECT_METADATA),
-            None => self.endpoint.face().message,
+            None => self.endpoint.served_version().message,
         }
     }
 }
 
-impl Format<'_> {
+impl ResponseFormat<'_> {
     /// Converts an object to a table or to its metadata, if the client asked for that.
     #[must_use]
     fn transform(&self, object: Value) -> Value {
         match self.representation.transform {
             Transform::Table(version) => {
-                let columns = &self.endpoint.face().table;
+                let columns = &self.endpoint.served_version().table;
                 let revision = object.pointer("/metadata/resourceVersion").cloned();
                 let metadata =
                     revision.map_or_else(|| json!({}), |revision| json!({ "resourceVersion": revision }));
@@ -146,9 +146,9 @@ impl Format<'_> {
     pub(super) fn object(
         &self,
         code: StatusCode,
-        written: &Written,
+        written: &WrittenObject,
     ) -> Result<Response<ResponseBody>, ApiError> {
-        let _span = spans::open(SERIALIZE);
+        let _span = spans::open(SERIALIZE_SPAN);
         let mut message = None;
         let body = if self.representation == Representation::JSON {
             let mut out = BytesMut::new();
@@ -157,13 +157,13 @@ impl Format<'_> {
             out.extend_from_slice(b"\n");
             out.freeze()
         } else {
-            let shape = Shape {
+            let shape = BinaryFormat {
                 endpoint: self.endpoint.clone(),
                 representation: self.representation,
             };
             message = shape.message();
             encode(
-                &self.transform(self.endpoint.served(&written.value, written.revision)?),
+                &self.transform(self.endpoint.decode_served(&written.value, written.revision)?),
                 self.representation,
                 message,
             )?
@@ -177,7 +177,7 @@ impl Format<'_> {
 }
 
 /// The span in which a response is encoded.
-pub(super) const SERIALIZE: &str = "SerializeObject";
+pub(super) const SERIALIZE_SPAN: &str = "SerializeObject";
 
 /// Encodes a value, in protobuf as this message.
 ///
@@ -239,7 +239,7 @@ pub(super) fn status(
     let body = encode(&value, representation, Some(&META_V1_STATUS))?;
     let mut response = with_body(StatusCode::OK, representation.media_type, body);
     let extensions = response.extensions_mut();
-    extensions.insert(Reported(Arc::new(status.clone())));
+    extensions.insert(StatusExtension(Arc::new(status.clone())));
     extensions.insert(ResponseMessage(&META_V1_STATUS));
     Ok(response)
 }

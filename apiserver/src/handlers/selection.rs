@@ -7,7 +7,7 @@ use drydock_machinery::selector::label::Operator;
 use drydock_machinery::selector::{FieldSelector, Selector};
 use drydock_storage::Store;
 
-use super::call::Call;
+use super::call::ResourceCall;
 use crate::cache::{Freshness, Predicate, Scope, Selection};
 use crate::error::ApiError;
 
@@ -15,7 +15,7 @@ use crate::error::ApiError;
 ///
 /// # Errors
 /// 400 for selectors that cannot be parsed or that use a field that is not selectable.
-pub(super) async fn selection<S: Store>(call: &Call<'_, S>) -> Result<Selection, ApiError> {
+pub(super) async fn selection<S: Store>(call: &ResourceCall<'_, S>) -> Result<Selection, ApiError> {
     let query = &call.context.query;
     let labels = Selector::parse(query.first("labelSelector").unwrap_or_default())
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
@@ -51,8 +51,8 @@ pub(super) async fn selection<S: Store>(call: &Call<'_, S>) -> Result<Selection,
         group,
         plural,
         scope,
-        Some(Box::new(Labels(labels))),
-        Some(Box::new(Fields(fields, declared))),
+        Some(Box::new(LabelPredicate(labels))),
+        Some(Box::new(FieldPredicate(fields, declared))),
     ))
 }
 
@@ -61,10 +61,10 @@ const NO_NAME: &str = "_";
 
 /// A field selector whose names are those of stored objects.
 async fn with_stored_names<S: Store>(
-    call: &Call<'_, S>,
+    call: &ResourceCall<'_, S>,
     fields: FieldSelector,
 ) -> Result<FieldSelector, ApiError> {
-    if call.endpoint.face().alias.is_none() {
+    if call.endpoint.served_version().alias.is_none() {
         return Ok(fields);
     }
     let mut names: HashMap<String, String> = HashMap::new();
@@ -77,8 +77,8 @@ async fn with_stored_names<S: Store>(
 }
 
 /// The stored name of the object with a name in the version of the request; [`NO_NAME`] if there can be none.
-async fn stored_name<S: Store>(call: &Call<'_, S>, name: &str) -> Result<String, ApiError> {
-    let Some(alias) = call.endpoint.face().alias else {
+async fn stored_name<S: Store>(call: &ResourceCall<'_, S>, name: &str) -> Result<String, ApiError> {
+    let Some(alias) = call.endpoint.served_version().alias else {
         return Ok(name.to_owned());
     };
     let Some(stored) = (alias.stored_name)(name) else {
@@ -94,15 +94,15 @@ async fn stored_name<S: Store>(call: &Call<'_, S>, name: &str) -> Result<String,
 }
 
 /// A label selector, as a predicate of the cache.
-struct Labels(Selector);
+struct LabelPredicate(Selector);
 
-impl fmt::Display for Labels {
+impl fmt::Display for LabelPredicate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
 }
 
-impl Predicate for Labels {
+impl Predicate for LabelPredicate {
     fn matches<'a>(&self, lookup: &dyn Fn(&str) -> Option<&'a str>) -> bool {
         self.0.matches(lookup)
     }
@@ -129,15 +129,15 @@ impl Predicate for Labels {
 }
 
 /// A field selector, as a predicate of the cache, and the selectable fields of the kind.
-struct Fields(FieldSelector, &'static [&'static str]);
+struct FieldPredicate(FieldSelector, &'static [&'static str]);
 
-impl fmt::Display for Fields {
+impl fmt::Display for FieldPredicate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
 }
 
-impl Predicate for Fields {
+impl Predicate for FieldPredicate {
     fn matches<'a>(&self, lookup: &dyn Fn(&str) -> Option<&'a str>) -> bool {
         self.0.matches(lookup)
     }

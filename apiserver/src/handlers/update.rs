@@ -5,7 +5,7 @@ use http::{Response, StatusCode};
 use serde_json::Value;
 
 use super::body;
-use super::call::Call;
+use super::call::ResourceCall;
 use crate::error::ApiError;
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::registry::store::Change;
@@ -26,7 +26,7 @@ impl Change for Replacement {
 }
 
 pub(super) async fn update<S: Store>(
-    call: &Call<'_, S>,
+    call: &ResourceCall<'_, S>,
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, ApiError> {
     let representation = call.negotiate(ResponseKind::Object)?;
@@ -36,7 +36,7 @@ pub(super) async fn update<S: Store>(
     let media_type = body::content_type(&call.headers, call.reads_protobuf())?;
     let format = call.format(representation)?;
     let mut object = body::decode_object(call, &bytes, media_type, options.field_validation)?;
-    call.context.audit.sent(&object);
+    call.context.audit.record_object(&object);
     // Checked before the object is looked up, so that the error does not depend on whether the object exists.
     call.store
         .check_identity(&call.namespace, &call.name, &mut object)?;

@@ -14,9 +14,9 @@ use http::Response;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use serde_json::{Value, json};
 
-use super::call::Call;
+use super::call::ResourceCall;
 use super::partial;
-use super::response::{self, Shape};
+use super::response::{self, BinaryFormat};
 use super::selection::selection;
 use crate::cache::{
     CachedObject, EncodeError, EncoderId, EventEncoder, WatchEnd, WatchKind, WatchRequest, Watcher,
@@ -39,7 +39,7 @@ const LENGTH_PREFIX_BYTES: usize = 4;
 /// The longest duration of a watch, so that its end is a representable time.
 const MAX_TIMEOUT: Duration = Duration::from_hours(24 * 365);
 
-pub(super) async fn watch<S: Store>(call: &Call<'_, S>) -> Result<Response<ResponseBody>, ApiError> {
+pub(super) async fn watch<S: Store>(call: &ResourceCall<'_, S>) -> Result<Response<ResponseBody>, ApiError> {
     let representation = call.negotiate(ResponseKind::Watch)?;
     let options = WatchOptions::parse(&call.context.query)?;
     let include = IncludeObject::parse(&call.context.query, representation)?;
@@ -170,7 +170,7 @@ fn encoder(
     clock: Arc<dyn Clock>,
 ) -> Box<dyn EventEncoder> {
     if matches!(representation.media_type, MediaType::Protobuf | MediaType::Cbor) {
-        return Box::new(BinaryEncoder(Shape {
+        return Box::new(BinaryEventEncoder(BinaryFormat {
             endpoint,
             representation,
         }));
@@ -230,9 +230,13 @@ fn encode_error(object: &CachedObject, error: ApiError) -> EncodeError {
     }
 }
 
-fn served(endpoint: &Endpoint, object: &CachedObject, revision: Revision) -> Result<Value, EncodeError> {
+fn decode_served(
+    endpoint: &Endpoint,
+    object: &CachedObject,
+    revision: Revision,
+) -> Result<Value, EncodeError> {
     endpoint
-        .served(object.value(), Some(revision))
+        .decode_served(object.value(), Some(revision))
         .map_err(|error| encode_error(object, error))
 }
 
@@ -244,7 +248,7 @@ struct ObjectEncoder {
 impl EventEncoder for ObjectEncoder {
     fn id(&self) -> EncoderId {
         EncoderId {
-            face: self.endpoint.face().id(),
+            served_version: self.endpoint.served_version().id(),
             projection: Projection::Object,
             media_type: MediaType::Json,
         }
@@ -268,7 +272,7 @@ impl EventEncoder for ObjectEncoder {
     fn bookmark(&self, revision: Revision, ends_initial_events: bool, out: &mut BytesMut) {
         let object = json!({
             "kind": self.endpoint.kind(),
-            "apiVersion": &*self.endpoint.face().api_version,
+            "apiVersion": &*self.endpoint.served_version().api_version,
             "metadata": bookmark_metadata(revision, ends_initial_events),
         });
         write_frame(out, "BOOKMARK", &object);
@@ -301,19 +305,19 @@ fn write_binary_event(
 }
 
 /// Encodes objects, or their metadata, in protobuf or CBOR.
-struct BinaryEncoder(Shape);
+struct BinaryEventEncoder(BinaryFormat);
 
-impl BinaryEncoder {
+impl BinaryEventEncoder {
     fn write(&self, type_: &str, object: &Value, out: &mut BytesMut) -> Result<(), ApiError> {
         let media_type = self.0.representation.media_type;
         write_binary_event(type_, object, self.0.message(), media_type, out)
     }
 }
 
-impl EventEncoder for BinaryEncoder {
+impl EventEncoder for BinaryEventEncoder {
     fn id(&self) -> EncoderId {
         EncoderId {
-            face: self.0.endpoint.face().id(),
+            served_version: self.0.endpoint.served_version().id(),
             projection: match self.0.metadata_version() {
                 Some(version) => Projection::Metadata(version),
                 None => Projection::Object,
@@ -351,7 +355,7 @@ impl EventEncoder for BinaryEncoder {
             Some(version) => response::partial(&json!({ "metadata": metadata }), version),
             None => json!({
                 "kind": self.0.endpoint.kind(),
-                "apiVersion": &*self.0.endpoint.face().api_version,
+                "apiVersion": &*self.0.endpoint.served_version().api_version,
                 "metadata": metadata,
             }),
         };
@@ -371,7 +375,7 @@ struct PartialEncoder {
 impl EventEncoder for PartialEncoder {
     fn id(&self) -> EncoderId {
         EncoderId {
-            face: self.endpoint.face().id(),
+            served_version: self.endpoint.served_version().id(),
             projection: Projection::Metadata(self.version),
             media_type: MediaType::Json,
         }
@@ -424,7 +428,9 @@ impl TableEncoder {
             .pointer("/metadata/resourceVersion")
             .cloned()
             .unwrap_or_default();
-        let columns = self.with_columns().then_some(self.endpoint.face().table.columns);
+        let columns = self
+            .with_columns()
+            .then_some(self.endpoint.served_version().table.columns);
         let row = response::row(object, cells, include, self.version);
         let table = response::table(
             self.version,
@@ -439,7 +445,7 @@ impl TableEncoder {
 impl EventEncoder for TableEncoder {
     fn id(&self) -> EncoderId {
         EncoderId {
-            face: self.endpoint.face().id(),
+            served_version: self.endpoint.served_version().id(),
             projection: Projection::Table {
                 version: self.version,
                 include: self.include,
@@ -456,20 +462,20 @@ impl EventEncoder for TableEncoder {
         revision: Revision,
         out: &mut BytesMut,
     ) -> Result<(), EncodeError> {
-        let served = served(&self.endpoint, object, revision)?;
-        let cells = (self.endpoint.face().table.cells)(&served, self.clock.now());
+        let served = decode_served(&self.endpoint, object, revision)?;
+        let cells = (self.endpoint.served_version().table.cells)(&served, self.clock.now());
         self.frame(event_type(kind), &served, &cells, self.include, out);
         Ok(())
     }
 
     fn bookmark(&self, revision: Revision, ends_initial_events: bool, out: &mut BytesMut) {
         let object = json!({ "metadata": bookmark_metadata(revision, ends_initial_events) });
-        let columns = self.endpoint.face().table.columns;
+        let columns = self.endpoint.served_version().table.columns;
         let cells: Vec<Value> = columns.iter().map(zero_cell).collect();
         self.frame("BOOKMARK", &object, &cells, IncludeObject::Metadata, out);
     }
 
-    fn following(&self) -> Option<&dyn EventEncoder> {
+    fn for_later_frames(&self) -> Option<&dyn EventEncoder> {
         self.following
             .as_deref()
             .map(|encoder| encoder as &dyn EventEncoder)

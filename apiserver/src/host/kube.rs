@@ -36,29 +36,29 @@ pub use self::{
     options::{AuthenticationOverrides, HostConfig, RequestHeaderOverrides},
 };
 use self::{
-    error::bounded,
+    error::with_timeout,
     event::kube_event,
-    mapping::Mapping,
-    mirror::{Mirror, MirroredNamespace, mirror, mirrored_namespace, mirrored_node, watch_all},
+    mapping::DiscoveryCache,
+    mirror::{ClusterObjectCache, MirroredNamespace, mirror, mirrored_namespace, mirrored_node, watch_all},
     review::{access_verdict, post_review, subject_access_review, token_verdict},
-    settings::Settings,
+    settings::AuthenticationSettings,
 };
 use super::{
-    AccessReview, AccessVerdict, AuthenticationConfig, Followed, FollowedKind, Host, HostError, HostEvent,
-    HostResource, Namespace, NodeMetadata, ServedKind, TokenVerdict,
+    AccessReview, AccessVerdict, AuthenticationConfig, Host, HostError, HostEvent, HostKind, HostResource,
+    KindCache, Namespace, NodeMetadata, ServedKind, TokenVerdict,
 };
 use crate::metrics::Metrics;
 
-const CALLS: Options = Options::new(concat!("drydock-apiserver/", env!("CARGO_PKG_VERSION")));
+const CALL_OPTIONS: Options = Options::new(concat!("drydock-apiserver/", env!("CARGO_PKG_VERSION")));
 /// Client options for watches. HTTP/2 pings detect a dead connection within 30 s.
-const WATCHES: Options = Options {
+const WATCH_OPTIONS: Options = Options {
     protocol: Protocol::Http2 {
         ping: Duration::from_secs(15),
     },
-    ..CALLS
+    ..CALL_OPTIONS
 };
 /// How long to wait for a newly created namespace to appear in the cache, before reading it from kube-apiserver.
-const NAMESPACE_PAUSE: Duration = Duration::from_millis(50);
+const NEW_NAMESPACE_WAIT: Duration = Duration::from_millis(50);
 /// Events being sent to the host at a time; more are dropped.
 const EVENTS_IN_FLIGHT: usize = 16;
 
@@ -69,9 +69,9 @@ pub struct KubeHost {
     authentication_client: Client,
     authorization_client: Client,
     authentication: watch::Receiver<Arc<AuthenticationConfig>>,
-    namespaces: Arc<Mirror<MirroredNamespace>>,
-    nodes: Arc<Mirror<NodeMetadata>>,
-    mapping: Mapping,
+    namespaces: Arc<ClusterObjectCache<MirroredNamespace>>,
+    nodes: Arc<ClusterObjectCache<NodeMetadata>>,
+    mapping: DiscoveryCache,
     events: Arc<Semaphore>,
     metrics: Metrics,
     clock: Arc<dyn Clock>,
@@ -106,16 +106,17 @@ impl KubeHost {
         let general = target(config.kubeconfig.as_deref()).await?;
         let authentication = target_or(config.authentication_kubeconfig.as_deref(), &general).await?;
         let authorization = target_or(config.authorization_kubeconfig.as_deref(), &general).await?;
-        let settings = Settings::load(authentication.client(WATCHES), config, overrides).await?;
+        let settings =
+            AuthenticationSettings::load(authentication.client(WATCH_OPTIONS), config, overrides).await?;
         let host = Arc::new(Self {
-            client: general.client(CALLS),
-            watches: general.client(WATCHES),
-            authentication_client: authentication.client(CALLS),
-            authorization_client: authorization.client(CALLS),
+            client: general.client(CALL_OPTIONS),
+            watches: general.client(WATCH_OPTIONS),
+            authentication_client: authentication.client(CALL_OPTIONS),
+            authorization_client: authorization.client(CALL_OPTIONS),
             authentication: settings.subscribe(),
             namespaces: Arc::default(),
             nodes: Arc::default(),
-            mapping: Mapping::default(),
+            mapping: DiscoveryCache::default(),
             events: Arc::new(Semaphore::new(EVENTS_IN_FLIGHT)),
             metrics,
             clock,
@@ -123,7 +124,7 @@ impl KubeHost {
             stop,
             failed: CancellationToken::new(),
         });
-        host.follow_always(settings);
+        host.watch_until_shutdown(settings);
         Ok(host)
     }
 
@@ -135,10 +136,10 @@ impl KubeHost {
 
     fn spawn(&self, name: String, work: BoxFuture<'static, ()>) {
         let (stop, failed) = (self.stop.clone(), self.failed.clone());
-        self.tasks.spawn(follow_until(stop, failed, name, work));
+        self.tasks.spawn(watch_until(stop, failed, name, work));
     }
 
-    fn follow_always(&self, settings: Settings) {
+    fn watch_until_shutdown(&self, settings: AuthenticationSettings) {
         let until = |name: &str, work| self.spawn(name.to_owned(), work);
         let events = watch_all(Api::<PartialObjectMeta<KubeNamespace>>::all(self.watches.clone()));
         let namespaces = Arc::clone(&self.namespaces);
@@ -157,7 +158,7 @@ impl KubeHost {
 
 /// Runs the watch loop `work` until `stop`. If the loop ends or panics earlier, its cache goes stale, so this logs an error and
 /// cancels `failed`.
-async fn follow_until(
+async fn watch_until(
     stop: CancellationToken,
     failed: CancellationToken,
     name: String,
@@ -237,12 +238,12 @@ impl Host for KubeHost {
             if let Some(namespace) = self.namespaces.get(name) {
                 return Ok(namespace.state());
             }
-            sleep(NAMESPACE_PAUSE).await;
+            sleep(NEW_NAMESPACE_WAIT).await;
             if let Some(namespace) = self.namespaces.get(name) {
                 return Ok(namespace.state());
             }
             let api = Api::<PartialObjectMeta<KubeNamespace>>::all(self.client.clone());
-            let live = bounded(api.get_opt(name)).await?;
+            let live = with_timeout(api.get_opt(name)).await?;
             Ok(live.map_or(Namespace::Missing, |object| {
                 mirrored_namespace(object.metadata).state()
             }))
@@ -268,7 +269,7 @@ impl Host for KubeHost {
             let request = Request::get(path)
                 .body(Vec::new())
                 .map_err(|error| HostError::Unreachable(Arc::new(error)))?;
-            match bounded(self.client.request::<Value>(request)).await {
+            match with_timeout(self.client.request::<Value>(request)).await {
                 Ok(pod) => Ok(Some(pod)),
                 Err(HostError::Status { code: 404, .. }) => Ok(None),
                 Err(error) => Err(error),
@@ -298,7 +299,7 @@ impl Host for KubeHost {
             let request = Request::get("/apis/apiregistration.k8s.io/v1/apiservices")
                 .body(Vec::new())
                 .map_err(|error| HostError::Unreachable(Arc::new(error)))?;
-            let list: ApiServices = bounded(self.client.request(request)).await?;
+            let list: ApiServices = with_timeout(self.client.request(request)).await?;
             let local = list
                 .items
                 .into_iter()
@@ -330,7 +331,7 @@ impl Host for KubeHost {
         let object = kube_event(&event, namespace, self.clock.now());
         self.tasks.spawn(async move {
             let _permit = permit;
-            if let Err(error) = bounded(api.create(&PostParams::default(), &object)).await {
+            if let Err(error) = with_timeout(api.create(&PostParams::default(), &object)).await {
                 tracing::debug!(%error, "event not recorded");
             }
         });
@@ -351,23 +352,23 @@ impl Host for KubeHost {
 
     fn read<'a>(
         &'a self,
-        kind: &'a FollowedKind,
+        kind: &'a HostKind,
         namespace: &'a str,
         name: &'a str,
     ) -> BoxFuture<'a, Result<Option<Value>, HostError>> {
         follow::read(&self.client, kind, namespace, name).boxed()
     }
 
-    fn follow(&self, kind: FollowedKind) -> Option<Arc<Followed>> {
+    fn follow(&self, kind: HostKind) -> Option<Arc<KindCache>> {
         let name = kind.resource.clone().into_owned();
-        let followed = Arc::new(Followed::new(kind));
+        let followed = Arc::new(KindCache::new(kind));
         let work = follow::follow(self.watches.clone(), Arc::downgrade(&followed)).boxed();
         let (stop, failed) = (self.stop.clone(), self.failed.clone());
         let unused = followed.unused();
         self.tasks.spawn(async move {
             // End the watch once its cache is dropped.
             unused
-                .run_until_cancelled_owned(follow_until(stop, failed, name, work))
+                .run_until_cancelled_owned(watch_until(stop, failed, name, work))
                 .await;
         });
         Some(followed)
@@ -413,7 +414,7 @@ mod tests {
             if !expected {
                 stop.cancel();
             }
-            follow_until(stop, failed.clone(), "settings".to_owned(), work).await;
+            watch_until(stop, failed.clone(), "settings".to_owned(), work).await;
             assert_eq!(failed.is_cancelled(), expected);
         }
     }

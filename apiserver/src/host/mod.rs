@@ -3,7 +3,7 @@
 //! [`Host`] is the interface: [`kube`] implements it over a real kube-apiserver, standalone mode over its own storage, and
 //! tests with a fake.
 
-mod followed;
+mod kind_cache;
 pub mod kube;
 pub mod published;
 pub mod request_header;
@@ -16,7 +16,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use serde_json::Value;
 use tokio::sync::watch;
 
-pub use self::followed::{Followed, FollowedKind, Objects, Versions};
+pub use self::kind_cache::{HostKind, KindCache, KindSnapshot, KindVersions};
 use self::request_header::RequestHeaderConfig;
 pub use self::trust::TrustBundle;
 use crate::request::UserInfo;
@@ -320,7 +320,7 @@ pub trait Host: Send + Sync + 'static {
     /// cluster-scoped kinds.
     fn read<'a>(
         &'a self,
-        _kind: &'a FollowedKind,
+        _kind: &'a HostKind,
         _namespace: &'a str,
         _name: &'a str,
     ) -> BoxFuture<'a, Result<Option<Value>, HostError>> {
@@ -328,7 +328,7 @@ pub trait Host: Send + Sync + 'static {
     }
 
     /// Starts a watch cache of a kind, which runs until it is dropped. `None` if the host has no admission webhooks or policies.
-    fn follow(&self, _kind: FollowedKind) -> Option<Arc<Followed>> {
+    fn follow(&self, _kind: HostKind) -> Option<Arc<KindCache>> {
         None
     }
 

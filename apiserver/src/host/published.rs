@@ -22,7 +22,7 @@ const ALLOWED_NAMES: &str = "requestheader-allowed-names";
 
 /// Why the published settings are rejected.
 #[derive(Debug, thiserror::Error)]
-pub enum PublishedError {
+pub enum AuthConfigMapError {
     /// A list that is not a JSON array of strings.
     #[error("key {key} is not a JSON array of strings")]
     List {
@@ -45,11 +45,11 @@ pub enum PublishedError {
 /// Parses the `ConfigMap`'s `data` into new settings. `old` are the active settings, which supply missing CAs and allowed names.
 ///
 /// # Errors
-/// [`PublishedError`]; `old` stays in force.
-pub fn take_over(
+/// [`AuthConfigMapError`]; `old` stays in force.
+pub fn parse_config_map(
     data: &BTreeMap<String, String>,
     old: &AuthenticationConfig,
-) -> Result<AuthenticationConfig, PublishedError> {
+) -> Result<AuthenticationConfig, AuthConfigMapError> {
     let old_front_proxy = old.request_header.as_ref();
     Ok(AuthenticationConfig {
         client_ca: bundle(data, CLIENT_CA, old.client_ca.as_ref()),
@@ -100,7 +100,7 @@ fn bundle(
 fn allowed_names(
     data: &BTreeMap<String, String>,
     old: Option<&Arc<RequestHeaderConfig>>,
-) -> Result<Option<Vec<String>>, PublishedError> {
+) -> Result<Option<Vec<String>>, AuthConfigMapError> {
     if data.get(ALLOWED_NAMES).is_some_and(|text| !text.is_empty()) {
         return list(data, ALLOWED_NAMES).map(Some);
     }
@@ -115,17 +115,20 @@ fn allowed_names(
     Ok(old)
 }
 
-fn list(data: &BTreeMap<String, String>, key: &'static str) -> Result<Vec<String>, PublishedError> {
+fn list(data: &BTreeMap<String, String>, key: &'static str) -> Result<Vec<String>, AuthConfigMapError> {
     match data.get(key).filter(|text| !text.is_empty()) {
         None => Ok(Vec::new()),
-        Some(text) => serde_json::from_str(text).map_err(|source| PublishedError::List { key, source }),
+        Some(text) => serde_json::from_str(text).map_err(|source| AuthConfigMapError::List { key, source }),
     }
 }
 
-fn headers(data: &BTreeMap<String, String>, key: &'static str) -> Result<Vec<HeaderName>, PublishedError> {
+fn headers(
+    data: &BTreeMap<String, String>,
+    key: &'static str,
+) -> Result<Vec<HeaderName>, AuthConfigMapError> {
     list(data, key)?
         .into_iter()
-        .map(|name| HeaderName::from_str(&name).map_err(|_| PublishedError::Header { key, name }))
+        .map(|name| HeaderName::from_str(&name).map_err(|_| AuthConfigMapError::Header { key, name }))
         .collect()
 }
 
@@ -189,7 +192,8 @@ mod tests {
     #[test]
     fn published_settings_are_applied_and_names_are_lower_case() {
         let (clients, proxies) = (Authority::new("clients").pem(), Authority::new("proxies").pem());
-        let config = take_over(&published(&clients, &proxies), &AuthenticationConfig::default()).unwrap();
+        let config =
+            parse_config_map(&published(&clients, &proxies), &AuthenticationConfig::default()).unwrap();
         assert_eq!(config.client_ca.as_ref().unwrap().pem(), clients);
         let front_proxy = config.request_header.as_ref().unwrap();
         assert_eq!(front_proxy.ca.as_ref().unwrap().pem(), proxies);
@@ -198,7 +202,7 @@ mod tests {
         assert_eq!(front_proxy.uid_headers, [""; 0]);
         assert_eq!(front_proxy.extra_prefixes, ["x-remote-extra-"]);
 
-        let again = take_over(&published(&clients, &proxies), &config).unwrap();
+        let again = parse_config_map(&published(&clients, &proxies), &config).unwrap();
         assert!(Arc::ptr_eq(
             again.client_ca.as_ref().unwrap(),
             config.client_ca.as_ref().unwrap()
@@ -207,7 +211,7 @@ mod tests {
 
     #[test]
     fn without_published_settings_no_certificate_is_trusted() {
-        let config = take_over(&BTreeMap::new(), &AuthenticationConfig::default()).unwrap();
+        let config = parse_config_map(&BTreeMap::new(), &AuthenticationConfig::default()).unwrap();
         assert_eq!(config.client_ca, None);
         let front_proxy = config.request_header.unwrap();
         assert!(front_proxy.ca.is_none() && front_proxy.username_headers.is_empty());
@@ -220,12 +224,12 @@ mod tests {
         let mut without = complete.clone();
         without.remove(ALLOWED_NAMES);
         let allows = |data: &BTreeMap<String, String>, old: &AuthenticationConfig, name: &str| {
-            let config = take_over(data, old).unwrap();
+            let config = parse_config_map(data, old).unwrap();
             config.request_header.unwrap().allows(name)
         };
         let start = AuthenticationConfig::default();
         assert!(!allows(&without, &start, "front-proxy-client"));
-        let running = take_over(&complete, &start).unwrap();
+        let running = parse_config_map(&complete, &start).unwrap();
         assert!(allows(&without, &running, "front-proxy-client"));
         assert!(!allows(&without, &running, "somebody"));
         let mut any = complete;
@@ -236,19 +240,19 @@ mod tests {
     #[test]
     fn invalid_authorities_leave_the_old_ones() {
         let (clients, proxies) = (Authority::new("clients").pem(), Authority::new("proxies").pem());
-        let old = take_over(&published(&clients, &proxies), &AuthenticationConfig::default()).unwrap();
+        let old = parse_config_map(&published(&clients, &proxies), &AuthenticationConfig::default()).unwrap();
         for broken in [
             "",
             "not PEM",
             "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n",
         ] {
             assert_eq!(
-                take_over(&published(broken, broken), &old).unwrap(),
+                parse_config_map(&published(broken, broken), &old).unwrap(),
                 old,
                 "{broken}"
             );
         }
-        let without = take_over(&BTreeMap::new(), &old).unwrap();
+        let without = parse_config_map(&BTreeMap::new(), &old).unwrap();
         assert_eq!(without.client_ca, old.client_ca);
         let front_proxy = without.request_header.unwrap();
         assert!(front_proxy.ca.is_some() && front_proxy.username_headers.is_empty());
@@ -258,7 +262,7 @@ mod tests {
     fn malformed_lists_are_errors() {
         for broken in ["[", r#""X-Remote-User""#, r#"["a b"]"#] {
             let data = data(&[("requestheader-username-headers", broken)]);
-            take_over(&data, &AuthenticationConfig::default()).unwrap_err();
+            parse_config_map(&data, &AuthenticationConfig::default()).unwrap_err();
         }
     }
 }

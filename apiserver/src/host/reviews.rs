@@ -3,10 +3,10 @@
 //! Results are cached for about 10 s. Identical concurrent reviews share one call, which continues if a caller is canceled.
 //! Errors are not cached, and never allow a request. An access review includes the object's name, but for [bulk
 //! users](Reviews::with_bulk_users) and [proxied requests](Reviews::access_of_proxied) a review for all objects is tried first.
-//! Cache keys are HMACs of the token or review, so a user with many groups or extras takes no more memory than others. [`lanes`]
+//! Cache keys are HMACs of the token or review, so a user with many groups or extras takes no more memory than others. [`pools`]
 //! limits the calls to kube-apiserver.
 
-mod lanes;
+mod pools;
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -22,9 +22,9 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use self::lanes::Lane;
+use self::pools::ReviewPool;
 use super::{AccessReview, AccessVerdict, Attributes, Host, HostError, TokenVerdict};
-use crate::telemetry::spans::carried;
+use crate::telemetry::spans::with_trace_context;
 
 /// Time limit of a shared call, retries included.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -60,7 +60,7 @@ impl Default for ReviewTtls {
 
 /// Where a review came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum ReviewSource {
     /// The cache.
     Cache,
     /// A call to kube-apiserver.
@@ -72,13 +72,13 @@ pub struct Reviews {
     host: Arc<dyn Host>,
     ttls: ReviewTtls,
     key: hmac::Key,
-    tokens: Arc<Cache<Digest, TokenVerdict>>,
-    access: Arc<Cache<Digest, AccessVerdict>>,
+    tokens: Arc<ReviewCache<Digest, TokenVerdict>>,
+    access: Arc<ReviewCache<Digest, AccessVerdict>>,
     bulk_users: Vec<String>,
     every_name: bool,
-    token_lane: Arc<Lane>,
-    user_lane: Arc<Lane>,
-    anonymous_lane: Arc<Lane>,
+    token_pool: Arc<ReviewPool>,
+    user_pool: Arc<ReviewPool>,
+    anonymous_pool: Arc<ReviewPool>,
 }
 
 impl Reviews {
@@ -96,9 +96,9 @@ impl Reviews {
             access: Arc::default(),
             bulk_users: Vec::new(),
             every_name: false,
-            token_lane: Lane::new(lanes::TOKENS),
-            user_lane: Lane::new(lanes::USERS),
-            anonymous_lane: Lane::new(lanes::ANONYMOUS),
+            token_pool: ReviewPool::new(pools::TOKENS),
+            user_pool: ReviewPool::new(pools::USERS),
+            anonymous_pool: ReviewPool::new(pools::ANONYMOUS),
         })
     }
 
@@ -125,13 +125,13 @@ impl Reviews {
     ///
     /// # Errors
     /// The call to kube-apiserver failed.
-    pub async fn token(&self, token: &str) -> (Result<TokenVerdict, Arc<HostError>>, Source) {
+    pub async fn token(&self, token: &str) -> (Result<TokenVerdict, Arc<HostError>>, ReviewSource) {
         let key = digest(&hmac::sign(&self.key, token.as_bytes()));
         let ttl = self.ttls.token;
-        let (host, lane) = (Arc::clone(&self.host), Arc::clone(&self.token_lane));
+        let (host, pool) = (Arc::clone(&self.host), Arc::clone(&self.token_pool));
         let owned = token.to_owned();
-        let call = carried(async move {
-            let _call = lane.enter("").await?;
+        let call = with_trace_context(async move {
+            let _call = pool.acquire("").await?;
             host.review_token(&owned).await
         });
         self.tokens
@@ -148,7 +148,10 @@ impl Reviews {
     ///
     /// # Errors
     /// The call to kube-apiserver failed. The caller must then fail the request.
-    pub async fn access(&self, review: &AccessReview) -> (Result<AccessVerdict, Arc<HostError>>, Source) {
+    pub async fn access(
+        &self,
+        review: &AccessReview,
+    ) -> (Result<AccessVerdict, Arc<HostError>>, ReviewSource) {
         self.access_of(review, self.bulk_users.contains(&review.user.name))
             .await
     }
@@ -166,7 +169,7 @@ impl Reviews {
     pub async fn access_of_proxied(
         &self,
         review: &AccessReview,
-    ) -> (Result<AccessVerdict, Arc<HostError>>, Source) {
+    ) -> (Result<AccessVerdict, Arc<HostError>>, ReviewSource) {
         self.access_of(review, true).await
     }
 
@@ -174,7 +177,7 @@ impl Reviews {
         &self,
         review: &AccessReview,
         all_names_suffice: bool,
-    ) -> (Result<AccessVerdict, Arc<HostError>>, Source) {
+    ) -> (Result<AccessVerdict, Arc<HostError>>, ReviewSource) {
         if all_names_suffice
             && !self.every_name
             && let Some(all) = for_all_objects(review)
@@ -190,18 +193,18 @@ impl Reviews {
     async fn access_as_asked(
         &self,
         review: &AccessReview,
-    ) -> (Result<AccessVerdict, Arc<HostError>>, Source) {
+    ) -> (Result<AccessVerdict, Arc<HostError>>, ReviewSource) {
         let (authorized, unauthorized) = (self.ttls.authorized, self.ttls.unauthorized);
         let keep = caller_chosen_bytes(&review.attributes) < UNCACHED_BYTES;
-        let lane = if review.user.is_anonymous() {
-            &self.anonymous_lane
+        let pool = if review.user.is_anonymous() {
+            &self.anonymous_pool
         } else {
-            &self.user_lane
+            &self.user_pool
         };
-        let (host, lane) = (Arc::clone(&self.host), Arc::clone(lane));
+        let (host, pool) = (Arc::clone(&self.host), Arc::clone(pool));
         let owned = review.clone();
-        let call = carried(async move {
-            let _call = lane.enter(&owned.user.name).await?;
+        let call = with_trace_context(async move {
+            let _call = pool.acquire(&owned.user.name).await?;
             host.review_access(&owned).await
         });
         let ttl = move |verdict: &AccessVerdict| {
@@ -302,7 +305,7 @@ fn caller_chosen_bytes(attributes: &Attributes) -> usize {
 
 type Shared<V> = Result<V, Arc<HostError>>;
 
-struct Cache<K, V> {
+struct ReviewCache<K, V> {
     state: Mutex<State<K, V>>,
     capacity: usize,
 }
@@ -318,7 +321,7 @@ enum Entry<V> {
     InFlight(watch::Receiver<Option<Shared<V>>>),
 }
 
-impl<K, V> Default for Cache<K, V> {
+impl<K, V> Default for ReviewCache<K, V> {
     fn default() -> Self {
         Self {
             state: Mutex::new(State {
@@ -330,7 +333,7 @@ impl<K, V> Default for Cache<K, V> {
     }
 }
 
-impl<K, V> Cache<K, V>
+impl<K, V> ReviewCache<K, V>
 where
     K: Eq + Hash + Clone + Send + 'static,
     V: Clone + Send + Sync + 'static,
@@ -346,12 +349,12 @@ where
         owned_key: impl FnOnce() -> K,
         call: impl Future<Output = Result<V, HostError>> + Send + 'static,
         ttl: impl Fn(&V) -> Option<Duration> + Send + 'static,
-    ) -> (Shared<V>, Source) {
+    ) -> (Shared<V>, ReviewSource) {
         let mut result = {
             let mut state = self.lock();
             let running = match state.entries.get(key) {
                 Some(Entry::Cached { value, until }) if *until > Instant::now() => {
-                    return (Ok(value.clone()), Source::Cache);
+                    return (Ok(value.clone()), ReviewSource::Cache);
                 }
                 // A call whose task panicked is repeated.
                 Some(Entry::InFlight(result)) if result.has_changed().is_ok() => Some(result.clone()),
@@ -371,7 +374,7 @@ where
                 .unwrap_or_else(|| Err(Arc::new(HostError::Timeout))),
             Err(_) => Err(Arc::new(HostError::Timeout)),
         };
-        (result, Source::Host)
+        (result, ReviewSource::Host)
     }
 
     async fn run(
@@ -540,15 +543,15 @@ mod tests {
     }
 
     struct Counted {
-        cache: Arc<Cache<String, u32>>,
+        cache: Arc<ReviewCache<String, u32>>,
         calls: Arc<AtomicUsize>,
     }
 
     impl Counted {
         fn new(capacity: usize) -> Self {
-            let cache = Cache {
+            let cache = ReviewCache {
                 capacity,
-                ..Cache::default()
+                ..ReviewCache::default()
             };
             Self {
                 cache: Arc::new(cache),

@@ -7,65 +7,69 @@ use std::sync::{
 
 use tokio::time::Instant;
 
-use super::{outgoing::Outgoing, places::Presence};
+use super::{connection_limits::ConnectionPriority, outgoing::OutgoingResponses};
 
 /// The requests of a connection.
 #[derive(Debug)]
-pub(super) struct Activity {
+pub(super) struct ConnectionActivity {
     /// How many are in flight.
     pub(super) requests: AtomicUsize,
-    stage: Mutex<Stage>,
-    presence: Arc<Presence>,
+    stage: Mutex<ActivityState>,
+    priority: Arc<ConnectionPriority>,
     /// Their responses.
-    pub(super) outgoing: Outgoing,
+    pub(super) outgoing: OutgoingResponses,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum ActivityState {
     /// No request is in flight, since then.
     Idle(Instant),
     /// Part of a header block has arrived, since then.
-    Head(Instant),
+    ReadingHeaders(Instant),
     /// Requests are in flight.
     Busy,
 }
 
-impl Activity {
-    pub(super) fn new(stage: Stage, outgoing: Outgoing, presence: Arc<Presence>) -> Arc<Self> {
+impl ConnectionActivity {
+    pub(super) fn new(
+        stage: ActivityState,
+        outgoing: OutgoingResponses,
+        priority: Arc<ConnectionPriority>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             requests: AtomicUsize::new(0),
             stage: Mutex::new(stage),
-            presence,
+            priority,
             outgoing,
         })
     }
 
-    pub(super) fn set(&self, next: impl FnOnce(Stage) -> Stage) {
+    pub(super) fn set(&self, next: impl FnOnce(ActivityState) -> ActivityState) {
         let mut stage = self.stage.lock().unwrap_or_else(PoisonError::into_inner);
         *stage = next(*stage);
     }
 
-    pub(super) fn stage(&self) -> Stage {
+    pub(super) fn stage(&self) -> ActivityState {
         *self.stage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn begin(self: &Arc<Self>) -> Busy {
-        self.presence.begin_request();
+    pub(super) fn begin(self: &Arc<Self>) -> InFlightGuard {
+        self.priority.begin_request();
         if self.requests.fetch_add(1, Ordering::AcqRel) == 0 {
-            self.set(|_| Stage::Busy);
+            self.set(|_| ActivityState::Busy);
         }
-        Busy(Arc::clone(self))
+        InFlightGuard(Arc::clone(self))
     }
 }
 
 /// Held by a request and the body of its response.
-pub(super) struct Busy(Arc<Activity>);
+pub(super) struct InFlightGuard(Arc<ConnectionActivity>);
 
-impl Drop for Busy {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        self.0.presence.end_request();
+        self.0.priority.end_request();
         if self.0.requests.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.0.set(|_| Stage::Idle(Instant::now()));
+            self.0.set(|_| ActivityState::Idle(Instant::now()));
         }
     }
 }

@@ -18,7 +18,7 @@ use futures_util::{Stream, StreamExt};
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
 
-use super::discard::Unread;
+use super::discard::DrainOnDropBody;
 use crate::error::{ApiError, BODY_LIMIT};
 
 /// The body of a response.
@@ -26,7 +26,7 @@ use crate::error::{ApiError, BODY_LIMIT};
 /// It may hold guards (metrics, shutdown), which are dropped when the last byte is handed over or the client disconnects.
 pub struct ResponseBody {
     content: Content,
-    held: Option<Box<dyn Any + Send>>,
+    guards: Option<Box<dyn Any + Send>>,
     deadline: Option<Instant>,
 }
 
@@ -69,7 +69,7 @@ impl ResponseBody {
     const fn of(content: Content) -> Self {
         Self {
             content,
-            held: None,
+            guards: None,
             deadline: None,
         }
     }
@@ -140,7 +140,7 @@ impl ResponseBody {
 
     /// Resets a stream that has not ended by `deadline`; other bodies are unchanged.
     #[must_use]
-    pub fn cut_at(self, deadline: Instant) -> Self {
+    pub fn reset_at(self, deadline: Instant) -> Self {
         let content = match self.content {
             Content::Stream(stream) => Content::Abortable(Box::pin(cut(stream.map(Ok), deadline))),
             Content::Abortable(stream) => Content::Abortable(Box::pin(cut(stream, deadline))),
@@ -153,12 +153,12 @@ impl ResponseBody {
         };
         Self {
             content,
-            held: self.held,
+            guards: self.guards,
             deadline: Some(deadline),
         }
     }
 
-    /// When a stream is reset, if [`Self::cut_at`] was called.
+    /// When a stream is reset, if [`Self::reset_at`] was called.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         self.deadline
@@ -166,7 +166,7 @@ impl ResponseBody {
 
     /// The same with the deadline of the body that it is made from.
     #[must_use]
-    pub fn due(self, deadline: Option<Instant>) -> Self {
+    pub fn with_deadline(self, deadline: Option<Instant>) -> Self {
         Self { deadline, ..self }
     }
 
@@ -175,7 +175,7 @@ impl ResponseBody {
     pub fn replaced_by(self, bytes: Bytes) -> Self {
         Self {
             content: Content::Full(bytes),
-            held: self.held,
+            guards: self.guards,
             deadline: None,
         }
     }
@@ -197,14 +197,14 @@ impl ResponseBody {
 
     /// Removes the guards, for a body that is sent in place of this one.
     #[must_use]
-    pub fn release(&mut self) -> Option<Box<dyn Any + Send>> {
-        self.held.take()
+    pub fn take_guards(&mut self) -> Option<Box<dyn Any + Send>> {
+        self.guards.take()
     }
 
     /// Keeps `guard` until the body is sent or dropped. A later guard is dropped after the earlier ones.
     #[must_use]
-    pub fn holding(mut self, guard: impl Any + Send) -> Self {
-        self.held = Some(match self.held.take() {
+    pub fn with_guard(mut self, guard: impl Any + Send) -> Self {
+        self.guards = Some(match self.guards.take() {
             None => Box::new(guard),
             Some(earlier) => Box::new((earlier, guard)),
         });
@@ -260,7 +260,7 @@ impl Body for ResponseBody {
         };
         if !matches!(next, Some(Ok(_))) {
             this.content = Content::Empty;
-            this.held = None;
+            this.guards = None;
         }
         Poll::Ready(next)
     }
@@ -285,7 +285,7 @@ pub struct RequestBody(Source);
 #[derive(Debug)]
 enum Source {
     Bytes(Bytes),
-    Unread(Unread),
+    Unread(DrainOnDropBody),
 }
 
 impl RequestBody {
@@ -296,7 +296,7 @@ impl RequestBody {
     }
 
     /// A body that is still to be read from the connection.
-    pub(super) fn from_connection(unread: Unread) -> Self {
+    pub(super) fn from_connection(unread: DrainOnDropBody) -> Self {
         Self(Source::Unread(unread))
     }
 
@@ -440,7 +440,7 @@ mod tests {
     async fn a_stream_that_outlives_its_deadline_is_reset() {
         let frames = futures_util::stream::iter([Bytes::from("x")]).chain(futures_util::stream::pending());
         let mut body =
-            ResponseBody::stream(frames).cut_at(Instant::now() + std::time::Duration::from_mins(1));
+            ResponseBody::stream(frames).reset_at(Instant::now() + std::time::Duration::from_mins(1));
         let mut next = async || std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await;
         assert_eq!(next().await.unwrap().unwrap().into_data().unwrap(), "x");
         assert!(next().await.unwrap().is_err());
@@ -451,7 +451,7 @@ mod tests {
     async fn a_stream_that_always_has_more_is_reset_at_its_deadline_too() {
         let frames = futures_util::stream::repeat(Bytes::from("x"));
         let minute = std::time::Duration::from_mins(1);
-        let mut body = ResponseBody::stream(frames).cut_at(Instant::now() + minute);
+        let mut body = ResponseBody::stream(frames).reset_at(Instant::now() + minute);
         let mut next = async || std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await;
         assert!(next().await.unwrap().is_ok());
         tokio::time::advance(minute).await;
@@ -461,7 +461,7 @@ mod tests {
     #[tokio::test]
     async fn guards_are_held_until_the_end_of_the_body() {
         let (guard, mut dropped) = tokio::sync::oneshot::channel::<()>();
-        let body = ResponseBody::full("x").holding(guard);
+        let body = ResponseBody::full("x").with_guard(guard);
         assert!(
             dropped
                 .try_recv()

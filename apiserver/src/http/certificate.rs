@@ -20,14 +20,14 @@ use crate::host::TrustBundle;
 /// How long the result of a verification is cached.
 const CACHE_TIME: Duration = Duration::from_mins(1);
 /// Bundles that a connection is verified against: those for users and for the front proxy.
-const BUNDLES: usize = 2;
+const MAX_CACHED_BUNDLES: usize = 2;
 /// The subject attribute with the user's uid.
 const UID_ATTRIBUTE: &str = "1.3.6.1.4.1.57683.2";
 
 /// The certificates that a client presented, leaf first.
 pub struct PeerCertificates {
     chain: Vec<CertificateDer<'static>>,
-    leaf: Result<Leaf, Unreadable>,
+    leaf: Result<Leaf, UnreadableCertificate>,
     verified: Mutex<Vec<Verification>>,
 }
 
@@ -53,17 +53,17 @@ pub struct Leaf {
 /// The leaf is not an X.509 certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the client's certificate cannot be read")]
-pub struct Unreadable;
+pub struct UnreadableCertificate;
 
 /// Why a certificate is not accepted.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum CertificateError {
     /// See [`Unreadable`].
     #[error(transparent)]
-    Unreadable(#[from] Unreadable),
+    Unreadable(#[from] UnreadableCertificate),
     /// Expired or not yet valid.
     #[error("certificate {serial} is not valid now")]
-    OutOfTime {
+    OutsideValidity {
         /// Serial number.
         serial: String,
     },
@@ -104,7 +104,7 @@ impl PeerCertificates {
                 .iter()
                 .map(|certificate| certificate.clone().into_owned())
                 .collect(),
-            verified: Mutex::new(Vec::with_capacity(BUNDLES)),
+            verified: Mutex::new(Vec::with_capacity(MAX_CACHED_BUNDLES)),
         })
     }
 
@@ -116,7 +116,7 @@ impl PeerCertificates {
         let leaf = self.leaf.as_ref().map_err(|unreadable| *unreadable)?;
         let second = now.as_second();
         if second < leaf.not_before || second > leaf.not_after {
-            return Err(CertificateError::OutOfTime {
+            return Err(CertificateError::OutsideValidity {
                 serial: leaf.serial.clone(),
             });
         }
@@ -147,7 +147,7 @@ impl PeerCertificates {
         let result = bundle.verify(leaf, intermediates, time);
         // Requests of users are verified against both bundles: the result for one must not displace that for the other.
         verified.retain(is_fresh);
-        if verified.len() >= BUNDLES {
+        if verified.len() >= MAX_CACHED_BUNDLES {
             verified.remove(0);
         }
         verified.push(Verification {
@@ -159,8 +159,8 @@ impl PeerCertificates {
     }
 }
 
-fn read_leaf(der: &CertificateDer<'_>) -> Result<Leaf, Unreadable> {
-    let (_, certificate) = X509Certificate::from_der(der).map_err(|_| Unreadable)?;
+fn read_leaf(der: &CertificateDer<'_>) -> Result<Leaf, UnreadableCertificate> {
+    let (_, certificate) = X509Certificate::from_der(der).map_err(|_| UnreadableCertificate)?;
     let subject = certificate.subject();
     let mut leaf = Leaf {
         common_name: String::new(),

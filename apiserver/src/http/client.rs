@@ -27,7 +27,7 @@ use tokio_rustls::TlsConnector;
 pub use self::credential::{Authorization, ClientCertificate, CredentialProblem};
 use self::lookups::Lookups;
 pub use self::lookups::{LookupError, Resolver, SystemResolver};
-pub use self::trust::{Trust, TrustProblem};
+pub use self::trust::{ClientTlsConfig, TrustProblem};
 
 /// How long an unused connection is kept.
 const IDLE_TIME: Duration = Duration::from_secs(90);
@@ -38,20 +38,20 @@ const CALLS_IN_FLIGHT: usize = 128;
 
 /// Where a call goes, and whom it trusts. Targets with the same members share connections.
 #[derive(Debug, Clone)]
-pub struct Target {
+pub struct CallTarget {
     /// Host name or IP address, which is the name that the certificate has to have.
     pub host: String,
     /// Port.
     pub port: u16,
     /// The authorities of the certificate, and what the client shows of itself.
-    pub trust: Arc<Trust>,
+    pub trust: Arc<ClientTlsConfig>,
     /// The header `Authorization`, if any. It is not part of what is compared: connections have no credentials.
     pub authorization: Option<Arc<Authorization>>,
 }
 
 type Key = (String, u16, u64);
 
-impl Target {
+impl CallTarget {
     fn key(&self) -> Key {
         (self.host.clone(), self.port, self.trust.id())
     }
@@ -69,7 +69,7 @@ impl Target {
 
 /// A response with its body.
 #[derive(Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     /// HTTP status.
     pub code: StatusCode,
     /// Headers.
@@ -126,30 +126,30 @@ fn connect_text(error: &io::Error) -> String {
 }
 
 /// Why an exchange on a connection failed.
-enum Failed {
+enum ExchangeError {
     /// The connection had ended before anything of the request was written to it.
     Unsent(hyper::Error),
     Other(CallError),
 }
 
-impl From<CallError> for Failed {
+impl From<CallError> for ExchangeError {
     fn from(error: CallError) -> Self {
         Self::Other(error)
     }
 }
 
-impl From<Failed> for CallError {
-    fn from(failed: Failed) -> Self {
+impl From<ExchangeError> for CallError {
+    fn from(failed: ExchangeError) -> Self {
         match failed {
-            Failed::Unsent(error) => Self::Broken(error),
-            Failed::Other(error) => error,
+            ExchangeError::Unsent(error) => Self::Broken(error),
+            ExchangeError::Other(error) => error,
         }
     }
 }
 
 type Sender = SendRequest<Full<Bytes>>;
 
-struct Pool {
+struct ConnectionPool {
     idle: Vec<(Sender, Instant)>,
     calls: Arc<Semaphore>,
 }
@@ -157,7 +157,7 @@ struct Pool {
 /// A client. Connections belong to it and end with it.
 pub struct Client {
     lookups: Lookups,
-    pools: Mutex<HashMap<Key, Pool>>,
+    pools: Mutex<HashMap<Key, ConnectionPool>>,
 }
 
 impl Client {
@@ -176,17 +176,17 @@ impl Client {
     /// [`CallError`].
     pub async fn post(
         &self,
-        target: &Target,
+        target: &CallTarget,
         path: &str,
         headers: &HeaderMap,
         body: Bytes,
         max_bytes: usize,
         deadline: Instant,
-    ) -> Result<Answer, CallError> {
+    ) -> Result<HttpResponse, CallError> {
         let call = async {
             let calls = self.calls(target);
             // The semaphore is never closed.
-            let _place = calls.acquire_owned().await.ok();
+            let _permit = calls.acquire_owned().await.ok();
             let request = || {
                 let mut request = Request::post(path);
                 if let Some(own) = request.headers_mut() {
@@ -206,13 +206,13 @@ impl Client {
                 match self.exchange(target, sender, request()?, max_bytes).await {
                     // The other side closed the connection while it was unused. A request of which the other side may have
                     // got anything is not sent again, as by the Go client.
-                    Err(Failed::Unsent(_)) => {}
-                    result => return result.map_err(Failed::into),
+                    Err(ExchangeError::Unsent(_)) => {}
+                    result => return result.map_err(ExchangeError::into),
                 }
             }
             let sender = self.connect(target).await?;
             let result = self.exchange(target, sender, request()?, max_bytes).await;
-            result.map_err(Failed::into)
+            result.map_err(ExchangeError::into)
         };
         timeout_at(deadline, call)
             .await
@@ -221,18 +221,18 @@ impl Client {
 
     async fn exchange(
         &self,
-        target: &Target,
+        target: &CallTarget,
         mut sender: Sender,
         request: Request<Full<Bytes>>,
         max_bytes: usize,
-    ) -> Result<Answer, Failed> {
-        sender.ready().await.map_err(Failed::Unsent)?;
+    ) -> Result<HttpResponse, ExchangeError> {
+        sender.ready().await.map_err(ExchangeError::Unsent)?;
         let sent = sender.try_send_request(request).await;
         let response = sent.map_err(|mut failed| {
             let unsent = failed.take_message().is_some();
             let error = failed.into_error();
             if unsent {
-                Failed::Unsent(error)
+                ExchangeError::Unsent(error)
             } else {
                 CallError::Broken(error).into()
             }
@@ -253,15 +253,15 @@ impl Client {
             }
             read.extend_from_slice(&data);
         }
-        self.keep(target, sender);
-        Ok(Answer {
+        self.keep_idle(target, sender);
+        Ok(HttpResponse {
             code: head.status,
             headers: head.headers,
             body: read.freeze(),
         })
     }
 
-    fn calls(&self, target: &Target) -> Arc<Semaphore> {
+    fn calls(&self, target: &CallTarget) -> Arc<Semaphore> {
         let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
         // Forgets the connections of targets that are not called any more.
         pools.retain(|_, pool| {
@@ -269,19 +269,19 @@ impl Client {
                 .retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_TIME);
             !pool.idle.is_empty() || Arc::strong_count(&pool.calls) > 1
         });
-        let pool = pools.entry(target.key()).or_insert_with(|| Pool {
+        let pool = pools.entry(target.key()).or_insert_with(|| ConnectionPool {
             idle: Vec::new(),
             calls: Arc::new(Semaphore::new(CALLS_IN_FLIGHT)),
         });
         Arc::clone(&pool.calls)
     }
 
-    fn take_idle(&self, target: &Target) -> Option<Sender> {
+    fn take_idle(&self, target: &CallTarget) -> Option<Sender> {
         let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
         pools.get_mut(&target.key())?.idle.pop().map(|(sender, _)| sender)
     }
 
-    fn keep(&self, target: &Target, sender: Sender) {
+    fn keep_idle(&self, target: &CallTarget, sender: Sender) {
         if sender.is_closed() {
             return;
         }
@@ -293,7 +293,7 @@ impl Client {
         }
     }
 
-    async fn connect(&self, target: &Target) -> Result<Sender, CallError> {
+    async fn connect(&self, target: &CallTarget) -> Result<Sender, CallError> {
         let resolve = |source| CallError::Resolve {
             host: target.host.clone(),
             source,
@@ -303,7 +303,7 @@ impl Client {
         let mut failed = None;
         for &address in &*addresses {
             match TcpStream::connect(address).await {
-                Ok(stream) => return secure(target, stream).await,
+                Ok(stream) => return tls_handshake(target, stream).await,
                 Err(source) => failed = failed.or(Some(CallError::Connect { address, source })),
             }
         }
@@ -321,7 +321,7 @@ fn is_end_of_body(headers: &HeaderMap, error: &hyper::Error) -> bool {
         && source.is_some_and(|source| source.kind() == io::ErrorKind::UnexpectedEof)
 }
 
-async fn secure(target: &Target, stream: TcpStream) -> Result<Sender, CallError> {
+async fn tls_handshake(target: &CallTarget, stream: TcpStream) -> Result<Sender, CallError> {
     let tls = |error: io::Error| CallError::Tls(error);
     stream.set_nodelay(true).map_err(tls)?;
     let name = ServerName::try_from(target.host.clone()).map_err(|error| tls(io::Error::other(error)))?;

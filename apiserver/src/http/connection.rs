@@ -30,15 +30,15 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    activity::{Activity, Stage},
+    activity::{ActivityState, ConnectionActivity},
     body::{RequestBody, ResponseBody},
     certificate::PeerCertificates,
-    discard::Unread,
-    observed::Observed,
-    outgoing::Outgoing,
-    places::Presence,
-    socket::{Socket, Unsent},
-    streams::{Cancellations, PeerKind, StreamLimits},
+    connection_limits::ConnectionPriority,
+    discard::DrainOnDropBody,
+    observed::ObservedSocket,
+    outgoing::OutgoingResponses,
+    socket::{Socket, UnsentBytes},
+    streams::{CancellationLimiter, PeerKind, StreamLimits},
     websocket::{self, Messages},
 };
 
@@ -88,7 +88,7 @@ pub struct Connection {
     /// Who the peer is by its certificate, for limits alone.
     pub peer: PeerKind,
     closing: CancellationToken,
-    presence: Arc<Presence>,
+    priority: Arc<ConnectionPriority>,
 }
 
 impl Connection {
@@ -101,24 +101,24 @@ impl Connection {
             certificates,
             peer: PeerKind::default(),
             closing: CancellationToken::new(),
-            presence: Arc::default(),
+            priority: Arc::default(),
         }
     }
 
     /// The same with the limits of `peer`; a stranger's otherwise.
     #[must_use]
-    pub fn of(self, peer: PeerKind) -> Self {
+    pub fn with_peer(self, peer: PeerKind) -> Self {
         Self { peer, ..self }
     }
 
     /// The same in a place of the listener.
-    pub(super) fn at(self, presence: Arc<Presence>) -> Self {
-        Self { presence, ..self }
+    pub(super) fn with_priority(self, priority: Arc<ConnectionPriority>) -> Self {
+        Self { priority, ..self }
     }
 
     /// The client has authenticated: its connection does not make way for those of strangers.
-    pub fn set_known(&self) {
-        self.presence.set_known();
+    pub fn set_authenticated(&self) {
+        self.priority.set_authenticated();
     }
 
     /// Closes the connection after the responses in flight.
@@ -145,7 +145,7 @@ pub trait Service: Send + Sync + 'static {
     /// Who a peer with these certificates is, for the limits of its connection.
     fn peer(&self, certificates: &PeerCertificates) -> PeerKind {
         let _ = certificates;
-        PeerKind::Stranger
+        PeerKind::NoTrustedCertificate
     }
 
     /// Whether clients should keep their HTTP/1.1 connections, which have no GOAWAY to end them safely later.
@@ -163,19 +163,23 @@ where
     let upgraded = Upgraded::default();
     let http2 = connection.http2;
     let now = Instant::now();
-    let unsent = (!http2).then(Arc::<Unsent>::default);
-    let stage = if http2 { Stage::Idle(now) } else { Stage::Head(now) };
-    let activity = Activity::new(
+    let unsent = (!http2).then(Arc::<UnsentBytes>::default);
+    let stage = if http2 {
+        ActivityState::Idle(now)
+    } else {
+        ActivityState::ReadingHeaders(now)
+    };
+    let activity = ConnectionActivity::new(
         stage,
-        Outgoing::new(unsent.clone()),
-        Arc::clone(&connection.presence),
+        OutgoingResponses::new(unsent.clone()),
+        Arc::clone(&connection.priority),
     );
     let socket = Socket::new(stream, unsent);
-    let io = Observed::new(socket.clone(), Arc::clone(&activity), http2);
+    let io = ObservedSocket::new(socket.clone(), Arc::clone(&activity), http2);
     let connection = Arc::new(connection);
     let limits = StreamLimits::of(connection.peer);
-    let cancellations = Cancellations::new(limits);
-    let ends = Ends {
+    let cancellations = CancellationLimiter::new(limits);
+    let ends = CloseSignals {
         closing: connection.closing.clone(),
         closed,
         flooded: cancellations.flooded().clone(),
@@ -200,7 +204,7 @@ where
                     response.headers_mut().insert(header::CONNECTION, close);
                 }
                 Ok::<_, std::convert::Infallible>(
-                    response.map(|body| activity.outgoing.track(body.holding(busy))),
+                    response.map(|body| activity.outgoing.track(body.with_guard(busy))),
                 )
             }
         })
@@ -283,11 +287,11 @@ where
 }
 
 /// The request with a body that is received to its end, whether it is read or not, and keeps the connection busy until then.
-fn with_body(request: Request<Incoming>, activity: &Arc<Activity>) -> Request<RequestBody> {
+fn with_body(request: Request<Incoming>, activity: &Arc<ConnectionActivity>) -> Request<RequestBody> {
     // Reading would invite a client that waits for the response to send the body after all.
     let is_awaited = request.headers().contains_key(header::EXPECT);
-    let held = (!is_awaited && !request.body().is_end_stream()).then(|| activity.begin());
-    request.map(|body| RequestBody::from_connection(Unread::new(body, held)))
+    let guard = (!is_awaited && !request.body().is_end_stream()).then(|| activity.begin());
+    request.map(|body| RequestBody::from_connection(DrainOnDropBody::new(body, guard)))
 }
 
 fn http2_builder(limits: StreamLimits) -> http2::Builder<TokioExecutor> {
@@ -322,7 +326,7 @@ fn http1_builder() -> http1::Builder {
 }
 
 /// What ends a connection.
-struct Ends {
+struct CloseSignals {
     /// A filter asks to close it.
     closing: CancellationToken,
     /// The server shuts down.
@@ -336,8 +340,8 @@ async fn drive<C, E, S>(
     mut served: Pin<&mut C>,
     shut_down: impl Fn(Pin<&mut C>),
     socket: &Socket<S>,
-    activity: &Activity,
-    ends: &Ends,
+    activity: &ConnectionActivity,
+    ends: &CloseSignals,
 ) where
     C: Future<Output = Result<(), E>>,
     E: std::error::Error,
@@ -375,15 +379,15 @@ async fn drive<C, E, S>(
                     return;
                 }
                 match activity.stage() {
-                    Stage::Head(since) if since.elapsed() >= HEADER_TIMEOUT => {
+                    ActivityState::ReadingHeaders(since) if since.elapsed() >= HEADER_TIMEOUT => {
                         tracing::debug!("connection closed: the header block took too long");
                         return;
                     }
-                    Stage::Idle(since) if since.elapsed() >= IDLE_TIMEOUT && !is_shutting_down => {
+                    ActivityState::Idle(since) if since.elapsed() >= IDLE_TIMEOUT && !is_shutting_down => {
                         is_shutting_down = true;
                         shut_down(served.as_mut());
                     }
-                    Stage::Idle(since) if since.elapsed() >= IDLE_TIMEOUT + PING_TIMEOUT => return,
+                    ActivityState::Idle(since) if since.elapsed() >= IDLE_TIMEOUT + PING_TIMEOUT => return,
                     _ => {}
                 }
             }
@@ -399,7 +403,11 @@ async fn drive<C, E, S>(
 ///
 /// If several responses are in flight, every task that is ready runs once before the bytes are sent: after a change these
 /// are the streams of all watchers of the connection, and their frames leave in one write.
-async fn run<C, E, S>(mut served: Pin<&mut C>, socket: &Socket<S>, activity: &Activity) -> Result<(), String>
+async fn run<C, E, S>(
+    mut served: Pin<&mut C>,
+    socket: &Socket<S>,
+    activity: &ConnectionActivity,
+) -> Result<(), String>
 where
     C: Future<Output = Result<(), E>>,
     E: std::error::Error,

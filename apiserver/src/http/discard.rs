@@ -21,36 +21,36 @@ use tokio::{runtime::Handle, time::timeout};
 use crate::error::BODY_LIMIT;
 
 /// How much of a body is dropped, in bytes. A client that sends more may get a broken connection instead of the response.
-const LIMIT: u64 = 4 * BODY_LIMIT as u64;
+const MAX_DISCARDED_BYTES: u64 = 4 * BODY_LIMIT as u64;
 /// How long the rest of a body may take.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 
 /// The body of a request on a connection. What nobody has read when it is dropped is read and discarded.
-pub(super) struct Unread(Option<Rest>);
+pub(super) struct DrainOnDropBody(Option<RemainingBody>);
 
-struct Rest {
+struct RemainingBody {
     body: Incoming,
     /// Held until the body has ended, so that the connection is not taken for idle. None if the rest is not to be read.
-    held: Option<Box<dyn Any + Send>>,
+    guard: Option<Box<dyn Any + Send>>,
 }
 
-impl fmt::Debug for Unread {
+impl fmt::Debug for DrainOnDropBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Unread").finish_non_exhaustive()
     }
 }
 
-impl Unread {
+impl DrainOnDropBody {
     /// The body with a guard that is held until it has ended. Without one the rest is not read.
-    pub(super) fn new(body: Incoming, held: Option<impl Any + Send>) -> Self {
-        Self(Some(Rest {
+    pub(super) fn new(body: Incoming, guard: Option<impl Any + Send>) -> Self {
+        Self(Some(RemainingBody {
             body,
-            held: held.map(|held| Box::new(held) as Box<dyn Any + Send>),
+            guard: guard.map(|guard| Box::new(guard) as Box<dyn Any + Send>),
         }))
     }
 }
 
-impl Body for Unread {
+impl Body for DrainOnDropBody {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -79,11 +79,11 @@ impl Body for Unread {
     }
 }
 
-impl Drop for Unread {
+impl Drop for DrainOnDropBody {
     fn drop(&mut self) {
-        let Some(Rest {
+        let Some(RemainingBody {
             body,
-            held: Some(held),
+            guard: Some(guard),
         }) = self.0.take()
         else {
             return;
@@ -91,7 +91,7 @@ impl Drop for Unread {
         // Without a runtime the connection has ended, too.
         if let (false, Ok(runtime)) = (body.is_end_stream(), Handle::try_current()) {
             runtime.spawn(async move {
-                let _held = held;
+                let _guard = guard;
                 if timeout(TIME_LIMIT, discard(body)).await.is_err() {
                     tracing::debug!("the rest of a request body took too long");
                 }
@@ -101,7 +101,7 @@ impl Drop for Unread {
 }
 
 async fn discard<B: Body<Data = Bytes> + Unpin>(mut body: B) {
-    let mut left = LIMIT;
+    let mut left = MAX_DISCARDED_BYTES;
     while let Some(Ok(frame)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
         let length = frame.data_ref().map_or(0, |data| data.len() as u64);
         match left.checked_sub(length) {

@@ -10,11 +10,11 @@ use crate::error::{ApiError, Status};
 
 /// The error behind a response, kept in its extensions so that the request log can print the cause.
 #[derive(Clone, Debug)]
-pub struct Failure(pub Arc<ApiError>);
+pub struct ErrorExtension(pub Arc<ApiError>);
 
 /// The Status of a response that is a success, kept in its extensions for the audit log.
 #[derive(Clone, Debug)]
-pub struct Reported(pub Arc<Status>);
+pub struct StatusExtension(pub Arc<Status>);
 
 impl ApiError {
     /// The response as JSON, or as plain text for errors that always are ([`ApiError::is_text`]).
@@ -45,7 +45,7 @@ impl ApiError {
         if let Some(seconds) = self.retry_after_seconds() {
             headers.insert(header::RETRY_AFTER, HeaderValue::from(seconds));
         }
-        response.extensions_mut().insert(Failure(Arc::new(self)));
+        response.extensions_mut().insert(ErrorExtension(Arc::new(self)));
         response
     }
 }

@@ -13,9 +13,9 @@ use tokio_rustls::TlsAcceptor;
 use super::{
     certificate::PeerCertificates,
     connection::{self, Connection, Service},
+    connection_limits::{ConnectionLimiter, ConnectionLimits, ConnectionPermit},
     outgoing::READ_TIMEOUT,
-    places::{Place, PlaceLimits, Places},
-    shutdown::Stages,
+    shutdown::ShutdownStages,
     streams::PeerKind,
     tls::Tls,
 };
@@ -55,13 +55,19 @@ impl Listener {
     }
 
     /// Accepts connections until the shutdown closes the listener. Each runs as a task of `stages`.
-    pub async fn run<S: Service>(self, tls: Arc<Tls>, service: Arc<S>, metrics: Metrics, stages: Stages) {
+    pub async fn run<S: Service>(
+        self,
+        tls: Arc<Tls>,
+        service: Arc<S>,
+        metrics: Metrics,
+        stages: ShutdownStages,
+    ) {
         tracing::info!(address = %self.address, "serving securely");
         let connections = serving::connection_limit(MAX_CONNECTIONS, serving::raise_file_limit());
-        let places = Places::new(PlaceLimits {
+        let limiter = ConnectionLimiter::new(ConnectionLimits {
             connections,
             per_address: connections / 4,
-            kept: 64,
+            reserved: 64,
         });
         loop {
             let accepted = tokio::select! {
@@ -77,19 +83,19 @@ impl Listener {
             };
             // A dual-stack socket reports IPv4 peers as ::ffff:a.b.c.d.
             let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());
-            let Some(place) = places.admit(remote.ip()) else {
+            let Some(permit) = limiter.admit(remote.ip()) else {
                 tracing::debug!(%remote, "connection closed: there are too many");
                 continue;
             };
             let acceptor = TlsAcceptor::from(tls.current());
             let (service, metrics, closed) = (Arc::clone(&service), metrics.clone(), stages.closed().clone());
             stages.connections().spawn(async move {
-                let evicted = place.evicted().clone();
+                let evicted = permit.evicted().clone();
                 tokio::select! {
                     () = evicted.cancelled() => {
                         tracing::debug!(%remote, "connection closed: it made way for another");
                     }
-                    () = serve(stream, remote, &place, acceptor, service, &metrics, closed) => {}
+                    () = serve(stream, remote, &permit, acceptor, service, &metrics, closed) => {}
                 }
             });
         }
@@ -108,7 +114,7 @@ fn set_options(stream: &TcpStream) -> io::Result<()> {
 async fn serve<S: Service>(
     stream: TcpStream,
     remote: SocketAddr,
-    place: &Place,
+    permit: &ConnectionPermit,
     acceptor: TlsAcceptor,
     service: Arc<S>,
     metrics: &Metrics,
@@ -139,14 +145,16 @@ async fn serve<S: Service>(
     let certificates = session.peer_certificates().and_then(PeerCertificates::new);
     let peer = certificates
         .as_ref()
-        .map_or(PeerKind::Stranger, |certificates| service.peer(certificates));
-    if !place.settle(peer) {
+        .map_or(PeerKind::NoTrustedCertificate, |certificates| {
+            service.peer(certificates)
+        });
+    if !permit.record_peer_kind(peer) {
         tracing::debug!(%remote, "connection closed: the remaining slots are reserved for clients with a trusted certificate");
         return;
     }
     let connection = Connection::new(remote, http2, certificates)
-        .of(peer)
-        .at(Arc::clone(place.presence()));
+        .with_peer(peer)
+        .with_priority(Arc::clone(permit.priority()));
     connection::serve(stream, connection, service, closed).await;
 }
 

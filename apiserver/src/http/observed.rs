@@ -15,9 +15,9 @@ use tokio::{
 };
 
 use super::{
-    activity::{Activity, Stage},
+    activity::{ActivityState, ConnectionActivity},
     socket::Socket,
-    target::{self, Shortener},
+    target::{self, TargetShortener},
 };
 
 /// How much is read at once over HTTP/2, in bytes: a TLS record.
@@ -25,22 +25,22 @@ const READ_BYTES: usize = 16 * 1024;
 
 /// Records that bytes arrive while no request is in flight: over HTTP/1.1 they are the start of a header block. Over HTTP/2
 /// they may be pings and settings, and hyper itself limits the time of header blocks.
-pub(super) struct Observed<S> {
+pub(super) struct ObservedSocket<S> {
     inner: Socket<S>,
-    activity: Arc<Activity>,
+    activity: Arc<ConnectionActivity>,
     /// None over HTTP/1.1.
-    shortener: Option<Shortener>,
+    shortener: Option<TargetShortener>,
     /// What the shortener has passed on, and how much of it was read.
     passed: Vec<u8>,
     read: usize,
 }
 
-impl<S> Observed<S> {
-    pub(super) fn new(inner: Socket<S>, activity: Arc<Activity>, http2: bool) -> Self {
+impl<S> ObservedSocket<S> {
+    pub(super) fn new(inner: Socket<S>, activity: Arc<ConnectionActivity>, http2: bool) -> Self {
         Self {
             inner,
             activity,
-            shortener: http2.then(Shortener::new),
+            shortener: http2.then(TargetShortener::new),
             passed: Vec::new(),
             read: 0,
         }
@@ -53,7 +53,7 @@ impl<S> Observed<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Read for Observed<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> Read for ObservedSocket<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -64,7 +64,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Read for Observed<S> {
             let result = Pin::new(&mut this.inner).poll_read(context, buffer);
             if matches!(result, Poll::Ready(Ok(()))) && this.activity.requests.load(Ordering::Acquire) == 0 {
                 this.activity.set(|stage| match stage {
-                    Stage::Idle(_) => Stage::Head(Instant::now()),
+                    ActivityState::Idle(_) => ActivityState::ReadingHeaders(Instant::now()),
                     other => other,
                 });
             }
@@ -93,7 +93,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Read for Observed<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Write for Observed<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> Write for ObservedSocket<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

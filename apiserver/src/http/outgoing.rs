@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::{
     body::{ResponseBody, Truncated},
-    socket::Unsent,
+    socket::UnsentBytes,
 };
 
 /// How long a client may read nothing of a response.
@@ -29,30 +29,30 @@ const PIECE_BYTES: usize = 128 * 1024;
 
 /// The streamed responses of a connection that are in flight.
 #[derive(Debug)]
-pub(super) struct Outgoing {
-    streams: Mutex<Vec<Weak<Mutex<Tracked>>>>,
-    unsent: Option<Arc<Unsent>>,
+pub(super) struct OutgoingResponses {
+    streams: Mutex<Vec<Weak<Mutex<TrackedResponse>>>>,
+    unsent: Option<Arc<UnsentBytes>>,
 }
 
 #[derive(Debug)]
-struct Tracked {
+struct TrackedResponse {
     /// None once it was dropped.
     body: Option<ResponseBody>,
     /// Bytes of the body that were not handed to the connection yet.
-    rest: Bytes,
+    remaining: Bytes,
     /// When bytes were last handed to the connection, which polls again as soon as it has room. None over HTTP/1.1, where
     /// `unsent` is used instead.
     handed_at: Option<Instant>,
-    unsent: Option<Arc<Unsent>>,
+    unsent: Option<Arc<UnsentBytes>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Outgoing {
+impl OutgoingResponses {
     /// The responses of a connection; `unsent` counts its unsent bytes over HTTP/1.1.
-    pub(super) fn new(unsent: Option<Arc<Unsent>>) -> Self {
+    pub(super) fn new(unsent: Option<Arc<UnsentBytes>>) -> Self {
         Self {
             streams: Mutex::default(),
             unsent,
@@ -64,9 +64,9 @@ impl Outgoing {
         if !body.is_stream() {
             return body;
         }
-        let tracked = Arc::new(Mutex::new(Tracked {
+        let tracked = Arc::new(Mutex::new(TrackedResponse {
             body: Some(body),
-            rest: Bytes::new(),
+            remaining: Bytes::new(),
             handed_at: None,
             unsent: self.unsent.clone(),
         }));
@@ -111,23 +111,23 @@ impl Outgoing {
     }
 }
 
-impl Tracked {
+impl TrackedResponse {
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Truncated>>> {
         let Some(body) = &mut self.body else {
             return Poll::Ready(Some(Err(Truncated("the client stopped reading"))));
         };
         if let Some(unsent) = &self.unsent {
-            ready!(unsent.poll_room(context));
+            ready!(unsent.poll_capacity(context));
         }
-        if self.rest.is_empty() {
+        if self.remaining.is_empty() {
             self.handed_at = None;
-            self.rest = match ready!(Pin::new(body).poll_frame(context)) {
+            self.remaining = match ready!(Pin::new(body).poll_frame(context)) {
                 Some(Ok(frame)) => frame.into_data().unwrap_or_default(),
                 Some(Err(error)) => return Poll::Ready(Some(Err(error))),
                 None => return Poll::Ready(None),
             };
         }
-        let piece = self.rest.split_to(self.rest.len().min(PIECE_BYTES));
+        let piece = self.remaining.split_to(self.remaining.len().min(PIECE_BYTES));
         match &self.unsent {
             Some(unsent) => unsent.add(piece.len()),
             None => self.handed_at = Some(Instant::now()),

@@ -22,7 +22,7 @@ const CONNECTIONS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The stages of the shutdown; clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Stages(Arc<Inner>);
+pub struct ShutdownStages(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -40,7 +40,7 @@ pub struct RequestInFlight {
     _token: TaskTrackerToken,
 }
 
-impl Stages {
+impl ShutdownStages {
     /// Before the shutdown.
     #[must_use]
     pub fn new() -> Self {
@@ -129,7 +129,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn stages_run_in_order() {
-        let stages = Stages::new();
+        let stages = ShutdownStages::new();
         let request = stages.begin_request().expect("running");
         let stopping = tokio::spawn({
             let stages = stages.clone();
@@ -151,7 +151,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_shutdown_waits_sixty_seconds_for_requests() {
-        let stages = Stages::new();
+        let stages = ShutdownStages::new();
         let _request = stages.begin_request().expect("running");
         let before = Instant::now();
         stages.stop(Duration::ZERO).await;

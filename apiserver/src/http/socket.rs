@@ -33,14 +33,14 @@ const UNSENT_BYTES: usize = 128 * 1024;
 /// The unsent bytes of the responses of an HTTP/1.1 connection. Without this limit hyper would buffer a mebibyte; over
 /// HTTP/2 each stream has its own limit.
 #[derive(Debug, Default)]
-pub(super) struct Unsent {
+pub(super) struct UnsentBytes {
     bytes: AtomicUsize,
     waiting: AtomicWaker,
 }
 
-impl Unsent {
+impl UnsentBytes {
     /// Pending while there are too many.
-    pub(super) fn poll_room(&self, context: &mut Context<'_>) -> Poll<()> {
+    pub(super) fn poll_capacity(&self, context: &mut Context<'_>) -> Poll<()> {
         if self.bytes.load(Ordering::Acquire) < UNSENT_BYTES {
             return Poll::Ready(());
         }
@@ -84,7 +84,7 @@ struct Io<S> {
     is_blocked: bool,
     /// Since when the peer has read nothing although there is something to send.
     blocked_since: Option<Instant>,
-    unsent: Option<Arc<Unsent>>,
+    unsent: Option<Arc<UnsentBytes>>,
 }
 
 impl<S> Clone for Socket<S> {
@@ -94,7 +94,7 @@ impl<S> Clone for Socket<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
-    pub(super) fn new(stream: S, unsent: Option<Arc<Unsent>>) -> Self {
+    pub(super) fn new(stream: S, unsent: Option<Arc<UnsentBytes>>) -> Self {
         Self(Arc::new(Mutex::new(Io {
             stream: TokioIo::new(stream),
             written: Vec::new(),

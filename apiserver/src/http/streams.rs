@@ -22,7 +22,7 @@ pub enum PeerKind {
     Client,
     /// Anybody else: clients with tokens, probes, strangers.
     #[default]
-    Stranger,
+    NoTrustedCertificate,
 }
 
 /// The limits of a connection.
@@ -48,7 +48,7 @@ impl StreamLimits {
                 cancelled_at_once: 100_000,
                 cancelled_per_second: 5_000,
             },
-            PeerKind::Client | PeerKind::Stranger => Self {
+            PeerKind::Client | PeerKind::NoTrustedCertificate => Self {
                 pending_resets: 4_000,
                 local_resets: 1_024,
                 cancelled_at_once: 10_000,
@@ -60,7 +60,7 @@ impl StreamLimits {
 
 /// Counts the requests of a connection that were cancelled before their response began.
 #[derive(Debug)]
-pub(super) struct Cancellations {
+pub(super) struct CancellationLimiter {
     limits: StreamLimits,
     bucket: Mutex<Bucket>,
     flooded: CancellationToken,
@@ -72,7 +72,7 @@ struct Bucket {
     filled_at: Instant,
 }
 
-impl Cancellations {
+impl CancellationLimiter {
     pub(super) fn new(limits: StreamLimits) -> Arc<Self> {
         Arc::new(Self {
             limits,
@@ -89,9 +89,9 @@ impl Cancellations {
         &self.flooded
     }
 
-    /// Begins a request, which counts as cancelled when it is dropped before [`Unanswered::answered`].
-    pub(super) fn begin(self: &Arc<Self>) -> Unanswered {
-        Unanswered(Some(Arc::clone(self)))
+    /// Begins a request, which counts as cancelled when it is dropped before [`UnansweredRequest::answered`].
+    pub(super) fn begin(self: &Arc<Self>) -> UnansweredRequest {
+        UnansweredRequest(Some(Arc::clone(self)))
     }
 
     fn count(&self) {
@@ -114,16 +114,16 @@ impl Cancellations {
 }
 
 /// A request without a response.
-pub(super) struct Unanswered(Option<Arc<Cancellations>>);
+pub(super) struct UnansweredRequest(Option<Arc<CancellationLimiter>>);
 
-impl Unanswered {
+impl UnansweredRequest {
     /// The response begins: what the client does from now on is no cancellation.
     pub(super) fn answered(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Unanswered {
+impl Drop for UnansweredRequest {
     fn drop(&mut self) {
         if let Some(cancellations) = self.0.take() {
             cancellations.count();
@@ -137,9 +137,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn bursts_pass_and_floods_do_not() {
-        for peer in [PeerKind::FrontProxy, PeerKind::Client, PeerKind::Stranger] {
+        for peer in [
+            PeerKind::FrontProxy,
+            PeerKind::Client,
+            PeerKind::NoTrustedCertificate,
+        ] {
             let limits = StreamLimits::of(peer);
-            let cancellations = Cancellations::new(limits);
+            let cancellations = CancellationLimiter::new(limits);
             for _ in 0..limits.cancelled_at_once {
                 cancellations.begin().answered();
                 drop(cancellations.begin());

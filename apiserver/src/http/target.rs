@@ -1,7 +1,7 @@
 //! Request targets that are too long: they are answered with 414 like any other refused request.
 //!
 //! The HTTP libraries cannot represent a target above 64 KiB. Over HTTP/1.1 they answer 414 without a body, which
-//! [`response`] replaces. Over HTTP/2 they reset the stream and count it as an error of the connection, so [`Shortener`]
+//! [`response`] replaces. Over HTTP/2 they reset the stream and count it as an error of the connection, so [`TargetShortener`]
 //! replaces the target in the frames by the shortest one that is still refused.
 
 use bytes::Bytes;
@@ -48,7 +48,7 @@ pub(super) fn response(written: &[u8]) -> Option<Bytes> {
 /// Passes on the bytes of an HTTP/2 client, with long targets shortened. Only header blocks of several frames can have one,
 /// and only they are held back until they are complete.
 #[derive(Debug)]
-pub(super) struct Shortener {
+pub(super) struct TargetShortener {
     state: State,
     head: Vec<u8>,
     /// The frames of an incomplete header block.
@@ -58,19 +58,19 @@ pub(super) struct Shortener {
 #[derive(Clone, Copy, Debug)]
 enum State {
     /// In the head of a frame.
-    Head,
+    FrameHeader,
     /// So many bytes are passed on: the preface, or the payload of a frame.
-    Passed(usize),
+    Forwarding(usize),
     /// So many bytes of a header block are left in its current frame, which may be the last.
-    Held(usize, bool),
+    Buffering(usize, bool),
     /// The client breaks the protocol, which the library will notice.
     Broken,
 }
 
-impl Shortener {
+impl TargetShortener {
     pub(super) fn new() -> Self {
         Self {
-            state: State::Passed(PREFACE_BYTES),
+            state: State::Forwarding(PREFACE_BYTES),
             head: Vec::with_capacity(HEAD_BYTES),
             block: Vec::new(),
         }
@@ -80,37 +80,37 @@ impl Shortener {
     pub(super) fn pass(&mut self, mut bytes: &[u8], output: &mut Vec<u8>) {
         while !bytes.is_empty() {
             let wanted = match self.state {
-                State::Head => HEAD_BYTES - self.head.len(),
-                State::Passed(left) | State::Held(left, _) => left,
+                State::FrameHeader => HEAD_BYTES - self.head.len(),
+                State::Forwarding(left) | State::Buffering(left, _) => left,
                 State::Broken => bytes.len(),
             };
             let (now, rest) = bytes.split_at(wanted.min(bytes.len()));
             bytes = rest;
             match self.state {
-                State::Head => {
+                State::FrameHeader => {
                     self.head.extend_from_slice(now);
                     if self.head.len() == HEAD_BYTES {
                         self.state = self.begin(output);
                     }
                 }
-                State::Passed(left) => {
+                State::Forwarding(left) => {
                     output.extend_from_slice(now);
-                    self.state = State::Passed(left - now.len());
+                    self.state = State::Forwarding(left - now.len());
                 }
-                State::Held(left, is_last) => {
+                State::Buffering(left, is_last) => {
                     self.block.extend_from_slice(now);
-                    self.state = State::Held(left - now.len(), is_last);
+                    self.state = State::Buffering(left - now.len(), is_last);
                 }
                 State::Broken => output.extend_from_slice(now),
             }
             match self.state {
-                State::Passed(0) => self.state = State::Head,
-                State::Held(0, is_last) => {
+                State::Forwarding(0) => self.state = State::FrameHeader,
+                State::Buffering(0, is_last) => {
                     if is_last {
                         let block = std::mem::take(&mut self.block);
                         output.extend(shortened(&block).as_deref().unwrap_or(&block));
                     }
-                    self.state = State::Head;
+                    self.state = State::FrameHeader;
                 }
                 _ => {}
             }
@@ -133,7 +133,7 @@ impl Shortener {
             (CONTINUATION, false) => {}
             (_, true) => {
                 output.extend(head);
-                return State::Passed(length);
+                return State::Forwarding(length);
             }
             (_, false) => {
                 self.block.extend(head);
@@ -142,7 +142,7 @@ impl Shortener {
             }
         }
         self.block.extend(head);
-        State::Held(length, is_last)
+        State::Buffering(length, is_last)
     }
 
     fn give_up(&mut self, output: &mut Vec<u8>) {
@@ -222,12 +222,12 @@ fn with_short_target(block: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// A string of a header block.
-struct Text<'a> {
+struct HpackString<'a> {
     bytes: &'a [u8],
     is_compressed: bool,
 }
 
-impl Text<'_> {
+impl HpackString<'_> {
     fn is(&self, text: &[u8]) -> bool {
         if self.is_compressed {
             // The code of `:path`, the only name that is asked for.
@@ -246,12 +246,12 @@ impl Text<'_> {
     }
 }
 
-fn string<'a>(rest: &mut &'a [u8]) -> Option<Text<'a>> {
+fn string<'a>(rest: &mut &'a [u8]) -> Option<HpackString<'a>> {
     let is_compressed = rest.first()? & 0x80 != 0;
     let length = integer(rest, 7)?;
     let (bytes, after) = rest.split_at_checked(length)?;
     *rest = after;
-    Some(Text { bytes, is_compressed })
+    Some(HpackString { bytes, is_compressed })
 }
 
 /// An integer whose first byte has `prefix` bits of it.
@@ -293,7 +293,7 @@ fn write_length(block: &mut Vec<u8>, length: usize) {
 }
 
 /// How many codes of the static Huffman code have 1, 2, 3 … bits. The code is canonical, so this decides where a symbol ends.
-const CODES: [u32; 30] = [
+const HUFFMAN_CODE_COUNTS: [u32; 30] = [
     0, 0, 0, 0, 10, 26, 32, 6, 0, 5, 3, 2, 6, 2, 3, 0, 0, 0, 3, 8, 13, 26, 29, 12, 4, 15, 19, 29, 0, 4,
 ];
 
@@ -302,7 +302,7 @@ fn decompressed_length(bytes: &[u8]) -> usize {
     for byte in bytes {
         for at in (0..8).rev() {
             code = code << 1 | u32::from(byte >> at & 1);
-            let Some(count) = CODES.get(bits) else {
+            let Some(count) = HUFFMAN_CODE_COUNTS.get(bits) else {
                 return symbols;
             };
             bits += 1;
@@ -325,7 +325,7 @@ mod tests {
 
     /// Passes bytes in pieces of a size.
     fn passed(bytes: &[u8], piece: usize) -> Vec<u8> {
-        let (mut shortener, mut output) = (Shortener::new(), Vec::new());
+        let (mut shortener, mut output) = (TargetShortener::new(), Vec::new());
         for piece in bytes.chunks(piece) {
             shortener.pass(piece, &mut output);
         }

@@ -516,7 +516,7 @@ impl Service for Endless {
             handed.fetch_add(16 * 1024, Ordering::Relaxed);
             Bytes::from_static(&[b'x'; 16 * 1024])
         });
-        Response::new(ResponseBody::stream(frames).holding(OnDrop(self.dropped.clone(), self.begun)))
+        Response::new(ResponseBody::stream(frames).with_guard(OnDrop(self.dropped.clone(), self.begun)))
     }
 }
 

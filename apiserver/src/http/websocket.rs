@@ -420,7 +420,7 @@ mod tests {
         for closes in [true, false] {
             let (mut client, server) = tokio::io::duplex(1024);
             let held = Arc::new(());
-            let body = ResponseBody::stream(stream::pending()).holding(Arc::clone(&held));
+            let body = ResponseBody::stream(stream::pending()).with_guard(Arc::clone(&held));
             let running = tokio::spawn(run(server, messages(body)));
             if closes {
                 client.write_all(b"\x88\x82\0\0\0\0\x03\xe8").await.unwrap();

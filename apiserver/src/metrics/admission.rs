@@ -72,7 +72,7 @@ struct ConditionLabels {
 
 /// What a metric is about.
 #[derive(Clone, Copy, Debug)]
-pub struct Call<'a> {
+pub struct AdmissionCall<'a> {
     /// The name of the webhook, or of the policy.
     pub name: &'a str,
     /// `admit` or `validating`.
@@ -160,7 +160,7 @@ impl AdmissionMetrics {
     }
 
     /// Records a call of a webhook and the code of its result: 200 if it allowed the request.
-    pub fn called(&self, call: Call<'_>, code: u16, rejected: bool, took: Duration) {
+    pub fn called(&self, call: AdmissionCall<'_>, code: u16, rejected: bool, took: Duration) {
         let labels = WebhookLabels {
             name: call.name.to_owned(),
             r#type: call.step,
@@ -181,7 +181,7 @@ impl AdmissionMetrics {
     }
 
     /// Counts a request that is rejected because of a webhook; `code` is 0 unless the webhook denied it.
-    pub fn rejected(&self, call: Call<'_>, by: RejectedBy, code: u16) {
+    pub fn rejected(&self, call: AdmissionCall<'_>, by: RejectedBy, code: u16) {
         let labels = RejectionLabels {
             name: call.name.to_owned(),
             r#type: call.step,
@@ -197,7 +197,7 @@ impl AdmissionMetrics {
     }
 
     /// Counts a request that goes on although a webhook could not be called.
-    pub fn failed_open(&self, call: Call<'_>) {
+    pub fn failed_open(&self, call: AdmissionCall<'_>) {
         let labels = FailOpenLabels {
             name: call.name.to_owned(),
             r#type: call.step,
@@ -208,7 +208,7 @@ impl AdmissionMetrics {
     /// Records an evaluation of match conditions; `kind` is `webhook` or `policy`.
     pub fn conditions(
         &self,
-        call: Call<'_>,
+        call: AdmissionCall<'_>,
         kind: &'static str,
         excluded: bool,
         failed: bool,

@@ -40,13 +40,13 @@ impl AuditMetrics {
     }
 
     /// Counts a request at the level that the policy has for it.
-    pub fn decided(&self, level: AuditLevel) {
+    pub fn count_level(&self, level: AuditLevel) {
         let level = level.as_str();
         self.levels.get_or_create(&AuditLevelLabels { level }).inc();
     }
 
     /// Counts an event.
-    pub fn made(&self) {
+    pub fn count_event(&self) {
         self.events.inc();
     }
 

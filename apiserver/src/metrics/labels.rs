@@ -112,7 +112,7 @@ impl BuildLabels {
 
 /// The `result` label of an authentication or authorization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum AuthResult {
     /// Authenticated.
     Success,
     /// No credential.
@@ -127,7 +127,7 @@ pub enum Outcome {
     NoOpinion,
 }
 
-impl Outcome {
+impl AuthResult {
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Success => "success",

@@ -217,7 +217,7 @@ fn definition_name(endpoint: &Endpoint) -> String {
         .unwrap_or("core");
     format!(
         "io.drydock.api.{group}.{}.{}",
-        endpoint.face().version,
+        endpoint.served_version().version,
         endpoint.kind()
     )
 }
@@ -234,10 +234,10 @@ fn definitions(catalog: &Catalog, group: &str, version: &str, dialect: Dialect) 
         let name = definition_name(&endpoint);
         let own_kind = endpoint.kind();
         let list_kind = format!("{own_kind}List");
-        let mut definition = shapes::schema(&endpoint.face().schema, dialect);
+        let mut definition = shapes::schema(&endpoint.served_version().schema, dialect);
         // kubectl rejects each field that a v2 definition does not list, unless it lists none.
         if dialect == Dialect::V2
-            && matches!(&endpoint.face().schema.shape, Shape::Object(object) if object.preserves_unknown)
+            && matches!(&endpoint.served_version().schema.shape, Shape::Object(object) if object.preserves_unknown)
             && let Some(members) = definition.as_object_mut()
         {
             members.remove("properties");

@@ -23,7 +23,7 @@ const PATCH_TYPES: &[&str] = &[
     "application/apply-patch+cbor",
 ];
 
-struct Writer<'a> {
+struct PathsWriter<'a> {
     dialect: Dialect,
     resource: &'a Resource,
     kind: &'static str,
@@ -42,14 +42,14 @@ pub(super) fn of_group_version(
     let mut paths = Map::new();
     for endpoint in catalog.of_group_version(group, version) {
         let resource = endpoint.resource();
-        let writer = Writer {
+        let writer = PathsWriter {
             dialect,
             resource,
             kind: endpoint.kind(),
             version,
             definition: definition_name(&endpoint),
         };
-        let plural = endpoint.face().names.plural;
+        let plural = endpoint.served_version().names.plural;
         let collection = if resource.is_namespaced() {
             let get = writer.list("ForAllNamespaces");
             paths.insert(
@@ -94,7 +94,7 @@ pub(super) fn of_group_version(
     paths
 }
 
-impl Writer<'_> {
+impl PathsWriter<'_> {
     fn item(&self, verbs: &[(&str, Value)], in_namespace: bool, named: bool) -> Value {
         let mut parameters = vec![self.query(
             "pretty",
@@ -128,13 +128,13 @@ impl Writer<'_> {
         }
     }
 
-    fn parameter(&self, place: &str, name: &str, type_: &str, description: &str) -> Value {
+    fn parameter(&self, location: &str, name: &str, type_: &str, description: &str) -> Value {
         let mut parameter = self.typed(type_);
         if let Some(members) = parameter.as_object_mut() {
             members.insert("name".to_owned(), name.into());
-            members.insert("in".to_owned(), place.into());
+            members.insert("in".to_owned(), location.into());
             members.insert("description".to_owned(), description.into());
-            if place == "path" {
+            if location == "path" {
                 members.insert("required".to_owned(), true.into());
             }
         }

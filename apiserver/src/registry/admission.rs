@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::caller::Caller;
 use super::endpoint::Endpoint;
-use super::part::Part;
+use super::part::ObjectPart;
 use super::resource::Resource;
 use crate::error::{ApiError, Reason};
 use crate::request::audit::TARGET_AUTHORIZATION;
@@ -47,7 +47,7 @@ pub struct WriteAttributes<'a> {
     /// The client.
     pub caller: Caller<'a>,
     /// Whether the status or the rest of the object is written.
-    pub part: Part,
+    pub part: ObjectPart,
     /// The namespace; empty for cluster-scoped objects.
     pub namespace: &'a str,
     /// The name; empty for a create with `generateName` before the name is generated.
@@ -69,9 +69,9 @@ pub struct WriteAttributes<'a> {
 impl WriteAttributes<'_> {
     /// The object's name in the version of the request, which may differ from the stored name.
     #[must_use]
-    pub fn shown_name(&self) -> Cow<'_, str> {
+    pub fn served_name(&self) -> Cow<'_, str> {
         match self.object.or(self.old) {
-            Some(object) if self.endpoint.face().alias.is_some() => self.endpoint.name_of(object),
+            Some(object) if self.endpoint.served_version().alias.is_some() => self.endpoint.name_of(object),
             _ => Cow::Borrowed(self.name),
         }
     }

@@ -8,17 +8,17 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::resource::Resource;
-use crate::cache::{Attributes, Extract, Labels};
+use crate::cache::{Extract, Labels, SelectableAttributes};
 
 /// The members that every kind has.
 #[derive(Deserialize)]
-struct Head<'a> {
+struct CommonFields<'a> {
     #[serde(borrow)]
-    metadata: HeadMetadata<'a>,
+    metadata: CommonMetadata<'a>,
 }
 
 #[derive(Deserialize)]
-struct HeadMetadata<'a> {
+struct CommonMetadata<'a> {
     #[serde(borrow)]
     labels: Option<&'a RawValue>,
 }
@@ -35,7 +35,7 @@ pub fn extract(resource: &Arc<Resource>) -> Arc<Extract> {
         } else {
             fields(&resource.decode(value).unwrap_or_default(), declared)
         };
-        Attributes {
+        SelectableAttributes {
             labels: labels(&value.bytes).unwrap_or_default(),
             fields,
         }
@@ -44,7 +44,7 @@ pub fn extract(resource: &Arc<Resource>) -> Arc<Extract> {
 
 /// Reads the labels directly from the stored bytes. They need no conversion, since they are the same in every version.
 fn labels(stored: &Bytes) -> Option<Labels> {
-    let head: Head<'_> = serde_json::from_slice(stored).ok()?;
+    let head: CommonFields<'_> = serde_json::from_slice(stored).ok()?;
     let json = head.metadata.labels?.get();
     Some(Labels::from_json(&stored.slice_ref(json.as_bytes())))
 }

@@ -28,9 +28,9 @@ impl Catalog {
     pub fn group_versions(&self) -> Vec<(&'static str, &'static str)> {
         let mut found: Vec<(&'static str, &'static str)> = Vec::new();
         for resource in &self.resources {
-            for face in &resource.faces {
-                if !found.contains(&(resource.group, face.version)) {
-                    found.push((resource.group, face.version));
+            for served_version in &resource.served_versions {
+                if !found.contains(&(resource.group, served_version.version)) {
+                    found.push((resource.group, served_version.version));
                 }
             }
         }
@@ -47,6 +47,6 @@ impl Catalog {
             .iter()
             .filter(move |resource| resource.group == group)
             .flat_map(Endpoint::all)
-            .filter(move |endpoint| endpoint.face().version == version)
+            .filter(move |endpoint| endpoint.served_version().version == version)
     }
 }

@@ -13,7 +13,7 @@ pub enum Deletion {
     /// The object is removed: it has no finalizers and no grace period is left.
     Remove,
     /// The object stays, with a deletion timestamp: the object to store.
-    Mark(Value),
+    SetTimestamp(Value),
     /// The object has its deletion timestamp already, and nothing changes.
     Unchanged,
 }
@@ -39,18 +39,18 @@ pub fn decide(
             return shorten_grace_period(object, options, pending, &finalizers_after(object, options));
         }
         (Some(period), None) if period > 0 && !is_terminating(object) => {
-            let mut marked = object.clone();
-            mark(
-                &mut marked,
+            let mut updated = object.clone();
+            set_deletion_timestamp(
+                &mut updated,
                 now.saturating_add(SignedDuration::from_secs(period))
                     .unwrap_or(now),
                 period,
             );
             let finalizers = finalizers_after(object, options);
             if !finalizers.is_empty() {
-                metadata_mut(&mut marked).insert("finalizers".to_owned(), json!(finalizers));
+                metadata_mut(&mut updated).insert("finalizers".to_owned(), json!(finalizers));
             }
-            return Deletion::Mark(marked);
+            return Deletion::SetTimestamp(updated);
         }
         _ => {}
     }
@@ -62,12 +62,12 @@ pub fn decide(
     if is_terminating(object) && finalizers == before {
         return Deletion::Unchanged;
     }
-    let mut marked = object.clone();
+    let mut updated = object.clone();
     if !is_terminating(object) {
-        mark(&mut marked, now, 0);
+        set_deletion_timestamp(&mut updated, now, 0);
     }
-    metadata_mut(&mut marked).insert("finalizers".to_owned(), json!(finalizers));
-    Deletion::Mark(marked)
+    metadata_mut(&mut updated).insert("finalizers".to_owned(), json!(finalizers));
+    Deletion::SetTimestamp(updated)
 }
 
 /// The finalizers after a delete with this propagation policy.
@@ -92,7 +92,7 @@ fn finalizers_after(
 }
 
 /// Sets the deletion timestamp: the time at which the grace period ends.
-fn mark(object: &mut Value, deletion_time: Timestamp, grace: i64) {
+fn set_deletion_timestamp(object: &mut Value, deletion_time: Timestamp, grace: i64) {
     let next = generation(object).saturating_add(1);
     let metadata = metadata_mut(object);
     metadata.insert("deletionTimestamp".to_owned(), json!(time_text(deletion_time)));
@@ -118,14 +118,14 @@ fn shorten_grace_period(
     if period == 0 && finalizers.is_empty() {
         return Deletion::Remove;
     }
-    let mut marked = object.clone();
+    let mut updated = object.clone();
     let deletion_time = object
         .pointer("/metadata/deletionTimestamp")
         .and_then(Value::as_str)
         .and_then(|text| text.parse::<Timestamp>().ok());
     let sooner =
         deletion_time.and_then(|at| at.checked_sub(SignedDuration::from_secs(pending - period)).ok());
-    let metadata = metadata_mut(&mut marked);
+    let metadata = metadata_mut(&mut updated);
     if let Some(sooner) = sooner {
         metadata.insert("deletionTimestamp".to_owned(), json!(time_text(sooner)));
     }
@@ -133,7 +133,7 @@ fn shorten_grace_period(
     if !finalizers.is_empty() {
         metadata.insert("finalizers".to_owned(), json!(finalizers));
     }
-    Deletion::Mark(marked)
+    Deletion::SetTimestamp(updated)
 }
 
 /// `deletionGracePeriodSeconds`; 0 when absent.
@@ -186,7 +186,7 @@ mod tests {
 
     fn kept(deletion: Deletion) -> Vec<String> {
         match deletion {
-            Deletion::Mark(object) => strings(&object, "finalizers"),
+            Deletion::SetTimestamp(object) => strings(&object, "finalizers"),
             other => panic!("not marked: {other:?}"),
         }
     }
@@ -227,19 +227,19 @@ mod tests {
     #[track_caller]
     fn check_grace(first: i64, second: Option<i64>, finalizers: &[&str], expected: Option<(&str, i64)>) {
         let object = json!({"metadata": {"name": "a", "generation": 1, "finalizers": finalizers}});
-        let Deletion::Mark(marked) = plain(&object, &DeleteOptions::default(), Some(first)) else {
+        let Deletion::SetTimestamp(updated) = plain(&object, &DeleteOptions::default(), Some(first)) else {
             panic!("not marked")
         };
-        assert_eq!(marked["metadata"]["generation"], json!(2));
-        assert!(!is_complete(&marked, |_| false) || first == 0);
+        assert_eq!(updated["metadata"]["generation"], json!(2));
+        assert!(!is_complete(&updated, |_| false) || first == 0);
         let options = DeleteOptions {
             grace_period_seconds: second,
             ..DeleteOptions::default()
         };
-        let after = match plain(&marked, &options, Some(first)) {
+        let after = match plain(&updated, &options, Some(first)) {
             Deletion::Remove => None,
-            Deletion::Unchanged => Some(marked),
-            Deletion::Mark(marked) => Some(marked),
+            Deletion::Unchanged => Some(updated),
+            Deletion::SetTimestamp(updated) => Some(updated),
         };
         let found = after.map(|object| {
             let metadata = &object["metadata"];
@@ -277,12 +277,12 @@ mod tests {
 
     #[test]
     fn the_deletion_timestamp_is_set_once() {
-        let Deletion::Mark(marked) = check(&["a/b"], false, None) else {
+        let Deletion::SetTimestamp(updated) = check(&["a/b"], false, None) else {
             panic!("not marked")
         };
-        assert_eq!(marked["metadata"]["generation"], json!(3));
+        assert_eq!(updated["metadata"]["generation"], json!(3));
         assert_eq!(
-            marked["metadata"]["deletionTimestamp"],
+            updated["metadata"]["deletionTimestamp"],
             json!("1970-01-01T00:00:00Z")
         );
         assert_eq!(check(&["a/b"], true, None), Deletion::Unchanged);

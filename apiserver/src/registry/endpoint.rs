@@ -24,38 +24,38 @@ use drydock_storage::{Key, Revision};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::face::Face;
 use super::metadata::{metadata_mut, time_text};
 use super::resource::{Resource, metadata_text};
+use super::served_version::ServedVersion;
 use crate::error::{ApiError, GroupResource};
 
 /// A resource in one of its served versions. Cloning is cheap.
 #[derive(Debug, Clone)]
 pub struct Endpoint {
     resource: Arc<Resource>,
-    face: Arc<Face>,
+    served_version: Arc<ServedVersion>,
 }
 
 /// A temporary annotation in which a converted object carries the hub that it was converted from, while field ownership is
 /// compared across versions. It is never stored and never sent.
-const SHOWN_FROM: &str = "conversion.coordination.k8s.io/shown-from";
+const SOURCE_HUB_ANNOTATION: &str = "conversion.coordination.k8s.io/shown-from";
 
 impl Endpoint {
     /// The endpoint of a version under one of the plurals of the resource; `None` if it is not served.
     #[must_use]
     pub fn of(resource: &Arc<Resource>, plural: &str, version: &str) -> Option<Self> {
-        let face = resource.face(plural, version)?;
+        let served_version = resource.served_version(plural, version)?;
         Some(Self {
             resource: Arc::clone(resource),
-            face: Arc::clone(face),
+            served_version: Arc::clone(served_version),
         })
     }
 
     /// Every endpoint of a resource.
     pub fn all(resource: &Arc<Resource>) -> impl Iterator<Item = Self> {
-        resource.faces.iter().map(|face| Self {
+        resource.served_versions.iter().map(|served_version| Self {
             resource: Arc::clone(resource),
-            face: Arc::clone(face),
+            served_version: Arc::clone(served_version),
         })
     }
 
@@ -64,7 +64,7 @@ impl Endpoint {
     pub fn stored(resource: &Arc<Resource>) -> Self {
         Self {
             resource: Arc::clone(resource),
-            face: Arc::clone(resource.storage_face()),
+            served_version: Arc::clone(resource.storage_version()),
         }
     }
 
@@ -76,14 +76,14 @@ impl Endpoint {
 
     /// The version.
     #[must_use]
-    pub fn face(&self) -> &Face {
-        &self.face
+    pub fn served_version(&self) -> &ServedVersion {
+        &self.served_version
     }
 
     /// The kind, in CamelCase.
     #[must_use]
     pub fn kind(&self) -> &'static str {
-        self.face.names.kind
+        self.served_version.names.kind
     }
 
     /// The plural with its group, as messages name it.
@@ -91,7 +91,7 @@ impl Endpoint {
     pub fn group_resource(&self) -> GroupResource<'static> {
         GroupResource {
             group: self.resource.group,
-            resource: self.face.names.plural,
+            resource: self.served_version.names.plural,
         }
     }
 
@@ -100,7 +100,7 @@ impl Endpoint {
     pub fn group_kind(&self) -> GroupResource<'static> {
         GroupResource {
             group: self.resource.group,
-            resource: self.face.names.kind,
+            resource: self.served_version.names.kind,
         }
     }
 
@@ -109,7 +109,7 @@ impl Endpoint {
     /// # Errors
     /// 404.
     pub fn key(&self, namespace: &str, name: &str) -> Result<Key, ApiError> {
-        let stored = match self.face.alias {
+        let stored = match self.served_version.alias {
             None => Some(name),
             Some(alias) => (alias.stored_name)(name),
         };
@@ -128,7 +128,7 @@ impl Endpoint {
     /// The name that a stored object has in this version.
     #[must_use]
     pub fn name_of<'a>(&self, hub: &'a Value) -> Cow<'a, str> {
-        match self.face.alias {
+        match self.served_version.alias {
             None => Cow::Borrowed(metadata_text(hub, "name")),
             Some(alias) => Cow::Owned((alias.name_of)(hub)),
         }
@@ -136,8 +136,8 @@ impl Endpoint {
 
     /// Converts a stored UID to the UID that this version shows, or the reverse: the conversion is its own inverse.
     #[must_use]
-    pub fn other_uid<'a>(&self, uid: &'a str) -> Cow<'a, str> {
-        match self.face.alias {
+    pub fn convert_uid<'a>(&self, uid: &'a str) -> Cow<'a, str> {
+        match self.served_version.alias {
             Some(alias) if !uid.is_empty() => Cow::Owned((alias.other_uid)(uid)),
             _ => Cow::Borrowed(uid),
         }
@@ -149,7 +149,7 @@ impl Endpoint {
     /// # Errors
     /// 404; 500 for a stored value that cannot be decoded.
     pub fn check_name(&self, value: &drydock_storage::Value, name: &str) -> Result<(), ApiError> {
-        if self.face.alias.is_none() || self.name_of(&self.resource.decode(value)?) == name {
+        if self.served_version.alias.is_none() || self.name_of(&self.resource.decode(value)?) == name {
             return Ok(());
         }
         Err(self.not_found(name))
@@ -157,13 +157,13 @@ impl Endpoint {
 
     /// Rewrites the field paths of validation errors from the stored version to this version.
     #[must_use]
-    pub fn shown_errors(&self, errors: ErrorList) -> ErrorList {
-        if self.face.paths.is_empty() {
+    pub fn errors_in_served_version(&self, errors: ErrorList) -> ErrorList {
+        if self.served_version.paths.is_empty() {
             return errors;
         }
         let mut shown = ErrorList::new();
         for error in &errors {
-            let path = self.face.path(error.field()).into_owned();
+            let path = self.served_version.path(error.field()).into_owned();
             shown.push(error.clone().at(path));
         }
         shown
@@ -174,8 +174,8 @@ impl Endpoint {
     /// # Errors
     /// A member whose type differs from the schema.
     pub fn conform(&self, object: &mut Value) -> Result<Vec<StrictError>, DecodeError> {
-        let unknown = self.face.schema.conform(object)?;
-        self.face.schema.default(object);
+        let unknown = self.served_version.schema.conform(object)?;
+        self.served_version.schema.default(object);
         Ok(unknown)
     }
 
@@ -189,19 +189,23 @@ impl Endpoint {
         stored: Option<&Value>,
         now: Timestamp,
     ) -> Result<Value, ApiError> {
-        if self.face.is_hub() {
+        if self.served_version.is_hub() {
             return Ok(object);
         }
-        take_shown_from(&mut object);
-        self.convert_owners(&mut object, Self::stored_owner);
-        let storage = self.resource.storage_face();
+        take_source_hub(&mut object);
+        self.convert_managed_fields(&mut object, Self::stored_manager_api_version);
+        let storage = self.resource.storage_version();
         let context = Context {
             stored,
             now: &time_text(now),
         };
-        let converted = self.face.convert_to_hub(object, storage, &context);
+        let converted = self.served_version.convert_to_hub(object, storage, &context);
         let mut hub = converted.map_err(|error| {
-            ApiError::bad_request(codec::cannot_be_handled(self.kind(), self.face.version, &error))
+            ApiError::bad_request(codec::cannot_be_handled(
+                self.kind(),
+                self.served_version.version,
+                &error,
+            ))
         })?;
         storage.schema.default(&mut hub);
         Ok(hub)
@@ -212,42 +216,42 @@ impl Endpoint {
     /// # Errors
     /// 500 for a bug in the conversion: every stored object can be represented in every version.
     pub fn from_hub(&self, hub: Value) -> Result<Value, ApiError> {
-        let mut object = self.face.convert_from_hub(hub).map_err(|error| {
+        let mut object = self.served_version.convert_from_hub(hub).map_err(|error| {
             ApiError::internal(format!(
                 "a stored {} cannot be converted to {}",
-                self.resource.kind, self.face.version
+                self.resource.kind, self.served_version.version
             ))
             .because(error)
         })?;
-        self.convert_owners(&mut object, Self::shown_owner);
+        self.convert_managed_fields(&mut object, Self::served_manager_api_version);
         Ok(object)
     }
 
     /// Converts the `apiVersion` of a managed fields entry from how an alias shows it to how it is stored; `None` if it stays the
     /// same. `coordination.k8s.io/v1alpha1` alone would be ambiguous, because two resources of that version show the same
     /// objects. So the alias's entries are stored with the alias's plural before the group.
-    fn stored_owner(&self, version: &str) -> Option<String> {
-        let alias = self.face.alias?;
-        if *version == *self.face.api_version {
+    fn stored_manager_api_version(&self, version: &str) -> Option<String> {
+        let alias = self.served_version.alias?;
+        if *version == *self.served_version.api_version {
             return Some(format!("{}.{version}", alias.names.plural));
         }
         let own = version.strip_prefix(self.resource.plural)?.strip_prefix('.')?;
-        (*own == *self.face.api_version).then(|| own.to_owned())
+        (*own == *self.served_version.api_version).then(|| own.to_owned())
     }
 
     /// Converts the stored `apiVersion` of a managed fields entry to how an alias shows it: the reverse of
-    /// [`Self::stored_owner`].
-    fn shown_owner(&self, version: &str) -> Option<String> {
-        let alias = self.face.alias?;
-        if *version == *self.face.api_version {
+    /// [`Self::stored_manager_api_version`].
+    fn served_manager_api_version(&self, version: &str) -> Option<String> {
+        let alias = self.served_version.alias?;
+        if *version == *self.served_version.api_version {
             return Some(format!("{}.{version}", self.resource.plural));
         }
         let own = version.strip_prefix(alias.names.plural)?.strip_prefix('.')?;
-        (*own == *self.face.api_version).then(|| own.to_owned())
+        (*own == *self.served_version.api_version).then(|| own.to_owned())
     }
 
-    fn convert_owners(&self, object: &mut Value, convert: fn(&Self, &str) -> Option<String>) {
-        if self.face.alias.is_none() {
+    fn convert_managed_fields(&self, object: &mut Value, convert: fn(&Self, &str) -> Option<String>) {
+        if self.served_version.alias.is_none() {
             return;
         }
         if let Some(entries) = object.pointer_mut("/metadata/managedFields") {
@@ -272,26 +276,26 @@ impl Endpoint {
 
     /// Converts managed fields entries from how this version shows them to how they are stored.
     #[must_use]
-    pub fn stored_owners(&self, mut entries: Option<Value>) -> Option<Value> {
-        if self.face.alias.is_some()
+    pub fn stored_managed_fields(&self, mut entries: Option<Value>) -> Option<Value> {
+        if self.served_version.alias.is_some()
             && let Some(entries) = &mut entries
         {
-            self.convert_versions(entries, Self::stored_owner);
+            self.convert_versions(entries, Self::stored_manager_api_version);
         }
         entries
     }
 
     /// The served version that the `apiVersion` of a managed fields entry refers to, given as this endpoint shows it.
-    fn owner_face(&self, version: &str) -> Option<&Arc<Face>> {
-        let stored = self.stored_owner(version);
+    fn manager_served_version(&self, version: &str) -> Option<&Arc<ServedVersion>> {
+        let stored = self.stored_manager_api_version(version);
         let stored = stored.as_deref().unwrap_or(version);
-        let mut faces = self.resource.faces.iter();
-        faces.find(|face| match face.alias {
-            None => *face.api_version == *stored,
+        let mut served_versions = self.resource.served_versions.iter();
+        served_versions.find(|served_version| match served_version.alias {
+            None => *served_version.api_version == *stored,
             Some(alias) => stored
                 .strip_prefix(alias.names.plural)
                 .and_then(|rest| rest.strip_prefix('.'))
-                .is_some_and(|version| *version == *face.api_version),
+                .is_some_and(|version| *version == *served_version.api_version),
         })
     }
 
@@ -299,7 +303,7 @@ impl Endpoint {
     ///
     /// # Errors
     /// 500 for a stored value that cannot be decoded or converted.
-    pub fn served(
+    pub fn decode_served(
         &self,
         value: &drydock_storage::Value,
         revision: Option<Revision>,
@@ -322,10 +326,10 @@ impl Endpoint {
         revision: Option<Revision>,
         out: &mut BytesMut,
     ) -> Result<(), ApiError> {
-        if value.form == self.face.api_version {
+        if value.form == self.served_version.api_version {
             write_with_revision(value, revision, out);
         } else {
-            out.extend_from_slice(&codec::encode(&self.served(value, revision)?));
+            out.extend_from_slice(&codec::encode(&self.decode_served(value, revision)?));
         }
         Ok(())
     }
@@ -334,13 +338,13 @@ impl Endpoint {
 /// Converts objects between an endpoint's version and the resource's other versions, so that field ownership can be compared with
 /// managers that wrote in those versions.
 #[derive(Debug)]
-pub struct OwnerVersions<'a> {
+pub struct ManagedFieldsConverter<'a> {
     endpoint: &'a Endpoint,
     now: String,
     stored: Option<&'a Value>,
 }
 
-impl<'a> OwnerVersions<'a> {
+impl<'a> ManagedFieldsConverter<'a> {
     /// The conversions for a write to `endpoint` at the time `now`.
     #[must_use]
     pub fn new(endpoint: &'a Endpoint, now: Timestamp) -> Self {
@@ -362,9 +366,9 @@ impl<'a> OwnerVersions<'a> {
 
     /// Converts an object between two served versions. If the object carries the hub that it was converted from, the conversion
     /// uses that hub as the stored object.
-    fn between(&self, mut object: Value, from: &Face, to: &Face) -> Option<Value> {
-        let storage = self.endpoint.resource.storage_face();
-        let shown_from = take_shown_from(&mut object);
+    fn between(&self, mut object: Value, from: &ServedVersion, to: &ServedVersion) -> Option<Value> {
+        let storage = self.endpoint.resource.storage_version();
+        let shown_from = take_source_hub(&mut object);
         let context = Context {
             stored: shown_from.as_ref().or(self.stored),
             now: &self.now,
@@ -379,38 +383,40 @@ impl<'a> OwnerVersions<'a> {
             let metadata = metadata_mut(&mut converted);
             let annotations = metadata.entry("annotations").or_insert_with(|| json!({}));
             if let Some(annotations) = annotations.as_object_mut() {
-                annotations.insert(SHOWN_FROM.to_owned(), carried.into());
+                annotations.insert(SOURCE_HUB_ANNOTATION.to_owned(), carried.into());
             }
         }
         Some(converted)
     }
 }
 
-/// Removes the annotation [`SHOWN_FROM`], and returns the hub that it held.
-fn take_shown_from(object: &mut Value) -> Option<Value> {
+/// Removes the annotation [`SOURCE_HUB_ANNOTATION`], and returns the hub that it held.
+fn take_source_hub(object: &mut Value) -> Option<Value> {
     let metadata = object.get_mut("metadata")?.as_object_mut()?;
     let annotations = metadata.get_mut("annotations")?.as_object_mut()?;
-    let carried = annotations.remove(SHOWN_FROM)?;
+    let carried = annotations.remove(SOURCE_HUB_ANNOTATION)?;
     if annotations.is_empty() {
         metadata.remove("annotations");
     }
     serde_json::from_str(carried.as_str()?).ok()
 }
 
-impl Versions for OwnerVersions<'_> {
+impl Versions for ManagedFieldsConverter<'_> {
     fn schema(&self, api_version: &str) -> Option<&Structural> {
-        self.endpoint.owner_face(api_version).map(|face| &*face.schema)
+        self.endpoint
+            .manager_served_version(api_version)
+            .map(|served_version| &*served_version.schema)
     }
 
     fn convert(&self, object: &Value, api_version: &str) -> Option<Value> {
-        let to = self.endpoint.owner_face(api_version)?;
-        self.between(object.clone(), &self.endpoint.face, to)
+        let to = self.endpoint.manager_served_version(api_version)?;
+        self.between(object.clone(), &self.endpoint.served_version, to)
     }
 
     fn revert(&self, object: &Value, api_version: &str) -> Option<Value> {
-        let from = self.endpoint.owner_face(api_version)?;
-        let mut reverted = self.between(object.clone(), from, &self.endpoint.face)?;
-        take_shown_from(&mut reverted);
+        let from = self.endpoint.manager_served_version(api_version)?;
+        let mut reverted = self.between(object.clone(), from, &self.endpoint.served_version)?;
+        take_source_hub(&mut reverted);
         Some(reverted)
     }
 }

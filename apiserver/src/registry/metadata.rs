@@ -82,7 +82,7 @@ pub fn set_namespace(resource: &Resource, object: &mut Value, namespace: &str) -
 }
 
 /// Drops the system metadata that a client sent for a new object, before mutating admission sees the object.
-pub fn forget_on_create(object: &mut Value) {
+pub fn drop_system_metadata(object: &mut Value) {
     let metadata = metadata_mut(object);
     for member in [
         "creationTimestamp",

@@ -1,7 +1,7 @@
 //! The registry creates, updates and deletes objects by the rules of their kind. It knows storage and kinds, but not HTTP.
 //! Start at [`store`].
 //!
-//! - [`resource`], [`face`], [`endpoint`], [`catalog`]: what is served: names, versions with their schemas, and the
+//! - [`resource`], [`served_version`], [`endpoint`], [`catalog`]: what is served: names, versions with their schemas, and the
 //!   conversion between a version and the stored form.
 //! - [`kinds`]: the list of our kinds, each with a [`registration`]. [`evictionrequest`], [`nodemaintenance`], [`noderollout`],
 //!   [`evictionhook`] and [`evictioninterceptor`] have the same files: `strategy` (which rules run in which hook), `validation` (field by
@@ -26,7 +26,6 @@ pub mod endpoint;
 pub mod evictionhook;
 pub mod evictioninterceptor;
 pub mod evictionrequest;
-pub mod face;
 pub mod kinds;
 pub mod metadata;
 pub mod nodemaintenance;
@@ -37,6 +36,7 @@ pub mod part;
 pub mod registration;
 pub mod resource;
 pub mod restored;
+pub mod served_version;
 mod storage_errors;
 pub mod store;
 pub mod strategy;

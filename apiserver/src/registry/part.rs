@@ -2,7 +2,7 @@
 
 /// Which part of an object a write may change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub enum ObjectPart {
     /// Everything but status.
     Main,
     /// Only status.

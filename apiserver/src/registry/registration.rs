@@ -8,8 +8,8 @@ use drydock_proto::kinds::{Face as KindFace, GROUP, Kind};
 use drydock_proto::protobuf::message_of_kind;
 use serde_json::Value;
 
-use super::face::{Face, Table};
 use super::resource::{Capabilities, Resource};
+use super::served_version::{ServedVersion, Table};
 use super::strategy::Strategy;
 
 /// Creates the strategy of a kind. `names` are the reserved names that requesters and interceptors may use.
@@ -90,7 +90,7 @@ impl Registration {
     /// A schema that the API machinery does not support.
     pub fn resource(&self, names: &Arc<AllowedNames>) -> Result<Resource, UnusableSchema> {
         let kind = &self.kind;
-        let faces = kind.faces.iter().zip(self.tables);
+        let versions = kind.faces.iter().zip(self.tables);
         Ok(Resource {
             group: GROUP,
             plural: kind.plural,
@@ -99,8 +99,8 @@ impl Registration {
             short_names: kind.short_names,
             categories: kind.categories,
             scope: kind.scope,
-            faces: faces
-                .map(|(face, table)| served_face(kind, face, *table).map(Arc::new))
+            served_versions: versions
+                .map(|(version, table)| build_served_version(kind, version, *table).map(Arc::new))
                 .collect::<Result<_, _>>()?,
             has_status: true,
             strategy: (self.strategy)(names),
@@ -109,27 +109,31 @@ impl Registration {
     }
 }
 
-fn served_face(kind: &Kind, face: &KindFace, table: Table) -> Result<Face, UnusableSchema> {
-    let names = face.alias.map_or_else(|| kind.names(), |alias| alias.names);
-    let (spec, status) = ((face.spec)(), (face.status)());
+fn build_served_version(
+    kind: &Kind,
+    version: &KindFace,
+    table: Table,
+) -> Result<ServedVersion, UnusableSchema> {
+    let names = version.alias.map_or_else(|| kind.names(), |alias| alias.names);
+    let (spec, status) = ((version.spec)(), (version.status)());
     let members = [("spec", &spec), ("status", &status)];
     let schema =
-        Structural::for_kind(names.kind, face.version, names.description, &members).map_err(|source| {
+        Structural::for_kind(names.kind, version.version, names.description, &members).map_err(|source| {
             UnusableSchema {
                 kind: names.kind,
-                version: face.version,
+                version: version.version,
                 source,
             }
         })?;
-    Ok(Face {
-        version: face.version,
-        api_version: format!("{GROUP}/{}", face.version).into(),
+    Ok(ServedVersion {
+        version: version.version,
+        api_version: format!("{GROUP}/{}", version.version).into(),
         names,
-        alias: face.alias,
+        alias: version.alias,
         schema: Arc::new(schema),
-        message: message_of_kind(face.version, names.kind),
+        message: message_of_kind(version.version, names.kind),
         table,
-        conversion: face.conversion,
-        paths: face.paths,
+        conversion: version.conversion,
+        paths: version.paths,
     })
 }

@@ -11,8 +11,8 @@ use drydock_proto::kinds::{Context, Scope};
 use drydock_storage::{Key, KeyError, KeyRange};
 use serde_json::Value;
 
-use super::face::Face;
-use super::part::Part;
+use super::part::ObjectPart;
+use super::served_version::ServedVersion;
 use super::strategy::Strategy;
 use crate::error::{ApiError, GroupResource};
 
@@ -91,7 +91,7 @@ pub struct Resource {
     /// Where objects live.
     pub scope: Scope,
     /// Served versions: the stored one first, which is also the preferred one. Never empty.
-    pub faces: Vec<Arc<Face>>,
+    pub served_versions: Vec<Arc<ServedVersion>>,
     /// Whether `status` is a subresource of its own.
     pub has_status: bool,
     /// The rules of the kind.
@@ -112,10 +112,10 @@ impl std::fmt::Debug for Resource {
 impl Resource {
     /// The subresources in a version, `status` first.
     #[must_use]
-    pub fn subresources(&self, face: &Face) -> Vec<Subresource> {
+    pub fn subresources(&self, served_version: &ServedVersion) -> Vec<Subresource> {
         let status = self.has_status.then_some(Subresource {
             name: "status",
-            kind: face.names.kind,
+            kind: served_version.names.kind,
             foreign_kind: None,
             verbs: &["get", "patch", "update"],
         });
@@ -133,16 +133,22 @@ impl Resource {
 
     /// The served version with this name, under one of the plurals of the resource.
     #[must_use]
-    pub fn face(&self, plural: &str, version: &str) -> Option<&Arc<Face>> {
-        let mut faces = self.faces.iter().filter(|face| face.version == version);
-        faces.find(|face| face.names.plural == plural)
+    pub fn served_version(&self, plural: &str, version: &str) -> Option<&Arc<ServedVersion>> {
+        let mut served_versions = self
+            .served_versions
+            .iter()
+            .filter(|served_version| served_version.version == version);
+        served_versions.find(|served_version| served_version.names.plural == plural)
     }
 
     /// The served version with this `apiVersion`, ignoring aliases (other resources that show the same objects).
     #[must_use]
-    pub fn face_of(&self, api_version: &str) -> Option<&Arc<Face>> {
-        let mut faces = self.faces.iter().filter(|face| face.alias.is_none());
-        faces.find(|face| *face.api_version == *api_version)
+    pub fn served_version_of(&self, api_version: &str) -> Option<&Arc<ServedVersion>> {
+        let mut served_versions = self
+            .served_versions
+            .iter()
+            .filter(|served_version| served_version.alias.is_none());
+        served_versions.find(|served_version| *served_version.api_version == *api_version)
     }
 
     /// The version objects are stored in: the hub.
@@ -151,8 +157,8 @@ impl Resource {
     /// Never: a resource is made with at least one version.
     #[must_use]
     #[expect(clippy::expect_used, reason = "a resource is made with at least one version")]
-    pub fn storage_face(&self) -> &Arc<Face> {
-        self.faces.first().expect("a resource has a version")
+    pub fn storage_version(&self) -> &Arc<ServedVersion> {
+        self.served_versions.first().expect("a resource has a version")
     }
 
     /// Decodes a stored value to an object of the current storage version (the hub). A value stored in another served version is
@@ -161,15 +167,15 @@ impl Resource {
     /// # Errors
     /// 500 for bytes that are not JSON, for a stored version that is not served, and for a value that cannot be converted.
     pub fn decode(&self, value: &drydock_storage::Value) -> Result<Value, ApiError> {
-        let storage = self.storage_face();
+        let storage = self.storage_version();
         let undecodable = || ApiError::storage_read("a stored object cannot be decoded");
         let object: Value =
             serde_json::from_slice(&value.bytes).map_err(|error| undecodable().because(error))?;
         if value.form == storage.api_version {
             return Ok(object);
         }
-        let face = self.face_of(&value.form).ok_or_else(|| {
-            undecodable().because(UnknownForm {
+        let served_version = self.served_version_of(&value.form).ok_or_else(|| {
+            undecodable().because(UnknownStoredVersion {
                 form: value.form.to_string(),
                 kind: self.kind,
             })
@@ -178,7 +184,8 @@ impl Resource {
             stored: None,
             now: "1970-01-01T00:00:00Z",
         };
-        face.convert_to_hub(object, storage, &context)
+        served_version
+            .convert_to_hub(object, storage, &context)
             .map_err(|error| undecodable().because(error))
     }
 
@@ -192,7 +199,7 @@ impl Resource {
         Ok(drydock_storage::Value {
             // Copied: the encoder's spare capacity would stay in memory with the object, uncounted by the storage limit.
             bytes: Bytes::copy_from_slice(&stored.bytes),
-            form: Arc::clone(&self.storage_face().api_version),
+            form: Arc::clone(&self.storage_version().api_version),
             splice_offset: u32::try_from(stored.resource_version_at)
                 .map_err(|error| ApiError::too_large("the object is too large").because(error))?,
         })
@@ -226,11 +233,11 @@ impl Resource {
 
     /// The fields that a write through this part cannot change. Managed fields never list them for such a write.
     #[must_use]
-    pub fn reset_fields(&self, part: Part) -> &'static FieldSet {
+    pub fn reset_fields(&self, part: ObjectPart) -> &'static FieldSet {
         match part {
-            Part::Main if self.has_status => reset_by_object(),
-            Part::Main => &NO_FIELDS,
-            Part::Status => reset_by_status(),
+            ObjectPart::Main if self.has_status => reset_by_object(),
+            ObjectPart::Main => &NO_FIELDS,
+            ObjectPart::Status => reset_by_status(),
         }
     }
 
@@ -261,7 +268,7 @@ impl Resource {
 /// A stored value in a version that this server does not serve, for example one written by a newer release.
 #[derive(Debug, thiserror::Error)]
 #[error("it is stored as {form}, which is not a served version of {kind}")]
-struct UnknownForm {
+struct UnknownStoredVersion {
     form: String,
     kind: &'static str,
 }

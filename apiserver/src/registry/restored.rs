@@ -14,7 +14,7 @@ use super::metadata::{metadata_mut, time_text};
 const VELERO_LABEL: &str = "/metadata/labels/velero.io~1restore-name";
 
 /// Annotates an object of this kind as restored, unless it is known to be harmless. Returns whether it did.
-pub fn mark(kind: &str, object: &mut Value, now: Timestamp) -> bool {
+pub fn annotate_restored(kind: &str, object: &mut Value, now: Timestamp) -> bool {
     let Some(name) = annotation(kind, object) else {
         return false;
     };
@@ -29,22 +29,23 @@ pub fn mark(kind: &str, object: &mut Value, now: Timestamp) -> bool {
 /// Annotates a new object that Velero restores. The object comes without its status, so finished work would look like new work.
 ///
 /// Not used for EvictionRequests: Velero labels restored pods too, and a request may have its pod's labels.
-pub(super) fn mark_if_from_velero(kind: &str, object: &mut Value, now: Timestamp) {
+pub(super) fn annotate_if_from_velero(kind: &str, object: &mut Value, now: Timestamp) {
     if object.pointer(VELERO_LABEL).is_some() {
-        mark(kind, object, now);
+        annotate_restored(kind, object, now);
     }
 }
 
 /// Annotates an existing object that a Velero restore with the policy `update` patches to equal its backup. Such a patch must
 /// neither confirm the object by removing the annotation, nor put an earlier spec into effect. An unannotated object whose spec
 /// stays the same is not annotated, and keeps running.
-pub(super) fn mark_if_updated_by_velero(kind: &str, new: &mut Value, old: &Value, now: Timestamp) {
+pub(super) fn annotate_if_updated_by_velero(kind: &str, new: &mut Value, old: &Value, now: Timestamp) {
     let annotations = old.pointer("/metadata/annotations");
-    let was_marked = annotations.is_some_and(|all| all.get(nodemaintenance::RESTORED_ANNOTATION).is_some());
+    let was_annotated =
+        annotations.is_some_and(|all| all.get(nodemaintenance::RESTORED_ANNOTATION).is_some());
     if new.pointer(VELERO_LABEL) != old.pointer(VELERO_LABEL)
-        && (was_marked || new.get("spec") != old.get("spec"))
+        && (was_annotated || new.get("spec") != old.get("spec"))
     {
-        mark_if_from_velero(kind, new, now);
+        annotate_if_from_velero(kind, new, now);
     }
 }
 
@@ -86,11 +87,11 @@ mod tests {
     fn a_second_restore_neither_confirms_a_rollout_nor_resumes_it() {
         let rollout = |restore: &str, is_paused: bool| json!({"metadata": {"labels": {"velero.io/restore-name": restore}}, "spec": {"paused": is_paused}});
         let is_marked = |mut new: Value, old: &Value| {
-            mark_if_updated_by_velero("NodeRollout", &mut new, old, Timestamp::UNIX_EPOCH);
+            annotate_if_updated_by_velero("NodeRollout", &mut new, old, Timestamp::UNIX_EPOCH);
             new["metadata"]["annotations"][nodemaintenance::RESTORED_ANNOTATION].is_string()
         };
         let mut unconfirmed = rollout("first", false);
-        mark("NodeRollout", &mut unconfirmed, Timestamp::UNIX_EPOCH);
+        annotate_restored("NodeRollout", &mut unconfirmed, Timestamp::UNIX_EPOCH);
         assert!(is_marked(rollout("second", false), &unconfirmed));
         assert!(is_marked(rollout("second", false), &rollout("first", true)));
         assert!(

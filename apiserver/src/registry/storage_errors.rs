@@ -11,7 +11,7 @@ use crate::registry::resource::CORE_KEY_GROUP;
 const LIST_TOO_OLD: &str = "The resourceVersion for the provided list is too old.";
 
 /// The message that kube-apiserver gives for a value that cannot be decrypted.
-fn unopened(key: &str, reason: &str) -> String {
+fn undecryptable_message(key: &str, reason: &str) -> String {
     format!(
         "StorageError: corrupt object, Code: 7, Key: /{key}, ResourceVersion: 0, AdditionalErrorMsg: data from the \
          storage is not transformable revision=0: {reason}"
@@ -66,7 +66,7 @@ impl From<StoreError> for ApiError {
             StoreError::Corrupt { key, .. } => {
                 Self::storage_read(format!("the stored data of {key} is corrupted"))
             }
-            StoreError::Sealed { key, reason } => Self::internal(unopened(key, reason)),
+            StoreError::Sealed { key, reason } => Self::internal(undecryptable_message(key, reason)),
             StoreError::NotSealed { reason } => Self::internal(reason),
             StoreError::Unavailable { .. } => {
                 Self::service_unavailable("the storage is not available at the moment", 5)
@@ -81,7 +81,7 @@ impl From<ReadError> for ApiError {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Store(error) => error.into(),
-            ReadError::Sealed(values) => {
+            ReadError::Undecryptable(values) => {
                 let of = values.first().map_or_else(String::new, |(key, _)| {
                     let group = match key.group() {
                         CORE_KEY_GROUP => String::new(),
@@ -92,7 +92,7 @@ impl From<ReadError> for ApiError {
                 let message = format!("failed to read one or more {of} from the storage");
                 let causes = values.into_iter().map(|(key, reason)| StatusCause {
                     reason: "UnexpectedServerResponse".into(),
-                    message: unopened(key.as_str(), &reason),
+                    message: undecryptable_message(key.as_str(), &reason),
                     field: format!("/{key}"),
                 });
                 Self::storage_read(message).causes(causes)

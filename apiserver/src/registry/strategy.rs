@@ -17,8 +17,8 @@ use drydock_machinery::field_error::ErrorList;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::face::Face;
-use super::part::Part;
+use super::part::ObjectPart;
+use super::served_version::ServedVersion;
 
 /// What a strategy may depend on besides the objects.
 #[derive(Debug, Clone, Copy)]
@@ -28,12 +28,12 @@ pub struct WriteContext {
     /// Whether the object's namespace is being deleted or missing. Looked up only if a delete would be refused otherwise.
     pub namespace_terminating: bool,
     /// The version that the client wrote in.
-    pub origin: Origin,
+    pub origin: VersionOrigin,
 }
 
 /// How the version of a write relates to the hub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
+pub enum VersionOrigin {
     /// It has the shape of the hub.
     Hub,
     /// It is another version of the same resource.
@@ -42,11 +42,11 @@ pub enum Origin {
     Alias,
 }
 
-impl Origin {
-    pub(super) fn of(face: &Face) -> Self {
-        match face.alias {
+impl VersionOrigin {
+    pub(super) fn of(served_version: &ServedVersion) -> Self {
+        match served_version.alias {
             Some(_) => Self::Alias,
-            None if face.is_hub() => Self::Hub,
+            None if served_version.is_hub() => Self::Hub,
             None => Self::OtherVersion,
         }
     }
@@ -105,15 +105,26 @@ pub trait Strategy: Send + Sync + 'static {
     fn validate_status_update(&self, new: &Value, old: &Value, context: &WriteContext) -> ErrorList;
 
     /// Normalizes an update of the main resource, or an applied configuration, in a version that does not have the shape of
-    /// the hub. Runs before `validate_face`. Returns a warning.
-    fn prepare_in_face(&self, _face: &Face, _sent: &mut Value, _current: &Value) -> Option<String> {
+    /// the hub. Runs before `validate_served_version`. Returns a warning.
+    fn prepare_in_served_version(
+        &self,
+        _served_version: &ServedVersion,
+        _sent: &mut Value,
+        _current: &Value,
+    ) -> Option<String> {
         None
     }
 
     /// All errors of an object in a version that does not have the shape of the hub, by the rules that only this version
     /// has: `new` and `old` are in that version, and `old` is `None` for a new object. Runs before `new` is converted to
     /// the hub.
-    fn validate_face(&self, _face: &Face, _part: Part, _new: &Value, _old: Option<&Value>) -> ErrorList {
+    fn validate_served_version(
+        &self,
+        _served_version: &ServedVersion,
+        _part: ObjectPart,
+        _new: &Value,
+        _old: Option<&Value>,
+    ) -> ErrorList {
         ErrorList::new()
     }
 
@@ -129,7 +140,7 @@ pub trait Strategy: Send + Sync + 'static {
     }
 
     /// Whether a finalizer of the object has served its purpose, so that it no longer blocks the removal of the deleted object.
-    fn is_released(&self, _object: &Value, _finalizer: &str) -> bool {
+    fn is_finalizer_obsolete(&self, _object: &Value, _finalizer: &str) -> bool {
         false
     }
 

@@ -5,7 +5,7 @@ mod conversions;
 use drydock_machinery::field_error::ErrorList;
 use serde_json::Value;
 
-use super::strategy::{Origin, WriteContext};
+use super::strategy::{VersionOrigin, WriteContext};
 
 /// Field, reason, and body without the example that some rules append in parentheses.
 pub(super) type Cause<'a> = (&'a str, &'a str, &'a str);
@@ -28,6 +28,6 @@ pub(super) fn context() -> WriteContext {
     WriteContext {
         now: "2026-01-01T12:00:00Z".parse().unwrap(),
         namespace_terminating: false,
-        origin: Origin::Hub,
+        origin: VersionOrigin::Hub,
     }
 }

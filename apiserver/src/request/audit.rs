@@ -141,8 +141,8 @@ impl AuditRecord {
                 }
                 return;
             }
-            let held: usize = contents.annotations.iter().map(|(k, v)| k.len() + v.len()).sum();
-            if held + key.len() + value.len() > ANNOTATION_BYTES {
+            let used_bytes: usize = contents.annotations.iter().map(|(k, v)| k.len() + v.len()).sum();
+            if used_bytes + key.len() + value.len() > ANNOTATION_BYTES {
                 tracing::warn!(
                     key,
                     "an audit annotation is dropped: those of the request are too large"
@@ -154,7 +154,7 @@ impl AuditRecord {
     }
 
     /// Records the object, or the options, that the client sent. They complete what the path says of the object.
-    pub fn sent(&self, object: &Value) {
+    pub fn record_object(&self, object: &Value) {
         if !self.includes(AuditLevel::Metadata) {
             return;
         }
@@ -175,14 +175,14 @@ impl AuditRecord {
     }
 
     /// Records a patch, which is JSON.
-    pub fn sent_patch(&self, patch: &Bytes) {
+    pub fn record_patch(&self, patch: &Bytes) {
         if self.includes(AuditLevel::Request) {
             self.change(|contents| contents.request = Some(RecordedRequest::Patch(patch.clone())));
         }
     }
 
     /// Records a configuration that is applied.
-    pub fn sent_configuration(&self, configuration: &Value) {
+    pub fn record_apply_configuration(&self, configuration: &Value) {
         if self.includes(AuditLevel::Request) {
             let request = RecordedRequest::Object(configuration.clone());
             self.change(|contents| contents.request = Some(request));
@@ -239,7 +239,7 @@ mod tests {
             ),
         ] {
             let record = AuditRecord::new(level);
-            record.sent(&object);
+            record.record_object(&object);
             let contents = record.contents();
             assert_eq!(
                 (contents.name.as_str(), contents.request),
@@ -248,8 +248,8 @@ mod tests {
             );
         }
         let record = AuditRecord::new(AuditLevel::Metadata);
-        record.sent_patch(&Bytes::from_static(b"{}"));
-        record.sent_configuration(&object);
+        record.record_patch(&Bytes::from_static(b"{}"));
+        record.record_apply_configuration(&object);
         assert_eq!(record.contents(), AuditContents::default());
     }
 }

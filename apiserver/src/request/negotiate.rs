@@ -154,14 +154,14 @@ impl Representation {
     };
 }
 
-struct Clause<'a> {
+struct AcceptClause<'a> {
     main: &'a str,
     sub: &'a str,
     weight: f32,
     parameters: Vec<(&'a str, &'a str)>,
 }
 
-impl<'a> Clause<'a> {
+impl<'a> AcceptClause<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let mut parts = text.split(';').map(str::trim);
         let (main, sub) = match parts.next()? {
@@ -244,10 +244,10 @@ impl<'a> Clause<'a> {
 }
 
 /// The clauses of a header in the order in which they are tried.
-fn clauses(header: &str) -> Vec<Clause<'_>> {
-    let mut clauses: Vec<Clause<'_>> = header
+fn clauses(header: &str) -> Vec<AcceptClause<'_>> {
+    let mut clauses: Vec<AcceptClause<'_>> = header
         .split(',')
-        .filter_map(|text| Clause::parse(text.trim()))
+        .filter_map(|text| AcceptClause::parse(text.trim()))
         .collect();
     clauses.sort_by(|a, b| {
         b.weight

@@ -48,7 +48,7 @@ impl UserInfo {
     }
 
     /// Adds [`AUTHENTICATED`] unless the user is anonymous or already has one of the two groups.
-    pub fn mark_authenticated(&mut self) {
+    pub fn add_authenticated_group(&mut self) {
         if !self.is_anonymous() && !self.in_group(AUTHENTICATED) && !self.in_group(UNAUTHENTICATED) {
             self.groups.push(AUTHENTICATED.to_owned());
         }

@@ -12,7 +12,7 @@ const TOTAL_BUDGET: usize = 4096;
 /// Maximum number of texts of a request.
 const MAX_TEXTS: usize = 256;
 /// Maximum number of characters of a text once the budget is exceeded.
-const CUT: usize = 256;
+const TRUNCATED_TEXT_CHARS: usize = 256;
 
 /// The warnings of one request; clones share them.
 #[derive(Clone, Debug, Default)]
@@ -41,7 +41,11 @@ impl Warnings {
             return;
         }
         let total: usize = texts.iter().map(|text| text.chars().count()).sum();
-        let cut = if total > TOTAL_BUDGET { CUT } else { TOTAL_BUDGET };
+        let cut = if total > TOTAL_BUDGET {
+            TRUNCATED_TEXT_CHARS
+        } else {
+            TOTAL_BUDGET
+        };
         let mut left = TOTAL_BUDGET;
         for text in texts.iter() {
             let length = text.chars().count().min(cut);
@@ -106,7 +110,7 @@ mod tests {
     fn texts_over_the_budget_are_truncated_and_the_rest_dropped() {
         let texts: Vec<String> = (0..40).map(|i| format!("{i:02}{}", "x".repeat(298))).collect();
         let sent = headers(&texts);
-        assert_eq!(sent.len(), TOTAL_BUDGET / CUT);
-        assert!(sent.iter().all(|header| header.len() == CUT + 8));
+        assert_eq!(sent.len(), TOTAL_BUDGET / TRUNCATED_TEXT_CHARS);
+        assert!(sent.iter().all(|header| header.len() == TRUNCATED_TEXT_CHARS + 8));
     }
 }

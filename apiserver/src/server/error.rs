@@ -31,7 +31,7 @@ pub enum RunError {
         "kube-apiserver serves {GROUP}/{version} itself: this server must not claim it. Serve it from one place only: turn \
          it off with --runtime-config={GROUP}/{version}=false on kube-apiserver, or do not run this server"
     )]
-    Claimed {
+    VersionServedByHost {
         /// The version.
         version: &'static str,
     },
@@ -52,7 +52,7 @@ pub enum RunError {
     CacheEnded,
     /// A loop that follows the host ended: certificates and namespaces would be judged by what was true then.
     #[error("stopped watching kube-apiserver")]
-    HostLost,
+    HostWatchEnded,
     /// The store did not close.
     #[error("the storage did not close")]
     Close(#[source] StoreError),
@@ -76,5 +76,5 @@ pub enum RunError {
     },
     /// The system provides no randomness, or no signals.
     #[error("the machine lacks {0}")]
-    Machine(&'static str),
+    OperatingSystem(&'static str),
 }

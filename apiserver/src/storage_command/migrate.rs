@@ -13,12 +13,16 @@ use drydock_storage::rocks::{OpenError, RocksStore, has_store};
 use drydock_storage::{Options, Store as _};
 use serde_json::json;
 
-use super::{Bar, CommandError, mark_restored, print};
+use super::{CommandError, StderrProgressBar, mark_restored, print};
 
 /// The objects pass through this file in the data directory, the one place that is known to be writable.
-const EXPORT: &str = "migration.export";
+const EXPORT_FILE: &str = "migration.export";
 
-pub(super) async fn run(source: Options, etcd: EtcdOptions, bar: &Bar) -> Result<(), CommandError> {
+pub(super) async fn run(
+    source: Options,
+    etcd: EtcdOptions,
+    bar: &StderrProgressBar,
+) -> Result<(), CommandError> {
     let path = source.path.clone();
     let found = match EtcdStore::open(etcd.clone()).await {
         Ok((store, _)) => {
@@ -48,10 +52,10 @@ async fn migrate(
     store: &RocksStore,
     directory: &Path,
     etcd: EtcdOptions,
-    bar: &Bar,
+    bar: &StderrProgressBar,
 ) -> Result<(), CommandError> {
-    let steps = Steps::default();
-    let file = Scratch(directory.join(EXPORT));
+    let steps = StepPrinter::default();
+    let file = TemporaryExport(directory.join(EXPORT_FILE));
     steps.enter("export");
     store.export(&file.0, &|_| {})?;
     let copy = EtcdMigration::copy(etcd, &file.0, &|step, _, _| steps.enter(step)).await?;
@@ -73,9 +77,9 @@ fn report_migrated(origin: EtcdOrigin) -> Result<(), CommandError> {
 }
 
 /// An export that is removed, complete or not: it must not fill the volume of a store that may serve again.
-struct Scratch(PathBuf);
+struct TemporaryExport(PathBuf);
 
-impl Drop for Scratch {
+impl Drop for TemporaryExport {
     fn drop(&mut self) {
         for path in [self.0.clone(), self.0.with_extension("unfinished")] {
             drop(std::fs::remove_file(path));
@@ -85,9 +89,9 @@ impl Drop for Scratch {
 
 /// Names each step once on standard error: a pod's log shows no progress bar.
 #[derive(Default)]
-struct Steps(Mutex<&'static str>);
+struct StepPrinter(Mutex<&'static str>);
 
-impl Steps {
+impl StepPrinter {
     fn enter(&self, step: &'static str) {
         let mut current = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if std::mem::replace(&mut *current, step) != step {

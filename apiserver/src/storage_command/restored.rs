@@ -12,12 +12,12 @@ use crate::registry::resource::Resource;
 use crate::registry::{kinds, restored};
 
 /// The annotations of one restore.
-pub(super) struct Marker {
+pub(super) struct RestoreAnnotator {
     resources: Vec<Arc<Resource>>,
     now: Timestamp,
 }
 
-impl Marker {
+impl RestoreAnnotator {
     pub(super) fn new(now: Timestamp) -> Result<Self, UnusableSchema> {
         Ok(Self {
             resources: kinds::resources(&Arc::default())?,
@@ -26,13 +26,13 @@ impl Marker {
     }
 
     /// The object with its annotation, or the record of a namespace without its cluster; `None` if nothing changes.
-    pub(super) fn mark(&self, key: &Key, value: &Value) -> Result<Option<Value>, ApiError> {
+    pub(super) fn annotate(&self, key: &Key, value: &Value) -> Result<Option<Value>, ApiError> {
         let prefix = (key.group(), key.resource());
         let Some(resource) = self.resources.iter().find(|one| one.key_prefix() == prefix) else {
             return Ok(restored_record(key, value));
         };
         let mut object = resource.decode(value)?;
-        if !restored::mark(resource.kind, &mut object, self.now) {
+        if !restored::annotate_restored(resource.kind, &mut object, self.now) {
             return Ok(None);
         }
         resource.encode(&object).map(Some)

@@ -38,9 +38,9 @@ use crate::request::{RequestInfo, UserInfo};
 /// The name of this server in traces.
 const SERVICE: &str = "drydock-apiserver";
 /// Group of users who observe the cluster.
-const MONITORING: &str = "system:monitoring";
+const MONITORING_GROUP: &str = "system:monitoring";
 /// How many spans wait for the collector.
-const WAITING: usize = 2048;
+const MAX_QUEUED_SPANS: usize = 2048;
 /// How long they wait for others.
 const BATCH_DELAY: Duration = Duration::from_secs(5);
 /// Time limit of an export.
@@ -49,21 +49,21 @@ const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_GRACE: Duration = Duration::from_secs(5);
 
 /// Makes the spans of requests.
-pub struct Spans {
+pub struct RequestTracer {
     provider: SdkTracerProvider,
     tracer: SdkTracer,
 }
 
-impl fmt::Debug for Spans {
+impl fmt::Debug for RequestTracer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Spans").finish_non_exhaustive()
     }
 }
 
 /// The tracer of a request, in its context.
-struct Current(SdkTracer);
+struct CurrentTracer(SdkTracer);
 
-impl Spans {
+impl RequestTracer {
     /// Prepares the export to the collector; `instance` tells this server from others. It connects when there are spans.
     ///
     /// # Errors
@@ -76,10 +76,10 @@ impl Spans {
             .build()
             .map_err(|error| TelemetryError::Collector(Box::new(error)))?;
         let batches = BatchConfigBuilder::default()
-            .with_max_queue_size(WAITING)
+            .with_max_queue_size(MAX_QUEUED_SPANS)
             .with_scheduled_delay(BATCH_DELAY)
             .build();
-        let processor = BatchSpanProcessor::builder(Reporting(exporter))
+        let processor = BatchSpanProcessor::builder(LoggingExporter(exporter))
             .with_batch_config(batches)
             .build();
         let ratio = f64::from(settings.per_million) / 1e6;
@@ -116,7 +116,7 @@ impl Spans {
                 KeyValue::new("http.request.method", info.method.as_str().to_owned()),
                 KeyValue::new("audit-id", audit_id.to_owned()),
             ]);
-        let continues = user.in_group(MASTERS) || user.in_group(MONITORING);
+        let continues = user.in_group(MASTERS) || user.in_group(MONITORING_GROUP);
         let parent = if continues {
             sent
         } else {
@@ -126,7 +126,11 @@ impl Spans {
             Context::new()
         };
         let span = self.tracer.build_with_context(builder, &parent);
-        RequestSpan(parent.with_span(span).with_value(Current(self.tracer.clone())))
+        RequestSpan(
+            parent
+                .with_span(span)
+                .with_value(CurrentTracer(self.tracer.clone())),
+        )
     }
 
     /// Sends the spans that have ended, for up to 5 s.
@@ -148,7 +152,7 @@ pub struct RequestSpan(Context);
 
 impl RequestSpan {
     /// Runs a future inside the span.
-    pub fn around<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
+    pub fn instrument<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
         future.with_context(self.0.clone())
     }
 
@@ -169,7 +173,7 @@ impl Drop for RequestSpan {
 }
 
 /// Runs a future in a span of its own, inside that of the request. Without a request that is sampled it costs nothing.
-pub async fn within<F: Future>(name: &'static str, future: F) -> F::Output {
+pub async fn in_child_span<F: Future>(name: &'static str, future: F) -> F::Output {
     let Some(span) = open(name) else {
         return future.await;
     };
@@ -178,9 +182,9 @@ pub async fn within<F: Future>(name: &'static str, future: F) -> F::Output {
 
 /// A span inside that of a request. It ends when dropped.
 #[must_use]
-pub struct OpenSpan(Context);
+pub struct ChildSpan(Context);
 
-impl Drop for OpenSpan {
+impl Drop for ChildSpan {
     fn drop(&mut self) {
         self.0.span().end();
     }
@@ -188,24 +192,24 @@ impl Drop for OpenSpan {
 
 /// Begins a span inside that of the request; none without a request that is sampled.
 #[must_use]
-pub fn open(name: &'static str) -> Option<OpenSpan> {
+pub fn open(name: &'static str) -> Option<ChildSpan> {
     let current = Context::current();
-    let Current(tracer) = current
-        .get::<Current>()
+    let CurrentTracer(tracer) = current
+        .get::<CurrentTracer>()
         .filter(|_| current.span().is_recording())?;
     let span = tracer.start_with_context(name, &current);
-    Some(OpenSpan(current.with_span(span)))
+    Some(ChildSpan(current.with_span(span)))
 }
 
 /// A future that belongs to the request that is being handled, also in a task of its own.
-pub fn carried<F: Future>(future: F) -> impl Future<Output = F::Output> {
+pub fn with_trace_context<F: Future>(future: F) -> impl Future<Output = F::Output> {
     future.with_current_context()
 }
 
 /// Carries the trace of the request that is being handled on to a call, in its headers.
 pub fn propagate(headers: &mut HeaderMap) {
     let current = Context::current();
-    if current.get::<Current>().is_some() {
+    if current.get::<CurrentTracer>().is_some() {
         TraceContextPropagator::new().inject_context(&current, &mut HeadersMut(headers));
     }
 }
@@ -260,9 +264,9 @@ impl Injector for HeadersMut<'_> {
 
 /// Logs exports that fail; the library is silent about them.
 #[derive(Debug)]
-struct Reporting<E>(E);
+struct LoggingExporter<E>(E);
 
-impl<E: Exporter> Exporter for Reporting<E> {
+impl<E: Exporter> Exporter for LoggingExporter<E> {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let spans = batch.len();
         let exported = self.0.export(batch).await;

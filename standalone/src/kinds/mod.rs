@@ -13,10 +13,10 @@ mod watched;
 
 use std::sync::Arc;
 
-use drydock_apiserver::registry::face::{Face, Table};
 use drydock_apiserver::registry::resource::{
     Capabilities, DecodeProtobuf, GracePeriod, Resource, Subresource, api_version,
 };
+use drydock_apiserver::registry::served_version::{ServedVersion, Table};
 use drydock_apiserver::registry::strategy::{Strategy, WriteContext};
 use drydock_machinery::field_error::ErrorList;
 use drydock_machinery::schema::{SchemaError, Shape, Structural};
@@ -97,7 +97,7 @@ impl BuiltIn {
             short_names: self.short_names,
             categories: self.categories,
             scope: self.scope,
-            faces: vec![Arc::new(Face {
+            served_versions: vec![Arc::new(ServedVersion {
                 version: self.version,
                 names: Names {
                     kind: self.kind,
@@ -221,10 +221,10 @@ mod tests {
                 &WriteContext {
                     now,
                     namespace_terminating: false,
-                    origin: drydock_apiserver::registry::strategy::Origin::Hub,
+                    origin: drydock_apiserver::registry::strategy::VersionOrigin::Hub,
                 },
             );
-            let table = &resource.storage_face().table;
+            let table = &resource.storage_version().table;
             let cells = (table.cells)(&object, now);
             assert_eq!(cells.len(), table.columns.len(), "{resource:?}");
         }
@@ -238,7 +238,7 @@ mod tests {
         let context = WriteContext {
             now: Timestamp::UNIX_EPOCH,
             namespace_terminating: false,
-            origin: drydock_apiserver::registry::strategy::Origin::Hub,
+            origin: drydock_apiserver::registry::strategy::VersionOrigin::Hub,
         };
         let (rules, stored) = (&deployments.strategy, json!({"spec": {"replicas": 9999}}));
         assert!(!rules.validate(&stored, &context).is_empty());
@@ -252,7 +252,7 @@ mod tests {
             .iter()
             .find(|resource| resource.plural == "pods")
             .unwrap();
-        let schema = &pods.storage_face().schema;
+        let schema = &pods.storage_version().schema;
         let mut pod = json!({
             "apiVersion": "v1", "kind": "Pod",
             "metadata": {"name": "a", "labels": {"a": "b"}},

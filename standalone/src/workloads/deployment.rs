@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use drydock_apiserver::registry::part::Part;
+use drydock_apiserver::registry::part::ObjectPart;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -47,23 +47,33 @@ pub(super) fn plan(deployment: &Value, sets: &[&Value], now: Timestamp) -> Vec<W
     } else {
         (wanted, 0)
     };
-    let mut writes = Vec::from_iter(Write::edit(Kind::REPLICA_SETS, Part::Main, current, |one| {
-        resize(one, size);
-        // A rollback makes an old ReplicaSet the newest.
-        if revision(one) < latest {
-            set_revision(one, latest.saturating_add(1));
-        }
-    }));
+    let mut writes = Vec::from_iter(Write::edit(
+        Kind::REPLICA_SETS,
+        ObjectPart::Main,
+        current,
+        |one| {
+            resize(one, size);
+            // A rollback makes an old ReplicaSet the newest.
+            if revision(one) < latest {
+                set_revision(one, latest.saturating_add(1));
+            }
+        },
+    ));
     for one in old {
         let size = replicas(one).clamp(0, kept);
         kept -= size;
-        writes.extend(Write::edit(Kind::REPLICA_SETS, Part::Main, one, |one| {
+        writes.extend(Write::edit(Kind::REPLICA_SETS, ObjectPart::Main, one, |one| {
             resize(one, size);
         }));
     }
     if writes.is_empty() {
         let report = |deployment: &mut Value| report(deployment, sets, current, now);
-        writes.extend(Write::edit(Kind::DEPLOYMENTS, Part::Status, deployment, report));
+        writes.extend(Write::edit(
+            Kind::DEPLOYMENTS,
+            ObjectPart::Status,
+            deployment,
+            report,
+        ));
     }
     writes
 }

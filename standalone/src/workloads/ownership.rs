@@ -2,7 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use drydock_apiserver::registry::part::Part;
+use drydock_apiserver::registry::part::ObjectPart;
 use drydock_proto::kinds::CollectionFinalizers;
 use serde_json::{Value, json};
 
@@ -106,7 +106,7 @@ impl<'a> Dependents<'a> {
         if dependents.is_empty() {
             let done =
                 |owner: &mut Value| retain(owner, "finalizers", |one| one != orphan && one != foreground);
-            Vec::from_iter(Write::edit(kind, Part::Main, owner, done))
+            Vec::from_iter(Write::edit(kind, ObjectPart::Main, owner, done))
         } else if has(orphan) {
             dependents
                 .iter()
@@ -139,7 +139,7 @@ impl<'a> Dependents<'a> {
     }
 
     fn edit(&self, object: &Value, edit: impl FnOnce(&mut Value)) -> Option<Write> {
-        Write::edit(self.kind, Part::Main, object, edit)
+        Write::edit(self.kind, ObjectPart::Main, object, edit)
     }
 
     fn delete(&self, object: &Value) -> Option<Write> {

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use drydock_apiserver::registry::part::Part;
+use drydock_apiserver::registry::part::ObjectPart;
 use serde_json::{Value, json};
 
 use super::ownership::own;
@@ -38,7 +38,12 @@ pub(super) fn plan(replica_set: &Value, pods: &[&Value]) -> Vec<Write> {
         "readyReplicas": ready, "availableReplicas": ready, "terminatingReplicas": terminating.len(),
     });
     let report = |object: &mut Value| set(object, "status", status);
-    Vec::from_iter(Write::edit(Kind::REPLICA_SETS, Part::Status, replica_set, report))
+    Vec::from_iter(Write::edit(
+        Kind::REPLICA_SETS,
+        ObjectPart::Status,
+        replica_set,
+        report,
+    ))
 }
 
 /// A scale-down takes the pods of the least worth. So when a surge is canceled, the replacement goes and the old pod stays.

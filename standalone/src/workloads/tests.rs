@@ -1,6 +1,6 @@
 //! Workloads in the embedded host, with the writes that users and a surge make.
 
-use drydock_apiserver::registry::part::Part;
+use drydock_apiserver::registry::part::ObjectPart;
 use drydock_machinery::field_error::FieldError;
 use serde_json::{Value, json};
 
@@ -70,7 +70,7 @@ impl World {
             Ok(())
         };
         let at = ObjectRef::to(kind, object);
-        self.objects.edit(at, Part::Main, edit).await.unwrap();
+        self.objects.edit(at, ObjectPart::Main, edit).await.unwrap();
         self.settle().await;
     }
 

@@ -1,7 +1,7 @@
 //! The writes that a plan consists of.
 
 use drydock_apiserver::error::ApiError;
-use drydock_apiserver::registry::part::Part;
+use drydock_apiserver::registry::part::ObjectPart;
 use drydock_storage::Store;
 use serde_json::Value;
 
@@ -12,7 +12,7 @@ use crate::objects::{Kind, ObjectRef, Objects};
 pub(super) enum Write {
     Create(Kind, Value),
     /// It fails if the object has changed since it was read.
-    Update(Kind, Part, Value),
+    Update(Kind, ObjectPart, Value),
     Delete(Kind, Value),
 }
 
@@ -20,7 +20,7 @@ impl Write {
     /// The update that `edit` makes, if it changes the object.
     pub(super) fn edit(
         kind: Kind,
-        part: Part,
+        part: ObjectPart,
         object: &Value,
         edit: impl FnOnce(&mut Value),
     ) -> Option<Self> {

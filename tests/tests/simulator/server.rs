@@ -18,7 +18,7 @@ use drydock_apiserver::http::body::{RequestBody, ResponseBody};
 use drydock_apiserver::http::connection::{Connection, Service as _};
 use drydock_apiserver::request::UserInfo;
 use drydock_apiserver::request::user::MASTERS;
-use drydock_apiserver::server::{Assembled, Extended};
+use drydock_apiserver::server::{AssembledServer, ServerAdditions};
 use drydock_storage::memory::MemoryStore;
 use drydock_storage::{Events as _, KeyRange, Revision, Signal, Store as _};
 use drydock_tests::cluster::pki::Authority;
@@ -40,7 +40,7 @@ struct Defaults {
 
 pub(crate) struct Server {
     store: MemoryStore,
-    assembled: Assembled<ServerStore>,
+    assembled: AssembledServer<ServerStore>,
 }
 
 impl Server {
@@ -61,9 +61,9 @@ impl Server {
         )?;
         parts.host = Arc::new(Trusting(parts.host));
         let extend = parts.extend;
-        parts.extend = Box::new(|stores, address| Extended {
+        parts.extend = Box::new(|stores, address| ServerAdditions {
             extensions: extend(stores, address).extensions,
-            ..Extended::default()
+            ..ServerAdditions::default()
         });
         let assembled = Box::pin(base.assemble(&config, store, parts, ADDRESS)).await?;
         Ok(Self {

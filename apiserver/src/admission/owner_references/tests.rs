@@ -27,7 +27,7 @@ fn owned(owners: &[Value]) -> Value {
 /// The outcome of a write by jane, who has these rights, and what was reviewed.
 async fn outcome(
     operation: Operation,
-    part: Part,
+    part: ObjectPart,
     object: Option<&Value>,
     old: Option<&Value>,
     rights: &'static [&'static str],
@@ -60,7 +60,7 @@ async fn outcome(
     let metrics = Metrics::register(&mut Registry::default(), []);
     let reviews = Arc::new(Reviews::new(Arc::clone(&host), ReviewTtls::default()).unwrap());
     let authorizer = Arc::new(Authorizer::new(reviews, Vec::new(), metrics));
-    let chain = Chain::new(host, authorizer, None).enforcing_owner_references(true);
+    let chain = AdmissionChain::new(host, authorizer, None).enforcing_owner_references(true);
     let resource = Arc::new(
         evictioninterceptor::REGISTRATION
             .resource(&Arc::default())
@@ -110,8 +110,16 @@ const OF_A: &str = "update apps/deployments/finalizers a";
 #[tokio::test]
 async fn the_owners_of_an_object_are_changed_by_who_may_delete_it() {
     let (before, after) = (owned(&[owner("a", false)]), owned(&[]));
-    let change =
-        async |rights| outcome(Operation::Update, Part::Main, Some(&after), Some(&before), rights).await;
+    let change = async |rights| {
+        outcome(
+            Operation::Update,
+            ObjectPart::Main,
+            Some(&after),
+            Some(&before),
+            rights,
+        )
+        .await
+    };
     let (refused, _) = change(&[]).await;
     let expected = format!("{HEAD}cannot set an ownerRef on a resource you can't delete: , <nil>");
     assert_eq!(refused, Err(expected));
@@ -129,16 +137,16 @@ async fn the_owners_of_an_object_are_changed_by_who_may_delete_it() {
 async fn other_writes_are_not_reviewed() {
     let (one, none) = (owned(&[owner("a", true)]), owned(&[]));
     for (operation, part, object, old) in [
-        (Operation::Create, Part::Main, Some(&none), None),
+        (Operation::Create, ObjectPart::Main, Some(&none), None),
         (
             Operation::Create,
-            Part::Main,
+            ObjectPart::Main,
             Some(&owned(&[owner("a", false)])),
             None,
         ),
-        (Operation::Update, Part::Main, Some(&one), Some(&one)),
-        (Operation::Update, Part::Status, Some(&one), Some(&none)),
-        (Operation::Delete, Part::Main, None, Some(&one)),
+        (Operation::Update, ObjectPart::Main, Some(&one), Some(&one)),
+        (Operation::Update, ObjectPart::Status, Some(&one), Some(&none)),
+        (Operation::Delete, ObjectPart::Main, None, Some(&one)),
     ] {
         let outcome = outcome(operation, part, object, old, &[]).await;
         assert_eq!(outcome, (Ok(()), Vec::new()), "{operation:?} {part:?}");
@@ -148,7 +156,8 @@ async fn other_writes_are_not_reviewed() {
 #[tokio::test]
 async fn an_owner_is_blocked_by_who_may_update_its_finalizers() {
     let blocked = owned(&[owner("a", true)]);
-    let create = async |rights| outcome(Operation::Create, Part::Main, Some(&blocked), None, rights).await;
+    let create =
+        async |rights| outcome(Operation::Create, ObjectPart::Main, Some(&blocked), None, rights).await;
     let (refused, reviewed) = create(&[]).await;
     let expected = format!(
         "{HEAD}cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't set finalizers on: , <nil>"
@@ -166,8 +175,14 @@ async fn only_owners_that_were_not_blocked_before_count() {
     let before = owned(&[owner("a", true), owner("b", false)]);
     let after = owned(&[owner("a", true), owner("b", true), owner("c", false)]);
     let rights = &[DELETE, "update apps/deployments/finalizers b"];
-    let (outcome, reviewed) =
-        outcome(Operation::Update, Part::Main, Some(&after), Some(&before), rights).await;
+    let (outcome, reviewed) = outcome(
+        Operation::Update,
+        ObjectPart::Main,
+        Some(&after),
+        Some(&before),
+        rights,
+    )
+    .await;
     assert_eq!(outcome, Ok(()));
     assert_eq!(
         reviewed,
@@ -179,7 +194,14 @@ async fn only_owners_that_were_not_blocked_before_count() {
 async fn an_owner_of_an_unknown_kind_cannot_be_blocked() {
     let mut unknown = owner("a", true);
     unknown["kind"] = "Nothing".into();
-    let (refused, _) = outcome(Operation::Create, Part::Main, Some(&owned(&[unknown])), None, &[]).await;
+    let (refused, _) = outcome(
+        Operation::Create,
+        ObjectPart::Main,
+        Some(&owned(&[unknown])),
+        None,
+        &[],
+    )
+    .await;
     let expected = format!(
         "{HEAD}cannot set blockOwnerDeletion in this case because cannot find RESTMapping for APIVersion apps/v1 Kind \
          Nothing: no matches for kind \"Nothing\" in version \"apps/v1\""

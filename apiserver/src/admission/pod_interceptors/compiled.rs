@@ -6,34 +6,34 @@ use std::sync::{Arc, Mutex, PoisonError};
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_machinery::interceptors::rule::{InvalidRule, Rule};
 
-/// At most `most` compiled rules, keyed by the UID of their EvictionInterceptor.
+/// At most `capacity` compiled rules, keyed by the UID of their EvictionInterceptor.
 pub(super) struct CompiledRules {
-    most: usize,
+    capacity: usize,
     entries: Mutex<Entries>,
 }
 
 struct Entries {
     by_uid: BTreeMap<String, Entry>,
     /// Counts lookups. Serves as the clock for LRU eviction.
-    asked: u64,
+    lookups: u64,
 }
 
 struct Entry {
     /// The generation of the object that was compiled.
     generation: i64,
     rule: Arc<Rule>,
-    /// The value of `asked` when this entry was last used.
-    used: u64,
+    /// The value of `lookups` when this entry was last used.
+    last_used: u64,
 }
 
 impl CompiledRules {
-    /// An empty cache for at most `most` rules. The least recently used rule is evicted first.
-    pub(super) const fn new(most: usize) -> Self {
+    /// An empty cache for at most `capacity` rules. The least recently used rule is evicted first.
+    pub(super) const fn new(capacity: usize) -> Self {
         Self {
-            most,
+            capacity,
             entries: Mutex::new(Entries {
                 by_uid: BTreeMap::new(),
-                asked: 0,
+                lookups: 0,
             }),
         }
     }
@@ -43,42 +43,42 @@ impl CompiledRules {
     ///
     /// # Errors
     /// The first part of the rule that is not valid.
-    pub(super) fn of(&self, object: &EvictionInterceptor) -> Result<Arc<Rule>, InvalidRule> {
+    pub(super) fn get_or_compile(&self, object: &EvictionInterceptor) -> Result<Arc<Rule>, InvalidRule> {
         let metadata = &object.metadata;
         let (Some(uid), Some(generation)) = (&metadata.uid, metadata.generation) else {
             return Rule::compile(object).map(Arc::new);
         };
-        if let Some(rule) = self.known(uid, generation) {
+        if let Some(rule) = self.cached(uid, generation) {
             return Ok(rule);
         }
         // Compile without the lock, so that other requests can continue. At worst, two requests compile the same rule.
         let rule = Arc::new(Rule::compile(object)?);
-        self.keep(uid, generation, &rule);
+        self.insert(uid, generation, &rule);
         Ok(rule)
     }
 
-    fn known(&self, uid: &str, generation: i64) -> Option<Arc<Rule>> {
+    fn cached(&self, uid: &str, generation: i64) -> Option<Arc<Rule>> {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
-        entries.asked += 1;
-        let asked = entries.asked;
+        entries.lookups += 1;
+        let asked = entries.lookups;
         let entry = entries.by_uid.get_mut(uid)?;
         if entry.generation != generation {
             return None;
         }
-        entry.used = asked;
+        entry.last_used = asked;
         Some(Arc::clone(&entry.rule))
     }
 
-    fn keep(&self, uid: &str, generation: i64, rule: &Arc<Rule>) {
+    fn insert(&self, uid: &str, generation: i64, rule: &Arc<Rule>) {
         let mut entries = self.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = Entry {
             generation,
             rule: Arc::clone(rule),
-            used: entries.asked,
+            last_used: entries.lookups,
         };
         entries.by_uid.insert(uid.to_owned(), entry);
-        if entries.by_uid.len() > self.most {
-            let oldest = entries.by_uid.iter().min_by_key(|(_, entry)| entry.used);
+        if entries.by_uid.len() > self.capacity {
+            let oldest = entries.by_uid.iter().min_by_key(|(_, entry)| entry.last_used);
             if let Some(uid) = oldest.map(|(uid, _)| uid.clone()) {
                 entries.by_uid.remove(&uid);
             }
@@ -104,28 +104,43 @@ mod tests {
     #[test]
     fn a_rule_is_compiled_once_for_each_generation() {
         let rules = CompiledRules::new(2);
-        let first = rules.of(&object("one", 1)).unwrap();
-        assert!(Arc::ptr_eq(&first, &rules.of(&object("one", 1)).unwrap()));
-        let changed = rules.of(&object("one", 2)).unwrap();
+        let first = rules.get_or_compile(&object("one", 1)).unwrap();
+        assert!(Arc::ptr_eq(
+            &first,
+            &rules.get_or_compile(&object("one", 1)).unwrap()
+        ));
+        let changed = rules.get_or_compile(&object("one", 2)).unwrap();
         assert!(!Arc::ptr_eq(&first, &changed));
-        assert!(Arc::ptr_eq(&changed, &rules.of(&object("one", 2)).unwrap()));
+        assert!(Arc::ptr_eq(
+            &changed,
+            &rules.get_or_compile(&object("one", 2)).unwrap()
+        ));
         let mut invalid = object("one", 3);
         invalid.spec.match_conditions[0].expression = "pod.".to_owned();
-        assert!(rules.of(&invalid).is_err());
+        assert!(rules.get_or_compile(&invalid).is_err());
         let mut unstored = object("one", 2);
         unstored.metadata.uid = None;
-        assert!(!Arc::ptr_eq(&changed, &rules.of(&unstored).unwrap()));
+        assert!(!Arc::ptr_eq(&changed, &rules.get_or_compile(&unstored).unwrap()));
     }
 
     #[test]
     fn the_rule_that_was_not_asked_for_the_longest_makes_room() {
         let rules = CompiledRules::new(2);
-        let first = rules.of(&object("one", 1)).unwrap();
-        let second = rules.of(&object("two", 1)).unwrap();
-        assert!(Arc::ptr_eq(&first, &rules.of(&object("one", 1)).unwrap()));
-        rules.of(&object("three", 1)).unwrap();
+        let first = rules.get_or_compile(&object("one", 1)).unwrap();
+        let second = rules.get_or_compile(&object("two", 1)).unwrap();
+        assert!(Arc::ptr_eq(
+            &first,
+            &rules.get_or_compile(&object("one", 1)).unwrap()
+        ));
+        rules.get_or_compile(&object("three", 1)).unwrap();
         assert_eq!(rules.entries.lock().unwrap().by_uid.len(), 2);
-        assert!(Arc::ptr_eq(&first, &rules.of(&object("one", 1)).unwrap()));
-        assert!(!Arc::ptr_eq(&second, &rules.of(&object("two", 1)).unwrap()));
+        assert!(Arc::ptr_eq(
+            &first,
+            &rules.get_or_compile(&object("one", 1)).unwrap()
+        ));
+        assert!(!Arc::ptr_eq(
+            &second,
+            &rules.get_or_compile(&object("two", 1)).unwrap()
+        ));
     }
 }

@@ -1,6 +1,6 @@
 //! Joins admission policies with their bindings, and finds the pairs that apply to a write.
 //!
-//! A misconfigured policy or binding is never skipped silently. It becomes a [`Fault`], and the policy's `failurePolicy` decides.
+//! A misconfigured policy or binding is never skipped silently. It becomes a [`PolicyMisconfiguration`], and the policy's `failurePolicy` decides.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -8,58 +8,58 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use serde_json::Value;
 
-use super::definition::{Binding, Definition};
-use super::params::Resolved;
-use super::{PolicyContext, Problem};
+use super::definition::{Binding, PolicyDefinition};
+use super::params::ResolvedParamKind;
+use super::{PolicyContext, PolicyProblem};
 use crate::admission::PluginName;
-use crate::admission::attributes::Attributes;
-use crate::admission::compiled::{Compiled, Item};
+use crate::admission::attributes::AdmissionAttributes;
+use crate::admission::compiled::{CompiledCache, CompiledObject};
 use crate::admission::plugin::Plugin;
-use crate::host::{Followed, FollowedKind};
+use crate::host::{HostKind, KindCache};
 use crate::registry::admission::WriteAttributes;
 use crate::registry::endpoint::Endpoint;
 use crate::registry::resource::metadata_text;
 
 /// The separator between the values of one audit annotation, as in kube-apiserver.
-pub(super) const AND: &str = ", ";
+pub(super) const VALUE_SEPARATOR: &str = ", ";
 /// The longest value of an audit annotation, in bytes.
 const MAX_ANNOTATION_BYTES: usize = 10 * 1024;
 
 /// Truncates `text` to the maximum length of an audit annotation.
-pub(super) fn cut(text: &mut String) {
+pub(super) fn truncate_annotation(text: &mut String) {
     let end = text.floor_char_boundary(MAX_ANNOTATION_BYTES.min(text.len()));
     text.truncate(end);
 }
 
 /// A policy object from kube-apiserver, with its parsed definition.
-pub(super) type Policy<P> = Item<Definition<P>>;
+pub(super) type Policy<P> = CompiledObject<PolicyDefinition<P>>;
 
 /// A policy, and those of its bindings that exist.
-type WithBindings<P> = (Arc<Policy<P>>, Vec<Arc<Item<Binding>>>);
+type WithBindings<P> = (Arc<Policy<P>>, Vec<Arc<CompiledObject<Binding>>>);
 
 /// A kind to watch in kube-apiserver, and the function that parses its objects.
-pub(super) type Source<T> = (FollowedKind, fn(&Arc<Value>) -> T);
+pub(super) type PolicySource<T> = (HostKind, fn(&Arc<Value>) -> T);
 
 /// The policies of one kind.
 pub(super) struct BoundPolicies<P> {
     pub(super) context: Arc<PolicyContext>,
     name: PluginName,
-    policies: Compiled<Definition<P>>,
-    bindings: Compiled<Binding>,
-    index: ArcSwap<Index<P>>,
+    policies: CompiledCache<PolicyDefinition<P>>,
+    bindings: CompiledCache<Binding>,
+    index: ArcSwap<BoundPolicyIndex<P>>,
 }
 
 /// A snapshot of the policies that have bindings, sorted by name. A policy without a binding has no effect.
-struct Index<P> {
+struct BoundPolicyIndex<P> {
     /// The sequence numbers of the policy and binding snapshots that this index was built from.
-    numbers: (u64, u64),
+    sequences: (u64, u64),
     policies: Vec<WithBindings<P>>,
 }
 
 /// A policy with one binding and one parameter object, to be evaluated for a write.
 pub(super) struct Invocation<P> {
     pub(super) policy: Arc<Policy<P>>,
-    binding: Arc<Item<Binding>>,
+    binding: Arc<CompiledObject<Binding>>,
     /// The version in which the policy matched.
     pub(super) endpoint: Endpoint,
     pub(super) params: Option<Arc<Value>>,
@@ -81,14 +81,14 @@ impl<P> Invocation<P> {
 }
 
 /// A policy that matches a write and cannot be applied to it.
-pub(super) struct Fault<P> {
+pub(super) struct PolicyMisconfiguration<P> {
     pub(super) policy: Arc<Policy<P>>,
-    binding: Option<Arc<Item<Binding>>>,
+    binding: Option<Arc<CompiledObject<Binding>>>,
     /// The human-readable cause.
     error: String,
 }
 
-impl<P> Fault<P> {
+impl<P> PolicyMisconfiguration<P> {
     /// The name of the binding; `None` if the fault is the policy's.
     pub(super) fn binding(&self) -> Option<&str> {
         self.binding.as_ref().map(|binding| binding.compiled.name())
@@ -129,7 +129,7 @@ impl FailedOpen {
         }
     }
 
-    pub(super) fn add<P>(&mut self, fault: &Fault<P>) {
+    pub(super) fn add<P>(&mut self, fault: &PolicyMisconfiguration<P>) {
         let text = match fault.binding() {
             Some(binding) => format!("{binding}: {}", fault.text()),
             None => fault.text(),
@@ -139,10 +139,10 @@ impl FailedOpen {
     }
 
     /// Adds one audit annotation for each skipped policy.
-    pub(super) fn annotate(self, attributes: &Attributes<'_>) {
+    pub(super) fn annotate(self, attributes: &AdmissionAttributes<'_>) {
         for (name, reasons) in self.reasons {
-            let mut text = reasons.join(AND);
-            cut(&mut text);
+            let mut text = reasons.join(VALUE_SEPARATOR);
+            truncate_annotation(&mut text);
             attributes
                 .audit()
                 .annotate(format!("{}{name}", self.prefix), text);
@@ -151,45 +151,45 @@ impl FailedOpen {
 }
 
 /// A policy that matches a write: ready to be evaluated, or misconfigured.
-pub(super) type Found<P> = Result<Invocation<P>, Fault<P>>;
+pub(super) type MatchedPolicy<P> = Result<Invocation<P>, PolicyMisconfiguration<P>>;
 
 impl<P: 'static> BoundPolicies<P> {
     /// Starts watching policies and bindings; `None` in standalone mode, which has no policies.
     pub(super) fn new(
         context: &Arc<PolicyContext>,
         name: PluginName,
-        (policies, compile): Source<Definition<P>>,
-        (bindings, compile_binding): Source<Binding>,
+        (policies, compile): PolicySource<PolicyDefinition<P>>,
+        (bindings, compile_binding): PolicySource<Binding>,
     ) -> Option<Self> {
         let policies = context.host.follow(policies)?;
         let bindings = context.host.follow(bindings)?;
         Some(Self {
             context: Arc::clone(context),
             name,
-            policies: Compiled::new(policies, compile),
-            bindings: Compiled::new(bindings, compile_binding),
-            index: ArcSwap::from_pointee(Index {
-                numbers: (0, 0),
+            policies: CompiledCache::new(policies, compile),
+            bindings: CompiledCache::new(bindings, compile_binding),
+            index: ArcSwap::from_pointee(BoundPolicyIndex {
+                sequences: (0, 0),
                 policies: Vec::new(),
             }),
         })
     }
 
     /// The policies with their bindings as they are now. Rebuilt when one of them changes.
-    fn index(&self) -> Arc<Index<P>> {
+    fn index(&self) -> Arc<BoundPolicyIndex<P>> {
         let (policies, bindings) = (self.policies.items(), self.bindings.items());
-        let numbers = (policies.number(), bindings.number());
+        let sequences = (policies.sequence(), bindings.sequence());
         let current = self.index.load();
-        if current.numbers == numbers {
+        if current.sequences == sequences {
             return Arc::clone(&current);
         }
         drop(current);
-        let mut by_policy: HashMap<&str, Vec<Arc<Item<Binding>>>> = HashMap::new();
+        let mut by_policy: HashMap<&str, Vec<Arc<CompiledObject<Binding>>>> = HashMap::new();
         for item in &bindings.items {
             let binding = &item.compiled;
             if let (Some(error), "") = (&binding.unreadable, binding.policy.as_str()) {
                 self.context
-                    .report(binding.identity(), Problem::Unreadable, error);
+                    .report(binding.identity(), PolicyProblem::Unreadable, error);
             }
             by_policy
                 .entry(&binding.policy)
@@ -200,8 +200,8 @@ impl<P: 'static> BoundPolicies<P> {
             let bindings = by_policy.remove(policy.compiled.name())?;
             Some((Arc::clone(policy), bindings))
         };
-        let index = Arc::new(Index {
-            numbers,
+        let index = Arc::new(BoundPolicyIndex {
+            sequences,
             policies: policies.items.iter().filter_map(with_bindings).collect(),
         });
         self.index.store(Arc::clone(&index));
@@ -209,7 +209,10 @@ impl<P: 'static> BoundPolicies<P> {
     }
 
     /// The invocations and faults for a write, ordered by policy and then by binding.
-    pub(super) async fn of_write(&self, attributes: &Attributes<'_>) -> Vec<Found<P>> {
+    pub(super) async fn invocations_for(
+        &self,
+        attributes: &AdmissionAttributes<'_>,
+    ) -> Vec<MatchedPolicy<P>> {
         let mut found = Vec::new();
         for (policy, bindings) in &self.index().policies {
             let (endpoint, param_kind) = match self.matched(&policy.compiled, attributes).await {
@@ -217,7 +220,7 @@ impl<P: 'static> BoundPolicies<P> {
                 Ok(None) => continue,
                 Err(error) => {
                     let policy = Arc::clone(policy);
-                    found.push(Err(Fault {
+                    found.push(Err(PolicyMisconfiguration {
                         policy,
                         binding: None,
                         error,
@@ -239,7 +242,7 @@ impl<P: 'static> BoundPolicies<P> {
                             params,
                         })
                     })),
-                    Err(error) => found.push(Err(Fault {
+                    Err(error) => found.push(Err(PolicyMisconfiguration {
                         policy: policy(),
                         binding: Some(binding()),
                         error,
@@ -254,9 +257,9 @@ impl<P: 'static> BoundPolicies<P> {
     /// a fault of the policy, also for writes that no binding selects.
     async fn matched<'a>(
         &self,
-        definition: &'a Definition<P>,
-        attributes: &Attributes<'_>,
-    ) -> Result<Option<(Endpoint, Option<Resolved<'a>>)>, String> {
+        definition: &'a PolicyDefinition<P>,
+        attributes: &AdmissionAttributes<'_>,
+    ) -> Result<Option<(Endpoint, Option<ResolvedParamKind<'a>>)>, String> {
         let found = definition.matcher.find(attributes).await;
         let Some(endpoint) = found.map_err(|error| error.to_string())? else {
             return Ok(None);
@@ -268,13 +271,13 @@ impl<P: 'static> BoundPolicies<P> {
     /// The parameters to invoke the policy with, one entry for each invocation. Empty if the binding does not match the write.
     async fn params(
         &self,
-        param_kind: Option<&Resolved<'_>>,
+        param_kind: Option<&ResolvedParamKind<'_>>,
         binding: &Binding,
-        attributes: &Attributes<'_>,
+        attributes: &AdmissionAttributes<'_>,
     ) -> Result<Vec<Option<Arc<Value>>>, String> {
         if let Some(error) = &binding.unreadable {
             self.context
-                .report(binding.identity(), Problem::Unreadable, error);
+                .report(binding.identity(), PolicyProblem::Unreadable, error);
             return Err(error.clone());
         }
         let found = binding.matcher.find(attributes).await;
@@ -292,11 +295,11 @@ impl<P: Send + Sync + 'static> Plugin for BoundPolicies<P> {
         self.name.as_str()
     }
 
-    fn sources(&self) -> Vec<&Arc<Followed>> {
-        vec![self.policies.followed(), self.bindings.followed()]
+    fn sources(&self) -> Vec<&Arc<KindCache>> {
+        vec![self.policies.source_cache(), self.bindings.source_cache()]
     }
 
-    fn concerns(&self, write: &WriteAttributes<'_>) -> bool {
+    fn may_apply(&self, write: &WriteAttributes<'_>) -> bool {
         let policies = &self.index().policies;
         policies
             .iter()

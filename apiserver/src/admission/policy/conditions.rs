@@ -8,11 +8,11 @@ use futures_util::future::BoxFuture;
 use k8s_openapi::api::admissionregistration::v1::MatchCondition;
 
 use super::definition::webhook_conditions;
-use super::evaluation::{self, Conditions as Outcome};
-use super::lane::Lane;
+use super::evaluation::{self, ConditionsOutcome as Outcome};
+use super::evaluation_pool::EvaluationPool;
 use super::{PolicyContext, input};
-use crate::admission::attributes::Attributes;
-use crate::admission::conditions::{ConditionCompiler, Conditions, Verdict};
+use crate::admission::attributes::AdmissionAttributes;
+use crate::admission::conditions::{CompiledConditions, ConditionCompiler, MatchConditionsVerdict};
 use crate::registry::endpoint::Endpoint;
 
 /// Compiles the `matchConditions` of webhooks with the same CEL engine as admission policies.
@@ -29,11 +29,11 @@ impl PolicyConditions {
 }
 
 impl ConditionCompiler for PolicyConditions {
-    fn compile(&self, conditions: &[MatchCondition]) -> Box<dyn Conditions> {
+    fn compile(&self, conditions: &[MatchCondition]) -> Box<dyn CompiledConditions> {
         Box::new(WebhookConditions {
             context: Arc::clone(&self.context),
-            lane: Lane::of_one(),
-            programs: Arc::new(Lazy {
+            pool: EvaluationPool::for_one_policy(),
+            programs: Arc::new(LazyPrograms {
                 source: conditions.to_vec(),
                 programs: OnceLock::new(),
             }),
@@ -44,25 +44,25 @@ impl ConditionCompiler for PolicyConditions {
 /// The conditions of a webhook, compiled when they are first evaluated.
 struct WebhookConditions {
     context: Arc<PolicyContext>,
-    lane: Lane,
-    programs: Arc<Lazy>,
+    pool: EvaluationPool,
+    programs: Arc<LazyPrograms>,
 }
 
-struct Lazy {
+struct LazyPrograms {
     source: Vec<MatchCondition>,
     programs: OnceLock<Result<Vec<Program>, String>>,
 }
 
-impl Conditions for WebhookConditions {
+impl CompiledConditions for WebhookConditions {
     fn evaluate<'a>(
         &'a self,
-        attributes: &'a Attributes<'_>,
+        attributes: &'a AdmissionAttributes<'_>,
         endpoint: &'a Endpoint,
-    ) -> BoxFuture<'a, Verdict> {
+    ) -> BoxFuture<'a, MatchConditionsVerdict> {
         async move {
-            let input = match input::of(attributes, endpoint) {
+            let input = match input::cel_input(attributes, endpoint) {
                 Ok(input) => input,
-                Err(error) => return Verdict::Failed(error.to_string()),
+                Err(error) => return MatchConditionsVerdict::Failed(error.to_string()),
             };
             let lazy = Arc::clone(&self.programs);
             let work = move |decisions: &Decisions| {
@@ -74,11 +74,11 @@ impl Conditions for WebhookConditions {
             };
             let mut decisions = Arc::default();
             let user = attributes.write().caller.user;
-            match evaluation::run(&self.context, &self.lane, user, &mut decisions, work).await {
-                Ok(Outcome::Met) => Verdict::Met,
-                Ok(Outcome::NotMet) => Verdict::NotMet,
-                Ok(Outcome::Failed(error)) => Verdict::Failed(error),
-                Err(error) => Verdict::Failed(error.to_string()),
+            match evaluation::run(&self.context, &self.pool, user, &mut decisions, work).await {
+                Ok(Outcome::Met) => MatchConditionsVerdict::Met,
+                Ok(Outcome::NotMet) => MatchConditionsVerdict::NotMet,
+                Ok(Outcome::Failed(error)) => MatchConditionsVerdict::Failed(error),
+                Err(error) => MatchConditionsVerdict::Failed(error.to_string()),
             }
         }
         .boxed()

@@ -10,8 +10,8 @@ use k8s_openapi::api::admissionregistration::v1::{
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::Identity;
-use super::lane::Lane;
+use super::PolicyIdentity;
+use super::evaluation_pool::EvaluationPool;
 use super::metrics::Action;
 use crate::admission::matching::Matcher;
 use crate::admission::plugin::Reinvocation;
@@ -21,7 +21,7 @@ use crate::registry::resource::metadata_text;
 const VARIABLES: [&str; 5] = ["object", "oldObject", "request", "namespaceObject", "variables"];
 
 /// A policy.
-pub(super) struct Definition<P> {
+pub(super) struct PolicyDefinition<P> {
     kind: &'static str,
     object: Arc<Value>,
     pub(super) matcher: Matcher,
@@ -29,22 +29,22 @@ pub(super) struct Definition<P> {
     pub(super) ignores_failures: bool,
     pub(super) reinvocation: Reinvocation,
     /// Whether an expression may use `namespaceObject`, which has to be looked up.
-    pub(super) sees_namespace: bool,
+    pub(super) uses_namespace_object: bool,
     spec: Result<Arc<dyn Fn() -> Result<P, String> + Send + Sync>, String>,
     /// Limits how many evaluations of this policy, including its compilation, run at once.
-    pub(super) lane: Lane,
+    pub(super) pool: EvaluationPool,
     /// Compiled when the policy first matches, since compiling takes milliseconds.
     programs: OnceLock<Result<Arc<P>, String>>,
 }
 
-impl<P> Definition<P> {
+impl<P> PolicyDefinition<P> {
     /// The name of the policy.
     pub(super) fn name(&self) -> &str {
         metadata_text(&self.object, "name")
     }
 
-    pub(super) fn identity(&self) -> Identity<'_> {
-        Identity::of(self.kind, &self.object)
+    pub(super) fn identity(&self) -> PolicyIdentity<'_> {
+        PolicyIdentity::of(self.kind, &self.object)
     }
 
     /// What happens to a write that the policy cannot be applied to.
@@ -70,12 +70,12 @@ impl<P> Definition<P> {
 pub(super) struct ValidatingPrograms {
     pub(super) composed: Vec<Composed>,
     pub(super) conditions: Vec<Program>,
-    pub(super) validations: Vec<Validation>,
-    pub(super) annotations: Vec<Annotation>,
+    pub(super) validations: Vec<ValidationProgram>,
+    pub(super) annotations: Vec<AuditAnnotationProgram>,
 }
 
 /// One validation.
-pub(super) struct Validation {
+pub(super) struct ValidationProgram {
     pub(super) program: Program,
     pub(super) message: String,
     pub(super) message_program: Option<Program>,
@@ -83,7 +83,7 @@ pub(super) struct Validation {
 }
 
 /// One audit annotation.
-pub(super) struct Annotation {
+pub(super) struct AuditAnnotationProgram {
     pub(super) key: String,
     pub(super) program: Program,
 }
@@ -157,30 +157,30 @@ fn spec<S: DeserializeOwned>(object: &Value) -> Result<S, String> {
 }
 
 /// Whether any string in the policy mentions `namespaceObject`.
-fn sees_namespace(value: &Value) -> bool {
+fn uses_namespace_object(value: &Value) -> bool {
     match value {
         Value::String(text) => text.contains("namespaceObject"),
-        Value::Array(items) => items.iter().any(sees_namespace),
-        Value::Object(members) => members.values().any(sees_namespace),
+        Value::Array(items) => items.iter().any(uses_namespace_object),
+        Value::Object(members) => members.values().any(uses_namespace_object),
         Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
 }
 
 /// Reads a `ValidatingAdmissionPolicy`.
-pub(super) fn validating(object: &Arc<Value>) -> Definition<ValidatingPrograms> {
+pub(super) fn parse_validating(object: &Arc<Value>) -> PolicyDefinition<ValidatingPrograms> {
     let spec: Result<ValidatingAdmissionPolicySpec, String> = spec(object);
     let of_spec = spec.as_ref().ok();
-    Definition {
+    PolicyDefinition {
         kind: "ValidatingAdmissionPolicy",
         object: Arc::clone(object),
         matcher: Matcher::of_policy(of_spec.and_then(|spec| spec.match_constraints.as_ref())),
         param_kind: of_spec.and_then(|spec| spec.param_kind.clone()),
         ignores_failures: of_spec.is_some_and(|spec| spec.failure_policy.as_deref() == Some("Ignore")),
         reinvocation: Reinvocation::Never,
-        sees_namespace: sees_namespace(object),
+        uses_namespace_object: uses_namespace_object(object),
         spec: spec
             .map(|spec| -> Arc<dyn Fn() -> _ + Send + Sync> { Arc::new(move || validating_programs(&spec)) }),
-        lane: Lane::of_one(),
+        pool: EvaluationPool::for_one_policy(),
         programs: OnceLock::new(),
     }
 }
@@ -196,7 +196,7 @@ fn validating_programs(spec: &ValidatingAdmissionPolicySpec) -> Result<Validatin
         validations: validations
             .map(|validation| {
                 let message = validation.message_expression.as_deref().unwrap_or_default();
-                Ok(Validation {
+                Ok(ValidationProgram {
                     program: compiler.compile(&validation.expression, true, false)?,
                     message: validation.message.clone().unwrap_or_default(),
                     message_program: (!message.is_empty())
@@ -208,7 +208,7 @@ fn validating_programs(spec: &ValidatingAdmissionPolicySpec) -> Result<Validatin
             .collect::<Result<_, String>>()?,
         annotations: annotations
             .map(|annotation| {
-                Ok(Annotation {
+                Ok(AuditAnnotationProgram {
                     key: annotation.key.clone(),
                     program: compiler.compile(&annotation.value_expression, false, false)?,
                 })
@@ -218,11 +218,11 @@ fn validating_programs(spec: &ValidatingAdmissionPolicySpec) -> Result<Validatin
 }
 
 /// Reads a `MutatingAdmissionPolicy`.
-pub(super) fn mutating(object: &Arc<Value>) -> Definition<MutatingPrograms> {
+pub(super) fn parse_mutating(object: &Arc<Value>) -> PolicyDefinition<MutatingPrograms> {
     let spec: Result<MutatingAdmissionPolicySpec, String> = spec(object);
     let of_spec = spec.as_ref().ok();
     let again = of_spec.and_then(|spec| spec.reinvocation_policy.as_deref());
-    Definition {
+    PolicyDefinition {
         kind: "MutatingAdmissionPolicy",
         object: Arc::clone(object),
         matcher: Matcher::of_policy(of_spec.and_then(|spec| spec.match_constraints.as_ref())),
@@ -233,10 +233,10 @@ pub(super) fn mutating(object: &Arc<Value>) -> Definition<MutatingPrograms> {
         } else {
             Reinvocation::Never
         },
-        sees_namespace: sees_namespace(object),
+        uses_namespace_object: uses_namespace_object(object),
         spec: spec
             .map(|spec| -> Arc<dyn Fn() -> _ + Send + Sync> { Arc::new(move || mutating_programs(&spec)) }),
-        lane: Lane::of_one(),
+        pool: EvaluationPool::for_one_policy(),
         programs: OnceLock::new(),
     }
 }
@@ -331,8 +331,8 @@ impl Binding {
         metadata_text(&self.object, "name")
     }
 
-    pub(super) fn identity(&self) -> Identity<'_> {
-        Identity::of(self.kind, &self.object)
+    pub(super) fn identity(&self) -> PolicyIdentity<'_> {
+        PolicyIdentity::of(self.kind, &self.object)
     }
 }
 

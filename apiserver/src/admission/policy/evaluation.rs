@@ -9,7 +9,7 @@ use drydock_machinery::policy_expression::{
 
 use super::PolicyContext;
 use super::definition::ValidatingPrograms;
-use super::lane::Lane;
+use super::evaluation_pool::EvaluationPool;
 use crate::authorization::{Decision as Authorization, field_requirements, label_requirements};
 use crate::error::ApiError;
 use crate::host::{AccessReview, Attributes as ReviewAttributes, ResourceAttributes};
@@ -22,7 +22,7 @@ const MAX_MESSAGE_BYTES: usize = 5 * 1024;
 
 /// The result of the `matchConditions` of a policy or webhook.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Conditions {
+pub(super) enum ConditionsOutcome {
     Met,
     NotMet,
     Failed(String),
@@ -30,15 +30,15 @@ pub(super) enum Conditions {
 
 /// The results of one validating policy for a write.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Findings {
+pub(super) struct PolicyResults {
     /// One for each validation, or a single failure of the whole policy.
-    pub(super) validations: Vec<Finding>,
+    pub(super) validations: Vec<ValidationOutcome>,
     pub(super) annotations: Vec<(String, Result<String, String>)>,
 }
 
 /// The result of one validation.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Finding {
+pub(super) enum ValidationOutcome {
     Passed,
     /// The message, and the reason if the validation has one.
     Denied(String, Option<String>),
@@ -46,10 +46,10 @@ pub(super) enum Finding {
 }
 
 /// Runs `work` on a blocking thread. Whenever `work` stops at an authorization check, stores the answer in `decisions` and runs
-/// `work` again. `lane` is the policy's concurrency pool; waiting for a permit occupies no thread.
+/// `work` again. `evaluation_pool` is the policy's concurrency pool; waiting for a permit occupies no thread.
 pub(super) async fn run<T: Send + 'static>(
     context: &PolicyContext,
-    lane: &Lane,
+    pool: &EvaluationPool,
     user: &Arc<UserInfo>,
     decisions: &mut Arc<Decisions>,
     work: impl Fn(&Decisions) -> Result<T, Box<AccessCheck>> + Send + Sync + 'static,
@@ -59,10 +59,10 @@ pub(super) async fn run<T: Send + 'static>(
         let (job, known) = (Arc::clone(&work), Arc::clone(decisions));
         // Take the policy's permit first, so that an evaluation that waits for it holds none of the permits shared by all
         // policies.
-        let places = [lane.place().await, context.evaluations.place().await];
+        let permits = [pool.acquire().await, context.evaluations.acquire().await];
         let evaluation = move || {
             // Hold the permits until the evaluation ends: it keeps running even if the request is canceled.
-            let _places = places;
+            let _permits = permits;
             evaluating(move || job(&known))
         };
         let outcome = tokio::task::spawn_blocking(evaluation).await;
@@ -74,7 +74,7 @@ pub(super) async fn run<T: Send + 'static>(
             Err(check) => check,
         };
         let decision = if decisions.len() < MAX_CHECKS {
-            decide(context, user, &check).await
+            answer_authorizer_check(context, user, &check).await
         } else {
             failed("too many authorization checks".to_owned())
         };
@@ -90,7 +90,11 @@ fn failed(error: String) -> Decision {
 }
 
 /// Answers an expression's `authorizer` check, for the requesting user or for the service account that the check names.
-async fn decide(context: &PolicyContext, user: &Arc<UserInfo>, check: &AccessCheck) -> Decision {
+async fn answer_authorizer_check(
+    context: &PolicyContext,
+    user: &Arc<UserInfo>,
+    check: &AccessCheck,
+) -> Decision {
     let user = match &check.service_account {
         None => Arc::clone(user),
         Some((namespace, name)) => Arc::new(UserInfo {
@@ -143,24 +147,24 @@ pub(super) fn conditions(
     composed: &[Composed],
     input: &Input,
     decisions: &Decisions,
-) -> Result<Conditions, Box<AccessCheck>> {
+) -> Result<ConditionsOutcome, Box<AccessCheck>> {
     let mut scope = Scope::new(input, composed, decisions);
     let mut budget = MATCH_CONDITIONS_BUDGET;
     let mut errors: Vec<String> = Vec::new();
     for program in programs {
         match scope.evaluate(program, &mut budget) {
-            Ok(Ok(Cel::Bool(false))) => return Ok(Conditions::NotMet),
+            Ok(Ok(Cel::Bool(false))) => return Ok(ConditionsOutcome::NotMet),
             Ok(Ok(_)) => {}
             Ok(Err(error)) if errors.contains(&error) => {}
             Ok(Err(error)) => errors.push(error),
             Err(Stop::Undecided(check)) => return Err(check),
-            Err(stop) => return Ok(Conditions::Failed(stop.to_string())),
+            Err(stop) => return Ok(ConditionsOutcome::Failed(stop.to_string())),
         }
     }
     Ok(match errors.as_slice() {
-        [] => Conditions::Met,
-        [one] => Conditions::Failed(one.clone()),
-        several => Conditions::Failed(format!("[{}]", several.join(", "))),
+        [] => ConditionsOutcome::Met,
+        [one] => ConditionsOutcome::Failed(one.clone()),
+        several => ConditionsOutcome::Failed(format!("[{}]", several.join(", "))),
     })
 }
 
@@ -169,9 +173,9 @@ pub(super) fn validate(
     programs: &ValidatingPrograms,
     input: &Input,
     decisions: &Decisions,
-) -> Result<Findings, Box<AccessCheck>> {
+) -> Result<PolicyResults, Box<AccessCheck>> {
     let mut budget = POLICY_BUDGET;
-    let mut findings = Findings::default();
+    let mut findings = PolicyResults::default();
     let mut scope = Scope::new(input, &programs.composed, decisions);
     let mut values = Vec::new();
     for validation in &programs.validations {
@@ -179,7 +183,9 @@ pub(super) fn validate(
             Ok(value) => values.push(value),
             Err(Stop::Undecided(check)) => return Err(check),
             Err(stop) => {
-                findings.validations.push(Finding::Failed(stop.to_string()));
+                findings
+                    .validations
+                    .push(ValidationOutcome::Failed(stop.to_string()));
                 return Ok(findings);
             }
         }
@@ -187,17 +193,17 @@ pub(super) fn validate(
     let mut scope = Scope::new(input, &programs.composed, decisions);
     for (validation, value) in programs.validations.iter().zip(values) {
         let finding = match value {
-            Ok(Cel::Bool(true)) => Finding::Passed,
-            Err(error) => Finding::Failed(error),
+            Ok(Cel::Bool(true)) => ValidationOutcome::Passed,
+            Err(error) => ValidationOutcome::Failed(error),
             Ok(_) => match message(validation.message_program.as_ref(), &mut scope, &mut budget)? {
-                Err(error) => Finding::Failed(format!("failed messageExpression: {error}")),
+                Err(error) => ValidationOutcome::Failed(format!("failed messageExpression: {error}")),
                 Ok(message) => {
                     let own = validation.message.trim();
                     let message = message.unwrap_or_else(|| match own {
                         "" => format!("failed expression: {}", validation.program.source().trim()),
                         own => own.to_owned(),
                     });
-                    Finding::Denied(message, validation.reason.clone())
+                    ValidationOutcome::Denied(message, validation.reason.clone())
                 }
             },
         };
@@ -235,7 +241,7 @@ fn annotations(
     programs: &ValidatingPrograms,
     input: &Input,
     decisions: &Decisions,
-    findings: &mut Findings,
+    findings: &mut PolicyResults,
 ) -> Result<(), Box<AccessCheck>> {
     let mut scope = Scope::new(input, &programs.composed, decisions);
     let mut budget = POLICY_BUDGET;
@@ -244,7 +250,7 @@ fn annotations(
             Ok(value) => value,
             Err(Stop::Undecided(check)) => return Err(check),
             Err(stop) => {
-                findings.validations = vec![Finding::Failed(stop.to_string())];
+                findings.validations = vec![ValidationOutcome::Failed(stop.to_string())];
                 return Ok(());
             }
         };

@@ -5,14 +5,17 @@ use std::sync::Arc;
 use drydock_machinery::policy_expression::{Check, Input, ResourceSubject, Value as Cel};
 use serde_json::{Map, Value, json};
 
-use crate::admission::attributes::Attributes;
+use crate::admission::attributes::AdmissionAttributes;
 use crate::admission::matching::operation;
 use crate::error::ApiError;
 use crate::registry::endpoint::Endpoint;
 use crate::request::UserInfo;
 
 /// The CEL variables for a write, in the version of `endpoint`. `params` and `namespaceObject` are left null.
-pub(super) fn of(attributes: &Attributes<'_>, endpoint: &Endpoint) -> Result<Input, ApiError> {
+pub(super) fn cel_input(
+    attributes: &AdmissionAttributes<'_>,
+    endpoint: &Endpoint,
+) -> Result<Input, ApiError> {
     let mut input = Input::default();
     let object = |object: Option<&Value>| object.map_or(Cel::Null, Cel::from_json);
     input.set("object", object(attributes.object(endpoint)?));
@@ -24,7 +27,7 @@ pub(super) fn of(attributes: &Attributes<'_>, endpoint: &Endpoint) -> Result<Inp
     let write = attributes.write();
     let own = Check::of_resource(ResourceSubject {
         group: write.endpoint.resource().group.to_owned(),
-        resource: write.endpoint.face().names.plural.to_owned(),
+        resource: write.endpoint.served_version().names.plural.to_owned(),
         subresource: attributes.subresource().to_owned(),
         namespace: write.namespace.to_owned(),
         name: attributes.name().into_owned(),
@@ -35,20 +38,20 @@ pub(super) fn of(attributes: &Attributes<'_>, endpoint: &Endpoint) -> Result<Inp
 }
 
 /// The variable `request`: the `AdmissionRequest` without its objects. Empty texts are absent.
-fn request(attributes: &Attributes<'_>, endpoint: &Endpoint) -> Value {
+fn request(attributes: &AdmissionAttributes<'_>, endpoint: &Endpoint) -> Value {
     let write = attributes.write();
     let kind = |endpoint: &Endpoint| {
         json!({
             "group": endpoint.resource().group,
-            "version": endpoint.face().version,
+            "version": endpoint.served_version().version,
             "kind": endpoint.kind(),
         })
     };
     let resource = |endpoint: &Endpoint| {
         json!({
             "group": endpoint.resource().group,
-            "version": endpoint.face().version,
-            "resource": endpoint.face().names.plural,
+            "version": endpoint.served_version().version,
+            "resource": endpoint.served_version().names.plural,
         })
     };
     let name = attributes.name();

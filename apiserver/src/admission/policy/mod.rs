@@ -13,15 +13,15 @@
 //! `drydock_admission_policies_not_compiled` counts such requests, and an event on the object shows the error.
 
 mod bound;
+mod cel_inputs;
 pub mod conditions;
 mod definition;
 mod evaluation;
+mod evaluation_pool;
 mod input;
-mod lane;
 mod metrics;
 pub mod mutating;
 mod params;
-mod prepared;
 pub mod validating;
 
 use std::collections::HashSet;
@@ -29,9 +29,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::Value;
 
-use self::lane::Lane;
+use self::evaluation_pool::EvaluationPool;
 use self::metrics::PolicyMetrics;
-use self::params::Params;
+use self::params::ParamCaches;
 use crate::authorization::Authorizer;
 use crate::host::{Host, HostEvent};
 use crate::registry::resource::metadata_text;
@@ -43,10 +43,10 @@ const MAX_REPORTED: usize = 4_096;
 pub struct PolicyContext {
     host: Arc<dyn Host>,
     authorizer: Arc<Authorizer>,
-    params: Params,
+    params: ParamCaches,
     metrics: PolicyMetrics,
     /// The concurrency pool shared by the evaluations of all policies.
-    evaluations: Lane,
+    evaluations: EvaluationPool,
     reported: Mutex<HashSet<String>>,
 }
 
@@ -59,9 +59,9 @@ impl PolicyContext {
         registry: &mut prometheus_client::registry::Registry,
     ) -> Arc<Self> {
         Arc::new(Self {
-            params: Params::new(Arc::clone(&host)),
+            params: ParamCaches::new(Arc::clone(&host)),
             metrics: PolicyMetrics::register(registry),
-            evaluations: Lane::of_all(),
+            evaluations: EvaluationPool::for_all_policies(),
             host,
             authorizer,
             reported: Mutex::default(),
@@ -70,7 +70,7 @@ impl PolicyContext {
 
     /// Counts a request that matched an unusable policy or binding. Records an event once for each resourceVersion of that
     /// object.
-    fn report(&self, object: Identity<'_>, problem: Problem, error: &str) {
+    fn report(&self, object: PolicyIdentity<'_>, problem: PolicyProblem, error: &str) {
         self.metrics.not_compiled(object.kind, object.name);
         let state = format!("{}/{}/{}", object.kind, object.name, object.version);
         {
@@ -83,8 +83,8 @@ impl PolicyContext {
             }
         }
         let (reason, action) = match problem {
-            Problem::NotCompiled => ("PolicyNotCompiled", "compile"),
-            Problem::Unreadable => ("PolicyBindingNotRead", "read"),
+            PolicyProblem::NotCompiled => ("PolicyNotCompiled", "compile"),
+            PolicyProblem::Unreadable => ("PolicyBindingNotRead", "read"),
         };
         tracing::error!(kind = object.kind, name = object.name, error, "{reason}");
         let note = format!("Drydock cannot {action} this object, so the failure policy decides: {error}");
@@ -104,7 +104,7 @@ impl PolicyContext {
 
 /// Why a policy or binding cannot be used.
 #[derive(Debug, Clone, Copy)]
-enum Problem {
+enum PolicyProblem {
     /// One of the policy's expressions cannot be compiled, or the policy cannot be decoded.
     NotCompiled,
     /// The binding cannot be decoded.
@@ -113,7 +113,7 @@ enum Problem {
 
 /// Identifies a policy or binding in events, logs and metrics.
 #[derive(Clone, Copy)]
-struct Identity<'a> {
+struct PolicyIdentity<'a> {
     kind: &'static str,
     name: &'a str,
     uid: &'a str,
@@ -121,7 +121,7 @@ struct Identity<'a> {
     version: &'a str,
 }
 
-impl<'a> Identity<'a> {
+impl<'a> PolicyIdentity<'a> {
     fn of(kind: &'static str, object: &'a Value) -> Self {
         Self {
             kind,

@@ -12,21 +12,21 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde_json::{Map, Value, json};
 
-use super::bound::{self, BoundPolicies, FailedOpen, Fault};
-use super::definition::{self, Definition, MutatingPrograms};
-use super::evaluation::{self, Conditions};
+use super::bound::{self, BoundPolicies, FailedOpen, PolicyMisconfiguration};
+use super::definition::{self, MutatingPrograms, PolicyDefinition};
+use super::evaluation::{self, ConditionsOutcome};
 use super::metrics::Action;
-use super::{PolicyContext, Problem, input, prepared};
+use super::{PolicyContext, PolicyProblem, cel_inputs, input};
 use crate::admission::PluginName;
-use crate::admission::plugin::{MutatingPlugin, Mutation, Plugin};
+use crate::admission::plugin::{MutatingPass, MutatingPlugin, Plugin};
 use crate::error::{ApiError, PolicyReason};
-use crate::host::FollowedKind;
+use crate::host::HostKind;
 
 /// The versions in order of preference. Kubernetes before 1.36 serves only the older ones.
 const VERSIONS: &[&str] = &["v1", "v1beta1", "v1alpha1"];
-const POLICIES: FollowedKind =
-    FollowedKind::of_admission("mutatingadmissionpolicies", "MutatingAdmissionPolicy", VERSIONS);
-const BINDINGS: FollowedKind = FollowedKind::of_admission(
+const POLICIES: HostKind =
+    HostKind::of_admission("mutatingadmissionpolicies", "MutatingAdmissionPolicy", VERSIONS);
+const BINDINGS: HostKind = HostKind::of_admission(
     "mutatingadmissionpolicybindings",
     "MutatingAdmissionPolicyBinding",
     VERSIONS,
@@ -40,7 +40,7 @@ impl MutatingPolicies {
     #[must_use]
     pub fn new(context: &Arc<PolicyContext>) -> Option<Self> {
         let (policies, bindings) = (
-            (POLICIES, definition::mutating as fn(&_) -> _),
+            (POLICIES, definition::parse_mutating as fn(&_) -> _),
             (BINDINGS, definition::mutating_binding as fn(&_) -> _),
         );
         BoundPolicies::new(context, PluginName::MutatingAdmissionPolicy, policies, bindings).map(Self)
@@ -59,7 +59,7 @@ struct Errors {
 impl Errors {
     fn add(
         &mut self,
-        policy: &Definition<MutatingPrograms>,
+        policy: &PolicyDefinition<MutatingPrograms>,
         binding: Option<&str>,
         error: &str,
         reason: Option<PolicyReason>,
@@ -81,12 +81,12 @@ impl MutatingPlugin for MutatingPolicies {
         &self.0
     }
 
-    fn admit<'a>(&'a self, mutation: &'a mut Mutation<'_>) -> BoxFuture<'a, Result<(), ApiError>> {
+    fn admit<'a>(&'a self, mutation: &'a mut MutatingPass<'_>) -> BoxFuture<'a, Result<(), ApiError>> {
         async move {
             let mut errors = Errors::default();
             let mut invocations = Vec::new();
             let mut failed_open = FailedOpen::of_mutations();
-            for found in self.0.of_write(&mutation.attributes).await {
+            for found in self.0.invocations_for(&mutation.attributes).await {
                 match found {
                     Ok(invocation) => invocations.push(invocation),
                     Err(fault) => self.misconfigured(&fault, &mut failed_open, &mut errors),
@@ -94,9 +94,9 @@ impl MutatingPlugin for MutatingPolicies {
             }
             failed_open.annotate(&mutation.attributes);
             if !invocations.is_empty() {
-                let sees = |invocation: &Invocation| invocation.policy.compiled.sees_namespace;
+                let sees = |invocation: &Invocation| invocation.policy.compiled.uses_namespace_object;
                 let namespace = if invocations.iter().any(sees) {
-                    prepared::namespace(&self.0.context, &mutation.attributes).await?
+                    cel_inputs::namespace(&self.0.context, &mutation.attributes).await?
                 } else {
                     Cel::Null
                 };
@@ -128,7 +128,7 @@ impl MutatingPlugin for MutatingPolicies {
 impl MutatingPolicies {
     fn misconfigured(
         &self,
-        fault: &Fault<MutatingPrograms>,
+        fault: &PolicyMisconfiguration<MutatingPrograms>,
         failed_open: &mut FailedOpen,
         errors: &mut Errors,
     ) {
@@ -146,7 +146,7 @@ impl MutatingPolicies {
     async fn invoke(
         &self,
         invocation: &Invocation,
-        mutation: &mut Mutation<'_>,
+        mutation: &mut MutatingPass<'_>,
         namespace: &Cel,
         decisions: &mut Arc<Decisions>,
         errors: &mut Errors,
@@ -158,23 +158,23 @@ impl MutatingPolicies {
         let Some(object) = mutation.attributes.object(endpoint)?.cloned() else {
             return Ok(());
         };
-        let mut input = input::of(&mutation.attributes, endpoint)?;
+        let mut input = input::cel_input(&mutation.attributes, endpoint)?;
         input.set(
             "params",
             invocation.params.as_deref().map_or(Cel::Null, Cel::from_json),
         );
-        let job = Job {
+        let job = MutationJob {
             policy: Arc::clone(&invocation.policy),
-            input: with(&input, "namespaceObject", namespace.clone()),
+            input: with_variable(&input, "namespaceObject", namespace.clone()),
             without_namespace: input,
             object,
-            schema: Arc::clone(&endpoint.face().schema),
-            runs: mutation.runs(&id, definition.reinvocation),
+            schema: Arc::clone(&endpoint.served_version().schema),
+            runs_this_round: mutation.should_run(&id, definition.reinvocation),
         };
         let user = Arc::clone(mutation.attributes.write().caller.user);
         let context = &self.0.context;
         let work = move |decisions: &Decisions| job.run(decisions);
-        let outcome = evaluation::run(context, &definition.lane, &user, decisions, work).await?;
+        let outcome = evaluation::run(context, &definition.pool, &user, decisions, work).await?;
         let (name, binding) = (definition.name(), invocation.binding().name());
         let mutated = |failed: bool| {
             let action = if failed {
@@ -185,80 +185,82 @@ impl MutatingPolicies {
             context.metrics.mutated(name, binding, action, failed);
         };
         let outcome = match outcome {
-            Outcome::Skipped => return Ok(()),
-            Outcome::NotCompiled(error) => {
-                context.report(definition.identity(), Problem::NotCompiled, &error);
+            MutationOutcome::Skipped => return Ok(()),
+            MutationOutcome::NotCompiled(error) => {
+                context.report(definition.identity(), PolicyProblem::NotCompiled, &error);
                 mutated(true);
                 errors.add(definition, Some(binding), &error, Some(PolicyReason::Invalid));
                 return Ok(());
             }
-            Outcome::ConditionsFailed(error) => {
+            MutationOutcome::ConditionsFailed(error) => {
                 mutated(true);
                 errors.add(definition, Some(binding), &error, Some(PolicyReason::Invalid));
                 return Ok(());
             }
-            Outcome::Ran(outcome) => outcome,
+            MutationOutcome::Ran(outcome) => outcome,
         };
         for error in &outcome.errors {
             errors.add(definition, Some(binding), error, Some(PolicyReason::Invalid));
         }
         mutated(!outcome.errors.is_empty());
         let changed = match outcome.object {
-            Some(object) => mutation.attributes.change(endpoint, object)?,
+            Some(object) => mutation.attributes.replace_object(endpoint, object)?,
             None => false,
         };
-        mutation.ran(&id, changed);
+        mutation.record_run(&id, changed);
         Ok(())
     }
 }
 
-fn with(input: &Input, name: &str, value: Cel) -> Input {
+fn with_variable(input: &Input, name: &str, value: Cel) -> Input {
     let mut input = input.clone();
     input.set(name, value);
     input
 }
 
 /// The inputs of one policy evaluation, except the answers to authorization checks.
-struct Job {
+struct MutationJob {
     policy: Arc<Policy>,
     input: Input,
     without_namespace: Input,
     object: Value,
     schema: Arc<Structural>,
     /// Whether the policy runs in this round if its conditions are met.
-    runs: bool,
+    runs_this_round: bool,
 }
 
-enum Outcome {
+enum MutationOutcome {
     Skipped,
     NotCompiled(String),
     ConditionsFailed(String),
-    Ran(Ran),
+    Ran(MutationResult),
 }
 
 /// What the mutations of a policy did.
-struct Ran {
+struct MutationResult {
     /// The changed object, if it was changed.
     object: Option<Value>,
     errors: Vec<String>,
 }
 
-impl Job {
-    fn run(&self, decisions: &Decisions) -> Result<Outcome, Box<AccessCheck>> {
+impl MutationJob {
+    fn run(&self, decisions: &Decisions) -> Result<MutationOutcome, Box<AccessCheck>> {
         let definition = &self.policy.compiled;
         let programs = match definition.programs() {
             Ok(programs) => programs,
-            Err(error) => return Ok(Outcome::NotCompiled(error)),
+            Err(error) => return Ok(MutationOutcome::NotCompiled(error)),
         };
         let without = &self.without_namespace;
         match evaluation::conditions(&programs.conditions, &programs.composed, without, decisions)? {
-            Conditions::Met => {}
-            Conditions::NotMet => return Ok(Outcome::Skipped),
-            Conditions::Failed(_) if definition.ignores_failures => return Ok(Outcome::Skipped),
-            Conditions::Failed(error) => return Ok(Outcome::ConditionsFailed(error)),
+            ConditionsOutcome::Met => {}
+            ConditionsOutcome::NotMet => return Ok(MutationOutcome::Skipped),
+            ConditionsOutcome::Failed(_) if definition.ignores_failures => {
+                return Ok(MutationOutcome::Skipped);
+            }
+            ConditionsOutcome::Failed(error) => return Ok(MutationOutcome::ConditionsFailed(error)),
         }
-        if !self.runs {
-            return Ok(Outcome::Skipped);
+        if !self.runs_this_round {
+            return Ok(MutationOutcome::Skipped);
         }
         let mut object = self.object.clone();
         let mut input = self.input.clone();
@@ -273,9 +275,9 @@ impl Job {
             };
             let changed = value.and_then(|value| {
                 if mutation.is_patch {
-                    patched(&object, &value)
+                    apply_json_patch(&object, &value)
                 } else {
-                    configured(&self.schema, &object, &value)
+                    merge_apply_configuration(&self.schema, &object, &value)
                 }
             });
             match changed {
@@ -288,7 +290,7 @@ impl Job {
                 }
             }
         }
-        Ok(Outcome::Ran(Ran {
+        Ok(MutationOutcome::Ran(MutationResult {
             object: (object != self.object).then_some(object),
             errors,
         }))
@@ -296,7 +298,7 @@ impl Job {
 }
 
 /// Merges the apply configuration `value` into a copy of `object`.
-fn configured(schema: &Structural, object: &Value, value: &Cel) -> Result<Value, String> {
+fn merge_apply_configuration(schema: &Structural, object: &Value, value: &Cel) -> Result<Value, String> {
     match value {
         Cel::Struct(message) if message.type_name == "Object" => {}
         other => {
@@ -343,7 +345,7 @@ fn check_types(value: &Cel, path: &str) -> Result<(), String> {
 }
 
 /// Applies the JSON patch `value` to a copy of `object`.
-fn patched(object: &Value, value: &Cel) -> Result<Value, String> {
+fn apply_json_patch(object: &Value, value: &Cel) -> Result<Value, String> {
     let Cel::List(operations) = value else {
         return Err("type mismatch: JSONPatchType.expression should evaluate to array".to_owned());
     };
@@ -396,34 +398,36 @@ fn patched(object: &Value, value: &Cel) -> Result<Value, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admission::compiled::Item;
+    use crate::admission::compiled::CompiledObject;
 
     /// Runs mutations over an object with a list of numbers and a map of labels.
-    fn run(mutations: &Value) -> Ran {
+    fn run(mutations: &Value) -> MutationResult {
         let spec = json!({"type": "object", "properties": {
             "size": {"type": "integer"}, "list": {"type": "array", "items": {"type": "integer"}},
         }});
         let schema = Structural::for_kind("Thing", "v1", "", &[("spec", &spec)]).unwrap();
         let object = json!({"apiVersion": "g/v1", "kind": "Thing", "metadata": {"name": "n", "labels": {"a": "b"}}, "spec": {"size": 1}});
         let source = Arc::new(json!({"metadata": {"name": "p"}, "spec": {"mutations": mutations}}));
-        let policy = Arc::new(Item {
-            compiled: definition::mutating(&source),
+        let policy = Arc::new(CompiledObject {
+            compiled: definition::parse_mutating(&source),
             source,
         });
         let mut input = Input::default();
         input.set("object", Cel::from_json(&object));
-        let job = Job {
+        let job = MutationJob {
             policy,
             without_namespace: input.clone(),
             input,
             object,
             schema: Arc::new(schema),
-            runs: true,
+            runs_this_round: true,
         };
         match job.run(&Decisions::new()).unwrap() {
-            Outcome::Ran(ran) => ran,
-            Outcome::NotCompiled(error) | Outcome::ConditionsFailed(error) => panic!("{error}"),
-            Outcome::Skipped => panic!("skipped"),
+            MutationOutcome::Ran(ran) => ran,
+            MutationOutcome::NotCompiled(error) | MutationOutcome::ConditionsFailed(error) => {
+                panic!("{error}")
+            }
+            MutationOutcome::Skipped => panic!("skipped"),
         }
     }
 

@@ -13,37 +13,37 @@ use k8s_openapi::api::admissionregistration::v1::{ParamKind, ParamRef};
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
-use crate::host::{Followed, FollowedKind, Host, ServedKind, Versions};
+use crate::host::{Host, HostKind, KindCache, KindVersions, ServedKind};
 use crate::registry::resource::metadata_text;
 
 /// How long a request waits until the objects of a kind are loaded.
 const SYNC_WAIT: Duration = Duration::from_secs(1);
 /// How long to remember that kube-apiserver does not serve a kind.
-const ABSENT: Duration = Duration::from_secs(2);
+const ABSENT_KIND_TTL: Duration = Duration::from_secs(2);
 /// The maximum number of watched kinds.
 const MAX_KINDS: usize = 64;
 
 /// Watch caches of the kinds that policies use as parameters.
-pub(super) struct Params {
+pub(super) struct ParamCaches {
     host: Arc<dyn Host>,
-    followed: Mutex<HashMap<(String, String), Kind>>,
+    followed: Mutex<HashMap<(String, String), WatchedParamKind>>,
     /// The kinds that kube-apiserver did not serve, each with the time of the lookup.
     absent: Mutex<HashMap<(String, String), Instant>>,
 }
 
 #[derive(Clone)]
-struct Kind {
+struct WatchedParamKind {
     served: ServedKind,
-    objects: Arc<Followed>,
+    objects: Arc<KindCache>,
 }
 
 /// A policy's `paramKind`, resolved to a resource that kube-apiserver serves.
-pub(super) struct Resolved<'a> {
+pub(super) struct ResolvedParamKind<'a> {
     declared: &'a ParamKind,
-    kind: Kind,
+    kind: WatchedParamKind,
 }
 
-impl Params {
+impl ParamCaches {
     pub(super) fn new(host: Arc<dyn Host>) -> Self {
         Self {
             host,
@@ -60,10 +60,10 @@ impl Params {
     pub(super) async fn resolve<'a>(
         &self,
         declared: Option<&'a ParamKind>,
-    ) -> Result<Option<Resolved<'a>>, String> {
+    ) -> Result<Option<ResolvedParamKind<'a>>, String> {
         let Some(declared) = declared else { return Ok(None) };
         let kind = self.kind(declared).await?;
-        Ok(Some(Resolved { declared, kind }))
+        Ok(Some(ResolvedParamKind { declared, kind }))
     }
 
     /// The parameter objects that a binding selects for a request in `namespace`. A single `None` means that the policy runs
@@ -73,7 +73,7 @@ impl Params {
     /// What is wrong with the binding.
     pub(super) async fn of(
         &self,
-        kind: Option<&Resolved<'_>>,
+        kind: Option<&ResolvedParamKind<'_>>,
         reference: Option<&ParamRef>,
         namespace: &str,
     ) -> Result<Vec<Option<Arc<Value>>>, String> {
@@ -85,10 +85,10 @@ impl Params {
     }
 
     /// Resolves a `paramKind` through discovery, and starts watching it on first use.
-    async fn kind(&self, kind: &ParamKind) -> Result<Kind, String> {
+    async fn kind(&self, kind: &ParamKind) -> Result<WatchedParamKind, String> {
         let api_version = kind.api_version.clone().unwrap_or_default();
         let key = (api_version, kind.kind.clone().unwrap_or_default());
-        if let Some(known) = self.known(&key) {
+        if let Some(known) = self.cached_kind(&key) {
             return Ok(known);
         }
         let (group, version) = key.0.rsplit_once('/').unwrap_or(("", &key.0));
@@ -109,11 +109,11 @@ impl Params {
             }
             Err(error) => return Err(format!("{}: {error}", not_found())),
         };
-        let followed = FollowedKind {
+        let followed = HostKind {
             group: Cow::Owned(group.to_owned()),
             resource: Cow::Owned(served.plural.clone()),
             kind: Cow::Owned(key.1.clone()),
-            versions: Versions::Named(version.to_owned()),
+            versions: KindVersions::Named(version.to_owned()),
         };
         let mut all = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = all.get(&key) {
@@ -123,32 +123,34 @@ impl Params {
             all.clear();
         }
         let objects = self.host.follow(followed).ok_or_else(not_found)?;
-        let kind = Kind { served, objects };
+        let kind = WatchedParamKind { served, objects };
         all.insert(key, kind.clone());
         Ok(kind)
     }
 
     fn is_absent(&self, key: &(String, String)) -> bool {
         let absent = self.absent.lock().unwrap_or_else(PoisonError::into_inner);
-        absent.get(key).is_some_and(|since| since.elapsed() < ABSENT)
+        absent
+            .get(key)
+            .is_some_and(|since| since.elapsed() < ABSENT_KIND_TTL)
     }
 
     fn note_absent(&self, key: (String, String)) {
         let mut absent = self.absent.lock().unwrap_or_else(PoisonError::into_inner);
-        absent.retain(|_, since| since.elapsed() < ABSENT);
+        absent.retain(|_, since| since.elapsed() < ABSENT_KIND_TTL);
         if absent.len() < MAX_KINDS {
             absent.insert(key, Instant::now());
         }
     }
 
-    fn known(&self, key: &(String, String)) -> Option<Kind> {
+    fn cached_kind(&self, key: &(String, String)) -> Option<WatchedParamKind> {
         let all = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
         all.get(key).cloned()
     }
 
     async fn select(
         &self,
-        kind: &Kind,
+        kind: &WatchedParamKind,
         param_kind: &ParamKind,
         reference: &ParamRef,
         namespace: &str,
@@ -213,7 +215,12 @@ impl Params {
         Ok(found.into_iter().map(Some).collect())
     }
 
-    async fn read(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Option<Arc<Value>>, String> {
+    async fn read(
+        &self,
+        kind: &WatchedParamKind,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Arc<Value>>, String> {
         let read = self.host.read(kind.objects.kind(), namespace, name);
         read.await
             .map(|object| object.map(Arc::new))

@@ -1,19 +1,19 @@
 mod applied;
 mod audited;
 mod bindings;
-mod lanes;
 mod param_kinds;
+mod pools;
 
 use std::sync::Arc;
 
 use drydock_machinery::policy_expression::{Decisions, Input, Value as Cel};
 use serde_json::{Value, json};
 
-use super::definition::{self, Definition, ValidatingPrograms};
-use super::evaluation::{Conditions, Finding, Findings, conditions, validate};
+use super::definition::{self, PolicyDefinition, ValidatingPrograms};
+use super::evaluation::{ConditionsOutcome, PolicyResults, ValidationOutcome, conditions, validate};
 
-fn policy(spec: &Value) -> Definition<ValidatingPrograms> {
-    definition::validating(&Arc::new(json!({"metadata": {"name": "p"}, "spec": spec})))
+fn policy(spec: &Value) -> PolicyDefinition<ValidatingPrograms> {
+    definition::parse_validating(&Arc::new(json!({"metadata": {"name": "p"}, "spec": spec})))
 }
 
 fn input() -> Input {
@@ -29,7 +29,7 @@ fn input() -> Input {
     input
 }
 
-fn findings(spec: &Value) -> Findings {
+fn findings(spec: &Value) -> PolicyResults {
     let programs = policy(spec).programs().unwrap();
     validate(&programs, &input(), &Decisions::new()).unwrap()
 }
@@ -45,16 +45,18 @@ fn the_message_is_that_of_the_expression_or_else_the_fixed_one_or_else_the_expre
         {"expression": "object.absent"},
         {"expression": "object.spec.size"},
     ]}));
-    let denied = |message: &str| Finding::Denied(message.to_owned(), None);
+    let denied = |message: &str| ValidationOutcome::Denied(message.to_owned(), None);
     assert_eq!(
         found.validations,
         [
-            Finding::Passed,
+            ValidationOutcome::Passed,
             denied("size 3"),
-            Finding::Denied("fixed".to_owned(), Some("Forbidden".to_owned())),
+            ValidationOutcome::Denied("fixed".to_owned(), Some("Forbidden".to_owned())),
             denied("fixed"),
             denied("failed expression: object.spec.size > 3"),
-            Finding::Failed("expression 'object.absent' resulted in error: no such key: absent".to_owned()),
+            ValidationOutcome::Failed(
+                "expression 'object.absent' resulted in error: no such key: absent".to_owned()
+            ),
             denied("failed expression: object.spec.size"),
         ]
     );
@@ -90,7 +92,7 @@ fn annotations_are_texts_or_absent() {
 
 #[test]
 fn a_condition_that_is_false_decides_before_errors_do() {
-    let check = |expressions: &[&str], expected: &Conditions| {
+    let check = |expressions: &[&str], expected: &ConditionsOutcome| {
         let list: Vec<Value> = expressions
             .iter()
             .map(|expression| json!({"name": "c", "expression": expression}))
@@ -106,15 +108,21 @@ fn a_condition_that_is_false_decides_before_errors_do() {
         );
         assert_eq!(&found.unwrap(), expected, "{expressions:?}");
     };
-    check(&[], &Conditions::Met);
-    check(&["true", "request.operation == 'CREATE'"], &Conditions::Met);
-    check(&["object.absent", "false"], &Conditions::NotMet);
+    check(&[], &ConditionsOutcome::Met);
+    check(
+        &["true", "request.operation == 'CREATE'"],
+        &ConditionsOutcome::Met,
+    );
+    check(&["object.absent", "false"], &ConditionsOutcome::NotMet);
     let absent = "expression 'object.absent' resulted in error: no such key: absent";
-    check(&["object.absent", "true"], &Conditions::Failed(absent.to_owned()));
+    check(
+        &["object.absent", "true"],
+        &ConditionsOutcome::Failed(absent.to_owned()),
+    );
     let other = "expression 'object.other' resulted in error: no such key: other";
     check(
         &["object.absent", "object.other", "object.absent"],
-        &Conditions::Failed(format!("[{absent}, {other}]")),
+        &ConditionsOutcome::Failed(format!("[{absent}, {other}]")),
     );
 }
 
@@ -147,8 +155,9 @@ fn a_policy_that_cannot_be_compiled_says_why() {
 
 #[test]
 fn the_namespace_is_looked_up_only_for_policies_that_name_it() {
-    let sees =
-        |expression: &str| policy(&json!({"validations": [{"expression": expression}]})).sees_namespace;
+    let sees = |expression: &str| {
+        policy(&json!({"validations": [{"expression": expression}]})).uses_namespace_object
+    };
     assert!(sees("namespaceObject.metadata.name == 'a'"));
     assert!(!sees("object.metadata.namespace == 'a'"));
 }

@@ -8,24 +8,24 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use serde::Serialize;
 
-use super::bound::{self, AND, BoundPolicies, FailedOpen, Fault, Invocation};
-use super::definition::{self, Binding, Definition, ValidatingPrograms};
-use super::evaluation::{self, Conditions, Finding, Findings};
+use super::bound::{self, BoundPolicies, FailedOpen, Invocation, PolicyMisconfiguration, VALUE_SEPARATOR};
+use super::cel_inputs::CelInputs;
+use super::definition::{self, Binding, PolicyDefinition, ValidatingPrograms};
+use super::evaluation::{self, ConditionsOutcome, PolicyResults, ValidationOutcome};
 use super::metrics::Action;
-use super::prepared::Prepared;
-use super::{PolicyContext, Problem};
+use super::{PolicyContext, PolicyProblem};
 use crate::admission::PluginName;
-use crate::admission::attributes::Attributes;
+use crate::admission::attributes::AdmissionAttributes;
 use crate::admission::plugin::{Plugin, ValidatingPlugin};
 use crate::error::{ApiError, PolicyReason};
-use crate::host::FollowedKind;
+use crate::host::HostKind;
 
-const POLICIES: FollowedKind = FollowedKind::of_admission(
+const POLICIES: HostKind = HostKind::of_admission(
     "validatingadmissionpolicies",
     "ValidatingAdmissionPolicy",
     &["v1"],
 );
-const BINDINGS: FollowedKind = FollowedKind::of_admission(
+const BINDINGS: HostKind = HostKind::of_admission(
     "validatingadmissionpolicybindings",
     "ValidatingAdmissionPolicyBinding",
     &["v1"],
@@ -41,7 +41,7 @@ impl ValidatingPolicies {
     #[must_use]
     pub fn new(context: &Arc<PolicyContext>) -> Option<Self> {
         let (policies, bindings) = (
-            (POLICIES, definition::validating as fn(&_) -> _),
+            (POLICIES, definition::parse_validating as fn(&_) -> _),
             (BINDINGS, definition::validating_binding as fn(&_) -> _),
         );
         BoundPolicies::new(context, PluginName::ValidatingAdmissionPolicy, policies, bindings).map(Self)
@@ -53,20 +53,23 @@ impl ValidatingPlugin for ValidatingPolicies {
         &self.0
     }
 
-    fn validate<'a>(&'a self, attributes: &'a Attributes<'_>) -> BoxFuture<'a, Result<(), ApiError>> {
+    fn validate<'a>(
+        &'a self,
+        attributes: &'a AdmissionAttributes<'_>,
+    ) -> BoxFuture<'a, Result<(), ApiError>> {
         async move {
             let context = &*self.0.context;
-            let mut dispatch = Dispatch {
+            let mut dispatch = ValidatingPass {
                 context,
                 attributes,
-                prepared: Prepared::new(context, attributes),
+                inputs: CelInputs::new(context, attributes),
                 decisions: Arc::default(),
                 denied: None,
                 annotations: BTreeMap::new(),
                 audited: Vec::new(),
                 failed_open: FailedOpen::of_validations(),
             };
-            for found in self.0.of_write(attributes).await {
+            for found in self.0.invocations_for(attributes).await {
                 match found {
                     Ok(invocation) => dispatch.invoke(&invocation).await?,
                     Err(fault) => dispatch.misconfigured(&fault),
@@ -79,10 +82,10 @@ impl ValidatingPlugin for ValidatingPolicies {
 }
 
 /// The evaluation of all policies for one write.
-struct Dispatch<'a> {
+struct ValidatingPass<'a> {
     context: &'a PolicyContext,
-    attributes: &'a Attributes<'a>,
-    prepared: Prepared<'a>,
+    attributes: &'a AdmissionAttributes<'a>,
+    inputs: CelInputs<'a>,
     decisions: Arc<Decisions>,
     /// The first rejection.
     denied: Option<ApiError>,
@@ -105,19 +108,19 @@ struct AuditedFailure {
 
 type Policy = bound::Policy<ValidatingPrograms>;
 
-impl Dispatch<'_> {
+impl ValidatingPass<'_> {
     async fn invoke(&mut self, invocation: &Invocation<ValidatingPrograms>) -> Result<(), ApiError> {
         let policy = &invocation.policy;
-        let sees_namespace = policy.compiled.sees_namespace;
-        let mut input = self.prepared.input(&invocation.endpoint, sees_namespace).await?;
+        let sees_namespace = policy.compiled.uses_namespace_object;
+        let mut input = self.inputs.input(&invocation.endpoint, sees_namespace).await?;
         let params = invocation.params.as_deref();
         input.set("params", params.map_or(Cel::Null, Cel::from_json));
         let findings = self.evaluate(policy, input).await?;
-        self.take(&policy.compiled, invocation.binding(), findings);
+        self.apply_validation_actions(&policy.compiled, invocation.binding(), findings);
         Ok(())
     }
 
-    async fn evaluate(&mut self, policy: &Arc<Policy>, input: Input) -> Result<Findings, ApiError> {
+    async fn evaluate(&mut self, policy: &Arc<Policy>, input: Input) -> Result<PolicyResults, ApiError> {
         let own = Arc::clone(policy);
         let without_namespace = {
             let mut input = input.clone();
@@ -127,15 +130,15 @@ impl Dispatch<'_> {
         let work =
             move |decisions: &Decisions| evaluate(&own.compiled, &input, &without_namespace, decisions);
         let user = self.attributes.write().caller.user;
-        let lane = &policy.compiled.lane;
-        let outcome = evaluation::run(self.context, lane, user, &mut self.decisions, work).await?;
+        let pool = &policy.compiled.pool;
+        let outcome = evaluation::run(self.context, pool, user, &mut self.decisions, work).await?;
         Ok(match outcome {
             Ok(findings) => findings,
             Err(error) => {
                 let identity = policy.compiled.identity();
-                self.context.report(identity, Problem::NotCompiled, &error);
-                Findings {
-                    validations: vec![Finding::Failed(error)],
+                self.context.report(identity, PolicyProblem::NotCompiled, &error);
+                PolicyResults {
+                    validations: vec![ValidationOutcome::Failed(error)],
                     annotations: Vec::new(),
                 }
             }
@@ -143,20 +146,25 @@ impl Dispatch<'_> {
     }
 
     /// Applies the binding's `validationActions` to the policy's results, and collects the policy's audit annotations.
-    fn take(&mut self, policy: &Definition<ValidatingPrograms>, binding: &Binding, findings: Findings) {
+    fn apply_validation_actions(
+        &mut self,
+        policy: &PolicyDefinition<ValidatingPrograms>,
+        binding: &Binding,
+        findings: PolicyResults,
+    ) {
         let (name, bound) = (policy.name(), binding.name());
         for (index, finding) in findings.validations.into_iter().enumerate() {
             let (message, reason, failed) = match finding {
-                Finding::Passed => {
+                ValidationOutcome::Passed => {
                     self.context.metrics.validated(name, bound, Action::Allow, false);
                     continue;
                 }
-                Finding::Failed(_) if policy.ignores_failures => {
+                ValidationOutcome::Failed(_) if policy.ignores_failures => {
                     self.context.metrics.validated(name, bound, Action::Allow, true);
                     continue;
                 }
-                Finding::Failed(message) => (message, None, true),
-                Finding::Denied(message, reason) => (message, reason, false),
+                ValidationOutcome::Failed(message) => (message, None, true),
+                ValidationOutcome::Denied(message, reason) => (message, reason, false),
             };
             for action in &binding.actions {
                 let action = match action.as_str() {
@@ -188,7 +196,7 @@ impl Dispatch<'_> {
         for (key, value) in findings.annotations {
             match value {
                 Ok(mut value) => {
-                    bound::cut(&mut value);
+                    bound::truncate_annotation(&mut value);
                     let values = self.annotations.entry(format!("{name}/{key}")).or_default();
                     if !values.contains(&value) {
                         values.push(value);
@@ -200,7 +208,7 @@ impl Dispatch<'_> {
         }
     }
 
-    fn misconfigured(&mut self, fault: &Fault<ValidatingPrograms>) {
+    fn misconfigured(&mut self, fault: &PolicyMisconfiguration<ValidatingPrograms>) {
         let policy = &fault.policy.compiled;
         let binding = fault.binding();
         let action = policy.action_of_failure();
@@ -215,7 +223,7 @@ impl Dispatch<'_> {
     /// Rejects the write, unless it is rejected already: the client gets the first rejection.
     fn deny(
         &mut self,
-        policy: &Definition<ValidatingPrograms>,
+        policy: &PolicyDefinition<ValidatingPrograms>,
         binding: Option<&str>,
         message: &str,
         reason: Option<&str>,
@@ -242,7 +250,9 @@ impl Dispatch<'_> {
 
     fn finish(mut self) -> Result<(), ApiError> {
         for (key, values) in self.annotations {
-            self.attributes.audit().annotate(key, values.join(AND));
+            self.attributes
+                .audit()
+                .annotate(key, values.join(VALUE_SEPARATOR));
         }
         self.failed_open.annotate(self.attributes);
         if !self.audited.is_empty() {
@@ -257,11 +267,11 @@ impl Dispatch<'_> {
 
 /// Evaluates a policy. The inner error is a compile error; the outer error is an authorization check that must be answered first.
 fn evaluate(
-    definition: &Definition<ValidatingPrograms>,
+    definition: &PolicyDefinition<ValidatingPrograms>,
     input: &Input,
     without_namespace: &Input,
     decisions: &Decisions,
-) -> Result<Result<Findings, String>, Box<AccessCheck>> {
+) -> Result<Result<PolicyResults, String>, Box<AccessCheck>> {
     let programs = match definition.programs() {
         Ok(programs) => programs,
         Err(error) => return Ok(Err(error)),
@@ -273,11 +283,11 @@ fn evaluate(
         decisions,
     )?;
     Ok(Ok(match conditions {
-        Conditions::Met => evaluation::validate(&programs, input, decisions)?,
-        Conditions::NotMet => Findings::default(),
-        Conditions::Failed(_) if definition.ignores_failures => Findings::default(),
-        Conditions::Failed(error) => Findings {
-            validations: vec![Finding::Failed(error)],
+        ConditionsOutcome::Met => evaluation::validate(&programs, input, decisions)?,
+        ConditionsOutcome::NotMet => PolicyResults::default(),
+        ConditionsOutcome::Failed(_) if definition.ignores_failures => PolicyResults::default(),
+        ConditionsOutcome::Failed(error) => PolicyResults {
+            validations: vec![ValidationOutcome::Failed(error)],
             annotations: Vec::new(),
         },
     }))

@@ -10,10 +10,10 @@ use serde_json::Value;
 
 use super::credentials::WebhookCredentials;
 use super::review::ReviewVersion;
-use crate::admission::conditions::{ConditionCompiler, Conditions};
+use crate::admission::conditions::{CompiledConditions, ConditionCompiler};
 use crate::admission::matching::Matcher;
 use crate::admission::plugin::Reinvocation;
-use crate::http::client::{ClientCertificate, Target, Trust, TrustProblem};
+use crate::http::client::{CallTarget, ClientCertificate, ClientTlsConfig, TrustProblem};
 
 /// Kubernetes' default for `timeoutSeconds`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,15 +21,15 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const DEFAULT_PORT: u16 = 443;
 
 /// Where a webhook is called.
-pub(super) struct Address {
-    pub(super) target: Target,
+pub(super) struct WebhookAddress {
+    pub(super) target: CallTarget,
     /// `host:port` as the configuration names it, for messages.
     authority: String,
     /// Begins with a slash.
     path: String,
 }
 
-impl Address {
+impl WebhookAddress {
     /// The path with the time limit, which tells the webhook how long its answer is waited for.
     pub(super) fn path(&self, timeout: Duration) -> String {
         format!("{}?timeout={}s", self.path, timeout.as_secs())
@@ -42,7 +42,7 @@ impl Address {
 }
 
 /// A webhook.
-pub(super) struct Hook {
+pub(super) struct CompiledWebhook {
     /// The name of its configuration.
     pub(super) configuration: String,
     /// Its own name.
@@ -50,7 +50,7 @@ pub(super) struct Hook {
     /// Unique among all webhooks of the same kind, mutating or validating.
     pub(super) id: String,
     /// Where it is called, or why it cannot be.
-    pub(super) address: Result<Address, String>,
+    pub(super) address: Result<WebhookAddress, String>,
     /// The `AdmissionReview` version to send; `None` if this server supports none of the webhook's `admissionReviewVersions`.
     pub(super) version: Option<ReviewVersion>,
     /// Whether the request continues if the call fails: `failurePolicy: Ignore`.
@@ -60,21 +60,21 @@ pub(super) struct Hook {
     pub(super) allows_dry_run: bool,
     pub(super) reinvocation: Reinvocation,
     pub(super) matcher: Matcher,
-    pub(super) conditions: Option<Box<dyn Conditions>>,
+    pub(super) conditions: Option<Box<dyn CompiledConditions>>,
 }
 
 /// A CA bundle, and the ID of a client certificate.
 type TrustKey = (Vec<u8>, Option<u64>);
 
 /// Compiles configurations.
-pub(super) struct HookCompiler {
+pub(super) struct WebhookCompiler {
     conditions: Arc<dyn ConditionCompiler>,
     credentials: Arc<WebhookCredentials>,
     /// TLS configurations by CA bundle and client certificate. Webhooks that share both, and an address, also share connections.
-    trusts: Mutex<HashMap<TrustKey, Weak<Trust>>>,
+    trusts: Mutex<HashMap<TrustKey, Weak<ClientTlsConfig>>>,
 }
 
-impl HookCompiler {
+impl WebhookCompiler {
     pub(super) fn new(conditions: Arc<dyn ConditionCompiler>, credentials: Arc<WebhookCredentials>) -> Self {
         Self {
             conditions,
@@ -84,18 +84,18 @@ impl HookCompiler {
     }
 
     /// The webhooks of a configuration, in order.
-    pub(super) fn compile(&self, configuration: &Value) -> Vec<Hook> {
+    pub(super) fn compile(&self, configuration: &Value) -> Vec<CompiledWebhook> {
         let name = configuration.pointer("/metadata/name").and_then(Value::as_str);
         let name = name.unwrap_or_default();
         let webhooks = configuration.get("webhooks").and_then(Value::as_array);
         let webhooks = webhooks.into_iter().flatten().enumerate();
         webhooks
-            .map(|(index, webhook)| self.hook(name, index, webhook))
+            .map(|(index, webhook)| self.parse_webhook(name, index, webhook))
             .collect()
     }
 
     /// Parses one webhook. A validating webhook is decoded as a mutating one: it has the same fields except `reinvocationPolicy`.
-    fn hook(&self, configuration: &str, index: usize, webhook: &Value) -> Hook {
+    fn parse_webhook(&self, configuration: &str, index: usize, webhook: &Value) -> CompiledWebhook {
         let decoded: MutatingWebhook = match serde_json::from_value(webhook.clone()) {
             Ok(decoded) => decoded,
             Err(error) => return unreadable(configuration, index, webhook, &error),
@@ -106,7 +106,7 @@ impl HookCompiler {
         let seconds = decoded
             .timeout_seconds
             .and_then(|seconds| u64::try_from(seconds).ok());
-        Hook {
+        CompiledWebhook {
             configuration: configuration.to_owned(),
             id: format!("{configuration}/{}/{index}", decoded.name),
             address: self.address(&decoded.client_config),
@@ -129,7 +129,7 @@ impl HookCompiler {
         }
     }
 
-    fn address(&self, config: &WebhookClientConfig) -> Result<Address, String> {
+    fn address(&self, config: &WebhookClientConfig) -> Result<WebhookAddress, String> {
         let bundle = config.ca_bundle.as_ref().map_or(&[][..], |bundle| &bundle.0);
         let (host, port, authority, path) = match (&config.service, &config.url) {
             (Some(service), _) => {
@@ -156,8 +156,8 @@ impl HookCompiler {
         let credential = self.credentials.of(&authority);
         let certificate = credential.and_then(|credential| credential.certificate.as_ref());
         let trust = self.trust(bundle, certificate);
-        Ok(Address {
-            target: Target {
+        Ok(WebhookAddress {
+            target: CallTarget {
                 host,
                 port,
                 trust: trust.map_err(|problem| problem.to_string())?,
@@ -172,14 +172,14 @@ impl HookCompiler {
         &self,
         bundle: &[u8],
         certificate: Option<&ClientCertificate>,
-    ) -> Result<Arc<Trust>, TrustProblem> {
+    ) -> Result<Arc<ClientTlsConfig>, TrustProblem> {
         let mut trusts = self.trusts.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (bundle.to_owned(), certificate.map(ClientCertificate::id));
         if let Some(trust) = trusts.get(&key).and_then(Weak::upgrade) {
             return Ok(trust);
         }
         trusts.retain(|_, trust| trust.strong_count() > 0);
-        let trust = Arc::new(Trust::new(bundle, certificate)?);
+        let trust = Arc::new(ClientTlsConfig::new(bundle, certificate)?);
         trusts.insert(key, Arc::downgrade(&trust));
         Ok(trust)
     }
@@ -187,10 +187,15 @@ impl HookCompiler {
 
 /// A placeholder for a webhook that cannot be decoded, for example from a later Kubernetes release. It matches every write and
 /// every call fails, so its `failurePolicy` decides.
-fn unreadable(configuration: &str, index: usize, webhook: &Value, error: &serde_json::Error) -> Hook {
+fn unreadable(
+    configuration: &str,
+    index: usize,
+    webhook: &Value,
+    error: &serde_json::Error,
+) -> CompiledWebhook {
     tracing::error!(configuration, index, %error, "a webhook cannot be read: its failure policy applies to every write");
     let text = |member: &str| webhook.get(member).and_then(Value::as_str).unwrap_or_default();
-    Hook {
+    CompiledWebhook {
         configuration: configuration.to_owned(),
         name: text("name").to_owned(),
         id: format!("{configuration}/{}/{index}", text("name")),

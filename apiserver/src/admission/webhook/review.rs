@@ -11,7 +11,7 @@ use http::{HeaderMap, StatusCode, header};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use crate::admission::attributes::Attributes;
+use crate::admission::attributes::AdmissionAttributes;
 use crate::admission::matching::operation;
 use crate::error::{ApiError, StatusDetails};
 use crate::registry::endpoint::Endpoint;
@@ -80,7 +80,7 @@ struct User<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Asked<'a> {
+struct RequestWire<'a> {
     uid: &'a str,
     kind: KindName<'a>,
     resource: ResourceName<'a>,
@@ -104,16 +104,16 @@ struct Asked<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Question<'a> {
+struct ReviewRequestWire<'a> {
     kind: &'static str,
     api_version: &'static str,
-    request: Asked<'a>,
+    request: RequestWire<'a>,
 }
 
 fn kind(endpoint: &Endpoint) -> KindName<'_> {
     KindName {
         group: endpoint.resource().group,
-        version: endpoint.face().version,
+        version: endpoint.served_version().version,
         kind: endpoint.kind(),
     }
 }
@@ -121,8 +121,8 @@ fn kind(endpoint: &Endpoint) -> KindName<'_> {
 fn resource(endpoint: &Endpoint) -> ResourceName<'_> {
     ResourceName {
         group: endpoint.resource().group,
-        version: endpoint.face().version,
-        resource: endpoint.face().names.plural,
+        version: endpoint.served_version().version,
+        resource: endpoint.served_version().names.plural,
     }
 }
 
@@ -139,17 +139,17 @@ fn user(user: &UserInfo) -> User<'_> {
 ///
 /// # Errors
 /// 500 for a bug in a conversion.
-pub fn question(
-    attributes: &Attributes<'_>,
+pub fn review_request(
+    attributes: &AdmissionAttributes<'_>,
     endpoint: &Endpoint,
     version: ReviewVersion,
     uid: &str,
 ) -> Result<Bytes, ApiError> {
     let write = attributes.write();
-    let question = Question {
+    let question = ReviewRequestWire {
         kind: "AdmissionReview",
         api_version: version.api_version(),
-        request: Asked {
+        request: RequestWire {
             uid,
             kind: kind(endpoint),
             resource: resource(endpoint),
@@ -178,7 +178,7 @@ fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D)
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", default)]
-struct AnswerWire {
+struct ReviewResponseWire {
     #[serde(deserialize_with = "or_default")]
     api_version: String,
     #[serde(deserialize_with = "or_default")]
@@ -224,7 +224,7 @@ pub struct StatusWire {
 
 /// A webhook's response that has passed validation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Answer {
+pub struct WebhookResponse {
     /// Whether the request may go on.
     pub allowed: bool,
     /// Why the webhook denied the request.
@@ -241,7 +241,7 @@ pub struct Answer {
 
 /// Why an answer cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum AnswerError {
+pub enum WebhookResponseError {
     /// The response is an HTTP error, or is not an `AdmissionReview`.
     #[error("failed to call webhook: {0}")]
     Call(String),
@@ -260,7 +260,7 @@ fn media_type(headers: &HeaderMap) -> &str {
 /// Reads an HTTP response.
 ///
 /// # Errors
-/// [`AnswerError`].
+/// [`WebhookResponseError`].
 pub fn read(
     code: StatusCode,
     headers: &HeaderMap,
@@ -268,13 +268,13 @@ pub fn read(
     version: ReviewVersion,
     uid: &str,
     is_mutating: bool,
-) -> Result<Answer, AnswerError> {
+) -> Result<WebhookResponse, WebhookResponseError> {
     let media_type = media_type(headers);
     if !(200..=206).contains(&code.as_u16()) {
-        return Err(AnswerError::Call(http_error(code, media_type, body)));
+        return Err(WebhookResponseError::Call(http_error(code, media_type, body)));
     }
     if body.is_empty() {
-        return Err(AnswerError::Call(format!(
+        return Err(WebhookResponseError::Call(format!(
             "0-length response with status code: {} and content type: {media_type}",
             code.as_u16()
         )));
@@ -285,12 +285,12 @@ pub fn read(
 /// What the Go client says about a response that is an error.
 fn http_error(code: StatusCode, media_type: &str, body: &[u8]) -> String {
     #[derive(Deserialize)]
-    struct Failure {
+    struct FailureStatusWire {
         kind: String,
         #[serde(default)]
         message: String,
     }
-    if let Ok(failure) = serde_json::from_slice::<Failure>(body)
+    if let Ok(failure) = serde_json::from_slice::<FailureStatusWire>(body)
         && failure.kind == "Status"
         && !failure.message.is_empty()
     {
@@ -325,14 +325,19 @@ fn http_error(code: StatusCode, media_type: &str, body: &[u8]) -> String {
 }
 
 /// Reads the body of a response and checks it against the rules of its version.
-fn check(body: &[u8], version: ReviewVersion, uid: &str, is_mutating: bool) -> Result<Answer, AnswerError> {
-    let invalid = |text: String| Err(AnswerError::Invalid(text));
-    let decoded = decode(body).map_err(AnswerError::Call)?;
+fn check(
+    body: &[u8],
+    version: ReviewVersion,
+    uid: &str,
+    is_mutating: bool,
+) -> Result<WebhookResponse, WebhookResponseError> {
+    let invalid = |text: String| Err(WebhookResponseError::Invalid(text));
+    let decoded = decode(body).map_err(WebhookResponseError::Call)?;
     let is_other_kind = !decoded.kind.is_empty() && decoded.kind != "AdmissionReview";
     let is_other_group =
         !decoded.api_version.is_empty() && !decoded.api_version.starts_with("admission.k8s.io/v1");
     if is_other_kind || is_other_group {
-        return Err(AnswerError::Call(format!(
+        return Err(WebhookResponseError::Call(format!(
             "no kind \"{}\" is registered for version \"{}\" in scheme \"pkg/runtime/scheme.go:110\"",
             decoded.kind, decoded.api_version
         )));
@@ -341,16 +346,16 @@ fn check(body: &[u8], version: ReviewVersion, uid: &str, is_mutating: bool) -> R
     if is_other_version {
         let found = decoded.api_version.rsplit('/').next().unwrap_or_default();
         let wanted = version.short();
-        return Err(AnswerError::Call(format!(
+        return Err(WebhookResponseError::Call(format!(
             "converting ({found}.AdmissionReview) to ({wanted}.AdmissionReview): unknown conversion"
         )));
     }
     let Some(response) = decoded.response else {
         return invalid("webhook response was absent".to_owned());
     };
-    let patch = STANDARD
-        .decode(response.patch.as_bytes())
-        .map_err(|error| AnswerError::Call(format!("illegal base64 data in response.patch: {error}")))?;
+    let patch = STANDARD.decode(response.patch.as_bytes()).map_err(|error| {
+        WebhookResponseError::Call(format!("illegal base64 data in response.patch: {error}"))
+    })?;
     let mut patch_type = response.patch_type.clone().unwrap_or_default();
     match version {
         ReviewVersion::V1 => {
@@ -388,7 +393,7 @@ fn check(body: &[u8], version: ReviewVersion, uid: &str, is_mutating: bool) -> R
         }
         ReviewVersion::V1Beta1 => "JSONPatch".clone_into(&mut patch_type),
     }
-    Ok(Answer {
+    Ok(WebhookResponse {
         allowed: response.allowed,
         status: response.status,
         patch: if is_mutating { patch } else { Vec::new() },
@@ -399,7 +404,7 @@ fn check(body: &[u8], version: ReviewVersion, uid: &str, is_mutating: bool) -> R
 }
 
 /// Decodes a body, which is JSON or YAML whatever its media type says. The error is that of the Go client.
-fn decode(body: &[u8]) -> Result<AnswerWire, String> {
+fn decode(body: &[u8]) -> Result<ReviewResponseWire, String> {
     let decoded = codec::json::decode(body).or_else(|error| codec::yaml::decode(body).map_err(|_| error));
     let value = match decoded {
         Ok(decoded) => decoded.value,
@@ -407,7 +412,7 @@ fn decode(body: &[u8]) -> Result<AnswerWire, String> {
     };
     let found = match &value {
         Value::Object(_) => return serde_json::from_value(value).map_err(|error| error.to_string()),
-        Value::Null => return Ok(AnswerWire::default()),
+        Value::Null => return Ok(ReviewResponseWire::default()),
         Value::Bool(_) => "bool",
         Value::Number(_) => "number",
         Value::String(_) => "string",

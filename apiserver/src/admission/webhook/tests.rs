@@ -5,14 +5,14 @@ use prometheus_client::registry::Registry;
 use super::*;
 use crate::admission::attributes::Phase;
 use crate::admission::conditions::Unevaluated;
-use crate::admission::creation::Creation;
+use crate::admission::creation::CreateFixture;
 use crate::fixtures::{FakeHost, noon};
 use crate::host::{AuthenticationConfig, Host};
 use crate::http::client::SystemResolver;
 use crate::metrics::Metrics;
 
 /// Webhooks that cannot be called, and that need not be: one for pods, and two for everything.
-fn configurations(kind: FollowedKind) -> Arc<Followed> {
+fn configurations(kind: HostKind) -> Arc<KindCache> {
     let webhook = |name: &str, resources: &str| {
         json!({
             "name": name, "clientConfig": {"url": "http://insecure.example.com"}, "failurePolicy": "Ignore",
@@ -26,7 +26,7 @@ fn configurations(kind: FollowedKind) -> Arc<Followed> {
         webhook("x.example.com", "*"),
     ];
     let configuration = json!({"metadata": {"name": "c"}, "webhooks": webhooks});
-    let followed = Followed::new(kind);
+    let followed = KindCache::new(kind);
     followed.replace(vec![Arc::new(configuration)]);
     Arc::new(followed)
 }
@@ -41,10 +41,10 @@ async fn webhooks_that_are_passed_over_are_counted_and_recorded() {
         credentials: Arc::default(),
     };
     let host: Arc<dyn Host> = FakeHost::new(AuthenticationConfig::default());
-    let creation = Creation::new();
-    let attributes = |phase| Attributes::new(creation.write(), phase, &host, noon());
+    let creation = CreateFixture::new();
+    let attributes = |phase| AdmissionAttributes::new(creation.write(), phase, &host, noon());
     let mutating = MutatingWebhooks::new(configurations(MUTATING), context.clone());
-    let mut mutation = Mutation::new(attributes(Phase::Mutating));
+    let mut mutation = MutatingPass::new(attributes(Phase::Mutating));
     mutating.admit(&mut mutation).await.unwrap();
     let validating = ValidatingWebhooks::new(configurations(VALIDATING), context);
     validating.validate(&attributes(Phase::Validating)).await.unwrap();

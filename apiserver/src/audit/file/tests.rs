@@ -33,7 +33,7 @@ impl Fixture {
     }
 
     fn tidy(&self) {
-        tidy(&self.settings, self.clock.now()).unwrap();
+        prune_and_compress(&self.settings, self.clock.now()).unwrap();
     }
 
     /// Names and contents of all files, sorted by name.

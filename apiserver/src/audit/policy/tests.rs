@@ -5,8 +5,8 @@ use crate::request::Query;
 
 const HEAD: &str = "apiVersion: audit.k8s.io/v1\nkind: Policy\n";
 
-fn policy(rules: &str) -> Policy {
-    Policy::parse(&format!("{HEAD}{rules}")).unwrap()
+fn policy(rules: &str) -> AuditPolicy {
+    AuditPolicy::parse(&format!("{HEAD}{rules}")).unwrap()
 }
 
 fn user(name: &str, groups: &[&str]) -> UserInfo {
@@ -119,12 +119,12 @@ fn the_first_rule_that_matches_decides() {
     assert_eq!(first.level, AuditLevel::RequestResponse);
     assert_eq!(
         first.omit_stages,
-        BTreeSet::from([Stage::RequestReceived, Stage::Panic])
+        BTreeSet::from([AuditStage::RequestReceived, AuditStage::Panic])
     );
     assert!(!first.omit_managed_fields);
     let second = decide("a", CORE);
     assert_eq!(second.level, AuditLevel::Request);
-    assert_eq!(second.omit_stages, BTreeSet::from([Stage::Panic]));
+    assert_eq!(second.omit_stages, BTreeSet::from([AuditStage::Panic]));
     assert!(second.omit_managed_fields);
     assert_eq!(decide("a", HEALTH).level, AuditLevel::None);
 }
@@ -174,7 +174,7 @@ fn a_policy_that_says_something_else_than_it_seems_to_is_rejected() {
             "using resourceNames requires at least one resource",
         ),
     ] {
-        let error = Policy::parse(text).unwrap_err();
+        let error = AuditPolicy::parse(text).unwrap_err();
         assert!(
             error.contains(expected) && !error.contains('\n'),
             "{text}: {error}"
@@ -187,7 +187,7 @@ fn unknown_members_are_ignored_and_named() {
     let text = format!(
         "{HEAD}metadata: {{name: x}}\nrule: []\nrules: [{{level: None, user: [a], resources: [{{resource: [b]}}]}}]"
     );
-    assert!(Policy::parse(&text).is_ok());
+    assert!(AuditPolicy::parse(&text).is_ok());
     assert_eq!(
         unknown_members(&serde_saphyr::from_str(&text).unwrap()),
         ["rule", "rules[0].user", "rules[0].resources[0].resource"]
@@ -196,7 +196,7 @@ fn unknown_members_are_ignored_and_named() {
 
 #[test]
 fn a_file_that_cannot_be_read_is_named() {
-    let error = Policy::read(Path::new("/nowhere/policy.yaml")).unwrap_err();
+    let error = AuditPolicy::read(Path::new("/nowhere/policy.yaml")).unwrap_err();
     assert_eq!(
         error.to_string(),
         "cannot read the audit policy /nowhere/policy.yaml"

@@ -1,6 +1,6 @@
 //! Finds the entries of a valid policy that have no effect.
 
-use super::{GroupResources, Policy, Rule, Stage};
+use super::{AuditPolicy, AuditRule, AuditStage, GroupResources};
 use crate::request::AuditLevel;
 
 const RESOURCE_VERBS: [&str; 8] = [
@@ -29,7 +29,7 @@ pub struct Route {
     pub is_namespaced: bool,
 }
 
-impl Policy {
+impl AuditPolicy {
     pub(in crate::audit) fn warnings(&self, routes: &[Route]) -> Vec<String> {
         let mut warnings: Vec<_> = self
             .unknown
@@ -44,7 +44,7 @@ impl Policy {
                 .position(|earlier| earlier.covers(rule))
             {
                 Some(earlier) => vec![format!("rules[{earlier}] matches all its requests first")],
-                None => rule.faults(routes),
+                None => rule.ineffective_entries(routes),
             };
             warnings.extend(faults.iter().map(|fault| format!("rules[{index}]: {fault}")));
         }
@@ -52,7 +52,7 @@ impl Policy {
     }
 }
 
-impl Rule {
+impl AuditRule {
     /// Whether this rule matches every request that `later` matches. Compares literally, so it misses overlaps through wildcards.
     fn covers(&self, later: &Self) -> bool {
         fn includes<T: PartialEq>(all: &[T], some: &[T]) -> bool {
@@ -66,9 +66,10 @@ impl Rule {
             && includes(&self.paths, &later.paths)
     }
 
-    fn faults(&self, routes: &[Route]) -> Vec<String> {
+    fn ineffective_entries(&self, routes: &[Route]) -> Vec<String> {
         let mut faults = Vec::new();
-        if self.decision.level != AuditLevel::None && self.decision.omit_stages.len() == Stage::ALL.len() {
+        if self.decision.level != AuditLevel::None && self.decision.omit_stages.len() == AuditStage::ALL.len()
+        {
             faults.push("every stage is omitted".to_owned());
         }
         let matches_urls = self.resources.is_empty() && self.namespaces.is_empty();

@@ -40,8 +40,8 @@ impl Recorder {
     }
 }
 
-impl Output for Recorder {
-    fn deliver(&self, events: &[Arc<Encoded>]) -> BoxFuture<'_, Result<(), String>> {
+impl AuditOutput for Recorder {
+    fn deliver(&self, events: &[Arc<EncodedEvent>]) -> BoxFuture<'_, Result<(), String>> {
         let texts = events
             .iter()
             .map(|event| String::from_utf8(event.json.clone()).unwrap())
@@ -66,8 +66,8 @@ fn metrics() -> AuditMetrics {
     Metrics::register(&mut Registry::default(), []).audit().clone()
 }
 
-fn event(text: &str) -> Arc<Encoded> {
-    Arc::new(Encoded {
+fn event(text: &str) -> Arc<EncodedEvent> {
+    Arc::new(EncodedEvent {
         json: text.as_bytes().to_vec(),
         legacy: String::new(),
     })
@@ -102,7 +102,7 @@ fn queue(
         name,
         Arc::clone(output) as _,
         Mode::Batch,
-        |output| Batches::start(name, output, settings, max_bytes, own),
+        |output| BatchQueue::start(name, output, settings, max_bytes, own),
         metrics.clone(),
     )
 }
@@ -136,7 +136,7 @@ async fn only_the_strict_mode_rejects_requests_whose_event_is_lost() {
         // An output that does not respond holds a request for 30 s.
         output.hangs.store(true, Ordering::Relaxed);
         assert_eq!(sink.store(event("b")).await, outcome);
-        assert_eq!(output.started.elapsed(), PATIENCE);
+        assert_eq!(output.started.elapsed(), STORE_TIMEOUT);
     }
 }
 
@@ -146,7 +146,7 @@ async fn an_event_is_delivered_although_its_request_stops_waiting() {
     let sink = direct(&output, Mode::Blocking, &metrics);
     let waited = futures_util::FutureExt::now_or_never(sink.store(event("a")));
     assert_eq!(waited, None);
-    sink.offer(event("b"));
+    sink.store_without_waiting(event("b"));
     sink.close().await;
     assert_eq!(output.batches().len(), 2);
 }
@@ -156,8 +156,8 @@ async fn what_is_under_way_is_limited() {
     let (output, metrics) = (Recorder::new(), metrics());
     let sink = direct(&output, Mode::Blocking, &metrics);
     output.hangs.store(true, Ordering::Relaxed);
-    for _ in 0..UNDER_WAY + 5 {
-        sink.offer(event("a"));
+    for _ in 0..MAX_IN_FLIGHT + 5 {
+        sink.store_without_waiting(event("a"));
     }
     assert_eq!(metrics.losses("log"), 5);
 }
@@ -166,12 +166,12 @@ async fn what_is_under_way_is_limited() {
 async fn a_batch_is_sent_when_it_is_full_or_has_waited() {
     let (output, metrics) = (Recorder::new(), metrics());
     let sink = queue(&output, BATCHES, None, &metrics);
-    (0..25).for_each(|_| sink.offer(event("a")));
+    (0..25).for_each(|_| sink.store_without_waiting(event("a")));
     settle().await;
     assert_eq!(output.sizes(), [(0, 10), (0, 10)]);
     tokio::time::sleep(Duration::from_secs(31)).await;
     assert_eq!(output.sizes(), [(0, 10), (0, 10), (30, 5)]);
-    sink.offer(event("b"));
+    sink.store_without_waiting(event("b"));
     sink.close().await;
     assert_eq!(output.sizes().last(), Some(&(31, 1)), "a stop does not wait");
 }
@@ -188,7 +188,7 @@ async fn batches_are_limited_by_rate() {
         ..BATCHES
     };
     let sink = queue(&output, settings, None, &metrics);
-    (0..6).for_each(|_| sink.offer(event("a")));
+    (0..6).for_each(|_| sink.store_without_waiting(event("a")));
     tokio::time::sleep(Duration::from_mins(1)).await;
     let seconds: Vec<u64> = output.sizes().into_iter().map(|(second, _)| second).collect();
     assert_eq!(seconds, [0, 0, 0, 1, 2, 3]);
@@ -199,7 +199,7 @@ async fn batches_are_split_by_bytes() {
     let (output, metrics) = (Recorder::new(), metrics());
     let sink = queue(&output, BATCHES, Some(10), &metrics);
     for text in ["1234", "5678", "9012", "longer than the limit", "x", "y"] {
-        sink.offer(event(text));
+        sink.store_without_waiting(event(text));
     }
     sink.close().await;
     let batches: Vec<String> = output
@@ -219,7 +219,7 @@ async fn what_finds_the_queue_full_is_lost_and_counted() {
     let sink = queue(&output, BATCHES, None, &metrics);
     // 16 batches of 10 are under way, one waits for its turn, and 100 events are in the queue.
     for _ in 0..400 {
-        sink.offer(event("a"));
+        sink.store_without_waiting(event("a"));
         tokio::task::yield_now().await;
     }
     settle().await;
@@ -229,7 +229,7 @@ async fn what_finds_the_queue_full_is_lost_and_counted() {
     output.hangs.store(true, Ordering::Relaxed);
     let sink = queue(&output, BATCHES, None, &metrics);
     let large = "x".repeat(20 << 20);
-    (0..5).for_each(|_| sink.offer(event(&large)));
+    (0..5).for_each(|_| sink.store_without_waiting(event(&large)));
     assert_eq!(metrics.losses("buffered"), 2, "64 MiB hold three of them");
 }
 
@@ -238,14 +238,14 @@ async fn lost_batches_are_counted_by_event() {
     let (output, metrics) = (Recorder::new(), metrics());
     output.fails.store(true, Ordering::Relaxed);
     let sink = queue(&output, BATCHES, None, &metrics);
-    (0..7).for_each(|_| sink.offer(event("a")));
+    (0..7).for_each(|_| sink.store_without_waiting(event("a")));
     sink.close().await;
     assert_eq!(metrics.losses("webhook"), 7);
 }
 
 #[test]
 fn lines_are_whole_events() {
-    let event = Encoded {
+    let event = EncodedEvent {
         json: br#"{"level":"None"}"#.to_vec(),
         legacy: "text".to_owned(),
     };

@@ -99,9 +99,9 @@ fn settings(path: &Path) -> WebhookSettings {
     }
 }
 
-fn events() -> [Arc<Encoded>; 2] {
+fn events() -> [Arc<EncodedEvent>; 2] {
     ["a", "b"].map(|id| {
-        Arc::new(Encoded {
+        Arc::new(EncodedEvent {
             json: format!("{{\"auditID\":\"{id}\"}}").into_bytes(),
             legacy: String::new(),
         })

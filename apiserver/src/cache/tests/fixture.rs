@@ -58,9 +58,9 @@ pub(super) fn thing(app: &str, serial: u64) -> Thing {
     Thing::new(app, "x", serial)
 }
 
-pub(super) fn extract(_: &Key, value: &Value) -> Attributes {
+pub(super) fn extract(_: &Key, value: &Value) -> SelectableAttributes {
     let thing = Thing::read(&value.bytes);
-    Attributes {
+    SelectableAttributes {
         // Every third state has too many labels for the index.
         labels: ["app", "b", "c"]
             .into_iter()
@@ -165,7 +165,7 @@ pub(super) struct Lines {
 impl EventEncoder for Lines {
     fn id(&self) -> EncoderId {
         EncoderId {
-            face: self.face,
+            served_version: self.face,
             projection: Projection::Object,
             media_type: crate::request::negotiate::MediaType::Json,
         }
@@ -352,7 +352,7 @@ pub(super) async fn drain<S: Store>(watcher: &mut Watcher<S>) -> Vec<Frame> {
 }
 
 /// The things of a list by key.
-pub(super) fn things(objects: Objects) -> BTreeMap<String, (Revision, Thing)> {
+pub(super) fn things(objects: SnapshotObjects) -> BTreeMap<String, (Revision, Thing)> {
     objects
         .map(|object| {
             let thing = Thing::read(&object.value().bytes);
@@ -361,7 +361,7 @@ pub(super) fn things(objects: Objects) -> BTreeMap<String, (Revision, Thing)> {
         .collect()
 }
 
-pub(super) fn names(objects: Objects) -> Vec<String> {
+pub(super) fn names(objects: SnapshotObjects) -> Vec<String> {
     objects.map(|object| object.key().name().to_owned()).collect()
 }
 
@@ -393,8 +393,8 @@ pub(super) fn revision(frame: &Frame) -> u64 {
     }
 }
 
-pub(super) fn query(selection: Selection, limit: usize) -> Query {
-    Query {
+pub(super) fn query(selection: Selection, limit: usize) -> ListQuery {
+    ListQuery {
         selection,
         start: None,
         limit,

@@ -92,7 +92,7 @@ struct WithHeader(Lines, Lines);
 impl EventEncoder for WithHeader {
     fn id(&self) -> EncoderId {
         EncoderId {
-            face: "first",
+            served_version: "first",
             projection: Projection::Object,
             media_type: crate::request::negotiate::MediaType::Json,
         }
@@ -111,7 +111,7 @@ impl EventEncoder for WithHeader {
         out.extend_from_slice(b"HEAD ");
         self.0.bookmark(revision, ends_initial_events, out);
     }
-    fn following(&self) -> Option<&dyn EventEncoder> {
+    fn for_later_frames(&self) -> Option<&dyn EventEncoder> {
         Some(&self.1)
     }
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use drydock_storage::{Entry, Revision, Value};
 use tokio::time::Instant;
 
-use super::super::object::{Term, TermKind};
-use super::super::past::Past;
+use super::super::object::{IndexKey, IndexKeyKind};
+use super::super::past::PastRoots;
 use super::super::root::Root;
-use super::super::{Attributes, CachedObject};
+use super::super::{CachedObject, SelectableAttributes};
 use super::fixture::{HOUR, key, thing};
 
 /// Stores an object of `bytes` with the labels `0=value`, `1=value` and so on.
@@ -22,7 +22,7 @@ fn put(root: &mut Root, name: &str, bytes: usize, labels: usize, value: &'static
         modified: Revision(1),
     };
     let object = Arc::new(CachedObject::new(key("n", name), entry, &move |_, _| {
-        Attributes {
+        SelectableAttributes {
             labels: (0..labels).map(|n| (n.to_string(), value.to_owned())).collect(),
             fields: Vec::new(),
         }
@@ -68,7 +68,10 @@ fn candidates_are_the_matches_and_the_unindexed_objects_in_key_order() {
     ] {
         put(&mut root, name, 1024, labels, value);
     }
-    let (index, terms) = (root.index.unwrap(), [Term::new(TermKind::Label, "0", "x")]);
+    let (index, terms) = (
+        root.index.unwrap(),
+        [IndexKey::new(IndexKeyKind::Label, "0", "x")],
+    );
     for (start, end, expected) in [("a", "z", "abdef"), ("b", "f", "bde"), ("z", "a", "")] {
         let keys = index.candidates(&terms, key("n", start).as_str(), key("n", end).as_str(), 6);
         let names: String = keys.unwrap().map(|key| key.name().to_owned()).collect();
@@ -78,7 +81,7 @@ fn candidates_are_the_matches_and_the_unindexed_objects_in_key_order() {
 
 #[test]
 fn past_states_keep_no_index() {
-    let mut past = Past::new(HOUR);
+    let mut past = PastRoots::new(HOUR);
     past.retain(&Arc::new(Root::empty(Revision(1))), Instant::now());
     past.pin(&Arc::new(Root::empty(Revision(2))));
     let (retained, pinned) = past.around(Revision(1));

@@ -2,7 +2,7 @@
 
 mod catch_up;
 mod checker;
-mod damage;
+mod corruption;
 mod ends;
 mod faulty;
 mod fixture;

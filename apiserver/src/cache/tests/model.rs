@@ -351,7 +351,7 @@ impl Run {
             }
             Err(error) => panic!("{error}"),
         };
-        let mut query = Query {
+        let mut query = ListQuery {
             selection,
             start: None,
             limit,
@@ -370,7 +370,7 @@ impl Run {
             let Some(start) = page.next else { break };
             assert!(limit > 0);
             let token = ContinueToken {
-                of: PageOf::Revision(revision),
+                revision: PageRevision::Revision(revision),
                 start,
             };
             let token = ContinueToken::decode(&token.encode()).unwrap();

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::super::*;
 use super::fixture::*;
 
-fn query_from(selection: Selection, start: Option<&str>, limit: usize) -> Query {
-    Query {
+fn query_from(selection: Selection, start: Option<&str>, limit: usize) -> ListQuery {
+    ListQuery {
         selection,
         start: start.map(str::to_owned),
         limit,

@@ -46,7 +46,7 @@ async fn a_watch_polled_during_a_reload_does_not_skip_the_gap() {
         // The feeder restarts class logs under this lock, so it blocks there.
         let _classes = parts.logs.lock_classes();
         fixture.store.faults.deaf.store(false, Ordering::Relaxed);
-        let reloads = || parts.logs.history().floor() == Revision(4);
+        let reloads = || parts.logs.history().compaction_revision() == Revision(4);
         assert!(within(Duration::from_mins(1), reloads), "it reloads");
         let _published = within(Duration::from_millis(300), || {
             parts.published.applied() == Revision(4)

@@ -210,7 +210,7 @@ fn run(history_bytes: u64, with_reloads: bool) {
         }
         assert!(count > 1_000, "{count} frames");
         let state = log.state_at(revision);
-        let page = Query {
+        let page = ListQuery {
             selection: everything(),
             start: None,
             limit: 0,

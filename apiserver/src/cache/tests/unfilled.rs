@@ -62,7 +62,7 @@ async fn an_unfilled_cache_serves_pages_of_lists_from_the_store() {
     );
     assert_eq!(names(first.objects), ["0", "1"]);
     write(&store, &key("n", "2"), None).await;
-    let rest = |limit| Query {
+    let rest = |limit| ListQuery {
         start: Some("n/1\0".to_owned()),
         ..query(everything(), limit)
     };

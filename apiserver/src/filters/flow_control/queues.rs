@@ -16,27 +16,27 @@ use tokio::{
 
 /// The sizes of a level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Shape {
+pub(super) struct LevelSizes {
     /// Requests that are handled at a time.
     pub(super) seats: usize,
     /// Number of queues.
     pub(super) queues: usize,
     /// How many queues a user may use; at most `queues`.
-    pub(super) hand: usize,
+    pub(super) hand_size: usize,
     /// Requests that may wait in a queue.
-    pub(super) length: usize,
+    pub(super) queue_length: usize,
 }
 
 /// Why a request gets no seat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Rejection {
+pub(super) enum SeatRejection {
     /// Every queue of its user is full.
     QueueFull,
     /// It has waited too long.
     TimeOut,
 }
 
-impl Rejection {
+impl SeatRejection {
     /// As the metrics of the reference have it.
     pub(super) const fn as_str(self) -> &'static str {
         match self {
@@ -49,13 +49,13 @@ impl Rejection {
 /// The seats and queues of a level.
 #[derive(Clone, Debug)]
 pub(super) struct Queues {
-    shape: Shape,
+    sizes: LevelSizes,
     state: Arc<Mutex<State>>,
 }
 
 #[derive(Debug)]
 struct State {
-    free: usize,
+    free_seats: usize,
     queues: Vec<Queue>,
     /// The number of the next request that waits or is seated.
     next: u64,
@@ -67,17 +67,17 @@ struct Queue {
     /// Requests in seats.
     seated: usize,
     /// When a request was last seated, as a number.
-    served: u64,
+    last_seated: u64,
 }
 
 impl Queues {
-    pub(super) fn new(shape: Shape) -> Self {
+    pub(super) fn new(sizes: LevelSizes) -> Self {
         let mut queues = Vec::new();
-        queues.resize_with(shape.queues, Queue::default);
+        queues.resize_with(sizes.queues, Queue::default);
         Self {
-            shape,
+            sizes,
             state: Arc::new(Mutex::new(State {
-                free: shape.seats,
+                free_seats: sizes.seats,
                 queues,
                 next: 0,
             })),
@@ -85,10 +85,10 @@ impl Queues {
     }
 
     /// Waits for a seat until `latest`. `hash` is that of the user.
-    pub(super) async fn enter(&self, hash: u64, latest: Instant) -> Result<Seat, Rejection> {
+    pub(super) async fn enter(&self, hash: u64, latest: Instant) -> Result<Seat, SeatRejection> {
         let mut waiting = match self.arrive(hash)? {
-            Arrived::Seated(seat) => return Ok(seat),
-            Arrived::Waiting(waiting) => waiting,
+            SeatOrQueued::Seated(seat) => return Ok(seat),
+            SeatOrQueued::Waiting(waiting) => waiting,
         };
         match timeout_at(latest, &mut waiting.seated).await {
             Ok(_) => {
@@ -98,40 +98,40 @@ impl Queues {
                     queue: waiting.queue,
                 })
             }
-            Err(_) => Err(Rejection::TimeOut),
+            Err(_) => Err(SeatRejection::TimeOut),
         }
     }
 
-    fn arrive(&self, hash: u64) -> Result<Arrived, Rejection> {
+    fn arrive(&self, hash: u64) -> Result<SeatOrQueued, SeatRejection> {
         let mut state = lock(&self.state);
         let load = |queue: &usize| {
             let queue = state.queues.get(*queue);
             queue.map_or(usize::MAX, |queue| queue.waiting.len() + queue.seated)
         };
-        let chosen = hand(hash, self.shape.queues, self.shape.hand);
+        let chosen = deal_hand(hash, self.sizes.queues, self.sizes.hand_size);
         let chosen = chosen.into_iter().min_by_key(load).unwrap_or_default();
-        let (is_free, ticket) = (state.free > 0, state.next);
-        let queue = state.queues.get_mut(chosen).ok_or(Rejection::QueueFull)?;
+        let (is_free, sequence) = (state.free_seats > 0, state.next);
+        let queue = state.queues.get_mut(chosen).ok_or(SeatRejection::QueueFull)?;
         if is_free {
             queue.seated += 1;
-            queue.served = ticket;
+            queue.last_seated = sequence;
             state.next += 1;
-            state.free -= 1;
-            return Ok(Arrived::Seated(Seat {
+            state.free_seats -= 1;
+            return Ok(SeatOrQueued::Seated(Seat {
                 state: Arc::clone(&self.state),
                 queue: chosen,
             }));
         }
-        if queue.waiting.len() >= self.shape.length {
-            return Err(Rejection::QueueFull);
+        if queue.waiting.len() >= self.sizes.queue_length {
+            return Err(SeatRejection::QueueFull);
         }
         let (sender, seated) = oneshot::channel();
-        queue.waiting.push_back((ticket, sender));
+        queue.waiting.push_back((sequence, sender));
         state.next += 1;
-        Ok(Arrived::Waiting(Waiting {
+        Ok(SeatOrQueued::Waiting(QueuedRequest {
             state: Arc::clone(&self.state),
             queue: chosen,
-            ticket,
+            sequence,
             seated,
             is_over: false,
         }))
@@ -143,7 +143,7 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 }
 
 /// Deals `size` different queues.
-fn hand(mut hash: u64, queues: usize, size: usize) -> Vec<usize> {
+fn deal_hand(mut hash: u64, queues: usize, size: usize) -> Vec<usize> {
     let mut dealt: Vec<usize> = Vec::with_capacity(size);
     for left in (0..=queues).rev().take_while(|left| *left > 0).take(size) {
         let of = left as u64;
@@ -166,17 +166,17 @@ impl State {
         if let Some(queue) = self.queues.get_mut(queue) {
             queue.seated = queue.seated.saturating_sub(1);
         }
-        self.free += 1;
-        self.seat();
+        self.free_seats += 1;
+        self.seat_waiting();
     }
 
     /// Gives free seats to requests that wait.
-    fn seat(&mut self) {
-        while self.free > 0 {
+    fn seat_waiting(&mut self) {
+        while self.free_seats > 0 {
             let waiting = self.queues.iter_mut().filter(|queue| !queue.waiting.is_empty());
             let next = waiting.min_by_key(|queue| {
-                let ticket = queue.waiting.front().map(|(ticket, _)| *ticket);
-                (queue.seated, queue.served, ticket)
+                let sequence = queue.waiting.front().map(|(sequence, _)| *sequence);
+                (queue.seated, queue.last_seated, sequence)
             });
             let Some(queue) = next else { return };
             // A request that gives up leaves its queue first, so the other end exists.
@@ -184,29 +184,29 @@ impl State {
                 && sender.send(()).is_ok()
             {
                 queue.seated += 1;
-                queue.served = self.next;
+                queue.last_seated = self.next;
                 self.next += 1;
-                self.free -= 1;
+                self.free_seats -= 1;
             }
         }
     }
 }
 
-enum Arrived {
+enum SeatOrQueued {
     Seated(Seat),
-    Waiting(Waiting),
+    Waiting(QueuedRequest),
 }
 
 /// A request that waits. Dropping it leaves the queue.
-struct Waiting {
+struct QueuedRequest {
     state: Arc<Mutex<State>>,
     queue: usize,
-    ticket: u64,
+    sequence: u64,
     seated: oneshot::Receiver<()>,
     is_over: bool,
 }
 
-impl Drop for Waiting {
+impl Drop for QueuedRequest {
     fn drop(&mut self) {
         if self.is_over {
             return;
@@ -216,7 +216,7 @@ impl Drop for Waiting {
         if self.seated.try_recv().is_ok() {
             state.leave(self.queue);
         } else if let Some(queue) = state.queues.get_mut(self.queue) {
-            queue.waiting.retain(|(ticket, _)| *ticket != self.ticket);
+            queue.waiting.retain(|(sequence, _)| *sequence != self.sequence);
         }
     }
 }
@@ -242,11 +242,11 @@ mod tests {
 
     use super::*;
 
-    const SHAPE: Shape = Shape {
+    const SHAPE: LevelSizes = LevelSizes {
         seats: 2,
         queues: 8,
-        hand: 2,
-        length: 3,
+        hand_size: 2,
+        queue_length: 3,
     };
 
     fn soon() -> Instant {
@@ -257,12 +257,12 @@ mod tests {
     fn hands_are_of_different_queues_and_all_are_dealt() {
         let mut all = BTreeSet::new();
         for hash in 0..1000 {
-            let dealt = hand(hash * 7919, 16, 4);
+            let dealt = deal_hand(hash * 7919, 16, 4);
             assert_eq!(dealt.iter().collect::<BTreeSet<_>>().len(), 4, "{dealt:?}");
             all.extend(dealt);
         }
         assert_eq!(all, (0..16).collect());
-        assert_eq!(hand(5, 1, 4), [0]);
+        assert_eq!(deal_hand(5, 1, 4), [0]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -284,12 +284,12 @@ mod tests {
         let results = join_all((0..10).map(|_| queues.enter(1, soon()))).await;
         let full = results
             .iter()
-            .filter(|result| matches!(result, Err(Rejection::QueueFull)));
-        assert_eq!(full.count(), 10 - SHAPE.hand * SHAPE.length);
+            .filter(|result| matches!(result, Err(SeatRejection::QueueFull)));
+        assert_eq!(full.count(), 10 - SHAPE.hand_size * SHAPE.queue_length);
         let late = results
             .iter()
-            .filter(|result| matches!(result, Err(Rejection::TimeOut)));
-        assert_eq!(late.count(), SHAPE.hand * SHAPE.length);
+            .filter(|result| matches!(result, Err(SeatRejection::TimeOut)));
+        assert_eq!(late.count(), SHAPE.hand_size * SHAPE.queue_length);
         assert_eq!(begun.elapsed().as_secs(), 15);
         // Those that gave up are no longer in the queues.
         assert!(
@@ -302,7 +302,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_user_with_many_requests_does_not_delay_one_with_few() {
-        let queues = Queues::new(Shape { length: 100, ..SHAPE });
+        let queues = Queues::new(LevelSizes {
+            queue_length: 100,
+            ..SHAPE
+        });
         let greedy = (0..100).map(|_| {
             let queues = queues.clone();
             tokio::spawn(async move {
@@ -315,9 +318,9 @@ mod tests {
         tokio::task::yield_now().await;
         // A hash with other queues.
         let modest = (1..1000).find(|hash| {
-            hand(*hash, 8, 2)
+            deal_hand(*hash, 8, 2)
                 .iter()
-                .all(|queue| !hand(0, 8, 2).contains(queue))
+                .all(|queue| !deal_hand(0, 8, 2).contains(queue))
         });
         for _ in 0..5 {
             let begun = Instant::now();
@@ -331,12 +334,12 @@ mod tests {
             drop(seat);
         }
         join_all(greedy).await;
-        assert_eq!(lock(&queues.state).free, SHAPE.seats);
+        assert_eq!(lock(&queues.state).free_seats, SHAPE.seats);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_seat_that_comes_too_late_is_given_on() {
-        let queues = Queues::new(Shape { seats: 1, ..SHAPE });
+        let queues = Queues::new(LevelSizes { seats: 1, ..SHAPE });
         let seat = queues.enter(1, soon()).await.unwrap();
         let mut given_up = Box::pin(queues.enter(1, soon()));
         assert!(given_up.as_mut().now_or_never().is_none());
@@ -345,6 +348,6 @@ mod tests {
         drop(seat);
         drop(given_up);
         patient.await.unwrap();
-        assert_eq!(lock(&queues.state).free, 1);
+        assert_eq!(lock(&queues.state).free_seats, 1);
     }
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::PATH;
 use crate::{
-    audit::{Auditor, Mode, memory, memory::Memory},
+    audit::{Auditor, Mode, memory, memory::MemoryOutput},
     filters::{AnonymousAccess, InFlightLimits},
     fixtures::{Authority, Identity, ReadResponse, Server, Subject, connection, front_proxy, get},
     host::{AccessVerdict, Attributes, AuthenticationConfig},
@@ -22,7 +22,7 @@ use crate::{
 struct Audited {
     server: Server,
     auditor: Arc<Auditor>,
-    memory: Arc<Memory>,
+    memory: Arc<MemoryOutput>,
     proxy: Identity,
 }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::{
     filters::{AnonymousAccess, InFlightLimits},
     fixtures::{Authority, Identity, Server, Subject, connection, front_proxy, get},
-    health::Mark,
+    health::OnceFlag,
     host::{AccessVerdict, Attributes, AuthenticationConfig},
     http::{body::RequestBody, connection::Service},
 };
@@ -120,7 +120,7 @@ async fn not_found_is_503_until_routes_are_installed() {
 
     let mut unready = Server::new(AuthenticationConfig::default());
     let chain = Arc::get_mut(&mut unready.chain).unwrap();
-    chain.routes_installed = Mark::default();
+    chain.routes_installed = OnceFlag::default();
     let response = missing(&unready).await;
     assert_eq!(response.code, 503);
     assert_eq!(response.headers["retry-after"], "5");
@@ -128,7 +128,7 @@ async fn not_found_is_503_until_routes_are_installed() {
     assert_eq!(missing(&unready).await.code, 404);
 }
 
-fn chain_mark(server: &Server) -> &Mark {
+fn chain_mark(server: &Server) -> &OnceFlag {
     &server.chain.routes_installed
 }
 

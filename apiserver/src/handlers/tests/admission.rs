@@ -6,13 +6,13 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::admissionregistration::v1::MatchResources;
 
-use super::faces::{V1, V1ALPHA1};
+use super::served_versions::{V1, V1ALPHA1};
 use super::versions::{EVACUATIONS, evacuation};
 use super::*;
-use crate::admission::attributes::Attributes;
+use crate::admission::attributes::AdmissionAttributes;
 use crate::admission::matching::{Matcher, operation};
-use crate::admission::plugin::{MutatingPlugin, Mutation, Plugin, Reinvocation, ValidatingPlugin};
-use crate::host::{AccessVerdict, Attributes as Reviewed, Followed, FollowedKind};
+use crate::admission::plugin::{MutatingPass, MutatingPlugin, Plugin, Reinvocation, ValidatingPlugin};
+use crate::host::{AccessVerdict, Attributes as Reviewed, HostKind, KindCache};
 use crate::registry::admission::WriteAttributes;
 
 type Log = Arc<Mutex<Vec<Value>>>;
@@ -23,13 +23,13 @@ struct Scripted {
     matcher: Matcher,
     reinvocation: Reinvocation,
     act: fn(&mut Value),
-    source: Arc<Followed>,
+    source: Arc<KindCache>,
     log: Log,
 }
 
 fn scripted(name: &'static str, log: &Log, rules: &Value, act: fn(&mut Value)) -> Scripted {
     let resources: MatchResources = serde_json::from_value(rules.clone()).unwrap();
-    let source = Followed::new(FollowedKind::of_admission("things", "Thing", &["v1"]));
+    let source = KindCache::new(HostKind::of_admission("things", "Thing", &["v1"]));
     source.replace(Vec::new());
     Scripted {
         name,
@@ -48,11 +48,11 @@ fn all_in(version: &str) -> Value {
 }
 
 impl Scripted {
-    fn record(&self, round: Option<u8>, attributes: &Attributes<'_>, endpoint: &Endpoint) {
+    fn record(&self, round: Option<u8>, attributes: &AdmissionAttributes<'_>, endpoint: &Endpoint) {
         self.log.lock().unwrap().push(json!({
             "plugin": self.name, "round": round, "operation": operation(attributes.operation()),
             "subresource": attributes.subresource(), "name": attributes.name(),
-            "version": endpoint.face().version, "dryRun": attributes.write().dry_run,
+            "version": endpoint.served_version().version, "dryRun": attributes.write().dry_run,
             "object": attributes.object(endpoint).unwrap(), "old": attributes.old_object(endpoint).unwrap(),
             "options": attributes.options(),
         }));
@@ -64,11 +64,11 @@ impl Plugin for Scripted {
         self.name
     }
 
-    fn sources(&self) -> Vec<&Arc<Followed>> {
+    fn sources(&self) -> Vec<&Arc<KindCache>> {
         vec![&self.source]
     }
 
-    fn concerns(&self, write: &WriteAttributes<'_>) -> bool {
+    fn may_apply(&self, write: &WriteAttributes<'_>) -> bool {
         self.matcher.may_match(write)
     }
 }
@@ -78,9 +78,9 @@ impl MutatingPlugin for Scripted {
         self
     }
 
-    fn admit<'a>(&'a self, mutation: &'a mut Mutation<'_>) -> BoxFuture<'a, Result<(), ApiError>> {
+    fn admit<'a>(&'a self, mutation: &'a mut MutatingPass<'_>) -> BoxFuture<'a, Result<(), ApiError>> {
         async move {
-            if !mutation.runs(self.name, self.reinvocation) {
+            if !mutation.should_run(self.name, self.reinvocation) {
                 return Ok(());
             }
             let Some(endpoint) = self.matcher.find(&mutation.attributes).await? else {
@@ -90,9 +90,9 @@ impl MutatingPlugin for Scripted {
             let mut changed = false;
             if let Some(mut object) = mutation.attributes.object(&endpoint)?.cloned() {
                 (self.act)(&mut object);
-                changed = mutation.attributes.change(&endpoint, object)?;
+                changed = mutation.attributes.replace_object(&endpoint, object)?;
             }
-            mutation.ran(self.name, changed);
+            mutation.record_run(self.name, changed);
             Ok(())
         }
         .boxed()
@@ -104,7 +104,10 @@ impl ValidatingPlugin for Scripted {
         self
     }
 
-    fn validate<'a>(&'a self, attributes: &'a Attributes<'_>) -> BoxFuture<'a, Result<(), ApiError>> {
+    fn validate<'a>(
+        &'a self,
+        attributes: &'a AdmissionAttributes<'_>,
+    ) -> BoxFuture<'a, Result<(), ApiError>> {
         async move {
             if let Some(endpoint) = self.matcher.find(attributes).await? {
                 self.record(None, attributes, &endpoint);
@@ -472,11 +475,7 @@ async fn objects_are_matched_by_the_labels_of_both_states_and_of_their_namespace
 async fn writes_wait_for_the_configuration_and_are_refused_without_it() {
     let log = Log::default();
     let unloaded = Scripted {
-        source: Arc::new(Followed::new(FollowedKind::of_admission(
-            "things",
-            "Thing",
-            &["v1"],
-        ))),
+        source: Arc::new(KindCache::new(HostKind::of_admission("things", "Thing", &["v1"]))),
         ..scripted("waits", &log, &all_in("*"), |_| {})
     };
     let source = Arc::clone(&unloaded.source);

@@ -6,10 +6,10 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
 
 use super::*;
-use crate::admission::attributes::Attributes;
+use crate::admission::attributes::AdmissionAttributes;
 use crate::admission::plugin::{Plugin, ValidatingPlugin};
 use crate::cache::Freshness;
-use crate::host::Followed;
+use crate::host::KindCache;
 use crate::registry::admission::WriteAttributes;
 
 fn labels(prefix: &str, count: usize) -> Value {
@@ -124,11 +124,11 @@ impl Plugin for Slow {
         "slow"
     }
 
-    fn sources(&self) -> Vec<&Arc<Followed>> {
+    fn sources(&self) -> Vec<&Arc<KindCache>> {
         Vec::new()
     }
 
-    fn concerns(&self, _: &WriteAttributes<'_>) -> bool {
+    fn may_apply(&self, _: &WriteAttributes<'_>) -> bool {
         true
     }
 }
@@ -138,7 +138,7 @@ impl ValidatingPlugin for Slow {
         self
     }
 
-    fn validate<'a>(&'a self, _: &'a Attributes<'_>) -> BoxFuture<'a, Result<(), ApiError>> {
+    fn validate<'a>(&'a self, _: &'a AdmissionAttributes<'_>) -> BoxFuture<'a, Result<(), ApiError>> {
         async move {
             self.peak.fetch_max(
                 self.waiting.fetch_add(1, Ordering::Relaxed) + 1,

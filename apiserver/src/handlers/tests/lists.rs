@@ -119,7 +119,7 @@ async fn compacted_revisions_have_expired() {
 #[tokio::test(start_paused = true)]
 async fn a_continue_token_of_a_future_revision_is_too_large() {
     let token = crate::cache::ContinueToken {
-        of: crate::cache::PageOf::Revision(drydock_storage::Revision(900)),
+        revision: crate::cache::PageRevision::Revision(drydock_storage::Revision(900)),
         start: "x\0".to_owned(),
     };
     for sample in kinds() {

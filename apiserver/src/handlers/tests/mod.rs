@@ -2,10 +2,9 @@
 //! socket and filters. [`Served`] is the server, [`kinds`] are what it serves.
 
 mod admission;
-mod damaged;
+mod corrupt;
 mod drain_options;
 mod encodings;
-mod faces;
 mod full_store;
 mod hooks;
 mod interceptors;
@@ -15,6 +14,7 @@ mod namespaces;
 mod objects;
 mod reports;
 mod sealed;
+mod served_versions;
 mod spans;
 mod versions;
 mod warnings;
@@ -36,7 +36,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::*;
 use crate::admission::cluster_policy::ClusterPolicy;
-use crate::admission::{Chain, NamespaceRecords, StoredRules};
+use crate::admission::{AdmissionChain, NamespaceRecords, StoredInterceptorRules};
 use crate::authorization::Authorizer;
 use crate::cache::{CacheConfig, CacheLimits, CacheMetrics, WatchCache};
 use crate::fixtures::{FakeHost, noon};
@@ -186,7 +186,7 @@ impl<S: Store> Served<S> {
             Arc::clone(&clock) as _,
             metrics.admission().clone(),
         );
-        let chain = Arc::new(Chain::new(seam, authorizer, None).with_policy(policy));
+        let chain = Arc::new(AdmissionChain::new(seam, authorizer, None).with_policy(policy));
         let shutdown = CancellationToken::new();
         let mut stores = Vec::new();
         for sample in kinds {
@@ -212,8 +212,8 @@ impl<S: Store> Served<S> {
                 clock,
             )));
         }
-        if let Some(rules) = StoredRules::of(&stores, AllowedNames::default()) {
-            chain.read_interceptors(Arc::new(rules));
+        if let Some(rules) = StoredInterceptorRules::of(&stores, AllowedNames::default()) {
+            chain.set_interceptor_rules(Arc::new(rules));
         }
         let resources: Vec<_> = stores.iter().map(|store| Arc::clone(&store.resource)).collect();
         let records = Arc::new(NamespaceRecords::new(
@@ -221,7 +221,7 @@ impl<S: Store> Served<S> {
             Arc::clone(&host) as _,
             &resources,
         ));
-        chain.guard_namespaces(Arc::clone(&records) as _);
+        chain.set_namespace_guard(Arc::clone(&records) as _);
         let catalog = Catalog::new(resources);
         let api = Api::new(catalog, stores, Vec::new(), Arc::clone(&clock) as _);
         Self {

@@ -1,10 +1,10 @@
 //! The spans of requests with those inside, at a collector.
 
-use super::faces::V1;
+use super::served_versions::V1;
 use super::webhooks::under;
 use super::*;
 use crate::telemetry::TracingSettings;
-use crate::telemetry::spans::Spans;
+use crate::telemetry::spans::RequestTracer;
 use crate::telemetry::spans::collector::Collector;
 
 /// The names of the spans inside each span, in order, of one request.
@@ -14,11 +14,11 @@ async fn names(served: &Served, line: &str, object: &Value, code: u16) -> Vec<St
         endpoint,
         per_million: 1_000_000,
     };
-    let spans = Spans::start(&settings, "pod-0").unwrap();
+    let spans = RequestTracer::start(&settings, "pod-0").unwrap();
     let (method, path) = line.split_once(' ').unwrap();
     let info = RequestInfo::parse(&method.parse().unwrap(), path, &Query::default()).unwrap();
     let span = spans.begin(&info, &HeaderMap::new(), &UserInfo::default(), "id");
-    let answer = span.around(served.send(line, object)).await;
+    let answer = span.instrument(served.send(line, object)).await;
     answer.json(code).await;
     drop(span);
     spans.close().await;

@@ -2,13 +2,13 @@
 
 use futures_util::future::BoxFuture;
 
-use super::faces::V1;
+use super::served_versions::V1;
 use super::*;
-use crate::admission::attributes::Attributes;
+use crate::admission::attributes::AdmissionAttributes;
 use crate::admission::conditions::Unevaluated;
 use crate::admission::plugin::{MutatingPlugin, Plugin, ValidatingPlugin};
 use crate::admission::webhook::{MUTATING, MutatingWebhooks, VALIDATING, ValidatingWebhooks, WebhookContext};
-use crate::host::Followed;
+use crate::host::KindCache;
 use crate::http::client::{Client, SystemResolver};
 use crate::registry::admission::{Operation, WriteAttributes};
 
@@ -28,7 +28,7 @@ fn configuration(members: &Value) -> Value {
 
 /// The test's kind under one webhook, mutating or validating.
 pub(super) async fn under(members: &Value, is_mutating: bool) -> Served {
-    let followed = Followed::new(if is_mutating { MUTATING } else { VALIDATING });
+    let followed = KindCache::new(if is_mutating { MUTATING } else { VALIDATING });
     followed.replace(vec![Arc::new(configuration(members))]);
     let followed = Arc::new(followed);
     let served = Served::with_policy(&[V1], MemoryStore::new(), |host, clock, metrics| {
@@ -159,7 +159,7 @@ async fn rules_match_operations_resources_and_scope() {
 
 /// Records the revision of the object that each update replaces, and lets the first two updates go on together.
 struct Meeting {
-    source: Arc<Followed>,
+    source: Arc<KindCache>,
     both: tokio::sync::Barrier,
     replaced: std::sync::Mutex<Vec<u64>>,
 }
@@ -169,11 +169,11 @@ impl Plugin for Arc<Meeting> {
         "Meeting"
     }
 
-    fn sources(&self) -> Vec<&Arc<Followed>> {
+    fn sources(&self) -> Vec<&Arc<KindCache>> {
         vec![&self.source]
     }
 
-    fn concerns(&self, write: &WriteAttributes<'_>) -> bool {
+    fn may_apply(&self, write: &WriteAttributes<'_>) -> bool {
         write.operation == Operation::Update
     }
 }
@@ -183,7 +183,10 @@ impl ValidatingPlugin for Arc<Meeting> {
         self
     }
 
-    fn validate<'a>(&'a self, attributes: &'a Attributes<'_>) -> BoxFuture<'a, Result<(), ApiError>> {
+    fn validate<'a>(
+        &'a self,
+        attributes: &'a AdmissionAttributes<'_>,
+    ) -> BoxFuture<'a, Result<(), ApiError>> {
         Box::pin(async move {
             let number = {
                 let mut replaced = self.replaced.lock().unwrap();
@@ -200,7 +203,7 @@ impl ValidatingPlugin for Arc<Meeting> {
 
 #[tokio::test]
 async fn an_update_that_conflicts_is_admitted_again_with_the_newer_object() {
-    let followed = Followed::new(VALIDATING);
+    let followed = KindCache::new(VALIDATING);
     followed.replace(Vec::new());
     let meeting = Arc::new(Meeting {
         source: Arc::new(followed),

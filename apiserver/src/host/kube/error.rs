@@ -4,7 +4,7 @@ use std::{future::Future, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::time::timeout;
 
-use crate::host::{HostError, published, published::PublishedError, trust::TrustError};
+use crate::host::{HostError, published, published::AuthConfigMapError, trust::TrustError};
 
 /// Time limit of a call that is not a review.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,7 +37,7 @@ pub enum StartError {
     Lookup(#[source] HostError),
     /// The authentication settings are malformed.
     #[error("kube-apiserver's authentication settings are malformed")]
-    Published(#[source] PublishedError),
+    Published(#[source] AuthConfigMapError),
     /// A file given by a flag cannot be read.
     #[error("cannot read {path}")]
     File {
@@ -69,7 +69,9 @@ pub(super) fn host_error(error: kube::Error) -> HostError {
 }
 
 /// Runs a call with a time limit.
-pub(super) async fn bounded<T>(call: impl Future<Output = Result<T, kube::Error>>) -> Result<T, HostError> {
+pub(super) async fn with_timeout<T>(
+    call: impl Future<Output = Result<T, kube::Error>>,
+) -> Result<T, HostError> {
     match timeout(CALL_TIMEOUT, call).await {
         Ok(result) => result.map_err(host_error),
         Err(_) => Err(HostError::Timeout),

@@ -20,19 +20,19 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio::time::sleep;
 
-use super::{error::bounded, mirror::WATCH_SECONDS};
-use crate::host::{Followed, FollowedKind, HostError, ServedKind};
+use super::{error::with_timeout, mirror::WATCH_SECONDS};
+use crate::host::{HostError, HostKind, KindCache, ServedKind};
 
 /// How often to repeat discovery for a kind that kube-apiserver does not serve. The cluster may be upgraded, or the kind's CRD
 /// may be installed later.
-const ABSENT_PAUSE: Duration = Duration::from_secs(30);
+const REDISCOVERY_PERIOD: Duration = Duration::from_secs(30);
 /// The most watch events that are combined into one snapshot.
 const EVENTS_AT_ONCE: usize = 1_000;
 /// The pause after a failed discovery.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Keeps the cache `followed` up to date until it is dropped.
-pub(super) async fn follow(client: Client, followed: Weak<Followed>) {
+pub(super) async fn follow(client: Client, followed: Weak<KindCache>) {
     loop {
         let Some(kind) = followed.upgrade().map(|followed| followed.kind().clone()) else {
             return;
@@ -57,7 +57,7 @@ pub(super) async fn follow(client: Client, followed: Weak<Followed>) {
                     followed.replace(Vec::new());
                 }
                 drop(followed);
-                sleep(ABSENT_PAUSE).await;
+                sleep(REDISCOVERY_PERIOD).await;
             }
             Err(error) => {
                 tracing::warn!(resource = %kind.resource, %error, "the served versions cannot be read");
@@ -97,7 +97,7 @@ async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Option<
     let request = Request::get(path)
         .body(Vec::new())
         .map_err(|error| HostError::Unreachable(Arc::new(error)))?;
-    match bounded(client.request(request)).await {
+    match with_timeout(client.request(request)).await {
         Ok(found) => Ok(Some(found)),
         Err(HostError::Status { code: 404, .. }) => Ok(None),
         Err(error) => Err(error),
@@ -105,7 +105,7 @@ async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Option<
 }
 
 /// The first of the kind's versions that kube-apiserver serves, if any.
-async fn served_version(client: &Client, kind: &FollowedKind) -> Result<Option<String>, HostError> {
+async fn served_version(client: &Client, kind: &HostKind) -> Result<Option<String>, HostError> {
     for version in kind.versions.iter() {
         let list: Option<ResourceList> = get(client, &path(&kind.group, version)).await?;
         let mut listed = list.into_iter().flat_map(|list| list.resources);
@@ -135,7 +135,7 @@ pub(super) async fn served_kind(
 /// Reads an object in the first version of its kind.
 pub(super) async fn read(
     client: &Client,
-    kind: &FollowedKind,
+    kind: &HostKind,
     namespace: &str,
     name: &str,
 ) -> Result<Option<Value>, HostError> {
@@ -175,13 +175,13 @@ fn keyed(mut object: DynamicObject, resource: &ApiResource) -> Option<(Key, Arc<
 
 /// The objects of a kind, built up from watch events and sorted by namespace and name.
 #[derive(Default)]
-struct Mirror {
+struct ReflectorState {
     current: BTreeMap<Key, Arc<Value>>,
     /// The objects received so far from a list that is still in progress.
     listing: BTreeMap<Key, Arc<Value>>,
 }
 
-impl Mirror {
+impl ReflectorState {
     /// Returns whether the objects have changed.
     fn apply(&mut self, event: Event<DynamicObject>, resource: &ApiResource) -> bool {
         match event {
@@ -210,11 +210,11 @@ impl Mirror {
 
 /// Updates the cache until it is dropped, or kube-apiserver stops serving the version. A relist replaces the cache only when
 /// complete. Events that arrive together produce one snapshot, because each snapshot copies the list of all objects.
-async fn watch(api: Api<DynamicObject>, resource: &ApiResource, followed: &Weak<Followed>) {
+async fn watch(api: Api<DynamicObject>, resource: &ApiResource, followed: &Weak<KindCache>) {
     let config = watcher::Config::default().timeout(WATCH_SECONDS);
     let events = watcher::watcher(api, config).default_backoff().boxed();
     let mut events = events.ready_chunks(EVENTS_AT_ONCE);
-    let mut mirror = Mirror::default();
+    let mut mirror = ReflectorState::default();
     while let Some(together) = events.next().await {
         let Some(followed) = followed.upgrade() else {
             return;
@@ -240,7 +240,7 @@ async fn watch(api: Api<DynamicObject>, resource: &ApiResource, followed: &Weak<
 }
 
 /// Logs a watch error, and stores it for the readiness check.
-fn report(followed: &Followed, resource: &ApiResource, error: &watcher::Error) {
+fn report(followed: &KindCache, resource: &ApiResource, error: &watcher::Error) {
     let (plural, group) = (&resource.plural, &resource.group);
     if status_code(error) == Some(403) {
         let problem = format!(
@@ -288,7 +288,7 @@ mod tests {
             kind: "Thing".to_owned(),
             plural: "things".to_owned(),
         };
-        let mut mirror = Mirror::default();
+        let mut mirror = ReflectorState::default();
         for (event, changes, expected) in [
             (Event::Init, false, &[][..]),
             (Event::InitApply(object("b")), false, &[]),

@@ -9,38 +9,38 @@ use kube::Client;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::error::bounded;
+use super::error::with_timeout;
 use crate::host::{HostError, HostResource};
 
 /// How long the discovery result for a group-version is cached, as in kube-apiserver.
-const FRESH: Duration = Duration::from_secs(30);
+const CACHE_TTL: Duration = Duration::from_secs(30);
 /// The most group-versions to cache. The limit is needed because clients choose them, in owner references.
-const REMEMBERED: usize = 256;
+const MAX_CACHED: usize = 256;
 
 /// A resource in a discovery document.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Served {
+struct DiscoveredResource {
     name: String,
     kind: String,
     namespaced: bool,
 }
 
 #[derive(Deserialize)]
-struct ServedList {
-    resources: Vec<Served>,
+struct DiscoveredResourceList {
+    resources: Vec<DiscoveredResource>,
 }
 
-struct Known {
+struct CachedDiscovery {
     at: Instant,
-    resources: Arc<[Served]>,
+    resources: Arc<[DiscoveredResource]>,
 }
 
 /// A cache of discovery results by group-version.
 #[derive(Default)]
-pub(super) struct Mapping(Mutex<HashMap<String, Known>>);
+pub(super) struct DiscoveryCache(Mutex<HashMap<String, CachedDiscovery>>);
 
-impl Mapping {
+impl DiscoveryCache {
     /// The resources of a kind; empty if kube-apiserver does not serve the kind in that group-version.
     pub(super) async fn resources_of(
         &self,
@@ -48,9 +48,9 @@ impl Mapping {
         api_version: &str,
         kind: &str,
     ) -> Result<Vec<HostResource>, HostError> {
-        let served = match self.known(api_version) {
+        let served = match self.cached(api_version) {
             Some(served) => served,
-            None => self.remember(api_version, ask(client, api_version).await?),
+            None => self.remember(api_version, discover(client, api_version).await?),
         };
         let of_kind = served
             .iter()
@@ -63,20 +63,20 @@ impl Mapping {
             .collect())
     }
 
-    fn known(&self, api_version: &str) -> Option<Arc<[Served]>> {
+    fn cached(&self, api_version: &str) -> Option<Arc<[DiscoveredResource]>> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let found = known
             .get(api_version)
-            .filter(|known| known.at.elapsed() < FRESH)?;
+            .filter(|known| known.at.elapsed() < CACHE_TTL)?;
         Some(Arc::clone(&found.resources))
     }
 
-    fn remember(&self, api_version: &str, resources: Arc<[Served]>) -> Arc<[Served]> {
+    fn remember(&self, api_version: &str, resources: Arc<[DiscoveredResource]>) -> Arc<[DiscoveredResource]> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.len() >= REMEMBERED {
+        if known.len() >= MAX_CACHED {
             known.clear();
         }
-        let entry = Known {
+        let entry = CachedDiscovery {
             at: Instant::now(),
             resources: Arc::clone(&resources),
         };
@@ -85,7 +85,7 @@ impl Mapping {
     }
 }
 
-async fn ask(client: &Client, api_version: &str) -> Result<Arc<[Served]>, HostError> {
+async fn discover(client: &Client, api_version: &str) -> Result<Arc<[DiscoveredResource]>, HostError> {
     let is_plain = |part: &str| {
         !part.is_empty()
             && part
@@ -100,7 +100,7 @@ async fn ask(client: &Client, api_version: &str) -> Result<Arc<[Served]>, HostEr
     let request = Request::get(path)
         .body(Vec::new())
         .map_err(|error| HostError::Unreachable(Arc::new(error)))?;
-    match bounded(client.request::<ServedList>(request)).await {
+    match with_timeout(client.request::<DiscoveredResourceList>(request)).await {
         Ok(list) => Ok(list.resources.into()),
         Err(HostError::Status { code: 404, .. }) => Ok(Arc::default()),
         Err(error) => Err(error),

@@ -18,7 +18,7 @@ use kube::{
 };
 
 use crate::{
-    health::Mark,
+    health::OnceFlag,
     host::{Namespace, NodeMetadata},
 };
 
@@ -27,21 +27,21 @@ use crate::{
 pub(super) const WATCH_SECONDS: u32 = 290;
 
 /// A watch cache of cluster-scoped objects, by name.
-pub(super) struct Mirror<T> {
+pub(super) struct ClusterObjectCache<T> {
     objects: Mutex<HashMap<String, Arc<T>>>,
-    synced: Mark,
+    synced: OnceFlag,
 }
 
-impl<T> Default for Mirror<T> {
+impl<T> Default for ClusterObjectCache<T> {
     fn default() -> Self {
         Self {
             objects: Mutex::default(),
-            synced: Mark::default(),
+            synced: OnceFlag::default(),
         }
     }
 }
 
-impl<T> Mirror<T> {
+impl<T> ClusterObjectCache<T> {
     /// Whether the first list is complete.
     pub(super) fn is_synced(&self) -> bool {
         self.synced.is_set()
@@ -111,7 +111,7 @@ where
 /// partial list.
 pub(super) async fn mirror<K, T>(
     mut events: Events<K>,
-    mirror: Arc<Mirror<T>>,
+    mirror: Arc<ClusterObjectCache<T>>,
     what: &'static str,
     convert: fn(ObjectMeta) -> T,
 ) {
@@ -172,7 +172,7 @@ mod tests {
 
     #[tokio::test]
     async fn readers_never_see_a_partial_list() {
-        let copy: Arc<Mirror<MirroredNamespace>> = Arc::default();
+        let copy: Arc<ClusterObjectCache<MirroredNamespace>> = Arc::default();
         let (events, received) = tokio::sync::mpsc::channel::<Event<PartialObjectMeta<KubeNamespace>>>(8);
         let stream = futures_util::stream::unfold(received, |mut received| async move {
             received.recv().await.map(|event| (Ok(event), received))

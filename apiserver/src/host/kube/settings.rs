@@ -29,15 +29,15 @@ use crate::host::{
 const FILE_POLL_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The settings in force, and where they come from.
-pub(super) struct Settings {
+pub(super) struct AuthenticationSettings {
     client: Client,
     skip_lookup: bool,
     overrides: AuthenticationOverrides,
-    forced: Forced,
+    forced: FlagOverrides,
     current: watch::Sender<Arc<AuthenticationConfig>>,
 }
 
-impl Settings {
+impl AuthenticationSettings {
     /// Reads the settings for the first time. `client` is the one for authentication.
     pub(super) async fn load(
         client: Client,
@@ -54,8 +54,8 @@ impl Settings {
                 Err(error) => return Err(error),
             }
         }
-        let forced = Forced::read(overrides).await?;
-        settings = forced.over(settings);
+        let forced = FlagOverrides::read(overrides).await?;
+        settings = forced.apply_to(settings);
         published::warn_about_open_trust(&settings);
         Ok(Self {
             client,
@@ -92,10 +92,10 @@ impl Settings {
                     }
                     None => return,
                 },
-                _ = poll.tick() => match Forced::read(&self.overrides).await {
+                _ = poll.tick() => match FlagOverrides::read(&self.overrides).await {
                     Ok(read) if read != self.forced => {
                         self.forced = read;
-                        self.change(|old| Some(self.forced.over(old.clone())));
+                        self.change(|old| Some(self.forced.apply_to(old.clone())));
                     }
                     Ok(_) => {}
                     Err(error) => tracing::error!(%error, "cannot read the CA certificates, keeping those in use"),
@@ -105,8 +105,8 @@ impl Settings {
     }
 
     fn apply_published(&self, data: &BTreeMap<String, String>) {
-        self.change(|old| match published::take_over(data, old) {
-            Ok(settings) => Some(self.forced.over(settings)),
+        self.change(|old| match published::parse_config_map(data, old) {
+            Ok(settings) => Some(self.forced.apply_to(settings)),
             Err(error) => {
                 tracing::error!(%error, "malformed authentication settings, keeping those in use");
                 None
@@ -141,18 +141,18 @@ async fn look_up(client: &Client) -> Result<AuthenticationConfig, StartError> {
         );
         return Ok(AuthenticationConfig::default());
     };
-    published::take_over(&map.data.unwrap_or_default(), &AuthenticationConfig::default())
+    published::parse_config_map(&map.data.unwrap_or_default(), &AuthenticationConfig::default())
         .map_err(StartError::Published)
 }
 
 /// Settings from flags, which override those that kube-apiserver publishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Forced {
+struct FlagOverrides {
     client_ca: Option<Arc<TrustBundle>>,
     request_header: Option<Arc<RequestHeaderConfig>>,
 }
 
-impl Forced {
+impl FlagOverrides {
     async fn read(overrides: &AuthenticationOverrides) -> Result<Self, StartError> {
         let client_ca = match &overrides.client_ca_file {
             Some(path) => Some(read_bundle(path).await?),
@@ -171,7 +171,7 @@ impl Forced {
         })
     }
 
-    fn over(&self, settings: AuthenticationConfig) -> AuthenticationConfig {
+    fn apply_to(&self, settings: AuthenticationConfig) -> AuthenticationConfig {
         AuthenticationConfig {
             client_ca: self.client_ca.clone().or(settings.client_ca),
             request_header: self.request_header.clone().or(settings.request_header),

@@ -2,7 +2,7 @@
 //!
 //! The system offers no way to end a look-up: one of a name whose servers do not respond holds a thread for many seconds. So
 //! concurrent calls of a host share a look-up, only a few run at a time, and nobody waits for one longer than
-//! [`LOOKUP_TIME`].
+//! [`LOOKUP_TIMEOUT`].
 
 use std::collections::HashMap;
 use std::io;
@@ -17,9 +17,9 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 /// How long a call waits for a look-up.
-const LOOKUP_TIME: Duration = Duration::from_secs(5);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many look-ups run at a time. One that nobody waits for any more counts until the system gives up.
-const LOOKUPS: usize = 16;
+const MAX_CONCURRENT_LOOKUPS: usize = 16;
 
 /// Finds the addresses of a host.
 pub trait Resolver: Send + Sync {
@@ -58,57 +58,57 @@ type LookUp = BoxFuture<'static, Addresses>;
 /// The look-ups of a client.
 pub(super) struct Lookups {
     resolver: Arc<dyn Resolver>,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// Those that have not ended, by host and port.
-    under_way: Mutex<HashMap<(String, u16), WeakShared<LookUp>>>,
+    in_flight: Mutex<HashMap<(String, u16), WeakShared<LookUp>>>,
 }
 
 impl Lookups {
     pub(super) fn new(resolver: impl Resolver + 'static) -> Self {
         Self {
             resolver: Arc::new(resolver),
-            places: Arc::new(Semaphore::new(LOOKUPS)),
-            under_way: Mutex::default(),
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS)),
+            in_flight: Mutex::default(),
         }
     }
 
     /// The addresses of a host name or an IP address.
     ///
     /// # Errors
-    /// [`LookupError`], after [`LOOKUP_TIME`] at the latest.
+    /// [`LookupError`], after [`LOOKUP_TIMEOUT`] at the latest.
     pub(super) async fn find(&self, host: &str, port: u16) -> Addresses {
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok([(address, port).into()].into());
         }
         let look_up = self.join(host, port);
-        timeout(LOOKUP_TIME, look_up)
+        timeout(LOOKUP_TIMEOUT, look_up)
             .await
             .unwrap_or(Err(LookupError::Timeout))
     }
 
     /// The look-up of a host that is under way, or a new one.
     fn join(&self, host: &str, port: u16) -> Shared<LookUp> {
-        let mut under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
-        under_way.retain(|_, look_up| {
+        let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+        in_flight.retain(|_, look_up| {
             let look_up = look_up.upgrade();
             look_up.is_some_and(|look_up| look_up.peek().is_none())
         });
         let key = (host.to_owned(), port);
-        if let Some(known) = under_way.get(&key).and_then(WeakShared::upgrade) {
+        if let Some(known) = in_flight.get(&key).and_then(WeakShared::upgrade) {
             return known;
         }
         let look_up = self.look_up(host.to_owned(), port).shared();
-        under_way.extend(look_up.downgrade().map(|look_up| (key, look_up)));
+        in_flight.extend(look_up.downgrade().map(|look_up| (key, look_up)));
         // It goes on to its end if all callers give up, and holds its place until then.
         tokio::spawn(look_up.clone().map(drop));
         look_up
     }
 
     fn look_up(&self, host: String, port: u16) -> LookUp {
-        let (places, resolver) = (Arc::clone(&self.places), Arc::clone(&self.resolver));
+        let (permits, resolver) = (Arc::clone(&self.permits), Arc::clone(&self.resolver));
         async move {
-            let place = timeout(LOOKUP_TIME, places.acquire_owned()).await;
-            let Ok(Ok(_place)) = place else {
+            let permit = timeout(LOOKUP_TIMEOUT, permits.acquire_owned()).await;
+            let Ok(Ok(_permit)) = permit else {
                 return Err(LookupError::Timeout);
             };
             match resolver.resolve(&host, port).await {
@@ -163,7 +163,7 @@ mod tests {
         assert!(others.iter().all(|found| found.as_ref().unwrap().len() == 1));
         assert_eq!(
             (count.load(Ordering::Relaxed), started.elapsed()),
-            (1, LOOKUP_TIME)
+            (1, LOOKUP_TIMEOUT)
         );
     }
 
@@ -179,7 +179,7 @@ mod tests {
                 .iter()
                 .all(|found| matches!(found, Err(LookupError::Timeout)))
         );
-        assert_eq!(count.load(Ordering::Relaxed), LOOKUPS);
+        assert_eq!(count.load(Ordering::Relaxed), MAX_CONCURRENT_LOOKUPS);
         let address = lookups.find("::1", 443).await.unwrap();
         assert_eq!(*address, [SocketAddr::from(([0, 0, 0, 0, 0, 0, 0, 1], 443))]);
     }

@@ -120,7 +120,7 @@ async fn respond(request: Request<Incoming>) -> io::Result<Response<BoxBody<Byte
 
 const MAX_BYTES: usize = 1000;
 
-async fn post(client: &Client, target: &Target, path: &str) -> Result<(u16, Bytes), String> {
+async fn post(client: &Client, target: &CallTarget, path: &str) -> Result<(u16, Bytes), String> {
     let deadline = Instant::now() + Duration::from_mins(1);
     let answer = client
         .post(
@@ -137,11 +137,11 @@ async fn post(client: &Client, target: &Target, path: &str) -> Result<(u16, Byte
         .map_err(|error| error.to_string())
 }
 
-fn target(host: &str, pem: &str) -> Target {
-    Target {
+fn target(host: &str, pem: &str) -> CallTarget {
+    CallTarget {
         host: host.to_owned(),
         port: 443,
-        trust: Arc::new(Trust::new(pem.as_bytes(), None).unwrap()),
+        trust: Arc::new(ClientTlsConfig::new(pem.as_bytes(), None).unwrap()),
         authorization: None,
     }
 }
@@ -272,7 +272,7 @@ async fn a_server_is_trusted_by_the_bundle_alone_and_needs_the_name() {
             .unwrap_err(),
         "dial tcp: lookup missing: no such host"
     );
-    assert!(Trust::new(b"no PEM", None).is_err());
+    assert!(ClientTlsConfig::new(b"no PEM", None).is_err());
 }
 
 #[tokio::test]
@@ -338,8 +338,10 @@ async fn credentials_are_shown_to_the_server() {
             ..Subject::client("drydock")
         });
         let certificate = ClientCertificate::from_pem(own.certificate_pem.as_bytes(), own.key_pem.as_bytes());
-        Target {
-            trust: Arc::new(Trust::new(authority.pem().as_bytes(), Some(&certificate.unwrap())).unwrap()),
+        CallTarget {
+            trust: Arc::new(
+                ClientTlsConfig::new(authority.pem().as_bytes(), Some(&certificate.unwrap())).unwrap(),
+            ),
             ..stranger.clone()
         }
     };
@@ -351,7 +353,7 @@ async fn credentials_are_shown_to_the_server() {
     );
     let known = with_certificate(&authority);
     assert_eq!(post(&client, &known, "/who").await.unwrap(), (200, Bytes::new()));
-    let with_token = Target {
+    let with_token = CallTarget {
         authorization: Some(Arc::new(Authorization::bearer("a-token").unwrap())),
         ..known
     };

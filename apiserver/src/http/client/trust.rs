@@ -22,12 +22,12 @@ pub enum TrustProblem {
 
 /// The authorities of servers, and the TLS configuration with them.
 #[derive(Debug)]
-pub struct Trust {
+pub struct ClientTlsConfig {
     id: u64,
     config: Arc<ClientConfig>,
 }
 
-impl Trust {
+impl ClientTlsConfig {
     /// The authorities of a PEM bundle; an empty one stands for the authorities of the system. A certificate is shown to
     /// servers that ask for one.
     ///

@@ -268,7 +268,7 @@ struct Due;
 impl Service for Due {
     async fn serve(&self, _: &Connection, _: Request<RequestBody>) -> Response<ResponseBody> {
         let frames = futures_util::stream::repeat(Bytes::from_static(&[b'x'; 16 * 1024]));
-        let body = ResponseBody::stream(frames).cut_at(Instant::now() + Duration::from_mins(1));
+        let body = ResponseBody::stream(frames).reset_at(Instant::now() + Duration::from_mins(1));
         Response::new(body)
     }
 }

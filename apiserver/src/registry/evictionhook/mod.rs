@@ -8,9 +8,9 @@ mod warnings;
 use drydock_proto::kinds::evictionhook::KIND;
 use serde_json::json;
 
-use super::face::Table;
 use super::registration::{Registration, Sample};
 use super::resource::Capabilities;
+use super::served_version::Table;
 pub use strategy::EvictionHookStrategy;
 
 /// The kind as the server serves it.

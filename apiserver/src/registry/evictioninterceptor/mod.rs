@@ -9,9 +9,9 @@ use std::sync::Arc;
 use drydock_proto::kinds::evictioninterceptor::KIND;
 use serde_json::json;
 
-use super::face::Table;
 use super::registration::{Registration, Sample};
 use super::resource::Capabilities;
+use super::served_version::Table;
 pub use strategy::EvictionInterceptorStrategy;
 
 /// The kind as the server serves it.

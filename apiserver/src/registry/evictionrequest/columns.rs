@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
 
 use crate::registry::conditions::is_true;
-use crate::registry::face::Table;
+use crate::registry::served_version::Table;
 use crate::registry::view::{part, text};
 
 /// How long after its activation an interceptor may send no heartbeat before it is shown as unresponsive.

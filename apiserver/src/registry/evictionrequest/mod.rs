@@ -1,7 +1,7 @@
 //! EvictionRequest: its [`REGISTRATION`], and its rules in [`EvictionRequestStrategy`].
 
 mod columns;
-mod faces;
+mod served_versions;
 mod strategy;
 mod transitions;
 mod validation;
@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::registration::{Registration, Sample};
 use super::resource::Capabilities;
-pub(crate) use faces::record_evacuators;
+pub(crate) use served_versions::record_evacuators;
 pub use strategy::EvictionRequestStrategy;
 
 /// The kind as the server serves it.

@@ -11,11 +11,11 @@ use serde_json::Value;
 
 use super::transitions::{StatusRules, validate_spec_change, validate_status_change};
 use super::warnings::warnings;
-use super::{faces, validation};
+use super::{served_versions, validation};
 use crate::registry::conditions::is_true;
-use crate::registry::face::Face;
-use crate::registry::part::Part;
-use crate::registry::strategy::{Origin, Strategy, WriteContext};
+use crate::registry::part::ObjectPart;
+use crate::registry::served_version::ServedVersion;
+use crate::registry::strategy::{Strategy, VersionOrigin, WriteContext};
 use crate::registry::view::{part, text};
 
 /// The annotations that record a withdrawal, an interceptor that gave up, and a request that an uninstall has suspended.
@@ -46,14 +46,14 @@ impl EvictionRequestStrategy {
         Ok(errors)
     }
 
-    fn update_errors(&self, new: &Value, old: &Value, origin: Origin) -> Result<ErrorList, ErrorList> {
+    fn update_errors(&self, new: &Value, old: &Value, origin: VersionOrigin) -> Result<ErrorList, ErrorList> {
         let (new, status) = (part::<EvictionRequestSpec>(new, "spec")?, part(old, "status")?);
         Ok(validate_spec_change(
             &new,
             &part(old, "spec")?,
             &status,
             &self.names,
-            faces::policy_field(origin),
+            served_versions::policy_field(origin),
         ))
     }
 
@@ -76,7 +76,7 @@ impl EvictionRequestStrategy {
 impl Strategy for EvictionRequestStrategy {
     /// A request that is created as an Evacuation gets a TTL of 0, because its instigators (requesters) wait for its deletion.
     fn prepare_for_create(&self, object: &mut Value, context: &WriteContext) {
-        if context.origin == Origin::Alias
+        if context.origin == VersionOrigin::Alias
             && let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut)
         {
             spec.insert("ttlSecondsAfterFinished".to_owned(), 0.into());
@@ -84,11 +84,16 @@ impl Strategy for EvictionRequestStrategy {
     }
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value, _: &WriteContext) {
-        faces::keep_evacuators(new, old);
+        served_versions::keep_evacuators(new, old);
     }
 
-    fn prepare_in_face(&self, face: &Face, sent: &mut Value, current: &Value) -> Option<String> {
-        faces::keep_default_deadline(face, sent, current)
+    fn prepare_in_served_version(
+        &self,
+        served_version: &ServedVersion,
+        sent: &mut Value,
+        current: &Value,
+    ) -> Option<String> {
+        served_versions::keep_default_deadline(served_version, sent, current)
     }
 
     /// Keeps the stored `activationTime` if an update omits it. The controller sets that field, and interceptors need not know
@@ -130,8 +135,14 @@ impl Strategy for EvictionRequestStrategy {
         warnings(new, Some(old))
     }
 
-    fn validate_face(&self, face: &Face, part: Part, new: &Value, old: Option<&Value>) -> ErrorList {
-        faces::validate(face, part, new, old)
+    fn validate_served_version(
+        &self,
+        served_version: &ServedVersion,
+        part: ObjectPart,
+        new: &Value,
+        old: Option<&Value>,
+    ) -> ErrorList {
+        served_versions::validate(served_version, part, new, old)
     }
 
     /// An update stops work if the JSON of the requesters gets shorter: a requester withdraws, or drops its deadlines because it
@@ -150,7 +161,7 @@ impl Strategy for EvictionRequestStrategy {
         }
     }
 
-    fn is_released(&self, object: &Value, finalizer: &str) -> bool {
+    fn is_finalizer_obsolete(&self, object: &Value, finalizer: &str) -> bool {
         finalizer == HOLD_FINALIZER && !(ALIAS.is_held)(object)
     }
 
@@ -163,7 +174,7 @@ impl Strategy for EvictionRequestStrategy {
         }
         Some(format!(
             "{} is Forbid and the eviction of pod {} has not finished",
-            faces::policy_field(context.origin),
+            served_versions::policy_field(context.origin),
             quoted(text(object, "/spec/target/pod/name"))
         ))
     }

@@ -5,7 +5,7 @@ use drydock_machinery::table::{Cell, Column, ColumnType, age_of, name_of};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::registry::face::Table;
+use crate::registry::served_version::Table;
 use crate::registry::view::{part, text};
 
 pub(super) const V1ALPHA3: Table = Table {

@@ -2,7 +2,7 @@
 //!
 //! A plan is a list of steps. A step selects the pods of a type up to a priority, optionally narrowed by a label selector.
 //! Steps are ordered by type (Default, `DaemonSet`, Static), then by ascending priority, those with a selector before
-//! those without. Missing default steps are added, so that every plan covers all pods of each type. [`complete`] is
+//! those without. Missing default steps are added, so that every plan covers all pods of each type. [`add_default_steps`] is
 //! idempotent.
 
 use std::cmp::Ordering;
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 /// Adds the missing default steps and sorts the plan. A plan with errors stays as it is, so that the paths of the errors
 /// match what the client sent.
-pub(super) fn complete(plan: &mut Vec<Value>) {
+pub(super) fn add_default_steps(plan: &mut Vec<Value>) {
     if !validate(plan, &FieldPath::root()).is_empty() {
         return;
     }

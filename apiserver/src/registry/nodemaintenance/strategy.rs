@@ -28,7 +28,7 @@ pub struct NodeMaintenanceStrategy;
 impl Strategy for NodeMaintenanceStrategy {
     fn prepare_for_create(&self, object: &mut Value, context: &WriteContext) {
         complete_plan(object);
-        restored::mark_if_from_velero(KIND.kind, object, context.now);
+        restored::annotate_if_from_velero(KIND.kind, object, context.now);
     }
 
     fn validate(&self, object: &Value, _: &WriteContext) -> ErrorList {
@@ -39,14 +39,14 @@ impl Strategy for NodeMaintenanceStrategy {
     }
 
     fn warnings_on_create(&self, object: &Value) -> Vec<String> {
-        part(object, "spec").map_or_else(|_| Vec::new(), |spec| warnings::about_empty_terms(&spec))
+        part(object, "spec").map_or_else(|_| Vec::new(), |spec| warnings::empty_term_warnings(&spec))
     }
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value, context: &WriteContext) {
         // A client may resend its manifest's plan without the default steps. With them added, that plan equals the stored,
         // immutable plan.
         complete_plan(new);
-        restored::mark_if_updated_by_velero(KIND.kind, new, old, context.now);
+        restored::annotate_if_updated_by_velero(KIND.kind, new, old, context.now);
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _: &WriteContext) -> ErrorList {
@@ -99,6 +99,6 @@ fn complete_plan(object: &mut Value) {
         *plan = json!([]);
     }
     if let Some(plan) = plan.as_array_mut() {
-        drain_plan::complete(plan);
+        drain_plan::add_default_steps(plan);
     }
 }

@@ -472,7 +472,7 @@ proptest! {
     #[test]
     fn completing_a_plan_orders_it_keeps_its_steps_and_is_idempotent(plan in any_plan()) {
         let mut complete = plan.clone();
-        drain_plan::complete(&mut complete);
+        drain_plan::add_default_steps(&mut complete);
         prop_assert!(drain_plan::validate(&complete, &FieldPath::root()).is_empty());
         prop_assert!(plan.iter().all(|step| complete.contains(step)));
         for pod_type in ["Default", "DaemonSet", "Static"] {
@@ -486,11 +486,11 @@ proptest! {
         prop_assert!(typed.is_sorted_by(|a, b| drain_plan::in_order(a, b).is_le()));
 
         let mut again = complete.clone();
-        drain_plan::complete(&mut again);
+        drain_plan::add_default_steps(&mut again);
         prop_assert_eq!(&again, &complete);
         let mut backwards = plan;
         backwards.reverse();
-        drain_plan::complete(&mut backwards);
+        drain_plan::add_default_steps(&mut backwards);
         let keys = |plan: &[Value]| -> Vec<_> { plan.iter().map(|step| (step["podType"].clone(), step["podPriority"].clone(), step.get("podSelector").is_none())).collect() };
         prop_assert_eq!(keys(&backwards), keys(&complete));
     }

@@ -7,7 +7,7 @@ use drydock_client::nodemaintenance::NodeMaintenanceSpec;
 const MAX_WARNINGS: usize = 10;
 
 /// Warnings about selector terms that match no node.
-pub(super) fn about_empty_terms(spec: &NodeMaintenanceSpec) -> Vec<String> {
+pub(super) fn empty_term_warnings(spec: &NodeMaintenanceSpec) -> Vec<String> {
     let terms = spec
         .node_selector
         .iter()

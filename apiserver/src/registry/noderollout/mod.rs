@@ -9,9 +9,9 @@ mod validation;
 use drydock_proto::kinds::noderollout::KIND;
 use serde_json::json;
 
-use super::face::Table;
 use super::registration::{Registration, Sample};
 use super::resource::Capabilities;
+use super::served_version::Table;
 pub use strategy::NodeRolloutStrategy;
 
 /// The kind as the server serves it.

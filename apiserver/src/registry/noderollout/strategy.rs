@@ -33,7 +33,7 @@ impl Strategy for NodeRolloutStrategy {
 
     fn prepare_for_create(&self, object: &mut Value, context: &WriteContext) {
         complete_spec(object);
-        restored::mark_if_from_velero(KIND.kind, object, context.now);
+        restored::annotate_if_from_velero(KIND.kind, object, context.now);
     }
 
     fn validate(&self, object: &Value, context: &WriteContext) -> ErrorList {
@@ -68,7 +68,7 @@ impl Strategy for NodeRolloutStrategy {
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value, context: &WriteContext) {
         complete_spec(new);
-        restored::mark_if_updated_by_velero(KIND.kind, new, old, context.now);
+        restored::annotate_if_updated_by_velero(KIND.kind, new, old, context.now);
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _: &WriteContext) -> ErrorList {

@@ -13,7 +13,7 @@ fn rollout(spec: &Value) -> Value {
     let members = spec.as_object().unwrap().clone();
     object["spec"].as_object_mut().unwrap().extend(members);
     let resource = REGISTRATION.resource(&std::sync::Arc::default()).unwrap();
-    let schema = &resource.storage_face().schema;
+    let schema = &resource.storage_version().schema;
     schema.conform(&mut object).unwrap();
     schema.default(&mut object);
     NodeRolloutStrategy.prepare_for_create(&mut object, &context());

@@ -8,34 +8,34 @@ use drydock_machinery::apply::merge::{self, ApplyError};
 use drydock_storage::Store;
 use serde_json::Value;
 
-use super::{Change, Ownership, ResourceStore, WriteRequest, Written, conflict};
+use super::{Change, ManagedFieldsSource, ResourceStore, WriteRequest, WrittenObject, conflict};
 use crate::error::{ApiError, Reason, StatusCause};
 use crate::registry::backoff::Backoff;
-use crate::registry::endpoint::{Endpoint, OwnerVersions};
+use crate::registry::endpoint::{Endpoint, ManagedFieldsConverter};
 use crate::registry::metadata::time_text;
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 use crate::registry::resource::metadata_text;
 
 /// The object after an apply.
 #[derive(Debug, Clone)]
 pub enum Applied {
     /// It was created.
-    Created(Written),
+    Created(WrittenObject),
     /// It existed.
-    Updated(Written),
+    Updated(WrittenObject),
 }
 
 /// A configuration that a manager applies.
-struct Application<'a> {
+struct ApplyChange<'a> {
     config: &'a Value,
     force: bool,
     request: WriteRequest<'a>,
-    versions: &'a OwnerVersions<'a>,
+    versions: &'a ManagedFieldsConverter<'a>,
     target: Target<'a>,
     writer: Writer<'a>,
 }
 
-impl Application<'_> {
+impl ApplyChange<'_> {
     fn merge(&self, live: Option<&Value>) -> Result<Value, ApiError> {
         let merged = merge::apply(&self.target, live, self.config, &self.writer, self.force);
         merged
@@ -44,7 +44,7 @@ impl Application<'_> {
     }
 }
 
-impl Change for Application<'_> {
+impl Change for ApplyChange<'_> {
     fn apply(&mut self, current: &Value) -> Result<Value, ApiError> {
         self.merge(Some(current))
     }
@@ -54,8 +54,8 @@ impl Change for Application<'_> {
             // Normalize the configuration before the merge, which would otherwise report a conflict for this version's default
             // value.
             let mut config = self.config.clone();
-            self.request.prepare_in_face(&mut config, current);
-            return Application {
+            self.request.prepare_in_served_version(&mut config, current);
+            return ApplyChange {
                 config: &config,
                 ..*self
             }
@@ -68,7 +68,7 @@ impl Change for Application<'_> {
             versions: &versions,
             ..self.target
         };
-        Application { target, ..*self }.merge(Some(current))
+        ApplyChange { target, ..*self }.merge(Some(current))
     }
 
     fn uid_is_precondition(&self) -> bool {
@@ -91,13 +91,13 @@ impl<S: Store> ResourceStore<S> {
         force: bool,
     ) -> Result<Applied, ApiError> {
         let request = WriteRequest {
-            ownership: Ownership::Applied,
+            ownership: ManagedFieldsSource::Applied,
             ..request
         };
         let manager = request.field_manager();
         let time = time_text(self.clock.now());
-        let versions = OwnerVersions::new(request.endpoint, self.clock.now());
-        let mut application = Application {
+        let versions = ManagedFieldsConverter::new(request.endpoint, self.clock.now());
+        let mut application = ApplyChange {
             config,
             force,
             request,
@@ -109,14 +109,16 @@ impl<S: Store> ResourceStore<S> {
         loop {
             match self.update(request, namespace, name, &mut application).await {
                 Ok(written) => return Ok(Applied::Updated(written)),
-                Err(error) if error.is(Reason::NotFound) && request.part == Part::Main => {}
+                Err(error) if error.is(Reason::NotFound) && request.part == ObjectPart::Main => {}
                 Err(error) => return Err(error),
             }
             match self.create_applied(request, namespace, name, &application).await {
                 Ok(written) => return Ok(Applied::Created(written)),
                 // Another client created the object meanwhile, so retry the update. Not for an alias resource such as
                 // Evacuations: it may show the existing object under another name, so the update would never find it.
-                Err(error) if error.is(Reason::AlreadyExists) && request.endpoint.face().alias.is_none() => {}
+                Err(error)
+                    if error.is(Reason::AlreadyExists)
+                        && request.endpoint.served_version().alias.is_none() => {}
                 Err(error) => return Err(error),
             }
             backoff.wait().await;
@@ -128,12 +130,12 @@ impl<S: Store> ResourceStore<S> {
         request: WriteRequest<'_>,
         namespace: &str,
         name: &str,
-        application: &Application<'_>,
-    ) -> Result<Written, ApiError> {
+        application: &ApplyChange<'_>,
+    ) -> Result<WrittenObject, ApiError> {
         let endpoint = request.endpoint;
         let mut object = application.merge(None)?;
         self.check_identity(namespace, name, &mut object)?;
-        self.reject_invalid_in_face(request, &object, None)?;
+        self.validate_in_served_version(request, &object, None)?;
         let uid = metadata_text(&object, "uid");
         if !uid.is_empty() {
             return Err(conflict(

@@ -6,17 +6,17 @@
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::threads::{HEAVY_BYTES, Heavy};
+use crate::threads::{CpuHeavy, HEAVY_BYTES};
 
 /// A memory budget in bytes of JSON, granted to writes in the order of arrival.
-pub(super) struct Budget {
+pub(super) struct MemoryBudget {
     free: Semaphore,
     largest: usize,
 }
 
-impl Budget {
+impl MemoryBudget {
     /// A budget for two documents of the largest size.
-    pub(super) fn for_two(largest: usize) -> Self {
+    pub(super) fn for_two_documents(largest: usize) -> Self {
         Self {
             free: Semaphore::new(2 * largest),
             largest,
@@ -36,7 +36,7 @@ impl Budget {
     /// threads.
     pub(super) async fn run<F: Future + Unpin>(&self, bytes: usize, write: F) -> F::Output {
         match self.reserve(bytes).await {
-            Some(_reserved) => Heavy::new(write).await,
+            Some(_reserved) => CpuHeavy::new(write).await,
             None => write.await,
         }
     }

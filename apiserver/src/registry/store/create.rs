@@ -5,14 +5,14 @@ use drydock_storage::{Entry, Outcome, Store, Transaction};
 use serde_json::Value;
 
 use super::mutate::take_managed_fields;
-use super::{Ownership, ResourceStore, WriteRequest, Written, drop_duplicate_owners};
+use super::{ManagedFieldsSource, ResourceStore, WriteRequest, WrittenObject, drop_duplicate_owners};
 use crate::cache::Freshness;
 use crate::error::ApiError;
 use crate::registry::admission::{Operation, WriteAttributes};
 use crate::registry::endpoint::Endpoint;
 use crate::registry::metadata::{self, is_terminating, metadata_mut};
 use crate::registry::resource::metadata_text;
-use crate::registry::strategy::{Origin, WriteContext};
+use crate::registry::strategy::{VersionOrigin, WriteContext};
 use crate::request::options::parse_revision;
 
 /// How many generated names are tried.
@@ -28,8 +28,8 @@ impl<S: Store> ResourceStore<S> {
         request: WriteRequest<'_>,
         namespace: &str,
         object: Value,
-    ) -> Result<Written, ApiError> {
-        self.reject_invalid_in_face(request, &object, None)?;
+    ) -> Result<WrittenObject, ApiError> {
+        self.validate_in_served_version(request, &object, None)?;
         let mut object = request.endpoint.into_hub(object, None, self.clock.now())?;
         metadata::set_namespace(&self.resource, &mut object, namespace)?;
         let sent_revision = parse_revision(metadata_text(&object, "resourceVersion")).unwrap_or_default();
@@ -54,13 +54,13 @@ impl<S: Store> ResourceStore<S> {
         let context = WriteContext {
             now: self.clock.now(),
             namespace_terminating: false,
-            origin: Origin::of(request.endpoint.face()),
+            origin: VersionOrigin::of(request.endpoint.served_version()),
         };
         drop_duplicate_owners(request, object);
         let sent_name = metadata_text(object, "name").to_owned();
         self.check_namespace(request, namespace, object).await?;
         if self.mutate_new(request, namespace, object, &context).await? {
-            request.ownership = Ownership::Applied;
+            request.ownership = ManagedFieldsSource::Applied;
         }
         let generate =
             metadata_text(object, "name").is_empty() && !metadata_text(object, "generateName").is_empty();
@@ -138,13 +138,13 @@ impl<S: Store> ResourceStore<S> {
         if !self.admission.mutates(&attributes) {
             return Ok(false);
         }
-        if request.ownership == Ownership::Recorded {
+        if request.ownership == ManagedFieldsSource::Recorded {
             let mut prepared = object.clone();
             self.prepare_new(&mut prepared, context);
             self.record_managed_fields(request, None, &mut prepared)?;
             take_managed_fields(&mut prepared, object);
         }
-        metadata::forget_on_create(object);
+        metadata::drop_system_metadata(object);
         let attributes = WriteAttributes {
             object: Some(object),
             ..self.attributes(&request, Operation::Create, namespace, object)
@@ -172,7 +172,7 @@ impl<S: Store> ResourceStore<S> {
         namespace: &str,
         mut object: Value,
         generate: bool,
-    ) -> Result<Written, ApiError> {
+    ) -> Result<WrittenObject, ApiError> {
         for attempt in 1.. {
             let name = metadata_text(&object, "name");
             let key = self.resource.key(namespace, name);
@@ -182,7 +182,7 @@ impl<S: Store> ResourceStore<S> {
                 match self.read(&key, Freshness::MostRecent).await? {
                     None => {
                         self.store.check_room(&Transaction::create(key, value.clone()))?;
-                        return Ok(Written {
+                        return Ok(WrittenObject {
                             value,
                             revision: None,
                         });
@@ -195,7 +195,7 @@ impl<S: Store> ResourceStore<S> {
                     .await?
                 {
                     Outcome::Committed { revision } => {
-                        return Ok(Written {
+                        return Ok(WrittenObject {
                             value,
                             revision: Some(revision),
                         });

@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use serde_json::{Value, json};
 
-use super::{ResourceStore, Written};
+use super::{ResourceStore, WrittenObject};
 use crate::cache::{CachedObject, Freshness};
 use crate::error::{ApiError, Reason, StatusCause};
 use crate::registry::admission::{Operation, Options, WriteAttributes};
@@ -17,9 +17,9 @@ use crate::registry::caller::Caller;
 use crate::registry::deletion::{self, Deletion};
 use crate::registry::endpoint::Endpoint;
 use crate::registry::metadata::{self, metadata_mut};
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 use crate::registry::resource::metadata_text;
-use crate::registry::strategy::{Origin, WriteContext};
+use crate::registry::strategy::{VersionOrigin, WriteContext};
 use crate::request::options::{DeleteOptions, UNSAFE_DELETE};
 use crate::threads::HEAVY_BYTES;
 
@@ -27,7 +27,7 @@ use crate::threads::HEAVY_BYTES;
 const DELETE_BATCH: usize = 1024;
 
 /// How many deletes of a collection are planned at a time, webhooks included.
-const DELETES_PLANNED: usize = 16;
+const CONCURRENT_DELETE_PLANS: usize = 16;
 
 /// The outcome of a delete.
 #[derive(Debug, Clone)]
@@ -38,7 +38,7 @@ pub enum Deleted {
         uid: String,
     },
     /// The object stays until its finalizers are removed and its grace period has ended.
-    Marked(Written),
+    Terminating(WrittenObject),
 }
 
 /// The parameters of a delete: the client, the API version and the options.
@@ -186,7 +186,7 @@ impl<S: Store> ResourceStore<S> {
     ) -> Result<(), ApiError> {
         let plans: Vec<_> = objects.iter().map(|object| self.plan(request, object)).collect();
         let plans = stream::iter(plans)
-            .buffered(DELETES_PLANNED)
+            .buffered(CONCURRENT_DELETE_PLANS)
             .ready_chunks(DELETE_BATCH);
         let mut plans = pin!(plans);
         // Commit the deletes that are ready before waiting for more. Slow webhooks then delay the deletion of a collection, but
@@ -269,14 +269,14 @@ impl<S: Store> ResourceStore<S> {
         let mut context = WriteContext {
             now: self.clock.now(),
             namespace_terminating: false,
-            origin: Origin::of(request.endpoint.face()),
+            origin: VersionOrigin::of(request.endpoint.served_version()),
         };
         let attributes = WriteAttributes {
             operation: Operation::Delete,
             resource: &self.resource,
             endpoint,
             caller,
-            part: Part::Main,
+            part: ObjectPart::Main,
             namespace: key.namespace(),
             name: key.name(),
             object: None,
@@ -292,8 +292,8 @@ impl<S: Store> ResourceStore<S> {
         self.admission.check(&attributes).await?;
         self.admission.validate(&attributes).await?;
         let strategy = &self.resource.strategy;
-        let is_held = is_held(endpoint, &object);
-        if is_held || strategy.refuse_delete(&object, &context).is_some() {
+        let is_blocked = is_blocked_by_alias(endpoint, &object);
+        if is_blocked || strategy.refuse_delete(&object, &context).is_some() {
             // Looked up only if the result matters: the lookup of a missing namespace is a request to kube-apiserver.
             context.namespace_terminating = self.admission.is_namespace_terminating(key.namespace()).await;
         }
@@ -301,27 +301,31 @@ impl<S: Store> ResourceStore<S> {
             let name = endpoint.name_of(&object);
             return Err(ApiError::forbidden(endpoint.group_resource(), &name, why));
         }
-        let has_changed = self.set_hold(endpoint, &mut object, is_held && !context.namespace_terminating);
+        let has_changed = self.set_alias_finalizer(
+            endpoint,
+            &mut object,
+            is_blocked && !context.namespace_terminating,
+        );
         let grace = self
             .resource
             .capabilities
             .grace_period
             .and_then(|grace_period| grace_period(&object, options.grace_period_seconds));
-        let collection = endpoint.face().collection_finalizers();
-        let is_unheld = |finalizer: &str| strategy.is_released(&object, finalizer);
+        let collection = endpoint.served_version().collection_finalizers();
+        let is_unheld = |finalizer: &str| strategy.is_finalizer_obsolete(&object, finalizer);
         let deletion = deletion::decide(&object, options, &collection, is_unheld, grace, context.now);
         let deletion = match deletion {
-            Deletion::Unchanged if has_changed => Deletion::Mark(object.clone()),
+            Deletion::Unchanged if has_changed => Deletion::SetTimestamp(object.clone()),
             other => other,
         };
         let transaction = match deletion {
             Deletion::Unchanged => {
-                return Ok(DeleteStep::Done(Deleted::Marked(Written::from_entry(
+                return Ok(DeleteStep::Done(Deleted::Terminating(WrittenObject::from_entry(
                     entry.clone(),
                 ))));
             }
             Deletion::Remove => Transaction::delete(key.clone(), entry.modified),
-            Deletion::Mark(marked) => {
+            Deletion::SetTimestamp(marked) => {
                 let value = self.resource.encode(&marked)?;
                 Transaction::update(key.clone(), entry.modified, value).growing(Growth::Deletion)
             }
@@ -336,7 +340,7 @@ impl<S: Store> ResourceStore<S> {
     fn dry_run(&self, transaction: Transaction, object: &Value, entry: &Entry) -> Result<Deleted, ApiError> {
         self.store.check_room(&transaction)?;
         Ok(match transaction.write.into_value() {
-            Some(value) => Deleted::Marked(Written {
+            Some(value) => Deleted::Terminating(WrittenObject {
                 value,
                 revision: Some(entry.modified),
             }),
@@ -356,7 +360,7 @@ impl<S: Store> ResourceStore<S> {
         Ok(match self.transact(transaction).await? {
             Outcome::Conflict { current, .. } => Err(current),
             Outcome::Committed { revision } => Ok(if let Some(value) = put {
-                Deleted::Marked(Written {
+                Deleted::Terminating(WrittenObject {
                     value,
                     revision: Some(revision),
                 })
@@ -374,12 +378,12 @@ impl<S: Store> ResourceStore<S> {
     ///
     /// An Evacuation shows its requesters as finalizers, which are not stored as such. The `hold` finalizer blocks the removal on
     /// their behalf, until a delete through another version removes it.
-    fn set_hold(&self, endpoint: &Endpoint, object: &mut Value, is_held: bool) -> bool {
+    fn set_alias_finalizer(&self, endpoint: &Endpoint, object: &mut Value, is_blocked: bool) -> bool {
         let holds: Vec<&str> = self
             .resource
-            .faces
+            .served_versions
             .iter()
-            .filter_map(|face| Some(face.alias?.hold))
+            .filter_map(|served_version| Some(served_version.alias?.hold))
             .collect();
         if holds.is_empty() {
             return false;
@@ -387,7 +391,7 @@ impl<S: Store> ResourceStore<S> {
         let mut finalizers = metadata::strings(object, "finalizers");
         let before = finalizers.clone();
         finalizers.retain(|finalizer| !holds.contains(&finalizer.as_str()));
-        if let Some(alias) = endpoint.face().alias.filter(|_| is_held) {
+        if let Some(alias) = endpoint.served_version().alias.filter(|_| is_blocked) {
             finalizers.push(alias.hold.to_owned());
         }
         let has_changed = finalizers != before;
@@ -399,8 +403,8 @@ impl<S: Store> ResourceStore<S> {
 }
 
 /// Whether this delete must wait for finalizers that only the endpoint's version shows, such as an Evacuation's requesters.
-fn is_held(endpoint: &Endpoint, object: &Value) -> bool {
-    endpoint.face().alias.is_some_and(|alias| {
+fn is_blocked_by_alias(endpoint: &Endpoint, object: &Value) -> bool {
+    endpoint.served_version().alias.is_some_and(|alias| {
         // The object is already terminating without the `hold` finalizer. Adding that finalizer now would resume the eviction
         // that the earlier delete has stopped.
         let is_stopped = metadata::is_terminating(object)
@@ -415,7 +419,7 @@ fn check_preconditions(request: DeleteRequest<'_>, object: &Value, entry: &Entry
     let endpoint = request.endpoint;
     let preconditions = &request.options.preconditions;
     let conflict = |why: String| ApiError::conflict(endpoint.group_kind(), &endpoint.name_of(object), why);
-    let uid = endpoint.other_uid(metadata_text(object, "uid"));
+    let uid = endpoint.convert_uid(metadata_text(object, "uid"));
     if let Some(wanted) = preconditions.uid.as_deref()
         && wanted != uid
     {

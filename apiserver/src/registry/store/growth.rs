@@ -10,7 +10,7 @@ use drydock_storage::Growth;
 use serde_json::{Map, Value};
 
 use crate::registry::metadata::is_terminating;
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 use crate::registry::strategy::Strategy;
 
 /// The allowance of a namespaced object in bytes.
@@ -31,17 +31,17 @@ const BOOKKEEPING: [&str; 3] = ["/status", "/metadata/managedFields", "/metadata
 const LAST_APPLIED: &str = "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration";
 
 /// An update that does not remove its object.
-pub(super) struct Update<'a> {
+pub(super) struct UpdateSizes<'a> {
     pub(super) strategy: &'a dyn Strategy,
     pub(super) scope: Scope,
-    pub(super) part: Part,
+    pub(super) part: ObjectPart,
     /// The object that is replaced, and its stored length.
     pub(super) old: (&'a Value, usize),
     /// The new object, and its stored length.
     pub(super) new: (&'a Value, usize),
 }
 
-impl Update<'_> {
+impl UpdateSizes<'_> {
     /// How much the object may grow in this update if the store is full.
     pub(super) fn growth(&self) -> Growth {
         let (before, after) = (self.old.1, self.new.1);
@@ -64,7 +64,7 @@ impl Update<'_> {
     /// Alternating such updates with updates that use the allowance would grow the object without bound.
     pub(super) fn spends_allowance_elsewhere(&self) -> bool {
         let limit = || self.limit_for_stop().max(self.limit_for_removal());
-        self.part == Part::Main
+        self.part == ObjectPart::Main
             && self.new.1 <= self.old.1
             && self.grows_elsewhere()
             && limit().is_none_or(|limit| self.new.1 > limit)
@@ -81,21 +81,22 @@ impl Update<'_> {
     fn limit_for_removal(&self) -> Option<usize> {
         let ((old, before), (new, after)) = (self.old, self.new);
         let leads_to_removal = match self.part {
-            Part::Status => true,
-            Part::Main => {
+            ObjectPart::Status => true,
+            ObjectPart::Main => {
                 let removed = finalizers(old).saturating_sub(finalizers(new));
                 is_terminating(old)
-                    && rest(new, after) <= rest(old, before) + removed * FINALIZER_ALLOWANCE
+                    && length_without_bookkeeping(new, after)
+                        <= length_without_bookkeeping(old, before) + removed * FINALIZER_ALLOWANCE
                     && (removed > 0 || !self.grows_elsewhere())
             }
         };
-        leads_to_removal.then(|| rest(old, before) + self.allowance())
+        leads_to_removal.then(|| length_without_bookkeeping(old, before) + self.allowance())
     }
 
     /// The greatest length after an update that stops work; `None` for other updates.
     fn limit_for_stop(&self) -> Option<usize> {
         let ((old, before), (new, _)) = (self.old, self.new);
-        if self.part != Part::Main || !self.strategy.stops_work(new, old) {
+        if self.part != ObjectPart::Main || !self.strategy.stops_work(new, old) {
             return None;
         }
         if self.grows_elsewhere() {
@@ -104,7 +105,11 @@ impl Update<'_> {
             return (self.scope == Scope::Namespaced).then_some(NAMESPACED_ALLOWANCE);
         }
         // The status is counted on top, because it may have used up its own allowance.
-        Some(rest(old, before) + old.get("status").map_or(0, json_length) + self.allowance())
+        Some(
+            length_without_bookkeeping(old, before)
+                + old.get("status").map_or(0, json_length)
+                + self.allowance(),
+        )
     }
 
     /// Whether the object grows outside of the parts that have an allowance.
@@ -150,7 +155,7 @@ fn finalizers(object: &Value) -> usize {
 }
 
 /// The length of an object without its [`BOOKKEEPING`].
-fn rest(object: &Value, length: usize) -> usize {
+fn length_without_bookkeeping(object: &Value, length: usize) -> usize {
     let allowed: usize = BOOKKEEPING
         .iter()
         .filter_map(|pointer| object.pointer(pointer))
@@ -160,15 +165,15 @@ fn rest(object: &Value, length: usize) -> usize {
 }
 
 fn json_length(value: &Value) -> usize {
-    let mut counter = Counter(0);
+    let mut counter = ByteCounter(0);
     // Counting cannot fail.
     let _counted = serde_json::to_writer(&mut counter, value);
     counter.0
 }
 
-struct Counter(usize);
+struct ByteCounter(usize);
 
-impl io::Write for Counter {
+impl io::Write for ByteCounter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0 += bytes.len();
         Ok(bytes.len())
@@ -186,8 +191,8 @@ mod tests {
     use super::*;
     use crate::registry::nodemaintenance::NodeMaintenanceStrategy;
 
-    fn growth_in(scope: Scope, part: Part, old: &Value, new: &Value) -> Growth {
-        let update = Update {
+    fn growth_in(scope: Scope, part: ObjectPart, old: &Value, new: &Value) -> Growth {
+        let update = UpdateSizes {
             strategy: &NodeMaintenanceStrategy,
             scope,
             part,
@@ -197,14 +202,14 @@ mod tests {
         update.growth()
     }
 
-    fn growth(part: Part, old: &Value, new: &Value) -> Growth {
+    fn growth(part: ObjectPart, old: &Value, new: &Value) -> Growth {
         growth_in(Scope::Namespaced, part, old, new)
     }
 
     #[test]
     fn a_maintenance_can_be_completed_whatever_its_status_and_the_reserve_of_the_store() {
         let at = |stage: &str| json!({"spec": {"stage": stage}, "status": "x".repeat(CLUSTER_ALLOWANCE + 1)});
-        let growth = growth_in(Scope::Cluster, Part::Main, &at("Drain"), &at("Complete"));
+        let growth = growth_in(Scope::Cluster, ObjectPart::Main, &at("Drain"), &at("Complete"));
         assert_eq!(growth, Growth::Deletion);
     }
 
@@ -215,10 +220,10 @@ mod tests {
         let limit = Growth::UpTo(rest + NAMESPACED_ALLOWANCE);
         // However often it grows, the limit stays.
         for (before, after) in [(0, 10), (10, 1000), (30_000, 40_000)] {
-            assert_eq!(growth(Part::Status, &object(before), &object(after)), limit);
+            assert_eq!(growth(ObjectPart::Status, &object(before), &object(after)), limit);
         }
-        assert_eq!(growth(Part::Status, &object(10), &object(10)), Growth::None);
-        assert_eq!(growth(Part::Main, &object(10), &object(11)), Growth::None);
+        assert_eq!(growth(ObjectPart::Status, &object(10), &object(10)), Growth::None);
+        assert_eq!(growth(ObjectPart::Main, &object(10), &object(11)), Growth::None);
     }
 
     #[test]
@@ -227,7 +232,7 @@ mod tests {
             json!({"metadata": {"deletionTimestamp": "t", "annotations": {"a": annotation},
                 "managedFields": vec!["m"; managers]}})
         };
-        let is_allowed = |new: &Value| growth(Part::Main, &object("a", 1), new) != Growth::None;
+        let is_allowed = |new: &Value| growth(ObjectPart::Main, &object("a", 1), new) != Growth::None;
         assert!(is_allowed(&object("a", 5)));
         assert!(!is_allowed(&object("aa", 1)));
         assert!(!is_allowed(&object("aa", 5)));
@@ -238,11 +243,11 @@ mod tests {
         for (finalizers, annotation, expected) in
             [(1, 500, true), (2, 500, false), (1, 1100, false), (0, 1100, true)]
         {
-            let growth = growth(Part::Main, &held(2, 0), &held(finalizers, annotation));
+            let growth = growth(ObjectPart::Main, &held(2, 0), &held(finalizers, annotation));
             assert_eq!(growth != Growth::None, expected, "{finalizers} {annotation}");
         }
         let alive = json!({"metadata": {"managedFields": []}});
         let written = json!({"metadata": {"managedFields": ["m"]}});
-        assert_eq!(growth(Part::Main, &alive, &written), Growth::None);
+        assert_eq!(growth(ObjectPart::Main, &alive, &written), Growth::None);
     }
 }

@@ -33,16 +33,16 @@ use serde_json::Value;
 use tokio::sync::SemaphorePermit;
 
 pub use self::apply::Applied;
-use self::budget::Budget;
+use self::budget::MemoryBudget;
 pub use self::delete::{DeleteRequest, Deleted};
 pub use self::update::Change;
 use super::admission::{Admission, Operation, Options, WriteAttributes};
 use super::caller::Caller;
-use super::endpoint::{Endpoint, OwnerVersions};
+use super::endpoint::{Endpoint, ManagedFieldsConverter};
 use super::metadata::{self, metadata_mut, time_text};
-use super::part::Part;
+use super::part::ObjectPart;
 use super::resource::{Resource, metadata_text};
-use crate::cache::{CachedObject, Freshness, Query, ReadError, Scope, Selection, WatchCache};
+use crate::cache::{CachedObject, Freshness, ListQuery, ReadError, Scope, Selection, WatchCache};
 use crate::error::{ApiError, BODY_LIMIT};
 use crate::request::options::WriteOptions;
 use crate::telemetry::spans;
@@ -57,9 +57,9 @@ pub struct WriteRequest<'a> {
     /// The version the object is sent in.
     pub endpoint: &'a Endpoint,
     /// Whether the status or the rest of the object is written.
-    pub part: Part,
+    pub part: ObjectPart,
     /// How the managed fields of the new object come about.
-    pub ownership: Ownership,
+    pub ownership: ManagedFieldsSource,
 }
 
 impl<'a> WriteRequest<'a> {
@@ -70,10 +70,11 @@ impl<'a> WriteRequest<'a> {
     }
 
     /// For a write of the main resource, lets the kind normalize an object sent in an older version, and passes on its warning.
-    fn prepare_in_face(&self, sent: &mut Value, current: &Value) {
+    fn prepare_in_served_version(&self, sent: &mut Value, current: &Value) {
         let strategy = &self.endpoint.resource().strategy;
-        if self.part == Part::Main
-            && let Some(warning) = strategy.prepare_in_face(self.endpoint.face(), sent, current)
+        if self.part == ObjectPart::Main
+            && let Some(warning) =
+                strategy.prepare_in_served_version(self.endpoint.served_version(), sent, current)
         {
             self.caller.warnings.add(warning);
         }
@@ -83,8 +84,8 @@ impl<'a> WriteRequest<'a> {
     fn writer(&self, manager: &'a str, time: &'a str) -> Writer<'a> {
         Writer {
             manager,
-            api_version: &self.endpoint.face().api_version,
-            subresource: (self.part == Part::Status).then_some("status"),
+            api_version: &self.endpoint.served_version().api_version,
+            subresource: (self.part == ObjectPart::Status).then_some("status"),
             time,
         }
     }
@@ -92,7 +93,7 @@ impl<'a> WriteRequest<'a> {
 
 /// How the managed fields of a new object come about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ownership {
+pub enum ManagedFieldsSource {
     /// They are recorded: the writer owns the fields that it changes.
     Recorded,
     /// The object already has them, from a server-side apply or because they were recorded before mutating admission.
@@ -101,14 +102,14 @@ pub enum Ownership {
 
 /// The object after a write.
 #[derive(Debug, Clone)]
-pub struct Written {
+pub struct WrittenObject {
     /// The stored form.
     pub value: drydock_storage::Value,
     /// Its revision; `None` for a create in a dry run.
     pub revision: Option<Revision>,
 }
 
-impl Written {
+impl WrittenObject {
     fn from_entry(entry: Entry) -> Self {
         Self {
             value: entry.value,
@@ -126,8 +127,8 @@ pub struct ResourceStore<S: Store> {
     store: S,
     admission: Arc<dyn Admission>,
     clock: Arc<dyn Clock>,
-    body_budget: Budget,
-    object_budget: Budget,
+    body_budget: MemoryBudget,
+    object_budget: MemoryBudget,
 }
 
 impl<S: Store> ResourceStore<S> {
@@ -146,8 +147,8 @@ impl<S: Store> ResourceStore<S> {
             store,
             admission,
             clock,
-            body_budget: Budget::for_two(BODY_LIMIT),
-            object_budget: Budget::for_two(drydock_storage::Value::MAX_BYTES),
+            body_budget: MemoryBudget::for_two_documents(BODY_LIMIT),
+            object_budget: MemoryBudget::for_two_documents(drydock_storage::Value::MAX_BYTES),
         }
     }
 
@@ -195,7 +196,7 @@ impl<S: Store> ResourceStore<S> {
         key: &Key,
         freshness: Freshness,
     ) -> Result<Option<Arc<CachedObject>>, ReadError> {
-        spans::within("cacher.Get", self.cache.get(key, freshness)).await
+        spans::in_child_span("cacher.Get", self.cache.get(key, freshness)).await
     }
 
     /// Checks that the object has the name and namespace of the URL, and sets its namespace.
@@ -249,7 +250,7 @@ impl<S: Store> ResourceStore<S> {
         new: &mut Value,
         validate: impl FnOnce(&Value) -> ErrorList,
     ) -> Result<(), ApiError> {
-        if request.ownership == Ownership::Applied {
+        if request.ownership == ManagedFieldsSource::Applied {
             return reject_invalid(request.endpoint, new, validate(new));
         }
         // The managed fields that the client sent are not validated. They are only an input of the recording, which ignores a
@@ -259,8 +260,10 @@ impl<S: Store> ResourceStore<S> {
         set_managed_fields(new, sent);
         self.record_managed_fields(request, old, new)?;
         match request.part {
-            Part::Main => reject_invalid(request.endpoint, new, object_meta::validate_managed_fields(new)),
-            Part::Status => Ok(()),
+            ObjectPart::Main => {
+                reject_invalid(request.endpoint, new, object_meta::validate_managed_fields(new))
+            }
+            ObjectPart::Status => Ok(()),
         }
     }
 
@@ -274,19 +277,19 @@ impl<S: Store> ResourceStore<S> {
     ) -> Result<(), ApiError> {
         let manager = request.field_manager();
         let endpoint = request.endpoint;
-        let face = endpoint.face();
+        let served_version = endpoint.served_version();
         let time = time_text(self.clock.now());
         let writer = request.writer(&manager, &time);
-        let versions = OwnerVersions::new(endpoint, self.clock.now());
+        let versions = ManagedFieldsConverter::new(endpoint, self.clock.now());
         let target = self.ownership_target(request, &versions);
-        if face.is_hub() {
+        if served_version.is_hub() {
             record_update(&target, old, new, &writer);
         } else {
             let old = old.map(|old| endpoint.from_hub(old.clone())).transpose()?;
             let mut converted = endpoint.from_hub(new.clone())?;
             record_update(&target, old.as_ref(), &mut converted, &writer);
             let entries = metadata_mut(&mut converted).remove("managedFields");
-            set_managed_fields(new, endpoint.stored_owners(entries));
+            set_managed_fields(new, endpoint.stored_managed_fields(entries));
         }
         Ok(())
     }
@@ -294,10 +297,10 @@ impl<S: Store> ResourceStore<S> {
     fn ownership_target<'a>(
         &self,
         request: WriteRequest<'a>,
-        versions: &'a OwnerVersions<'a>,
+        versions: &'a ManagedFieldsConverter<'a>,
     ) -> managed_fields::Endpoint<'a> {
         managed_fields::Endpoint {
-            schema: &request.endpoint.face().schema,
+            schema: &request.endpoint.served_version().schema,
             reset_fields: self.resource.reset_fields(request.part),
             versions,
         }
@@ -338,7 +341,7 @@ impl<S: Store> ResourceStore<S> {
 
     async fn most_recent(&self, scope: Scope) -> Result<Vec<Arc<CachedObject>>, ApiError> {
         let (group, plural) = self.resource.key_prefix();
-        let query = Query {
+        let query = ListQuery {
             selection: Selection::new(group, plural, scope, None, None),
             start: None,
             limit: 0,
@@ -357,13 +360,13 @@ impl<S: Store> ResourceStore<S> {
     /// Converts an error of the store. If the store could not read a value, also asks the cache to check that key.
     fn store_error(&self, error: StoreError) -> ApiError {
         if let StoreError::Corrupt { key, .. } | StoreError::Sealed { key, .. } = &error {
-            self.cache.suspect(key);
+            self.cache.report_unreadable(key);
         }
         error.into()
     }
 
     async fn transact(&self, transaction: Transaction) -> Result<Outcome, ApiError> {
-        spans::within("Transact", self.store.transact(transaction))
+        spans::in_child_span("Transact", self.store.transact(transaction))
             .await
             .map_err(|error| self.store_error(error))
     }
@@ -381,7 +384,7 @@ fn reject_invalid(endpoint: &Endpoint, hub: &Value, errors: ErrorList) -> Result
     Err(ApiError::invalid_fields(
         endpoint.group_kind(),
         &endpoint.name_of(hub),
-        &endpoint.shown_errors(errors),
+        &endpoint.errors_in_served_version(errors),
     ))
 }
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::mutate::take_managed_fields;
 use super::{
-    Ownership, ResourceStore, WriteRequest, Written, conflict, drop_duplicate_owners, growth,
+    ManagedFieldsSource, ResourceStore, WriteRequest, WrittenObject, conflict, drop_duplicate_owners, growth,
     set_managed_fields,
 };
 use crate::cache::Freshness;
@@ -19,9 +19,9 @@ use crate::registry::admission::{Operation, WriteAttributes};
 use crate::registry::backoff::Backoff;
 use crate::registry::deletion;
 use crate::registry::metadata::{self, metadata_mut};
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 use crate::registry::resource::metadata_text;
-use crate::registry::strategy::{Origin, WriteContext};
+use crate::registry::strategy::{VersionOrigin, WriteContext};
 use crate::request::options::parse_revision;
 
 /// Computes the new object of an update from the current one.
@@ -46,8 +46,8 @@ pub trait Change: Send {
 }
 
 /// The outcome of one attempt.
-enum Attempt {
-    Done(Written),
+enum UpdateAttempt {
+    Done(WrittenObject),
     /// A concurrent write was committed first. The current entry; `None` if the object was removed.
     Conflict(Option<Entry>),
 }
@@ -64,7 +64,7 @@ impl<S: Store> ResourceStore<S> {
         namespace: &str,
         name: &str,
         change: &mut dyn Change,
-    ) -> Result<Written, ApiError> {
+    ) -> Result<WrittenObject, ApiError> {
         let found = self.find(request.endpoint, namespace, name, Freshness::MostRecent);
         let (key, object) = found.await?;
         let mut entry = object.entry();
@@ -74,9 +74,9 @@ impl<S: Store> ResourceStore<S> {
             let bytes = entry.value.bytes.len();
             let attempt = pin!(self.try_update(request, &key, entry, change));
             match self.object_budget.run(bytes, attempt).await? {
-                Attempt::Done(written) => return Ok(written),
-                Attempt::Conflict(Some(newer)) => entry = newer,
-                Attempt::Conflict(None) => {
+                UpdateAttempt::Done(written) => return Ok(written),
+                UpdateAttempt::Conflict(Some(newer)) => entry = newer,
+                UpdateAttempt::Conflict(None) => {
                     return Err(request.endpoint.not_found(name));
                 }
             }
@@ -90,20 +90,20 @@ impl<S: Store> ResourceStore<S> {
         key: &Key,
         entry: Entry,
         change: &mut dyn Change,
-    ) -> Result<Attempt, ApiError> {
+    ) -> Result<UpdateAttempt, ApiError> {
         let mut request = request;
         let mut old = self.decode(key, &entry.value)?;
         let mut new = self.apply_change(request, key, &entry, &mut old, change)?;
         let context = WriteContext {
             now: self.clock.now(),
             namespace_terminating: false,
-            origin: Origin::of(request.endpoint.face()),
+            origin: VersionOrigin::of(request.endpoint.served_version()),
         };
         if self
             .mutate_update(request, key, &entry, &mut new, &old, &context)
             .await?
         {
-            request.ownership = Ownership::Applied;
+            request.ownership = ManagedFieldsSource::Applied;
         }
         self.check_revision(request, &new, &entry, &request.endpoint.name_of(&old))?;
         self.complete_update(request, &mut new, &old, &context)?;
@@ -121,14 +121,14 @@ impl<S: Store> ResourceStore<S> {
         // An update that changes nothing is still written if the value is encrypted with an old key, so that reading and writing
         // back every object rotates the key.
         if is_noop && (request.options.dry_run || !self.is_stale(key, &entry).await?) {
-            return Ok(Attempt::Done(Written::from_entry(entry)));
+            return Ok(UpdateAttempt::Done(WrittenObject::from_entry(entry)));
         }
-        let is_released = |finalizer: &str| self.resource.strategy.is_released(&new, finalizer);
+        let is_released = |finalizer: &str| self.resource.strategy.is_finalizer_obsolete(&new, finalizer);
         let removes = deletion::is_complete(&new, is_released);
         let transaction = if removes {
             Transaction::delete(key.clone(), entry.modified)
         } else {
-            let update = growth::Update {
+            let update = growth::UpdateSizes {
                 strategy: &*self.resource.strategy,
                 scope: self.resource.scope,
                 part: request.part,
@@ -149,17 +149,17 @@ impl<S: Store> ResourceStore<S> {
         };
         if request.options.dry_run {
             self.store.check_room(&transaction)?;
-            return Ok(Attempt::Done(Written {
+            return Ok(UpdateAttempt::Done(WrittenObject {
                 value,
                 revision: Some(entry.modified),
             }));
         }
         Ok(match self.transact(transaction).await? {
-            Outcome::Committed { revision } => Attempt::Done(Written {
+            Outcome::Committed { revision } => UpdateAttempt::Done(WrittenObject {
                 value,
                 revision: Some(if removes { entry.modified } else { revision }),
             }),
-            Outcome::Conflict { current, .. } => Attempt::Conflict(current),
+            Outcome::Conflict { current, .. } => UpdateAttempt::Conflict(current),
         })
     }
 
@@ -183,7 +183,7 @@ impl<S: Store> ResourceStore<S> {
         if !self.admission.mutates(&attributes) {
             return Ok(false);
         }
-        if request.ownership == Ownership::Recorded {
+        if request.ownership == ManagedFieldsSource::Recorded {
             let mut prepared = new.clone();
             self.prepare_update(request, &mut prepared, old, context);
             self.record_managed_fields(request, Some(old), &mut prepared)?;
@@ -217,7 +217,7 @@ impl<S: Store> ResourceStore<S> {
             metadata_mut(object).insert("resourceVersion".to_owned(), entry.modified.to_string().into());
         };
         let endpoint = request.endpoint;
-        let mut new = if endpoint.face().is_hub() {
+        let mut new = if endpoint.served_version().is_hub() {
             set_revision(old);
             let changed = change.apply(old);
             metadata_mut(old).remove("resourceVersion");
@@ -226,8 +226,8 @@ impl<S: Store> ResourceStore<S> {
             let mut current = endpoint.from_hub(old.clone())?;
             set_revision(&mut current);
             let mut changed = change.apply_converted(&current, old)?;
-            request.prepare_in_face(&mut changed, &current);
-            self.reject_invalid_in_face(request, &changed, Some(&current))?;
+            request.prepare_in_served_version(&mut changed, &current);
+            self.validate_in_served_version(request, &changed, Some(&current))?;
             endpoint.into_hub(changed, Some(old), self.clock.now())?
         };
 
@@ -239,14 +239,14 @@ impl<S: Store> ResourceStore<S> {
             return Err(ApiError::immutable_uid(
                 endpoint.group_kind(),
                 name,
-                &endpoint.other_uid(sent_uid),
+                &endpoint.convert_uid(sent_uid),
             ));
         }
         self.check_identity(key.namespace(), key.name(), &mut new)?;
         if is_other_uid {
             let (sent_uid, uid) = (
-                endpoint.other_uid(metadata_text(&new, "uid")),
-                endpoint.other_uid(uid),
+                endpoint.convert_uid(metadata_text(&new, "uid")),
+                endpoint.convert_uid(uid),
             );
             return Err(conflict(
                 &request,
@@ -272,17 +272,17 @@ impl<S: Store> ResourceStore<S> {
         // `prepare_update` restores from the stored object what an update may not change. Managed fields that have already been
         // computed for this write must survive that.
         match request.ownership {
-            Ownership::Applied => {
+            ManagedFieldsSource::Applied => {
                 let entries = metadata_mut(new).remove("managedFields");
                 self.prepare_update(request, new, old, context);
                 set_managed_fields(new, entries);
             }
-            Ownership::Recorded => self.prepare_update(request, new, old, context),
+            ManagedFieldsSource::Recorded => self.prepare_update(request, new, old, context),
         }
         self.validate_and_record(request, Some(old), new, |new| {
             self.update_errors(request.part, new, old, context)
         })?;
-        if request.part == Part::Main {
+        if request.part == ObjectPart::Main {
             for warning in self.resource.strategy.warnings_on_update(new, old) {
                 request.caller.warnings.add(warning);
             }
@@ -300,11 +300,11 @@ impl<S: Store> ResourceStore<S> {
         context: &WriteContext,
     ) {
         match request.part {
-            Part::Status => {
+            ObjectPart::Status => {
                 metadata::keep_all_but_status(new, old);
                 self.resource.strategy.prepare_for_status_update(new, old);
             }
-            Part::Main => {
+            ObjectPart::Main => {
                 metadata::restore_immutable(new, old);
                 drop_duplicate_owners(request, new);
                 if self.resource.has_status {
@@ -316,9 +316,9 @@ impl<S: Store> ResourceStore<S> {
         }
     }
 
-    fn update_errors(&self, part: Part, new: &Value, old: &Value, context: &WriteContext) -> ErrorList {
+    fn update_errors(&self, part: ObjectPart, new: &Value, old: &Value, context: &WriteContext) -> ErrorList {
         let strategy = &self.resource.strategy;
-        if part == Part::Status {
+        if part == ObjectPart::Status {
             return strategy.validate_status_update(new, old, context);
         }
         let errors = strategy.validate_update(new, old, context);
@@ -330,18 +330,18 @@ impl<S: Store> ResourceStore<S> {
     }
 
     /// Checks the rules that only the version of the request has. Both objects are in that version.
-    pub(super) fn reject_invalid_in_face(
+    pub(super) fn validate_in_served_version(
         &self,
         request: WriteRequest<'_>,
         new: &Value,
         old: Option<&Value>,
     ) -> Result<(), ApiError> {
         let endpoint = request.endpoint;
-        if endpoint.face().is_hub() {
+        if endpoint.served_version().is_hub() {
             return Ok(());
         }
         let strategy = &self.resource.strategy;
-        let errors = strategy.validate_face(endpoint.face(), request.part, new, old);
+        let errors = strategy.validate_served_version(endpoint.served_version(), request.part, new, old);
         if errors.is_empty() {
             return Ok(());
         }
@@ -357,12 +357,12 @@ impl<S: Store> ResourceStore<S> {
         old: Option<&Value>,
     ) -> Result<(), ApiError> {
         let endpoint = request.endpoint;
-        if endpoint.face().is_hub() {
+        if endpoint.served_version().is_hub() {
             return Ok(());
         }
         let mutated = endpoint.from_hub(mutated.clone())?;
         let old = old.map(|old| endpoint.from_hub(old.clone())).transpose()?;
-        self.reject_invalid_in_face(request, &mutated, old.as_ref())
+        self.validate_in_served_version(request, &mutated, old.as_ref())
     }
 
     fn check_revision(

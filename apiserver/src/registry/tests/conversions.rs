@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use crate::fixtures::noon;
 use crate::registry::endpoint::Endpoint;
 use crate::registry::kinds::REGISTRATIONS;
-use crate::registry::part::Part;
+use crate::registry::part::ObjectPart;
 use crate::registry::registration::Registration;
 use crate::registry::resource::Resource;
 
@@ -91,12 +91,13 @@ fn strings(list: &Value) -> Vec<&str> {
 fn object(endpoint: &Endpoint, registration: &Registration, n: usize, random: &mut fastrand::Rng) -> Value {
     let kind = registration.kind();
     let face = kind.faces.iter().find(|face| {
-        face.version == endpoint.face().version
-            && face.alias.map_or(kind.plural, |alias| alias.names.plural) == endpoint.face().names.plural
+        face.version == endpoint.served_version().version
+            && face.alias.map_or(kind.plural, |alias| alias.names.plural)
+                == endpoint.served_version().names.plural
     });
     let face = face.unwrap();
     let mut object = json!({
-        "apiVersion": &*endpoint.face().api_version,
+        "apiVersion": &*endpoint.served_version().api_version,
         "kind": endpoint.kind(),
         "metadata": {
             "name": (registration.sample().name)(n),
@@ -179,7 +180,7 @@ fn every_accepted_object_survives_the_hub_and_every_version() {
                 let base = (registration.sample().spec)(n % 100);
                 let mut hub = json!({"apiVersion": "", "kind": "", "metadata": {"name": (registration.sample().name)(n % 100)},
                     "spec": base});
-                resource.storage_face().schema.default(&mut hub);
+                resource.storage_version().schema.default(&mut hub);
                 let valid = endpoint.from_hub(hub).unwrap();
                 let mut object = object(&endpoint, registration, n % 100, &mut random);
                 object["metadata"]["name"] = valid["metadata"]["name"].clone();
@@ -187,12 +188,22 @@ fn every_accepted_object_survives_the_hub_and_every_version() {
                 endpoint.conform(&mut object).unwrap();
                 let strategy = &resource.strategy;
                 // What a new object may not have is not converted.
-                for error in &strategy.validate_face(endpoint.face(), Part::Main, &object, None) {
+                for error in &strategy.validate_served_version(
+                    endpoint.served_version(),
+                    ObjectPart::Main,
+                    &object,
+                    None,
+                ) {
                     if let Some(member) = error.field().strip_prefix("spec.") {
                         object["spec"].as_object_mut().unwrap().remove(member);
                     }
                 }
-                let errors = strategy.validate_face(endpoint.face(), Part::Status, &object, None);
+                let errors = strategy.validate_served_version(
+                    endpoint.served_version(),
+                    ObjectPart::Status,
+                    &object,
+                    None,
+                );
                 if !errors.is_empty() {
                     continue;
                 }

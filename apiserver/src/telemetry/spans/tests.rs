@@ -29,12 +29,12 @@ fn user(group: &str) -> UserInfo {
     }
 }
 
-fn spans(endpoint: &str, per_million: u32) -> Arc<Spans> {
+fn spans(endpoint: &str, per_million: u32) -> Arc<RequestTracer> {
     let settings = TracingSettings {
         endpoint: endpoint.to_owned(),
         per_million,
     };
-    Spans::start(&settings, "pod-0").unwrap()
+    RequestTracer::start(&settings, "pod-0").unwrap()
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -64,8 +64,8 @@ async fn spans_arrive_at_the_collector_with_those_inside() {
     let spans = spans(&address, 1_000_000);
     let request = spans.begin(&info("POST /apis/g/v/rs"), &headers("00"), &user("friends"), "id");
     let carried = request
-        .around(within("Create", async {
-            within("Transact", async {}).await;
+        .instrument(in_child_span("Create", async {
+            in_child_span("Transact", async {}).await;
             let mut headers = HeaderMap::new();
             propagate(&mut headers);
             headers
@@ -121,9 +121,9 @@ async fn requests_go_on_without_a_collector() {
     let address = listener.local_addr().unwrap().to_string();
     drop(listener);
     let spans = spans(&address, 1_000_000);
-    for _ in 0..2 * WAITING {
+    for _ in 0..2 * MAX_QUEUED_SPANS {
         let request = spans.begin(&info("GET /apis/g/v/rs"), &HeaderMap::new(), &user("g"), "id");
-        assert_eq!(request.around(within("List", async { 7 })).await, 7);
+        assert_eq!(request.instrument(in_child_span("List", async { 7 })).await, 7);
     }
     spans.close().await;
 }
@@ -131,7 +131,7 @@ async fn requests_go_on_without_a_collector() {
 #[tokio::test]
 async fn nothing_is_carried_on_outside_of_a_traced_request() {
     let mut headers = HeaderMap::new();
-    assert_eq!(within("Create", async { 7 }).await, 7);
+    assert_eq!(in_child_span("Create", async { 7 }).await, 7);
     propagate(&mut headers);
     assert!(headers.is_empty());
 }

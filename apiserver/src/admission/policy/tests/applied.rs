@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use prometheus_client::registry::Registry;
 
 use super::*;
-use crate::admission::attributes::{Attributes, Phase};
-use crate::admission::creation::Creation;
-use crate::admission::plugin::{MutatingPlugin as _, Mutation, ValidatingPlugin as _};
+use crate::admission::attributes::{AdmissionAttributes, Phase};
+use crate::admission::creation::CreateFixture;
+use crate::admission::plugin::{MutatingPass, MutatingPlugin as _, ValidatingPlugin as _};
 use crate::admission::policy::PolicyContext;
 use crate::admission::policy::mutating::MutatingPolicies;
 use crate::admission::policy::validating::ValidatingPolicies;
@@ -52,15 +52,15 @@ pub(super) async fn applied(policy: Value, bindings: impl IntoIterator<Item = Va
     .into();
     let (context, registry) = context(&fake);
     let host: Arc<dyn Host> = fake;
-    let creation = Creation::new();
+    let creation = CreateFixture::new();
     let write = creation.write();
     let text = |error: ApiError| serde_json::to_string(error.status()).unwrap();
-    let attributes = |phase| Attributes::new(write, phase, &host, noon());
+    let attributes = |phase| AdmissionAttributes::new(write, phase, &host, noon());
     let validated = ValidatingPolicies::new(&context).unwrap();
     let validated = validated.validate(&attributes(Phase::Validating)).await;
     let mutated = MutatingPolicies::new(&context).unwrap();
     let mutated = mutated
-        .admit(&mut Mutation::new(attributes(Phase::Mutating)))
+        .admit(&mut MutatingPass::new(attributes(Phase::Mutating)))
         .await;
     let mut metrics = String::new();
     prometheus_client::encoding::text::encode(&mut metrics, &registry).unwrap();

@@ -2,7 +2,7 @@ use serde_json::json;
 
 use super::*;
 
-fn read_json(answer: &Value, version: ReviewVersion, is_mutating: bool) -> Result<Answer, String> {
+fn read_json(answer: &Value, version: ReviewVersion, is_mutating: bool) -> Result<WebhookResponse, String> {
     let body = answer.to_string();
     read(
         StatusCode::OK,

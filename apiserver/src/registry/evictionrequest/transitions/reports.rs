@@ -34,7 +34,7 @@ pub(super) fn validate(
             .iter()
             .find(|before| before.name == report.name)
             .unwrap_or(&none);
-        let activity = Activity {
+        let activity = ActiveBeforeAndAfter {
             was_active: old.active_interceptors.contains(&report.name),
             is_active: new.active_interceptors.contains(&report.name),
         };
@@ -74,7 +74,7 @@ fn name_errors(status: &EvictionRequestStatus, path: &FieldPath) -> ErrorList {
 
 /// Whether the interceptor was active before the update, and is after it.
 #[derive(Debug, Clone, Copy)]
-struct Activity {
+struct ActiveBeforeAndAfter {
     was_active: bool,
     is_active: bool,
 }
@@ -82,7 +82,7 @@ struct Activity {
 fn report_errors(
     new: &InterceptorStatus,
     old: &InterceptorStatus,
-    activity: Activity,
+    activity: ActiveBeforeAndAfter,
     rules: &StatusRules<'_>,
     path: &FieldPath,
 ) -> ErrorList {
@@ -105,7 +105,7 @@ fn report_errors(
         rules.now,
         &path.child("activationTime"),
     ));
-    errors.extend(stamp_error(
+    errors.extend(timestamp_error(
         new.start_time.as_ref(),
         old.start_time.as_ref(),
         rules.now,
@@ -119,7 +119,7 @@ fn report_errors(
         rules.now,
         &path.child("expectedFinishTime"),
     ));
-    errors.extend(stamp_error(
+    errors.extend(timestamp_error(
         new.completion_time.as_ref(),
         old.completion_time.as_ref(),
         rules.now,
@@ -145,7 +145,7 @@ fn activation_error(
             path,
             "must be set when the interceptor becomes active",
         )),
-        _ => stamp_error(
+        _ => timestamp_error(
             new.activation_time.as_ref(),
             old.activation_time.as_ref(),
             now,
@@ -155,7 +155,7 @@ fn activation_error(
 }
 
 /// A time that must be the current time when it is set, and is immutable afterwards.
-fn stamp_error(
+fn timestamp_error(
     new: Option<&Time>,
     old: Option<&Time>,
     now: Timestamp,

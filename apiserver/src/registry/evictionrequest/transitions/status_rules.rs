@@ -6,7 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use crate::registry::conditions::is_true;
 use crate::registry::evictionrequest::validation::heartbeat_deadline_seconds;
-use crate::registry::strategy::{Origin, WriteContext};
+use crate::registry::strategy::{VersionOrigin, WriteContext};
 
 pub(super) const IMMUTABLE: &str = "field is immutable";
 /// The largest accepted difference between a writer's clock and ours.
@@ -41,7 +41,7 @@ impl<'a> StatusRules<'a> {
             may_skip: spec
                 .deadline()
                 .is_some_and(|due| due.duration_since(context.now) <= CLOCK_SKEW),
-            limits_heartbeats: context.origin == Origin::Hub,
+            limits_heartbeats: context.origin == VersionOrigin::Hub,
         }
     }
 }

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use super::applied::context;
 use super::*;
 use crate::admission::policy::evaluation;
-use crate::admission::policy::lane::Lane;
+use crate::admission::policy::evaluation_pool::EvaluationPool;
 use crate::fixtures::FakeHost;
 use crate::host::AuthenticationConfig;
 
@@ -17,7 +17,7 @@ use crate::host::AuthenticationConfig;
 #[tokio::test]
 async fn a_policy_that_takes_long_delays_only_the_writes_that_it_is_for() {
     let (context, _) = context(&FakeHost::new(AuthenticationConfig::default()));
-    let (costly, other) = (Lane::of_one(), Lane::of_one());
+    let (costly, other) = (EvaluationPool::for_one_policy(), EvaluationPool::for_one_policy());
     let user = Arc::default();
     let (end, told) = sync_channel::<()>(1);
     let told = Arc::new(Mutex::new(told));

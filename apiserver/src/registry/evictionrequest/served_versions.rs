@@ -13,34 +13,39 @@ use drydock_proto::kinds::evictionrequest::evacuation::{
 use drydock_proto::kinds::evictionrequest::v1alpha1::{self, COMPLETE};
 use serde_json::{Value, json};
 
-use crate::registry::face::Face;
 use crate::registry::metadata::{metadata_mut, strings};
 use crate::registry::numbers::range_error;
-use crate::registry::part::Part;
-use crate::registry::strategy::Origin;
+use crate::registry::part::ObjectPart;
+use crate::registry::served_version::ServedVersion;
+use crate::registry::strategy::VersionOrigin;
 use crate::registry::view::text;
 
 /// The longest name of a finalizer after its prefix, in bytes.
 const MAX_FINALIZER_NAME: usize = 63;
 
 /// All errors of an object in a version that does not have the shape of the hub.
-pub(super) fn validate(face: &Face, part: Part, new: &Value, old: Option<&Value>) -> ErrorList {
+pub(super) fn validate(
+    served_version: &ServedVersion,
+    part: ObjectPart,
+    new: &Value,
+    old: Option<&Value>,
+) -> ErrorList {
     let mut errors = ErrorList::new();
-    let names = if face.alias.is_some() {
+    let names = if served_version.alias.is_some() {
         &EVACUATION
     } else {
         &V1ALPHA1
     };
     match part {
-        Part::Main => {
+        ObjectPart::Main => {
             errors.extend(interceptors_error(new, old, names.interceptors));
-            if face.alias.is_some() {
+            if served_version.alias.is_some() {
                 errors.extend(evacuation_errors(new, old));
             }
         }
-        Part::Status => {
+        ObjectPart::Status => {
             errors.extend(inactive_errors(new, old, names));
-            if face.alias.is_none() {
+            if served_version.alias.is_none() {
                 errors.extend(complete_error(new, old));
             }
         }
@@ -51,8 +56,12 @@ pub(super) fn validate(face: &Face, part: Part, new: &Value, old: Option<&Value>
 /// Replaces this version's default deadline in `sent` by the stored deadline, if that is the hub's default. The versions have
 /// different defaults and the field is immutable, so a requester that sends its own version's default could otherwise not join
 /// such a request. Returns a warning if `sent` was changed.
-pub(super) fn keep_default_deadline(face: &Face, sent: &mut Value, current: &Value) -> Option<String> {
-    let (field, default) = match face.alias {
+pub(super) fn keep_default_deadline(
+    served_version: &ServedVersion,
+    sent: &mut Value,
+    current: &Value,
+) -> Option<String> {
+    let (field, default) = match served_version.alias {
         Some(_) => ("progressDeadlineSeconds", DEFAULT_PROGRESS_DEADLINE_SECONDS),
         None => (
             "heartbeatDeadlineSeconds",
@@ -96,21 +105,21 @@ pub(super) fn keep_evacuators(new: &mut Value, old: &Value) {
 }
 
 /// The path of the cancellation policy, for messages.
-pub(super) const fn policy_field(origin: Origin) -> &'static str {
+pub(super) const fn policy_field(origin: VersionOrigin) -> &'static str {
     match origin {
-        Origin::Alias => "status.evacuationCancellationPolicy",
-        Origin::Hub | Origin::OtherVersion => "status.evictionRequestCancellationPolicy",
+        VersionOrigin::Alias => "status.evacuationCancellationPolicy",
+        VersionOrigin::Hub | VersionOrigin::OtherVersion => "status.evictionRequestCancellationPolicy",
     }
 }
 
 /// What fields are called in a version.
-struct Names {
+struct VersionFieldNames {
     interceptors: &'static str,
     active: &'static str,
     reports: [&'static str; 3],
 }
 
-const V1ALPHA1: Names = Names {
+const V1ALPHA1: VersionFieldNames = VersionFieldNames {
     interceptors: "interceptors",
     active: "activeInterceptorName",
     reports: [
@@ -120,7 +129,7 @@ const V1ALPHA1: Names = Names {
     ],
 };
 
-const EVACUATION: Names = Names {
+const EVACUATION: VersionFieldNames = VersionFieldNames {
     interceptors: "evacuators",
     active: "activeEvacuatorClass",
     reports: [
@@ -151,7 +160,7 @@ fn interceptors_error(new: &Value, old: Option<&Value>, field: &str) -> Option<F
 
 /// Rejects a change of the progress fields or the message if no interceptor is or was active, since nobody could report them.
 /// Also rejects an active interceptor in a final request.
-fn inactive_errors(new: &Value, old: Option<&Value>, names: &Names) -> ErrorList {
+fn inactive_errors(new: &Value, old: Option<&Value>, names: &VersionFieldNames) -> ErrorList {
     let mut errors = ErrorList::new();
     let status = |object: Option<&Value>, field: &str| {
         let status = object.and_then(|object| object.get("status"));

@@ -3,21 +3,21 @@
 use drydock_machinery::policy_expression::{Input, Value as Cel};
 
 use super::{PolicyContext, input};
-use crate::admission::attributes::Attributes;
+use crate::admission::attributes::AdmissionAttributes;
 use crate::error::ApiError;
 use crate::registry::endpoint::Endpoint;
 
 /// The variables of a write.
-pub(super) struct Prepared<'a> {
+pub(super) struct CelInputs<'a> {
     context: &'a PolicyContext,
-    attributes: &'a Attributes<'a>,
+    attributes: &'a AdmissionAttributes<'a>,
     /// The variables built so far, keyed by the ID of the served version.
     inputs: Vec<(&'static str, Input)>,
     namespace: Option<Cel>,
 }
 
-impl<'a> Prepared<'a> {
-    pub(super) const fn new(context: &'a PolicyContext, attributes: &'a Attributes<'a>) -> Self {
+impl<'a> CelInputs<'a> {
+    pub(super) const fn new(context: &'a PolicyContext, attributes: &'a AdmissionAttributes<'a>) -> Self {
         Self {
             context,
             attributes,
@@ -35,12 +35,12 @@ impl<'a> Prepared<'a> {
         endpoint: &Endpoint,
         sees_namespace: bool,
     ) -> Result<Input, ApiError> {
-        let id = endpoint.face().id();
+        let id = endpoint.served_version().id();
         let known = self.inputs.iter().find(|(known, _)| *known == id);
         let mut input = if let Some((_, input)) = known {
             input.clone()
         } else {
-            let input = input::of(self.attributes, endpoint)?;
+            let input = input::cel_input(self.attributes, endpoint)?;
             self.inputs.push((id, input.clone()));
             input
         };
@@ -58,7 +58,10 @@ impl<'a> Prepared<'a> {
 }
 
 /// The variable `namespaceObject`: null for objects without namespace.
-pub(super) async fn namespace(context: &PolicyContext, attributes: &Attributes<'_>) -> Result<Cel, ApiError> {
+pub(super) async fn namespace(
+    context: &PolicyContext,
+    attributes: &AdmissionAttributes<'_>,
+) -> Result<Cel, ApiError> {
     let name = attributes.write().namespace;
     if name.is_empty() {
         return Ok(Cel::Null);

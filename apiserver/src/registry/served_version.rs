@@ -23,7 +23,7 @@ pub struct Table {
 
 /// A served version of a resource: its schema, its columns, and its conversion to and from the stored form.
 #[derive(Debug)]
-pub struct Face {
+pub struct ServedVersion {
     /// The version, as in URLs.
     pub version: &'static str,
     /// `group/version`, as in `apiVersion`.
@@ -40,11 +40,11 @@ pub struct Face {
     pub table: Table,
     /// How objects convert between this version and the hub.
     pub conversion: Conversion,
-    /// Pairs of a field's path in the hub and its different path in this version. See [`drydock_proto::kinds::Face::paths`].
+    /// Pairs of a field's path in the hub and its different path in this version. See [`drydock_proto::kinds::ServedVersion::paths`].
     pub paths: &'static [(&'static str, &'static str)],
 }
 
-impl Face {
+impl ServedVersion {
     /// Whether this version has the shape of the hub.
     #[must_use]
     pub const fn is_hub(&self) -> bool {
@@ -125,10 +125,10 @@ fn without_indices(path: &str) -> String {
 }
 
 /// Sets `apiVersion`, and `kind` if the object has one, to those of the served version.
-fn set_type(object: &mut Value, face: &Face) {
-    set_text(object, "apiVersion", &face.api_version);
+fn set_type(object: &mut Value, served_version: &ServedVersion) {
+    set_text(object, "apiVersion", &served_version.api_version);
     if object.get("kind").is_some() {
-        set_text(object, "kind", face.names.kind);
+        set_text(object, "kind", served_version.names.kind);
     }
 }
 
@@ -176,12 +176,18 @@ mod tests {
             ("spec.type", "spec.type", "spec.type"),
         ];
         for (hub, first, evacuation) in cases {
-            let path = |plural: &str| resource.face(plural, "v1alpha1").unwrap().path(hub).into_owned();
+            let path = |plural: &str| {
+                resource
+                    .served_version(plural, "v1alpha1")
+                    .unwrap()
+                    .path(hub)
+                    .into_owned()
+            };
             assert_eq!(
                 (path("evictionrequests"), path("evacuations")),
                 (first.to_owned(), evacuation.to_owned())
             );
-            let stored = resource.storage_face();
+            let stored = resource.storage_version();
             assert_eq!(stored.path(hub), hub);
         }
     }

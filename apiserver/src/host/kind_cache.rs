@@ -10,14 +10,14 @@ use tokio_util::sync::CancellationToken;
 
 /// The versions in which a kind can be read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Versions {
+pub enum KindVersions {
     /// A fixed list of versions that this server supports, the preferred version first.
     Known(&'static [&'static str]),
     /// A version named by an object in the cluster, such as a policy's `paramKind`.
     Named(String),
 }
 
-impl Versions {
+impl KindVersions {
     /// The versions, the preferred one first.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         let (known, named) = match self {
@@ -30,7 +30,7 @@ impl Versions {
 
 /// Identifies a kind to watch or read in kube-apiserver.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct FollowedKind {
+pub struct HostKind {
     /// API group; empty for core.
     pub group: Cow<'static, str>,
     /// Plural.
@@ -38,10 +38,10 @@ pub struct FollowedKind {
     /// Kind, in CamelCase.
     pub kind: Cow<'static, str>,
     /// The versions to try, the preferred one first. The fields that this server reads must be the same in all of them.
-    pub versions: Versions,
+    pub versions: KindVersions,
 }
 
-impl FollowedKind {
+impl HostKind {
     /// A kind of group `admissionregistration.k8s.io`.
     #[must_use]
     pub const fn of_admission(
@@ -53,30 +53,30 @@ impl FollowedKind {
             group: Cow::Borrowed("admissionregistration.k8s.io"),
             resource: Cow::Borrowed(resource),
             kind: Cow::Borrowed(kind),
-            versions: Versions::Known(versions),
+            versions: KindVersions::Known(versions),
         }
     }
 }
 
 /// A snapshot of all objects of one kind.
 #[derive(Debug, Default)]
-pub struct Objects {
+pub struct KindSnapshot {
     /// The snapshot's sequence number, which grows with every change.
-    pub number: u64,
+    pub sequence: u64,
     /// Complete objects, sorted by namespace and name.
     pub items: Vec<Arc<Value>>,
 }
 
 /// A watch cache of one kind. Dropping it ends the task that watches kube-apiserver.
-pub struct Followed {
-    kind: FollowedKind,
-    objects: ArcSwap<Objects>,
+pub struct KindCache {
+    kind: HostKind,
+    objects: ArcSwap<KindSnapshot>,
     synced: watch::Sender<bool>,
     problem: Mutex<String>,
     unused: CancellationToken,
 }
 
-impl std::fmt::Debug for Followed {
+impl std::fmt::Debug for KindCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Followed")
             .field("kind", &self.kind)
@@ -85,16 +85,16 @@ impl std::fmt::Debug for Followed {
     }
 }
 
-impl Drop for Followed {
+impl Drop for KindCache {
     fn drop(&mut self) {
         self.unused.cancel();
     }
 }
 
-impl Followed {
+impl KindCache {
     /// No objects, not loaded yet.
     #[must_use]
-    pub fn new(kind: FollowedKind) -> Self {
+    pub fn new(kind: HostKind) -> Self {
         Self {
             kind,
             objects: ArcSwap::default(),
@@ -106,7 +106,7 @@ impl Followed {
 
     /// The kind.
     #[must_use]
-    pub const fn kind(&self) -> &FollowedKind {
+    pub const fn kind(&self) -> &HostKind {
         &self.kind
     }
 
@@ -118,15 +118,15 @@ impl Followed {
 
     /// The objects now.
     #[must_use]
-    pub fn objects(&self) -> arc_swap::Guard<Arc<Objects>> {
+    pub fn objects(&self) -> arc_swap::Guard<Arc<KindSnapshot>> {
         self.objects.load()
     }
 
     /// Replaces all objects, and marks the cache as synced. Only the task that runs the watch may call this.
     pub fn replace(&self, mut items: Vec<Arc<Value>>) {
         items.sort_by(|one, other| identity(one).cmp(&identity(other)));
-        let number = self.objects.load().number + 1;
-        self.objects.store(Arc::new(Objects { number, items }));
+        let sequence = self.objects.load().sequence + 1;
+        self.objects.store(Arc::new(KindSnapshot { sequence, items }));
         self.set_problem(String::new());
         self.synced.send_replace(true);
     }
@@ -150,7 +150,7 @@ impl Followed {
 
     /// For the readiness check: `resource.group`, followed by the last load error, if any.
     #[must_use]
-    pub fn state(&self) -> String {
+    pub fn readiness_text(&self) -> String {
         let problem = self.problem.lock().unwrap_or_else(PoisonError::into_inner);
         let separator = if problem.is_empty() { "" } else { ": " };
         format!("{}.{}{separator}{problem}", self.kind.resource, self.kind.group)
@@ -174,10 +174,10 @@ mod tests {
 
     #[tokio::test]
     async fn objects_are_sorted_and_loaded_by_the_first_list() {
-        let followed = Followed::new(FollowedKind::of_admission("things", "Thing", &["v1"]));
+        let followed = KindCache::new(HostKind::of_admission("things", "Thing", &["v1"]));
         followed.set_problem("no right".to_owned());
         assert_eq!(
-            (followed.is_synced(), followed.state()),
+            (followed.is_synced(), followed.readiness_text()),
             (false, "things.admissionregistration.k8s.io: no right".to_owned())
         );
         let named = |name: &str| Arc::new(json!({"metadata": {"name": name}}));
@@ -185,10 +185,10 @@ mod tests {
         followed.synced().await;
         let objects = followed.objects();
         assert_eq!(
-            (objects.number, &objects.items),
+            (objects.sequence, &objects.items),
             (1, &vec![named("a"), named("b")])
         );
-        assert_eq!(followed.state(), "things.admissionregistration.k8s.io");
+        assert_eq!(followed.readiness_text(), "things.admissionregistration.k8s.io");
         let unused = followed.unused();
         drop(objects);
         drop(followed);

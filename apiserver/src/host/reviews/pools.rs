@@ -1,6 +1,6 @@
 //! Concurrency and rate limits for the token and access reviews that this server sends to kube-apiserver.
 //!
-//! Token reviews, access reviews of authenticated users and access reviews of anonymous users each have their own pool (`Lane`),
+//! Token reviews, access reviews of authenticated users and access reviews of anonymous users each have their own pool (`ReviewPool`),
 //! so that clients without valid credentials cannot delay the access reviews of authenticated users. An authenticated user gets
 //! only a share of the calls in flight, and that user's further reviews wait in a bounded queue.
 
@@ -22,7 +22,7 @@ const MAX_WAIT: Duration = Duration::from_secs(5);
 
 /// The limits of one pool of reviews.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LaneLimits {
+pub(super) struct ReviewPoolLimits {
     /// How many reviews may be in flight to kube-apiserver at once.
     in_flight: usize,
     /// How many of those may be of one user.
@@ -36,7 +36,7 @@ pub(super) struct LaneLimits {
 }
 
 /// Reviews of tokens. Their users are not known yet; the addresses of clients have limits elsewhere.
-pub(super) const TOKENS: LaneLimits = LaneLimits {
+pub(super) const TOKENS: ReviewPoolLimits = ReviewPoolLimits {
     in_flight: 32,
     in_flight_per_user: 32,
     per_user: 512,
@@ -47,7 +47,7 @@ pub(super) const TOKENS: LaneLimits = LaneLimits {
 /// Access reviews of authenticated users. Most writes need a review, so the rate exceeds the rate at which kube-apiserver proxies
 /// requests; the limit on calls in flight protects kube-apiserver instead. A user's queue fits all requests that flow control
 /// admits by default.
-pub(super) const USERS: LaneLimits = LaneLimits {
+pub(super) const USERS: ReviewPoolLimits = ReviewPoolLimits {
     in_flight: 64,
     in_flight_per_user: 16,
     per_user: 512,
@@ -58,7 +58,7 @@ pub(super) const USERS: LaneLimits = LaneLimits {
     burst: 5000,
 };
 /// Access reviews of anonymous users.
-pub(super) const ANONYMOUS: LaneLimits = LaneLimits {
+pub(super) const ANONYMOUS: ReviewPoolLimits = ReviewPoolLimits {
     in_flight: 8,
     in_flight_per_user: 8,
     per_user: 32,
@@ -69,17 +69,17 @@ pub(super) const ANONYMOUS: LaneLimits = LaneLimits {
 
 /// A pool of reviews with its own concurrency and rate limits.
 #[derive(Debug)]
-pub(super) struct Lane {
-    limits: LaneLimits,
+pub(super) struct ReviewPool {
+    limits: ReviewPoolLimits,
     calls: Arc<Semaphore>,
     /// The rate limiter's token bucket, as the time at which the bucket is full again.
-    paid_until: Mutex<Instant>,
-    users: Mutex<HashMap<String, Share>>,
+    bucket_full_at: Mutex<Instant>,
+    users: Mutex<HashMap<String, UserShare>>,
 }
 
 /// One user's share of the pool.
 #[derive(Debug)]
-struct Share {
+struct UserShare {
     /// How many of the user's reviews are waiting or in flight.
     reviews: usize,
     calls: Arc<Semaphore>,
@@ -87,19 +87,19 @@ struct Share {
 
 /// Counts one review against the limits of its user and its pool, until dropped.
 #[derive(Debug)]
-pub(super) struct Call {
-    lane: Arc<Lane>,
+pub(super) struct ReviewPermit {
+    pool: Arc<ReviewPool>,
     user: String,
     /// The user's permit and the pool's permit.
     permits: Option<[OwnedSemaphorePermit; 2]>,
 }
 
-impl Lane {
-    pub(super) fn new(limits: LaneLimits) -> Arc<Self> {
+impl ReviewPool {
+    pub(super) fn new(limits: ReviewPoolLimits) -> Arc<Self> {
         Arc::new(Self {
             limits,
             calls: Arc::new(Semaphore::new(limits.in_flight)),
-            paid_until: Mutex::new(Instant::now()),
+            bucket_full_at: Mutex::new(Instant::now()),
             users: Mutex::default(),
         })
     }
@@ -108,7 +108,7 @@ impl Lane {
     ///
     /// # Errors
     /// [`HostError::Overloaded`] when it would wait too long.
-    pub(super) async fn enter(self: &Arc<Self>, user: &str) -> Result<Call, HostError> {
+    pub(super) async fn acquire(self: &Arc<Self>, user: &str) -> Result<ReviewPermit, HostError> {
         let (mut call, of_user) = self.begin(user).ok_or(HostError::Overloaded)?;
         // The user's permit first, so that one user's backlog does not queue ahead of other users.
         let permits = timeout(self.limits.queue_time, async {
@@ -116,7 +116,7 @@ impl Lane {
             Some([of_user, Arc::clone(&self.calls).acquire_owned().await.ok()?])
         });
         call.permits = Some(permits.await.ok().flatten().ok_or(HostError::Overloaded)?);
-        let pause = self.pay().ok_or(HostError::Overloaded)?;
+        let pause = self.take_token().ok_or(HostError::Overloaded)?;
         // Even a sleep of zero can last until the timer's next millisecond.
         if !pause.is_zero() {
             sleep(pause).await;
@@ -124,9 +124,9 @@ impl Lane {
         Ok(call)
     }
 
-    fn begin(self: &Arc<Self>, user: &str) -> Option<(Call, Arc<Semaphore>)> {
+    fn begin(self: &Arc<Self>, user: &str) -> Option<(ReviewPermit, Arc<Semaphore>)> {
         let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
-        let share = users.entry(user.to_owned()).or_insert_with(|| Share {
+        let share = users.entry(user.to_owned()).or_insert_with(|| UserShare {
             reviews: 0,
             calls: Arc::new(Semaphore::new(self.limits.in_flight_per_user)),
         });
@@ -134,8 +134,8 @@ impl Lane {
             return None;
         }
         share.reviews += 1;
-        let call = Call {
-            lane: Arc::clone(self),
+        let call = ReviewPermit {
+            pool: Arc::clone(self),
             user: user.to_owned(),
             permits: None,
         };
@@ -144,22 +144,22 @@ impl Lane {
 
     /// Takes a token from the rate limiter, and returns how long to wait for it. If the wait would exceed `MAX_WAIT`, takes no
     /// token and returns `None`.
-    fn pay(&self) -> Option<Duration> {
+    fn take_token(&self) -> Option<Duration> {
         let price = Duration::from_secs(1) / self.limits.per_second;
-        let mut paid_until = self.paid_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bucket_full_at = self.bucket_full_at.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        let ahead = paid_until.saturating_duration_since(now);
+        let ahead = bucket_full_at.saturating_duration_since(now);
         let pause = (ahead + price).saturating_sub(price * self.limits.burst);
         (pause <= MAX_WAIT).then(|| {
-            *paid_until = now + ahead + price;
+            *bucket_full_at = now + ahead + price;
             pause
         })
     }
 }
 
-impl Drop for Call {
+impl Drop for ReviewPermit {
     fn drop(&mut self) {
-        let mut users = self.lane.users.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut users = self.pool.users.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(share) = users.get_mut(&self.user) {
             share.reviews -= 1;
             if share.reviews == 0 {
@@ -178,14 +178,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn known_users_get_thousands_of_reviews_without_a_pause() {
-        assert_eq!(sent(&Lane::new(USERS), 3000).await[0], 3000);
+        assert_eq!(sent(&ReviewPool::new(USERS), 3000).await[0], 3000);
     }
 
     /// Sends reviews of different users at once; how many were sent after each second.
-    async fn sent(lane: &Arc<Lane>, count: usize) -> Vec<usize> {
+    async fn sent(pool: &Arc<ReviewPool>, count: usize) -> Vec<usize> {
         let begun = Instant::now();
         let calls = (0..count).map(async |number| {
-            let call = lane.enter(&format!("u{number}")).await.ok()?;
+            let call = pool.acquire(&format!("u{number}")).await.ok()?;
             let second = begun.elapsed().as_millis().div_ceil(1000);
             drop(call);
             Some(second)
@@ -199,29 +199,29 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_burst_is_sent_at_once_and_the_rest_at_the_rate() {
-        let lane = Lane::new(ANONYMOUS);
-        assert_eq!(sent(&lane, 100).await, [40, 20, 20, 20, 0, 0, 0, 0, 0, 0]);
+        let pool = ReviewPool::new(ANONYMOUS);
+        assert_eq!(sent(&pool, 100).await, [40, 20, 20, 20, 0, 0, 0, 0, 0, 0]);
         // What would wait longer than five seconds is not sent.
         tokio::time::advance(Duration::from_mins(1)).await;
-        let seconds = sent(&lane, 1000).await;
+        let seconds = sent(&pool, 1000).await;
         assert!(seconds.iter().sum::<usize>() <= 40 + 20 * 11, "{seconds:?}");
-        assert!(lane.users.lock().unwrap().is_empty());
+        assert!(pool.users.lock().unwrap().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_user_has_a_part_of_the_lane() {
-        let lane = Lane::new(USERS);
+        let pool = ReviewPool::new(USERS);
         let mut calls = Vec::new();
         let mut waiting = Vec::new();
         for _ in 0..USERS.per_user {
-            let mut entering = Box::pin(unconstrained(lane.enter("greedy")));
+            let mut entering = Box::pin(unconstrained(pool.acquire("greedy")));
             match entering.as_mut().now_or_never() {
                 Some(call) => calls.push(call.unwrap()),
                 None => waiting.push(entering),
             }
         }
         assert_eq!(calls.len(), USERS.in_flight / 4);
-        let at_once = |user| lane.enter(user).now_or_never();
+        let at_once = |user| pool.acquire(user).now_or_never();
         assert!(matches!(at_once("greedy"), Some(Err(HostError::Overloaded))));
         assert!(matches!(at_once("modest"), Some(Ok(_))));
         // A finished call admits one that waits. The others give up in time, and leave nothing behind.
@@ -230,19 +230,19 @@ mod tests {
         assert_eq!(join_all(waiting).await.into_iter().flatten().count(), 1);
         assert_eq!(begun.elapsed(), USERS.queue_time);
         calls.clear();
-        assert!(lane.users.lock().unwrap().is_empty());
-        assert_eq!(lane.calls.available_permits(), USERS.in_flight);
+        assert!(pool.users.lock().unwrap().is_empty());
+        assert_eq!(pool.calls.available_permits(), USERS.in_flight);
     }
 
     #[tokio::test(start_paused = true)]
     async fn reviews_that_the_host_does_not_answer_do_not_hold_others_for_long() {
-        let lane = Lane::new(ANONYMOUS);
+        let pool = ReviewPool::new(ANONYMOUS);
         let mut held = Vec::new();
         for number in 0..ANONYMOUS.in_flight {
-            held.push(lane.enter(&format!("u{number}")).await.unwrap());
+            held.push(pool.acquire(&format!("u{number}")).await.unwrap());
         }
         let begun = Instant::now();
-        assert!(matches!(lane.enter("late").await, Err(HostError::Overloaded)));
+        assert!(matches!(pool.acquire("late").await, Err(HostError::Overloaded)));
         assert_eq!(begun.elapsed(), MAX_WAIT);
     }
 }

@@ -18,36 +18,36 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::encode_once::{EncoderId, WatchKind};
-use super::history::{CacheEvent, Entered};
-use super::object::Term;
+use super::history::{CacheEvent, FirstEventTimes};
+use super::object::IndexKey;
 use super::selection::{Scope, Selection};
 
 /// How long a class without watches is kept, for informers that reconnect.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_CLASS_TTL: Duration = Duration::from_secs(10);
 
 /// The least time between two wake-ups of a class, per watch in it: 1 ms for 50 watches. With many watches a wake-up
 /// costs more than an event, so events are collected in between.
-const PACE_PER_WATCH: Duration = Duration::from_micros(20);
+const WAKE_INTERVAL_PER_WATCH: Duration = Duration::from_micros(20);
 
 /// The longest time between two wake-ups.
-const SLOWEST_PACE: Duration = Duration::from_millis(50);
+const MAX_WAKE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How many packed buffers a class keeps for its watches to share.
-const SHARED_CHUNKS: usize = 4;
+const MAX_SHARED_BUFFERS: usize = 4;
 
 /// The entries that each class log may hold, however many classes there are.
 const MIN_ENTRIES: usize = 32;
 
 /// An event in a class log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct ClassLogEntry {
     pub(super) position: u64,
     pub(super) kind: WatchKind,
 }
 
 /// Frames packed for one encoder, for other watches of the class at the same position.
 #[derive(Debug, Clone)]
-pub(super) struct Chunk {
+pub(super) struct SharedBuffer {
     pub(super) encoder: EncoderId,
     /// The position of its first event.
     pub(super) from: u64,
@@ -55,11 +55,11 @@ pub(super) struct Chunk {
     pub(super) last: u64,
     pub(super) last_revision: Revision,
     /// When its first event of each kind entered the cache.
-    pub(super) entered: Entered,
+    pub(super) first_event_times: FirstEventTimes,
     pub(super) bytes: Bytes,
 }
 
-impl Chunk {
+impl SharedBuffer {
     fn weight(&self) -> u64 {
         u64::try_from(size_of::<Self>() + self.bytes.len()).unwrap_or(u64::MAX)
     }
@@ -67,37 +67,37 @@ impl Chunk {
 
 /// The packed buffers of a class. Their bytes are counted together with those of all other classes.
 #[derive(Debug)]
-struct Chunks {
-    list: VecDeque<Chunk>,
-    held: Arc<AtomicU64>,
+struct SharedBuffers {
+    list: VecDeque<SharedBuffer>,
+    total_bytes: Arc<AtomicU64>,
     /// The most that all classes together may hold, in bytes.
     budget: u64,
 }
 
-impl Chunks {
-    fn push(&mut self, chunk: Chunk) {
-        let is_same = |other: &Chunk| other.encoder == chunk.encoder && other.from == chunk.from;
+impl SharedBuffers {
+    fn push(&mut self, buffer: SharedBuffer) {
+        let is_same = |other: &SharedBuffer| other.encoder == buffer.encoder && other.from == buffer.from;
         self.remove(is_same);
-        if self.list.len() >= SHARED_CHUNKS
+        if self.list.len() >= MAX_SHARED_BUFFERS
             && let Some(oldest) = self.list.pop_front()
         {
-            self.held.fetch_sub(oldest.weight(), Ordering::Relaxed);
+            self.total_bytes.fetch_sub(oldest.weight(), Ordering::Relaxed);
         }
         // Over the budget the buffer is not shared, and each watch packs its own.
-        let weight = chunk.weight();
-        if self.held.fetch_add(weight, Ordering::Relaxed) + weight > self.budget {
-            self.held.fetch_sub(weight, Ordering::Relaxed);
+        let weight = buffer.weight();
+        if self.total_bytes.fetch_add(weight, Ordering::Relaxed) + weight > self.budget {
+            self.total_bytes.fetch_sub(weight, Ordering::Relaxed);
         } else {
-            self.list.push_back(chunk);
+            self.list.push_back(buffer);
         }
     }
 
-    fn remove(&mut self, is_removed: impl Fn(&Chunk) -> bool) {
-        let held = &self.held;
-        self.list.retain(|chunk| {
-            let is_removed = is_removed(chunk);
+    fn remove(&mut self, is_removed: impl Fn(&SharedBuffer) -> bool) {
+        let total_bytes = &self.total_bytes;
+        self.list.retain(|buffer| {
+            let is_removed = is_removed(buffer);
             if is_removed {
-                held.fetch_sub(chunk.weight(), Ordering::Relaxed);
+                total_bytes.fetch_sub(buffer.weight(), Ordering::Relaxed);
             }
             !is_removed
         });
@@ -108,7 +108,7 @@ impl Chunks {
     }
 }
 
-impl Drop for Chunks {
+impl Drop for SharedBuffers {
     fn drop(&mut self) {
         self.clear();
     }
@@ -116,11 +116,11 @@ impl Drop for Chunks {
 
 /// What a class log has for a cursor.
 #[derive(Debug)]
-pub(super) enum Taken {
+pub(super) enum ClassLogRead {
     /// Entries at and after the cursor; never empty.
-    Entries(Vec<Entry>),
+    Entries(Vec<ClassLogEntry>),
     /// The frames of the next entries, already packed by another watch.
-    Chunk(Chunk),
+    Buffer(SharedBuffer),
     /// The log has no entries at or after the cursor.
     Nothing,
     /// The log begins after the cursor, at this position.
@@ -129,33 +129,33 @@ pub(super) enum Taken {
 
 /// All watches with one selection. See the module.
 #[derive(Debug)]
-pub(super) struct Class {
+pub(super) struct WatchClass {
     pub(super) selection: Selection,
-    log: Mutex<Log>,
+    log: Mutex<ClassLog>,
     wake: watch::Sender<u64>,
     watchers: AtomicUsize,
 }
 
 #[derive(Debug)]
-struct Log {
+struct ClassLog {
     covered_from: u64,
-    entries: VecDeque<Entry>,
-    chunks: Chunks,
+    entries: VecDeque<ClassLogEntry>,
+    buffers: SharedBuffers,
     /// Entries were added since the watches were last woken.
-    is_touched: bool,
+    has_new_entries: bool,
     woken_at: Option<Instant>,
     idle_since: Option<Instant>,
 }
 
-impl Class {
-    fn new(selection: Selection, covered_from: u64, chunks: Chunks) -> Self {
+impl WatchClass {
+    fn new(selection: Selection, covered_from: u64, buffers: SharedBuffers) -> Self {
         Self {
             selection,
-            log: Mutex::new(Log {
+            log: Mutex::new(ClassLog {
                 covered_from,
                 entries: VecDeque::new(),
-                chunks,
-                is_touched: false,
+                buffers,
+                has_new_entries: false,
                 woken_at: None,
                 idle_since: None,
             }),
@@ -164,33 +164,34 @@ impl Class {
         }
     }
 
-    fn log(&self) -> MutexGuard<'_, Log> {
+    fn log(&self) -> MutexGuard<'_, ClassLog> {
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What the log has for a cursor at `next`; at most `max` entries.
-    pub(super) fn take(&self, next: u64, encoder: EncoderId, max: usize) -> Taken {
+    pub(super) fn take(&self, next: u64, encoder: EncoderId, max: usize) -> ClassLogRead {
         let log = self.log();
         if next < log.covered_from {
-            return Taken::CoveredFrom(log.covered_from);
+            return ClassLogRead::CoveredFrom(log.covered_from);
         }
         let start = log.entries.partition_point(|entry| entry.position < next);
         let Some(first) = log.entries.get(start) else {
-            return Taken::Nothing;
+            return ClassLogRead::Nothing;
         };
-        let mut chunks = log.chunks.list.iter();
-        if let Some(chunk) = chunks.find(|chunk| chunk.encoder == encoder && chunk.from == first.position) {
-            return Taken::Chunk(chunk.clone());
+        let mut chunks = log.buffers.list.iter();
+        if let Some(buffer) = chunks.find(|buffer| buffer.encoder == encoder && buffer.from == first.position)
+        {
+            return ClassLogRead::Buffer(buffer.clone());
         }
-        Taken::Entries(log.entries.range(start..).take(max).copied().collect())
+        ClassLogRead::Entries(log.entries.range(start..).take(max).copied().collect())
     }
 
     /// Keeps a packed buffer for other watches of the class.
-    pub(super) fn share(&self, chunk: Chunk) {
+    pub(super) fn share(&self, buffer: SharedBuffer) {
         if self.watchers.load(Ordering::Relaxed) < 2 {
             return;
         }
-        self.log().chunks.push(chunk);
+        self.log().buffers.push(buffer);
     }
 
     /// The position of the first event that a cursor at `next` has not taken; none when it is at the head.
@@ -215,14 +216,16 @@ impl Class {
     /// Wakes the watches if enough time has passed since the last wake-up. Otherwise returns the time at which they may be woken.
     pub(super) fn wake(&self, now: Instant) -> Option<Instant> {
         let watchers = u32::try_from(self.watchers.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
-        let pace = PACE_PER_WATCH.saturating_mul(watchers).min(SLOWEST_PACE);
+        let pace = WAKE_INTERVAL_PER_WATCH
+            .saturating_mul(watchers)
+            .min(MAX_WAKE_INTERVAL);
         {
             let mut log = self.log();
             if let Some(due) = log.woken_at.map(|at| at + pace).filter(|due| *due > now) {
                 return Some(due);
             }
             log.woken_at = Some(now);
-            log.is_touched = false;
+            log.has_new_entries = false;
         }
         self.wake_now();
         None
@@ -230,7 +233,7 @@ impl Class {
 
     /// Notes an event. Returns whether it is the first one since the watches were woken. When the log has `max`
     /// entries, the oldest are dropped; watches that still need them read the event history.
-    fn note(&self, entry: Entry, max: usize) -> bool {
+    fn append_entry(&self, entry: ClassLogEntry, max: usize) -> bool {
         let mut log = self.log();
         if log.entries.len() >= max {
             let dropped = log.entries.len() - max + max / 4 + 1;
@@ -239,7 +242,7 @@ impl Class {
             log.covered_from = last.map_or(log.covered_from, |last| last.position + 1);
         }
         log.entries.push_back(entry);
-        !std::mem::replace(&mut log.is_touched, true)
+        !std::mem::replace(&mut log.has_new_entries, true)
     }
 
     /// Drops packed buffers, and entries whose events the history has dropped.
@@ -255,17 +258,17 @@ impl Class {
             let twice = log.entries.len() * 2;
             log.entries.shrink_to(twice);
         }
-        log.chunks.clear();
+        log.buffers.clear();
     }
 
     fn bytes(&self) -> u64 {
-        u64::try_from(self.log().entries.capacity() * size_of::<Entry>()).unwrap_or(u64::MAX)
+        u64::try_from(self.log().entries.capacity() * size_of::<ClassLogEntry>()).unwrap_or(u64::MAX)
     }
 
     fn restart(&self, position: u64) {
         let mut log = self.log();
         log.entries.clear();
-        log.chunks.clear();
+        log.buffers.clear();
         log.covered_from = position;
     }
 
@@ -277,29 +280,29 @@ impl Class {
             return false;
         }
         let since = *log.idle_since.get_or_insert(now);
-        now.duration_since(since) >= IDLE
+        now.duration_since(since) >= IDLE_CLASS_TTL
     }
 }
 
 /// A watch's membership of a class.
 #[derive(Debug)]
-pub(super) struct Member(Arc<Class>);
+pub(super) struct WatchClassMembership(Arc<WatchClass>);
 
-impl Member {
-    pub(super) fn class(&self) -> &Arc<Class> {
+impl WatchClassMembership {
+    pub(super) fn class(&self) -> &Arc<WatchClass> {
         &self.0
     }
 }
 
-impl std::ops::Deref for Member {
-    type Target = Class;
+impl std::ops::Deref for WatchClassMembership {
+    type Target = WatchClass;
 
-    fn deref(&self) -> &Class {
+    fn deref(&self) -> &WatchClass {
         &self.0
     }
 }
 
-impl Drop for Member {
+impl Drop for WatchClassMembership {
     fn drop(&mut self) {
         self.0.watchers.fetch_sub(1, Ordering::Relaxed);
     }
@@ -307,66 +310,66 @@ impl Drop for Member {
 
 /// All classes of a resource, indexed by what an event must have to concern them.
 #[derive(Debug)]
-pub(super) struct Classes {
+pub(super) struct WatchClasses {
     /// The most entries that all class logs together may hold, except that each log may always hold [`MIN_ENTRIES`].
     max_entries: usize,
-    chunk_budget: u64,
-    chunk_bytes: Arc<AtomicU64>,
+    buffer_budget: u64,
+    buffer_bytes: Arc<AtomicU64>,
     /// The position of the next event to be matched.
-    matched: u64,
-    by_identity: HashMap<String, Arc<Class>>,
-    by_key: HashMap<String, Vec<Arc<Class>>>,
+    next_to_match: u64,
+    by_identity: HashMap<String, Arc<WatchClass>>,
+    by_key: HashMap<String, Vec<Arc<WatchClass>>>,
     /// Classes that select one object name across all namespaces.
-    by_name: HashMap<String, Vec<Arc<Class>>>,
-    by_term: HashMap<Term, Vec<Arc<Class>>>,
-    by_namespace: HashMap<String, Vec<Arc<Class>>>,
-    others: Vec<Arc<Class>>,
+    by_name: HashMap<String, Vec<Arc<WatchClass>>>,
+    by_index_key: HashMap<IndexKey, Vec<Arc<WatchClass>>>,
+    by_namespace: HashMap<String, Vec<Arc<WatchClass>>>,
+    others: Vec<Arc<WatchClass>>,
 }
 
-impl Classes {
+impl WatchClasses {
     /// No classes yet. All logs together may hold `budget` bytes, and all packed buffers together too.
     pub(super) fn new(budget: u64) -> Self {
         let max = usize::try_from(budget).unwrap_or(usize::MAX);
         Self {
-            max_entries: max / size_of::<Entry>(),
-            chunk_budget: budget,
-            chunk_bytes: Arc::default(),
-            matched: 0,
+            max_entries: max / size_of::<ClassLogEntry>(),
+            buffer_budget: budget,
+            buffer_bytes: Arc::default(),
+            next_to_match: 0,
             by_identity: HashMap::new(),
             by_key: HashMap::new(),
             by_name: HashMap::new(),
-            by_term: HashMap::new(),
+            by_index_key: HashMap::new(),
             by_namespace: HashMap::new(),
             others: Vec::new(),
         }
     }
 
     /// Joins the class of a selection. A new class begins at the next event.
-    pub(super) fn join(&mut self, selection: &Selection) -> Member {
+    pub(super) fn join(&mut self, selection: &Selection) -> WatchClassMembership {
         let class = match self.by_identity.get(selection.identity()) {
             Some(class) => Arc::clone(class),
             None => self.add(selection),
         };
         class.watchers.fetch_add(1, Ordering::Relaxed);
-        Member(class)
+        WatchClassMembership(class)
     }
 
-    fn add(&mut self, selection: &Selection) -> Arc<Class> {
-        let chunks = Chunks {
+    fn add(&mut self, selection: &Selection) -> Arc<WatchClass> {
+        let chunks = SharedBuffers {
             list: VecDeque::new(),
-            held: Arc::clone(&self.chunk_bytes),
-            budget: self.chunk_budget,
+            total_bytes: Arc::clone(&self.buffer_bytes),
+            budget: self.buffer_budget,
         };
-        let class = Arc::new(Class::new(selection.clone(), self.matched, chunks));
+        let class = Arc::new(WatchClass::new(selection.clone(), self.next_to_match, chunks));
         self.by_identity
             .insert(selection.identity().to_owned(), Arc::clone(&class));
-        self.place(selection).push(Arc::clone(&class));
+        self.bucket_for(selection).push(Arc::clone(&class));
         class
     }
 
     /// The index bucket for the class of a selection, chosen by the most selective condition: name, label or field, then
     /// namespace.
-    fn place(&mut self, selection: &Selection) -> &mut Vec<Arc<Class>> {
+    fn bucket_for(&mut self, selection: &Selection) -> &mut Vec<Arc<WatchClass>> {
         if let Some(name) = selection.name() {
             return self.by_name.entry(name.to_owned()).or_default();
         }
@@ -375,32 +378,32 @@ impl Classes {
                 let key = selection.range().start.clone();
                 self.by_key.entry(key).or_default()
             }
-            (_, Some(term)) => self.by_term.entry(*term).or_default(),
+            (_, Some(index_key)) => self.by_index_key.entry(*index_key).or_default(),
             (Scope::Namespace(namespace), None) => self.by_namespace.entry(namespace.clone()).or_default(),
             (Scope::All, None) => &mut self.others,
         }
     }
 
     /// Notes events, in order, in the logs of all classes they concern. Returns the classes to be woken.
-    pub(super) fn dispatch(&mut self, events: &[Arc<CacheEvent>]) -> Vec<Arc<Class>> {
+    pub(super) fn dispatch(&mut self, events: &[Arc<CacheEvent>]) -> Vec<Arc<WatchClass>> {
         let mut touched = Vec::new();
         for event in events {
             self.dispatch_one(event, &mut touched);
-            self.matched = event.position + 1;
+            self.next_to_match = event.position + 1;
         }
         touched
     }
 
-    fn dispatch_one(&self, event: &CacheEvent, touched: &mut Vec<Arc<Class>>) {
+    fn dispatch_one(&self, event: &CacheEvent, touched: &mut Vec<Arc<WatchClass>>) {
         let Some(object) = event.object() else {
             return;
         };
         let max = (self.max_entries / self.count().max(1)).max(MIN_ENTRIES);
-        let mut note = |classes: &[Arc<Class>]| {
+        let mut note = |classes: &[Arc<WatchClass>]| {
             for class in classes {
                 if let Some(kind) = event.kind_for(&class.selection) {
                     let position = event.position;
-                    if class.note(Entry { position, kind }, max) {
+                    if class.append_entry(ClassLogEntry { position, kind }, max) {
                         touched.push(Arc::clone(class));
                     }
                 }
@@ -416,17 +419,17 @@ impl Classes {
         if let Some(classes) = self.by_name.get(object.key().name()) {
             note(classes);
         }
-        if self.by_term.is_empty() {
+        if self.by_index_key.is_empty() {
             return;
         }
         // Each class is indexed under one term, so deduplicating the terms notes the event only once per class.
-        let terms = event
+        let index_keys = event
             .new
             .iter()
             .chain(&event.old)
-            .flat_map(|object| object.terms());
-        let concerned: BTreeMap<_, _> = terms
-            .filter_map(|term| self.by_term.get_key_value(&term))
+            .flat_map(|object| object.index_keys());
+        let concerned: BTreeMap<_, _> = index_keys
+            .filter_map(|index_key| self.by_index_key.get_key_value(&index_key))
             .collect();
         for classes in concerned.into_values() {
             note(classes);
@@ -445,19 +448,19 @@ impl Classes {
         }
         for class in abandoned {
             self.by_identity.remove(class.selection.identity());
-            self.place(&class.selection)
+            self.bucket_for(&class.selection)
                 .retain(|other| !Arc::ptr_eq(other, &class));
         }
         self.by_key.retain(|_, classes| !classes.is_empty());
         self.by_name.retain(|_, classes| !classes.is_empty());
-        self.by_term.retain(|_, classes| !classes.is_empty());
+        self.by_index_key.retain(|_, classes| !classes.is_empty());
         self.by_namespace.retain(|_, classes| !classes.is_empty());
     }
 
     /// Empties all class logs after the cache has missed events, so that cursors before `position` detect the gap. Wakes no
     /// watch.
     pub(super) fn restart(&mut self, position: u64) {
-        self.matched = position;
+        self.next_to_match = position;
         for class in self.by_identity.values() {
             class.restart(position);
         }
@@ -475,6 +478,6 @@ impl Classes {
     /// The size of logs and packed buffers, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         let logs = self.by_identity.values().map(|class| class.bytes());
-        logs.sum::<u64>() + self.chunk_bytes.load(Ordering::Relaxed)
+        logs.sum::<u64>() + self.buffer_bytes.load(Ordering::Relaxed)
     }
 }

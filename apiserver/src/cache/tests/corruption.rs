@@ -74,7 +74,7 @@ async fn a_damaged_value_fails_only_reads_that_cover_it() {
     let fixture = Fixture::over(damaged_store().await, CacheLimits::default()).await;
     check_damage_is_isolated(&fixture.cache).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!(fixture.cache.parts().metrics.damaged.get(), 1);
+    assert_eq!(fixture.cache.parts().metrics.unreadable.get(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -96,8 +96,8 @@ async fn damage_found_later_fails_only_reads_that_cover_it() {
         );
         if by_a_write {
             // A suspect that is not damaged stays readable.
-            fixture.cache.suspect(key("a", "1").as_str());
-            fixture.cache.suspect(key("a", "2").as_str());
+            fixture.cache.report_unreadable(key("a", "1").as_str());
+            fixture.cache.report_unreadable(key("a", "2").as_str());
             tokio::time::sleep(Duration::from_secs(1)).await;
         } else {
             tokio::time::sleep(Duration::from_mins(8)).await;

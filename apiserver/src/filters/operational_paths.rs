@@ -12,12 +12,12 @@ use crate::{
 
 /// What those paths show.
 #[derive(Debug)]
-pub(super) struct OwnPaths {
+pub(super) struct OperationalPaths {
     pub(super) health: Health,
     exposition: Exposition,
 }
 
-impl OwnPaths {
+impl OperationalPaths {
     pub(super) fn new(health: Health, exposition: Exposition) -> Self {
         Self { health, exposition }
     }

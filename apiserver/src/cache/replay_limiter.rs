@@ -14,25 +14,25 @@ use super::error::ReadError;
 use super::lock::lock;
 
 /// The permits and parked streams of a cache. See the module.
-pub(super) struct Replays<E> {
+pub(super) struct ReplayLimiter<E> {
     permits: Arc<Semaphore>,
-    parked: Mutex<Parked<E>>,
+    parked: Mutex<ParkedStreams<E>>,
     /// How long a new watch waits for a permit.
     wait: Duration,
 }
 
-struct Parked<E> {
+struct ParkedStreams<E> {
     capacity: usize,
     /// By the id of their watch, in the order in which they were parked.
     streams: VecDeque<(u64, E)>,
 }
 
-impl<E> Replays<E> {
+impl<E> ReplayLimiter<E> {
     /// Allows `capacity` permits, and the same number of parked streams.
     pub(super) fn new(capacity: usize, wait: Duration) -> Self {
         Self {
             permits: Arc::new(Semaphore::new(capacity)),
-            parked: Mutex::new(Parked {
+            parked: Mutex::new(ParkedStreams {
                 capacity,
                 streams: VecDeque::new(),
             }),

@@ -18,15 +18,15 @@ pub(super) async fn wait_for_shutdown<S: Store>(
     host: &dyn Host,
     feeders: &mut JoinSet<()>,
 ) -> Result<(), RunError> {
-    let mut terminate = signal(SignalKind::terminate()).map_err(|_| RunError::Machine("signals"))?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(|_| RunError::Machine("signals"))?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(|_| RunError::OperatingSystem("signals"))?;
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(|_| RunError::OperatingSystem("signals"))?;
     let mut check = tokio::time::interval(HEALTH_PERIOD);
     loop {
         tokio::select! {
             _ = terminate.recv() => return Ok(()),
             _ = interrupt.recv() => return Ok(()),
             Some(_) = feeders.join_next() => return Err(RunError::CacheEnded),
-            () = host.failed() => return Err(RunError::HostLost),
+            () = host.failed() => return Err(RunError::HostWatchEnded),
             _ = check.tick() => {
                 if let StoreHealth::Failed(reason) = store.health() {
                     tracing::error!(reason, "the storage has failed: restart the server to find out which writes were stored");

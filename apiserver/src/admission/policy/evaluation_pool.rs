@@ -7,22 +7,22 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A concurrency pool: each running evaluation holds one permit.
 #[derive(Clone)]
-pub(super) struct Lane(Arc<Semaphore>);
+pub(super) struct EvaluationPool(Arc<Semaphore>);
 
-impl Lane {
+impl EvaluationPool {
     /// The pool shared by all policies: one permit for each evaluation thread.
-    pub(super) fn of_all() -> Self {
+    pub(super) fn for_all_policies() -> Self {
         Self(Arc::new(Semaphore::new(THREADS)))
     }
 
     /// The pool of a single policy: permits for half of the threads, so that a slow policy delays only the writes that it
     /// matches.
-    pub(super) fn of_one() -> Self {
+    pub(super) fn for_one_policy() -> Self {
         Self(Arc::new(Semaphore::new(THREADS / 2)))
     }
 
     /// Waits for a permit. Dropping the permit releases it.
-    pub(super) async fn place(&self) -> Option<OwnedSemaphorePermit> {
+    pub(super) async fn acquire(&self) -> Option<OwnedSemaphorePermit> {
         // The semaphore is never closed. If it were, only the threads would be the limit.
         Arc::clone(&self.0).acquire_owned().await.ok()
     }

@@ -1,0 +1,305 @@
+//! Decides who may have a connection when there are many.
+//!
+//! A client address has a share of the connections, and some are kept for front proxies and for clients with a trusted
+//! certificate. When there is no room, a connection of somebody who has not authenticated makes way: first one without a
+//! request, of the address that has the most, and the oldest of those. So probes always find room.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    net::IpAddr,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+use tokio_util::sync::CancellationToken;
+
+use super::streams::PeerKind;
+
+/// How many connections there may be.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ConnectionLimits {
+    /// In all.
+    pub(super) connections: usize,
+    /// Of one address, other than those of front proxies.
+    pub(super) per_address: usize,
+    /// Above `connections`, for peers with a trusted certificate.
+    pub(super) reserved: usize,
+}
+
+/// What decides whether a connection makes way for others.
+#[derive(Debug, Default)]
+pub(super) struct ConnectionPriority {
+    trust_level: AtomicUsize,
+    requests: AtomicUsize,
+    evicted: CancellationToken,
+}
+
+/// Values of [`ConnectionPriority::trust_level`]. Whoever has not authenticated makes way at any time, a known client only without a
+/// request, and a front proxy never.
+const UNAUTHENTICATED: usize = 0;
+const AUTHENTICATED: usize = 1;
+const FRONT_PROXY: usize = 2;
+
+impl ConnectionPriority {
+    /// The client has authenticated.
+    pub(super) fn set_authenticated(&self) {
+        self.trust_level.fetch_max(AUTHENTICATED, Ordering::Relaxed);
+    }
+
+    pub(super) fn begin_request(&self) {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn end_request(&self) {
+        self.requests.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// How readily the connection makes way, 0 first. None if it does not.
+    fn eviction_rank(&self) -> Option<usize> {
+        let is_busy = self.requests.load(Ordering::Relaxed) > 0;
+        match self.trust_level.load(Ordering::Relaxed) {
+            UNAUTHENTICATED => Some(usize::from(is_busy)),
+            AUTHENTICATED if !is_busy => Some(2),
+            _ => None,
+        }
+    }
+}
+
+/// The connections of a listener.
+#[derive(Debug)]
+pub(super) struct ConnectionLimiter {
+    limits: ConnectionLimits,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// In the order of their arrival.
+    connections: BTreeMap<u64, (IpAddr, Arc<ConnectionPriority>)>,
+    by_address: HashMap<IpAddr, usize>,
+    next: u64,
+}
+
+/// A connection, until dropped.
+#[derive(Debug)]
+pub(super) struct ConnectionPermit {
+    limiter: Arc<ConnectionLimiter>,
+    number: u64,
+    priority: Arc<ConnectionPriority>,
+}
+
+impl ConnectionLimiter {
+    pub(super) fn new(limits: ConnectionLimits) -> Arc<Self> {
+        Arc::new(Self {
+            limits,
+            state: Mutex::default(),
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A place for a new connection, if need be that of another one, which ends. None if nobody makes way.
+    pub(super) fn admit(self: &Arc<Self>, address: IpAddr) -> Option<ConnectionPermit> {
+        let mut state = self.lock();
+        let own = state.by_address.get(&address).copied().unwrap_or_default();
+        if own >= self.limits.per_address {
+            state.evict_connection(Some(address))?;
+        } else if state.connections.len() >= self.limits.connections {
+            let has_evicted = state.evict_connection(None).is_some();
+            if !has_evicted && state.connections.len() >= self.limits.connections + self.limits.reserved {
+                return None;
+            }
+        }
+        let (number, priority) = (state.next, Arc::<ConnectionPriority>::default());
+        state.next += 1;
+        state.connections.insert(number, (address, Arc::clone(&priority)));
+        *state.by_address.entry(address).or_default() += 1;
+        Some(ConnectionPermit {
+            limiter: Arc::clone(self),
+            number,
+            priority,
+        })
+    }
+}
+
+impl State {
+    /// Ends one connection, of `only` this address or of the one with the most.
+    fn evict_connection(&mut self, only: Option<IpAddr>) -> Option<()> {
+        let candidates = self
+            .connections
+            .iter()
+            .filter_map(|(number, (address, priority))| {
+                let is_candidate = only.is_none_or(|only| only == *address);
+                let count = self.by_address.get(address).copied().unwrap_or_default();
+                let rank = priority.eviction_rank().filter(|_| is_candidate)?;
+                Some((rank, std::cmp::Reverse(count), *number))
+            });
+        let (_, _, number) = candidates.min()?;
+        let priority = self.remove(number)?;
+        priority.evicted.cancel();
+        Some(())
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Arc<ConnectionPriority>> {
+        let (address, priority) = self.connections.remove(&number)?;
+        if priority.trust_level.load(Ordering::Relaxed) != FRONT_PROXY {
+            self.release_share(address);
+        }
+        Some(priority)
+    }
+
+    /// One connection less counts for this address.
+    fn release_share(&mut self, address: IpAddr) {
+        if let Some(count) = self.by_address.get_mut(&address) {
+            *count -= 1;
+            if *count == 0 {
+                self.by_address.remove(&address);
+            }
+        }
+    }
+}
+
+impl ConnectionPermit {
+    /// Cancelled when the connection has to make way.
+    pub(super) fn evicted(&self) -> &CancellationToken {
+        &self.priority.evicted
+    }
+
+    pub(super) fn priority(&self) -> &Arc<ConnectionPriority> {
+        &self.priority
+    }
+
+    /// The peer is known by its certificate, or not. False if the place is kept for others.
+    pub(super) fn record_peer_kind(&self, peer: PeerKind) -> bool {
+        match peer {
+            PeerKind::FrontProxy => {
+                let mut state = self.limiter.lock();
+                let before = self.priority.trust_level.swap(FRONT_PROXY, Ordering::Relaxed);
+                if before != FRONT_PROXY
+                    && let Some((address, _)) = state.connections.get(&self.number)
+                {
+                    let address = *address;
+                    state.release_share(address);
+                }
+            }
+            PeerKind::Client => self.priority.set_authenticated(),
+            PeerKind::NoTrustedCertificate => {
+                let limit = self.limiter.limits.connections;
+                return self.limiter.lock().connections.len() <= limit;
+            }
+        }
+        true
+    }
+}
+
+impl Drop for ConnectionPermit {
+    fn drop(&mut self) {
+        self.limiter.lock().remove(self.number);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMITS: ConnectionLimits = ConnectionLimits {
+        connections: 6,
+        per_address: 4,
+        reserved: 1,
+    };
+
+    fn address(last: u8) -> IpAddr {
+        IpAddr::from([10, 0, 0, last])
+    }
+
+    fn ended(limiter: &[ConnectionPermit]) -> Vec<usize> {
+        let ended = |(at, permit): (usize, &ConnectionPermit)| permit.evicted().is_cancelled().then_some(at);
+        limiter.iter().enumerate().filter_map(ended).collect()
+    }
+
+    #[test]
+    fn front_proxies_have_no_share() {
+        let limiter = ConnectionLimiter::new(LIMITS);
+        let admit = || {
+            let permit = limiter.admit(address(1)).unwrap();
+            assert!(permit.record_peer_kind(PeerKind::FrontProxy));
+            permit
+        };
+        let proxies: Vec<ConnectionPermit> = (0..5).map(|_| admit()).collect();
+        assert_eq!(ended(&proxies), Vec::<usize>::new());
+        drop(proxies);
+        // Their places count once.
+        let held: Vec<ConnectionPermit> = (0..4).map(|_| limiter.admit(address(1)).unwrap()).collect();
+        assert_eq!(ended(&held), Vec::<usize>::new());
+    }
+
+    #[test]
+    fn an_address_has_a_share() {
+        let limiter = ConnectionLimiter::new(LIMITS);
+        let held: Vec<ConnectionPermit> = (0..4).map(|_| limiter.admit(address(1)).unwrap()).collect();
+        held[0].priority().begin_request();
+        // Its own connections make way: idle ones first, and then the oldest.
+        let fifth = limiter.admit(address(1)).unwrap();
+        assert_eq!(ended(&held), [1]);
+        for permit in [&held[2], &held[3], &fifth] {
+            permit.record_peer_kind(PeerKind::Client);
+        }
+        let sixth = limiter.admit(address(1)).unwrap();
+        assert_eq!(ended(&held), [0, 1]);
+        sixth.record_peer_kind(PeerKind::Client);
+        for permit in [&held[2], &held[3], &fifth, &sixth] {
+            permit.priority().begin_request();
+        }
+        assert!(limiter.admit(address(1)).is_none());
+        assert!(limiter.admit(address(2)).is_some());
+    }
+
+    #[test]
+    fn strangers_make_way_first_those_of_the_address_with_the_most() {
+        let limiter = ConnectionLimiter::new(LIMITS);
+        let probe = limiter.admit(address(1)).unwrap();
+        let proxy = limiter.admit(address(9)).unwrap();
+        assert!(proxy.record_peer_kind(PeerKind::FrontProxy));
+        let user = limiter.admit(address(2)).unwrap();
+        user.priority().set_authenticated();
+        let held: Vec<ConnectionPermit> = (0..3).map(|_| limiter.admit(address(3)).unwrap()).collect();
+        let new: Vec<ConnectionPermit> = (4..7).map(|last| limiter.admit(address(last)).unwrap()).collect();
+        assert_eq!(ended(&held), [0, 1]);
+        // All have one connection now, so the oldest ends.
+        assert!(probe.evicted().is_cancelled());
+        assert_eq!(ended(&new), [0; 0]);
+        assert!(!user.evicted().is_cancelled() && !proxy.evicted().is_cancelled());
+    }
+
+    #[test]
+    fn some_places_are_kept_for_trusted_certificates() {
+        let limiter = ConnectionLimiter::new(LIMITS);
+        let busy: Vec<ConnectionPermit> = (0..6)
+            .map(|last| {
+                let permit = limiter.admit(address(last)).unwrap();
+                permit.priority().set_authenticated();
+                permit.priority().begin_request();
+                permit
+            })
+            .collect();
+        let stranger = limiter.admit(address(7)).unwrap();
+        assert!(!stranger.record_peer_kind(PeerKind::NoTrustedCertificate));
+        drop(stranger);
+        let proxy = limiter.admit(address(7)).unwrap();
+        assert!(proxy.record_peer_kind(PeerKind::FrontProxy));
+        assert!(limiter.admit(address(8)).is_none());
+        drop(busy);
+        assert!(
+            limiter
+                .admit(address(8))
+                .unwrap()
+                .record_peer_kind(PeerKind::NoTrustedCertificate)
+        );
+        drop(proxy);
+        assert!(limiter.lock().by_address.is_empty());
+    }
+}
