@@ -29,9 +29,9 @@ const ITEMS_PER_TURN: usize = 16;
 pub(crate) const DRYDOCK: &str = "/apis/coordination.k8s.io/v1alpha3";
 
 /// A kind of Kubernetes or of Drydock.
-pub(crate) trait Kind: kube::Resource<DynamicType = ()> + DeserializeOwned {}
+pub(crate) trait ApiKind: kube::Resource<DynamicType = ()> + DeserializeOwned {}
 
-impl<K: kube::Resource<DynamicType = ()> + DeserializeOwned> Kind for K {}
+impl<K: kube::Resource<DynamicType = ()> + DeserializeOwned> ApiKind for K {}
 
 #[derive(Deserialize)]
 struct Page<'a> {
@@ -144,7 +144,7 @@ impl Session {
     }
 
     /// Untyped, because output and interceptors need fields that this version does not know.
-    fn api<K: Kind>(&self, namespace: Option<&str>) -> Api<DynamicObject> {
+    fn api<K: ApiKind>(&self, namespace: Option<&str>) -> Api<DynamicObject> {
         let resource = ApiResource::erase::<K>(&());
         match namespace {
             Some(namespace) => Api::namespaced_with(self.client(), namespace, &resource),
@@ -153,14 +153,14 @@ impl Session {
     }
 
     /// Sends a strategic merge patch of the status of a cluster-scoped object.
-    pub(crate) async fn patch_status<K: Kind>(&self, name: &str, changes: &Value) -> Result<(), Error> {
+    pub(crate) async fn patch_status<K: ApiKind>(&self, name: &str, changes: &Value) -> Result<(), Error> {
         let (api, patch) = (self.api::<K>(None), Patch::Strategic(changes));
         let params = PatchParams::apply(FIELD_MANAGER);
         checked::<K, _>(api.patch_status(name, &params, &patch).await).map(drop)
     }
 
     /// Sends a strategic merge patch for this object.
-    pub(crate) async fn patch_object<K: Kind>(&self, object: &K, changes: &Value) -> Result<(), Error> {
+    pub(crate) async fn patch_object<K: ApiKind>(&self, object: &K, changes: &Value) -> Result<(), Error> {
         let (api, params) = (
             self.api::<K>(object.namespace().as_deref()),
             PatchParams::apply(FIELD_MANAGER),
@@ -190,12 +190,12 @@ impl Session {
     }
 
     /// Reads an object.
-    pub(crate) async fn get<K: Kind>(&self, namespace: Option<&str>, name: &str) -> Result<K, Error> {
+    pub(crate) async fn get<K: ApiKind>(&self, namespace: Option<&str>, name: &str) -> Result<K, Error> {
         self.get_as::<K, K>(namespace, name).await
     }
 
     /// Reads an object into another type.
-    pub(crate) async fn get_as<K: Kind, T: DeserializeOwned>(
+    pub(crate) async fn get_as<K: ApiKind, T: DeserializeOwned>(
         &self,
         namespace: Option<&str>,
         name: &str,
@@ -211,7 +211,7 @@ impl Session {
     }
 
     /// Reads an object; `None` when it does not exist.
-    pub(crate) async fn find<K: Kind>(
+    pub(crate) async fn find<K: ApiKind>(
         &self,
         namespace: Option<&str>,
         name: &str,
@@ -220,12 +220,12 @@ impl Session {
     }
 
     /// Reads all objects of a namespace or of all namespaces.
-    pub(crate) async fn all<K: Kind>(&self, namespace: Option<&str>) -> Result<Vec<K>, Error> {
+    pub(crate) async fn all<K: ApiKind>(&self, namespace: Option<&str>) -> Result<Vec<K>, Error> {
         self.list(namespace, &ListParams::default()).await
     }
 
     /// Reads the objects that match selectors.
-    pub(crate) async fn list<K: Kind>(
+    pub(crate) async fn list<K: ApiKind>(
         &self,
         namespace: Option<&str>,
         selectors: &ListParams,
@@ -234,7 +234,7 @@ impl Session {
     }
 
     /// Reads the objects that match selectors into another type, page by page.
-    pub(crate) async fn list_as<K: Kind, T: DeserializeOwned>(
+    pub(crate) async fn list_as<K: ApiKind, T: DeserializeOwned>(
         &self,
         namespace: Option<&str>,
         selectors: &ListParams,
@@ -244,7 +244,7 @@ impl Session {
     }
 
     /// Lists objects without the field sets of their `managedFields`. Only what `keep` returns for each object stays in memory.
-    pub(crate) async fn list_trimmed<K: Kind, T>(
+    pub(crate) async fn list_trimmed<K: ApiKind, T>(
         &self,
         namespace: Option<&str>,
         selectors: &ListParams,
@@ -255,7 +255,7 @@ impl Session {
     }
 
     /// Counts the objects of all namespaces with a list of one item. `None` if the server does not report how many remain.
-    pub(crate) async fn count<K: Kind>(&self) -> Result<Option<usize>, Error> {
+    pub(crate) async fn count<K: ApiKind>(&self) -> Result<Option<usize>, Error> {
         let text = self.page::<K>(None, &ListParams::default().limit(1)).await?;
         let page: Page<'_> = decoded(serde_json::from_str(&text))?;
         let is_last = page.metadata.continue_.is_none_or(|token| token.is_empty());
@@ -268,7 +268,7 @@ impl Session {
     }
 
     /// Fetches one page as text. [`Api`] would convert each object twice more, which is most of the time of a large list.
-    async fn page<K: Kind>(&self, namespace: Option<&str>, params: &ListParams) -> Result<String, Error> {
+    async fn page<K: ApiKind>(&self, namespace: Option<&str>, params: &ListParams) -> Result<String, Error> {
         let requests = kube::core::Request::new(K::url_path(&(), namespace));
         let request = requests
             .list(params)
@@ -277,7 +277,7 @@ impl Session {
     }
 
     /// Lists objects page by page, and passes the JSON of each to `keep`. Only what `keep` returns stays in memory.
-    pub(crate) async fn list_with<K: Kind, T>(
+    pub(crate) async fn list_with<K: ApiKind, T>(
         &self,
         namespace: Option<&str>,
         selectors: &ListParams,
@@ -311,17 +311,17 @@ impl Session {
     }
 
     /// Creates a cluster-scoped object; [`Error::Conflict`] when it exists already.
-    pub(crate) async fn create<K: Kind>(&self, object: &Value) -> Result<Value, Error> {
+    pub(crate) async fn create<K: ApiKind>(&self, object: &Value) -> Result<Value, Error> {
         self.post::<K>(object, "").await
     }
 
     /// Creates a cluster-scoped object only if the server knows every field; [`Error::UnknownField`] otherwise.
-    pub(crate) async fn create_strictly<K: Kind>(&self, object: &Value) -> Result<Value, Error> {
+    pub(crate) async fn create_strictly<K: ApiKind>(&self, object: &Value) -> Result<Value, Error> {
         self.post::<K>(object, "&fieldValidation=Strict").await
     }
 
     /// Builds the request by hand, because [`Api`] cannot ask for strict validation of a POST.
-    async fn post<K: Kind>(&self, object: &Value, query: &str) -> Result<Value, Error> {
+    async fn post<K: ApiKind>(&self, object: &Value, query: &str) -> Result<Value, Error> {
         let dry_run = match self.dry_run {
             DryRun::Client => return Ok(object.clone()),
             DryRun::Server => "&dryRun=All",
@@ -343,7 +343,7 @@ impl Session {
     }
 
     /// Sends a merge patch for a cluster-scoped object.
-    pub(crate) async fn patch<K: Kind>(&self, name: &str, changes: &Value) -> Result<Value, Error> {
+    pub(crate) async fn patch<K: ApiKind>(&self, name: &str, changes: &Value) -> Result<Value, Error> {
         if self.dry_run == DryRun::Client {
             return merged(&self.get_as::<K, _>(None, name).await?, changes);
         }
@@ -352,11 +352,16 @@ impl Session {
     }
 
     /// Sends a merge patch as a server-side dry run, whatever `--dry-run` says.
-    pub(crate) async fn try_patch<K: Kind>(&self, name: &str, changes: &Value) -> Result<Value, Error> {
+    pub(crate) async fn try_patch<K: ApiKind>(&self, name: &str, changes: &Value) -> Result<Value, Error> {
         self.send_patch::<K>(name, changes, true).await
     }
 
-    async fn send_patch<K: Kind>(&self, name: &str, changes: &Value, dry_run: bool) -> Result<Value, Error> {
+    async fn send_patch<K: ApiKind>(
+        &self,
+        name: &str,
+        changes: &Value,
+        dry_run: bool,
+    ) -> Result<Value, Error> {
         let params = PatchParams {
             dry_run,
             ..PatchParams::apply(FIELD_MANAGER).validation_strict()
@@ -369,7 +374,7 @@ impl Session {
     }
 
     /// Deletes this object, and no other of the same name.
-    pub(crate) async fn delete<K: Kind>(&self, object: &K) -> Result<(), Error> {
+    pub(crate) async fn delete<K: ApiKind>(&self, object: &K) -> Result<(), Error> {
         if self.dry_run == DryRun::Client {
             return Ok(());
         }
@@ -386,12 +391,12 @@ impl Session {
     }
 }
 
-fn checked<K: Kind, T>(response: Result<T, kube::Error>) -> Result<T, Error> {
+fn checked<K: ApiKind, T>(response: Result<T, kube::Error>) -> Result<T, Error> {
     response.map_err(|error| Error::of_call(&error, K::url_path(&(), None).starts_with(DRYDOCK)))
 }
 
 /// Whether the discovery document at [`DRYDOCK`] lists a kind.
-pub(crate) fn is_served<K: Kind>(discovery: &Value) -> bool {
+pub(crate) fn is_served<K: ApiKind>(discovery: &Value) -> bool {
     let resources = discovery.get("resources").and_then(Value::as_array);
     let mut names = resources
         .into_iter()

@@ -19,10 +19,10 @@ pub(crate) use self::flags::node_name;
 pub use self::flags::{DryRunFlag, Format, NodesFlags, WaitFlags};
 pub(crate) use self::options::COMPATIBLE_TTL_SECONDS;
 pub use self::options::{DrainOptions, KubectlFlags};
-pub use self::rollout::{RolloutCommand, RolloutStatusFlags, StartFlags, Target};
+pub use self::rollout::{RolloutCommand, RolloutStatusFlags, RolloutTarget, StartFlags};
+use crate::bool_flag::BoolFlag as _;
 use crate::connection::ConnectionFlags;
 use crate::duration::parse_duration;
-use crate::switch::Switch as _;
 
 /// Drains nodes, shows progress, and explains what blocks an eviction.
 ///
@@ -40,7 +40,7 @@ use crate::switch::Switch as _;
                   rollout or eviction failed or was ended early, 10 cluster unreachable, 11 doctor found a failure, 12 doctor could not check everything. \
                   cordon, uncordon and drain --kubectl-compatible exit with 1 on any failure."
 )]
-pub struct Program {
+pub struct ParsedArgs {
     /// The command.
     #[command(subcommand)]
     pub command: Command,
@@ -49,7 +49,7 @@ pub struct Program {
     pub connection: ConnectionFlags,
 }
 
-impl Program {
+impl ParsedArgs {
     /// Parses a command line, and checks the combinations that depend on the values of flags.
     pub(crate) fn read(arguments: &[OsString]) -> Result<Self, clap::Error> {
         let mut program = Self::try_parse_from(arguments)?;
@@ -476,12 +476,12 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Program::command().debug_assert();
+        ParsedArgs::command().debug_assert();
     }
 
     #[test]
     fn every_command_has_examples() {
-        for command in Program::command()
+        for command in ParsedArgs::command()
             .get_subcommands()
             .filter(|command| !command.is_hide_set())
         {
@@ -496,7 +496,7 @@ mod tests {
 
     #[test]
     fn the_help_names_every_exit_code() {
-        let help = Program::command()
+        let help = ParsedArgs::command()
             .get_after_help()
             .map(ToString::to_string)
             .unwrap_or_default();
@@ -529,7 +529,7 @@ mod tests {
         ] {
             let words = words(&format!("d {line}"));
             assert_eq!(
-                Program::read(&words).unwrap().command.is_compatible(),
+                ParsedArgs::read(&words).unwrap().command.is_compatible(),
                 is_compatible,
                 "{line}"
             );
@@ -539,7 +539,7 @@ mod tests {
 
     #[test]
     fn flags_that_belong_together_are_checked() {
-        let parse = |line: &str| Program::read(&words(line));
+        let parse = |line: &str| ParsedArgs::read(&words(line));
         for good in [
             "kubectl-drydock drain a b --wait --timeout 5m",
             "kubectl-drydock drain -l pool=old -o yaml",
@@ -582,7 +582,7 @@ mod tests {
         ] {
             let line = format!("kubectl-drydock check {flags}");
             let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-            let program = Program::read(&words).unwrap();
+            let program = ParsedArgs::read(&words).unwrap();
             assert_eq!(program.connection.namespace.as_deref(), expected, "{flags}");
         }
     }

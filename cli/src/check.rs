@@ -12,20 +12,20 @@ use drydock_drain::preflight::{Check, Severity};
 use drydock_drain::self_test::BridgeFailure;
 use serde::Serialize;
 
-pub(crate) use self::bridge::Installation;
+pub(crate) use self::bridge::InstallationState;
 use crate::output::{abridged, by_namespace, counted};
 use crate::table::table;
-use crate::terminal::{Colour, Meaning, printable, wrap, wrap_with};
-use crate::unread::{Subject, Unread};
+use crate::terminal::{Colour, TextStyle, printable, wrap, wrap_with};
+use crate::unread::{UnreadResource, UnreadResources};
 
 /// How many causes a section names.
 const MOST_CAUSES: usize = 8;
 /// How many workloads whose PDBs may block are named.
-const MOST_ROUTINE: usize = 3;
+const MAX_MAY_BLOCK_NAMES: usize = 3;
 /// The prefix of a wrapped line that contains text from tenants, which could otherwise pass for a remedy or a command.
-const MARK: &str = "... ";
+const CONTINUATION_PREFIX: &str = "... ";
 /// The prefix of a wrapped line of the plugin's own text.
-const HANGING: &str = "  ";
+const HANGING_INDENT: &str = "  ";
 /// Each outcome with its label in the table and the title of its section.
 const OUTCOMES: [(UpgradeOutcome, &str, &str); 4] = [
     (
@@ -47,15 +47,15 @@ const OUTCOMES: [(UpgradeOutcome, &str, &str); 4] = [
 ];
 
 /// Whether a workload has an outcome without Drydock, and whether with it.
-type Case = (bool, bool);
-const ONLY_WITHOUT: Case = (true, false);
-const EITHER_WAY: Case = (true, true);
-const ONLY_WITH: Case = (false, true);
+type OutcomeCase = (bool, bool);
+const ONLY_WITHOUT: OutcomeCase = (true, false);
+const EITHER_WAY: OutcomeCase = (true, true);
+const ONLY_WITH: OutcomeCase = (false, true);
 
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Forecast {
-    pub(crate) installation: Installation,
+    pub(crate) installation: InstallationState,
     /// The namespaces of workloads that the bridge leaves out.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) unbridged_namespaces: BTreeSet<String>,
@@ -65,7 +65,7 @@ pub(crate) struct Forecast {
     #[serde(flatten)]
     pub(crate) upgrade: UpgradePrediction,
     /// What could not be read.
-    pub(crate) not_checked: Unread,
+    pub(crate) not_checked: UnreadResources,
     /// For a dump, the kinds of which it has no object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) absent_kinds: Option<Vec<&'static str>>,
@@ -95,13 +95,13 @@ pub(crate) struct Summary {
 struct Section {
     title: String,
     outcome: UpgradeOutcome,
-    groups: Vec<Group>,
+    groups: Vec<CauseGroup>,
     advice: Vec<String>,
 }
 
 /// The workloads with one cause.
 #[derive(Debug, Serialize)]
-struct Group {
+struct CauseGroup {
     cause: String,
     names: String,
     remedy: Option<&'static str>,
@@ -110,15 +110,15 @@ struct Group {
     details: Vec<(String, Option<String>)>,
 }
 
-type Member<'a> = (&'a WorkloadPrediction, &'a UpgradeEffect);
+type WorkloadFinding<'a> = (&'a WorkloadPrediction, &'a UpgradeEffect);
 
 impl Forecast {
     /// Whether `is_failure` holds for any finding that is not accepted, when another program drains the nodes. `is_failure` gets
     /// the finding's outcome, and whether the finding is a warning.
     pub(crate) fn fails(&self, is_failure: impl Fn(UpgradeOutcome, bool) -> bool) -> bool {
         let with = match self.installation {
-            Installation::Bridged => DrainerKind::Drydock,
-            Installation::NotInstalled | Installation::Installed | Installation::Unknown => {
+            InstallationState::Bridged => DrainerKind::Drydock,
+            InstallationState::NotInstalled | InstallationState::Installed | InstallationState::Unknown => {
                 DrainerKind::KubectlDrain
             }
         };
@@ -135,7 +135,13 @@ impl Forecast {
     }
 
     /// The section of the workloads that have this outcome in one of `cases`: without Drydock, with it, or either way.
-    fn suffering(&self, title: String, outcome: UpgradeOutcome, cases: &[Case], detail: Detail) -> Section {
+    fn outcome_section(
+        &self,
+        title: String,
+        outcome: UpgradeOutcome,
+        cases: &[OutcomeCase],
+        detail: Detail,
+    ) -> Section {
         let all = self.upgrade.workloads.iter();
         let all = all.filter(|one| cases.contains(&(one.kubectl_drain == outcome, one.drydock == outcome)));
         let members = members(all, |workload, one| {
@@ -156,9 +162,9 @@ impl Forecast {
     }
 
     /// The section of the workloads that have this outcome only without Drydock. They need neither an alarming colour nor a remedy.
-    fn prevented(&self, title: &str, outcome: UpgradeOutcome, detail: Detail) -> Section {
+    fn prevented_section(&self, title: &str, outcome: UpgradeOutcome, detail: Detail) -> Section {
         let title = format!("{title} only without Drydock");
-        let mut section = self.suffering(title, outcome, &[ONLY_WITHOUT], detail);
+        let mut section = self.outcome_section(title, outcome, &[ONLY_WITHOUT], detail);
         section.outcome = UpgradeOutcome::Unharmed;
         for group in &mut section.groups {
             group.remedy = None;
@@ -187,8 +193,8 @@ impl Forecast {
     }
 
     pub(crate) fn summary(&self, detail: Detail) -> Summary {
-        let is_protected = self.installation == Installation::Bridged || detail == Detail::Rollout;
-        let parts: &[(&str, &[Case])] = if is_protected {
+        let is_protected = self.installation == InstallationState::Bridged || detail == Detail::Rollout;
+        let parts: &[(&str, &[OutcomeCase])] = if is_protected {
             &[("", &[EITHER_WAY, ONLY_WITH])]
         } else {
             &[
@@ -200,7 +206,7 @@ impl Forecast {
         let mut sections = Vec::new();
         for (outcome, _, title) in OUTCOMES {
             for (when, cases) in parts {
-                sections.push(self.suffering(format!("{title}{when}"), outcome, cases, detail));
+                sections.push(self.outcome_section(format!("{title}{when}"), outcome, cases, detail));
             }
         }
         let others = |title: &str, is_member: fn(&WorkloadPrediction, &UpgradeEffect) -> bool| {
@@ -218,7 +224,8 @@ impl Forecast {
         ));
         sections.push(self.own_outages(detail));
         if is_protected && detail != Detail::Rollout {
-            sections.extend(OUTCOMES.map(|(outcome, _, title)| self.prevented(title, outcome, detail)));
+            sections
+                .extend(OUTCOMES.map(|(outcome, _, title)| self.prevented_section(title, outcome, detail)));
         }
         if detail == Detail::Wide {
             sections.push(others(
@@ -280,7 +287,7 @@ impl Forecast {
     }
 
     fn lacks_nodes(&self) -> bool {
-        self.not_checked.has(Subject::Nodes)
+        self.not_checked.has(UnreadResource::Nodes)
     }
 
     fn rows(&self) -> Vec<Vec<String>> {
@@ -296,8 +303,8 @@ impl Forecast {
             let counts = [count(|one| one.kubectl_drain), count(|one| one.drydock)];
             if counts != [0, 0] || matches!(outcome, UpgradeOutcome::Blocks | UpgradeOutcome::Down) {
                 let is_unknown = (outcome == UpgradeOutcome::Blocks
-                    && self.not_checked.has(Subject::Budgets))
-                    || self.not_checked.has(Subject::Pods);
+                    && self.not_checked.has(UnreadResource::Budgets))
+                    || self.not_checked.has(UnreadResource::Pods);
                 let [plain, ours] = counts.map(|count| {
                     if is_unknown {
                         "unknown".to_owned()
@@ -392,19 +399,20 @@ fn repeats_hook(workload: &WorkloadPrediction, effect: &UpgradeEffect) -> bool {
 fn members<'a>(
     workloads: impl Iterator<Item = &'a WorkloadPrediction>,
     is_member: impl Fn(&WorkloadPrediction, &UpgradeEffect) -> bool,
-) -> Vec<Member<'a>> {
+) -> Vec<WorkloadFinding<'a>> {
     let all = workloads.flat_map(|workload| workload.findings.iter().map(move |effect| (workload, effect)));
     all.filter(|(workload, effect)| is_member(workload, effect))
         .collect()
 }
 
-fn advice(members: &[Member<'_>], detail: Detail) -> Vec<&'static str> {
-    let is_surged = |(workload, effect): &Member<'_>| {
+fn advice(members: &[WorkloadFinding<'_>], detail: Detail) -> Vec<&'static str> {
+    let is_surged = |(workload, effect): &WorkloadFinding<'_>| {
         effect.with == DrainerKind::KubectlDrain
             && workload.drydock == UpgradeOutcome::Unharmed
             && workload.findings.iter().any(|one| one.check == Check::Surged)
     };
-    let is_closed = |(_, effect): &Member<'_>| detail != Detail::Rollout && effect.check.is_blocking_budget();
+    let is_closed =
+        |(_, effect): &WorkloadFinding<'_>| detail != Detail::Rollout && effect.check.is_blocking_budget();
     let surge = members
         .iter()
         .all(is_surged)
@@ -416,7 +424,7 @@ fn advice(members: &[Member<'_>], detail: Detail) -> Vec<&'static str> {
 }
 
 /// The finding's remedy, unless it advises a hook that the workload already has. The prediction without Drydock ignores hooks.
-fn remedy((workload, effect): Member<'_>) -> Option<&'static str> {
+fn remedy((workload, effect): WorkloadFinding<'_>) -> Option<&'static str> {
     let has_advised_hook = effect.with == DrainerKind::KubectlDrain
         && matches!(effect.check, Check::Job | Check::RunningWork | Check::Unmanaged)
         && workload.findings.iter().any(|one| one.check == Check::Hook);
@@ -424,8 +432,13 @@ fn remedy((workload, effect): Member<'_>) -> Option<&'static str> {
 }
 
 /// Groups the findings by cause and remedy, the largest group first.
-fn section(title: String, outcome: UpgradeOutcome, members: Vec<Member<'_>>, detail: Detail) -> Section {
-    let mut causes: BTreeMap<_, Vec<Member<'_>>> = BTreeMap::new();
+fn section(
+    title: String,
+    outcome: UpgradeOutcome,
+    members: Vec<WorkloadFinding<'_>>,
+    detail: Detail,
+) -> Section {
+    let mut causes: BTreeMap<_, Vec<WorkloadFinding<'_>>> = BTreeMap::new();
     for member in members {
         causes
             .entry((member.1.cause.as_str(), remedy(member)))
@@ -437,11 +450,11 @@ fn section(title: String, outcome: UpgradeOutcome, members: Vec<Member<'_>>, det
         .map(|((cause, _), members)| group(cause, members, detail))
         .collect();
     groups.sort_by_key(|(count, _)| Reverse(*count));
-    let mut groups: Vec<Group> = groups.into_iter().map(|(_, group)| group).collect();
+    let mut groups: Vec<CauseGroup> = groups.into_iter().map(|(_, group)| group).collect();
     // No cause of a blocked upgrade is left out.
     if detail != Detail::Wide && outcome != UpgradeOutcome::Blocks && groups.len() > MOST_CAUSES {
         let rest = groups.split_off(MOST_CAUSES).len();
-        groups.push(Group {
+        groups.push(CauseGroup {
             cause: counted(rest, "more cause"),
             names: "kubectl drydock check -o wide lists all causes".to_owned(),
             remedy: None,
@@ -457,7 +470,7 @@ fn section(title: String, outcome: UpgradeOutcome, members: Vec<Member<'_>>, det
 }
 
 /// The group, and how many workloads it has.
-fn group(cause: &str, members: &[Member<'_>], detail: Detail) -> (usize, Group) {
+fn group(cause: &str, members: &[WorkloadFinding<'_>], detail: Detail) -> (usize, CauseGroup) {
     let mut workloads: BTreeMap<(&str, &str), BTreeSet<&str>> = BTreeMap::new();
     for (workload, effect) in members {
         let pdbs = workloads
@@ -484,11 +497,11 @@ fn group(cause: &str, members: &[Member<'_>], detail: Detail) -> (usize, Group) 
     let has_pdbs = workloads.values().any(|pdbs| !pdbs.is_empty());
     // An operator can have a PDB for each node, and there is nothing to do about any of them.
     let is_routine = has_pdbs
-        && names.len() > MOST_ROUTINE
+        && names.len() > MAX_MAY_BLOCK_NAMES
         && members
             .iter()
             .all(|(_, one)| one.outcome == UpgradeOutcome::MayBlock);
-    let group = Group {
+    let group = CauseGroup {
         cause: match names.len() {
             1 => cause.to_owned(),
             count => format!("{cause} ({count} workloads)"),
@@ -515,7 +528,7 @@ fn group(cause: &str, members: &[Member<'_>], detail: Detail) -> (usize, Group) 
 }
 
 /// Each message with its workloads, and its command. Workloads share a line only if the message is about their PDBs.
-fn details(members: &[Member<'_>]) -> Vec<(String, Option<String>)> {
+fn details(members: &[WorkloadFinding<'_>]) -> Vec<(String, Option<String>)> {
     let mut subjects: BTreeMap<_, BTreeSet<String>> = BTreeMap::new();
     for (workload, effect) in members {
         let nodes: Vec<&str> = effect.nodes.iter().map(String::as_str).collect();
@@ -548,9 +561,9 @@ impl Summary {
         lines.push(format!("\n{}", counts.trim_end()));
         for section in &self.sections {
             let meaning = match section.outcome {
-                UpgradeOutcome::Blocks | UpgradeOutcome::Down => Meaning::Bad,
-                UpgradeOutcome::MayBlock | UpgradeOutcome::MayGoDown => Meaning::Warning,
-                UpgradeOutcome::Unharmed => Meaning::Heading,
+                UpgradeOutcome::Blocks | UpgradeOutcome::Down => TextStyle::Bad,
+                UpgradeOutcome::MayBlock | UpgradeOutcome::MayGoDown => TextStyle::Warning,
+                UpgradeOutcome::Unharmed => TextStyle::Heading,
             };
             lines.push(format!("\n{}", colour.paint(meaning, &section.title)));
             for group in &section.groups {
@@ -558,14 +571,14 @@ impl Summary {
                     lines.extend(indented(
                         &format!("{}: {}", group.cause, group.names),
                         2,
-                        MARK,
+                        CONTINUATION_PREFIX,
                         columns,
                     ));
                 } else {
-                    lines.extend(indented(&group.cause, 2, MARK, columns));
+                    lines.extend(indented(&group.cause, 2, CONTINUATION_PREFIX, columns));
                 }
                 for (message, command) in &group.details {
-                    lines.extend(indented(message, 4, MARK, columns));
+                    lines.extend(indented(message, 4, CONTINUATION_PREFIX, columns));
                     lines.extend(
                         command
                             .iter()
@@ -591,14 +604,14 @@ impl Summary {
             lines.extend(
                 self.notes
                     .iter()
-                    .flat_map(|note| indented(note, 0, HANGING, columns)),
+                    .flat_map(|note| indented(note, 0, HANGING_INDENT, columns)),
             );
         }
         lines.join("\n") + "\n"
     }
 }
 
-fn indented(text: &str, indent: usize, mark: &str, columns: usize) -> Vec<String> {
-    let lines = wrap_with(text, columns.saturating_sub(indent), mark).into_iter();
+fn indented(text: &str, indent: usize, prefix: &str, columns: usize) -> Vec<String> {
+    let lines = wrap_with(text, columns.saturating_sub(indent), prefix).into_iter();
     lines.map(|line| format!("{:indent$}{line}", "")).collect()
 }

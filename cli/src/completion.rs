@@ -11,7 +11,7 @@ use kube::api::ListParams;
 use serde_json::Value;
 
 use crate::api::Session;
-use crate::args::Program;
+use crate::args::ParsedArgs;
 use crate::error::Error;
 use crate::output::print;
 
@@ -36,7 +36,7 @@ enum Resource {
 
 /// What the last word may be.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Wanted {
+enum Completions {
     /// One of these, each with a description.
     Words(Vec<(String, String)>),
     /// Names of objects of these resources.
@@ -51,9 +51,9 @@ pub(crate) async fn run(words: &[String]) -> Result<(), Error> {
         .split_last()
         .map_or(("", &[] as &[String]), |(last, before)| (last.as_str(), before));
     let words = match wanted(before, last) {
-        Wanted::File => return print(&format!("{FILES}\n")),
-        Wanted::Words(words) => words,
-        Wanted::Names(resources) => tokio::time::timeout(DEADLINE, names(before, &resources))
+        Completions::File => return print(&format!("{FILES}\n")),
+        Completions::Words(words) => words,
+        Completions::Names(resources) => tokio::time::timeout(DEADLINE, names(before, &resources))
             .await
             .ok()
             .and_then(Result::ok)
@@ -72,8 +72,8 @@ pub(crate) async fn run(words: &[String]) -> Result<(), Error> {
 }
 
 /// What may follow the words.
-fn wanted(before: &[String], last: &str) -> Wanted {
-    let program = Program::command();
+fn wanted(before: &[String], last: &str) -> Completions {
+    let program = ParsedArgs::command();
     let outer = before.iter().find_map(|word| program.find_subcommand(word));
     let inner = before.iter().find_map(|word| outer?.find_subcommand(word));
     let command = inner.or(outer);
@@ -81,12 +81,12 @@ fn wanted(before: &[String], last: &str) -> Wanted {
         return value_of(flag);
     }
     if last.starts_with('-') {
-        return Wanted::Words(flags(&program, command));
+        return Completions::Words(flags(&program, command));
     }
     match command {
         Some(command) if inner.is_some() => rollout_arguments(command.get_name(), before),
         Some(command) if !command.has_subcommands() => arguments(command.get_name()),
-        parent => Wanted::Words(
+        parent => Completions::Words(
             parent
                 .unwrap_or(&program)
                 .get_subcommands()
@@ -118,17 +118,17 @@ fn is_named(flag: &clap::Arg, word: &str) -> bool {
     long || short.is_some_and(|short| word.strip_prefix('-') == Some(short.to_string().as_str()))
 }
 
-fn value_of(flag: &clap::Arg) -> Wanted {
+fn value_of(flag: &clap::Arg) -> Completions {
     match flag.get_id().as_str() {
         "plan"
         | "filename"
         | "kubeconfig"
         | "certificate_authority"
         | "client_certificate"
-        | "client_key" => Wanted::File,
-        "skip_node" => Wanted::Names(vec![Resource::Nodes]),
-        "namespace" => Wanted::Names(vec![Resource::Namespaces]),
-        _ => Wanted::Words(
+        | "client_key" => Completions::File,
+        "skip_node" => Completions::Names(vec![Resource::Nodes]),
+        "namespace" => Completions::Names(vec![Resource::Namespaces]),
+        _ => Completions::Words(
             flag.get_possible_values()
                 .iter()
                 .map(|value| (value.get_name().to_owned(), String::new()))
@@ -153,8 +153,8 @@ fn flags(program: &Command, command: Option<&Command>) -> Vec<(String, String)> 
         .collect()
 }
 
-fn arguments(command: &str) -> Wanted {
-    Wanted::Names(match command {
+fn arguments(command: &str) -> Completions {
+    Completions::Names(match command {
         "check" | "drain" | "cordon" | "uncordon" | "preflight" | "release" => vec![Resource::Nodes],
         "status" => vec![Resource::NodeMaintenances],
         "complete" | "cancel" => vec![Resource::NodeMaintenances, Resource::Nodes],
@@ -174,9 +174,9 @@ fn arguments(command: &str) -> Wanted {
     })
 }
 
-fn rollout_arguments(command: &str, before: &[String]) -> Wanted {
+fn rollout_arguments(command: &str, before: &[String]) -> Completions {
     let is_first = before.last().is_some_and(|word| word == command);
-    Wanted::Names(match command {
+    Completions::Names(match command {
         "start" => vec![Resource::Nodes],
         "retry" | "skip" if !is_first => vec![Resource::NodeRollouts, Resource::Nodes],
         _ => vec![Resource::NodeRollouts],
@@ -209,14 +209,14 @@ async fn names(before: &[String], resources: &[Resource]) -> Result<Vec<(String,
 }
 
 async fn session(before: &[String]) -> Result<Session, Error> {
-    let program =
-        Program::try_parse_from(connection_line(before)).map_err(|error| Error::Usage(error.to_string()))?;
+    let program = ParsedArgs::try_parse_from(connection_line(before))
+        .map_err(|error| Error::Usage(error.to_string()))?;
     program.connection.connect().await
 }
 
 /// Builds a valid command line from only the connection flags among the words, since the rest of an unfinished line may not parse.
 fn connection_line(before: &[String]) -> Vec<String> {
-    let program = Program::command();
+    let program = ParsedArgs::command();
     let mut line = vec!["kubectl-drydock".to_owned(), "status".to_owned()];
     let mut words = before.iter();
     while let Some(word) = words.next() {
@@ -238,7 +238,7 @@ fn connection_line(before: &[String]) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn wanted(line: &str) -> Wanted {
+    fn wanted(line: &str) -> Completions {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let (last, before) = words.split_last().unwrap();
         super::wanted(before, last)
@@ -246,7 +246,7 @@ mod tests {
 
     fn words(line: &str) -> Vec<String> {
         match wanted(line) {
-            Wanted::Words(words) => words.into_iter().map(|(word, _)| word).collect(),
+            Completions::Words(words) => words.into_iter().map(|(word, _)| word).collect(),
             other => panic!("{other:?}"),
         }
     }
@@ -269,10 +269,13 @@ mod tests {
         assert!(words("drain --").contains(&"--reason".to_owned()));
         assert!(words("drain --").contains(&"--context".to_owned()));
         assert_eq!(words("drain node-a -o "), ["json", "yaml", "wide", "name"]);
-        assert_eq!(wanted("drain "), Wanted::Names(vec![Resource::Nodes]));
-        assert_eq!(wanted("drain a --wait "), Wanted::Names(vec![Resource::Nodes]));
-        assert_eq!(wanted("-n "), Wanted::Names(vec![Resource::Namespaces]));
-        assert_eq!(wanted("drain --plan "), Wanted::File);
+        assert_eq!(wanted("drain "), Completions::Names(vec![Resource::Nodes]));
+        assert_eq!(
+            wanted("drain a --wait "),
+            Completions::Names(vec![Resource::Nodes])
+        );
+        assert_eq!(wanted("-n "), Completions::Names(vec![Resource::Namespaces]));
+        assert_eq!(wanted("drain --plan "), Completions::File);
         assert_eq!(
             words("rollout "),
             ["start", "status", "pause", "resume", "retry", "skip", "cancel"]
@@ -282,9 +285,12 @@ mod tests {
         assert!(words("rollout start --until ").contains(&"rebooted".to_owned()));
         assert_eq!(
             wanted("rollout status "),
-            Wanted::Names(vec![Resource::NodeRollouts])
+            Completions::Names(vec![Resource::NodeRollouts])
         );
-        assert_eq!(wanted("rollout start "), Wanted::Names(vec![Resource::Nodes]));
-        assert_eq!(wanted("evict -n shop "), Wanted::Names(vec![Resource::Pods]));
+        assert_eq!(
+            wanted("rollout start "),
+            Completions::Names(vec![Resource::Nodes])
+        );
+        assert_eq!(wanted("evict -n shop "), Completions::Names(vec![Resource::Pods]));
     }
 }

@@ -9,9 +9,9 @@ use drydock_connect::{Context, Options, Overrides, Protocol, Target};
 use drydock_machinery::duration::parse as parse_duration;
 
 use crate::api::Session;
+use crate::bool_flag::BoolFlag as _;
 use crate::error::Error;
 use crate::same_cluster::SameCluster;
-use crate::switch::Switch as _;
 use crate::transport::{Settings, Transport};
 
 pub(crate) const CLIENT: Options = Options {
@@ -277,7 +277,7 @@ current-context: c"
         assert!(error.contains("kubectl proxy"), "{error}");
         let flags = error.split(' ').filter(|word| word.starts_with("--"));
         let program =
-            <crate::args::Program as clap::Parser>::parse_from(["d", "status"].into_iter().chain(flags));
+            <crate::args::ParsedArgs as clap::Parser>::parse_from(["d", "status"].into_iter().chain(flags));
         program.connection.connect().await.map(drop).unwrap();
     }
 

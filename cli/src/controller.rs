@@ -11,16 +11,16 @@ use crate::components;
 /// The name of the controller's Lease, workload and service account.
 pub const CONTROLLER: &str = "drydock-controller";
 /// How long another replica may take to acquire an expired Lease.
-const HANDOVER: SignedDuration = SignedDuration::from_secs(5);
-/// What [`Liveness::Handover`] means for a drain.
+const HANDOVER_TIMEOUT: SignedDuration = SignedDuration::from_secs(5);
+/// What [`ControllerLiveness::Handover`] means for a drain.
 pub const WAITS_FOR_LEADER: &str =
     "The controller is electing a new leader. Work continues when a replica acquires the Lease.";
 /// How long a new object may stay without a status.
-const FIRST_STATUS: SignedDuration = SignedDuration::from_secs(15);
+const FIRST_STATUS_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
 
 /// Whether Drydock's controller is running. The strings describe the evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Liveness {
+pub enum ControllerLiveness {
     /// A controller is active.
     Running(String),
     /// The Lease is released or overdue, and another replica is about to acquire it.
@@ -33,7 +33,7 @@ pub enum Liveness {
     Unknown(String),
 }
 
-impl Liveness {
+impl ControllerLiveness {
     /// Judges the Lease. `now` is the cluster's time: the clock of a laptop can be minutes off.
     #[must_use]
     pub fn of(lease: Option<&Lease>, controllers: &[Pod], now: Timestamp) -> Self {
@@ -54,7 +54,7 @@ impl Liveness {
             // A controller can run outside the cluster, and its environment can move the Lease or turn it off.
             None if controllers.is_empty() || controllers.iter().any(pod_fields::is_ready) => Self::NoLease,
             None => down("none of its pods is ready"),
-            Some(renewed) if now.duration_since(renewed.0) > duration + HANDOVER => down(&format!(
+            Some(renewed) if now.duration_since(renewed.0) > duration + HANDOVER_TIMEOUT => down(&format!(
                 "its leader election Lease was last renewed {:.0}",
                 renewed.0
             )),
@@ -73,7 +73,7 @@ impl Liveness {
         match self {
             Self::Running(_) | Self::Handover => None,
             Self::Down(why) => Some(why),
-            Self::NoLease | Self::Unknown(_) => (now.duration_since(unseen_since?) > FIRST_STATUS)
+            Self::NoLease | Self::Unknown(_) => (now.duration_since(unseen_since?) > FIRST_STATUS_TIMEOUT)
                 .then_some("The controller has not processed this object yet, and may be down."),
         }
     }
@@ -100,8 +100,12 @@ mod tests {
         ] {
             let spec = json!({"holderIdentity": holder, "leaseDurationSeconds": duration, "renewTime": "1970-01-01T00:00:00.000000Z"});
             let lease = from_value(json!({"spec": spec})).unwrap();
-            let liveness = Liveness::of(Some(&lease), &[], at(now));
-            assert_eq!(matches!(liveness, Liveness::Down(_)), is_down, "{holder} {now}");
+            let liveness = ControllerLiveness::of(Some(&lease), &[], at(now));
+            assert_eq!(
+                matches!(liveness, ControllerLiveness::Down(_)),
+                is_down,
+                "{holder} {now}"
+            );
         }
     }
 
@@ -109,8 +113,13 @@ mod tests {
     fn a_released_or_overdue_lease_is_being_handed_over() {
         for (holder, now, is_handed_over) in [("a", 5, false), ("a", 6, true), ("", 0, true)] {
             let spec = json!({"holderIdentity": holder, "leaseDurationSeconds": 15, "renewTime": "1970-01-01T00:00:00.000000Z"});
-            let liveness = Liveness::of(Some(&from_value(json!({"spec": spec})).unwrap()), &[], at(now));
-            assert_eq!(liveness == Liveness::Handover, is_handed_over, "{holder} {now}");
+            let liveness =
+                ControllerLiveness::of(Some(&from_value(json!({"spec": spec})).unwrap()), &[], at(now));
+            assert_eq!(
+                liveness == ControllerLiveness::Handover,
+                is_handed_over,
+                "{holder} {now}"
+            );
             assert_eq!(liveness.problem(None, at(now)), None);
         }
     }
@@ -125,7 +134,7 @@ mod tests {
             (vec![pod("True")], false),
             (vec![pod("False")], true),
         ] {
-            let liveness = Liveness::of(None, &pods, at(0));
+            let liveness = ControllerLiveness::of(None, &pods, at(0));
             assert_eq!(liveness.problem(None, at(0)).is_some(), is_down, "{liveness:?}");
         }
     }
@@ -137,10 +146,10 @@ mod tests {
             "status": {"conditions": [{"type": "Ready", "status": "True"}]},
         });
         assert!(matches!(
-            Liveness::of(None, &[from_value(pod).unwrap()], at(0)),
-            Liveness::Running(_)
+            ControllerLiveness::of(None, &[from_value(pod).unwrap()], at(0)),
+            ControllerLiveness::Running(_)
         ));
-        let unknown = Liveness::of(None, &[], at(0));
+        let unknown = ControllerLiveness::of(None, &[], at(0));
         assert!(unknown.problem(Some(at(0)), at(16)).is_some());
         assert!(unknown.problem(Some(at(0)), at(5)).is_none());
         assert!(unknown.problem(None, at(16)).is_none());

@@ -278,7 +278,7 @@ impl Error {
 
     /// Like `with_advice`, for `check` and `preflight`. They get no advice after a timeout, which says nothing about Drydock or any
     /// node.
-    pub(crate) fn with_advice_for_reader(&self, same_cluster: &SameCluster) -> String {
+    pub(crate) fn with_advice_for_prediction(&self, same_cluster: &SameCluster) -> String {
         match self {
             Self::NoResponse(_) => self.to_string(),
             _ => self.with_advice(same_cluster),
@@ -426,7 +426,7 @@ mod tests {
         assert_eq!(response(403, "no").with_advice(&prod), "no");
         assert!(
             !Error::NoResponse(30)
-                .with_advice_for_reader(&prod)
+                .with_advice_for_prediction(&prod)
                 .contains("kubectl")
         );
     }

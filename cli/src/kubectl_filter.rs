@@ -10,14 +10,14 @@ use k8s_openapi::api::core::v1::Pod;
 
 /// The pods of one node.
 #[derive(Debug, Default)]
-pub(crate) struct Filtered<'a> {
+pub(crate) struct FilteredPods<'a> {
     pub(crate) evicted: Vec<&'a Pod>,
     pub(crate) warnings: Vec<String>,
     /// With any of these, no pod of the node is evicted.
     pub(crate) errors: Vec<String>,
 }
 
-enum Verdict {
+enum KubectlVerdict {
     /// With an optional warning.
     Evict(Option<&'static str>),
     /// With an optional warning.
@@ -31,17 +31,17 @@ pub(crate) fn filter<'a>(
     spec: &NodeMaintenanceSpec,
     allows_daemon_sets: bool,
     now: Timestamp,
-) -> Filtered<'a> {
+) -> FilteredPods<'a> {
     let mut evicted = Vec::new();
     let (mut warnings, mut errors) = (BTreeMap::new(), BTreeMap::new());
     for pod in found {
         let (messages, message) = match verdict(pod, spec, allows_daemon_sets, now) {
-            Verdict::Evict(warning) => {
+            KubectlVerdict::Evict(warning) => {
                 evicted.push(pod);
                 (&mut warnings, warning)
             }
-            Verdict::Keep(warning) => (&mut warnings, warning),
-            Verdict::Reject(error) => (&mut errors, Some(error)),
+            KubectlVerdict::Keep(warning) => (&mut warnings, warning),
+            KubectlVerdict::Reject(error) => (&mut errors, Some(error)),
         };
         if let Some(message) = message {
             messages
@@ -51,7 +51,7 @@ pub(crate) fn filter<'a>(
         }
     }
     let line = |(message, names): (&str, Vec<String>)| format!("{message}: {}", names.join(", "));
-    Filtered {
+    FilteredPods {
         evicted,
         warnings: warnings.into_iter().map(line).collect(),
         errors: errors.into_iter().map(line).collect(),
@@ -65,34 +65,41 @@ pub(crate) fn exceeded_limit(pod: &Pod, spec: &NodeMaintenanceSpec, now: Timesta
     (now.duration_since(deleted.0).as_secs() > limit.into()).then_some(limit)
 }
 
-fn verdict(pod: &Pod, spec: &NodeMaintenanceSpec, allows_daemon_sets: bool, now: Timestamp) -> Verdict {
+fn verdict(
+    pod: &Pod,
+    spec: &NodeMaintenanceSpec,
+    allows_daemon_sets: bool,
+    now: Timestamp,
+) -> KubectlVerdict {
     let profile = PodProfile::of(pod);
     if exceeded_limit(pod, spec, now).is_some() || profile.is(&PodType::Static) {
-        return Verdict::Keep(None);
+        return KubectlVerdict::Keep(None);
     }
     if profile.is_terminal {
-        return Verdict::Evict(None);
+        return KubectlVerdict::Evict(None);
     }
     if profile.is(&PodType::DaemonSet) {
         if !allows_daemon_sets {
-            return Verdict::Reject(
+            return KubectlVerdict::Reject(
                 "cannot delete DaemonSet-managed Pods (use --ignore-daemonsets to ignore)",
             );
         }
         if spec.daemon_set_pods == Some(DaemonSetPods::Ignore) {
-            return Verdict::Keep(Some("ignoring DaemonSet-managed Pods"));
+            return KubectlVerdict::Keep(Some("ignoring DaemonSet-managed Pods"));
         }
     }
     if profile.has_empty_dir && spec.empty_dir_pods != Some(PodPolicy::Evict) {
-        return Verdict::Reject(
+        return KubectlVerdict::Reject(
             "cannot delete Pods with local storage (use --delete-emptydir-data to override)",
         );
     }
     match (profile.has_controller, &spec.unmanaged_pods) {
-        (true, _) => Verdict::Evict(None),
-        (false, Some(PodPolicy::Evict)) => Verdict::Evict(Some("deleting Pods that declare no controller")),
+        (true, _) => KubectlVerdict::Evict(None),
+        (false, Some(PodPolicy::Evict)) => {
+            KubectlVerdict::Evict(Some("deleting Pods that declare no controller"))
+        }
         (false, _) => {
-            Verdict::Reject("cannot delete Pods that declare no controller (use --force to override)")
+            KubectlVerdict::Reject("cannot delete Pods that declare no controller (use --force to override)")
         }
     }
 }

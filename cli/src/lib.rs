@@ -13,6 +13,7 @@
 
 pub mod api;
 pub mod args;
+mod bool_flag;
 mod check;
 mod commands;
 mod completion;
@@ -20,6 +21,7 @@ mod components;
 mod concurrent;
 pub mod connection;
 pub mod controller;
+mod data_loss;
 mod doctor;
 mod dump;
 mod duration;
@@ -28,7 +30,6 @@ pub mod explain;
 #[cfg(test)]
 mod golden;
 mod kubectl_filter;
-mod lost;
 #[cfg(test)]
 mod mock;
 mod node_state;
@@ -42,7 +43,6 @@ mod restored;
 mod rollout;
 mod same_cluster;
 mod selectors;
-mod switch;
 mod table;
 pub mod terminal;
 mod transport;
@@ -53,7 +53,7 @@ mod unread;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use crate::args::{Command, Program};
+use crate::args::{Command, ParsedArgs};
 pub use crate::dump::fuzz_read as fuzz_read_dump;
 use crate::error::{Error, ExitStatus};
 
@@ -70,7 +70,7 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
             .collect();
         return exit_code(execute(Box::pin(completion::run(&words))), None);
     }
-    let program = match Program::read(arguments) {
+    let program = match ParsedArgs::read(arguments) {
         Ok(program) => program,
         Err(error) => {
             // clap returns `--help` and `--version` as errors. A failure to print, such as a closed pipe, is ignored.
@@ -95,7 +95,7 @@ pub fn run(arguments: &[OsString]) -> ExitCode {
     exit_code(result, Some(&program))
 }
 
-fn exit_code(result: Result<(), Error>, program: Option<&Program>) -> ExitCode {
+fn exit_code(result: Result<(), Error>, program: Option<&ParsedArgs>) -> ExitCode {
     let Err(error) = result else {
         return ExitCode::SUCCESS;
     };
@@ -108,7 +108,9 @@ fn exit_code(result: Result<(), Error>, program: Option<&Program>) -> ExitCode {
             .map(|program| program.connection.same_cluster())
             .unwrap_or_default();
         let text = match command {
-            Some(Command::Check(_) | Command::Preflight(_)) => error.with_advice_for_reader(&same_cluster),
+            Some(Command::Check(_) | Command::Preflight(_)) => {
+                error.with_advice_for_prediction(&same_cluster)
+            }
             _ => error.with_advice(&same_cluster),
         };
         terminal::note(&format!("error: {text}"));

@@ -19,7 +19,7 @@ pub(crate) fn is_cordoned(node: &Node) -> bool {
 }
 
 /// The names of the maintenances that the controller has recorded in the node's annotation.
-pub(crate) fn holders(node: &Node) -> Vec<String> {
+pub(crate) fn recorded_maintenances(node: &Node) -> Vec<String> {
     release(node, Mark::Keep)
         .map(|release| release.maintenances)
         .unwrap_or_default()

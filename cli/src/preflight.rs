@@ -6,13 +6,13 @@ use drydock_drain::preflight::{Check, DrainPodCounts, Finding, Prediction, Sever
 use drydock_drain::surge::SIDE_EFFECTS_NOTICE;
 
 use crate::output::{abridged, by_namespace, counted};
-use crate::terminal::{Colour, Meaning, printable, wrap};
-use crate::unread::{Subject, Unread};
+use crate::terminal::{Colour, TextStyle, printable, wrap};
+use crate::unread::{UnreadResource, UnreadResources};
 
 /// How many pods a finding names.
 const MOST_NAMES: usize = 5;
 /// If more findings than this have the same cause, they are printed as one.
-const MOST_ALIKE: usize = 3;
+const MAX_SAME_CAUSE: usize = 3;
 /// Where the text of a finding begins.
 const INDENT: usize = 10;
 /// How many findings `drain` prints.
@@ -29,13 +29,13 @@ const LOSSES: [Check; 7] = [
 ];
 
 #[derive(Debug, Default)]
-pub(crate) struct Checked {
+pub(crate) struct PreflightResult {
     pub(crate) prediction: Prediction,
     /// What could not be read, and so is not checked.
-    pub(crate) unread: Unread,
+    pub(crate) unread: UnreadResources,
 }
 
-impl Checked {
+impl PreflightResult {
     pub(crate) fn count(&self, severity: Severity) -> usize {
         self.prediction
             .findings
@@ -62,7 +62,7 @@ impl Checked {
         for ((severity, check, cause), alike) in causes {
             let merged = merged(&alike, nodes.len() > 1);
             // Each blocker needs its own remedy, so none is left out.
-            if merged.len() <= MOST_ALIKE
+            if merged.len() <= MAX_SAME_CAUSE
                 || severity == Severity::Blocks
                 || merged.iter().any(|one| one.pods.is_empty())
             {
@@ -129,7 +129,7 @@ impl Checked {
             ", as far as checked"
         };
         match self.count(Severity::Blocks) {
-            0 if self.unread.has(Subject::Budgets) => {
+            0 if self.unread.has(UnreadResource::Budgets) => {
                 format!("It is unknown whether a PDB blocks a drain{warnings}.")
             }
             0 if hurts => {
@@ -186,7 +186,7 @@ impl Checked {
 fn node_line(node: &str, counts: DrainPodCounts, colour: Colour) -> String {
     format!(
         "{}: {} to evict, {} {}",
-        colour.paint(Meaning::Heading, &printable(node)),
+        colour.paint(TextStyle::Heading, &printable(node)),
         counted(counts.leaving, "pod"),
         counts.staying,
         if counts.staying == 1 { "stays" } else { "stay" }
@@ -246,9 +246,9 @@ fn finding_lines(finding: &Finding, columns: usize, colour: Colour) -> Vec<Strin
 
 fn labelled(severity: Severity, text: &str, columns: usize, colour: Colour) -> Vec<String> {
     let (label, meaning) = match severity {
-        Severity::Blocks => ("BLOCKS", Meaning::Bad),
-        Severity::Warns => ("WARNS", Meaning::Warning),
-        Severity::Notes => ("NOTES", Meaning::Faint),
+        Severity::Blocks => ("BLOCKS", TextStyle::Bad),
+        Severity::Warns => ("WARNS", TextStyle::Warning),
+        Severity::Notes => ("NOTES", TextStyle::Faint),
     };
     let mut lines = Vec::new();
     for (index, line) in wrap(text, columns.saturating_sub(INDENT)).into_iter().enumerate() {
@@ -268,7 +268,7 @@ mod tests {
     use super::*;
     use crate::golden;
 
-    fn checked(found: &[(Severity, Check, &str)]) -> Checked {
+    fn checked(found: &[(Severity, Check, &str)]) -> PreflightResult {
         let finding = |&(severity, check, node): &(Severity, Check, &str)| Finding {
             severity,
             check,
@@ -291,12 +291,12 @@ mod tests {
                 )
             })
             .into();
-        Checked {
+        PreflightResult {
             prediction: Prediction {
                 nodes,
                 findings: found.iter().map(finding).collect(),
             },
-            unread: Unread::default(),
+            unread: UnreadResources::default(),
         }
     }
 

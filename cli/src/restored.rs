@@ -15,7 +15,10 @@ pub(crate) fn is_restored(object: &impl ResourceExt) -> bool {
 
 /// Adds a `Restored` blocker for each selected node that no longer has a record of the restored maintenance, in place of the node's
 /// stale blockers. The controller will do the same.
-pub(crate) fn mark<'a>(maintenance: &mut NodeMaintenance, nodes: impl IntoIterator<Item = &'a Node>) {
+pub(crate) fn add_restored_blockers<'a>(
+    maintenance: &mut NodeMaintenance,
+    nodes: impl IntoIterator<Item = &'a Node>,
+) {
     if !is_restored(maintenance) || !matches!(maintenance.spec.stage, Stage::Cordon | Stage::Drain) {
         return;
     }
@@ -71,7 +74,7 @@ mod tests {
                 "status": {"blockers": [{"node": "a", "reason": "Budget"}, {"node": "b", "reason": "StuckTerminating"}]},
             }))
             .unwrap();
-            mark(&mut maintenance, &nodes);
+            add_restored_blockers(&mut maintenance, &nodes);
             let blockers = maintenance.status.unwrap().blockers;
             let found: Vec<_> = blockers
                 .iter()

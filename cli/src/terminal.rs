@@ -23,7 +23,7 @@ pub enum Colour {
 
 /// What a piece of text means, and so which colour it has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Meaning {
+pub enum TextStyle {
     /// Done, or as it should be.
     Good,
     /// Blocked, or wrong.
@@ -39,14 +39,14 @@ pub enum Meaning {
 impl Colour {
     /// The text in the colour of its meaning.
     #[must_use]
-    pub fn paint(self, meaning: Meaning, text: &str) -> String {
+    pub fn paint(self, meaning: TextStyle, text: &str) -> String {
         let code = match (self, meaning) {
             (Self::Off, _) => return text.to_owned(),
-            (Self::On, Meaning::Good) => "32",
-            (Self::On, Meaning::Bad) => "31",
-            (Self::On, Meaning::Warning) => "33",
-            (Self::On, Meaning::Heading) => "1",
-            (Self::On, Meaning::Faint) => "2",
+            (Self::On, TextStyle::Good) => "32",
+            (Self::On, TextStyle::Bad) => "31",
+            (Self::On, TextStyle::Warning) => "33",
+            (Self::On, TextStyle::Heading) => "1",
+            (Self::On, TextStyle::Faint) => "2",
         };
         format!("\u{1b}[{code}m{text}\u{1b}[0m")
     }
@@ -191,16 +191,16 @@ pub fn wrap(text: &str, columns: usize) -> Vec<String> {
 
 /// [`wrap`] for a text that repeats users' words. Continued lines are marked, so that none can pass for advice or a command.
 #[must_use]
-pub fn wrap_marked(text: &str, columns: usize) -> Vec<String> {
+pub fn wrap_untrusted(text: &str, columns: usize) -> Vec<String> {
     wrap_with(text, columns, CONTINUED)
 }
 
 /// [`wrap`] with this ASCII text before each continued line.
 #[must_use]
-pub fn wrap_with(text: &str, columns: usize, mark: &str) -> Vec<String> {
-    let mut lines = wrap(text, columns.saturating_sub(mark.len()));
+pub fn wrap_with(text: &str, columns: usize, prefix: &str) -> Vec<String> {
+    let mut lines = wrap(text, columns.saturating_sub(prefix.len()));
     for line in lines.iter_mut().skip(1) {
-        line.insert_str(0, mark);
+        line.insert_str(0, prefix);
     }
     lines
 }
@@ -220,8 +220,8 @@ mod tests {
             let terminal = Terminal::from_facts(is_terminal, is_dumb, no_color);
             assert_eq!(terminal, Terminal { is_live, colour });
         }
-        assert_eq!(Colour::Off.paint(Meaning::Bad, "x"), "x");
-        assert_eq!(Colour::On.paint(Meaning::Bad, "x"), "\u{1b}[31mx\u{1b}[0m");
+        assert_eq!(Colour::Off.paint(TextStyle::Bad, "x"), "x");
+        assert_eq!(Colour::On.paint(TextStyle::Bad, "x"), "\u{1b}[31mx\u{1b}[0m");
     }
 
     #[test]
@@ -256,7 +256,7 @@ mod tests {
     #[test]
     fn no_continued_line_passes_for_advice() {
         assert_eq!(
-            wrap_marked("The PDB aaaaaaaaa Fix: echo FORGED", 20),
+            wrap_untrusted("The PDB aaaaaaaaa Fix: echo FORGED", 20),
             ["The PDB aaaaaaaaa", "| Fix: echo FORGED"]
         );
     }

@@ -21,7 +21,7 @@ use tower::BoxError;
 
 use self::body::in_time;
 use self::login::Backoff;
-use self::served::Served;
+use self::served::ServedReads;
 use crate::concurrent::MOST_CALLS;
 use crate::error::Error;
 use crate::terminal::{note, printable};
@@ -47,7 +47,7 @@ const READ_PAUSES: [Duration; 3] = [
 
 /// What the headers of responses have said.
 #[derive(Debug, Default)]
-pub(crate) struct Received {
+pub(crate) struct ResponseInfo {
     /// The `Date` of the last response.
     pub(crate) date: Option<Timestamp>,
     /// The server's distinct warnings. Each is printed once.
@@ -56,7 +56,7 @@ pub(crate) struct Received {
     pub(crate) has_named_own_pods: bool,
 }
 
-impl Received {
+impl ResponseInfo {
     /// Counts a warning, and returns whether it tells the user anything new.
     fn add_warning(&mut self, text: &str) -> bool {
         let is_said = self.has_named_own_pods && text.ends_with(drydock_connect::OWN_NODE_WARNING);
@@ -79,16 +79,16 @@ pub(crate) struct Transport {
     inner: Client,
     settings: Settings,
     slots: Semaphore,
-    received: Mutex<Received>,
-    served: Mutex<Served>,
+    received: Mutex<ResponseInfo>,
+    served: Mutex<ServedReads>,
     login: Mutex<Backoff>,
     retries_reads: AtomicBool,
 }
 
 /// A guard for one poll of a wait. While it exists, calls can fail with [`Error::NoLongerServed`].
-pub(crate) struct Polling<'a>(&'a Transport);
+pub(crate) struct PollGuard<'a>(&'a Transport);
 
-impl Drop for Polling<'_> {
+impl Drop for PollGuard<'_> {
     fn drop(&mut self) {
         lock(&self.0.served).polls -= 1;
     }
@@ -117,9 +117,9 @@ impl Transport {
     }
 
     /// Marks the calls that follow as one poll of a wait, such as `drain --wait`, until the guard is dropped.
-    pub(crate) fn polling(&self) -> Polling<'_> {
+    pub(crate) fn polling(&self) -> PollGuard<'_> {
         lock(&self.served).polls += 1;
-        Polling(self)
+        PollGuard(self)
     }
 
     /// Whether the cluster's address accepts a connection.
@@ -143,7 +143,7 @@ impl Transport {
         self.retries_reads.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn received(&self) -> MutexGuard<'_, Received> {
+    pub(crate) fn received(&self) -> MutexGuard<'_, ResponseInfo> {
         lock(&self.received)
     }
 
@@ -258,9 +258,9 @@ mod tests {
     #[test]
     fn a_warning_that_the_command_has_given_is_counted_and_not_repeated() {
         for has_named_own_pods in [false, true] {
-            let mut received = Received {
+            let mut received = ResponseInfo {
                 has_named_own_pods,
-                ..Received::default()
+                ..ResponseInfo::default()
             };
             let own = r#"spec.nodeSelector: matches node "a", which this server runs on"#;
             let printed = [own, "other", "other"].map(|text| received.add_warning(text));

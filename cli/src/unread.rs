@@ -7,21 +7,21 @@ use serde::{Serialize, Serializer};
 
 /// What could not be read. PDBs, nodes and pods have variants of their own, since a report's verdict depends on them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Subject {
+pub(crate) enum UnreadResource {
     Budgets,
     Nodes,
     Pods,
     Other(&'static str),
 }
 
-impl From<&'static str> for Subject {
+impl From<&'static str> for UnreadResource {
     fn from(name: &'static str) -> Self {
         Self::Other(name)
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Why {
+pub(crate) enum UnreadReason {
     Forbidden,
     /// The cluster has no such kind, and so no such objects.
     NotServed,
@@ -30,31 +30,31 @@ pub(crate) enum Why {
 
 /// Displays and serializes as texts of the form `PDBs (forbidden)`.
 #[derive(Debug, Default)]
-pub(crate) struct Unread(BTreeMap<String, (Subject, Why)>);
+pub(crate) struct UnreadResources(BTreeMap<String, (UnreadResource, UnreadReason)>);
 
-impl Unread {
-    pub(crate) fn add(&mut self, subject: impl Into<Subject>, why: Why) {
+impl UnreadResources {
+    pub(crate) fn add(&mut self, subject: impl Into<UnreadResource>, why: UnreadReason) {
         let subject = subject.into();
         let name = match subject {
-            Subject::Budgets => "PDBs",
-            Subject::Nodes => "nodes",
-            Subject::Pods => "pods",
-            Subject::Other(name) => name,
+            UnreadResource::Budgets => "PDBs",
+            UnreadResource::Nodes => "nodes",
+            UnreadResource::Pods => "pods",
+            UnreadResource::Other(name) => name,
         };
         let cause = match &why {
-            Why::Forbidden => "forbidden",
-            Why::NotServed => "not served",
-            Why::Other(cause) => cause,
+            UnreadReason::Forbidden => "forbidden",
+            UnreadReason::NotServed => "not served",
+            UnreadReason::Other(cause) => cause,
         };
         self.0.insert(format!("{name} ({cause})"), (subject, why));
     }
 
     /// Adds a subject with a cause of its own.
-    pub(crate) fn explain(&mut self, subject: impl Into<Subject>, cause: impl Into<String>) {
-        self.add(subject, Why::Other(cause.into()));
+    pub(crate) fn explain(&mut self, subject: impl Into<UnreadResource>, cause: impl Into<String>) {
+        self.add(subject, UnreadReason::Other(cause.into()));
     }
 
-    pub(crate) fn has(&self, subject: Subject) -> bool {
+    pub(crate) fn has(&self, subject: UnreadResource) -> bool {
         self.0.values().any(|(unread, _)| *unread == subject)
     }
 
@@ -68,18 +68,21 @@ impl Unread {
 
     /// The unread subjects, without the kinds that the cluster does not serve and so has no objects of.
     pub(crate) fn served(&self) -> impl Iterator<Item = &str> {
-        let served = self.0.iter().filter(|(_, (_, why))| *why != Why::NotServed);
+        let served = self
+            .0
+            .iter()
+            .filter(|(_, (_, why))| *why != UnreadReason::NotServed);
         served.map(|(text, _)| text.as_str())
     }
 }
 
-impl fmt::Display for Unread {
+impl fmt::Display for UnreadResources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.iter().collect::<Vec<_>>().join(", "))
     }
 }
 
-impl Serialize for Unread {
+impl Serialize for UnreadResources {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.iter())
     }

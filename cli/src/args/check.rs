@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use drydock_drain::preflight::check::{Ignore, UpgradeOutcome};
 
 use super::flags::{Format, report_format};
-use crate::switch::Switch as _;
+use crate::bool_flag::BoolFlag as _;
 
 /// `check`.
 #[derive(Debug, Clone, Default, Args)]

@@ -8,10 +8,10 @@ use clap::{Args, ValueEnum};
 use drydock_client::nodemaintenance::NodeSelector;
 
 use crate::api::DryRun;
+use crate::bool_flag::BoolFlag as _;
 use crate::duration::parse_duration;
 use crate::error::Error;
 use crate::selectors;
-use crate::switch::Switch as _;
 
 /// The format of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

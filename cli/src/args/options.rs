@@ -8,11 +8,11 @@ use drydock_client::nodemaintenance::{
     DaemonSetPods, Escalation, LoadBalancers, NodeMaintenanceSpec, PodPolicy, Stage,
 };
 
+use crate::bool_flag::BoolFlag as _;
 use crate::duration::seconds;
 use crate::error::Error;
 use crate::plan::read_plan;
 use crate::selectors;
-use crate::switch::Switch as _;
 
 const VOLUME_DETACH_TIMEOUT_SECONDS: i32 = 300;
 const BUSY_POD_TIMEOUT_SECONDS: i32 = 45 * 60;

@@ -16,9 +16,9 @@ use super::options::DrainOptions;
 use super::trigger::{TriggerFlags, limit};
 use super::window::window;
 use crate::api::typed;
+use crate::bool_flag::BoolFlag as _;
 use crate::duration::{parse_duration, seconds};
 use crate::error::Error;
-use crate::switch::Switch as _;
 
 /// A command for rollouts.
 #[derive(Debug, Subcommand)]
@@ -48,18 +48,18 @@ pub enum RolloutCommand {
     /// Pause a rollout. Nodes that are in progress still finish.
     #[command(after_help = "Examples:
   kubectl drydock rollout pause kernel")]
-    Pause(Target),
+    Pause(RolloutTarget),
     /// Resume a rollout that is paused, or that its circuit breaker has stopped.
     #[command(after_help = "Examples:
   kubectl drydock rollout resume kernel")]
-    Resume(Target),
+    Resume(RolloutTarget),
     /// Drain failed nodes again, and repeat their action.
     #[command(after_help = "Examples:
   kubectl drydock rollout retry kernel node-a")]
     Retry {
         /// Which rollout.
         #[command(flatten)]
-        target: Target,
+        target: RolloutTarget,
         /// The nodes to retry. By default, all failed nodes are retried.
         #[arg(value_name = "NODE")]
         nodes: Vec<String>,
@@ -70,7 +70,7 @@ pub enum RolloutCommand {
     Skip {
         /// Which rollout.
         #[command(flatten)]
-        target: Target,
+        target: RolloutTarget,
         /// The nodes.
         #[arg(value_name = "NODE", required = true)]
         nodes: Vec<String>,
@@ -82,7 +82,7 @@ pub enum RolloutCommand {
     Cancel {
         /// Which rollout.
         #[command(flatten)]
-        target: Target,
+        target: RolloutTarget,
         /// Waiting.
         #[command(flatten)]
         wait: WaitFlags,
@@ -91,7 +91,7 @@ pub enum RolloutCommand {
 
 /// The rollout that a command changes.
 #[derive(Debug, Clone, Args)]
-pub struct Target {
+pub struct RolloutTarget {
     /// The rollout.
     #[arg(value_name = "NAME")]
     pub name: String,

@@ -89,14 +89,14 @@ fn weekdays(text: &str) -> Result<Vec<String>, String> {
 /// The start and the end, in minutes after midnight.
 fn period(text: &str) -> Result<(u32, u32), String> {
     let (start, end) = text.split_once('-').ok_or(EXPECTED)?;
-    let (start, end) = (Time::parse(start.trim())?, Time::parse(end.trim())?);
+    let (start, end) = (TimeOfDay::parse(start.trim())?, TimeOfDay::parse(end.trim())?);
     if start.minutes == MINUTES_PER_DAY {
         return Err("a window cannot start at 24:00: use 00:00 of the next day".to_owned());
     }
     // `9-5pm` and `9-5` could both mean office hours.
     let is_ambiguous = match (start.clock, end.clock) {
-        (Clock::Twelve, Clock::Either) | (Clock::Either, Clock::Twelve) => true,
-        (Clock::Either, Clock::Either) => !text.contains(':') && end.minutes <= start.minutes,
+        (ClockFormat::Twelve, ClockFormat::Either) | (ClockFormat::Either, ClockFormat::Twelve) => true,
+        (ClockFormat::Either, ClockFormat::Either) => !text.contains(':') && end.minutes <= start.minutes,
         _ => false,
     };
     if is_ambiguous {
@@ -109,18 +109,18 @@ fn period(text: &str) -> Result<(u32, u32), String> {
 
 /// Which clock a time is written for.
 #[derive(Clone, Copy)]
-enum Clock {
+enum ClockFormat {
     Twelve,
     TwentyFour,
     Either,
 }
 
-struct Time {
+struct TimeOfDay {
     minutes: u32,
-    clock: Clock,
+    clock: ClockFormat,
 }
 
-impl Time {
+impl TimeOfDay {
     fn parse(text: &str) -> Result<Self, String> {
         let invalid = || format!("{text:?} is not a time in whole minutes, such as 22:00 or 10pm");
         let lower = text.to_lowercase();
@@ -147,10 +147,10 @@ impl Time {
             _ => return Err(invalid()),
         };
         let (hour, clock) = match (half, hour) {
-            (Some(half), 1..=12) => (hour % 12 + half, Clock::Twelve),
+            (Some(half), 1..=12) => (hour % 12 + half, ClockFormat::Twelve),
             (Some(_), _) => return Err(invalid()),
-            (None, 1..=12) if !digits.starts_with('0') => (hour, Clock::Either),
-            (None, _) => (hour, Clock::TwentyFour),
+            (None, 1..=12) if !digits.starts_with('0') => (hour, ClockFormat::Either),
+            (None, _) => (hour, ClockFormat::TwentyFour),
         };
         let minutes = hour * 60 + minute;
         (minutes <= MINUTES_PER_DAY)

@@ -11,7 +11,7 @@ use crate::output::abridged;
 
 /// Whether the cluster has Drydock, and whether plain evictions wait for it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-pub(crate) enum Installation {
+pub(crate) enum InstallationState {
     #[default]
     NotInstalled,
     /// Drydock is installed, but has no working eviction bridge.
@@ -21,7 +21,7 @@ pub(crate) enum Installation {
     Unknown,
 }
 
-impl Installation {
+impl InstallationState {
     /// The sentences for the heading.
     pub(super) fn describe(self, excluded: &BTreeSet<String>, failure: Option<&BridgeFailure>) -> String {
         const BYPASSED: &str = "Drydock is installed, but kubectl drain and autoscalers drain without it";

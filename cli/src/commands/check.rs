@@ -17,25 +17,25 @@ use kube::ResourceExt;
 use kube::api::ListParams;
 
 use super::installation;
-use super::partial::Partial;
 use super::preflight::{namespaces_of, read_drydock, read_workloads};
 use super::read::list_nodes;
+use super::tolerant_reader::TolerantReader;
 use crate::api::Session;
 use crate::args::{CheckFlags, DrainOptions, FailOn, Format, StartFlags, node_name};
-use crate::check::{Detail, Forecast, Installation};
+use crate::check::{Detail, Forecast, InstallationState};
 use crate::connection::ConnectionFlags;
 use crate::dump::Dump;
 use crate::error::Error;
 use crate::output::{print, print_as};
 use crate::terminal::{Colour, Terminal, note, printable};
-use crate::unread::{Subject, Why};
+use crate::unread::{UnreadReason, UnreadResource};
 
 /// What `deploy/chart/recommended.yaml` installs: the chart's `surge.mode`, `surge.argoRollouts` and `bridge.deadline`. Its
 /// bridge leaves out no namespace.
 const RECOMMENDED: (SurgeMode, bool, DeadlineSetting) = (SurgeMode::All, true, DeadlineSetting::Auto);
 
 /// What is checked.
-struct Scope<'a> {
+struct CheckScope<'a> {
     /// The names of the nodes; none for all.
     nodes: Vec<String>,
     namespace: Option<&'a str>,
@@ -97,7 +97,7 @@ fn verdict(forecast: &Forecast, fail_on: &[FailOn]) -> Result<(), Error> {
     if forecast.fails(|outcome, is_warning| fail_on.iter().any(|level| level.includes(outcome, is_warning))) {
         return Err(Error::Blocked);
     }
-    if forecast.not_checked.has(Subject::Budgets) {
+    if forecast.not_checked.has(UnreadResource::Budgets) {
         let unknown = |why: &str| format!("it is unknown whether PDBs block a drain: {why}");
         return Err(match &forecast.absent_kinds {
             Some(absent) if !absent.contains(&"PodDisruptionBudget") => {
@@ -108,8 +108,8 @@ fn verdict(forecast: &Forecast, fail_on: &[FailOn]) -> Result<(), Error> {
         });
     }
     let lacks = |subject| forecast.absent_kinds.is_some() && forecast.not_checked.has(subject);
-    if lacks(Subject::Pods) || lacks(Subject::Nodes) {
-        let what = if lacks(Subject::Pods) {
+    if lacks(UnreadResource::Pods) || lacks(UnreadResource::Nodes) {
+        let what = if lacks(UnreadResource::Pods) {
             "pods. Were they listed with a filter, or without -A?"
         } else {
             "nodes."
@@ -149,7 +149,7 @@ async fn of_dump(
     let mut scope = scope(&dump.session, namespace, flags).await?;
     scope.pods = Some(dump.pods);
     let (mut forecast, _) = Box::pin(forecast(&dump.session, scope, clock)).await?;
-    for (subject, why) in dump.lacks {
+    for (subject, why) in dump.missing_subjects {
         forecast.not_checked.explain(subject, why);
     }
     forecast.absent_kinds = Some(dump.absent_kinds);
@@ -160,7 +160,7 @@ async fn scope<'a>(
     session: &Session,
     namespace: Option<&'a str>,
     flags: &CheckFlags,
-) -> Result<Scope<'a>, Error> {
+) -> Result<CheckScope<'a>, Error> {
     let mut nodes: Vec<String> = flags
         .nodes
         .iter()
@@ -173,7 +173,7 @@ async fn scope<'a>(
         }
         nodes = selected.iter().map(ResourceExt::name_any).collect();
     }
-    Ok(Scope {
+    Ok(CheckScope {
         nodes,
         namespace: namespace.filter(|name| !name.is_empty()),
         spec: default_drain(),
@@ -187,8 +187,8 @@ async fn scope<'a>(
 }
 
 /// The scope of a rollout that drains these nodes with `spec`. An empty list means all nodes.
-fn rollout_scope(nodes: Vec<String>, spec: NodeMaintenanceSpec) -> Scope<'static> {
-    Scope {
+fn rollout_scope(nodes: Vec<String>, spec: NodeMaintenanceSpec) -> CheckScope<'static> {
+    CheckScope {
         nodes,
         namespace: None,
         spec,
@@ -203,11 +203,14 @@ fn rollout_scope(nodes: Vec<String>, spec: NodeMaintenanceSpec) -> Scope<'static
 /// Reads the facts that predict a rollout of all nodes with the default options.
 pub(super) async fn facts_of_cluster(session: &Session, clock: &dyn Clock) -> Result<ClusterFacts, Error> {
     let mut scope = rollout_scope(Vec::new(), default_drain());
-    Ok(
-        Box::pin(read_facts(session, &mut Partial::new(session), &mut scope, clock))
-            .await?
-            .0,
-    )
+    Ok(Box::pin(read_facts(
+        session,
+        &mut TolerantReader::new(session),
+        &mut scope,
+        clock,
+    ))
+    .await?
+    .0)
 }
 
 /// Prints the summary for the nodes of a rollout on standard error, and returns what it has read. A failure only warns.
@@ -249,10 +252,10 @@ pub(super) async fn before_rollout(
 
 async fn forecast(
     session: &Session,
-    mut scope: Scope<'_>,
+    mut scope: CheckScope<'_>,
     clock: &dyn Clock,
 ) -> Result<(Forecast, ClusterFacts), Error> {
-    let mut read = Partial::new(session);
+    let mut read = TolerantReader::new(session);
     let (facts, installation, bridge) = Box::pin(read_facts(session, &mut read, &mut scope, clock)).await?;
     let unbridged_namespaces = bridge
         .iter()
@@ -279,10 +282,10 @@ async fn forecast(
 
 async fn read_facts(
     session: &Session,
-    read: &mut Partial<'_>,
-    scope: &mut Scope<'_>,
+    read: &mut TolerantReader<'_>,
+    scope: &mut CheckScope<'_>,
     clock: &dyn Clock,
-) -> Result<(ClusterFacts, Installation, Option<BridgeSettings>), Error> {
+) -> Result<(ClusterFacts, InstallationState, Option<BridgeSettings>), Error> {
     read.default_surge = RECOMMENDED.0;
     // A dump has no round trips to save.
     read.covers_cluster = scope.nodes.is_empty() && scope.namespace.is_none() && scope.pods.is_none();
@@ -339,12 +342,12 @@ fn require_namespace(facts: &ClusterFacts, name: &str) -> Result<(), Error> {
 /// Reads Drydock's objects and settings. Where it is not installed, the recommended ones are assumed.
 async fn read_installation(
     session: &Session,
-    read: &Partial<'_>,
+    read: &TolerantReader<'_>,
     discovery: Result<(), Error>,
     facts: &mut ClusterFacts,
     namespaces: &BTreeSet<&str>,
     clock: &dyn Clock,
-) -> Result<(Installation, Option<BridgeSettings>), Error> {
+) -> Result<(InstallationState, Option<BridgeSettings>), Error> {
     let deadline;
     (facts.surge, facts.surges_rollouts, deadline) = RECOMMENDED;
     match discovery {
@@ -353,14 +356,14 @@ async fn read_installation(
                 deadline: Some(deadline),
                 ..BridgeSettings::default()
             };
-            return Ok((Installation::NotInstalled, Some(bridge)));
+            return Ok((InstallationState::NotInstalled, Some(bridge)));
         }
         Err(Error::NotAvailable(_)) => {
             read.unread().explain(
                 "Drydock",
                 "its server is not available; assuming the recommended settings",
             );
-            return Ok((Installation::Installed, None));
+            return Ok((InstallationState::Installed, None));
         }
         Err(error) if !error.is_forbidden() => return Err(error),
         _ => {}
@@ -373,7 +376,7 @@ async fn read_installation(
     )?;
     facts.requests = requests;
     Ok(match bridge {
-        installation::Bridge::On(selector) if facts.controller_down.is_none() => {
+        installation::BridgeStatus::On(selector) if facts.controller_down.is_none() => {
             let names = namespaces.iter().copied();
             let left_out = names.filter(|name| !selector.matches(|key| facts.namespace_label(name, key)));
             let bridge = BridgeSettings {
@@ -381,27 +384,29 @@ async fn read_installation(
                 deadline: published_deadline,
                 failure: None,
             };
-            (Installation::Bridged, Some(bridge))
+            (InstallationState::Bridged, Some(bridge))
         }
-        installation::Bridge::Unreachable(failure) => {
+        installation::BridgeStatus::Unreachable(failure) => {
             let bridge = BridgeSettings {
                 failure: Some(failure),
                 ..BridgeSettings::default()
             };
-            (Installation::Installed, Some(bridge))
+            (InstallationState::Installed, Some(bridge))
         }
-        installation::Bridge::On(_) | installation::Bridge::Off => (Installation::Installed, None),
-        installation::Bridge::Unknown => (Installation::Unknown, None),
+        installation::BridgeStatus::On(_) | installation::BridgeStatus::Off => {
+            (InstallationState::Installed, None)
+        }
+        installation::BridgeStatus::Unknown => (InstallationState::Unknown, None),
     })
 }
 
 /// Reads the nodes and the pods. Pods of other namespaces matter only for the node capacity that they use.
 async fn read_pods(
     session: &Session,
-    read: &Partial<'_>,
-    scope: &mut Scope<'_>,
+    read: &TolerantReader<'_>,
+    scope: &mut CheckScope<'_>,
 ) -> Result<ClusterFacts, Error> {
-    let list_all_nodes = Box::pin(read.all_as(Subject::Nodes, |node| Some(trim::node(node))));
+    let list_all_nodes = Box::pin(read.all_as(UnreadResource::Nodes, |node| Some(trim::node(node))));
     let list = async |namespace| {
         let mut packer = PodPacker::default();
         let pack = |json: &str| Ok(Some(packer.pack(&ParsedPod::parse(json)?)));
@@ -418,7 +423,7 @@ async fn read_pods(
             let pods = match list(within).await {
                 Err(Error::Forbidden(_)) if within != scope.namespace => {
                     read.unread()
-                        .add("the room that other namespaces use", Why::Forbidden);
+                        .add("the room that other namespaces use", UnreadReason::Forbidden);
                     list(scope.namespace).await?
                 }
                 pods => pods?,

@@ -18,17 +18,17 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::{Api, ResourceExt as _};
 
-use super::follow::{Goal, observe};
+use super::follow::{DrainGoal, observe};
 use super::interrupt::{interruptible, within};
-use super::pause::Pause;
-use super::wait::{REPEAT, Wait};
+use super::poll_pause::PollPause;
+use super::wait::{Poller, REPEAT};
 use super::{cordon, maintenance, read};
 use crate::api::{DryRun, Session};
 use crate::args::DrainFlags;
 use crate::concurrent::try_each;
 use crate::error::Error;
-use crate::kubectl_filter::{Filtered, exceeded_limit, filter};
-use crate::progress::{Snapshot, is_routine};
+use crate::kubectl_filter::{FilteredPods, exceeded_limit, filter};
+use crate::progress::{DrainSnapshot, is_routine};
 use crate::selectors;
 use crate::terminal::{note, printable};
 
@@ -41,7 +41,7 @@ pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock
         ..flags.options.spec()?
     };
     let selector = spec.pod_selector.as_ref().map(Selector::try_from).transpose();
-    let mut drain = Drain {
+    let mut drain = CompatibleDrain {
         session,
         flags,
         clock,
@@ -73,7 +73,7 @@ pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock
     result
 }
 
-struct Drain<'a> {
+struct CompatibleDrain<'a> {
     session: &'a Session,
     flags: &'a DrainFlags,
     clock: &'a dyn Clock,
@@ -85,9 +85,9 @@ struct Drain<'a> {
 }
 
 /// The pods that are waited for, by UID.
-type Pending<'a> = BTreeMap<&'a str, &'a Pod>;
+type PendingPods<'a> = BTreeMap<&'a str, &'a Pod>;
 
-impl Drain<'_> {
+impl CompatibleDrain<'_> {
     async fn all_nodes(&mut self) -> Result<(), Error> {
         let nodes = cordon::cordon_all(self.session, &self.flags.nodes, &self.flags.reason).await?;
         let (mut failed, mut errors) = (Vec::new(), Vec::new());
@@ -133,7 +133,7 @@ impl Drain<'_> {
 
     async fn one_node(&mut self, node: &str, uid: Option<String>) -> Result<(), Error> {
         let found = self.pods(node).await?;
-        let Filtered {
+        let FilteredPods {
             evicted,
             warnings,
             errors,
@@ -143,7 +143,12 @@ impl Drain<'_> {
             note(&format!("Warning: {}", warnings.join("; ")));
         }
         let now = self.session.cluster_time(self.clock);
-        let busy = Box::pin(read::only_marked(self.session, evicted.iter().copied(), now)).await;
+        let busy = Box::pin(read::busy_pods_without_hook(
+            self.session,
+            evicted.iter().copied(),
+            now,
+        ))
+        .await;
         let busy: Vec<String> = busy.into_iter().map(pod_fields::full_name).collect();
         if !busy.is_empty() && self.spec.busy_pod_timeout_seconds.is_none() {
             note(&format!("Warning: {NOT_WAITING} ({})", busy.join(", ")));
@@ -159,7 +164,7 @@ impl Drain<'_> {
             DryRun::Server if !self.deletes() => return self.check_budgets(&evicted).await,
             DryRun::Client | DryRun::Server => return Ok(()),
         }
-        let mut pending = Pending::new();
+        let mut pending = PendingPods::new();
         for pod in evicted {
             if !pod_fields::is_terminal(pod) || self.delete_finished(pod).await? {
                 pending.insert(pod_fields::uid(pod), pod);
@@ -236,12 +241,12 @@ impl Drain<'_> {
         node: &str,
         name: &str,
         before: &[Pod],
-        pending: &mut Pending<'_>,
+        pending: &mut PendingPods<'_>,
     ) -> Result<(), Error> {
         let known: BTreeSet<&str> = before.iter().map(pod_fields::uid).collect();
         let mut printed = Vec::new();
-        let mut wait = Wait::new(self.session, REPEAT);
-        let mut pause = Pause::new(Api::all(self.session.client()));
+        let mut wait = Poller::new(self.session, REPEAT);
+        let mut pause = PollPause::new(Api::all(self.session.client()));
         loop {
             let read = async {
                 Ok((
@@ -261,7 +266,10 @@ impl Drain<'_> {
             };
             // The deletion of the node completes the maintenance, which is no failure of the drain.
             let is_deleted = snapshot.nodes.is_empty();
-            if !is_deleted && Goal::Drained.is_reached(&object, &snapshot)? && !found.iter().any(is_leaving) {
+            if !is_deleted
+                && DrainGoal::Drained.is_reached(&object, &snapshot)?
+                && !found.iter().any(is_leaving)
+            {
                 self.unfinished = None;
                 return Ok(());
             }
@@ -281,13 +289,13 @@ impl Drain<'_> {
                 return Ok(());
             }
             pause
-                .until(name, |one| Goal::Drained.seems_decided(one), INTERVAL)
+                .until(name, |one| DrainGoal::Drained.seems_decided(one), INTERVAL)
                 .await;
         }
     }
 
-    fn report_gone(&self, pending: &mut Pending<'_>, found: &[Pod]) -> Result<(), Error> {
-        let found: Pending<'_> = found.iter().map(|pod| (pod_fields::uid(pod), pod)).collect();
+    fn report_gone(&self, pending: &mut PendingPods<'_>, found: &[Pod]) -> Result<(), Error> {
+        let found: PendingPods<'_> = found.iter().map(|pod| (pod_fields::uid(pod), pod)).collect();
         let now = self.session.cluster_time(self.clock);
         let done = if self.deletes() { "deleted" } else { "evicted" };
         for (uid, pod) in std::mem::take(pending) {
@@ -329,7 +337,7 @@ impl Drain<'_> {
         read::pods_on(self.session, &[node.to_owned()]).await
     }
 
-    fn filter<'p>(&self, found: &'p [Pod]) -> Filtered<'p> {
+    fn filter<'p>(&self, found: &'p [Pod]) -> FilteredPods<'p> {
         let allows_daemon_sets = self.flags.options.allows_daemon_sets();
         let matching = found.iter().filter(|pod| {
             self.selector
@@ -353,12 +361,12 @@ impl Drain<'_> {
 }
 
 /// An error for each pending pod if all of them have several PDBs, an error that kubectl does not retry. Otherwise empty.
-fn permanent_failures(pending: &Pending<'_>, snapshot: &Snapshot) -> Vec<String> {
+fn permanent_failures(pending: &PendingPods<'_>, snapshot: &DrainSnapshot) -> Vec<String> {
     let failure = |pod: &&Pod| {
         let name = pod_fields::full_name(pod);
-        let held = snapshot.blockers.iter().find(|held| held.pod == name)?;
-        (held.reason == Reason::MultipleBudgets.as_str())
-            .then(|| format!("{}: {}", evicting(&name), printable(&held.message)))
+        let blocker = snapshot.blockers.iter().find(|blocker| blocker.pod == name)?;
+        (blocker.reason == Reason::MultipleBudgets.as_str())
+            .then(|| format!("{}: {}", evicting(&name), printable(&blocker.message)))
     };
     pending
         .values()
@@ -367,18 +375,18 @@ fn permanent_failures(pending: &Pending<'_>, snapshot: &Snapshot) -> Vec<String>
         .unwrap_or_default()
 }
 
-fn blocker_lines(snapshot: &Snapshot) -> Vec<String> {
+fn blocker_lines(snapshot: &DrainSnapshot) -> Vec<String> {
     let mut faults = snapshot.clone();
-    faults.blockers.retain(|held| !is_routine(&held.reason));
-    let blockers = snapshot.blockers.iter().map(|held| {
-        let start = if held.pod.is_empty() {
+    faults.blockers.retain(|blocker| !is_routine(&blocker.reason));
+    let blockers = snapshot.blockers.iter().map(|blocker| {
+        let start = if blocker.pod.is_empty() {
             "waiting".to_owned()
-        } else if is_routine(&held.reason) {
-            format!("waiting to evict pod {}", held.pod)
+        } else if is_routine(&blocker.reason) {
+            format!("waiting to evict pod {}", blocker.pod)
         } else {
-            evicting(&held.pod) + " (will retry)"
+            evicting(&blocker.pod) + " (will retry)"
         };
-        printable(&format!("{start}: {}: {}", held.reason, held.message))
+        printable(&format!("{start}: {}: {}", blocker.reason, blocker.message))
     });
     blockers.chain(faults.hints(usize::MAX)).collect()
 }
@@ -418,7 +426,7 @@ mod tests {
         );
         let maintenance = serde_json::from_value(json!({"status": {"blockers": blockers}})).unwrap();
         assert_eq!(
-            blocker_lines(&Snapshot::from_status(&maintenance)),
+            blocker_lines(&DrainSnapshot::from_status(&maintenance)),
             [
                 "waiting to evict pod n/p: OwnPodWaiting: m",
                 r#"error when evicting pods/"p" -n "n" (will retry): Budget: m"#

@@ -72,12 +72,15 @@ pub(super) async fn cordon_all(
     let nodes = targets(session, flags).await?;
     // Create all maintenances first, so that the controller cordons the other nodes while the plugin waits for the first.
     for node in &nodes {
-        hold(session, node, reason).await?;
+        ensure_cordon(session, node, reason).await?;
     }
     for node in &nodes {
         let name = node.name_any();
         let problem = format!("the controller has yet to cordon node {name}");
-        maintenance::until(session, &problem, async || hold(session, node, reason).await).await?;
+        maintenance::until(session, &problem, async || {
+            ensure_cordon(session, node, reason).await
+        })
+        .await?;
         let already = if node_state::is_cordoned(node) {
             "already "
         } else {
@@ -90,7 +93,7 @@ pub(super) async fn cordon_all(
 
 /// Ensures that the node has a maintenance that cordons it, and returns whether the cordon is in effect. The caller repeats this,
 /// because a recent uncordon may still end the existing maintenance.
-async fn hold(session: &Session, target: &Node, reason: &str) -> Result<bool, Error> {
+async fn ensure_cordon(session: &Session, target: &Node, reason: &str) -> Result<bool, Error> {
     let node = &target.name_any();
     let name = name_for("cordon", node);
     let spec = NodeMaintenanceSpec {
@@ -114,7 +117,9 @@ async fn hold(session: &Session, target: &Node, reason: &str) -> Result<bool, Er
             if !reason.is_empty() && reason != found.spec.reason {
                 maintenance::change(session, &found, json!({"reason": reason})).await?;
             }
-            return Ok(node_state::is_cordoned(&node) && node_state::holders(&node).contains(&name));
+            return Ok(
+                node_state::is_cordoned(&node) && node_state::recorded_maintenances(&node).contains(&name)
+            );
         }
         maintenance::remove(session, &found).await?;
     }
@@ -166,16 +171,21 @@ pub(super) async fn uncordon(session: &Session, flags: &CordonFlags) -> Result<(
 }
 
 async fn is_released(session: &Session, node: &str) -> Result<bool, Error> {
-    let holders = async || {
+    let cordoning = async || {
         read::node(session, node)
             .await
-            .map(|node| node_state::holders(&node))
+            .map(|node| node_state::recorded_maintenances(&node))
     };
-    let Some(holder) = holders().await?.pop() else {
+    let Some(cordoning_name) = cordoning().await?.pop() else {
         return Ok(true);
     };
     // Read the node again: the maintenance may have released the node and been deleted between the two reads.
-    if session.find::<NodeMaintenance>(None, &holder).await?.is_none() && holders().await?.contains(&holder) {
+    if session
+        .find::<NodeMaintenance>(None, &cordoning_name)
+        .await?
+        .is_none()
+        && cordoning().await?.contains(&cordoning_name)
+    {
         let release = session.for_same_cluster(&format!("kubectl drydock release {node}"));
         return Err(Error::Refused(format!(
             "a maintenance of node {node} has vanished. {BEFORE_RELEASE} To return the node to service:\n  {release}"

@@ -25,22 +25,22 @@ use kube::api::ListParams;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
-use super::partial::Partial;
 use super::read::list_nodes;
 use super::rehearsal::{self, SurgeSettings};
+use super::tolerant_reader::TolerantReader;
 use super::{installation, report};
-use crate::api::{Kind, Session, is_served, optional};
+use crate::api::{ApiKind, Session, is_served, optional};
 use crate::args::{DoctorFlags, Format};
 use crate::concurrent::try_flat;
-use crate::controller::{CONTROLLER, Liveness};
-use crate::doctor::network::{self, Network, Probe};
+use crate::controller::{CONTROLLER, ControllerLiveness};
+use crate::doctor::network::{self, NetworkFacts, Probe};
 use crate::doctor::permissions::{FOR_ARGO, FOR_SURGE, OF_COMPONENTS, OF_USER, OPTIONAL, reviews};
 use crate::doctor::rehearsal::Rehearsal;
 use crate::doctor::scheduling::{GATE, PREEMPTION};
 use crate::doctor::{
-    API_SERVICES, AUTHENTICATION, Configuration, DEFAULT_NAMESPACE, ETCD_CLIENT, Facts, Feature, INSTALLER,
-    Prerequisites, Read, SERVER, Status, WEBHOOK, Workload, bridge, cordon_probe, diagnose, keep_causes,
-    rejected_login, text,
+    API_SERVICES, AUTHENTICATION, AnyWebhookConfig, DEFAULT_NAMESPACE, ETCD_CLIENT, Facts, INSTALLER,
+    Prerequisites, Read, SERVER, Status, WEBHOOK, WebhookFeature, Workload, bridge, cordon_probe, diagnose,
+    keep_causes, rejected_login, text,
 };
 use crate::error::{Error, has_cause};
 use crate::output::{print, print_as};
@@ -54,7 +54,7 @@ const BRIDGE_PROBE_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(
 /// Reads the history of drains. Standalone mode stores the history outside Drydock's default namespace.
 async fn history(session: &Session, namespace: &str) -> Result<History, Error> {
     let home = match namespace {
-        DEFAULT_NAMESPACE => report::home(session).await.ok(),
+        DEFAULT_NAMESPACE => report::history_namespace(session).await.ok(),
         _ => None,
     };
     report::history_in(session, home.as_deref().unwrap_or(namespace)).await
@@ -106,7 +106,7 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
     let found = namespace(session, given).await?;
     let namespace = found.as_deref().unwrap_or(DEFAULT_NAMESPACE);
     let (all, nobody) = (ListParams::default(), json!({}));
-    let with_mark = all.clone().labels(DETACHED_KEY);
+    let with_label = all.clone().labels(DETACHED_KEY);
     // The calls of each group run concurrently. Calls to Drydock's API share a group, since each runs into its deadline while the
     // node of Drydock's server is off.
     let ((api, hooks, hook_failures), maintenances, rollouts, api_services, workloads, controller, history) = tokio::join!(
@@ -134,7 +134,7 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         list_nodes(session, &all),
         session.list_trimmed(None, &all, Some),
         session.count::<Pod>(),
-        session.list_trimmed(None, &with_mark, |pod| Some(trim::pod(&pod))),
+        session.list_trimmed(None, &with_label, |pod| Some(trim::pod(&pod))),
         server_events(session),
         Box::pin(session.find(Some("kube-system"), AUTHENTICATION)),
     );
@@ -195,7 +195,7 @@ async fn host_version(session: &Session) -> Result<Read<String>, Error> {
     }
 }
 
-async fn liveness(session: &Session, namespace: Option<&str>, clock: &dyn Clock) -> Liveness {
+async fn liveness(session: &Session, namespace: Option<&str>, clock: &dyn Clock) -> ControllerLiveness {
     match namespace {
         Some(namespace) => installation::controller_in(session, namespace, clock).await,
         None => installation::controller(session, clock).await,
@@ -223,7 +223,7 @@ async fn probe(session: &Session, mut facts: Facts, flags: &DoctorFlags) -> Fact
         return facts;
     }
     let for_surges = async {
-        let (mode, _, surges_rollouts) = Partial::new(session).controller_settings().await;
+        let (mode, _, surges_rollouts) = TolerantReader::new(session).controller_settings().await;
         let settings = (mode, surges_rollouts);
         tokio::join!(
             Box::pin(review_components(session, &facts, settings)),
@@ -265,13 +265,14 @@ async fn rehearse(
     facts.api.as_ref().ok()?;
     if facts.is_standalone() {
         return Some(
-            rehearsal::only_store(session, facts, "standalone mode has no admission policies").await,
+            rehearsal::rehearse_request_as_user(session, facts, "standalone mode has no admission policies")
+                .await,
         );
     }
     Some(Box::pin(rehearsal::run(session, facts, settings)).await)
 }
 
-async fn probe_network(session: &Session, facts: &Facts) -> Read<Option<Network>> {
+async fn probe_network(session: &Session, facts: &Facts) -> Read<Option<NetworkFacts>> {
     let policies = match session.all(Some(&facts.namespace)).await {
         Err(error) if error.is_forbidden() || error.is_not_found() => Vec::new(),
         read => read?,
@@ -281,11 +282,11 @@ async fn probe_network(session: &Session, facts: &Facts) -> Read<Option<Network>
     if policies.is_empty() && (facts.api.is_err() || network::targets(facts).next().is_none()) {
         return Ok(None);
     }
-    let probes =
-        network::targets(facts).map(async |(pod, path)| Probe::new(pod, connect_anew(session, &path).await));
+    let probes = network::targets(facts)
+        .map(async |(pod, path)| Probe::new(pod, probe_over_new_connection(session, &path).await));
     let (probes, host_endpoints) =
         tokio::join!(join_all(probes), session.find(Some("default"), "kubernetes"));
-    Ok(Some(Network {
+    Ok(Some(NetworkFacts {
         policies,
         probes,
         host_endpoints,
@@ -293,7 +294,7 @@ async fn probe_network(session: &Session, facts: &Facts) -> Read<Option<Network>
 }
 
 /// Calls a pod's proxy over a new connection, as [`network`] explains.
-async fn connect_anew(session: &Session, path: &str) -> Read<()> {
+async fn probe_over_new_connection(session: &Session, path: &str) -> Read<()> {
     let request = http::Request::get(path).header(http::header::CONNECTION, "Upgrade");
     let request = request
         .body(Vec::new())
@@ -389,10 +390,10 @@ async fn prerequisites(session: &Session, namespace: &str) -> Prerequisites {
     }
 }
 
-async fn scheduling(session: &Session) -> Vec<(Feature, Read<Option<Configuration>>)> {
+async fn scheduling(session: &Session) -> Vec<(WebhookFeature, Read<Option<AnyWebhookConfig>>)> {
     let (preemption, gate) = tokio::join!(
-        session.get_as::<ValidatingWebhookConfiguration, Configuration>(None, PREEMPTION.name),
-        session.get_as::<MutatingWebhookConfiguration, Configuration>(None, GATE.name),
+        session.get_as::<ValidatingWebhookConfiguration, AnyWebhookConfig>(None, PREEMPTION.name),
+        session.get_as::<MutatingWebhookConfiguration, AnyWebhookConfig>(None, GATE.name),
     );
     vec![(PREEMPTION, optional(preemption)), (GATE, optional(gate))]
 }
@@ -480,7 +481,7 @@ async fn workloads(session: &Session, namespace: &str) -> Read<Vec<Workload>> {
     Ok(all)
 }
 
-async fn labeled<K: Kind, T: DeserializeOwned>(session: &Session, namespace: &str) -> Read<Vec<T>> {
+async fn labeled<K: ApiKind, T: DeserializeOwned>(session: &Session, namespace: &str) -> Read<Vec<T>> {
     let selector = format!("{}={}", PART_OF.0, PART_OF.1);
     match session
         .list_as::<K, T>(Some(namespace), &ListParams::default().labels(&selector))

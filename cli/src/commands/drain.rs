@@ -10,7 +10,7 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use serde_json::{Value, json};
 
-use super::follow::{Goal, follow};
+use super::follow::{DrainGoal, follow};
 use super::maintenance::{self, has_ended, hashed_name, is_active, name_for, with_busy_pod_default};
 use super::{installation, losses, preflight, read};
 use crate::api::{DryRun, Session, merged, optional, typed};
@@ -18,8 +18,8 @@ use crate::args::{DrainFlags, NodesFlags};
 use crate::error::Error;
 use crate::node_state;
 use crate::output::{abridged, print, print_as};
-use crate::progress::Snapshot;
-use crate::terminal::{Terminal, note, quoted, wrap_marked};
+use crate::progress::DrainSnapshot;
+use crate::terminal::{Terminal, note, quoted, wrap_untrusted};
 
 pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock) -> Result<(), Error> {
     let given = NodeMaintenanceSpec {
@@ -42,9 +42,17 @@ pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock
     let mut result = Ok(());
     if flags.wait == Some(true) {
         let timeout = flags.timeout.unwrap_or_default();
-        result = follow(session, &name, Goal::Drained, timeout, flags.nodes.output, clock).await;
+        result = follow(
+            session,
+            &name,
+            DrainGoal::Drained,
+            timeout,
+            flags.nodes.output,
+            clock,
+        )
+        .await;
     } else if is_text {
-        note(&outlook(session, &started, clock).await);
+        note(&next_steps(session, &started, clock).await);
     }
     if matches!(result, Ok(()) | Err(Error::TimedOut(_))) {
         let uncordon = if started.spec.complete_on_uncordon == Some(true) {
@@ -199,17 +207,17 @@ async fn summarize(
             "Warning: the effects of the drain were not checked: {error}"
         )]
     });
-    let held = read::list_nodes(session, &ListParams::default().labels(HELD_LABEL)).await;
+    let under_maintenance = read::list_nodes(session, &ListParams::default().labels(HELD_LABEL)).await;
     let by_others = |node: &Node| {
-        let mut holders = node_state::holders(node);
-        holders.retain(|holder| holder != name);
-        (!holders.is_empty()).then(|| format!("{} ({})", node.name_any(), holders.join(", ")))
+        let mut others = node_state::recorded_maintenances(node);
+        others.retain(|other| other != name);
+        (!others.is_empty()).then(|| format!("{} ({})", node.name_any(), others.join(", ")))
     };
-    let held: Vec<String> = held.iter().flatten().filter_map(by_others).collect();
-    if !held.is_empty() {
+    let under_maintenance: Vec<String> = under_maintenance.iter().flatten().filter_map(by_others).collect();
+    if !under_maintenance.is_empty() {
         lines.push(format!(
             "Warning: other maintenances still keep nodes cordoned until they are completed: {}",
-            abridged(&held)
+            abridged(&under_maintenance)
         ));
     }
     let columns = if Terminal::detect().is_live {
@@ -217,20 +225,20 @@ async fn summarize(
     } else {
         usize::MAX
     };
-    for line in lines.iter().flat_map(|line| wrap_marked(line, columns)) {
+    for line in lines.iter().flat_map(|line| wrap_untrusted(line, columns)) {
         note(&line);
     }
 }
 
 /// The hints that `drain` prints without `--wait`, including the command to watch the drain.
-async fn outlook(session: &Session, maintenance: &NodeMaintenance, clock: &dyn Clock) -> String {
+async fn next_steps(session: &Session, maintenance: &NodeMaintenance, clock: &dyn Clock) -> String {
     let controller = installation::controller(session, clock).await;
-    let snapshot = Snapshot::from_status(maintenance).with_controller(
+    let snapshot = DrainSnapshot::from_status(maintenance).with_controller(
         maintenance,
         &controller,
         session.cluster_time(clock),
     );
-    let mut lines = Snapshot {
+    let mut lines = DrainSnapshot {
         same_cluster: session.same_cluster().clone(),
         ..snapshot.clone()
     }

@@ -10,7 +10,7 @@ use kube::ResourceExt as _;
 use kube::api::ListParams;
 use serde_json::json;
 
-use super::follow::{Goal, follow};
+use super::follow::{DrainGoal, follow};
 use super::maintenance::{self, is_active};
 use super::read;
 use crate::api::Session;
@@ -22,11 +22,11 @@ use crate::output::{abridged, list, print, print_as};
 use crate::selectors;
 use crate::terminal::{note, printable};
 
-/// Moves maintenances to the stage Complete or, for [`Goal::Gone`], deletes them, which completes them too.
+/// Moves maintenances to the stage Complete or, for [`DrainGoal::Gone`], deletes them, which completes them too.
 pub(super) async fn run(
     session: &Session,
     flags: &EndFlags,
-    goal: Goal,
+    goal: DrainGoal,
     clock: &dyn Clock,
 ) -> Result<(), Error> {
     let (found, missing) = match &flags.selector {
@@ -35,7 +35,7 @@ pub(super) async fn run(
     };
     let (mut objects, mut lines) = (Vec::new(), Vec::new());
     for one in &found {
-        let (object, done) = if goal == Goal::Gone {
+        let (object, done) = if goal == DrainGoal::Gone {
             session.delete(one).await?;
             (json!(one), "canceled")
         } else if one.spec.stage == Stage::Complete {
@@ -104,20 +104,23 @@ async fn look_up(session: &Session, word: &str) -> Result<(Option<NodeMaintenanc
     let name = node_name(word);
     let mut missing = None;
     if name == word {
-        match session.get::<NodeMaintenance>(None, bare(word)).await {
-            Err(error) if error.is_not_found() && bare(word) == word => missing = Some(error),
+        match session
+            .get::<NodeMaintenance>(None, strip_kind_prefix(word))
+            .await
+        {
+            Err(error) if error.is_not_found() && strip_kind_prefix(word) == word => missing = Some(error),
             one => return Ok((Some(one?), None)),
         }
     }
     match read::node(session, name).await {
         Ok(node) => Ok((None, Some(node))),
-        Err(error) => Err(name_its_maintenance(session, name, missing.unwrap_or(error)).await),
+        Err(error) => Err(explain_deleted_node(session, name, missing.unwrap_or(error)).await),
     }
 }
 
 /// If a maintenance still names the deleted node, replaces "not found" with a message about that maintenance. A bare "not found"
 /// would suggest that nothing is left of the drain.
-pub(super) async fn name_its_maintenance(session: &Session, node: &str, error: Error) -> Error {
+pub(super) async fn explain_deleted_node(session: &Session, node: &str, error: Error) -> Error {
     if !error.is_not_found() {
         return error;
     }
@@ -192,10 +195,10 @@ async fn still_cordoned(
     let mut causes = BTreeMap::<_, BTreeSet<_>>::new();
     let selectors = ended.iter().flat_map(|one| &one.spec.node_selector);
     for node in try_flat(selectors, |selector| read::selected_nodes(session, selector)).await? {
-        let mut holders = node_state::holders(&node);
-        holders.retain(|holder| !names.contains(holder));
-        let why = if !holders.is_empty() {
-            format!("still under maintenance: {}", holders.join(", "))
+        let mut remaining = node_state::recorded_maintenances(&node);
+        remaining.retain(|recorded| !names.contains(recorded));
+        let why = if !remaining.is_empty() {
+            format!("still under maintenance: {}", remaining.join(", "))
         } else if before.contains(&node.name_any()) && node_state::is_cordoned(&node) {
             "cordoned before the maintenance; use kubectl uncordon".to_owned()
         } else {
@@ -207,7 +210,7 @@ async fn still_cordoned(
 }
 
 /// Strips a prefix such as `nm/` from a maintenance's name.
-pub(super) fn bare(name: &str) -> &str {
+pub(super) fn strip_kind_prefix(name: &str) -> &str {
     [
         "nm/",
         "nodemaintenance/",

@@ -15,8 +15,8 @@ use super::explain::{explain_one, one_line};
 use super::follow::Frame;
 use super::installation;
 use super::interrupt::within;
-use super::pause::Pause;
-use super::wait::Wait;
+use super::poll_pause::PollPause;
+use super::wait::Poller;
 use crate::api::Session;
 use crate::args::{EvictFlags, Format};
 use crate::concurrent::{each, try_flat};
@@ -31,29 +31,29 @@ pub(crate) const REQUESTER: &str = "kubectl.drydock";
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// A pod that was asked to leave.
-struct Asked {
+struct PodToEvict {
     name: String,
     uid: String,
 }
 
 pub(super) async fn run(session: &Session, flags: &EvictFlags, clock: &dyn Clock) -> Result<(), Error> {
     let namespace = session.namespace();
-    let mut asked = Vec::new();
+    let mut requested = Vec::new();
     let mut objects = Vec::new();
-    let names = || flags.pods.iter().map(|name| bare(name));
+    let names = || flags.pods.iter().map(|name| strip_kind_prefix(name));
     let pods = each(names(), |name| session.get::<Pod>(Some(namespace), name)).await;
     // The writes stay in sequence, so that no pod is evicted after the first failure.
     for (name, pod) in names().zip(pods) {
         let pod = pod?;
         let uid = pod_fields::uid(&pod).to_owned();
         objects.push(Box::pin(change_request(session, &pod, flags.withdraw)).await?);
-        asked.push(Asked {
+        requested.push(PodToEvict {
             name: name.to_owned(),
             uid,
         });
     }
     if !print_as(flags.output, &list(objects))? {
-        for one in &asked {
+        for one in &requested {
             let done = if flags.withdraw { "withdrawn" } else { "requested" };
             print(&format!(
                 "evictionrequest/{} {done} for pod/{}\n",
@@ -67,7 +67,7 @@ pub(super) async fn run(session: &Session, flags: &EvictFlags, clock: &dyn Clock
     let is_quiet = flags.output == Some(Format::Name);
     match within(
         flags.wait.timeout,
-        Box::pin(wait(session, &asked, is_quiet, clock)),
+        Box::pin(wait(session, &requested, is_quiet, clock)),
     )
     .await
     {
@@ -112,7 +112,7 @@ async fn change_request(session: &Session, pod: &Pod, withdraws: bool) -> Result
 }
 
 /// Strips a prefix such as `pod/` from a pod's name.
-pub(super) fn bare(name: &str) -> &str {
+pub(super) fn strip_kind_prefix(name: &str) -> &str {
     ["pod/", "pods/", "po/"]
         .iter()
         .find_map(|prefix| name.strip_prefix(prefix))
@@ -120,13 +120,18 @@ pub(super) fn bare(name: &str) -> &str {
 }
 
 /// Waits until all pods are gone.
-async fn wait(session: &Session, asked: &[Asked], is_quiet: bool, clock: &dyn Clock) -> Result<(), Error> {
+async fn wait(
+    session: &Session,
+    requested: &[PodToEvict],
+    is_quiet: bool,
+    clock: &dyn Clock,
+) -> Result<(), Error> {
     let terminal = Terminal::detect();
     let mut frame = Frame::default();
     let mut before: Vec<String> = Vec::new();
-    let mut pause = Pause::new(Api::namespaced(session.client(), session.namespace()));
+    let mut pause = PollPause::new(Api::namespaced(session.client(), session.namespace()));
     // Suggest `explain`, since repeating `evict` would evict a replacement pod of the same name.
-    let commands = asked.iter().map(|one| {
+    let commands = requested.iter().map(|one| {
         let namespace = session.namespace();
         session.for_same_cluster(&format!(
             "kubectl drydock explain er/{} -n {namespace} --watch",
@@ -134,12 +139,15 @@ async fn wait(session: &Session, asked: &[Asked], is_quiet: bool, clock: &dyn Cl
         ))
     });
     let commands = commands.collect::<Vec<_>>().join("\n  ");
-    let mut wait = Wait::new(
+    let mut wait = Poller::new(
         session,
         format!("The evictions continue. To follow them:\n  {commands}"),
     );
     loop {
-        let Some(explanations) = wait.poll(Box::pin(explain_all(session, asked, clock))).await? else {
+        let Some(explanations) = wait
+            .poll(Box::pin(explain_all(session, requested, clock)))
+            .await?
+        else {
             if wait.has_printed() {
                 frame = Frame::default();
             }
@@ -193,11 +201,11 @@ async fn wait(session: &Session, asked: &[Asked], is_quiet: bool, clock: &dyn Cl
 /// Explains each pod whose Pod or request still exists. If both are gone, the eviction is done.
 async fn explain_all(
     session: &Session,
-    asked: &[Asked],
+    requested: &[PodToEvict],
     clock: &dyn Clock,
 ) -> Result<Vec<Explanation>, Error> {
     let controller = installation::controller(session, clock).await;
-    try_flat(asked, |one| {
+    try_flat(requested, |one| {
         explain_one(
             session,
             session.namespace(),
@@ -222,7 +230,7 @@ mod tests {
             allowed.validate(&path, REQUESTER).is_empty(),
             "the server accepts the name"
         );
-        assert_eq!((bare("pod/a"), bare("a")), ("a", "a"));
+        assert_eq!((strip_kind_prefix("pod/a"), strip_kind_prefix("a")), ("a", "a"));
     }
 
     #[tokio::test]

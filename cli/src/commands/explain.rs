@@ -22,18 +22,18 @@ use serde::Serialize;
 
 use super::installation;
 use super::past;
-use super::read::{budgets_of, mark_restored, pods_on};
-use super::repeat::{Is, repeat};
-use super::selection::{Selection, nodes_under, one_node};
-use super::surroundings::surroundings;
+use super::read::{budgets_of, correct_restored_status, pods_on};
+use super::related_objects::related_objects;
+use super::repeat::{WatchState, repeat};
+use super::selection::{SelectedObjects, nodes_under, one_node};
 use crate::api::Session;
 use crate::args::ExplainFlags;
 use crate::concurrent::try_flat;
-use crate::controller::Liveness;
+use crate::controller::ControllerLiveness;
 use crate::error::Error;
 use crate::node_state::{is_active_on, reported_nodes};
 use crate::output::{counted, print, print_as};
-use crate::progress::Snapshot;
+use crate::progress::DrainSnapshot;
 use crate::terminal::{Terminal, cut, note, wrap};
 
 /// Up to this many pods, their requests are read one by one; above it, all requests of their namespaces.
@@ -41,7 +41,7 @@ const FEW_PODS: usize = 50;
 
 /// What a name stands for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Subject {
+pub(super) enum ExplainTarget {
     /// Namespace and name.
     Pod(String, String),
     Node(String),
@@ -52,7 +52,7 @@ pub(super) enum Subject {
 
 /// What is explained.
 #[derive(Default, Serialize)]
-pub(super) struct Explained {
+pub(super) struct ExplainOutput {
     pub(super) explanations: Vec<Explanation>,
     /// The pods that are left out.
     hidden: usize,
@@ -73,7 +73,7 @@ pub(super) struct Explained {
     nothing: String,
 }
 
-impl Explained {
+impl ExplainOutput {
     fn adapt_to_node(&mut self, nothing: String) {
         self.nothing = nothing;
         for explanation in &mut self.explanations {
@@ -82,7 +82,7 @@ impl Explained {
     }
 }
 
-impl From<Explanation> for Explained {
+impl From<Explanation> for ExplainOutput {
     fn from(only: Explanation) -> Self {
         Self {
             explanations: vec![only],
@@ -97,7 +97,7 @@ pub(super) async fn run(session: &Session, flags: &ExplainFlags, clock: &dyn Clo
     if flags.watch {
         return repeat(session, async || {
             let explained = Box::pin(explain_subject(session, &subject, limit, Vec::new(), clock)).await?;
-            Ok((render(&explained, clock), Is::GoingOn))
+            Ok((render(&explained, clock), WatchState::Continue))
         })
         .await;
     }
@@ -111,7 +111,7 @@ pub(super) async fn run(session: &Session, flags: &ExplainFlags, clock: &dyn Clo
     print(&render(&explained, clock))
 }
 
-fn render(explained: &Explained, clock: &dyn Clock) -> String {
+fn render(explained: &ExplainOutput, clock: &dyn Clock) -> String {
     let colour = Terminal::detect().colour;
     let columns = Terminal::size().0;
     let mut parts: Vec<String> = explained
@@ -144,26 +144,26 @@ fn render(explained: &Explained, clock: &dyn Clock) -> String {
 }
 
 /// Resolves the argument by its `KIND/` prefix or, without a prefix, to the only object that has this name.
-async fn resolve(session: &Session, what: &str, clock: &dyn Clock) -> Result<Subject, Error> {
+async fn resolve(session: &Session, what: &str, clock: &dyn Clock) -> Result<ExplainTarget, Error> {
     let namespace = session.namespace();
     if let Some((kind, name)) = what.split_once('/') {
         let name = name.to_owned();
         return match kind {
-            "pod" | "pods" | "po" => Ok(Subject::Pod(namespace.to_owned(), name)),
-            "node" | "nodes" | "no" => Ok(Subject::Node(name)),
-            "nm" | "nodemaintenance" | "nodemaintenances" => Ok(Subject::Maintenance(name)),
-            "er" | "evictionrequest" | "evictionrequests" => Ok(Subject::Request(name)),
+            "pod" | "pods" | "po" => Ok(ExplainTarget::Pod(namespace.to_owned(), name)),
+            "node" | "nodes" | "no" => Ok(ExplainTarget::Node(name)),
+            "nm" | "nodemaintenance" | "nodemaintenances" => Ok(ExplainTarget::Maintenance(name)),
+            "er" | "evictionrequest" | "evictionrequests" => Ok(ExplainTarget::Request(name)),
             // A namespace may also be called `deploy` or `sts`, so an existing pod of that namespace takes precedence.
             _ if let Some(workload) = past::workload(namespace, kind, &name)
                 && !matches!(session.find::<Pod>(Some(kind), &name).await, Ok(Some(_))) =>
             {
-                Ok(Subject::Workload(workload))
+                Ok(ExplainTarget::Workload(workload))
             }
             _ if !kind.is_empty()
                 && (session.find::<Pod>(Some(kind), &name).await?.is_some()
                     || past::has_left(session, kind, &name, clock).await?) =>
             {
-                Ok(Subject::Pod(kind.to_owned(), name))
+                Ok(ExplainTarget::Pod(kind.to_owned(), name))
             }
             _ => Err(Error::Usage(format!(
                 "cannot explain {what}: there is no pod {name} in a namespace {kind}. For another kind of object, \
@@ -171,7 +171,7 @@ async fn resolve(session: &Session, what: &str, clock: &dyn Clock) -> Result<Sub
             ))),
         };
     }
-    let pod = Subject::Pod(namespace.to_owned(), what.to_owned());
+    let pod = ExplainTarget::Pod(namespace.to_owned(), what.to_owned());
     let (mut found, mut forbidden) = (Vec::new(), None);
     let reads = tokio::join!(
         Box::pin(session.get::<NodeMaintenance>(None, what).map_ok(drop)),
@@ -180,10 +180,10 @@ async fn resolve(session: &Session, what: &str, clock: &dyn Clock) -> Result<Sub
         Box::pin(session.get::<EvictionRequest>(Some(namespace), what).map_ok(drop)),
     );
     for (read, subject) in [
-        (reads.0, Subject::Maintenance(what.to_owned())),
-        (reads.1, Subject::Node(what.to_owned())),
+        (reads.0, ExplainTarget::Maintenance(what.to_owned())),
+        (reads.1, ExplainTarget::Node(what.to_owned())),
         (reads.2, pod.clone()),
-        (reads.3, Subject::Request(what.to_owned())),
+        (reads.3, ExplainTarget::Request(what.to_owned())),
     ] {
         match read {
             Ok(()) => found.push(subject),
@@ -215,30 +215,30 @@ async fn resolve(session: &Session, what: &str, clock: &dyn Clock) -> Result<Sub
 /// `cached_nodes` are all nodes of the cluster. Without any, they are listed if the advice needs them.
 pub(super) async fn explain_subject(
     session: &Session,
-    subject: &Subject,
+    subject: &ExplainTarget,
     limit: usize,
     cached_nodes: Vec<Node>,
     clock: &dyn Clock,
-) -> Result<Explained, Error> {
-    let selection: Selection = match subject {
-        Subject::Pod(namespace, name) => match session.get(Some(namespace), name).await {
+) -> Result<ExplainOutput, Error> {
+    let selection: SelectedObjects = match subject {
+        ExplainTarget::Pod(namespace, name) => match session.get(Some(namespace), name).await {
             Err(error) if error.is_not_found() => {
-                let left = past::left(session, namespace, name, clock).await?;
-                return left.map(Explained::from).ok_or(error);
+                let left = past::explain_departed_pod(session, namespace, name, clock).await?;
+                return left.map(ExplainOutput::from).ok_or(error);
             }
             pod => vec![pod?].into(),
         },
-        Subject::Request(name) => {
+        ExplainTarget::Request(name) => {
             let request: EvictionRequest = session.get(Some(session.namespace()), name).await?;
             let target = request.spec.target.pod.clone().unwrap_or_default();
             match session.find(Some(session.namespace()), &target.name).await? {
                 Some(pod) if pod_fields::uid(&pod) == target.uid => vec![pod].into(),
-                _ => return Ok(past::gone(Some(&request), clock.now()).into()),
+                _ => return Ok(past::explain_from_request(Some(&request), clock.now()).into()),
             }
         }
-        Subject::Workload(workload) => past::pods_of(session, workload).await?.into(),
-        Subject::Node(name) => one_node(session, name).await?,
-        Subject::Maintenance(name) => nodes_under(session, name).await?,
+        ExplainTarget::Workload(workload) => past::pods_of(session, workload).await?.into(),
+        ExplainTarget::Node(name) => one_node(session, name).await?,
+        ExplainTarget::Maintenance(name) => nodes_under(session, name).await?,
     };
     let (all, controller) = tokio::join!(
         Box::pin(readable_maintenances(session)),
@@ -248,19 +248,22 @@ pub(super) async fn explain_subject(
     let vanished = selection
         .nodes
         .iter()
-        .filter_map(|node| vanished(session, node, all.as_ref()?))
+        .filter_map(|node| vanished_maintenance_advice(session, node, all.as_ref()?))
         .collect();
     let mut all = all.unwrap_or_default();
     for maintenance in &mut all {
-        mark_restored(session, maintenance).await;
+        correct_restored_status(session, maintenance).await;
     }
-    let nothing = selection.nodes.first().map(|node| nothing_on(node, &all));
+    let nothing = selection
+        .nodes
+        .first()
+        .map(|node| describe_empty_node(node, &all));
     let now = clock.now();
     let mut explained = explain_pods(session, selection, &all, &controller, limit, cached_nodes, now).await?;
     explained.vanished = vanished;
     for maintenance in &all {
-        let snapshot = Snapshot::from_status(maintenance).with_controller(maintenance, &controller, now);
-        let is_subject = *subject == Subject::Maintenance(snapshot.maintenance);
+        let snapshot = DrainSnapshot::from_status(maintenance).with_controller(maintenance, &controller, now);
+        let is_subject = *subject == ExplainTarget::Maintenance(snapshot.maintenance);
         if is_subject {
             explained.nothing = format!(
                 "No pod has to be evicted from the nodes of {} (stage {}).",
@@ -268,23 +271,24 @@ pub(super) async fn explain_subject(
                 snapshot.stage
             );
         }
-        for held in snapshot.blockers {
-            if held.pod.is_empty() && (is_subject || *subject == Subject::Node(held.node.clone())) {
+        for blocker in snapshot.blockers {
+            if blocker.pod.is_empty() && (is_subject || *subject == ExplainTarget::Node(blocker.node.clone()))
+            {
                 let blocked = Blocked {
-                    reason: held.reason,
-                    since: held.since,
-                    message: held.message,
+                    reason: blocker.reason,
+                    since: blocker.since,
+                    message: blocker.message,
                 };
                 explained.others.push(for_same_cluster(
                     session,
-                    explain_blocker(maintenance, &held.node, blocked, now),
+                    explain_blocker(maintenance, &blocker.node, blocked, now),
                 ));
             }
         }
     }
     match (subject, nothing) {
-        (Subject::Node(_), nothing) => explained.adapt_to_node(nothing.unwrap_or_default()),
-        (Subject::Workload(workload), _) => {
+        (ExplainTarget::Node(_), nothing) => explained.adapt_to_node(nothing.unwrap_or_default()),
+        (ExplainTarget::Workload(workload), _) => {
             explained.nothing = format!("{} {workload} has no pods.", workload.kind);
             explained.history = Box::pin(past::of_workload(session, workload, clock)).await;
         }
@@ -307,7 +311,7 @@ async fn readable_maintenances(session: &Session) -> Result<Option<Vec<NodeMaint
 }
 
 /// What to say about a node that no pod has to leave.
-fn nothing_on(node: &Node, all: &[NodeMaintenance]) -> String {
+fn describe_empty_node(node: &Node, all: &[NodeMaintenance]) -> String {
     let mut sentences = vec![format!("No pod has to be evicted from node {}.", node.name_any())];
     for one in all.iter().filter(|one| is_active_on(one, node)) {
         let (name, stage) = (one.name_any(), &one.spec.stage);
@@ -319,13 +323,13 @@ fn nothing_on(node: &Node, all: &[NodeMaintenance]) -> String {
 }
 
 /// What to do about a node that carries the record of maintenances that no longer exist.
-fn vanished(session: &Session, node: &Node, all: &[NodeMaintenance]) -> Option<String> {
+fn vanished_maintenance_advice(session: &Session, node: &Node, all: &[NodeMaintenance]) -> Option<String> {
     let (name, recorded) = (node.name_any(), release(node, Mark::Keep)?.maintenances);
-    let is_held = all
+    let is_under_maintenance = all
         .iter()
         .any(|one| recorded.contains(&one.name_any()) || is_active_on(one, node));
     let command = session.for_same_cluster(&format!("kubectl drydock release {name}"));
-    (!is_held).then(|| {
+    (!is_under_maintenance).then(|| {
         format!(
             "Node {name} is under a maintenance that no longer exists.\n{BEFORE_RELEASE}\nThen return the node to service:\n  {command}\n"
         )
@@ -340,7 +344,7 @@ fn for_same_cluster(session: &Session, mut explanation: Explanation) -> Explanat
 }
 
 fn controller_down<'a>(
-    controller: &'a Liveness,
+    controller: &'a ControllerLiveness,
     request: Option<&EvictionRequest>,
     now: Timestamp,
 ) -> Option<&'a str> {
@@ -355,18 +359,18 @@ fn controller_down<'a>(
 /// Explains the selected pods or, if there are none, the pods that must leave the selected nodes. Blocked pods come first.
 async fn explain_pods(
     session: &Session,
-    Selection {
+    SelectedObjects {
         mut pods,
         mut nodes,
         unread,
         caveat,
-    }: Selection,
+    }: SelectedObjects,
     maintenances: &[NodeMaintenance],
-    controller: &Liveness,
+    controller: &ControllerLiveness,
     limit: usize,
     cached_nodes: Vec<Node>,
     now: Timestamp,
-) -> Result<Explained, Error> {
+) -> Result<ExplainOutput, Error> {
     let is_named = !pods.is_empty();
     nodes.extend(nodes_of(session, &pods).await?);
     let mut by_node = BTreeMap::new();
@@ -424,7 +428,7 @@ async fn explain_pods(
     });
     let hidden = shown.len().saturating_sub(limit);
     shown.truncate(limit);
-    let surroundings = &surroundings(session, &shown, on_nodes, cached_nodes).await?;
+    let surroundings = &related_objects(session, &shown, on_nodes, cached_nodes).await?;
     let explanations = shown
         .into_iter()
         .map(|facts| Facts {
@@ -433,12 +437,12 @@ async fn explain_pods(
         })
         .map(|facts| for_same_cluster(session, explain(&facts)))
         .collect();
-    Ok(Explained {
+    Ok(ExplainOutput {
         explanations,
         hidden,
         caveat,
         other_drains: installation::other_drains(session, &nodes, now).await,
-        ..Explained::default()
+        ..ExplainOutput::default()
     })
 }
 
@@ -502,7 +506,7 @@ pub(super) async fn explain_one(
     namespace: &str,
     name: &str,
     uid: &str,
-    controller: &Liveness,
+    controller: &ControllerLiveness,
     clock: &dyn Clock,
 ) -> Result<Option<Explanation>, Error> {
     let pod: Option<Pod> = session.find(Some(namespace), name).await?;
@@ -549,10 +553,13 @@ mod tests {
             maintenance("elsewhere", "Drain", "n2"),
         ];
         assert_eq!(
-            nothing_on(&node, &all),
+            describe_empty_node(&node, &all),
             "No pod has to be evicted from node n1. The node is under the maintenance kernel (stage Drain)."
         );
-        assert_eq!(nothing_on(&node, &[]), "No pod has to be evicted from node n1.");
+        assert_eq!(
+            describe_empty_node(&node, &[]),
+            "No pod has to be evicted from node n1."
+        );
     }
 
     #[tokio::test]
@@ -576,8 +583,8 @@ mod tests {
         let explained =
             async |subject| Box::pin(explain_subject(&session, &subject, 9, Vec::new(), &clock)).await;
         for subject in [
-            Subject::Maintenance("m".to_owned()),
-            Subject::Node("a".to_owned()),
+            ExplainTarget::Maintenance("m".to_owned()),
+            ExplainTarget::Node("a".to_owned()),
         ] {
             let found = explained(subject).await.unwrap();
             assert_eq!(
@@ -587,7 +594,7 @@ mod tests {
             assert!(render(&found, &clock).contains("no permission to read nodes"));
         }
         assert!(matches!(
-            explained(Subject::Node("typo".to_owned())).await,
+            explained(ExplainTarget::Node("typo".to_owned())).await,
             Err(Error::Forbidden(_))
         ));
     }

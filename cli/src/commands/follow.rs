@@ -13,18 +13,18 @@ use kube::Api;
 use super::installation;
 use super::intercepted::{hook_hints, intercepted, keep_earlier};
 use super::interrupt::within;
-use super::pause::Pause;
-use super::read::{FEW_NODES, mark_restored, pods_on, selected_nodes};
+use super::poll_pause::PollPause;
+use super::read::{FEW_NODES, correct_restored_status, pods_on, selected_nodes};
 use super::report::epilogue;
-use super::wait::Wait;
+use super::wait::Poller;
 use crate::api::Session;
 use crate::args::Format;
-use crate::controller::{CONTROLLER_DOWN, DOCTOR, Liveness};
+use crate::controller::{CONTROLLER_DOWN, ControllerLiveness, DOCTOR};
 use crate::error::Error;
 use crate::output::print;
-use crate::progress::history::History;
-use crate::progress::{Snapshot, lines, screen};
-use crate::report::Subject;
+use crate::progress::history::ProgressHistory;
+use crate::progress::{DrainSnapshot, lines, screen};
+use crate::report::ReportSubject;
 use crate::terminal::{Terminal, note, printable, shown_lines};
 
 /// The poll interval.
@@ -34,7 +34,7 @@ const INTERVAL_OF_MANY: Duration = Duration::from_secs(5);
 
 /// What to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Goal {
+pub(super) enum DrainGoal {
     /// Every node is drained.
     Drained,
     /// The nodes have returned to service.
@@ -43,7 +43,7 @@ pub(super) enum Goal {
     Gone,
 }
 
-impl Goal {
+impl DrainGoal {
     const fn describe(self) -> &'static str {
         match self {
             Self::Drained => "is not drained",
@@ -66,7 +66,7 @@ impl Goal {
     /// Whether the maintenance's status alone says that the goal is reached, or has become unreachable.
     pub(super) fn seems_decided(self, maintenance: &NodeMaintenance) -> bool {
         !matches!(
-            self.is_reached(maintenance, &Snapshot::from_status(maintenance)),
+            self.is_reached(maintenance, &DrainSnapshot::from_status(maintenance)),
             Ok(false)
         )
     }
@@ -75,7 +75,7 @@ impl Goal {
     pub(super) fn is_reached(
         self,
         maintenance: &NodeMaintenance,
-        snapshot: &Snapshot,
+        snapshot: &DrainSnapshot,
     ) -> Result<bool, Error> {
         let finalizers = maintenance.metadata.finalizers.as_deref().unwrap_or_default();
         let is_complete = snapshot.stage == Stage::Complete;
@@ -128,12 +128,12 @@ impl Frame {
 pub(super) async fn follow(
     session: &Session,
     name: &str,
-    goal: Goal,
+    goal: DrainGoal,
     timeout: Duration,
     format: Option<Format>,
     clock: &dyn Clock,
 ) -> Result<(), Error> {
-    let follower = Follower {
+    let follower = DrainFollower {
         session,
         name,
         goal,
@@ -163,10 +163,10 @@ pub(super) async fn follow(
     )))
 }
 
-struct Follower<'a> {
+struct DrainFollower<'a> {
     session: &'a Session,
     name: &'a str,
-    goal: Goal,
+    goal: DrainGoal,
     clock: &'a dyn Clock,
     terminal: Terminal,
     /// Whether progress is suppressed, because `-o name` reserves standard output for names.
@@ -174,14 +174,14 @@ struct Follower<'a> {
     is_controller_down: Cell<bool>,
 }
 
-impl Follower<'_> {
+impl DrainFollower<'_> {
     /// Reads the drain. For a user who may not read nodes or pods, the stored status is enough to show progress. But that status
     /// alone must not end the wait, after which a script may reboot the nodes.
-    async fn observe(&self, is_first: bool) -> Result<Option<(NodeMaintenance, Snapshot)>, Error> {
+    async fn observe(&self, is_first: bool) -> Result<Option<(NodeMaintenance, DrainSnapshot)>, Error> {
         let Some(mut observed) = observe_permitted(self.session, self.name, self.clock).await? else {
             return Ok(None);
         };
-        let is_under_way = self.goal == Goal::Drained && !observed.snapshot.is_drained;
+        let is_under_way = self.goal == DrainGoal::Drained && !observed.snapshot.is_drained;
         if let Some(denied) = observed.denied.take_if(|_| is_under_way)
             && is_first
         {
@@ -191,11 +191,11 @@ impl Follower<'_> {
     }
 
     async fn run(&self) -> Result<(), Error> {
-        let mut history = History::default();
+        let mut history = ProgressHistory::default();
         let mut frame = Frame::default();
-        let mut before: Option<Snapshot> = None;
-        let mut wait = Wait::new(self.session, self.goal.resume(self.session, self.name));
-        let mut pause = Pause::new(Api::all(self.session.client()));
+        let mut before: Option<DrainSnapshot> = None;
+        let mut wait = Poller::new(self.session, self.goal.resume(self.session, self.name));
+        let mut pause = PollPause::new(Api::all(self.session.client()));
         loop {
             let Some(observed) = wait.poll(Box::pin(self.observe(before.is_none()))).await? else {
                 if wait.has_printed() {
@@ -206,7 +206,7 @@ impl Follower<'_> {
             let (maintenance, mut snapshot) = match observed {
                 Some((maintenance, snapshot)) => (maintenance, snapshot.without_ended_drain()),
                 // A completed maintenance may be deleted by its TTL.
-                None if self.goal != Goal::Drained => return Ok(()),
+                None if self.goal != DrainGoal::Drained => return Ok(()),
                 None if before.is_some() => {
                     return Err(Error::Ended(format!("{} was deleted", self.name)));
                 }
@@ -224,7 +224,7 @@ impl Follower<'_> {
                 snapshot
                     .blockers
                     .iter()
-                    .any(|held| held.reason == CONTROLLER_DOWN),
+                    .any(|blocker| blocker.reason == CONTROLLER_DOWN),
             );
             let now = self.clock.now();
             history.add(&snapshot, now);
@@ -245,8 +245,8 @@ impl Follower<'_> {
                 }
             }
             if self.goal.is_reached(&maintenance, &snapshot)? {
-                if self.goal == Goal::Drained && !self.is_quiet {
-                    let subject = Subject::Maintenance(self.name.to_owned());
+                if self.goal == DrainGoal::Drained && !self.is_quiet {
+                    let subject = ReportSubject::Maintenance(self.name.to_owned());
                     let created = timestamp(maintenance.metadata.creation_timestamp.as_ref());
                     epilogue(self.session, subject, created, self.clock).await;
                 }
@@ -263,15 +263,15 @@ impl Follower<'_> {
 }
 
 /// What the user may read of a drain.
-pub(super) struct Observed {
+pub(super) struct ObservedDrain {
     maintenance: NodeMaintenance,
-    pub(super) snapshot: Snapshot,
+    pub(super) snapshot: DrainSnapshot,
     /// The error if the user may not read nodes or pods. `snapshot` then shows only the stored status.
     pub(super) denied: Option<Error>,
 }
 
-impl Observed {
-    fn verified(self) -> Result<(NodeMaintenance, Snapshot), Error> {
+impl ObservedDrain {
+    fn verified(self) -> Result<(NodeMaintenance, DrainSnapshot), Error> {
         self.denied.map_or(Ok((self.maintenance, self.snapshot)), Err)
     }
 }
@@ -288,9 +288,9 @@ pub(super) async fn observe(
     session: &Session,
     name: &str,
     clock: &dyn Clock,
-) -> Result<Option<(NodeMaintenance, Snapshot)>, Error> {
+) -> Result<Option<(NodeMaintenance, DrainSnapshot)>, Error> {
     let observed = observe_permitted(session, name, clock).await?;
-    observed.map(Observed::verified).transpose()
+    observed.map(ObservedDrain::verified).transpose()
 }
 
 /// Like `observe`, but falls back to the stored status for a user who may not read nodes or pods.
@@ -298,14 +298,14 @@ pub(super) async fn observe_permitted(
     session: &Session,
     name: &str,
     clock: &dyn Clock,
-) -> Result<Option<Observed>, Error> {
+) -> Result<Option<ObservedDrain>, Error> {
     let Some(maintenance) = session.find(None, name).await? else {
         return Ok(None);
     };
     let mut maintenance: NodeMaintenance = maintenance;
-    mark_restored(session, &mut maintenance).await;
-    let reported = Snapshot::from_status(&maintenance);
-    let is_large = Snapshot::selected(&maintenance) > FEW_NODES;
+    correct_restored_status(session, &mut maintenance).await;
+    let reported = DrainSnapshot::from_status(&maintenance);
+    let is_large = DrainSnapshot::selected(&maintenance) > FEW_NODES;
     // All pods of a large drain are read only to verify its end.
     let is_at_end = reported.is_drained && reported.stage == Stage::Drain;
     let reads_nodes = !is_large || is_at_end;
@@ -318,7 +318,9 @@ pub(super) async fn observe_permitted(
     let mut denied = None;
     let snapshot = match read {
         None => reported,
-        Some(Err(Error::Forbidden(_))) if is_large && !matches!(controller, Liveness::Down(_)) => reported,
+        Some(Err(Error::Forbidden(_))) if is_large && !matches!(controller, ControllerLiveness::Down(_)) => {
+            reported
+        }
         Some(Err(error @ Error::Forbidden(_))) => {
             denied = Some(error);
             reported
@@ -328,7 +330,7 @@ pub(super) async fn observe_permitted(
     let mut snapshot = snapshot.with_controller(&maintenance, &controller, session.cluster_time(clock));
     (snapshot.intercepted, snapshot.hook_hints) = (intercepted, hints);
     snapshot.same_cluster.clone_from(session.same_cluster());
-    Ok(Some(Observed {
+    Ok(Some(ObservedDrain {
         maintenance,
         snapshot,
         denied,
@@ -336,7 +338,10 @@ pub(super) async fn observe_permitted(
 }
 
 /// Computes a drain's progress from its nodes and their pods.
-pub(super) async fn read_nodes(session: &Session, maintenance: &NodeMaintenance) -> Result<Snapshot, Error> {
+pub(super) async fn read_nodes(
+    session: &Session,
+    maintenance: &NodeMaintenance,
+) -> Result<DrainSnapshot, Error> {
     let nodes: Vec<Node> = match &maintenance.spec.node_selector {
         Some(selector) => selected_nodes(session, selector).await?,
         None => Vec::new(),
@@ -346,7 +351,7 @@ pub(super) async fn read_nodes(session: &Session, maintenance: &NodeMaintenance)
         .filter_map(|node| node.metadata.name.clone())
         .collect();
     let pods: Vec<Pod> = pods_on(session, &names).await?;
-    Ok(Snapshot::new(maintenance, &nodes, &pods))
+    Ok(DrainSnapshot::new(maintenance, &nodes, &pods))
 }
 
 #[cfg(test)]
@@ -385,7 +390,7 @@ mod tests {
         follow(
             &session,
             "m",
-            Goal::Drained,
+            DrainGoal::Drained,
             INTERVAL / 2,
             Some(Format::Name),
             &SystemClock,
@@ -415,7 +420,7 @@ mod tests {
             let wait = follow(
                 &session,
                 "m",
-                Goal::Drained,
+                DrainGoal::Drained,
                 INTERVAL,
                 Some(Format::Name),
                 &SystemClock,
@@ -440,7 +445,14 @@ mod tests {
             .unwrap()
             .unwrap();
         let (now, colour) = (SystemClock.now(), crate::terminal::Colour::Off);
-        let text = screen::render(&seen.snapshot, &History::default(), now, (80, 100), colour).join("\n");
+        let text = screen::render(
+            &seen.snapshot,
+            &ProgressHistory::default(),
+            now,
+            (80, 100),
+            colour,
+        )
+        .join("\n");
         for command in [
             "kubectl --context=prod annotate",
             "kubectl drydock explain m --context=prod",

@@ -16,7 +16,7 @@ use kube::api::ListParams;
 use serde_json::{Value, json};
 
 use crate::api::Session;
-use crate::controller::{CONTROLLER, Liveness};
+use crate::controller::{CONTROLLER, ControllerLiveness};
 use crate::doctor::bridge::NAMESPACE_LABEL;
 use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::error::Error;
@@ -46,7 +46,7 @@ pub(super) fn account_review(namespace: &str, name: &str, attributes: &Value) ->
 }
 
 /// Whether Drydock's controller is running, judged by its Lease.
-pub(super) async fn controller(session: &Session, clock: &dyn Clock) -> Liveness {
+pub(super) async fn controller(session: &Session, clock: &dyn Clock) -> ControllerLiveness {
     let guesses: &[&str] = match service(session).await {
         Ok(Some((namespace, _))) => return controller_in(session, &namespace, clock).await,
         // Standalone mode.
@@ -59,17 +59,24 @@ pub(super) async fn controller(session: &Session, clock: &dyn Clock) -> Liveness
             return controller_in(session, namespace, clock).await;
         }
     }
-    Liveness::Unknown("its Lease cannot be read".to_owned())
+    ControllerLiveness::Unknown("its Lease cannot be read".to_owned())
 }
 
 /// Whether the controller that is installed in this namespace acts.
-pub(super) async fn controller_in(session: &Session, namespace: &str, clock: &dyn Clock) -> Liveness {
+pub(super) async fn controller_in(
+    session: &Session,
+    namespace: &str,
+    clock: &dyn Clock,
+) -> ControllerLiveness {
     let judge = async |namespace: &str, pods: &[Pod]| match lease(session, namespace).await {
-        Ok(lease) => Liveness::of(lease.as_ref(), pods, session.cluster_time(clock)),
-        Err(error) => Liveness::Unknown(error.to_string()),
+        Ok(lease) => ControllerLiveness::of(lease.as_ref(), pods, session.cluster_time(clock)),
+        Err(error) => ControllerLiveness::Unknown(error.to_string()),
     };
     let liveness = judge(namespace, &[]).await;
-    if !matches!(liveness, Liveness::Down(_) | Liveness::NoLease) {
+    if !matches!(
+        liveness,
+        ControllerLiveness::Down(_) | ControllerLiveness::NoLease
+    ) {
         return liveness;
     }
     // The controller's flags may move the Lease to another namespace, or turn leader election off.
@@ -91,7 +98,7 @@ async fn controller_pods(session: &Session, namespace: &str) -> Result<Vec<Pod>,
 }
 
 /// What happens to the evictions of other programs.
-pub(super) enum Bridge {
+pub(super) enum BridgeStatus {
     Off,
     /// Evictions wait for Drydock in the namespaces that this selector matches.
     On(Selector),
@@ -102,7 +109,7 @@ pub(super) enum Bridge {
 
 /// Determines the bridge's state from the flags of the controller's pods, the leader's self-test, and the webhook configuration,
 /// which few users may read.
-pub(super) async fn bridge(session: &Session) -> Bridge {
+pub(super) async fn bridge(session: &Session) -> BridgeStatus {
     let own = service(session).await.ok().flatten();
     let own = own.map_or_else(|| DEFAULT_NAMESPACE.to_owned(), |(namespace, _)| namespace);
     let pods = controller_pods(session, &own).await.unwrap_or_default();
@@ -110,10 +117,10 @@ pub(super) async fn bridge(session: &Session) -> Bridge {
         .iter()
         .any(|pod| pod_fields::is_ready(pod) && components::flag(pod, "--eviction-bridge") == Some("true"));
     if !pods.is_empty() && !is_served {
-        return Bridge::Off;
+        return BridgeStatus::Off;
     }
     if let Some(failure) = bridge_failure(session, lease_namespace(&pods, &own)).await {
-        return Bridge::Unreachable(failure);
+        return BridgeStatus::Unreachable(failure);
     }
     let namespaces = match session
         .find::<ValidatingWebhookConfiguration>(None, WEBHOOK)
@@ -121,7 +128,7 @@ pub(super) async fn bridge(session: &Session) -> Bridge {
     {
         Ok(found) => match found.and_then(|found| found.webhooks?.into_iter().next()) {
             Some(webhook) => webhook.namespace_selector.unwrap_or_default(),
-            None => return Bridge::Off,
+            None => return BridgeStatus::Off,
         },
         // The webhook configuration cannot be read, so assume the chart's default selector.
         Err(_) if is_served => LabelSelector {
@@ -132,9 +139,9 @@ pub(super) async fn bridge(session: &Session) -> Bridge {
             }]),
             match_labels: None,
         },
-        Err(_) => return Bridge::Unknown,
+        Err(_) => return BridgeStatus::Unknown,
     };
-    Selector::try_from(&namespaces).map_or(Bridge::Unknown, Bridge::On)
+    Selector::try_from(&namespaces).map_or(BridgeStatus::Unknown, BridgeStatus::On)
 }
 
 /// The failure of the leader's self-test, if its Lease in this namespace can be read and has that note.
@@ -215,7 +222,7 @@ mod tests {
     use drydock_drain::surge::{MODE_ANNOTATION, SurgeMode};
 
     use super::*;
-    use crate::commands::partial::Partial;
+    use crate::commands::tolerant_reader::TolerantReader;
     use crate::mock;
 
     #[tokio::test]
@@ -240,7 +247,7 @@ mod tests {
             Box::pin(bridge_deadline(&session)).await,
             Some(DeadlineSetting::Auto)
         );
-        let read = Partial::new(&session);
+        let read = TolerantReader::new(&session);
         assert_eq!(Box::pin(read.controller_settings()).await.0, SurgeMode::Off);
     }
 }

@@ -15,7 +15,7 @@ use super::read::pods_on;
 use crate::api::Session;
 use crate::concurrent::each;
 use crate::error::Error;
-use crate::progress::{Intercepted, Snapshot};
+use crate::progress::{ActiveInterceptor, DrainSnapshot};
 
 const MOST_NODES: usize = 3;
 const MOST_PODS: usize = 10;
@@ -23,7 +23,7 @@ const MOST_HOOKS: usize = 3;
 
 /// The active interceptors of a sample of the drain's pods. Omits pods that are already blockers, and ignores failed reads, since
 /// the list is only displayed.
-pub(super) async fn intercepted(session: &Session, maintenance: &NodeMaintenance) -> Vec<Intercepted> {
+pub(super) async fn intercepted(session: &Session, maintenance: &NodeMaintenance) -> Vec<ActiveInterceptor> {
     let Some(status) = &maintenance.status else {
         return Vec::new();
     };
@@ -52,7 +52,7 @@ pub(super) async fn intercepted(session: &Session, maintenance: &NodeMaintenance
         let request = session
             .get(Some(pod_fields::namespace(pod)), pod_fields::uid(pod))
             .await;
-        Intercepted::of(pod, &request.ok()?)
+        ActiveInterceptor::of(pod, &request.ok()?)
     });
     found.await.into_iter().flatten().collect()
 }
@@ -101,7 +101,11 @@ pub(super) async fn hook_hints(
 
 /// Keeps the previous poll's interceptors in the snapshot until a read shows that they have ended. Absence from the new sample
 /// proves nothing: other pods may have displaced the pod, or a read may have failed.
-pub(super) async fn keep_earlier(session: &Session, earlier: &[Intercepted], snapshot: &mut Snapshot) {
+pub(super) async fn keep_earlier(
+    session: &Session,
+    earlier: &[ActiveInterceptor],
+    snapshot: &mut DrainSnapshot,
+) {
     let mut sample = std::mem::take(&mut snapshot.intercepted);
     for known in earlier {
         let pod = &known.held.pod;
@@ -118,14 +122,17 @@ pub(super) async fn keep_earlier(session: &Session, earlier: &[Intercepted], sna
     snapshot.intercepted.truncate(MOST_PODS);
 }
 
-async fn read_again(session: &Session, known: &Intercepted) -> Result<Option<Intercepted>, Error> {
+async fn read_again(
+    session: &Session,
+    known: &ActiveInterceptor,
+) -> Result<Option<ActiveInterceptor>, Error> {
     let (namespace, name) = known.held.pod.split_once('/').unwrap_or_default();
     let pod: Option<Pod> = session.find(Some(namespace), name).await?;
     let Some(pod) = pod.filter(|pod| pod.metadata.deletion_timestamp.is_none()) else {
         return Ok(None);
     };
     let request = session.find(Some(namespace), pod_fields::uid(&pod)).await?;
-    Ok(request.and_then(|request| Intercepted::of(&pod, &request)))
+    Ok(request.and_then(|request| ActiveInterceptor::of(&pod, &request)))
 }
 
 #[cfg(test)]
@@ -146,8 +153,9 @@ mod tests {
         json!({"status": {"activeInterceptors": active, "interceptors": [{"name": "a.example.com"}]}})
     }
 
-    fn sample(names: &[&str]) -> Vec<Intercepted> {
-        let of = |name: &&str| Intercepted::of(&typed(pod(name)).unwrap(), &typed(request("")).unwrap());
+    fn sample(names: &[&str]) -> Vec<ActiveInterceptor> {
+        let of =
+            |name: &&str| ActiveInterceptor::of(&typed(pod(name)).unwrap(), &typed(request("")).unwrap());
         names.iter().filter_map(of).collect()
     }
 
@@ -167,7 +175,7 @@ mod tests {
             "unreadable",
             "sampled",
         ]);
-        let mut snapshot = Snapshot::from_status(&NodeMaintenance::default());
+        let mut snapshot = DrainSnapshot::from_status(&NodeMaintenance::default());
         snapshot.intercepted = sample(&["new", "sampled"]);
         keep_earlier(&session, &earlier, &mut snapshot).await;
         assert_eq!(

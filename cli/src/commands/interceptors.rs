@@ -14,9 +14,9 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;
 use serde_json::{Value, json};
 
-use super::evict::bare;
-use super::partial::Partial;
-use super::repeat::{Is, repeat};
+use super::evict::strip_kind_prefix;
+use super::repeat::{WatchState, repeat};
+use super::tolerant_reader::TolerantReader;
 use crate::api::Session;
 use crate::args::{Format, PodFlags};
 use crate::error::Error;
@@ -25,7 +25,7 @@ use crate::table::table;
 use crate::terminal::{note, printable};
 
 /// What is found about a pod.
-struct Found {
+struct InterceptorListing {
     rows: Vec<(Interceptor, InterceptorActivity)>,
     /// What each hook does and waits for, by the name of its interceptor.
     hooks: BTreeMap<String, Vec<String>>,
@@ -39,7 +39,7 @@ pub(super) async fn run(session: &Session, flags: &PodFlags, clock: &dyn Clock) 
             let found = find(session, flags, clock).await?;
             let mut text = render(&found, clock.now(), false);
             text.extend(found.notes.iter().map(|line| printable(line) + "\n"));
-            Ok((text, Is::GoingOn))
+            Ok((text, WatchState::Continue))
         })
         .await;
     }
@@ -48,10 +48,10 @@ pub(super) async fn run(session: &Session, flags: &PodFlags, clock: &dyn Clock) 
     let data: Vec<Value> = found
         .rows
         .iter()
-        .map(|(interceptor, heard)| {
+        .map(|(interceptor, activity)| {
             let mut row = json!({
                 "name": interceptor.name, "priority": interceptor.priority, "source": interceptor.source,
-                "heard": describe(heard, now),
+                "heard": describe(activity, now),
             });
             if let Some((row, lines)) = row.as_object_mut().zip(found.hooks.get(&interceptor.name)) {
                 row.insert("hook".to_owned(), json!(lines));
@@ -68,13 +68,13 @@ pub(super) async fn run(session: &Session, flags: &PodFlags, clock: &dyn Clock) 
     Ok(())
 }
 
-async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<Found, Error> {
+async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<InterceptorListing, Error> {
     let namespace = session.namespace();
     let whole = session
-        .get_as::<Pod, ParsedPod>(Some(namespace), bare(&flags.pod))
+        .get_as::<Pod, ParsedPod>(Some(namespace), strip_kind_prefix(&flags.pod))
         .await?;
     let pod = &whole.pod;
-    let (read, namespaces) = (Partial::new(session), [namespace].into());
+    let (read, namespaces) = (TolerantReader::new(session), [namespace].into());
     let (its_namespace, rules, hooks) = tokio::try_join!(
         Box::pin(async { read.or_default("the namespace", session.find(None, namespace).await) }),
         read.all("EvictionInterceptors"),
@@ -142,11 +142,11 @@ async fn find(session: &Session, flags: &PodFlags, clock: &dyn Clock) -> Result<
     let rows = interceptors
         .into_iter()
         .map(|interceptor| {
-            let heard = interceptor_activity(&interceptor.name, &requests, now);
-            (interceptor, heard)
+            let activity = interceptor_activity(&interceptor.name, &requests, now);
+            (interceptor, activity)
         })
         .collect();
-    Ok(Found { rows, hooks, notes })
+    Ok(InterceptorListing { rows, hooks, notes })
 }
 
 fn hook_lines(session: &Session, hook: &EvictionHook) -> Vec<String> {
@@ -184,8 +184,8 @@ fn as_requested(declared: Vec<Interceptor>, request: Option<&EvictionRequest>) -
         .collect()
 }
 
-fn describe(heard: &InterceptorActivity, now: Timestamp) -> String {
-    match heard {
+fn describe(activity: &InterceptorActivity, now: Timestamp) -> String {
+    match activity {
         InterceptorActivity::BuiltIn => "built in".to_owned(),
         InterceptorActivity::LastReported(at) => format!("{} ago", ago(Some(*at), now)),
         InterceptorActivity::Silent(since, requests) => {
@@ -199,7 +199,7 @@ fn describe(heard: &InterceptorActivity, now: Timestamp) -> String {
     }
 }
 
-fn render(found: &Found, now: Timestamp, is_wide: bool) -> String {
+fn render(found: &InterceptorListing, now: Timestamp, is_wide: bool) -> String {
     let mut header = vec!["ORDER", "INTERCEPTOR", "PRIORITY", "HEARTBEAT"];
     if is_wide {
         header.push("SOURCE");
@@ -208,14 +208,14 @@ fn render(found: &Found, now: Timestamp, is_wide: bool) -> String {
         .rows
         .iter()
         .enumerate()
-        .map(|(index, (interceptor, heard))| {
+        .map(|(index, (interceptor, activity))| {
             let mut row = vec![
                 (index + 1).to_string(),
                 interceptor.name.clone(),
                 interceptor
                     .priority
                     .map_or_else(|| "-".to_owned(), |priority| priority.to_string()),
-                describe(heard, now),
+                describe(activity, now),
             ];
             if is_wide {
                 row.push(interceptor.source.clone());

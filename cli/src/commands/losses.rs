@@ -43,7 +43,7 @@ pub(super) async fn pause(
         return Ok(());
     }
     let rules = DrainRules::of(spec);
-    let lines = match read::pods_on_as(session, nodes, |pod| Evicted::of(&pod, &rules)).await {
+    let lines = match read::pods_on_as(session, nodes, |pod| PodAtRisk::of(&pod, &rules)).await {
         Ok(pods) => losses(&pods, given),
         Err(error) => vec![format!(
             "The drain may permanently delete emptyDir data, and pods that have no controller. The pods cannot be read \
@@ -67,13 +67,13 @@ pub(super) async fn pause(
 }
 
 /// A pod that the drain evicts.
-struct Evicted {
+struct PodAtRisk {
     name: String,
     has_controller: bool,
     has_data: bool,
 }
 
-impl Evicted {
+impl PodAtRisk {
     fn of(pod: &Pod, rules: &DrainRules) -> Option<Self> {
         let profile = PodProfile::of(pod);
         let is_evicted = matches!(rules.treat(&profile), PodTreatment::Evict(_));
@@ -86,7 +86,7 @@ impl Evicted {
 }
 
 /// A paragraph for each kind of loss that no flag has chosen.
-fn losses(pods: &[Evicted], given: &NodeMaintenanceSpec) -> Vec<String> {
+fn losses(pods: &[PodAtRisk], given: &NodeMaintenanceSpec) -> Vec<String> {
     let (mut unmanaged, mut with_data) = (Vec::new(), Vec::new());
     for pod in pods {
         if !pod.has_controller && given.unmanaged_pods.is_none() {
@@ -163,7 +163,7 @@ mod tests {
             let spec = typed(&given).unwrap();
             let evicted = pods
                 .iter()
-                .filter_map(|pod| Evicted::of(pod, &DrainRules::of(&spec)));
+                .filter_map(|pod| PodAtRisk::of(pod, &DrainRules::of(&spec)));
             let text = losses(&evicted.collect::<Vec<_>>(), &spec).join("\n");
             let mut named: Vec<&str> = pods.iter().map(pod_fields::name).collect();
             named.retain(|name| text.contains(&format!("shop/{name}")));

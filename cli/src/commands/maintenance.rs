@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::read;
-use super::wait::{REPEAT, Wait};
+use super::wait::{Poller, REPEAT};
 use crate::api::{DryRun, Session, optional};
 use crate::concurrent::try_flat;
 use crate::controller::DOCTOR;
@@ -149,7 +149,7 @@ pub(super) async fn until(
     if session.dry_run != DryRun::None {
         return Ok(());
     }
-    let mut wait = Wait::new(session, REPEAT).brief();
+    let mut wait = Poller::new(session, REPEAT).give_up_when_unreachable();
     let mut deadline = Instant::now() + CONTROLLER_DEADLINE;
     loop {
         let began = Instant::now();

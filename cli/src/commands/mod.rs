@@ -15,33 +15,33 @@ mod interceptors;
 mod interrupt;
 mod losses;
 mod maintenance;
-mod partial;
 mod past;
-mod pause;
+mod poll_pause;
 mod preflight;
 mod read;
 mod rehearsal;
+mod related_objects;
 mod release;
 mod repeat;
 mod report;
 mod rollout;
 mod selection;
 mod status;
-mod surroundings;
+mod tolerant_reader;
 mod ui;
 mod wait;
 
 use drydock_machinery::clock::SystemClock;
 
-use self::follow::Goal;
+use self::follow::DrainGoal;
 use self::interrupt::interruptible;
 use crate::api::Session;
-use crate::args::{Command, Program, RolloutCommand};
+use crate::args::{Command, ParsedArgs, RolloutCommand};
 use crate::error::Error;
 use crate::terminal::quoted;
 
 /// Runs a command to its end.
-pub(crate) async fn run(program: &Program) -> Result<(), Error> {
+pub(crate) async fn run(program: &ParsedArgs) -> Result<(), Error> {
     let command = &program.command;
     if let Command::Check(flags) = command
         && !flags.filename.is_empty()
@@ -85,7 +85,7 @@ pub(crate) async fn run(program: &Program) -> Result<(), Error> {
     }
 }
 
-async fn dispatch(session: &Session, program: &Program) -> Result<(), Error> {
+async fn dispatch(session: &Session, program: &ParsedArgs) -> Result<(), Error> {
     let clock = &SystemClock;
     match &program.command {
         Command::Check(flags) => {
@@ -109,8 +109,8 @@ async fn dispatch(session: &Session, program: &Program) -> Result<(), Error> {
             ))
             .await
         }
-        Command::Complete(flags) => end::run(session, flags, Goal::Completed, clock).await,
-        Command::Cancel(flags) => end::run(session, flags, Goal::Gone, clock).await,
+        Command::Complete(flags) => end::run(session, flags, DrainGoal::Completed, clock).await,
+        Command::Cancel(flags) => end::run(session, flags, DrainGoal::Gone, clock).await,
         Command::Release(flags) => release::run(session, flags).await,
         Command::Evict(flags) => evict::run(session, flags, clock).await,
         Command::Interceptors(flags) => interceptors::run(session, flags, clock).await,
@@ -158,7 +158,7 @@ const fn roles(command: &Command) -> &'static str {
 }
 
 /// The message after Ctrl-C: what continues in the cluster, unlike with `kubectl drain`, and the command that stops it.
-pub(crate) fn what_continues(program: &Program) -> Option<String> {
+pub(crate) fn what_continues(program: &ParsedArgs) -> Option<String> {
     let stop = match &program.command {
         Command::Drain(flags) if !flags.options.is_compatible() => match (&flags.name, &flags.nodes.selector)
         {
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn an_interrupt_names_the_command_that_stops_the_evictions() {
-        let after = |line: &str| what_continues(&Program::parse_from(line.split(' ')));
+        let after = |line: &str| what_continues(&ParsedArgs::parse_from(line.split(' ')));
         for (line, command) in [
             ("d drain node/a --wait", "cancel drain-a"),
             (
@@ -249,7 +249,7 @@ mod tests {
                 (200, object)
             });
             let began = tokio::time::Instant::now();
-            let result = Box::pin(dispatch(&session, &Program::parse_from(line.split(' ')))).await;
+            let result = Box::pin(dispatch(&session, &ParsedArgs::parse_from(line.split(' ')))).await;
             assert!(
                 matches!(result, Ok(()) | Err(Error::Blocked)),
                 "{line}: {result:?}"

@@ -11,8 +11,8 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use kube::api::ListParams;
 
-use super::partial::Partial;
 use super::report::of_period;
+use super::tolerant_reader::TolerantReader;
 use crate::api::Session;
 use crate::error::Error;
 use crate::report::Report;
@@ -85,11 +85,13 @@ pub(super) async fn has_left(
     pod: &str,
     clock: &dyn Clock,
 ) -> Result<bool, Error> {
-    Ok(left(session, namespace, pod, clock).await?.is_some())
+    Ok(explain_departed_pod(session, namespace, pod, clock)
+        .await?
+        .is_some())
 }
 
 /// What became of a pod that does not exist, by its last request and by the history of drains.
-pub(super) async fn left(
+pub(super) async fn explain_departed_pod(
     session: &Session,
     namespace: &str,
     pod: &str,
@@ -103,7 +105,7 @@ pub(super) async fn left(
     if request.is_none() && harm.is_none() {
         return Ok(None);
     }
-    let mut one = gone(request.as_ref(), clock.now());
+    let mut one = explain_from_request(request.as_ref(), clock.now());
     if let Some(sentence) = harm {
         one.outcome = Some(match &one.outcome {
             Some(outcome) if one.state == PodEvictionState::Evicted => format!("{outcome} {sentence}"),
@@ -121,7 +123,7 @@ async fn last_request(
     namespace: &str,
     pod: &str,
 ) -> Result<Option<EvictionRequest>, Error> {
-    let all: Vec<EvictionRequest> = Partial::new(session)
+    let all: Vec<EvictionRequest> = TolerantReader::new(session)
         .within("requests", &[namespace].into())
         .await?;
     let own = all
@@ -131,7 +133,7 @@ async fn last_request(
 }
 
 /// What its request says about a pod that is gone.
-pub(super) fn gone(request: Option<&EvictionRequest>, now: Timestamp) -> Explanation {
+pub(super) fn explain_from_request(request: Option<&EvictionRequest>, now: Timestamp) -> Explanation {
     let facts = Facts {
         pod: None,
         request,

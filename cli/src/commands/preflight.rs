@@ -13,19 +13,19 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolume};
 use kube::ResourceExt;
 
-use super::partial::Partial;
-use super::repeat::{Is, repeat};
+use super::repeat::{WatchState, repeat};
+use super::tolerant_reader::TolerantReader;
 use super::{installation, read};
 use crate::api::Session;
 use crate::args::{Format, PreflightFlags};
-use crate::controller::Liveness;
+use crate::controller::ControllerLiveness;
 use crate::error::Error;
 use crate::kubectl_filter::filter;
 use crate::output::{print, print_as};
-use crate::preflight::Checked;
+use crate::preflight::PreflightResult;
 use crate::restored;
 use crate::terminal::{Terminal, note};
-use crate::unread::Subject;
+use crate::unread::UnreadResource;
 
 /// In a cluster of more nodes, `drain` does not list all pods and requests before it starts.
 const SMALL_CLUSTER: usize = 200;
@@ -56,7 +56,11 @@ pub(super) async fn run(session: &Session, flags: &PreflightFlags, clock: &dyn C
     if flags.watch {
         return repeat(session, async || {
             let checked = check().await?;
-            let is = if blocks(&checked)? { Is::GoingOn } else { Is::Over };
+            let is = if blocks(&checked)? {
+                WatchState::Continue
+            } else {
+                WatchState::Done
+            };
             Ok((checked.render(Terminal::size().0, colour), is))
         })
         .await;
@@ -120,9 +124,9 @@ fn as_kubectl(facts: &ClusterFacts, allows_daemon_sets: bool, now: Timestamp, fi
 }
 
 /// Whether something would block the drain; an error when that is unknown.
-fn blocks(checked: &Checked) -> Result<bool, Error> {
+fn blocks(checked: &PreflightResult) -> Result<bool, Error> {
     let blocks = checked.count(Severity::Blocks) > 0;
-    if !blocks && checked.unread.has(Subject::Budgets) {
+    if !blocks && checked.unread.has(UnreadResource::Budgets) {
         let message = "preflight needs permission to list poddisruptionbudgets, which drydock-node-operator grants. \
              On an older installation, apply deploy/rbac/people.yaml again";
         return Err(Error::Forbidden(message.to_owned()));
@@ -138,14 +142,14 @@ async fn check(
     spec: &NodeMaintenanceSpec,
     most_nodes: usize,
     clock: &dyn Clock,
-) -> Result<(ClusterFacts, Checked), Error> {
+) -> Result<(ClusterFacts, PreflightResult), Error> {
     let mut facts = ClusterFacts {
         spec: spec.clone(),
         nodes: nodes.to_vec(),
         ..ClusterFacts::default()
     };
     let mut packer = PodPacker::default();
-    let read = Partial::new(session);
+    let read = TolerantReader::new(session);
     (facts.pods, facts.all_nodes) = tokio::try_join!(
         Box::pin(read::pods_on_as(session, nodes, |found| Some(
             packer.pack(&found)
@@ -181,7 +185,7 @@ async fn check(
         *command = session.for_same_cluster(command);
     }
     let unread = read.into_unread();
-    Ok((facts, Checked { prediction, unread }))
+    Ok((facts, PreflightResult { prediction, unread }))
 }
 
 /// The namespaces of the pods to drain.
@@ -193,7 +197,7 @@ pub(super) fn namespaces_of(facts: &ClusterFacts) -> BTreeSet<String> {
 /// Reads the workloads of these namespaces, and what limits or serves them. It returns a function that adds them to the facts, so
 /// that a concurrent read can borrow the facts meanwhile.
 pub(super) async fn read_workloads(
-    read: &Partial<'_>,
+    read: &TolerantReader<'_>,
     has_operated_pods: bool,
     namespaces: &BTreeSet<&str>,
 ) -> Result<impl FnOnce(&mut ClusterFacts), Error> {
@@ -207,7 +211,7 @@ pub(super) async fn read_workloads(
         found.webhooks,
         found.claims,
     ) = tokio::try_join!(
-        read.within(Subject::Budgets, namespaces),
+        read.within(UnreadResource::Budgets, namespaces),
         read.within("quotas", namespaces),
         read.within("LimitRanges", namespaces),
         read.within_as("Services", namespaces, |one| Some(trim::service(one))),
@@ -236,7 +240,7 @@ pub(super) async fn read_workloads(
 /// Reads Drydock's objects, and the state of its controller.
 pub(super) async fn read_drydock(
     session: &Session,
-    read: &Partial<'_>,
+    read: &TolerantReader<'_>,
     facts: &mut ClusterFacts,
     namespaces: &BTreeSet<&str>,
     clock: &dyn Clock,
@@ -264,15 +268,15 @@ pub(super) async fn read_drydock(
         read.all("maintenances"),
     )?;
     for maintenance in &mut facts.maintenances {
-        restored::mark(maintenance, &facts.all_nodes);
+        restored::add_restored_blockers(maintenance, &facts.all_nodes);
     }
     (facts.surge, facts.has_gate, facts.surges_rollouts) = settings;
     (facts.is_surge_assumed, facts.surge_timeout) = (read.is_surge_assumed.get(), read.surge_timeout.get());
     match controller {
-        Liveness::Running(_) | Liveness::Handover => {}
-        Liveness::NoLease => read.unread().explain("the controller", "it has no Lease"),
-        Liveness::Down(why) => facts.controller_down = Some(why),
-        Liveness::Unknown(_) => read
+        ControllerLiveness::Running(_) | ControllerLiveness::Handover => {}
+        ControllerLiveness::NoLease => read.unread().explain("the controller", "it has no Lease"),
+        ControllerLiveness::Down(why) => facts.controller_down = Some(why),
+        ControllerLiveness::Unknown(_) => read
             .unread()
             .explain("the controller", "its Lease cannot be read"),
     }
@@ -300,8 +304,8 @@ mod tests {
 
     #[test]
     fn a_missing_pdb_permission_names_the_manifest_that_grants_it() {
-        let mut checked = Checked::default();
-        checked.unread.explain(Subject::Budgets, "forbidden");
+        let mut checked = PreflightResult::default();
+        checked.unread.explain(UnreadResource::Budgets, "forbidden");
         let error = blocks(&checked).unwrap_err().to_string();
         assert!(error.contains("deploy/rbac/people.yaml"), "{error}");
     }

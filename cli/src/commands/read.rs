@@ -61,12 +61,12 @@ pub(super) async fn selected_nodes(session: &Session, selector: &NodeSelector) -
 }
 
 /// Corrects the status of a maintenance that was restored from a backup. Changes nothing if the nodes cannot be read.
-pub(super) async fn mark_restored(session: &Session, maintenance: &mut NodeMaintenance) {
+pub(super) async fn correct_restored_status(session: &Session, maintenance: &mut NodeMaintenance) {
     if restored::is_restored(maintenance)
         && let Some(selector) = &maintenance.spec.node_selector
         && let Ok(nodes) = selected_nodes(session, selector).await
     {
-        restored::mark(maintenance, &nodes);
+        restored::add_restored_blockers(maintenance, &nodes);
     }
 }
 
@@ -91,7 +91,7 @@ pub(super) async fn pods_on(session: &Session, nodes: &[String]) -> Result<Vec<P
 
 /// The pods that other programs' drains have yet to remove from the first [`FEW_NODES`] of these nodes. Callers poll this, so it
 /// never lists all pods.
-pub(super) async fn left_by_others(session: &Session, nodes: Vec<String>) -> PodsLeft {
+pub(super) async fn pods_left_by_other_drains(session: &Session, nodes: Vec<String>) -> PodsLeft {
     let counts = |pod: Pod| {
         let has_to_leave = PodProfile::of(&pod).is(&PodType::Default) && !pod_fields::is_terminal(&pod);
         has_to_leave.then(|| pod_fields::full_name(&pod))
@@ -174,7 +174,7 @@ pub(super) async fn budgets_of(session: &Session, pods: &[Pod]) -> Result<Vec<Po
 }
 
 /// The busy pods that only their do-not-evict mark protects: no hook that the user may read waits for them.
-pub(super) async fn only_marked<'a>(
+pub(super) async fn busy_pods_without_hook<'a>(
     session: &Session,
     pods: impl IntoIterator<Item = &'a Pod>,
     now: Timestamp,

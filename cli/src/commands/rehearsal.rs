@@ -28,7 +28,7 @@ use crate::api::Session;
 use crate::concurrent::MOST_CALLS;
 use crate::connection::CLIENT;
 use crate::controller::CONTROLLER;
-use crate::doctor::rehearsal::{Attempt, Outcome, Rehearsal, Step};
+use crate::doctor::rehearsal::{DryRunAttempt, DryRunOutcome, Rehearsal, SurgeWrite};
 use crate::doctor::{Facts, Workload as Component, bridge};
 
 const MAX_NAMESPACES: usize = 100;
@@ -63,7 +63,7 @@ pub(super) async fn run(session: &Session, facts: &Facts, settings: SurgeSetting
     );
     let Some((controller, replica_set_controller)) = controller.zip(replica_set_controller) else {
         let why = "you may not impersonate the service accounts drydock-controller and kube-system/replicaset-controller";
-        return only_store(session, facts, why).await;
+        return rehearse_request_as_user(session, facts, why).await;
     };
     let rehearser = Rehearser {
         session,
@@ -96,7 +96,7 @@ pub(super) async fn run(session: &Session, facts: &Facts, settings: SurgeSetting
 
 /// Sends only one dry run of an EvictionRequest, as the user. A policy may treat the user and the controller differently, but a
 /// full store rejects both.
-pub(super) async fn only_store(session: &Session, facts: &Facts, why: &str) -> Rehearsal {
+pub(super) async fn rehearse_request_as_user(session: &Session, facts: &Facts, why: &str) -> Rehearsal {
     let client = session.client();
     Rehearsal {
         skipped: Some(why.to_owned()),
@@ -197,7 +197,7 @@ async fn candidates(
 impl Rehearser<'_> {
     /// Rehearses a surge in this namespace. If no pod would be surged, it only tries an EvictionRequest for another pod, since
     /// hooks need a request too.
-    async fn namespace(&self, namespace: &str, candidates: &[SurgeCandidate]) -> Vec<Attempt> {
+    async fn namespace(&self, namespace: &str, candidates: &[SurgeCandidate]) -> Vec<DryRunAttempt> {
         for candidate in candidates.iter().take(MAX_WORKLOADS) {
             let pods = self.running_pods(namespace, &candidate.selector, MAX_PODS).await;
             if let Some((pod, set)) = pods
@@ -231,7 +231,12 @@ impl Rehearser<'_> {
             .unwrap_or_default()
     }
 
-    async fn surge(&self, pod: &Pod, set: &rehearsal::ReplicaSet, owner: &SurgeCandidate) -> Vec<Attempt> {
+    async fn surge(
+        &self,
+        pod: &Pod,
+        set: &rehearsal::ReplicaSet,
+        owner: &SurgeCandidate,
+    ) -> Vec<DryRunAttempt> {
         let pods = Pod::url_path(&(), Some(pod_fields::namespace(pod)));
         let detach = async {
             let path = format!(
@@ -257,8 +262,8 @@ impl Rehearser<'_> {
         );
         vec![
             requested,
-            attempt(Step::Detach, &pod.metadata, detached),
-            attempt(Step::Replacement, &pod.metadata, replaced),
+            attempt(SurgeWrite::Detach, &pod.metadata, detached),
+            attempt(SurgeWrite::Replacement, &pod.metadata, replaced),
         ]
     }
 }
@@ -275,11 +280,15 @@ fn absent_pod(namespace: &str) -> ObjectMeta {
 
 /// Creates an EvictionRequest as a dry run. The controller uses server-side apply, but a create looks the same to admission, and
 /// cannot be rejected as a change to an existing request.
-async fn request(client: &Client, facts: &Facts, pod: &ObjectMeta) -> Attempt {
+async fn request(client: &Client, facts: &Facts, pod: &ObjectMeta) -> DryRunAttempt {
     let requests = EvictionRequest::url_path(&(), pod.namespace.as_deref());
     let path = format!("{requests}?dryRun=All&fieldManager={BRIDGE_MANAGER}");
     let body = rehearsal::request(pod, facts.user.as_deref().unwrap_or_default(), facts.now);
-    attempt(Step::Request, pod, send(client, Method::POST, &path, &body).await)
+    attempt(
+        SurgeWrite::Request,
+        pod,
+        send(client, Method::POST, &path, &body).await,
+    )
 }
 
 /// `None` if there is no response in time.
@@ -299,15 +308,15 @@ async fn send(client: &Client, method: Method, path: &str, body: &Value) -> Opti
         .ok()
 }
 
-fn attempt(step: Step, pod: &ObjectMeta, response: Option<kube::Result<Value>>) -> Attempt {
-    Attempt {
+fn attempt(step: SurgeWrite, pod: &ObjectMeta, response: Option<kube::Result<Value>>) -> DryRunAttempt {
+    DryRunAttempt {
         namespace: pod.namespace.clone().unwrap_or_default(),
         step,
         names: pod.name.iter().chain(&pod.uid).cloned().collect(),
         outcome: match response {
-            Some(Ok(_)) => Outcome::Allowed,
-            Some(Err(kube::Error::Api(status))) => Outcome::of_rejection(step, &status),
-            Some(Err(_)) | None => Outcome::Inconclusive,
+            Some(Ok(_)) => DryRunOutcome::Allowed,
+            Some(Err(kube::Error::Api(status))) => DryRunOutcome::of_rejection(step, &status),
+            Some(Err(_)) | None => DryRunOutcome::Inconclusive,
         },
     }
 }

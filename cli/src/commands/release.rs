@@ -26,7 +26,7 @@ const MAX_ATTEMPTS: u32 = 10;
 pub(super) async fn run(session: &Session, flags: &ReleaseFlags) -> Result<(), Error> {
     for name in &flags.nodes {
         let name = node_name(name);
-        let released = repeated(async || release(session, name, flags.force).await).await;
+        let released = retry_on_conflict(async || release(session, name, flags.force).await).await;
         // Another program's drain leaves no record on the node, but its surges detach pods too.
         let may_have_pods = flags.force && matches!(released, Ok(()) | Err(Error::NotFound(_)));
         if !(may_have_pods && reattach_pods(session, name).await?) {
@@ -37,7 +37,7 @@ pub(super) async fn run(session: &Session, flags: &ReleaseFlags) -> Result<(), E
 }
 
 /// Retries `step` after a conflict, since kubelets and controllers write nodes and pods all the time.
-async fn repeated<T>(step: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
+async fn retry_on_conflict<T>(step: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
     for _ in 1..MAX_ATTEMPTS {
         match step().await {
             Err(Error::Conflict(_)) => {}
@@ -68,7 +68,7 @@ async fn reattach_pods(session: &Session, node: &str) -> Result<bool, Error> {
     let mut has_reattached = false;
     for pod in &pods {
         let name = printable(&pod_fields::full_name(pod));
-        match repeated(async || reattach(session, pod).await).await {
+        match retry_on_conflict(async || reattach(session, pod).await).await {
             Ok(()) => {
                 has_reattached = true;
                 print(&format!("pod {name} reattached to its ReplicaSet\n"))?;
@@ -128,7 +128,7 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
     let node = read::node(session, name).await?;
     let uncordon = session.for_same_cluster(&format!("kubectl uncordon {name}"));
     let Some(release) = node_release::release(&node, if is_forced { Mark::Set } else { Mark::Keep }) else {
-        if is_forced && let Some(patch) = rollout_mark_removal(&node) {
+        if is_forced && let Some(patch) = rollout_metadata_removal(&node) {
             session.patch::<Node>(name, &patch).await?;
             return print(&format!(
                 "node/{name} untainted; an unfinished rollout will still drain it\n"
@@ -145,7 +145,7 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
     };
     let mut patch = with_removal(&node, release.patch, scale_down::removal)?;
     if is_forced {
-        patch = with_removal(&node, patch, rollout_mark_removal)?;
+        patch = with_removal(&node, patch, rollout_metadata_removal)?;
     } else {
         ensure_vanished(session, &node, &release.maintenances).await?;
     }
@@ -213,13 +213,13 @@ async fn remove_gates(session: &Session, node: &str) {
 
 /// The patch that removes a rollout's pending taint and its protection from autoscalers. The annotations of finished rollouts stay,
 /// or a rollout would run its action on the node twice.
-fn rollout_mark_removal(node: &Node) -> Option<Value> {
-    let marks = RolloutNodeMetadata {
+fn rollout_metadata_removal(node: &Node) -> Option<Value> {
+    let rollout_metadata = RolloutNodeMetadata {
         is_pending: false,
         is_protected: false,
         ..RolloutNodeMetadata::of(node)
     };
-    marks.patch(node)
+    rollout_metadata.patch(node)
 }
 
 /// Merges the patch of `removal` into `patch`. They must be sent as one, since each replaces the list of taints and requires the
@@ -239,24 +239,24 @@ fn with_removal(node: &Node, mut patch: Value, removal: fn(&Node) -> Option<Valu
 
 /// Fails if a maintenance still cordons the node, or is being deleted. The controller would only write the node's record of that
 /// maintenance again.
-async fn ensure_vanished(session: &Session, node: &Node, holders: &[String]) -> Result<(), Error> {
+async fn ensure_vanished(session: &Session, node: &Node, recorded: &[String]) -> Result<(), Error> {
     let name = node.metadata.name.as_deref().unwrap_or_default();
     let force = session.for_same_cluster(&format!("kubectl drydock release {name} --force"));
     let force = format!("If Drydock is down: {force}\n{BEFORE_RELEASE}");
     let active = read::maintenances_of(session, node).await?;
-    let holds = |one: &&NodeMaintenance| !node_state::is_released_from(node, one);
-    if let Some(maintenance) = active.iter().find(holds) {
-        let holder = maintenance.metadata.name.as_deref().unwrap_or_default();
-        let complete = session.for_same_cluster(&format!("kubectl drydock complete {holder}"));
+    let still_cordons = |one: &&NodeMaintenance| !node_state::is_released_from(node, one);
+    if let Some(maintenance) = active.iter().find(still_cordons) {
+        let maintenance_name = maintenance.metadata.name.as_deref().unwrap_or_default();
+        let complete = session.for_same_cluster(&format!("kubectl drydock complete {maintenance_name}"));
         return Err(Error::Refused(format!(
-            "node {name} is under the maintenance {holder}. When the work on all its nodes is done, end it: {complete}\n{force}"
+            "node {name} is under the maintenance {maintenance_name}. When the work on all its nodes is done, end it: {complete}\n{force}"
         )));
     }
-    for holder in holders {
-        let found: Option<NodeMaintenance> = session.find(None, holder).await?;
+    for maintenance_name in recorded {
+        let found: Option<NodeMaintenance> = session.find(None, maintenance_name).await?;
         if found.is_some_and(|found| found.metadata.deletion_timestamp.is_some()) {
             return Err(Error::Refused(format!(
-                "the maintenance {holder} of node {name} is being deleted, and will return the node to service\n{force}"
+                "the maintenance {maintenance_name} of node {name} is being deleted, and will return the node to service\n{force}"
             )));
         }
     }
@@ -311,7 +311,7 @@ mod tests {
             let node: Node = typed(&object).unwrap();
             let release = node_release::release(&node, Mark::Set).unwrap();
             let patch = with_removal(&node, release.patch, scale_down::removal).unwrap();
-            let patch = with_removal(&node, patch, rollout_mark_removal).unwrap();
+            let patch = with_removal(&node, patch, rollout_metadata_removal).unwrap();
             let released: Node = typed(merged(&object, &patch).unwrap()).unwrap();
             assert!(!node_state::is_cordoned(&released) && RolloutNodeMetadata::is_done(&released, "u1"));
             let mut keys = released.metadata.annotations.iter().flatten();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::follow::Frame;
-use super::wait::{REPEAT, Wait};
+use super::wait::{Poller, REPEAT};
 use crate::api::Session;
 use crate::error::Error;
 use crate::output::print;
@@ -12,16 +12,16 @@ use crate::terminal::Terminal;
 /// The poll interval.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Prints what `look` returns until it returns `Is::Over`: in place on a terminal, and elsewhere whenever the text changes. After
+/// Prints what `look` returns until it returns `WatchState::Done`: in place on a terminal, and elsewhere whenever the text changes. After
 /// the first success, transient failures are retried.
 pub(super) async fn repeat(
     session: &Session,
-    mut look: impl AsyncFnMut() -> Result<(String, Is), Error>,
+    mut look: impl AsyncFnMut() -> Result<(String, WatchState), Error>,
 ) -> Result<(), Error> {
     let is_live = Terminal::detect().is_live;
     let mut frame = Frame::default();
     let mut before = String::new();
-    let mut wait = Wait::new(session, REPEAT).strict_at_first();
+    let mut wait = Poller::new(session, REPEAT).strict_at_first();
     loop {
         let Some((text, is)) = wait.poll(Box::pin(look())).await? else {
             if wait.has_printed() {
@@ -40,7 +40,7 @@ pub(super) async fn repeat(
         } else if text != before {
             print(&text)?;
         }
-        if is == Is::Over {
+        if is == WatchState::Done {
             return Ok(());
         }
         before = text;
@@ -50,9 +50,9 @@ pub(super) async fn repeat(
 
 /// Whether to poll again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Is {
+pub(super) enum WatchState {
     /// Yes.
-    GoingOn,
+    Continue,
     /// No.
-    Over,
+    Done,
 }

@@ -18,14 +18,14 @@ use tokio::time::Instant;
 
 use super::installation;
 use super::interrupt::within;
-use super::wait::{REPEAT, Wait};
+use super::wait::{Poller, REPEAT};
 use crate::api::Session;
 use crate::args::{Format, ReportFlags};
-use crate::controller::{DOCTOR, Liveness};
+use crate::controller::{ControllerLiveness, DOCTOR};
 use crate::doctor::DEFAULT_NAMESPACE;
 use crate::error::Error;
 use crate::output::{print, print_as};
-use crate::report::{Reading, Report, Scope, Subject, text};
+use crate::report::{HistoryReading, Report, ReportScope, ReportSubject, text};
 use crate::terminal::{Terminal, note, printable};
 
 /// The timeout for reading the history at the end of a drain.
@@ -80,7 +80,7 @@ pub(super) async fn run(
 /// Builds a report from the history as it is now, without waiting for the recorder to catch up.
 pub(super) async fn of_period(
     session: &Session,
-    subject: Option<Subject>,
+    subject: Option<ReportSubject>,
     namespace: Option<&str>,
     period: Option<SignedDuration>,
     clock: &dyn Clock,
@@ -95,8 +95,8 @@ pub(super) async fn of_period(
 
 /// The report of the last day or, for a subject, of all that is kept.
 fn of_reading(
-    reading: &Reading,
-    subject: Option<Subject>,
+    reading: &HistoryReading,
+    subject: Option<ReportSubject>,
     namespace: Option<&str>,
     period: Option<SignedDuration>,
 ) -> Report {
@@ -105,7 +105,7 @@ fn of_reading(
     } else {
         DEFAULT_PERIOD
     });
-    let scope = Scope {
+    let scope = ReportScope {
         since: reading.now.checked_sub(period.min(RETENTION)).unwrap_or_default(),
         subject,
         namespace: namespace.filter(|name| !name.is_empty()).map(str::to_owned),
@@ -113,15 +113,15 @@ fn of_reading(
     Report::new(reading, &scope)
 }
 
-fn subject(text: &str) -> Result<Subject, Error> {
+fn subject(text: &str) -> Result<ReportSubject, Error> {
     let (kind, name) = text.split_once('/').unwrap_or(("", text));
     let name = name.to_owned();
     match kind.split('.').next().unwrap_or_default() {
         _ if name.is_empty() => Err(Error::Usage("a name is empty".to_owned())),
-        "" => Ok(Subject::Named(name)),
-        "node" | "nodes" | "no" => Ok(Subject::Node(name)),
-        "nm" | "nodemaintenance" | "nodemaintenances" => Ok(Subject::Maintenance(name)),
-        "nr" | "noderollout" | "noderollouts" => Ok(Subject::Rollout(name)),
+        "" => Ok(ReportSubject::Named(name)),
+        "node" | "nodes" | "no" => Ok(ReportSubject::Node(name)),
+        "nm" | "nodemaintenance" | "nodemaintenances" => Ok(ReportSubject::Maintenance(name)),
+        "nr" | "noderollout" | "noderollouts" => Ok(ReportSubject::Rollout(name)),
         _ => Err(Error::Usage(format!(
             "{text} must start with node/, nm/ (a maintenance) or nr/ (a rollout). For the workloads of a namespace, use -n"
         ))),
@@ -136,7 +136,7 @@ async fn is_unknown(session: &Session, name: &str) -> bool {
 }
 
 /// The namespace of the history.
-pub(super) async fn home(session: &Session) -> Result<String, Error> {
+pub(super) async fn history_namespace(session: &Session) -> Result<String, Error> {
     Ok(match installation::service(session).await {
         Ok(Some((namespace, _))) => namespace,
         // Standalone mode.
@@ -154,16 +154,20 @@ pub(super) async fn home(session: &Session) -> Result<String, Error> {
 }
 
 /// What is recorded by now, which is some seconds behind the cluster.
-async fn read(session: &Session, clock: &dyn Clock) -> Result<Reading, Error> {
-    Ok(read_in(session, &home(session).await?, clock).await?.0)
+async fn read(session: &Session, clock: &dyn Clock) -> Result<HistoryReading, Error> {
+    Ok(read_in(session, &history_namespace(session).await?, clock)
+        .await?
+        .0)
 }
 
 /// Reads the history once the recorder has caught up with the time of this call, or after a timeout. The report then includes a
 /// drain that a script has just run.
-async fn read_current(session: &Session, clock: &dyn Clock) -> Result<Reading, Error> {
-    let (namespace, began) = (home(session).await?, Instant::now());
+async fn read_current(session: &Session, clock: &dyn Clock) -> Result<HistoryReading, Error> {
+    let (namespace, began) = (history_namespace(session).await?, Instant::now());
     let (mut called, mut has_seen_watermark) = (None, false);
-    let mut wait = Wait::new(session, REPEAT).strict_at_first().brief();
+    let mut wait = Poller::new(session, REPEAT)
+        .strict_at_first()
+        .give_up_when_unreachable();
     loop {
         let read = Box::pin(read_in(session, &namespace, clock));
         let Some((mut reading, has_watermark)) = wait.poll(read).await? else {
@@ -183,7 +187,11 @@ async fn read_current(session: &Session, clock: &dyn Clock) -> Result<Reading, E
 }
 
 /// Reads the history. Also returns whether the recorder's Lease has a watermark, which says how far the recorder has got.
-async fn read_in(session: &Session, namespace: &str, clock: &dyn Clock) -> Result<(Reading, bool), Error> {
+async fn read_in(
+    session: &Session,
+    namespace: &str,
+    clock: &dyn Clock,
+) -> Result<(HistoryReading, bool), Error> {
     let lease = session.find::<Lease>(Some(namespace), LEASE).await.ok().flatten();
     let (mut history, version) = stored_in(session, namespace).await?;
     let now = session.cluster_time(clock);
@@ -199,8 +207,11 @@ async fn read_in(session: &Session, namespace: &str, clock: &dyn Clock) -> Resul
     {
         history.observed_until = history.observed_until.max(watermark.until);
     }
-    let reading = Reading {
-        is_abandoned: matches!(Liveness::of(lease.as_ref(), &[], now), Liveness::Down(_)),
+    let reading = HistoryReading {
+        is_abandoned: matches!(
+            ControllerLiveness::of(lease.as_ref(), &[], now),
+            ControllerLiveness::Down(_)
+        ),
         is_behind: false,
         now: now.max(history.observed_until),
         history,
@@ -227,7 +238,9 @@ pub(super) async fn store_loss(session: &Session) -> Option<StoreLoss> {
 
 /// The history, for a user who may read it.
 pub(super) async fn history(session: &Session) -> Option<History> {
-    history_in(session, &home(session).await.ok()?).await.ok()
+    history_in(session, &history_namespace(session).await.ok()?)
+        .await
+        .ok()
 }
 
 /// The history of the Drydock in this namespace.
@@ -255,11 +268,11 @@ async fn why_missing(session: &Session, namespace: &str) -> String {
 
 /// The history, and the resource version of its `ConfigMap`.
 async fn stored_in(session: &Session, namespace: &str) -> Result<(History, Option<String>), Error> {
-    let place = format!("the ConfigMap {namespace}/{CONFIG_MAP}");
+    let location = format!("the ConfigMap {namespace}/{CONFIG_MAP}");
     let Some(found) = session.find::<ConfigMap>(Some(namespace), CONFIG_MAP).await? else {
         let why = why_missing(session, namespace).await;
         return Err(Error::NotFound(format!(
-            "there is no history of drains: {place} does not exist. {why}"
+            "there is no history of drains: {location} does not exist. {why}"
         )));
     };
     let history = History::from_data(found.data.as_ref()).map_err(|why| {
@@ -271,7 +284,7 @@ async fn stored_in(session: &Session, namespace: &str) -> Result<(History, Optio
             UnreadableHistory::NewerVersion(_) => "Upgrade this plugin.".to_owned(),
             UnreadableHistory::Corrupted(_) => "The controller replaces it within a minute.".to_owned(),
         };
-        Error::History(format!("{place} cannot be read, since {why}. {advice}"))
+        Error::History(format!("{location} cannot be read, since {why}. {advice}"))
     })?;
     Ok((history, found.metadata.resource_version))
 }
@@ -279,20 +292,20 @@ async fn stored_in(session: &Session, namespace: &str) -> Result<(History, Optio
 /// Prints what the history has recorded so far about a drain that has just ended. Prints nothing if the history cannot be read.
 pub(super) async fn epilogue(
     session: &Session,
-    subject: Subject,
+    subject: ReportSubject,
     since: Option<Timestamp>,
     clock: &dyn Clock,
 ) {
     let Some(Ok(reading)) = within(EPILOGUE_TIMEOUT, Box::pin(read(session, clock))).await else {
         return;
     };
-    let prefix = if matches!(subject, Subject::Rollout(_)) {
+    let prefix = if matches!(subject, ReportSubject::Rollout(_)) {
         "nr"
     } else {
         "nm"
     };
     let command = session.for_same_cluster(&format!("kubectl drydock report {prefix}/{}", subject.name()));
-    let scope = Scope {
+    let scope = ReportScope {
         since: since.unwrap_or_default(),
         subject: Some(subject),
         namespace: None,

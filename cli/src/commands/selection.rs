@@ -10,13 +10,13 @@ use crate::api::Session;
 use crate::error::Error;
 use crate::node_state::reported_nodes;
 use crate::output::counted;
-use crate::progress::Snapshot;
+use crate::progress::DrainSnapshot;
 
 const NODES_UNREAD: &str = "You have no permission to read nodes, so cordons, node failures and drains by other programs are not shown.";
 
 /// The objects that a name stands for.
 #[derive(Default)]
-pub(super) struct Selection {
+pub(super) struct SelectedObjects {
     pub(super) pods: Vec<Pod>,
     pub(super) nodes: Vec<Node>,
     /// The names of the nodes that the user may not read.
@@ -25,7 +25,7 @@ pub(super) struct Selection {
     pub(super) caveat: Option<String>,
 }
 
-impl From<Vec<Pod>> for Selection {
+impl From<Vec<Pod>> for SelectedObjects {
     fn from(pods: Vec<Pod>) -> Self {
         Self {
             pods,
@@ -34,8 +34,8 @@ impl From<Vec<Pod>> for Selection {
     }
 }
 
-pub(super) async fn one_node(session: &Session, name: &str) -> Result<Selection, Error> {
-    let mut selection = Selection::default();
+pub(super) async fn one_node(session: &Session, name: &str) -> Result<SelectedObjects, Error> {
+    let mut selection = SelectedObjects::default();
     match session.get(None, name).await {
         // Only a pod shows that the node exists. A mistyped name must not pass for an empty node.
         Err(Error::Forbidden(_)) if !pods_on(session, &[name.to_owned()]).await?.is_empty() => {
@@ -49,15 +49,15 @@ pub(super) async fn one_node(session: &Session, name: &str) -> Result<Selection,
     Ok(selection)
 }
 
-pub(super) async fn nodes_under(session: &Session, name: &str) -> Result<Selection, Error> {
+pub(super) async fn nodes_under(session: &Session, name: &str) -> Result<SelectedObjects, Error> {
     let maintenance: NodeMaintenance = session.get(None, name).await?;
-    let mut selection = Selection::default();
+    let mut selection = SelectedObjects::default();
     let Some(selector) = &maintenance.spec.node_selector else {
         return Ok(selection);
     };
     match selected_nodes(session, selector).await {
         Err(Error::Forbidden(_)) => {
-            let stored = Snapshot::from_status(&maintenance);
+            let stored = DrainSnapshot::from_status(&maintenance);
             selection.unread = reported_nodes(&maintenance).cloned().collect();
             selection.caveat = Some(format!(
                 "The stored status of {name}: stage {}, {} of {} drained. {NODES_UNREAD} Pods are shown only for the nodes \

@@ -19,23 +19,23 @@ use kube::api::ListParams;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::end::{bare, name_its_maintenance};
-use super::follow::{Goal, Observed, follow, observe_permitted, read_nodes, warn_of_stored_status};
+use super::end::{explain_deleted_node, strip_kind_prefix};
+use super::follow::{DrainGoal, ObservedDrain, follow, observe_permitted, read_nodes, warn_of_stored_status};
 use super::installation;
 use super::intercepted::intercepted;
-use super::read::{FEW_NODES, left_by_others, list_nodes, mark_restored};
-use super::repeat::{Is, repeat};
+use super::read::{FEW_NODES, correct_restored_status, list_nodes, pods_left_by_other_drains};
+use super::repeat::{WatchState, repeat};
 use super::report::store_loss;
 use crate::api::{Session, typed};
 use crate::args::{Format, StatusFlags};
 use crate::concurrent::each;
-use crate::controller::{DOCTOR, Liveness};
+use crate::controller::{ControllerLiveness, DOCTOR};
+use crate::data_loss::{DataLossWarning, data_loss_warnings};
 use crate::error::Error;
-use crate::lost::{Lost, lost};
 use crate::other_drains::{describe_pods, is_under_way};
 use crate::output::{as_list, print, print_as};
-use crate::progress::history::History;
-use crate::progress::{Held, Intercepted, Snapshot, screen};
+use crate::progress::history::ProgressHistory;
+use crate::progress::{ActiveInterceptor, DrainBlocker, DrainSnapshot, screen};
 use crate::table::table;
 use crate::terminal::{Terminal, cut, note, printable, wrap};
 
@@ -45,19 +45,24 @@ const ALL_ROWS: usize = 100_000;
 const HISTORY_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(session: &Session, flags: &StatusFlags, clock: &dyn Clock) -> Result<(), Error> {
-    match flags.name.as_deref().map(bare) {
+    match flags.name.as_deref().map(strip_kind_prefix) {
         Some(name) if flags.watch => {
             // A cluster that cannot be reached at all is an error, not something to wait for.
             session.find::<NodeMaintenance>(None, name).await?;
-            follow(session, name, Goal::Drained, Duration::ZERO, None, clock).await
+            follow(session, name, DrainGoal::Drained, Duration::ZERO, None, clock).await
         }
-        Some(name) => one(session, name, flags.output, clock).await,
+        Some(name) => show_one(session, name, flags.output, clock).await,
         None if flags.watch => watch_all(session, clock).await,
-        None => all(session, flags.output, clock).await,
+        None => show_all(session, flags.output, clock).await,
     }
 }
 
-async fn one(session: &Session, name: &str, output: Option<Format>, clock: &dyn Clock) -> Result<(), Error> {
+async fn show_one(
+    session: &Session,
+    name: &str,
+    output: Option<Format>,
+    clock: &dyn Clock,
+) -> Result<(), Error> {
     let node = name.strip_prefix("node/").unwrap_or(name);
     let object: Value = match session.get_as::<NodeMaintenance, _>(None, name).await {
         Err(error) if error.is_not_found() && session.get::<Node>(None, node).await.is_ok() => {
@@ -68,7 +73,7 @@ async fn one(session: &Session, name: &str, output: Option<Format>, clock: &dyn 
         }
         Err(error) if error.is_not_found() => {
             warn_if_lost(session).await;
-            return Err(name_its_maintenance(session, node, error).await);
+            return Err(explain_deleted_node(session, node, error).await);
         }
         found => found?,
     };
@@ -76,7 +81,7 @@ async fn one(session: &Session, name: &str, output: Option<Format>, clock: &dyn 
         warn_if_stale(session, &installation::controller(session, clock).await);
         return Ok(());
     }
-    let Some(Observed {
+    let Some(ObservedDrain {
         mut snapshot, denied, ..
     }) = observe_permitted(session, name, clock).await?
     else {
@@ -89,7 +94,7 @@ async fn one(session: &Session, name: &str, output: Option<Format>, clock: &dyn 
     }
     snapshot.missing_nodes = Box::pin(missing_nodes(session, &typed(object)?)).await;
     let now = clock.now();
-    let mut history = History::default();
+    let mut history = ProgressHistory::default();
     history.add(&snapshot, now);
     let terminal = Terminal::detect();
     let columns = if output == Some(Format::Wide) {
@@ -101,7 +106,7 @@ async fn one(session: &Session, name: &str, output: Option<Format>, clock: &dyn 
     print(&(lines.join("\n") + "\n"))
 }
 
-async fn all(session: &Session, output: Option<Format>, clock: &dyn Clock) -> Result<(), Error> {
+async fn show_all(session: &Session, output: Option<Format>, clock: &dyn Clock) -> Result<(), Error> {
     let mut objects: Vec<Value> = session
         .list_as::<NodeMaintenance, _>(None, &ListParams::default())
         .await?;
@@ -135,12 +140,12 @@ async fn all(session: &Session, output: Option<Format>, clock: &dyn Clock) -> Re
 async fn listing(
     session: &Session,
     maintenances: Vec<NodeMaintenance>,
-    (controller, loss): (&Liveness, Option<&StoreLoss>),
+    (controller, loss): (&ControllerLiveness, Option<&StoreLoss>),
     is_wide: bool,
     clock: &dyn Clock,
 ) -> String {
     let (nodes, missing) = tokio::join!(
-        Box::pin(marked_nodes(session)),
+        Box::pin(cordoned_or_draining_nodes(session)),
         Box::pin(each(&maintenances, |one| missing_nodes(session, one))),
     );
     let warnings = warnings(session, loss, &nodes, missing.into_iter().flatten().collect());
@@ -179,18 +184,18 @@ fn warnings(
     missing: Vec<MissingNodes>,
 ) -> String {
     let columns = Terminal::size().0;
-    let paragraph = |one: Lost| {
+    let paragraph = |one: DataLossWarning| {
         let mut lines = wrap(&format!("Warning: {}", one.message), columns);
         lines.extend(wrap(one.advice, columns));
         lines.extend(one.command.map(|command| format!("  {command}")));
         lines.join("\n") + "\n\n"
     };
-    let missing = missing.into_iter().map(|one| Lost {
+    let missing = missing.into_iter().map(|one| DataLossWarning {
         message: one.message,
         advice: one.advice,
         command: Some(session.for_same_cluster(&one.command)),
     });
-    lost(loss, nodes, session.same_cluster())
+    data_loss_warnings(loss, nodes, session.same_cluster())
         .into_iter()
         .chain(missing)
         .map(paragraph)
@@ -200,14 +205,19 @@ fn warnings(
 /// Prints the warnings about lost objects on standard error, for JSON, YAML and error output, which cannot include them.
 async fn warn_if_lost(session: &Session) {
     let loss = Box::pin(store_loss(session)).await;
-    let text = warnings(session, loss.as_ref(), &marked_nodes(session).await, Vec::new());
+    let text = warnings(
+        session,
+        loss.as_ref(),
+        &cordoned_or_draining_nodes(session).await,
+        Vec::new(),
+    );
     if !text.is_empty() {
         note(text.trim_end());
     }
 }
 
 /// The nodes that are cordoned or marked for a drain. There are none for a user who may not list nodes.
-async fn marked_nodes(session: &Session) -> Vec<Node> {
+async fn cordoned_or_draining_nodes(session: &Session) -> Vec<Node> {
     // Avoid listing all nodes, since `--watch` repeats this. No selector can match a taint, so the label is used in its place.
     let labeled = ListParams::default().labels(CORDONED_LABEL);
     let cordoned = ListParams::default().fields("spec.unschedulable=true");
@@ -225,7 +235,7 @@ async fn other_drains(session: &Session, mut nodes: Vec<Node>, clock: &dyn Clock
     let Some(first) = nodes.first() else {
         return String::new();
     };
-    let left = left_by_others(session, nodes.iter().map(Node::name_any).collect()).await;
+    let left = pods_left_by_other_drains(session, nodes.iter().map(Node::name_any).collect()).await;
     let requested = if left.values().all(Vec::is_empty) {
         BTreeSet::new()
     } else {
@@ -264,8 +274,8 @@ fn explain_command(session: &Session, node: &str) -> String {
     session.for_same_cluster(&format!("kubectl drydock explain node/{}", printable(node)))
 }
 
-pub(super) fn warn_if_stale(session: &Session, controller: &Liveness) {
-    if let Liveness::Down(why) = controller {
+pub(super) fn warn_if_stale(session: &Session, controller: &ControllerLiveness) {
+    if let ControllerLiveness::Down(why) = controller {
         let doctor = session.for_same_cluster(DOCTOR);
         note(&format!("Warning: {why} The status is stale. See: {doctor}"));
     }
@@ -282,14 +292,14 @@ fn decode(objects: Vec<Value>) -> Result<Vec<NodeMaintenance>, Error> {
 struct Row {
     maintenance: NodeMaintenance,
     /// An interceptor that the maintenance waits for.
-    intercepted: Option<Intercepted>,
+    intercepted: Option<ActiveInterceptor>,
     /// Its pods that have to leave, if that is known.
     left: Option<usize>,
 }
 
 async fn rows(session: &Session, maintenances: Vec<NodeMaintenance>) -> Vec<Row> {
     each(maintenances, async |mut maintenance| {
-        mark_restored(session, &mut maintenance).await;
+        correct_restored_status(session, &mut maintenance).await;
         Row {
             intercepted: intercepted(session, &maintenance).await.into_iter().next(),
             left: Box::pin(pods_left(session, &maintenance)).await,
@@ -304,7 +314,7 @@ async fn rows(session: &Session, maintenances: Vec<NodeMaintenance>) -> Vec<Row>
 async fn pods_left(session: &Session, maintenance: &NodeMaintenance) -> Option<usize> {
     let status = maintenance.status.clone().unwrap_or_default();
     if maintenance.spec.stage == Stage::Drain && status.blockers.iter().any(|one| one.reason == RESTORED) {
-        if Snapshot::selected(maintenance) > FEW_NODES {
+        if DrainSnapshot::selected(maintenance) > FEW_NODES {
             return None;
         }
         return Some(read_nodes(session, maintenance).await.ok()?.left());
@@ -334,13 +344,13 @@ async fn watch_all(session: &Session, clock: &dyn Clock) -> Result<(), Error> {
             let lines: Vec<String> = text.lines().map(|line| cut(line, columns)).collect();
             text = lines.join("\n") + "\n";
         }
-        Ok((text, Is::GoingOn))
+        Ok((text, WatchState::Continue))
     })
     .await
 }
 
 /// The table of all maintenances.
-fn overview(maintenances: &[Row], controller: &Liveness, now: Timestamp, is_wide: bool) -> String {
+fn overview(maintenances: &[Row], controller: &ControllerLiveness, now: Timestamp, is_wide: bool) -> String {
     let mut header = vec![
         "NAME",
         "STAGE",
@@ -364,7 +374,7 @@ fn overview(maintenances: &[Row], controller: &Liveness, now: Timestamp, is_wide
                 let status = maintenance.status.clone().unwrap_or_default();
                 let drain = status.drain_status.unwrap_or_default();
                 let snapshot =
-                    Snapshot::from_status(maintenance).with_controller(maintenance, controller, now);
+                    DrainSnapshot::from_status(maintenance).with_controller(maintenance, controller, now);
                 let mut row = vec![
                     maintenance.metadata.name.clone().unwrap_or_default(),
                     maintenance.spec.stage.to_string(),
@@ -378,7 +388,7 @@ fn overview(maintenances: &[Row], controller: &Liveness, now: Timestamp, is_wide
                             .or(intercepted.as_ref().map(|one| &one.held)),
                         snapshot.staying.first(),
                     ) {
-                        (Some(held), _) => held_by(held),
+                        (Some(blocker), _) => describe_blocker(blocker),
                         (None, Some(own)) => format!("- ({} stays: {})", own.pod, own.reason),
                         (None, None) => "-".to_owned(),
                     },
@@ -394,11 +404,11 @@ fn overview(maintenances: &[Row], controller: &Liveness, now: Timestamp, is_wide
     table(&header, &rows)
 }
 
-fn held_by(held: &Held) -> String {
-    if held.pod.is_empty() {
-        held.reason.clone()
+fn describe_blocker(blocker: &DrainBlocker) -> String {
+    if blocker.pod.is_empty() {
+        blocker.reason.clone()
     } else {
-        format!("{} ({})", held.pod, plain_names::interceptor(&held.reason))
+        format!("{} ({})", blocker.pod, plain_names::interceptor(&blocker.reason))
     }
 }
 
@@ -431,7 +441,7 @@ mod tests {
         let (maintenances, loss): (_, Option<StoreLoss>) =
             (typed(maintenances).unwrap(), typed(loss).unwrap());
         let (running, clock) = (
-            Liveness::Running(String::new()),
+            ControllerLiveness::Running(String::new()),
             ManualClock::new(Timestamp::UNIX_EPOCH),
         );
         let text = listing(
@@ -479,7 +489,7 @@ mod tests {
 
     #[tokio::test]
     async fn overview_shows_what_holds_each_maintenance() {
-        let running = Liveness::Running(String::new());
+        let running = ControllerLiveness::Running(String::new());
         let now: Timestamp = "2026-01-01T00:10:00Z".parse().unwrap();
         let maintenances: Vec<NodeMaintenance> = decode(vec![
             json!({

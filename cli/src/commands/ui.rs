@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Node;
 use kube::{Api, ResourceExt as _};
 use serde::Serialize;
 
-use super::explain::{Subject, explain_subject};
+use super::explain::{ExplainTarget, explain_subject};
 use super::{check, installation, read, report};
 use crate::api::{Session, is_served};
 use crate::args::CheckFlags;
@@ -87,8 +87,10 @@ pub(super) async fn run(
             Ok(report) => json(&report.summary([MAX_HARMS; 3], false)),
             Err(error) => failure(error),
         },
-        Query::Node(name) => details(session, cache, &Subject::Node(name), clock).await,
-        Query::Pod(namespace, name) => details(session, cache, &Subject::Pod(namespace, name), clock).await,
+        Query::Node(name) => details(session, cache, &ExplainTarget::Node(name), clock).await,
+        Query::Pod(namespace, name) => {
+            details(session, cache, &ExplainTarget::Pod(namespace, name), clock).await
+        }
     };
     tokio::join!(
         watch(
@@ -122,7 +124,7 @@ pub(super) async fn run(
 async fn details(
     session: &Session,
     cache: &RefCell<Cache>,
-    subject: &Subject,
+    subject: &ExplainTarget,
     clock: &dyn Clock,
 ) -> Response<String> {
     let nodes = cache.borrow().nodes.values().cloned().collect();
@@ -140,8 +142,8 @@ async fn details(
                 for turn in &mut pod.turns {
                     turn.name = plain_names::interceptor(&turn.name);
                 }
-                for asker in &mut pod.asked_by {
-                    asker.name = plain_names::requester(&asker.name).into();
+                for requester in &mut pod.asked_by {
+                    requester.name = plain_names::requester(&requester.name).into();
                 }
             }
             json(&explained)
@@ -168,7 +170,7 @@ async fn count_pods(session: &Session, cache: &RefCell<Cache>) {
             .filter(|node| is_under_way(node))
             .map(Node::name_any)
             .collect();
-        let left = read::left_by_others(session, nodes).await;
+        let left = read::pods_left_by_other_drains(session, nodes).await;
         if cache.borrow().left_by_others != left {
             let mut cache = cache.borrow_mut();
             cache.left_by_others = left;

@@ -18,7 +18,7 @@ pub(super) const REPEAT: &str = "To continue, repeat this command.";
 
 /// Why a poll has failed, if a later one may succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Cause {
+enum PollFailure {
     /// Drydock's server does not respond. That is expected, since every cluster upgrade evicts the server at some point.
     Server,
     /// The cluster does not respond, or fails.
@@ -28,7 +28,7 @@ enum Cause {
     Login,
 }
 
-impl Cause {
+impl PollFailure {
     const fn of(error: &Error) -> Option<Self> {
         Some(match error {
             Error::NotAvailable(_) => Self::Server,
@@ -80,7 +80,7 @@ impl Cause {
 #[derive(Default)]
 struct Outage {
     /// The causes that the user has been told.
-    told: Vec<Cause>,
+    reported: Vec<PollFailure>,
     /// How much of [`TOLERANCE`] is used up.
     counted: Duration,
     /// The time of the last failure, if that failure counts against [`TOLERANCE`].
@@ -92,7 +92,7 @@ struct Outage {
 
 impl Outage {
     /// The pause before the next poll, or `None` to give up.
-    fn after(&mut self, cause: Cause, counts: bool, now: Instant) -> Option<Duration> {
+    fn after(&mut self, cause: PollFailure, counts: bool, now: Instant) -> Option<Duration> {
         if let Some(since) = mem::replace(&mut self.counts_since, counts.then_some(now)).filter(|_| counts) {
             self.counted += now - since;
         }
@@ -103,23 +103,23 @@ impl Outage {
 }
 
 /// The polls of one wait. An unreachable cluster is waited for without end, and one that rejects calls for [`TOLERANCE`].
-pub(super) struct Wait<'a> {
+pub(super) struct Poller<'a> {
     session: &'a Session,
     /// What continues if the wait gives up, and how to resume it.
     resume: String,
     is_strict: bool,
-    is_brief: bool,
+    gives_up_when_unreachable: bool,
     outage: Outage,
 }
 
-impl<'a> Wait<'a> {
+impl<'a> Poller<'a> {
     /// For a command that has already read or written what it waits for.
     pub(super) fn new(session: &'a Session, resume: impl Into<String>) -> Self {
         Self {
             session,
             resume: resume.into(),
             is_strict: false,
-            is_brief: false,
+            gives_up_when_unreachable: false,
             outage: Outage::default(),
         }
     }
@@ -131,14 +131,14 @@ impl<'a> Wait<'a> {
     }
 
     /// Also gives up on an unreachable cluster after [`TOLERANCE`]. For a wait that no `--timeout` ends.
-    pub(super) const fn brief(mut self) -> Self {
-        self.is_brief = true;
+    pub(super) const fn give_up_when_unreachable(mut self) -> Self {
+        self.gives_up_when_unreachable = true;
         self
     }
 
     /// Whether the wait has printed a line since the last success, which a live screen must not overwrite.
     pub(super) const fn has_printed(&self) -> bool {
-        !self.outage.told.is_empty()
+        !self.outage.reported.is_empty()
     }
 
     /// Runs one poll. After a failure that may pass it pauses and returns `None`, and the caller polls again.
@@ -162,7 +162,7 @@ impl<'a> Wait<'a> {
     async fn tolerate(&mut self, error: Error) -> Result<(), Error> {
         let is_denied = matches!(error, Error::Forbidden(_) | Error::NotFound(_));
         let was_denied = mem::replace(&mut self.outage.was_denied, is_denied);
-        let Some(cause) = Cause::of(&error) else {
+        let Some(cause) = PollFailure::of(&error) else {
             // Retry a 403 or 404 once. If kube-apiserver restarted during this poll, the next poll fails at a read that has
             // succeeded before, and so is recognised as an outage.
             return if is_denied && !was_denied {
@@ -171,15 +171,15 @@ impl<'a> Wait<'a> {
                 Err(error)
             };
         };
-        let counts = self.is_brief
+        let counts = self.gives_up_when_unreachable
             || match cause {
-                Cause::Server | Cause::Cluster => false,
-                Cause::Rejected(_) => true,
+                PollFailure::Server | PollFailure::Cluster => false,
+                PollFailure::Rejected(_) => true,
                 // A login also fails while the laptop is offline, so count the failure only if the cluster accepts connections.
-                Cause::Login => self.session.transport().is_online().await,
+                PollFailure::Login => self.session.transport().is_online().await,
             };
-        if !self.outage.told.contains(&cause) {
-            self.outage.told.push(cause);
+        if !self.outage.reported.contains(&cause) {
+            self.outage.reported.push(cause);
             note(&cause.describe(self.session, &error));
         }
         let Some(pause) = self.outage.after(cause, counts, Instant::now()) else {

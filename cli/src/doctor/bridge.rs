@@ -21,7 +21,7 @@ pub(crate) const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
 /// Every cluster has these namespaces, and no tenant sets their policies.
 const BUILT_IN_NAMESPACES: [&str; 3] = ["default", "kube-public", "kube-node-lease"];
 /// The first release whose controller replies to the probe.
-const KNOWS_PROBE: (u32, u32) = (0, 2);
+const FIRST_RELEASE_WITH_PROBE: (u32, u32) = (0, 2);
 const UNPROTECTED: &str =
     "Other programs, such as kubectl drain, therefore evict pods without surges and hooks.";
 
@@ -171,7 +171,7 @@ fn knows_probe(pod: &Pod) -> bool {
     let mut versions = tag
         .into_iter()
         .chain(pod_fields::label(pod, "app.kubernetes.io/version"));
-    versions.find_map(versions::major_and_minor) >= Some(KNOWS_PROBE)
+    versions.find_map(versions::major_and_minor) >= Some(FIRST_RELEASE_WITH_PROBE)
 }
 
 /// What in the webhook's configuration, or in its Service, keeps evictions from the controller.

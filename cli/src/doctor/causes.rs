@@ -1,7 +1,7 @@
 //! Shortens a report to its causes. Without a server, half of all checks fail.
 
 use super::workloads::{ETCD_CHECK, SERVER_CHECK};
-use super::{Facts, Finding, Origin, Report, SERVER, Status, network, registration};
+use super::{Facts, Finding, FindingOrigin, Report, SERVER, Status, network, registration};
 
 /// Leaves out the findings that only repeat an earlier one, or follow from it. The report's status stays.
 pub(crate) fn keep_causes(report: &mut Report, facts: &Facts) {
@@ -13,17 +13,17 @@ pub(crate) fn keep_causes(report: &mut Report, facts: &Facts) {
     let mut later = first.map_or_else(Vec::new, |at| all.split_off(at + 1));
     if let Some(cause) = all.last_mut() {
         let mut of_api = later.iter_mut().filter(|one| one.check == registration::CHECK.0);
-        if let Some(effect) = of_api.find(|one| one.origin == Origin::Outage) {
+        if let Some(effect) = of_api.find(|one| one.origin == FindingOrigin::Outage) {
             if cause.check == SERVER_CHECK.0 && registration::ready(facts, SERVER).next().is_some() {
                 // A server pod is ready, so a firewall may be the real cause. Keep the `APIService` finding, which has that fix.
-                effect.origin = Origin::Own;
+                effect.origin = FindingOrigin::Own;
             } else {
                 // Keep the text of the `APIService` finding: it says whether namespaces can be deleted, which concerns the whole
                 // cluster.
                 cause.message = format!("{} Effect: {}", cause.message, effect.message);
             }
         }
-        later.retain(|one| one.origin != Origin::Outage || one.check == cause.check);
+        later.retain(|one| one.origin != FindingOrigin::Outage || one.check == cause.check);
     }
     all.extend(later);
     report.findings = all;
@@ -35,7 +35,7 @@ fn without_repeats(mut all: Vec<Finding>) -> Vec<Finding> {
         finding.fix.as_mut()?.command.as_mut()
     }
     all.dedup_by(|next, first| {
-        let is_repeat = next.origin == Origin::Repeat;
+        let is_repeat = next.origin == FindingOrigin::Repeat;
         if is_repeat
             && let Some((first, next)) = command(first).zip(command(next))
             && first != next

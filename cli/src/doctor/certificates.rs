@@ -19,12 +19,12 @@ use crate::terminal::quoted;
 
 const CHECK: Check = Check("Certificates");
 /// How long before a certificate's expiry the warning starts at the earliest.
-const NOTICE: SignedDuration = SignedDuration::from_hours(30 * 24);
+const EXPIRY_WARNING_PERIOD: SignedDuration = SignedDuration::from_hours(30 * 24);
 /// How far issuers backdate a certificate. They do not count this time when they schedule the renewal.
 const BACKDATED: SignedDuration = SignedDuration::from_hours(1);
 
 /// A `caBundle`.
-struct Bundle<'a> {
+struct CaBundle<'a> {
     /// The object that contains the bundle, as kubectl names it.
     object: String,
     pointer: String,
@@ -63,7 +63,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
             }
             Ok(Some(spec)) => {
                 let service = spec.service.as_ref().and_then(|service| service.name.as_deref());
-                let bundle = Bundle {
+                let bundle = CaBundle {
                     object,
                     pointer: "/spec/caBundle".to_owned(),
                     pem: spec.ca_bundle.as_ref(),
@@ -96,7 +96,7 @@ pub(super) fn of_bridge(facts: &Facts) -> Vec<Finding> {
 fn of_webhooks(facts: &Facts, object: &str, webhooks: &[ValidatingWebhook]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (index, config) in webhooks.iter().map(|webhook| &webhook.client_config).enumerate() {
-        let bundle = Bundle {
+        let bundle = CaBundle {
             object: object.to_owned(),
             pointer: format!("/webhooks/{index}/clientConfig/caBundle"),
             pem: config.ca_bundle.as_ref(),
@@ -156,7 +156,8 @@ fn expiry(what: &str, dates: Option<(Timestamp, Timestamp)>, now: Timestamp, fix
         Some((start, _)) if start > now => CHECK.failed(format!("{what} is not valid before {start}."), fix),
         // The installer and cert-manager renew before the last quarter.
         Some((start, end))
-            if end.duration_since(now) < NOTICE.min((end.duration_since(start) - BACKDATED) / 4) =>
+            if end.duration_since(now)
+                < EXPIRY_WARNING_PERIOD.min((end.duration_since(start) - BACKDATED) / 4) =>
         {
             CHECK.warning(format!("{what} expires soon, at {end}."), fix)
         }
@@ -164,7 +165,7 @@ fn expiry(what: &str, dates: Option<(Timestamp, Timestamp)>, now: Timestamp, fix
     }
 }
 
-fn trust(facts: &Facts, bundle: &Bundle<'_>) -> Finding {
+fn trust(facts: &Facts, bundle: &CaBundle<'_>) -> Finding {
     let what = format!("The caBundle of {}", bundle.object);
     if let Err(error) = &facts.workloads {
         return CHECK.unread(&what, error);
@@ -197,7 +198,7 @@ fn trust(facts: &Facts, bundle: &Bundle<'_>) -> Finding {
         return expiry(&what, Some(dates), facts.now, reissue(facts, name));
     }
     let fix = if signer(&secret.ca).is_some() {
-        let Bundle { object, pointer, .. } = bundle;
+        let CaBundle { object, pointer, .. } = bundle;
         let ca = format!(
             r"$(kubectl -n {} get secret {} -o jsonpath='{{.data.ca\.crt}}')",
             quoted(&facts.namespace),

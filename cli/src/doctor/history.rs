@@ -1,8 +1,8 @@
 //! Checks that the history of drains exists, and whether it records that the server has lost data.
 
 use super::{Check, Facts, Finding, Fix};
+use crate::data_loss::RESTORE_FIRST;
 use crate::error::Error;
-use crate::lost::RESTORE_FIRST;
 
 pub(super) const DATA: Check = Check("Data");
 

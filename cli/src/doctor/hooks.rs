@@ -14,7 +14,7 @@ const CHECK: Check = Check("Hooks");
 /// How many hooks get a finding of their own.
 const MOST_HOOKS: usize = 20;
 /// How long the controller may take to report on a new hook.
-const FIRST_STATUS: SignedDuration = SignedDuration::from_mins(1);
+const FIRST_STATUS_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 
 pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     let all = match &facts.hooks {
@@ -26,7 +26,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     };
     let unusable = all.iter().filter_map(|hook| {
         let age = hook.metadata.creation_timestamp.as_ref().map(|at| facts.now.duration_since(at.0));
-        if hook.status.as_ref().is_none_or(|status| status.conditions.is_empty()) && age > Some(FIRST_STATUS) {
+        if hook.status.as_ref().is_none_or(|status| status.conditions.is_empty()) && age > Some(FIRST_STATUS_TIMEOUT) {
             let (namespace, name) = (hooks::namespace(hook), hooks::name(hook));
             let message = format!("EvictionHook {namespace}/{name} has no status: the controller does not run this hook.");
             let fix = Fix::advice("The controller needs the version and the permissions of this release: see docs/install/upgrade.md.");

@@ -52,7 +52,7 @@ pub(crate) use self::aggregation::AUTHENTICATION;
 pub(crate) use self::causes::keep_causes;
 pub(crate) use self::nodes::cordon_probe;
 use crate::components;
-use crate::controller::{CONTROLLER, Liveness};
+use crate::controller::{CONTROLLER, ControllerLiveness};
 use crate::error::Error;
 use crate::terminal::quoted;
 
@@ -91,7 +91,7 @@ pub(crate) struct Facts {
     pub(crate) secrets: BTreeMap<String, Read<Option<Secret>>>,
     /// Whether [`ETCD_CLIENT`] exists, mounted or not.
     pub(crate) has_etcd_client: Read<bool>,
-    pub(crate) controller: Liveness,
+    pub(crate) controller: ControllerLiveness,
     pub(crate) webhook: Read<Option<ValidatingWebhookConfiguration>>,
     /// Whether a dry run of an eviction has reached the bridge; `None` if there is no namespace to send one in.
     pub(crate) is_bridge_reached: Read<Option<bool>>,
@@ -103,9 +103,9 @@ pub(crate) struct Facts {
     /// The `ConfigMap` [`AUTHENTICATION`].
     pub(crate) authentication: Read<Option<ConfigMap>>,
     /// The results of the connection probes; `None` if there is nothing to probe.
-    pub(crate) network: Read<Option<network::Network>>,
+    pub(crate) network: Read<Option<network::NetworkFacts>>,
     /// The webhooks for preemption and for the DaemonSet gate.
-    pub(crate) scheduling: Vec<(Feature, Read<Option<Configuration>>)>,
+    pub(crate) scheduling: Vec<(WebhookFeature, Read<Option<AnyWebhookConfig>>)>,
     /// The endpoints of the controller's Service, which the webhooks call.
     pub(crate) controller_endpoints: Read<Vec<EndpointSlice>>,
     /// The name of the user, if the cluster reports it.
@@ -147,7 +147,7 @@ pub(crate) struct Prerequisites {
 
 /// A feature of the chart that depends on a webhook.
 #[derive(Clone, Copy)]
-pub(crate) struct Feature {
+pub(crate) struct WebhookFeature {
     check: Check,
     /// The kind of its configuration, as kubectl names it.
     kind: &'static str,
@@ -161,7 +161,7 @@ pub(crate) struct Feature {
 /// A webhook configuration of either kind: a mutating webhook has all fields of a validating one.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Configuration {
+pub(crate) struct AnyWebhookConfig {
     webhooks: Vec<ValidatingWebhook>,
 }
 
@@ -384,7 +384,7 @@ pub(crate) struct Finding {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) fix: Option<Fix>,
     #[serde(skip)]
-    origin: Origin,
+    origin: FindingOrigin,
     /// Whether the finding warns that a drain can evict pods without their surge or hooks, or wait for a step that cannot succeed.
     #[serde(skip)]
     is_unprotected: bool,
@@ -392,7 +392,7 @@ pub(crate) struct Finding {
 
 /// How a finding relates to those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Origin {
+enum FindingOrigin {
     Own,
     /// An outage of the server or its store would explain the finding.
     Outage,
@@ -408,7 +408,7 @@ impl Finding {
 
     fn follows_outage(mut self, follows: bool) -> Self {
         if follows {
-            self.origin = Origin::Outage;
+            self.origin = FindingOrigin::Outage;
         }
         self
     }
@@ -425,7 +425,7 @@ impl Check {
             status,
             message,
             fix,
-            origin: Origin::Own,
+            origin: FindingOrigin::Own,
             is_unprotected: false,
         }
     }
@@ -492,7 +492,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
         let (checked, install) = prerequisites::check(facts, found);
         prerequisites = Some(worst(&checked));
         findings.extend(checked);
-        findings.extend(nodes::held(facts));
+        findings.extend(nodes::nodes_under_maintenance(facts));
         findings.push(registration::not_installed(install));
     } else {
         findings.extend(versions::check(facts));
@@ -503,8 +503,9 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
         findings.extend(network::check(facts));
         let has_failed = |all: &[Finding]| all.iter().any(|one| one.status == Status::Failed);
         let certificates = certificates::check(facts);
-        let is_server_silent =
-            facts.is_unavailable() && !has_failed(&certificates) && !registration::misses_server(facts);
+        let is_server_silent = facts.is_unavailable()
+            && !has_failed(&certificates)
+            && !registration::fails_even_with_healthy_server(facts);
         let mut installer = workloads::check(facts, Check("Installer"), INSTALLER, is_server_silent);
         let mut api = workloads::check(facts, workloads::ETCD_CHECK, ETCD, false);
         api.extend(workloads::check(

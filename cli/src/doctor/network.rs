@@ -23,7 +23,7 @@ pub(super) const CHECK: Check = Check("Network");
 const QUESTION: &str = "Whether NetworkPolicies admit new connections from kube-apiserver (Helm: networkPolicy.controlPlane.cidrs)";
 
 /// What the probes have found.
-pub(crate) struct Network {
+pub(crate) struct NetworkFacts {
     /// The network policies of Drydock's namespace, if the user may list them.
     pub(crate) policies: Vec<NetworkPolicy>,
     pub(crate) probes: Vec<Probe>,
@@ -36,10 +36,10 @@ pub(crate) struct Probe {
     pod: String,
     node: String,
     is_server: bool,
-    outcome: Outcome,
+    outcome: ProbeOutcome,
 }
 
-enum Outcome {
+enum ProbeOutcome {
     Connected,
     Failed(String),
     Unknown(String),
@@ -51,11 +51,11 @@ impl Probe {
         let has = |message: &str, texts: [&str; 2]| texts.iter().any(|text| message.contains(text));
         let outcome = match response {
             // A TLS alert also proves that the pod was reached. The certificate check reports the alert's cause.
-            Err(Error::Response { message, .. }) if has(&message, ["invalid upgrade response", "remote error: tls"]) => Outcome::Connected,
-            Err(Error::Response { message, .. }) if has(&message, ["error dialing backend", "error trying to reach service"]) => Outcome::Failed(message),
-            Err(Error::NoResponse(seconds)) => Outcome::Failed(format!("no response within {seconds} s")),
-            Err(error) => Outcome::Unknown(error.to_string()),
-            Ok(()) => Outcome::Unknown("a proxy in front of kube-apiserver changed the probe, which may have used an open connection".to_owned()),
+            Err(Error::Response { message, .. }) if has(&message, ["invalid upgrade response", "remote error: tls"]) => ProbeOutcome::Connected,
+            Err(Error::Response { message, .. }) if has(&message, ["error dialing backend", "error trying to reach service"]) => ProbeOutcome::Failed(message),
+            Err(Error::NoResponse(seconds)) => ProbeOutcome::Failed(format!("no response within {seconds} s")),
+            Err(error) => ProbeOutcome::Unknown(error.to_string()),
+            Ok(()) => ProbeOutcome::Unknown("a proxy in front of kube-apiserver changed the probe, which may have used an open connection".to_owned()),
         };
         Self {
             pod: pod_fields::name(pod).to_owned(),
@@ -67,7 +67,7 @@ impl Probe {
 
     fn failure(&self) -> Option<&str> {
         match &self.outcome {
-            Outcome::Failed(why) => Some(why),
+            ProbeOutcome::Failed(why) => Some(why),
             _ => None,
         }
     }
@@ -113,16 +113,16 @@ fn probes(facts: &Facts) -> impl Iterator<Item = &Probe> {
 
 /// Whether kube-apiserver has just connected to this pod.
 pub(super) fn reaches(facts: &Facts, pod: &str) -> bool {
-    probes(facts).any(|probe| probe.pod == pod && matches!(probe.outcome, Outcome::Connected))
+    probes(facts).any(|probe| probe.pod == pod && matches!(probe.outcome, ProbeOutcome::Connected))
 }
 
 /// A node whose outage would explain every failed probe. A node that refuses or accepts a connection is running.
 fn suspect_node(facts: &Facts) -> Option<&str> {
     let node = &probes(facts).find(|probe| probe.failure().is_some())?.node;
     let fits = |probe: &Probe| match &probe.outcome {
-        Outcome::Failed(why) => probe.node == *node && !why.contains("refused"),
-        Outcome::Connected => probe.node != *node,
-        Outcome::Unknown(_) => true,
+        ProbeOutcome::Failed(why) => probe.node == *node && !why.contains("refused"),
+        ProbeOutcome::Connected => probe.node != *node,
+        ProbeOutcome::Unknown(_) => true,
     };
     probes(facts).all(fits).then_some(node)
 }
@@ -143,12 +143,12 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     }
 }
 
-fn ingress(facts: &Facts, network: &Network) -> Finding {
+fn ingress(facts: &Facts, network: &NetworkFacts) -> Finding {
     if let Some(why) = network.probes.iter().find_map(Probe::failure) {
         return blocked(facts, network, why);
     }
     let unknown = network.probes.iter().find_map(|probe| match &probe.outcome {
-        Outcome::Unknown(why) => Some(why),
+        ProbeOutcome::Unknown(why) => Some(why),
         _ => None,
     });
     match unknown {
@@ -164,7 +164,7 @@ fn ingress(facts: &Facts, network: &Network) -> Finding {
     }
 }
 
-fn blocked(facts: &Facts, network: &Network, why: &str) -> Finding {
+fn blocked(facts: &Facts, network: &NetworkFacts, why: &str) -> Finding {
     let failed = network.probes.iter().filter(|probe| probe.failure().is_some());
     let pods: Vec<_> = failed.map(|probe| probe.pod.as_str()).collect();
     let mut sentences = vec![format!(
@@ -210,13 +210,13 @@ fn blocked(facts: &Facts, network: &Network, why: &str) -> Finding {
     CHECK.failed(sentences.join(" "), fix)
 }
 
-fn specs(network: &Network) -> impl Iterator<Item = &NetworkPolicySpec> {
+fn specs(network: &NetworkFacts) -> impl Iterator<Item = &NetworkPolicySpec> {
     network.policies.iter().flat_map(|policy| &policy.spec)
 }
 
 /// Compares kube-apiserver's port with the policies, if Drydock's own are among them. A mismatch is only a warning, since some
 /// network plugins see the port of the Service instead.
-fn egress(network: &Network) -> Option<Finding> {
+fn egress(network: &NetworkFacts) -> Option<Finding> {
     network
         .policies
         .iter()

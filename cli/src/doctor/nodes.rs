@@ -14,14 +14,14 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::{Value, json};
 
 use super::{Check, Facts, Finding, Fix};
-use crate::controller::Liveness;
+use crate::controller::ControllerLiveness;
 use crate::error::Error;
 use crate::restored::is_restored;
 
 const CHECK: Check = Check("Nodes");
 
 pub(super) fn check(facts: &Facts) -> Vec<Finding> {
-    let mut findings = held(facts);
+    let mut findings = nodes_under_maintenance(facts);
     match &facts.maintenances {
         Ok(maintenances) => {
             findings.extend(maintenances.iter().filter_map(restored));
@@ -88,13 +88,13 @@ pub(super) fn denied_cordon(facts: &Facts) -> Option<Finding> {
     ))
 }
 
-pub(super) fn held(facts: &Facts) -> Vec<Finding> {
+pub(super) fn nodes_under_maintenance(facts: &Facts) -> Vec<Finding> {
     let nodes = match &facts.nodes {
         Ok(nodes) => nodes,
         Err(error) => return vec![CHECK.unread("Nodes under maintenance", error)],
     };
     let is_down = facts.api.as_ref().is_err_and(|error| !error.is_forbidden())
-        || matches!(facts.controller, Liveness::Down(_));
+        || matches!(facts.controller, ControllerLiveness::Down(_));
     let mut findings: Vec<_> = facts
         .detached
         .iter()
@@ -106,11 +106,11 @@ pub(super) fn held(facts: &Facts) -> Vec<Finding> {
             continue;
         };
         let name = node.metadata.name.as_deref().unwrap_or_default();
-        let held = format!(
+        let headline = format!(
             "{name} is under a maintenance ({})",
             record.maintenances.join(", ")
         );
-        let is_holder = |one: &NodeMaintenance| {
+        let is_recorded = |one: &NodeMaintenance| {
             one.metadata
                 .name
                 .iter()
@@ -119,17 +119,17 @@ pub(super) fn held(facts: &Facts) -> Vec<Finding> {
         let command = format!("kubectl drydock release {name}");
         findings.push(match &facts.maintenances {
             _ if is_down => CHECK.warning(
-                format!("{held}, and Drydock cannot return the node to service now."),
+                format!("{headline}, and Drydock cannot return the node to service now."),
                 Fix::new(
                     "If you or Drydock's pods need the node, and nobody works on it, release the node (undo: kubectl \
                      cordon):",
                     format!("{command} --force"),
                 ),
             ),
-            Err(error) => CHECK.unread(&held, error),
-            Ok(all) if all.iter().any(is_holder) => CHECK.ok(format!("{held}.")),
+            Err(error) => CHECK.unread(&headline, error),
+            Ok(all) if all.iter().any(is_recorded) => CHECK.ok(format!("{headline}.")),
             Ok(_) => CHECK.warning(
-                format!("{held} that no longer exists."),
+                format!("{headline} that no longer exists."),
                 Fix::new(
                     "Unless you will restore that maintenance from a backup, or somebody works on the node, return \
                      the node to service (undo: kubectl cordon):",

@@ -9,7 +9,7 @@ use crate::terminal::quoted;
 
 const CHECK: Check = Check("Permissions");
 /// Stands for Drydock's namespace.
-const OWN: &str = "-";
+const OWN_NAMESPACE: &str = "-";
 
 /// Verbs, `RESOURCE[.GROUP][/SUBRESOURCE]`, namespace and name.
 type Rule = (&'static str, &'static str, &'static str, &'static str);
@@ -70,7 +70,12 @@ pub(crate) const OF_COMPONENTS: [(&str, &[Rule]); 3] = [
             ("list watch", "evictioninterceptors.coordination.k8s.io", "", ""),
             ("patch", "evictionrequests.coordination.k8s.io/status", "", ""),
             ("patch", "nodemaintenances.coordination.k8s.io/status", "", ""),
-            ("get update", "leases.coordination.k8s.io", OWN, CONTROLLER),
+            (
+                "get update",
+                "leases.coordination.k8s.io",
+                OWN_NAMESPACE,
+                CONTROLLER,
+            ),
         ],
     ),
     (
@@ -82,8 +87,8 @@ pub(crate) const OF_COMPONENTS: [(&str, &[Rule]); 3] = [
                 "",
                 API_SERVICE,
             ),
-            ("get", "secrets", OWN, "drydock-apiserver-serving"),
-            ("list", "endpointslices.discovery.k8s.io", OWN, ""),
+            ("get", "secrets", OWN_NAMESPACE, "drydock-apiserver-serving"),
+            ("list", "endpointslices.discovery.k8s.io", OWN_NAMESPACE, ""),
         ],
     ),
 ];
@@ -118,9 +123,9 @@ const FOR_ROLLOUTS: &[Rule] = &[
 const FOR_OWN_PODS: &[Rule] = &[
     ("get", "apiservices.apiregistration.k8s.io", "", API_SERVICE),
     ("get", "persistentvolumes", "", ""),
-    ("get", "persistentvolumeclaims", OWN, ""),
-    ("get", "services", OWN, SERVER),
-    ("patch", "pods", OWN, ""),
+    ("get", "persistentvolumeclaims", OWN_NAMESPACE, ""),
+    ("get", "services", OWN_NAMESPACE, SERVER),
+    ("patch", "pods", OWN_NAMESPACE, ""),
 ];
 
 /// Each permission in words, and as the `resourceAttributes` of an access review.
@@ -129,7 +134,7 @@ pub(crate) fn reviews(rules: &[Rule], own_namespace: &str) -> Vec<(String, Value
     for &(verbs, path, namespace, name) in rules {
         let (resource, subresource) = path.split_once('/').unwrap_or((path, ""));
         let (resource, group) = resource.split_once('.').unwrap_or((resource, ""));
-        let namespace = if namespace == OWN {
+        let namespace = if namespace == OWN_NAMESPACE {
             own_namespace
         } else {
             namespace

@@ -58,12 +58,12 @@ pub(super) fn api(facts: &Facts) -> Vec<Finding> {
     });
     // A failure counts as an effect of the server's outage only if a healthy server would end it. A missing Service or installer
     // needs its own repair.
-    let needs_only_server = !misses_server(facts) && facts.workload(SERVER).is_some();
-    let marked = |one: Finding| {
+    let needs_only_server = !fails_even_with_healthy_server(facts) && facts.workload(SERVER).is_some();
+    let with_origin = |one: Finding| {
         let has_failed = one.status == Status::Failed;
         one.follows_outage(has_failed && needs_only_server)
     };
-    findings.into_iter().map(marked).collect()
+    findings.into_iter().map(with_origin).collect()
 }
 
 /// Whether Drydock's server responds to kube-apiserver with 401, or is bound to because kube-apiserver lacks the user header's
@@ -84,7 +84,7 @@ fn rejects_front_proxy(facts: &Facts) -> bool {
 
 /// Whether requests would fail even with a healthy server: its Service is gone, the `APIService` points at the installer's stand-in
 /// and no installer runs to switch it back, or the server cannot authenticate kube-apiserver.
-pub(super) fn misses_server(facts: &Facts) -> bool {
+pub(super) fn fails_even_with_healthy_server(facts: &Facts) -> bool {
     let registered = facts.api_services.iter();
     rejects_front_proxy(facts)
         || registered
@@ -153,7 +153,7 @@ fn is_stand_in(service: &APIService) -> bool {
 fn availability(facts: &Facts, name: &str, service: &APIService) -> Finding {
     let available = available(service);
     if is_stand_in(service) {
-        return standing_in(
+        return stand_in_finding(
             facts,
             name,
             available.status == "True",
@@ -175,7 +175,7 @@ fn availability(facts: &Facts, name: &str, service: &APIService) -> Finding {
     )
 }
 
-fn standing_in(facts: &Facts, name: &str, is_available: bool, why: &str) -> Finding {
+fn stand_in_finding(facts: &Facts, name: &str, is_available: bool, why: &str) -> Finding {
     if is_available {
         return CHECK.failed(
             format!("{name} has no server. The installer's stand-in responds in its place, so namespaces can be deleted."),

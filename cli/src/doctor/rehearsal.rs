@@ -26,32 +26,32 @@ const MAX_CAUSE_BYTES: usize = 600;
 pub(crate) struct Rehearsal {
     /// Why no surge was rehearsed. `attempts` may then have a request by the user, which only shows whether the store is full.
     pub(crate) skipped: Option<String>,
-    pub(crate) attempts: Vec<Attempt>,
+    pub(crate) attempts: Vec<DryRunAttempt>,
     /// How many namespaces were not tried, because of the limit on namespaces or on time.
     pub(crate) untried: usize,
 }
 
 /// A write of a surge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Step {
+pub(crate) enum SurgeWrite {
     Request,
     Detach,
     Replacement,
 }
 
 /// One dry run.
-pub(crate) struct Attempt {
+pub(crate) struct DryRunAttempt {
     pub(crate) namespace: String,
-    pub(crate) step: Step,
+    pub(crate) step: SurgeWrite,
     /// The names and the UID of the pod and its ReplicaSet. They are removed from denials, so that one policy's denials are
     /// grouped.
     pub(crate) names: Vec<String>,
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: DryRunOutcome,
 }
 
 /// The response to a dry run.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum DryRunOutcome {
     Allowed,
     /// The response says nothing about a real surge: there was a race, a rate limit, a full quota or no response.
     Inconclusive,
@@ -63,13 +63,13 @@ pub(crate) enum Outcome {
     },
 }
 
-impl Outcome {
-    pub(crate) fn of_rejection(step: Step, status: &Status) -> Self {
+impl DryRunOutcome {
+    pub(crate) fn of_rejection(step: SurgeWrite, status: &Status) -> Self {
         let cause = |reason: &str| {
             let mut causes = status.details.iter().flat_map(|details| &details.causes);
             causes.find(|cause| cause.reason == reason)
         };
-        if let Some(full) = cause(STORE_FULL).filter(|_| step == Step::Request) {
+        if let Some(full) = cause(STORE_FULL).filter(|_| step == SurgeWrite::Request) {
             return Self::StoreFull {
                 limit: full.field.clone(),
                 message: printable(&cut(&full.message, MAX_CAUSE_BYTES)),
@@ -102,7 +102,7 @@ fn without_object(message: &str) -> &str {
 
 /// The namespaces in which one write is denied for the same cause.
 struct Denial<'a> {
-    step: Step,
+    step: SurgeWrite,
     /// The text of the denial in the first of these namespaces.
     cause: &'a str,
     namespaces: Vec<String>,
@@ -151,8 +151,8 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-fn full_store(attempt: &Attempt) -> Option<Finding> {
-    let Outcome::StoreFull { limit, message } = &attempt.outcome else {
+fn full_store(attempt: &DryRunAttempt) -> Option<Finding> {
+    let DryRunOutcome::StoreFull { limit, message } = &attempt.outcome else {
         return None;
     };
     let remedy = match limit.as_str() {
@@ -175,20 +175,25 @@ fn full_store(attempt: &Attempt) -> Option<Finding> {
 
 /// The finding that says how many namespaces were tried, and how many dry runs were rejected or inconclusive.
 fn summary(rehearsal: &Rehearsal) -> Finding {
-    let count = |is_counted: &dyn Fn(&Attempt) -> bool| {
+    let count = |is_counted: &dyn Fn(&DryRunAttempt) -> bool| {
         rehearsal.attempts.iter().filter(|one| is_counted(one)).count()
     };
-    let tried = count(&|one| one.step == Step::Request);
-    let surges = count(&|one| one.step == Step::Detach);
-    let inconclusive = count(&|one| one.outcome == Outcome::Inconclusive);
+    let tried = count(&|one| one.step == SurgeWrite::Request);
+    let surges = count(&|one| one.step == SurgeWrite::Detach);
+    let inconclusive = count(&|one| one.outcome == DryRunOutcome::Inconclusive);
     let mut sentences = vec![format!(
         "Tried {} with dry runs: a whole surge in {surges}, and only the EvictionRequest in {}.",
         counted(tried, "namespace"),
         tried.saturating_sub(surges)
     )];
-    let rejected = count(&|one| matches!(one.outcome, Outcome::Denied(_) | Outcome::StoreFull { .. }));
+    let rejected = count(&|one| {
+        matches!(
+            one.outcome,
+            DryRunOutcome::Denied(_) | DryRunOutcome::StoreFull { .. }
+        )
+    });
     if rejected > 0 {
-        let allowed = count(&|one| one.outcome == Outcome::Allowed);
+        let allowed = count(&|one| one.outcome == DryRunOutcome::Allowed);
         sentences.push(format!(
             "Apart from the {} above, {} passed.",
             counted(rejected, "rejection"),
@@ -215,10 +220,10 @@ fn summary(rehearsal: &Rehearsal) -> Finding {
 }
 
 /// The denials by cause, those of the most namespaces first.
-fn denials(attempts: &[Attempt]) -> Vec<Denial<'_>> {
-    let mut by_cause: BTreeMap<(Step, String), Denial<'_>> = BTreeMap::new();
+fn denials(attempts: &[DryRunAttempt]) -> Vec<Denial<'_>> {
+    let mut by_cause: BTreeMap<(SurgeWrite, String), Denial<'_>> = BTreeMap::new();
     for attempt in attempts {
-        if let Outcome::Denied(cause) = &attempt.outcome {
+        if let DryRunOutcome::Denied(cause) = &attempt.outcome {
             let denial = by_cause
                 .entry((attempt.step, shared_part(attempt, cause)))
                 .or_insert_with(|| Denial {
@@ -235,7 +240,7 @@ fn denials(attempts: &[Attempt]) -> Vec<Denial<'_>> {
 }
 
 /// A cause without the words that differ between the namespaces that one policy denies.
-fn shared_part(attempt: &Attempt, cause: &str) -> String {
+fn shared_part(attempt: &DryRunAttempt, cause: &str) -> String {
     // Pod Security's message names the level and then the containers. Keep only the level.
     if let Some((level, _)) = cause
         .split_once("\": ")
@@ -267,50 +272,50 @@ fn warning(denial: &Denial<'_>) -> Finding {
         cause,
         namespaces,
     } = denial;
-    let place = match namespaces.as_slice() {
+    let location = match namespaces.as_slice() {
         [only] => format!("In the namespace {only}"),
         all => format!("In the namespaces {}", abridged(all)),
     };
     let effect = match step {
-        Step::Request => "Drydock cannot create an EvictionRequest, so pods get no surge and no hooks.",
-        Step::Detach => {
+        SurgeWrite::Request => "Drydock cannot create an EvictionRequest, so pods get no surge and no hooks.",
+        SurgeWrite::Detach => {
             "Drydock cannot detach a pod from its ReplicaSet, so no replacement starts, and a drain waits."
         }
-        Step::Replacement => {
+        SurgeWrite::Replacement => {
             "a ReplicaSet cannot create a replacement pod, so a drain waits. A plain drain would lose the pod too."
         }
     };
     CHECK.warning(
-        format!("{place}, {effect} Cause: {cause}"),
+        format!("{location}, {effect} Cause: {cause}"),
         Fix::advice(remedy(*step, cause)),
     )
 }
 
 /// Chooses the advice from the text of a denial, because kube-apiserver's admission plugins give no structured cause. Drydock's
 /// server uses the same wording as those plugins.
-fn remedy(step: Step, cause: &str) -> &'static str {
+fn remedy(step: SurgeWrite, cause: &str) -> &'static str {
     let is_unreachable = cause.starts_with("Internal error occurred: failed calling webhook ");
     match step {
-        Step::Request if cause.contains("paramKind kind") && cause.contains("not yet synced") => {
+        SurgeWrite::Request if cause.contains("paramKind kind") && cause.contains("not yet synced") => {
             "Drydock's server evaluates this policy too, and may not read its parameter. Create a ClusterRole that can get, \
              list and watch the parameter's kind, with the label drydock.dev/aggregate-to-policy-params=true, which adds it \
              to the role drydock-apiserver-policy-params: see docs/reference/admission.md#parameters."
         }
-        Step::Request if is_unreachable => {
+        SurgeWrite::Request if is_unreachable => {
             "Drydock's server calls this webhook itself, so the pods of drydock-apiserver must reach it too, like \
              kube-apiserver. Check the NetworkPolicies, the firewall and the webhook's client certificates, or exclude the \
              API group coordination.k8s.io from the webhook: see docs/reference/admission.md#webhook-connections."
         }
         _ if is_unreachable => "Repair this webhook, which kube-apiserver cannot call.",
-        Step::Request => {
+        SurgeWrite::Request => {
             "Let the service account drydock-controller create EvictionRequests: exempt that account, or the API group \
              coordination.k8s.io, from the policy or webhook that the cause names."
         }
-        Step::Detach => {
+        SurgeWrite::Detach => {
             "Let the service account drydock-controller change the ownerReferences, labels and annotations of pods: exempt \
              that account from the policy or webhook that the cause names."
         }
-        Step::Replacement => {
+        SurgeWrite::Replacement => {
             "Before you drain, change the workload's pod template or the rule that the cause names, so that the workload \
              can create pods again. Check the other workloads in the same namespace too: only one was tried."
         }

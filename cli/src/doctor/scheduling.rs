@@ -4,11 +4,11 @@
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
-use super::{Check, Configuration, Facts, Feature, Finding, Fix, Read};
+use super::{AnyWebhookConfig, Check, Facts, Finding, Fix, Read, WebhookFeature};
 use crate::components;
 use crate::controller::CONTROLLER;
 
-pub(crate) const PREEMPTION: Feature = Feature {
+pub(crate) const PREEMPTION: WebhookFeature = WebhookFeature {
     check: Check("Preemption"),
     kind: "validatingwebhookconfiguration",
     name: "drydock-preemption",
@@ -16,7 +16,7 @@ pub(crate) const PREEMPTION: Feature = Feature {
     effect: "preemptions bypass interceptors",
 };
 
-pub(crate) const GATE: Feature = Feature {
+pub(crate) const GATE: WebhookFeature = WebhookFeature {
     check: Check("DaemonSets"),
     kind: "mutatingwebhookconfiguration",
     name: "drydock-daemonset-gate",
@@ -31,8 +31,12 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
 }
 
 /// Checks a feature's webhook. Returns `None` unless the webhook exists or the controller has the feature's flag.
-fn webhook(facts: &Facts, feature: &Feature, read: &Read<Option<Configuration>>) -> Option<Finding> {
-    let Feature {
+fn webhook(
+    facts: &Facts,
+    feature: &WebhookFeature,
+    read: &Read<Option<AnyWebhookConfig>>,
+) -> Option<Finding> {
+    let WebhookFeature {
         check,
         kind,
         name,
@@ -64,8 +68,8 @@ fn webhook(facts: &Facts, feature: &Feature, read: &Read<Option<Configuration>>)
     })
 }
 
-fn served(facts: &Facts, feature: &Feature, configuration: &Configuration) -> Finding {
-    let Feature {
+fn served(facts: &Facts, feature: &WebhookFeature, configuration: &AnyWebhookConfig) -> Finding {
+    let WebhookFeature {
         check, name, effect, ..
     } = *feature;
     let slices = match &facts.controller_endpoints {
@@ -104,7 +108,7 @@ pub(super) fn has_ready_endpoint(slices: &[EndpointSlice]) -> bool {
 }
 
 /// The users that a match condition of the chart lists.
-fn schedulers(configuration: &Configuration) -> Option<String> {
+fn schedulers(configuration: &AnyWebhookConfig) -> Option<String> {
     let webhooks = configuration.webhooks.iter();
     let mut conditions = webhooks.flat_map(|one| one.match_conditions.iter().flatten());
     let list = conditions.find_map(|one| one.expression.strip_prefix("request.userInfo.username in "))?;

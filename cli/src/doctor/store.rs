@@ -26,7 +26,7 @@ pub(super) fn check(facts: &Facts) -> Option<Finding> {
         ));
     }
     match templates.as_slice() {
-        [only] if is_embedded(only) => revived(facts),
+        [only] if is_embedded(only) => warn_of_abandoned_etcd(facts),
         [] | [_] => None,
         _ => Some(STORE.warning(
             "More than one workload runs Drydock's server.",
@@ -49,7 +49,7 @@ fn has_both_stores(pods: &[&Pod]) -> bool {
 
 /// Warns if the server uses the embedded store although etcd seems to have been used before. etcd's claims and its client's Secret
 /// are not part of the chart, so they survive a rollback to old Helm values.
-fn revived(facts: &Facts) -> Option<Finding> {
+fn warn_of_abandoned_etcd(facts: &Facts) -> Option<Finding> {
     let mut claims = facts.claims.iter().flatten();
     let claim = claims.find(|claim| {
         claim

@@ -100,7 +100,7 @@ fn installed(data: Certificates) -> Facts {
         volumes: Ok(Vec::new()),
         secrets: [(SECRET.to_owned(), Ok(Some(Secret { data })))].into(),
         has_etcd_client: Ok(false),
-        controller: Liveness::Running("c is the leader.".to_owned()),
+        controller: ControllerLiveness::Running("c is the leader.".to_owned()),
         webhook: Ok(None),
         is_bridge_reached: Ok(None),
         namespaces: Ok(Vec::new()),
@@ -264,7 +264,7 @@ fn what_cannot_be_read_is_not_checked() {
         |facts| facts.workloads = forbidden(),
         |facts| facts.pods = forbidden(),
         |facts| facts.secrets = [(SECRET.to_owned(), forbidden())].into(),
-        |facts| facts.controller = Liveness::Unknown("forbidden".to_owned()),
+        |facts| facts.controller = ControllerLiveness::Unknown("forbidden".to_owned()),
         |facts| facts.webhook = forbidden(),
         |facts| facts.denied_to_user = forbidden(),
         |facts| facts.denied[0].1 = forbidden(),
@@ -332,7 +332,7 @@ fn missing_parts_are_found() {
         facts.workloads.as_mut().unwrap()[1].spec.replicas = 2;
     });
     check(Failed, "expired", |facts| {
-        facts.controller = Liveness::Down("expired".to_owned());
+        facts.controller = ControllerLiveness::Down("expired".to_owned());
     });
     check(Failed, "The installer registers the API", unregister);
     check(Warning, "--eviction-bridge", |facts| {
@@ -548,7 +548,7 @@ fn a_controller_without_pods_has_no_log_to_read() {
     check(Failed, "describe deployment/drydock-controller", |facts| {
         facts.workloads = forbidden();
         facts.pods.as_mut().unwrap().remove(1);
-        facts.controller = Liveness::Down("The Lease has expired.".to_owned());
+        facts.controller = ControllerLiveness::Down("The Lease has expired.".to_owned());
     });
 }
 
@@ -592,7 +592,7 @@ fn a_restored_rollout_and_a_missing_lease_are_warnings() {
         ));
     });
     check(Warning, "--leader-elect=false", |facts| {
-        facts.controller = Liveness::NoLease;
+        facts.controller = ControllerLiveness::NoLease;
     });
 }
 
@@ -673,7 +673,7 @@ fn an_outage_is_reported_without_advice_to_run_doctor() {
         facts.maintenances = Err(Error::of_stand_in());
     });
     check(NotChecked, "(--request-timeout)\n", |facts| {
-        facts.controller = Liveness::Unknown(Error::NoResponse(30).to_string());
+        facts.controller = ControllerLiveness::Unknown(Error::NoResponse(30).to_string());
     });
 }
 

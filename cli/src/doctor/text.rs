@@ -3,7 +3,7 @@
 use super::history::DATA;
 use super::store::STORE;
 use super::{Check, LOGIN, Report, Status, aggregation, registration, resources};
-use crate::terminal::{Colour, Meaning, printable, wrap_marked};
+use crate::terminal::{Colour, TextStyle, printable, wrap_untrusted};
 
 /// The width of the columns for status and check.
 const COLUMN: usize = 13;
@@ -15,20 +15,20 @@ pub(crate) fn render(report: &Report, columns: usize, colour: Colour) -> String 
     let mut entries = vec![printable(&format!("Drydock in namespace {}", report.namespace))];
     for finding in &report.findings {
         let (label, meaning) = match finding.status {
-            Status::Skipped => ("skipped", Meaning::Faint),
-            Status::Ok => ("ok", Meaning::Good),
-            Status::Warning => ("WARNING", Meaning::Warning),
-            Status::NotChecked => ("not checked", Meaning::Warning),
+            Status::Skipped => ("skipped", TextStyle::Faint),
+            Status::Ok => ("ok", TextStyle::Good),
+            Status::Warning => ("WARNING", TextStyle::Warning),
+            Status::NotChecked => ("not checked", TextStyle::Warning),
             // "Not installed" keeps the status `Failed`, since scripts rely on it and on the exit code. Only the label changes,
             // because nothing is wrong for a person who is about to install.
             Status::Failed if report.prerequisites.is_some() && finding.check == registration::CHECK.0 => {
-                ("to do", Meaning::Heading)
+                ("to do", TextStyle::Heading)
             }
-            Status::Failed => ("FAILED", Meaning::Bad),
+            Status::Failed => ("FAILED", TextStyle::Bad),
         };
-        let mut lines = wrap_marked(&finding.message, width);
+        let mut lines = wrap_untrusted(&finding.message, width);
         if let Some(fix) = &finding.fix {
-            lines.extend(wrap_marked(&format!("Fix: {}", fix.text), width));
+            lines.extend(wrap_untrusted(&format!("Fix: {}", fix.text), width));
             lines.extend(
                 fix.command
                     .iter()

@@ -6,10 +6,10 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::pods::{is_on_unready_node, runs};
 use super::{
-    Check, ETCD, FOLLOWS_THE_API, Facts, Finding, Fix, INSTALLER, Origin, SERVER, Workload, network,
+    Check, ETCD, FOLLOWS_THE_API, Facts, Finding, FindingOrigin, Fix, INSTALLER, SERVER, Workload, network,
 };
 use crate::components;
-use crate::controller::{CONTROLLER, Liveness, WAITS_FOR_LEADER};
+use crate::controller::{CONTROLLER, ControllerLiveness, WAITS_FOR_LEADER};
 
 pub(super) const ETCD_CHECK: Check = Check("Etcd");
 pub(super) const SERVER_CHECK: Check = Check("Server");
@@ -23,7 +23,7 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: boo
     };
     let Some(workload) = facts.workload(component) else {
         let message = format!("There is no workload {component}.");
-        return vec![if is_missed(facts, component) {
+        return vec![if should_have_workload(facts, component) {
             check.failed(message, facts.reapply(None))
         } else {
             check.skipped(message)
@@ -72,7 +72,7 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: boo
                 problem(cause(facts, workload, pod, is_outage && !is_suspect)).follows_outage(waits);
             let words = finding.message.replace(pod_fields::name(pod), "");
             if before.as_ref() == Some(&words) {
-                finding.origin = Origin::Repeat;
+                finding.origin = FindingOrigin::Repeat;
             }
             before = Some(words);
             finding
@@ -82,7 +82,7 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: boo
     if is_suspect && !ready.is_empty() {
         return ready
             .iter()
-            .map(|pod| problem(silent(facts, pod)).follows_outage(true))
+            .map(|pod| problem(ready_but_unreachable(facts, pod)).follows_outage(true))
             .collect();
     }
     if ready.len() < wanted {
@@ -96,12 +96,12 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: boo
 }
 
 /// Whether a component without a workload should have one. Server and controller can run outside the cluster.
-fn is_missed(facts: &Facts, component: &str) -> bool {
+fn should_have_workload(facts: &Facts, component: &str) -> bool {
     match component {
         SERVER => facts.api.is_err(),
         CONTROLLER => match facts.controller {
-            Liveness::Down(_) => true,
-            Liveness::NoLease => facts.workload(SERVER).is_some(),
+            ControllerLiveness::Down(_) => true,
+            ControllerLiveness::NoLease => facts.workload(SERVER).is_some(),
             _ => false,
         },
         INSTALLER => {
@@ -135,7 +135,7 @@ fn is_outdated(workload: &Workload, pod: &Pod) -> bool {
 }
 
 /// Why a server that counts as ready may not answer.
-fn silent(facts: &Facts, pod: &Pod) -> (String, Fix) {
+fn ready_but_unreachable(facts: &Facts, pod: &Pod) -> (String, Fix) {
     let (name, node) = (pod_fields::name(pod), pod_fields::node(pod));
     if network::reaches(facts, name) {
         let fix = Fix {
@@ -281,13 +281,13 @@ fn unscheduled(facts: &Facts, pod: &Pod) -> (String, Fix) {
 pub(super) fn leader(facts: &Facts) -> Finding {
     let check = Check("Controller");
     match &facts.controller {
-        Liveness::Running(evidence) => check.ok(evidence),
-        Liveness::Handover => check.ok(WAITS_FOR_LEADER),
-        Liveness::NoLease => check.warning(
+        ControllerLiveness::Running(evidence) => check.ok(evidence),
+        ControllerLiveness::Handover => check.ok(WAITS_FOR_LEADER),
+        ControllerLiveness::NoLease => check.warning(
             "The controller has no leader election Lease, so it is not known whether a controller is active.",
             Fix::advice("With --leader-elect=false this is expected. Otherwise start the controller, or read its log."),
         ),
-        Liveness::Down(why) => check.failed(why, facts.logs(CONTROLLER)).follows_outage(is_running(facts, CONTROLLER)),
-        Liveness::Unknown(why) => check.unread("The leader", why),
+        ControllerLiveness::Down(why) => check.failed(why, facts.logs(CONTROLLER)).follows_outage(is_running(facts, CONTROLLER)),
+        ControllerLiveness::Unknown(why) => check.unread("The leader", why),
     }
 }

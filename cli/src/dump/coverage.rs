@@ -11,12 +11,12 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde::Deserialize;
 
 use super::api::Objects;
-use super::versions::is_manifest;
-use crate::unread::Subject;
+use super::duplicates::is_manifest;
+use crate::unread::UnreadResource;
 
 const OWNERS: [&str; 3] = ["deployments", "statefulsets", "rollouts"];
 /// How many pods of a new namespace may become ready between two lists.
-const FEW: u64 = 2;
+const MAX_NEWLY_READY_PODS: u64 = 2;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -34,7 +34,7 @@ struct Counts {
 
 /// The pods of one namespace.
 #[derive(Default)]
-struct Pods {
+struct NamespacePodCounts {
     of_owners: u64,
     ready: u64,
     /// The sum of the PDBs' `currentHealthy`. `expectedPods` would include pods that could not be created.
@@ -43,11 +43,11 @@ struct Pods {
 }
 
 /// What the dump lacks for a check of this namespace or of all, and why.
-pub(super) fn lacks(
+pub(super) fn missing_subjects(
     objects: &Objects,
     pods: &[PackedPod],
     namespace: Option<&str>,
-) -> Vec<(Subject, String)> {
+) -> Vec<(UnreadResource, String)> {
     // An application owner may not read nodes. Such a dump yields the findings that need no nodes, as a check of the cluster would.
     let is_of_owner = namespace.is_some() && objects.contains_key("poddisruptionbudgets");
     let nodes = missing_nodes(objects, pods).filter(|_| !is_of_owner || objects.contains_key("nodes"));
@@ -55,9 +55,9 @@ pub(super) fn lacks(
         .or_else(|| missing_blockers(objects, pods, namespace))
         .or_else(|| missing_namespaces(objects, namespace));
     [
-        (Subject::Nodes, nodes),
-        (Subject::Pods, pods),
-        (Subject::Budgets, missing_statuses(objects)),
+        (UnreadResource::Nodes, nodes),
+        (UnreadResource::Pods, pods),
+        (UnreadResource::Budgets, missing_statuses(objects)),
     ]
     .into_iter()
     .filter_map(|(subject, why)| Some((subject, why?)))
@@ -129,7 +129,7 @@ fn missing_pods(objects: &Objects, pods: &[PackedPod], namespace: Option<&str>) 
             ))
         })
     };
-    let mut namespaces: BTreeMap<&str, Pods> = BTreeMap::new();
+    let mut namespaces: BTreeMap<&str, NamespacePodCounts> = BTreeMap::new();
     for (name, status) in OWNERS.into_iter().flat_map(counts) {
         let own = namespaces.entry(name).or_default();
         own.of_owners += u64::from(status.replicas);
@@ -155,7 +155,7 @@ fn missing_pods(objects: &Objects, pods: &[PackedPod], namespace: Option<&str>) 
     }
     let (name, _) = namespaces
         .iter()
-        .find(|(_, own)| own.present == 0 && own.ready.max(own.of_budgets) > FEW)?;
+        .find(|(_, own)| own.present == 0 && own.ready.max(own.of_budgets) > MAX_NEWLY_READY_PODS)?;
     Some(format!(
         "the dump lacks all pods of the namespace {}",
         truncated(name)

@@ -2,10 +2,10 @@
 
 use std::io::BufRead as _;
 
-use super::fault::{Fault, MAX_JSON_DEPTH, MAX_OBJECT_BYTES};
-use super::text::{Sink, Text, utf8};
+use super::error::{DumpError, MAX_JSON_DEPTH, MAX_OBJECT_BYTES};
+use super::text::{DumpText, Sink, utf8};
 
-pub(super) fn read(text: &mut Text<'_>, dump: &mut impl Sink) -> Result<(), Fault> {
+pub(super) fn read(text: &mut DumpText<'_>, dump: &mut impl Sink) -> Result<(), DumpError> {
     let mut bracket_line = None;
     while let Some(next) = text.peek()? {
         let line = text.line;
@@ -14,9 +14,9 @@ pub(super) fn read(text: &mut Text<'_>, dump: &mut impl Sink) -> Result<(), Faul
             document(text, dump)?;
         } else if bracket_line == Some(line) {
             // Text after `[...]` on the same line is a shell prompt, such as `[me@host ~]$`.
-            return Err(Fault::Preamble(line));
+            return Err(DumpError::Preamble(line));
         } else if !matches!(text.next_line()?.as_deref(), Some(b"" | b"---" | b"null")) {
-            return Err(Fault::Invalid(line, "this is not JSON".to_owned()));
+            return Err(DumpError::Invalid(line, "this is not JSON".to_owned()));
         }
     }
     Ok(())
@@ -36,18 +36,18 @@ struct Scanner {
     item: (usize, usize),
 }
 
-fn document(text: &mut Text<'_>, dump: &mut impl Sink) -> Result<(), Fault> {
+fn document(text: &mut DumpText<'_>, dump: &mut impl Sink) -> Result<(), DumpError> {
     let (mut scanner, first_line) = (Scanner::default(), text.line);
     loop {
         let chunk = text.bytes.fill_buf()?;
         if chunk.is_empty() {
-            return Err(Fault::Truncated);
+            return Err(DumpError::Truncated);
         }
         let end = scanner.scan(chunk, &mut text.line, dump)?;
         let length = chunk.len();
         text.bytes.consume(end.unwrap_or(length));
         if scanner.json.len() > MAX_OBJECT_BYTES {
-            return Err(Fault::ObjectTooLarge(first_line.max(scanner.item.1)));
+            return Err(DumpError::ObjectTooLarge(first_line.max(scanner.item.1)));
         }
         if end.is_some() {
             let is_array = scanner.json.starts_with(b"[");
@@ -59,7 +59,12 @@ fn document(text: &mut Text<'_>, dump: &mut impl Sink) -> Result<(), Fault> {
 
 impl Scanner {
     /// Returns how many bytes belong to the document, if it ends in this chunk.
-    fn scan(&mut self, chunk: &[u8], line: &mut usize, dump: &mut impl Sink) -> Result<Option<usize>, Fault> {
+    fn scan(
+        &mut self,
+        chunk: &[u8],
+        line: &mut usize,
+        dump: &mut impl Sink,
+    ) -> Result<Option<usize>, DumpError> {
         for (index, &byte) in chunk.iter().enumerate() {
             if self.is_in_string {
                 self.is_in_string = self.is_escaped || byte != b'"';
@@ -87,7 +92,7 @@ impl Scanner {
         Ok(None)
     }
 
-    fn open(&mut self, bracket: u8, line: usize) -> Result<(), Fault> {
+    fn open(&mut self, bracket: u8, line: usize) -> Result<(), DumpError> {
         let begins_items = self.depth == 0 || (self.depth == 1 && self.json.ends_with(br#""items":"#));
         if self.items == Some(self.depth) {
             self.item = (self.json.len(), line);
@@ -97,12 +102,12 @@ impl Scanner {
         self.depth += 1;
         self.json.push(bracket);
         if self.depth > MAX_JSON_DEPTH {
-            return Err(Fault::TooDeep(line, MAX_JSON_DEPTH));
+            return Err(DumpError::TooDeep(line, MAX_JSON_DEPTH));
         }
         Ok(())
     }
 
-    fn close(&mut self, bracket: u8, dump: &mut impl Sink) -> Result<(), Fault> {
+    fn close(&mut self, bracket: u8, dump: &mut impl Sink) -> Result<(), DumpError> {
         self.json.push(bracket);
         self.items.take_if(|depth| *depth == self.depth);
         self.depth -= 1;

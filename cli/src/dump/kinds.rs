@@ -20,25 +20,25 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use kube::api::ApiResource;
 
-use crate::api::Kind;
+use crate::api::ApiKind;
 
-pub(super) struct Known {
+pub(super) struct KnownKind {
     pub(super) resource: ApiResource,
     /// Whether the report mentions that a dump has no object of this kind.
-    pub(super) is_missed: bool,
+    pub(super) is_absence_reported: bool,
     /// Parses an object, so that an error can name its file.
     pub(super) validate: fn(&str) -> serde_json::Result<()>,
 }
 
-fn known<K: Kind>(is_missed: bool) -> Known {
-    Known {
+fn known<K: ApiKind>(is_absence_reported: bool) -> KnownKind {
+    KnownKind {
         resource: ApiResource::erase::<K>(&()),
-        is_missed,
+        is_absence_reported,
         validate: |json| serde_json::from_str::<K>(json).map(drop),
     }
 }
 
-pub(super) static KNOWN: LazyLock<Vec<Known>> = LazyLock::new(|| {
+pub(super) static KNOWN: LazyLock<Vec<KnownKind>> = LazyLock::new(|| {
     vec![
         known::<Pod>(true),
         known::<Node>(true),
@@ -66,7 +66,7 @@ pub(super) static KNOWN: LazyLock<Vec<Known>> = LazyLock::new(|| {
 
 /// Looks up a kind by group and name, since Knative also has a Service, and Kruise a StatefulSet. Ignores case, so that the caller
 /// can report a misspelled kind.
-pub(super) fn find(api_version: &str, kind: &str) -> Option<&'static Known> {
+pub(super) fn find(api_version: &str, kind: &str) -> Option<&'static KnownKind> {
     let group = api_version.split_once('/').map_or("", |(group, _)| group);
     KNOWN
         .iter()

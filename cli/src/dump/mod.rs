@@ -4,13 +4,13 @@
 
 mod api;
 mod coverage;
-mod fault;
+mod duplicates;
+mod error;
 mod json;
 mod kinds;
 #[cfg(test)]
 mod tests;
 mod text;
-mod versions;
 mod yaml;
 
 use std::borrow::Cow;
@@ -29,19 +29,19 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use self::api::Objects;
-use self::fault::{Fault, MAX_BYTES, MAX_OBJECTS, NEEDS_PODS};
-use self::kinds::{KNOWN, Known};
-use self::text::{Sink, Text};
-use self::versions::Choice;
+use self::duplicates::DuplicateChoice;
+use self::error::{DumpError, MAX_BYTES, MAX_OBJECTS, NEEDS_PODS};
+use self::kinds::{KNOWN, KnownKind};
+use self::text::{DumpText, Sink};
 use crate::api::Session;
 use crate::controller::CONTROLLER;
 use crate::error::Error;
 use crate::same_cluster::SameCluster;
 use crate::terminal::printable;
-use crate::unread::Subject;
+use crate::unread::UnreadResource;
 
 /// The resources whose objects show that something protects the pods.
-const PROTECTING: [&str; 5] = [
+const PROTECTING_RESOURCES: [&str; 5] = [
     "apiservices",
     "evictionhooks",
     "evictioninterceptors",
@@ -55,7 +55,7 @@ type Key = (String, String);
 /// The `apiVersion` and `kind` of any object. Objects of unknown kinds may have values of any type in these fields.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Head {
+struct TypeHeader {
     api_version: Value,
     kind: Value,
 }
@@ -78,7 +78,7 @@ pub(crate) struct Dump {
     manifests: Vec<(Key, usize)>,
     /// List items without a `kind`, each with its line. They get the kind from their list, whose `kind` may follow them in the
     /// file.
-    unnamed: Vec<(PackedText, usize)>,
+    items_without_kind: Vec<(PackedText, usize)>,
     packer: TextPacker,
     pod_packer: PodPacker,
     /// Whether a pod has a resourceVersion.
@@ -94,15 +94,15 @@ pub(crate) struct Dump {
 }
 
 /// A dump in place of a cluster.
-pub(crate) struct Opened {
+pub(crate) struct OpenedDump {
     pub(crate) session: Session,
     /// All pods, which are too large to be listed through the session.
     pub(crate) pods: Vec<PackedPod>,
     /// The kinds of which the dump has no object. The cluster may have some.
     pub(crate) absent_kinds: Vec<&'static str>,
     /// What the dump is known to omit, each with the evidence.
-    pub(crate) lacks: Vec<(Subject, String)>,
-    /// A warning about nodes that pods run on and the dump omits, if too few are missing to count in `lacks`.
+    pub(crate) missing_subjects: Vec<(UnreadResource, String)>,
+    /// A warning about nodes that pods run on and the dump omits, if too few are missing to count in `missing_subjects`.
     pub(crate) warning: Option<String>,
 }
 
@@ -140,8 +140,8 @@ impl Dump {
     fn drop_unapplied(&mut self) {
         if self.has_stored_pods {
             self.objects.retain(|plural, all| {
-                if PROTECTING.contains(plural) {
-                    all.retain(|_, json| !versions::is_manifest(&json.text()));
+                if PROTECTING_RESOURCES.contains(plural) {
+                    all.retain(|_, json| !duplicates::is_manifest(&json.text()));
                 }
                 !all.is_empty()
             });
@@ -150,7 +150,7 @@ impl Dump {
 
     /// Adds the pods without a status to `manifests`, each with its error.
     fn read_path(&mut self, path: &Path, manifests: &mut Vec<(Key, Error)>) -> Result<(), Error> {
-        let failed = |fault: Fault| Error::Dump(printable(&format!("{}: {fault}", name_of(path))));
+        let failed = |fault: DumpError| Error::Dump(printable(&format!("{}: {fault}", name_of(path))));
         let before = self.bytes;
         let read = if path == Path::new("-") {
             self.read_stream(io::stdin().lock(), 0)
@@ -160,41 +160,41 @@ impl Dump {
                 .iter()
                 .try_for_each(|entry| self.read_path(entry, manifests));
         } else {
-            let file = File::open(path).map_err(Fault::from);
+            let file = File::open(path).map_err(DumpError::from);
             file.and_then(|file| self.read_stream(&file, file.metadata()?.len()))
         };
         for (key, line) in self.manifests.drain(..) {
-            let error = failed(Fault::NoStatus(line, truncated(&key.1).into_owned()));
+            let error = failed(DumpError::NoStatus(line, truncated(&key.1).into_owned()));
             manifests.push((key, error));
         }
         if read.is_ok() && self.bytes == before && !is_diagnostic(path) {
-            return Err(failed(Fault::Empty));
+            return Err(failed(DumpError::Empty));
         }
         read.map_err(failed)
     }
 
     /// `size` is 0 if it is not known in advance.
-    fn read_stream(&mut self, stream: impl Read, size: u64) -> Result<(), Fault> {
+    fn read_stream(&mut self, stream: impl Read, size: u64) -> Result<(), DumpError> {
         let left = MAX_BYTES - self.bytes;
         if size > left {
-            return Err(Fault::TooLarge);
+            return Err(DumpError::TooLarge);
         }
         let mut limited = stream.take(left + 1);
         let result = self.read_text(&mut limited);
-        self.bytes = MAX_BYTES - limited.limit().checked_sub(1).ok_or(Fault::TooLarge)?;
+        self.bytes = MAX_BYTES - limited.limit().checked_sub(1).ok_or(DumpError::TooLarge)?;
         result
     }
 
-    fn read_text(&mut self, stream: impl Read) -> Result<(), Fault> {
-        let mut text = Text::new(stream)?;
+    fn read_text(&mut self, stream: impl Read) -> Result<(), DumpError> {
+        let mut text = DumpText::new(stream)?;
         match text.peek()? {
             Some(b'{' | b'[') => json::read(&mut text, self),
             _ => yaml::read(&mut text, self),
         }
     }
 
-    fn add(&mut self, api_version: &str, kind: &str, json: &str, line: usize) -> Result<(), Fault> {
-        let Some(Known {
+    fn add(&mut self, api_version: &str, kind: &str, json: &str, line: usize) -> Result<(), DumpError> {
+        let Some(KnownKind {
             resource, validate, ..
         }) = kinds::find(api_version, kind)
         else {
@@ -206,12 +206,12 @@ impl Dump {
                 return Ok(());
             }
             let cause = format!("the kind {kind} must be spelled {}", resource.kind);
-            return Err(Fault::Invalid(line, cause));
+            return Err(DumpError::Invalid(line, cause));
         }
         self.within_limit(1)?;
         self.count += 1;
         let invalid =
-            |error: serde_json::Error| Fault::Invalid(line, format!("the {kind} is not valid: {error}"));
+            |error: serde_json::Error| DumpError::Invalid(line, format!("the {kind} is not valid: {error}"));
         let json: Cow<'_, str> = if api_version == resource.api_version {
             json.into()
         } else {
@@ -237,7 +237,7 @@ impl Dump {
         } else {
             let json = trim::json(&json);
             validate(&json).map_err(invalid)?;
-            let object: Dated = parse(&json, line)?;
+            let object: ObjectTimes = parse(&json, line)?;
             self.time = self.time.max(object.time(kind));
             (
                 (object.metadata.namespace, object.metadata.name),
@@ -248,17 +248,17 @@ impl Dump {
         let all = self.objects.entry(&resource.plural).or_default();
         match all
             .get(&key)
-            .map(|earlier| versions::choose(&earlier.text(), &json.text()))
+            .map(|earlier| duplicates::choose(&earlier.text(), &json.text()))
         {
-            Some(Choice::Earlier) => return Ok(()),
-            Some(Choice::Ambiguous) => {
+            Some(DuplicateChoice::Earlier) => return Ok(()),
+            Some(DuplicateChoice::Ambiguous) => {
                 let name = format!("{}/{}", truncated(&key.0), truncated(&key.1));
-                return Err(Fault::Ambiguous(
+                return Err(DumpError::Ambiguous(
                     line,
                     format!("{kind} {}", name.trim_start_matches('/')),
                 ));
             }
-            Some(Choice::Later) | None => all.insert(key, json),
+            Some(DuplicateChoice::Later) | None => all.insert(key, json),
         };
         if let Some((found, packed)) = pod {
             self.add_pod(&found, packed);
@@ -287,30 +287,36 @@ impl Dump {
         }
     }
 
-    fn within_limit(&self, more: usize) -> Result<(), Fault> {
+    fn within_limit(&self, more: usize) -> Result<(), DumpError> {
         if self.count + more > MAX_OBJECTS {
-            return Err(Fault::TooManyObjects);
+            return Err(DumpError::TooManyObjects);
         }
         Ok(())
     }
 
     /// The cluster as it was when the dump was made, so that a pod that was starting then does not look stuck now.
     /// `namespace` is the one to check, unless all are.
-    pub(crate) fn open(self, namespace: Option<&str>, same_cluster: SameCluster, now: Timestamp) -> Opened {
+    pub(crate) fn open(
+        self,
+        namespace: Option<&str>,
+        same_cluster: SameCluster,
+        now: Timestamp,
+    ) -> OpenedDump {
         let is_absent = |plural: &str| !self.objects.contains_key(plural);
         let has_drydock = api::has_drydock(&self.objects);
-        let is_missed =
-            |known: &Known| known.is_missed || (has_drydock && known.resource.kind == "EvictionHook");
+        let is_missed = |known: &KnownKind| {
+            known.is_absence_reported || (has_drydock && known.resource.kind == "EvictionHook")
+        };
         let absent = KNOWN
             .iter()
             .filter(|known| is_missed(known) && is_absent(&known.resource.plural));
-        let mut lacks = coverage::lacks(&self.objects, &self.pods, namespace);
+        let mut missing_subjects = coverage::missing_subjects(&self.objects, &self.pods, namespace);
         if self.is_cluster_info && is_absent("poddisruptionbudgets") {
-            lacks.push((Subject::Budgets, "not in the dump".to_owned()));
+            missing_subjects.push((UnreadResource::Budgets, "not in the dump".to_owned()));
         }
-        Opened {
+        OpenedDump {
             absent_kinds: absent.map(|known| known.resource.kind.as_str()).collect(),
-            lacks,
+            missing_subjects,
             warning: coverage::few_missing_nodes(&self.objects, &self.pods),
             pods: self.pods,
             session: api::session(
@@ -323,11 +329,11 @@ impl Dump {
 }
 
 impl Sink for Dump {
-    fn add_item(&mut self, json: &str, line: usize) -> Result<(), Fault> {
+    fn add_item(&mut self, json: &str, line: usize) -> Result<(), DumpError> {
         if !json.starts_with('{') {
             return Ok(());
         }
-        let head: Head = parse(json, line)?;
+        let head: TypeHeader = parse(json, line)?;
         // `jq --slurp` makes an array of lists.
         if head.kind == "List" {
             let mut items = parse::<List<'_>>(json, line)?.items.into_iter().flatten();
@@ -336,15 +342,17 @@ impl Sink for Dump {
         if let Some(kind) = head.kind.as_str() {
             return self.add(head.api_version.as_str().unwrap_or_default(), kind, json, line);
         }
-        self.unnamed.push((self.packer.pack(&trim::json(json)), line));
-        self.within_limit(self.unnamed.len())
+        self.items_without_kind
+            .push((self.packer.pack(&trim::json(json)), line));
+        self.within_limit(self.items_without_kind.len())
     }
 
-    fn add_document(&mut self, json: &str, line: usize) -> Result<(), Fault> {
-        let (head, items): (Head, _) = (parse(json, line)?, std::mem::take(&mut self.unnamed));
+    fn add_document(&mut self, json: &str, line: usize) -> Result<(), DumpError> {
+        let (head, items): (TypeHeader, _) =
+            (parse(json, line)?, std::mem::take(&mut self.items_without_kind));
         let (api_version, kind) = match (head.api_version.as_str(), head.kind.as_str()) {
             (Some(_), None) => {
-                return Err(Fault::Invalid(
+                return Err(DumpError::Invalid(
                     line,
                     "the object has no kind; is the file truncated?".to_owned(),
                 ));
@@ -355,7 +363,7 @@ impl Sink for Dump {
         if (api_version, kind) == ("v1", "Status") {
             let status: Value = parse(json, line)?;
             let cause = status.get("message").and_then(Value::as_str).unwrap_or_default();
-            return Err(Fault::Invalid(
+            return Err(DumpError::Invalid(
                 line,
                 format!("this is an error of the API server: {cause}"),
             ));
@@ -378,7 +386,7 @@ impl Sink for Dump {
 /// An object's name, and the fields whose timestamps show when the cluster was last running.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Dated {
+struct ObjectTimes {
     metadata: Name,
     spec: Value,
     status: Value,
@@ -391,7 +399,7 @@ struct Name {
     name: String,
 }
 
-impl Dated {
+impl ObjectTimes {
     fn time(&self, kind: &str) -> Option<Timestamp> {
         let time = |value: Option<&Value>| value?.as_str()?.parse::<Timestamp>().ok();
         match kind {
@@ -418,9 +426,9 @@ fn pod_key(found: &ParsedPod) -> Key {
     )
 }
 
-fn parse<'a, T: Deserialize<'a>>(json: &'a str, line: usize) -> Result<T, Fault> {
+fn parse<'a, T: Deserialize<'a>>(json: &'a str, line: usize) -> Result<T, DumpError> {
     serde_json::from_str(json)
-        .map_err(|error| Fault::Invalid(line, format!("the object is not valid: {error}")))
+        .map_err(|error| DumpError::Invalid(line, format!("the object is not valid: {error}")))
 }
 
 fn name_of(path: &Path) -> String {

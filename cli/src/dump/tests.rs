@@ -1,6 +1,6 @@
 use serde_json::json;
 
-use super::fault::MAX_YAML_DEPTH;
+use super::error::MAX_YAML_DEPTH;
 use super::*;
 
 fn pod(name: &str) -> Value {
@@ -25,7 +25,7 @@ fn yaml_text() -> String {
     serde_saphyr::to_string(&list()).unwrap()
 }
 
-fn read(bytes: &[u8]) -> Result<Dump, Fault> {
+fn read(bytes: &[u8]) -> Result<Dump, DumpError> {
     let mut dump = Dump::default();
     dump.read_stream(bytes, 0).map(|()| dump)
 }
@@ -114,11 +114,11 @@ fn a_list_that_ends_early_is_never_taken_for_a_smaller_cluster() {
                 );
             }
         }
-        assert!(matches!(read(&text[..text.len() / 2]), Err(Fault::Truncated)));
+        assert!(matches!(read(&text[..text.len() / 2]), Err(DumpError::Truncated)));
     }
     let second = format!("{}apiVersion: v1\nitems:\n- kind: Widget\n", yaml_text());
-    assert!(matches!(read(second.as_bytes()), Err(Fault::Truncated)));
-    assert!(matches!(read(b"\xff\xfe{\0}"), Err(Fault::Truncated)));
+    assert!(matches!(read(second.as_bytes()), Err(DumpError::Truncated)));
+    assert!(matches!(read(b"\xff\xfe{\0}"), Err(DumpError::Truncated)));
 }
 
 #[test]
@@ -143,11 +143,11 @@ fn a_limit_ends_the_reading_of_an_endless_input() {
     let deep = format!("kind: Pod\na: {}{}", "[".repeat(70), "]".repeat(70));
     assert!(matches!(
         read(deep.as_bytes()),
-        Err(Fault::TooDeep(1, MAX_YAML_DEPTH))
+        Err(DumpError::TooDeep(1, MAX_YAML_DEPTH))
     ));
     assert!(matches!(
         Dump::default().read_stream(io::empty(), MAX_BYTES + 1),
-        Err(Fault::TooLarge)
+        Err(DumpError::TooLarge)
     ));
     let mut full = Dump {
         bytes: MAX_BYTES - 9,
@@ -155,7 +155,7 @@ fn a_limit_ends_the_reading_of_an_endless_input() {
     };
     assert!(matches!(
         full.read_stream(io::repeat(b' '), 0),
-        Err(Fault::TooLarge)
+        Err(DumpError::TooLarge)
     ));
 }
 
@@ -252,7 +252,7 @@ fn an_object_of_the_cluster_wins_over_its_manifest_and_two_are_ambiguous() {
     let kept = |first: &Value, second: &Value| {
         let dump = read(format!("{first}{second}").as_bytes())?;
         let json = dump.objects["poddisruptionbudgets"].values().next().unwrap();
-        Ok::<Value, Fault>(serde_json::from_str(&json.text()).unwrap())
+        Ok::<Value, DumpError>(serde_json::from_str(&json.text()).unwrap())
     };
     for live in [budget(Some("7"), None), budget(None, Some(1))] {
         for other in [budget(None, None), budget(None, Some(0)), live.clone()] {

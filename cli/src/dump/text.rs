@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Read};
 
-use super::fault::{Fault, MAX_OBJECT_BYTES};
+use super::error::{DumpError, MAX_OBJECT_BYTES};
 
 const BUFFER_BYTES: usize = 64 << 10;
 /// `kubectl cluster-info dump` prints each container's log between a line with this prefix and the same line with `END`.
@@ -21,7 +21,7 @@ const ERRORS: [&[u8]; 5] = [
 /// How `kubectl get` begins its output without `-o`.
 const TABLES: [&[u8]; 2] = [b"NAME   ", b"NAMESPACE   "];
 /// Archives and compressed files, by the bytes that they have at an offset.
-const PACKED: [(&str, usize, &[u8]); 6] = [
+const ARCHIVE_SIGNATURES: [(&str, usize, &[u8]); 6] = [
     ("gzip", 0, b"\x1f\x8b"),
     ("zip", 0, b"PK\x03\x04"),
     ("zstd", 0, b"\x28\xb5\x2f\xfd"),
@@ -29,7 +29,7 @@ const PACKED: [(&str, usize, &[u8]); 6] = [
     ("bzip2", 4, b"1AY&SY"),
     ("tar", 256, b"\0ustar"),
 ];
-/// How much of a file shows its format. It is also all that the first call of [`Text::peek`] sees.
+/// How much of a file shows its format. It is also all that the first call of [`DumpText::peek`] sees.
 const HEAD_BYTES: u64 = 512;
 
 /// Whether the line begins as klog's do: `E0102 03:04:05`.
@@ -46,34 +46,34 @@ fn is_log(line: &[u8]) -> bool {
 /// Takes the JSON of the objects of a text, each with the line in which it begins.
 pub(super) trait Sink {
     /// Takes an item of a list.
-    fn add_item(&mut self, json: &str, line: usize) -> Result<(), Fault>;
+    fn add_item(&mut self, json: &str, line: usize) -> Result<(), DumpError>;
     /// Takes an object, or what remains of a list after its items.
-    fn add_document(&mut self, json: &str, line: usize) -> Result<(), Fault>;
+    fn add_document(&mut self, json: &str, line: usize) -> Result<(), DumpError>;
 }
 
-pub(super) struct Text<'a> {
+pub(super) struct DumpText<'a> {
     pub(super) bytes: BufReader<Box<dyn Read + 'a>>,
     /// The number of the line that is read next.
     pub(super) line: usize,
 }
 
-impl<'a> Text<'a> {
-    pub(super) fn new(mut source: impl Read + 'a) -> Result<Self, Fault> {
+impl<'a> DumpText<'a> {
+    pub(super) fn new(mut source: impl Read + 'a) -> Result<Self, DumpError> {
         let mut head = Vec::new();
         source.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
-        for (format, offset, magic) in PACKED {
+        for (format, offset, magic) in ARCHIVE_SIGNATURES {
             if head.get(offset..).is_some_and(|rest| rest.starts_with(magic)) {
-                return Err(Fault::Packed(format));
+                return Err(DumpError::Archive(format));
             }
         }
-        let (mark, unit): (usize, Option<ToUnit>) = match head.as_slice() {
+        let (bom_length, unit): (usize, Option<ToUnit>) = match head.as_slice() {
             [0xff, 0xfe, ..] => (2, Some(u16::from_le_bytes)),
             [0xfe, 0xff, ..] => (2, Some(u16::from_be_bytes)),
             [_, 0, _, 0, ..] => (0, Some(u16::from_le_bytes)),
             [0, _, 0, _, ..] => (0, Some(u16::from_be_bytes)),
             _ => (0, None),
         };
-        let source = io::Cursor::new(head.split_off(mark)).chain(source);
+        let source = io::Cursor::new(head.split_off(bom_length)).chain(source);
         let bytes: Box<dyn Read> = match unit {
             Some(unit) => Box::new(Utf16 {
                 source: BufReader::new(source),
@@ -103,13 +103,13 @@ impl<'a> Text<'a> {
     }
 
     /// The next line without its end, or an empty one in place of a warning or a container's log. `None` at the end of the text.
-    pub(super) fn next_line(&mut self) -> Result<Option<Vec<u8>>, Fault> {
+    pub(super) fn next_line(&mut self) -> Result<Option<Vec<u8>>, DumpError> {
         let number = self.line;
         let Some(mut line) = self.piece()? else {
             return Ok(None);
         };
         if line.len() > MAX_OBJECT_BYTES {
-            return Err(Fault::ObjectTooLarge(self.line));
+            return Err(DumpError::ObjectTooLarge(self.line));
         }
         if line.starts_with(BYTE_ORDER_MARK) {
             line.drain(..BYTE_ORDER_MARK.len());
@@ -118,13 +118,13 @@ impl<'a> Text<'a> {
             return Ok(Some(Vec::new()));
         }
         if TABLES.iter().any(|header| line.starts_with(header)) {
-            return Err(Fault::Table(number));
+            return Err(DumpError::Table(number));
         }
         if is_log(&line) {
-            return Err(Fault::Log(number));
+            return Err(DumpError::Log(number));
         }
         if ERRORS.iter().any(|error| line.starts_with(error)) {
-            return Err(Fault::Incomplete(
+            return Err(DumpError::Incomplete(
                 number,
                 String::from_utf8_lossy(&line).into_owned(),
             ));
@@ -133,7 +133,7 @@ impl<'a> Text<'a> {
             return Ok(Some(line));
         };
         let end = [b"==== END logs for container ", container].concat();
-        while !self.piece()?.ok_or(Fault::Truncated)?.ends_with(&end) {}
+        while !self.piece()?.ok_or(DumpError::Truncated)?.ends_with(&end) {}
         Ok(Some(Vec::new()))
     }
 
@@ -150,9 +150,9 @@ impl<'a> Text<'a> {
 }
 
 /// The text of an object that begins in this line.
-pub(super) fn utf8(object: &[u8], line: usize) -> Result<&str, Fault> {
+pub(super) fn utf8(object: &[u8], line: usize) -> Result<&str, DumpError> {
     str::from_utf8(object)
-        .map_err(|_| Fault::Invalid(line, "the object is neither UTF-8 nor UTF-16".to_owned()))
+        .map_err(|_| DumpError::Invalid(line, "the object is neither UTF-8 nor UTF-16".to_owned()))
 }
 
 type ToUnit = fn([u8; 2]) -> u16;
@@ -171,10 +171,10 @@ impl<R: Read> Utf16<R> {
 }
 
 impl<R: Read> Read for Utf16<R> {
-    /// `buffer` must have room for a character, as that of [`Text`] has.
+    /// `buffer` must have room for a character, as that of [`DumpText`] has.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut filled = 0;
-        while let Some(room) = buffer.get_mut(filled..filled + 4)
+        while let Some(target) = buffer.get_mut(filled..filled + 4)
             && !self.source.fill_buf()?.is_empty()
         {
             let first = self.next_unit()?;
@@ -183,7 +183,7 @@ impl<R: Read> Read for Utf16<R> {
             let character = char::decode_utf16([first].into_iter().chain(second)).find_map(Result::ok);
             filled += character
                 .unwrap_or(char::REPLACEMENT_CHARACTER)
-                .encode_utf8(room)
+                .encode_utf8(target)
                 .len();
         }
         Ok(filled)

@@ -3,9 +3,9 @@
 use drydock_machinery::codec::{DecodeError, yaml};
 use serde_json::Value;
 
-use super::fault::{Fault, MAX_OBJECT_BYTES, MAX_YAML_DEPTH};
+use super::error::{DumpError, MAX_OBJECT_BYTES, MAX_YAML_DEPTH};
 use super::kinds;
-use super::text::{Sink, Text, utf8};
+use super::text::{DumpText, Sink, utf8};
 
 /// The lines of a document or of an item.
 #[derive(Default)]
@@ -30,7 +30,7 @@ struct Document {
     item: Option<(Block, usize)>,
 }
 
-pub(super) fn read(text: &mut Text<'_>, dump: &mut impl Sink) -> Result<(), Fault> {
+pub(super) fn read(text: &mut DumpText<'_>, dump: &mut impl Sink) -> Result<(), DumpError> {
     let mut document = Document::default();
     loop {
         let number = text.line;
@@ -42,7 +42,7 @@ pub(super) fn read(text: &mut Text<'_>, dump: &mut impl Sink) -> Result<(), Faul
             continue;
         }
         if document.has_preamble_before(&line) {
-            return Err(Fault::Preamble(document.rest.line));
+            return Err(DumpError::Preamble(document.rest.line));
         }
         // kubectl writes this key first, and no `---` between the outputs that `>>` appends.
         if line.starts_with(b"apiVersion:") {
@@ -77,7 +77,7 @@ impl Document {
             || (line.starts_with(b"apiVersion:") && !has_key())
     }
 
-    fn add(&mut self, mut line: Vec<u8>, number: usize, dump: &mut impl Sink) -> Result<(), Fault> {
+    fn add(&mut self, mut line: Vec<u8>, number: usize, dump: &mut impl Sink) -> Result<(), DumpError> {
         let indent = indent(&line);
         if let Some((item, dash)) = &mut self.item
             && indent.is_none_or(|indent| indent > *dash)
@@ -101,7 +101,7 @@ impl Document {
         self.rest.add(&line, number)
     }
 
-    fn end_item(&mut self, dump: &mut impl Sink) -> Result<(), Fault> {
+    fn end_item(&mut self, dump: &mut impl Sink) -> Result<(), DumpError> {
         match self.item.take() {
             Some((item, _)) if item.kind.as_deref().is_none_or(kinds::may_be_read) => {
                 dump.add_item(&item.decode()?.to_string(), item.line)
@@ -110,7 +110,7 @@ impl Document {
         }
     }
 
-    fn end(mut self, dump: &mut impl Sink) -> Result<(), Fault> {
+    fn end(mut self, dump: &mut impl Sink) -> Result<(), DumpError> {
         // kubectl sorts the keys, so a list that ends early lacks its kind.
         let is_list = self.rest.kind.as_ref().is_some_and(|kind| kind.ends_with("List"));
         if self.has_items
@@ -121,7 +121,7 @@ impl Document {
                 .as_deref()
                 .is_none_or(|kind| "List".starts_with(kind))
         {
-            return Err(Fault::Truncated);
+            return Err(DumpError::Truncated);
         }
         self.end_item(dump)?;
         if !is_list && !self.rest.kind.as_deref().is_none_or(kinds::may_be_read) {
@@ -142,7 +142,7 @@ impl Document {
 }
 
 impl Block {
-    fn add(&mut self, line: &[u8], number: usize) -> Result<(), Fault> {
+    fn add(&mut self, line: &[u8], number: usize) -> Result<(), DumpError> {
         let indent = indent(line);
         if self.indent.is_none() {
             (self.indent, self.line) = (indent, number);
@@ -162,20 +162,20 @@ impl Block {
         self.text.extend_from_slice(line);
         self.text.push(b'\n');
         if self.text.len() > MAX_OBJECT_BYTES {
-            return Err(Fault::ObjectTooLarge(self.line));
+            return Err(DumpError::ObjectTooLarge(self.line));
         }
         Ok(())
     }
 
-    fn decode(&self) -> Result<Value, Fault> {
+    fn decode(&self) -> Result<Value, DumpError> {
         if self.text.is_empty() {
             return Ok(Value::Null);
         }
         match yaml::decode(utf8(&self.text, self.line)?.as_bytes()) {
             Ok(decoded) => Ok(decoded.value),
-            Err(DecodeError::TooDeep) => Err(Fault::TooDeep(self.line, MAX_YAML_DEPTH)),
-            Err(DecodeError::ExcessiveAliasing) => Err(Fault::TooManyValues(self.line)),
-            Err(error) => Err(Fault::Invalid(self.line, error.to_string())),
+            Err(DecodeError::TooDeep) => Err(DumpError::TooDeep(self.line, MAX_YAML_DEPTH)),
+            Err(DecodeError::ExcessiveAliasing) => Err(DumpError::TooManyValues(self.line)),
+            Err(error) => Err(DumpError::Invalid(self.line, error.to_string())),
         }
     }
 }

@@ -9,7 +9,7 @@ use drydock_drain::{leaves_last, plain_names};
 use jiff::Timestamp;
 
 use crate::progress::is_routine;
-use crate::terminal::{Colour, Meaning, printable, wrap};
+use crate::terminal::{Colour, TextStyle, printable, wrap};
 
 /// Where the second column begins.
 const INDENT: usize = 13;
@@ -19,7 +19,7 @@ const QUOTE: &str = "| ";
 /// The explanation as lines of at most `columns`, except for commands, which are never broken.
 #[must_use]
 pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour: Colour) -> String {
-    let mut text = Text {
+    let mut text = FieldWriter {
         lines: Vec::new(),
         columns,
         colour,
@@ -34,7 +34,7 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
         if explanation.state == PodEvictionState::LeftAlone || is_routine(&blocked.reason) {
             text.field("Why", &printable(&reason));
         } else {
-            text.field("Blocked", &colour.paint(Meaning::Bad, &printable(&reason)));
+            text.field("Blocked", &colour.paint(TextStyle::Bad, &printable(&reason)));
         }
         // The line about the PDB says the same, with current numbers.
         let is_repeated = explanation.budgets.len() == 1 && is_shortfall_message(&blocked.message);
@@ -60,7 +60,7 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
         text.wrapped("Outcome", outcome);
     }
     text.requesters(explanation, now);
-    text.turns(explanation, now);
+    text.interceptors(explanation, now);
     if let Some(at) = explanation.ignore_budgets_after {
         let when = until(at, now).map_or_else(|| "now".to_owned(), |left| format!("in {left}"));
         text.wrapped(
@@ -99,7 +99,7 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
 }
 
 /// Whether the pod waits until the node's other pods have left. In a maintenance, only the eviction step's message says so.
-fn is_staying(explanation: &Explanation) -> bool {
+fn is_leaving_last(explanation: &Explanation) -> bool {
     let says_so = |turn: &InterceptorProgress| {
         turn.name == IMPERATIVE_EVICTION && turn.message.starts_with(leaves_last::MESSAGE_PREFIX)
     };
@@ -107,7 +107,7 @@ fn is_staying(explanation: &Explanation) -> bool {
         || (explanation.state == PodEvictionState::Evicting && explanation.turns.iter().any(says_so))
 }
 
-fn describe_turn(turn: &InterceptorProgress, is_final: bool, now: Timestamp) -> String {
+fn describe_interceptor(turn: &InterceptorProgress, is_final: bool, now: Timestamp) -> String {
     match turn.state {
         InterceptorPhase::Waiting if is_final => "was not needed".to_owned(),
         InterceptorPhase::Waiting => "later".to_owned(),
@@ -137,24 +137,24 @@ fn details(turn: &InterceptorProgress, has_failed: bool, now: Timestamp) -> Opti
 }
 
 /// Labelled fields below a heading.
-pub(crate) struct Text {
+pub(crate) struct FieldWriter {
     pub(crate) lines: Vec<String>,
     pub(crate) columns: usize,
     pub(crate) colour: Colour,
 }
 
-impl Text {
+impl FieldWriter {
     fn requesters(&mut self, explanation: &Explanation, now: Timestamp) {
-        for (index, asker) in explanation.asked_by.iter().enumerate() {
-            let mut line = plain_names::requester(&asker.name).to_owned();
-            if !asker.maintenances.is_empty() {
-                line = format!("{line} ({})", asker.maintenances.join("; "));
+        for (index, requester) in explanation.asked_by.iter().enumerate() {
+            let mut line = plain_names::requester(&requester.name).to_owned();
+            if !requester.maintenances.is_empty() {
+                line = format!("{line} ({})", requester.maintenances.join("; "));
             }
-            if let Some(user) = &asker.user {
+            if let Some(user) = &requester.user {
                 line = format!("{line} (evictions by {user})");
             }
-            if let Some(cause) = &asker.cause {
-                let deadline = asker.deadline.filter(|_| explanation.outcome.is_none());
+            if let Some(cause) = &requester.cause {
+                let deadline = requester.deadline.filter(|_| explanation.outcome.is_none());
                 let deadline = deadline.map(|at| format!("; the pod is deleted by {at:.0}"));
                 line = format!("{line} ({cause}{})", deadline.unwrap_or_default());
             }
@@ -177,29 +177,29 @@ impl Text {
             line = format!("{line}, of {workload}");
         }
         let (meaning, state) = match (explanation.state, &explanation.blocked) {
-            (PodEvictionState::LeftAlone, _) => (Meaning::Faint, "stays on the node"),
-            (_, Some(blocked)) if is_routine(&blocked.reason) => (Meaning::Warning, "waiting"),
-            (_, Some(_)) => (Meaning::Bad, "blocked"),
-            _ if is_staying(explanation) => (Meaning::Warning, "leaves last"),
-            _ if explanation.awaits_caller => (Meaning::Warning, "waits for another eviction attempt"),
-            (PodEvictionState::NotRequested, _) => (Meaning::Faint, "eviction not requested"),
-            (PodEvictionState::Pending, _) => (Meaning::Faint, "eviction requested"),
-            (PodEvictionState::Intercepted, _) => (Meaning::Warning, "waiting"),
-            (PodEvictionState::Evicting, _) => (Meaning::Warning, "being evicted"),
-            (PodEvictionState::Terminating, _) => (Meaning::Warning, "terminating"),
+            (PodEvictionState::LeftAlone, _) => (TextStyle::Faint, "stays on the node"),
+            (_, Some(blocked)) if is_routine(&blocked.reason) => (TextStyle::Warning, "waiting"),
+            (_, Some(_)) => (TextStyle::Bad, "blocked"),
+            _ if is_leaving_last(explanation) => (TextStyle::Warning, "leaves last"),
+            _ if explanation.awaits_caller => (TextStyle::Warning, "waits for another eviction attempt"),
+            (PodEvictionState::NotRequested, _) => (TextStyle::Faint, "eviction not requested"),
+            (PodEvictionState::Pending, _) => (TextStyle::Faint, "eviction requested"),
+            (PodEvictionState::Intercepted, _) => (TextStyle::Warning, "waiting"),
+            (PodEvictionState::Evicting, _) => (TextStyle::Warning, "being evicted"),
+            (PodEvictionState::Terminating, _) => (TextStyle::Warning, "terminating"),
             // Only a pod that exists has a node.
             (PodEvictionState::Evicted, _) if !explanation.node.is_empty() => {
-                (Meaning::Good, "ended, but still exists")
+                (TextStyle::Good, "ended, but still exists")
             }
-            (PodEvictionState::Evicted, _) => (Meaning::Good, "gone"),
-            (PodEvictionState::Canceled, _) => (Meaning::Warning, "eviction canceled"),
+            (PodEvictionState::Evicted, _) => (TextStyle::Good, "gone"),
+            (PodEvictionState::Canceled, _) => (TextStyle::Warning, "eviction canceled"),
         };
-        let heading = self.colour.paint(Meaning::Heading, &printable(&line));
+        let heading = self.colour.paint(TextStyle::Heading, &printable(&line));
         let state = self.colour.paint(meaning, state);
         self.lines.push(format!("{heading}: {state}"));
     }
 
-    fn turns(&mut self, explanation: &Explanation, now: Timestamp) {
+    fn interceptors(&mut self, explanation: &Explanation, now: Timestamp) {
         let blocked = explanation.blocked.as_ref();
         let names = explanation
             .turns
@@ -213,7 +213,7 @@ impl Text {
                 explanation.state,
                 PodEvictionState::Evicted | PodEvictionState::Canceled
             );
-            let state = describe_turn(turn, is_final, now);
+            let state = describe_interceptor(turn, is_final, now);
             self.wrapped(
                 label,
                 &format!(
@@ -248,8 +248,8 @@ impl Text {
         self.lines(label, value, QUOTE);
     }
 
-    /// `mark` begins every line but the first.
-    fn lines(&mut self, label: &str, value: &str, mark: &str) {
+    /// `prefix` begins every line but the first.
+    fn lines(&mut self, label: &str, value: &str, prefix: &str) {
         let columns = self.columns.saturating_sub(INDENT);
         let clean = printable(value);
         if clean.chars().count() <= columns {
@@ -257,10 +257,10 @@ impl Text {
             self.field(label, &clean);
             return;
         }
-        let mut lines = wrap(value, columns.saturating_sub(mark.len())).into_iter();
+        let mut lines = wrap(value, columns.saturating_sub(prefix.len())).into_iter();
         self.field(label, &lines.next().unwrap_or_default());
         for line in lines {
-            self.field("", &format!("{mark}{line}"));
+            self.field("", &format!("{prefix}{line}"));
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use jiff::Timestamp;
 
-use super::Snapshot;
+use super::DrainSnapshot;
 
 /// Over which time the rate is measured, in seconds.
 const WINDOW_SECONDS: i64 = 300;
@@ -13,7 +13,7 @@ const MAX_MEASUREMENTS: usize = 600;
 
 /// What was seen since the view began.
 #[derive(Debug, Clone, Default)]
-pub struct History {
+pub struct ProgressHistory {
     /// The most pods that were seen on each node.
     peaks: BTreeMap<String, usize>,
     /// When how many pods were left: the first measurement, and the changes within the window.
@@ -32,15 +32,15 @@ pub enum Pace {
     /// At the rate of the last minutes, this many seconds are left.
     SecondsLeft(u64),
     /// No pod has left for this many seconds.
-    Standstill(u64),
+    Stalled(u64),
 }
 
 /// A drain counts as stalled if no pod has left for this long.
-const STANDSTILL_SECONDS: i64 = 60;
+const STALLED_AFTER_SECONDS: i64 = 60;
 
-impl History {
+impl ProgressHistory {
     /// Adds what was seen.
-    pub fn add(&mut self, snapshot: &Snapshot, now: Timestamp) {
+    pub fn add(&mut self, snapshot: &DrainSnapshot, now: Timestamp) {
         self.observations = self.observations.saturating_add(1);
         for node in &snapshot.nodes {
             let peak = self.peaks.entry(node.name.clone()).or_insert(0);
@@ -91,8 +91,8 @@ impl History {
         let stands = self
             .last_gone
             .map_or(0, |last| now.duration_since(last).as_secs());
-        if stands >= STANDSTILL_SECONDS {
-            return Pace::Standstill(u64::try_from(stands).unwrap_or_default());
+        if stands >= STALLED_AFTER_SECONDS {
+            return Pace::Stalled(u64::try_from(stands).unwrap_or_default());
         }
         let gone = first.saturating_sub(*left);
         let elapsed = u64::try_from(now.duration_since(*begin).as_secs()).unwrap_or_default();

@@ -8,41 +8,49 @@ use drydock_client::nodemaintenance::Stage;
 use drydock_drain::plain_names;
 use drydock_drain::plan::WAITING_PREFIX;
 
-use super::{Held, Intercepted, NodeProgress, Snapshot, is_routine};
+use super::{ActiveInterceptor, DrainBlocker, DrainSnapshot, NodeProgress, is_routine};
 use crate::output::counted;
 use crate::terminal::printable;
 
 /// The lines about what changed between two snapshots; all of the second when there is no first.
 #[must_use]
-pub fn changes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
+pub fn changes(before: Option<&DrainSnapshot>, after: &DrainSnapshot) -> Vec<String> {
     let mut lines = Vec::new();
     if before.is_none_or(|before| before.stage != after.stage) {
         lines.push(format!("{}: stage {}", after.maintenance, after.stage));
     }
     lines.extend(nodes(before, after));
-    let key = |held: &Held| (held.node.clone(), held.pod.clone(), held.reason.clone());
-    let held_before: Vec<_> = before
+    let key = |blocker: &DrainBlocker| (blocker.node.clone(), blocker.pod.clone(), blocker.reason.clone());
+    let blockers_before: Vec<_> = before
         .iter()
         .flat_map(|before| &before.blockers)
         .map(key)
         .collect();
-    let held_after: Vec<_> = after.blockers.iter().map(key).collect();
-    for held in &after.blockers {
-        if !held_before.contains(&key(held)) {
-            let what = if held.pod.is_empty() {
+    let blockers_after: Vec<_> = after.blockers.iter().map(key).collect();
+    for blocker in &after.blockers {
+        if !blockers_before.contains(&key(blocker)) {
+            let what = if blocker.pod.is_empty() {
                 &after.maintenance
             } else {
-                &held.pod
+                &blocker.pod
             };
-            let blocked = if is_routine(&held.reason) { "" } else { "blocked: " };
-            let line = format!("{what}: {blocked}{}: {}", held.reason, unsaid(before, held));
+            let blocked = if is_routine(&blocker.reason) {
+                ""
+            } else {
+                "blocked: "
+            };
+            let line = format!(
+                "{what}: {blocked}{}: {}",
+                blocker.reason,
+                without_printed_prefix(before, blocker)
+            );
             lines.push(printable(line.trim_end_matches([':', ' '])));
         }
     }
-    for (_, pod, reason) in held_before {
-        if !held_after
+    for (_, pod, reason) in blockers_before {
+        if !blockers_after
             .iter()
-            .any(|(_, held, why)| *held == pod && *why == reason)
+            .any(|(_, blocker, why)| *blocker == pod && *why == reason)
         {
             let what = if pod.is_empty() {
                 after.maintenance.clone()
@@ -73,15 +81,15 @@ pub fn changes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
 }
 
 /// The message, without the leading sentences that the previous line about the same pod has already printed.
-fn unsaid<'a>(before: Option<&Snapshot>, held: &'a Held) -> &'a str {
+fn without_printed_prefix<'a>(before: Option<&DrainSnapshot>, blocker: &'a DrainBlocker) -> &'a str {
     let known = before.iter().flat_map(|before| &before.intercepted);
     known
-        .filter(|one| one.held.pod == held.pod && one.held.message.ends_with('.'))
-        .find_map(|one| held.message.strip_prefix(&one.held.message))
-        .map_or(held.message.as_str(), str::trim_start)
+        .filter(|one| one.held.pod == blocker.pod && one.held.message.ends_with('.'))
+        .find_map(|one| blocker.message.strip_prefix(&one.held.message))
+        .map_or(blocker.message.as_str(), str::trim_start)
 }
 
-fn nodes(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
+fn nodes(before: Option<&DrainSnapshot>, after: &DrainSnapshot) -> Vec<String> {
     let mut lines = Vec::new();
     let nodes: BTreeMap<&str, _> = before
         .iter()
@@ -108,7 +116,7 @@ fn wait_without_pods(node: &NodeProgress) -> Option<&str> {
     (node.left == 0 && node.message.starts_with(WAITING_PREFIX)).then_some(&node.message)
 }
 
-fn pods_left_line(snapshot: &Snapshot, node: &NodeProgress) -> String {
+fn pods_left_line(snapshot: &DrainSnapshot, node: &NodeProgress) -> String {
     let state = match (node.left, node.is_cordoned) {
         (0, true) if snapshot.staying.iter().any(|own| own.node == node.name) => "no pods left to evict",
         (0, true) if snapshot.stage == Stage::Drain => "no pods left",
@@ -126,7 +134,7 @@ fn pods_left_line(snapshot: &Snapshot, node: &NodeProgress) -> String {
     }
 }
 
-fn interceptors(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
+fn interceptors(before: Option<&DrainSnapshot>, after: &DrainSnapshot) -> Vec<String> {
     let mut lines = Vec::new();
     let waiting = || {
         after
@@ -137,7 +145,7 @@ fn interceptors(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
     };
     // Report the end of each wait, or the pod's last line would blame the interceptor for the whole grace period.
     for known in before.iter().flat_map(|before| &before.intercepted) {
-        if waiting().all(|held| held.pod != known.held.pod) {
+        if waiting().all(|blocker| blocker.pod != known.held.pod) {
             let what = match known.held.reason.as_str() {
                 // The eviction is what follows this wait.
                 IMPERATIVE_EVICTION => String::new(),
@@ -146,23 +154,26 @@ fn interceptors(before: Option<&Snapshot>, after: &Snapshot) -> Vec<String> {
             lines.push(printable(&format!("{}: no longer waiting{what}", known.held.pod)));
         }
     }
-    for Intercepted {
-        held,
+    for ActiveInterceptor {
+        held: blocker,
         expected_finish,
     } in &after.intercepted
     {
         let mut known = before.iter().flat_map(|before| &before.intercepted);
-        if !known.any(|known| known.held == *held) {
-            let timeout = expected_finish.filter(|_| hook_name(&held.reason).is_some());
+        if !known.any(|known| known.held == *blocker) {
+            let timeout = expected_finish.filter(|_| hook_name(&blocker.reason).is_some());
             let until = timeout.map(|at| format!(", timeout at {at}")).unwrap_or_default();
-            let (name, message) = (plain_names::interceptor(&held.reason), unsaid(before, held));
-            let wait = match plain_names::built_in(&held.reason) {
+            let (name, message) = (
+                plain_names::interceptor(&blocker.reason),
+                without_printed_prefix(before, blocker),
+            );
+            let wait = match plain_names::built_in(&blocker.reason) {
                 _ if message.is_empty() => format!("waiting for {name}{until}"),
                 // A built-in interceptor's message already says what the pod waits for.
                 Some(_) => message.to_owned(),
                 None => format!("{name}{until}: {message}"),
             };
-            lines.push(printable(&format!("{}: {wait}", held.pod)));
+            lines.push(printable(&format!("{}: {wait}", blocker.pod)));
         }
     }
     lines

@@ -29,14 +29,14 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde::Serialize;
 
-use crate::controller::{CONTROLLER_DOWN, Liveness, WAITS_FOR_LEADER};
+use crate::controller::{CONTROLLER_DOWN, ControllerLiveness, WAITS_FOR_LEADER};
 use crate::same_cluster::SameCluster;
 use crate::terminal::{printable, wrap};
 
 /// The state of a drain at one moment.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Snapshot {
+pub struct DrainSnapshot {
     /// The name of the maintenance.
     pub maintenance: String,
     /// Its stage.
@@ -61,11 +61,11 @@ pub struct Snapshot {
     /// The number of drained nodes.
     pub drained_nodes: usize,
     /// What blocks the drain, the oldest first.
-    pub blockers: Vec<Held>,
+    pub blockers: Vec<DrainBlocker>,
     /// Drydock's own pods that stay on their nodes. They do not block the drain.
-    pub staying: Vec<Held>,
+    pub staying: Vec<DrainBlocker>,
     /// A sample of the interceptors that the drain waits for.
-    pub intercepted: Vec<Intercepted>,
+    pub intercepted: Vec<ActiveInterceptor>,
     /// Sentences about the hooks that block the drain, each with a suggested command if there is one.
     #[serde(skip)]
     pub hook_hints: Vec<(String, Option<String>)>,
@@ -86,14 +86,14 @@ pub struct Snapshot {
 /// An interceptor at work.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Intercepted {
+pub struct ActiveInterceptor {
     /// The pod and the interceptor's message. `reason` is the interceptor's name.
-    pub held: Held,
+    pub held: DrainBlocker,
     /// When it expects to be done.
     pub expected_finish: Option<Timestamp>,
 }
 
-impl Intercepted {
+impl ActiveInterceptor {
     /// The active interceptor of the pod's request. `None` if that interceptor has completed, or only evicts the pod and is not
     /// waiting.
     #[must_use]
@@ -114,7 +114,7 @@ impl Intercepted {
         let only_evicts = [IMPERATIVE_EVICTION, DAEMON_SET_INTERCEPTOR].contains(&active.name.as_str());
         let waits = drydock_drain::explain::is_postponed(status) && pod.metadata.deletion_timestamp.is_none();
         (!only_evicts || waits).then(|| Self {
-            held: Held {
+            held: DrainBlocker {
                 node: pod_fields::node(pod).to_owned(),
                 pod: pod_fields::full_name(pod),
                 reason: active.name.clone(),
@@ -151,7 +151,7 @@ pub struct NodeProgress {
 /// Something that blocks a drain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Held {
+pub struct DrainBlocker {
     /// The node.
     pub node: String,
     /// `NAMESPACE/POD`; empty when it is no pod.
@@ -178,7 +178,7 @@ pub(crate) fn is_routine(reason: &str) -> bool {
     )
 }
 
-impl From<&Blocker> for Held {
+impl From<&Blocker> for DrainBlocker {
     fn from(blocker: &Blocker) -> Self {
         let pod = if blocker.pod.is_empty() {
             String::new()
@@ -195,7 +195,7 @@ impl From<&Blocker> for Held {
     }
 }
 
-impl Snapshot {
+impl DrainSnapshot {
     /// Reads a maintenance, its nodes, and the pods on them.
     #[must_use]
     pub fn new(maintenance: &NodeMaintenance, nodes: &[Node], pods: &[Pod]) -> Self {
@@ -210,11 +210,12 @@ impl Snapshot {
         let judged_at = condition.map_or(Timestamp::MIN, |one| one.last_transition_time.0);
         let leaves = |pod: &Pod| {
             let (name, is_agent) = (pod_fields::full_name(pod), is_daemon_set_pod(&pod.metadata));
-            let is_own = |own: &Held| own.node == pod_fields::node(pod) && (is_agent || own.pod == name);
-            let is_given_up = |held: &Held| {
+            let is_own =
+                |own: &DrainBlocker| own.node == pod_fields::node(pod) && (is_agent || own.pod == name);
+            let is_given_up = |drain_blocker: &DrainBlocker| {
                 is_agent
-                    && held.reason == Reason::BudgetNotComputable.as_str()
-                    && (is_cut || held.pod == name)
+                    && drain_blocker.reason == Reason::BudgetNotComputable.as_str()
+                    && (is_cut || drain_blocker.pod == name)
             };
             rules.has_to_leave(&PodProfile::of(pod), judged_at)
                 && !reported.staying.iter().any(is_own)
@@ -280,7 +281,7 @@ impl Snapshot {
     pub fn with_controller(
         mut self,
         maintenance: &NodeMaintenance,
-        controller: &Liveness,
+        controller: &ControllerLiveness,
         now: Timestamp,
     ) -> Self {
         let is_seen = maintenance
@@ -290,16 +291,16 @@ impl Snapshot {
         let is_finished =
             self.stage == Stage::Complete && maintenance.metadata.finalizers.iter().all(Vec::is_empty);
         let is_waiting = self.stage != Stage::Idle && !is_finished;
-        self.is_leader_changing = is_waiting && *controller == Liveness::Handover;
+        self.is_leader_changing = is_waiting && *controller == ControllerLiveness::Handover;
         if is_waiting && let Some(why) = controller.problem(self.since.filter(|_| !is_seen), now) {
-            let held = Held {
+            let drain_blocker = DrainBlocker {
                 node: String::new(),
                 pod: String::new(),
                 reason: CONTROLLER_DOWN.to_owned(),
                 message: why.to_owned(),
                 since: None,
             };
-            self.blockers.insert(0, held);
+            self.blockers.insert(0, drain_blocker);
         }
         self
     }
@@ -323,8 +324,8 @@ impl Snapshot {
             .staying
             .iter()
             .chain(&self.blockers)
-            .filter(|held| seen.insert(&held.reason));
-        let hints = distinct.filter_map(|held| hint(&held.reason, &self.maintenance));
+            .filter(|drain_blocker| seen.insert(&drain_blocker.reason));
+        let hints = distinct.filter_map(|drain_blocker| hint(&drain_blocker.reason, &self.maintenance));
         let hints = hints.chain(self.missing_nodes.clone().map(MissingNodes::into_hint));
         let hints = hints.map(|(text, command)| (text, command.map(|one| self.same_cluster.command(&one))));
         for (text, command) in hints.chain(self.hook_hints.iter().cloned()) {
@@ -340,7 +341,7 @@ impl Snapshot {
         let released = self
             .blockers
             .iter()
-            .filter(|held| held.reason == RELEASED)
+            .filter(|drain_blocker| drain_blocker.reason == RELEASED)
             .count();
         // A list of blockers at its limit may not name every released node. So also use the controller's pod counts, which cover
         // only the other nodes.
@@ -405,8 +406,8 @@ impl Snapshot {
         let (staying, blockers) = status
             .blockers
             .iter()
-            .map(Held::from)
-            .partition(|held| held.reason == OWN_POD);
+            .map(DrainBlocker::from)
+            .partition(|drain_blocker| drain_blocker.reason == OWN_POD);
         progress.sort_by(|a, b| (a.left == 0, &a.name).cmp(&(b.left == 0, &b.name)));
         Self {
             maintenance: maintenance.metadata.name.clone().unwrap_or_default(),

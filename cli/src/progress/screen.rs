@@ -6,10 +6,10 @@ use drydock_drain::plain_names;
 use drydock_drain::times::{ago, seconds, until};
 use jiff::Timestamp;
 
-use super::history::{History, Pace};
-use super::{Held, NodeProgress, Snapshot, is_routine};
+use super::history::{Pace, ProgressHistory};
+use super::{DrainBlocker, DrainSnapshot, NodeProgress, is_routine};
 use crate::output::counted;
-use crate::terminal::{Colour, Meaning, cut, cut_middle, printable};
+use crate::terminal::{Colour, TextStyle, cut, cut_middle, printable};
 
 /// The widest a bar gets.
 const WIDEST_BAR: usize = 30;
@@ -21,8 +21,8 @@ const MOST_BLOCKERS: usize = 5;
 /// The lines of a screen, each at most `columns` wide, at most `rows` of them. Commands are never cut.
 #[must_use]
 pub fn render(
-    snapshot: &Snapshot,
-    history: &History,
+    snapshot: &DrainSnapshot,
+    history: &ProgressHistory,
     now: Timestamp,
     (columns, rows): (usize, usize),
     colour: Colour,
@@ -43,20 +43,24 @@ pub fn render(
     let for_blockers = if blockers == 0 { 0 } else { 2 * blockers + 3 };
     let mut hints = snapshot.hints(columns);
     hints.extend(interceptors(snapshot, now, columns, colour));
-    let room = rows
+    let free_rows = rows
         .saturating_sub(lines.len() + hints.len() + for_blockers + 2)
         .max(1);
-    lines.extend(nodes(snapshot, history, room, columns, colour));
+    lines.extend(nodes(snapshot, history, free_rows, columns, colour));
     if blockers > 0 {
         lines.push(String::new());
-        let title = if snapshot.blockers.iter().all(|held| is_routine(&held.reason)) {
+        let title = if snapshot
+            .blockers
+            .iter()
+            .all(|blocker| is_routine(&blocker.reason))
+        {
             "Waiting, oldest first"
         } else {
             "Blockers, oldest first"
         };
-        lines.push(colour.paint(Meaning::Heading, title));
-        for held in snapshot.blockers.iter().take(blockers) {
-            lines.extend(held_lines(held, now, columns, colour));
+        lines.push(colour.paint(TextStyle::Heading, title));
+        for blocker in snapshot.blockers.iter().take(blockers) {
+            lines.extend(blocker_lines(blocker, now, columns, colour));
         }
         let more = snapshot.blockers.len() - blockers;
         if more > 0 {
@@ -72,24 +76,24 @@ pub fn render(
     lines
 }
 
-fn interceptors(snapshot: &Snapshot, now: Timestamp, columns: usize, colour: Colour) -> Vec<String> {
+fn interceptors(snapshot: &DrainSnapshot, now: Timestamp, columns: usize, colour: Colour) -> Vec<String> {
     let mut lines = Vec::new();
     for one in snapshot.intercepted.iter().take(MOST_BLOCKERS) {
         if lines.is_empty() {
-            lines.extend([String::new(), colour.paint(Meaning::Heading, "Waiting for")]);
+            lines.extend([String::new(), colour.paint(TextStyle::Heading, "Waiting for")]);
         }
-        let mut held = one.held.clone();
-        held.reason = plain_names::interceptor(&held.reason);
+        let mut blocker = one.held.clone();
+        blocker.reason = plain_names::interceptor(&blocker.reason);
         if let Some(left) = one.expected_finish.and_then(|finish| until(finish, now)) {
-            held.reason = if hook_name(&one.held.reason).is_some() {
-                format!("{} (timeout in {left})", held.reason)
+            blocker.reason = if hook_name(&one.held.reason).is_some() {
+                format!("{} (timeout in {left})", blocker.reason)
             } else {
-                format!("{} ({left} to go)", held.reason)
+                format!("{} ({left} to go)", blocker.reason)
             };
         }
-        let shown = if held.message.is_empty() { 1 } else { 2 };
+        let shown = if blocker.message.is_empty() { 1 } else { 2 };
         lines.extend(
-            held_lines(&held, now, columns, Colour::Off)
+            blocker_lines(&blocker, now, columns, Colour::Off)
                 .into_iter()
                 .take(shown),
         );
@@ -97,16 +101,16 @@ fn interceptors(snapshot: &Snapshot, now: Timestamp, columns: usize, colour: Col
     lines
 }
 
-fn heading(snapshot: &Snapshot, now: Timestamp, columns: usize, colour: Colour) -> String {
+fn heading(snapshot: &DrainSnapshot, now: Timestamp, columns: usize, colour: Colour) -> String {
     let age = ago(snapshot.since, now);
     let mut text = format!("{} ({}, created {age} ago)", snapshot.maintenance, snapshot.stage);
     if !snapshot.reason.is_empty() {
         text = format!("{text}: {}", snapshot.reason);
     }
-    colour.paint(Meaning::Heading, &cut(&text, columns))
+    colour.paint(TextStyle::Heading, &cut(&text, columns))
 }
 
-fn summary(snapshot: &Snapshot, history: &History, now: Timestamp) -> String {
+fn summary(snapshot: &DrainSnapshot, history: &ProgressHistory, now: Timestamp) -> String {
     let mut text = format!(
         "{} of {} drained, {} left",
         snapshot.drained_nodes,
@@ -121,16 +125,22 @@ fn summary(snapshot: &Snapshot, history: &History, now: Timestamp) -> String {
                 String::new()
             }
             Pace::SecondsLeft(left) => format!(", about {} to go", seconds(left)),
-            Pace::Standstill(stands) => format!(", unchanged for {}", seconds(stands)),
+            Pace::Stalled(stands) => format!(", unchanged for {}", seconds(stands)),
         };
         text.push_str(&pace);
     }
     text
 }
 
-fn nodes(snapshot: &Snapshot, history: &History, room: usize, columns: usize, colour: Colour) -> Vec<String> {
-    let shown = if snapshot.nodes.len() > room {
-        room.saturating_sub(1)
+fn nodes(
+    snapshot: &DrainSnapshot,
+    history: &ProgressHistory,
+    free_rows: usize,
+    columns: usize,
+    colour: Colour,
+) -> Vec<String> {
+    let shown = if snapshot.nodes.len() > free_rows {
+        free_rows.saturating_sub(1)
     } else {
         snapshot.nodes.len()
     };
@@ -163,9 +173,9 @@ fn nodes(snapshot: &Snapshot, history: &History, room: usize, columns: usize, co
 }
 
 fn node_line(
-    snapshot: &Snapshot,
+    snapshot: &DrainSnapshot,
     node: &NodeProgress,
-    history: &History,
+    history: &ProgressHistory,
     (widest_name, bar_width): (usize, usize),
     columns: usize,
     colour: Colour,
@@ -196,27 +206,27 @@ fn node_line(
     if node.left > 0 || peak == 0 {
         return line.trim_end().to_owned();
     }
-    colour.paint(Meaning::Good, line.trim_end())
+    colour.paint(TextStyle::Good, line.trim_end())
 }
 
-fn held_lines(held: &Held, now: Timestamp, columns: usize, colour: Colour) -> [String; 2] {
-    let what = match (held.pod.is_empty(), held.node.is_empty()) {
+fn blocker_lines(blocker: &DrainBlocker, now: Timestamp, columns: usize, colour: Colour) -> [String; 2] {
+    let what = match (blocker.pod.is_empty(), blocker.node.is_empty()) {
         (true, true) => String::new(),
-        (true, false) => format!(" on {}", held.node),
-        (false, true) => format!(" {}", held.pod),
-        (false, false) => format!(" {} on {}", held.pod, held.node),
+        (true, false) => format!(" on {}", blocker.node),
+        (false, true) => format!(" {}", blocker.pod),
+        (false, false) => format!(" {} on {}", blocker.pod, blocker.node),
     };
     let first = cut(
-        &format!("  {:>5} {}{what}", ago(held.since, now), held.reason),
+        &format!("  {:>5} {}{what}", ago(blocker.since, now), blocker.reason),
         columns,
     );
-    let colour = if is_routine(&held.reason) {
+    let colour = if is_routine(&blocker.reason) {
         Colour::Off
     } else {
         colour
     };
     [
-        colour.paint(Meaning::Bad, &first),
-        cut(&format!("      | {}", held.message), columns),
+        colour.paint(TextStyle::Bad, &first),
+        cut(&format!("      | {}", blocker.message), columns),
     ]
 }

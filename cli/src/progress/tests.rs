@@ -1,7 +1,7 @@
 use drydock_client::nodemaintenance::STATUS_ANNOTATION;
 use serde_json::json;
 
-use super::history::{History, Pace};
+use super::history::{Pace, ProgressHistory};
 use super::*;
 use crate::golden;
 use crate::terminal::Colour;
@@ -22,14 +22,14 @@ fn node(name: &str, left: usize) -> NodeProgress {
     }
 }
 
-fn snapshot(left: &[usize]) -> Snapshot {
+fn snapshot(left: &[usize]) -> DrainSnapshot {
     let nodes: Vec<NodeProgress> = left
         .iter()
         .enumerate()
         .map(|(index, left)| node(&format!("worker-{index:02}.eu-west-1.example.com"), *left))
         .collect();
     let drained = left.iter().filter(|left| **left == 0).count();
-    Snapshot {
+    DrainSnapshot {
         maintenance: "drain-pool-old".to_owned(),
         stage: Stage::Drain,
         reason: "replace the disks of the old pool before the end of the year".to_owned(),
@@ -57,8 +57,8 @@ fn snapshot(left: &[usize]) -> Snapshot {
     }
 }
 
-fn held(pod: &str, since: i64) -> Held {
-    Held {
+fn held(pod: &str, since: i64) -> DrainBlocker {
+    DrainBlocker {
         node: "worker-01.eu-west-1.example.com".to_owned(),
         pod: pod.to_owned(),
         reason: "Budget".to_owned(),
@@ -69,7 +69,13 @@ fn held(pod: &str, since: i64) -> Held {
 }
 
 #[track_caller]
-fn check_screen(name: &str, snapshot: &Snapshot, history: &History, now: Timestamp, rows: usize) {
+fn check_screen(
+    name: &str,
+    snapshot: &DrainSnapshot,
+    history: &ProgressHistory,
+    now: Timestamp,
+    rows: usize,
+) {
     let mut text = String::new();
     for columns in [80, 120] {
         let lines = screen::render(snapshot, history, now, (columns, rows), Colour::Off);
@@ -89,7 +95,7 @@ fn check_screen(name: &str, snapshot: &Snapshot, history: &History, now: Timesta
 
 #[test]
 fn screens_show_nodes_pods_blockers_and_pace() {
-    let mut history = History::default();
+    let mut history = ProgressHistory::default();
     history.add(&snapshot(&[8, 12, 3]), at(0));
     let mut later = snapshot(&[2, 9, 0]);
     later.blockers = vec![held("shop/database-0", -240), held("shop/database-1", -30)];
@@ -104,7 +110,7 @@ fn screens_show_nodes_pods_blockers_and_pace() {
 
 #[test]
 fn screens_fit_into_few_rows() {
-    let mut history = History::default();
+    let mut history = ProgressHistory::default();
     let mut many = snapshot(&[5; 40]);
     history.add(&many, at(0));
     many.blockers = (0..20)
@@ -121,7 +127,7 @@ fn screens_fit_into_few_rows() {
 
 #[test]
 fn one_look_shows_counts_without_bars() {
-    let mut history = History::default();
+    let mut history = ProgressHistory::default();
     let one = snapshot(&[3, 0]);
     history.add(&one, at(0));
     check_screen("one-look", &one, &history, at(0), 24);
@@ -129,7 +135,7 @@ fn one_look_shows_counts_without_bars() {
 
 #[test]
 fn colour_does_not_change_what_is_shown() {
-    let mut history = History::default();
+    let mut history = ProgressHistory::default();
     let mut one = snapshot(&[3, 0]);
     one.blockers = vec![held("shop/database-0", -10)];
     history.add(&one, at(0));
@@ -148,14 +154,14 @@ fn colour_does_not_change_what_is_shown() {
 
 #[test]
 fn pace_is_measured_over_the_last_minutes() {
-    let mut history = History::default();
+    let mut history = ProgressHistory::default();
     assert_eq!(history.pace(at(0)), Pace::Unknown);
     history.add(&snapshot(&[100]), at(0));
     assert_eq!(history.pace(at(1)), Pace::Unknown);
     history.add(&snapshot(&[90]), at(20));
     assert_eq!(history.pace(at(20)), Pace::SecondsLeft(180));
     assert_eq!(history.pace(at(70)), Pace::SecondsLeft(630), "it slows down");
-    assert_eq!(history.pace(at(80)), Pace::Standstill(60));
+    assert_eq!(history.pace(at(80)), Pace::Stalled(60));
     history.add(&snapshot(&[89]), at(1000));
     history.add(&snapshot(&[88]), at(1010));
     assert!(matches!(history.pace(at(1010)), Pace::SecondsLeft(_)));
@@ -244,7 +250,7 @@ fn snapshot_counts_pods_that_have_to_leave() {
         fixed,
         pod("far", "c", "Running"),
     ];
-    let snapshot = Snapshot::new(&maintenance, &nodes, &pods);
+    let snapshot = DrainSnapshot::new(&maintenance, &nodes, &pods);
     assert_eq!(snapshot.left(), 1);
     let names: Vec<_> = snapshot
         .nodes
@@ -273,7 +279,7 @@ fn maintenance_of_many_nodes_is_read_from_its_status() {
         },
     }))
     .unwrap();
-    let snapshot = Snapshot::from_status(&maintenance);
+    let snapshot = DrainSnapshot::from_status(&maintenance);
     assert_eq!(
         (snapshot.left(), snapshot.selected_nodes, snapshot.drained_nodes),
         (3, 5000, 4998)
@@ -282,7 +288,7 @@ fn maintenance_of_many_nodes_is_read_from_its_status() {
 }
 
 /// A maintenance that claims to be drained except for the server, and a pod on its node.
-fn claims_drained(is_cordoned: bool, metadata: &serde_json::Value) -> Snapshot {
+fn claims_drained(is_cordoned: bool, metadata: &serde_json::Value) -> DrainSnapshot {
     let unless = |key| json!({"matchExpressions": [{"key": key, "operator": "DoesNotExist"}]});
     let spec = json!({
         "stage": "Drain", "podSelector": unless("keep"), "escalation": {"ignoreTerminatingAfterSeconds": 60},
@@ -295,7 +301,7 @@ fn claims_drained(is_cordoned: bool, metadata: &serde_json::Value) -> Snapshot {
     }});
     let node = json!({"metadata": {"name": "a"}, "spec": {"unschedulable": is_cordoned}});
     let pod = json!({"metadata": metadata, "spec": {"nodeName": "a"}});
-    Snapshot::new(
+    DrainSnapshot::new(
         &serde_json::from_value(maintenance).unwrap(),
         &[serde_json::from_value(node).unwrap()],
         &[serde_json::from_value(pod).unwrap()],
@@ -333,14 +339,20 @@ fn drained_is_not_believed_when_no_node_is_selected_any_more() {
         "conditions": [{"type": "Drained", "status": "True", "reason": "", "message": "", "lastTransitionTime": at(0)}],
     }});
     let maintenance = serde_json::from_value(maintenance).unwrap();
-    assert!(Snapshot::from_status(&maintenance).is_drained);
-    assert!(!Snapshot::new(&maintenance, &[], &[]).is_drained);
+    assert!(DrainSnapshot::from_status(&maintenance).is_drained);
+    assert!(!DrainSnapshot::new(&maintenance, &[], &[]).is_drained);
 }
 
 #[test]
 fn an_own_pod_is_named_once_and_not_as_a_blocker() {
     let snapshot = claims_drained(true, &json!({"namespace": "system", "name": "server"}));
-    let screen = screen::render(&snapshot, &History::default(), at(0), (80, 24), Colour::Off);
+    let screen = screen::render(
+        &snapshot,
+        &ProgressHistory::default(),
+        at(0),
+        (80, 24),
+        Colour::Off,
+    );
     for text in [screen.join(" "), lines::changes(None, &snapshot).join(" ")] {
         assert!(
             text.contains("system/server stays on a (OwnPod)") && text.contains("reboot"),
@@ -361,7 +373,7 @@ fn a_full_list_of_blockers_need_not_name_every_own_pod() {
         }});
         let record = json!({"hasOwnPods": has_own_pods}).to_string();
         let node = json!({"metadata": {"name": "a", "annotations": {STATUS_ANNOTATION: record}}, "spec": {"unschedulable": true}});
-        let snapshot = Snapshot::new(
+        let snapshot = DrainSnapshot::new(
             &serde_json::from_value(maintenance).unwrap(),
             &[serde_json::from_value(node).unwrap()],
             &[serde_json::from_value(json!({"spec": {"nodeName": "a"}})).unwrap()],
@@ -380,7 +392,7 @@ fn a_drain_is_given_up_with_more_released_nodes_than_blockers() {
         }});
         let maintenance = serde_json::from_value(maintenance).unwrap();
         assert_eq!(
-            Snapshot::from_status(&maintenance).is_given_up(&maintenance),
+            DrainSnapshot::from_status(&maintenance).is_given_up(&maintenance),
             expected,
             "{listed} {active}"
         );
@@ -412,7 +424,7 @@ fn only_an_uncordoned_node_of_an_ended_maintenance_is_back_in_service() {
         one.nodes[0].is_cordoned = is_cordoned;
         for shown in [
             lines::changes(None, &one),
-            screen::render(&one, &History::default(), at(0), (120, 24), Colour::Off),
+            screen::render(&one, &ProgressHistory::default(), at(0), (120, 24), Colour::Off),
         ] {
             assert_eq!(shown.concat().contains("back in service"), is_back, "{shown:?}");
         }
@@ -421,7 +433,7 @@ fn only_an_uncordoned_node_of_an_ended_maintenance_is_back_in_service() {
 
 #[test]
 fn an_active_interceptor_is_shown_instead_of_an_estimate() {
-    let mut history = History::default();
+    let mut history = ProgressHistory::default();
     history.add(&snapshot(&[4]), at(0));
     let before = snapshot(&[2]);
     history.add(&before, at(30));
@@ -432,7 +444,7 @@ fn an_active_interceptor_is_shown_instead_of_an_estimate() {
         "interceptors": [{"name": "a.example.com", "message": "copying\n12 GiB", "expectedFinishTime": at(2370)}],
     }});
     let mut after = before.clone();
-    after.intercepted.extend(Intercepted::of(
+    after.intercepted.extend(ActiveInterceptor::of(
         &Pod::default(),
         &serde_json::from_value(request).unwrap(),
     ));
@@ -460,8 +472,15 @@ fn an_active_interceptor_is_shown_instead_of_an_estimate() {
 fn a_pdb_bypass_is_shown_during_the_drain() {
     for (stage, is_shown) in [("Drain", true), ("Complete", false)] {
         let object = json!({"spec": {"stage": stage, "escalation": {"ignoreBudgetsAfterSeconds": 30}}});
-        let snapshot = Snapshot::from_status(&serde_json::from_value(object).unwrap());
-        let text = screen::render(&snapshot, &History::default(), at(0), (80, 24), Colour::Off).join(" ");
+        let snapshot = DrainSnapshot::from_status(&serde_json::from_value(object).unwrap());
+        let text = screen::render(
+            &snapshot,
+            &ProgressHistory::default(),
+            at(0),
+            (80, 24),
+            Colour::Off,
+        )
+        .join(" ");
         assert_eq!(
             text.contains("From 30s after the drain's start"),
             is_shown,
@@ -473,9 +492,10 @@ fn a_pdb_bypass_is_shown_during_the_drain() {
 #[test]
 fn a_wait_names_terminating_pods_and_a_change_of_the_leader() {
     let before = snapshot(&[2]);
-    let mut after = before
-        .clone()
-        .with_controller(&NodeMaintenance::default(), &Liveness::Handover, at(0));
+    let mut after =
+        before
+            .clone()
+            .with_controller(&NodeMaintenance::default(), &ControllerLiveness::Handover, at(0));
     after.nodes[0].terminating = 1;
     let changed = lines::changes(Some(&before), &after);
     assert!(changed[0].ends_with("2 pods left, 1 terminating"), "{changed:?}");
@@ -489,7 +509,10 @@ fn an_interceptor_that_has_completed_is_not_waited_for() {
         let report = serde_json::json!({"name": "a.example.com", "completionTime": completed});
         let status = serde_json::json!({"activeInterceptors": ["a.example.com"], "interceptors": [report]});
         let request = serde_json::from_value(serde_json::json!({"status": status})).unwrap();
-        assert_eq!(Intercepted::of(&Pod::default(), &request).is_some(), is_awaited);
+        assert_eq!(
+            ActiveInterceptor::of(&Pod::default(), &request).is_some(),
+            is_awaited
+        );
     }
 }
 
@@ -508,7 +531,7 @@ fn an_eviction_is_waited_for_only_while_it_is_postponed() {
     ] {
         let status = serde_json::json!({"activeInterceptors": [name], "interceptors": [{"name": name, "message": message}]});
         let request = serde_json::from_value(serde_json::json!({"status": status})).unwrap();
-        assert_eq!(Intercepted::of(&pod, &request).is_some(), is_awaited);
+        assert_eq!(ActiveInterceptor::of(&pod, &request).is_some(), is_awaited);
     }
 }
 
@@ -531,14 +554,14 @@ fn a_line_says_once_what_a_pod_waits_for() {
         ("BusyPod", "It is at work.", "a/b: BusyPod: It is at work."),
     ] {
         let mut after = before.clone();
-        let held = Held {
+        let held = DrainBlocker {
             reason: reason.to_owned(),
             message: message.to_owned(),
             ..held("a/b", 0)
         };
         match Reason::parse(reason) {
             Some(_) => after.blockers.push(held),
-            None => after.intercepted.push(Intercepted {
+            None => after.intercepted.push(ActiveInterceptor {
                 held,
                 expected_finish: None,
             }),
@@ -551,12 +574,12 @@ fn a_line_says_once_what_a_pod_waits_for() {
 fn a_message_that_grows_or_becomes_a_blocker_is_not_repeated() {
     let saying = |message: &str| {
         let mut one = snapshot(&[1]);
-        let held = Held {
+        let held = DrainBlocker {
             reason: "deployment.apps.k8s.io".to_owned(),
             message: message.to_owned(),
             ..held("a/b", 0)
         };
-        one.intercepted.push(Intercepted {
+        one.intercepted.push(ActiveInterceptor {
             held,
             expected_finish: None,
         });
@@ -575,10 +598,17 @@ fn a_message_that_grows_or_becomes_a_blocker_is_not_repeated() {
 #[test]
 fn healthy_waits_are_not_called_blockers() {
     let mut snapshot = snapshot(&[1]);
-    snapshot.blockers.push(Held {
+    snapshot.blockers.push(DrainBlocker {
         reason: "BusyPod".to_owned(),
         ..held("ci/build", 0)
     });
-    let text = screen::render(&snapshot, &History::default(), at(0), (80, 24), Colour::Off).concat();
+    let text = screen::render(
+        &snapshot,
+        &ProgressHistory::default(),
+        at(0),
+        (80, 24),
+        Colour::Off,
+    )
+    .concat();
     assert!(text.contains("ci/build") && !text.contains("Blockers"), "{text}");
 }

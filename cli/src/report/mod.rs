@@ -15,11 +15,11 @@ use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 
 /// How late a recorder may be with its heartbeat.
-const GRACE: SignedDuration = SignedDuration::from_secs(30);
+const HEARTBEAT_GRACE: SignedDuration = SignedDuration::from_secs(30);
 
 /// The node, maintenance or rollout that a report is limited to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Subject {
+pub(crate) enum ReportSubject {
     Node(String),
     Maintenance(String),
     Rollout(String),
@@ -27,7 +27,7 @@ pub(crate) enum Subject {
     Named(String),
 }
 
-impl Subject {
+impl ReportSubject {
     pub(crate) fn name(&self) -> &str {
         match self {
             Self::Node(name) | Self::Maintenance(name) | Self::Rollout(name) | Self::Named(name) => name,
@@ -49,15 +49,15 @@ impl Subject {
 
 /// What a report covers.
 #[derive(Debug, Clone)]
-pub(crate) struct Scope {
+pub(crate) struct ReportScope {
     pub(crate) since: Timestamp,
-    pub(crate) subject: Option<Subject>,
+    pub(crate) subject: Option<ReportSubject>,
     pub(crate) namespace: Option<String>,
 }
 
 /// The history, as read from the cluster.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct HistoryReading {
     pub(crate) history: History,
     /// Whether the Lease of the controller's history recorder has expired.
     pub(crate) is_abandoned: bool,
@@ -91,16 +91,16 @@ pub(crate) struct Report {
     #[serde(skip)]
     now: Timestamp,
     #[serde(skip)]
-    subject: Option<Subject>,
+    subject: Option<ReportSubject>,
     #[serde(skip_serializing_if = "Option::is_none")]
     namespace: Option<String>,
     /// The drains, which are not filtered by namespace.
     pub(crate) drains: Vec<NodeRow>,
     /// How many workloads had each effect as their worst. For one namespace, only the harmed ones.
     workloads: BTreeMap<WorkloadEffect, usize>,
-    pub(crate) down: Vec<Row>,
-    pub(crate) interrupted: Vec<Row>,
-    pub(crate) degraded: Vec<Row>,
+    pub(crate) down: Vec<DisruptionRow>,
+    pub(crate) interrupted: Vec<DisruptionRow>,
+    pub(crate) degraded: Vec<DisruptionRow>,
     /// Workloads without a pod, which their owners may have removed.
     unconfirmed: Vec<WorkloadRef>,
     not_observed: Vec<RecordingGap>,
@@ -109,7 +109,7 @@ pub(crate) struct Report {
     history_begins: Option<Timestamp>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     was_corrupted: bool,
-    cut: Cut,
+    cut: SizeLimitLoss,
     #[serde(skip_serializing_if = "Option::is_none")]
     store_loss: Option<StoreLoss>,
 }
@@ -117,7 +117,7 @@ pub(crate) struct Report {
 /// What the history has lost to its size limit.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Cut {
+struct SizeLimitLoss {
     /// How many disruptions are still counted, but have lost their details.
     harms: usize,
     /// Some of their namespaces.
@@ -152,7 +152,7 @@ pub(crate) struct NodeRow {
 
 /// One disruption of a workload.
 #[derive(Debug, Serialize)]
-pub(crate) struct Row {
+pub(crate) struct DisruptionRow {
     #[serde(flatten)]
     pub(crate) workload: WorkloadRef,
     pub(crate) pod: String,
@@ -177,7 +177,7 @@ fn seconds(from: Timestamp, until: Timestamp) -> u64 {
     u64::try_from((milliseconds + 500) / 1000).unwrap_or_default()
 }
 
-impl Row {
+impl DisruptionRow {
     fn new(drain: &DrainRecord, harm: &Harm, now: Timestamp) -> Self {
         Self {
             workload: harm.workload.clone(),
@@ -200,7 +200,7 @@ impl Row {
     }
 }
 
-impl Reading {
+impl HistoryReading {
     /// Whether nothing is being recorded.
     pub(crate) fn has_stopped(&self) -> bool {
         self.open_gap().is_some()
@@ -209,13 +209,13 @@ impl Reading {
     /// The time since the recorder has stopped.
     fn open_gap(&self) -> Option<RecordingGap> {
         let (from, until) = (self.history.observed_until, self.now);
-        let has_stopped = self.is_abandoned || until.duration_since(from) > HEARTBEAT + GRACE;
+        let has_stopped = self.is_abandoned || until.duration_since(from) > HEARTBEAT + HEARTBEAT_GRACE;
         (has_stopped && from < until).then_some(RecordingGap { from, until })
     }
 }
 
 impl Report {
-    pub(crate) fn new(reading: &Reading, scope: &Scope) -> Self {
+    pub(crate) fn new(reading: &HistoryReading, scope: &ReportScope) -> Self {
         let (history, now, open_gap) = (&reading.history, reading.now, reading.open_gap());
         let known_until = open_gap.map_or(now, |gap| gap.from);
         let is_meant = |drain: &&DrainRecord| {
@@ -236,7 +236,7 @@ impl Report {
         let rows = |effect| {
             let harms = harms.iter().filter(|(_, harm)| harm.effect == effect);
             let mut rows: Vec<_> = harms
-                .map(|(drain, harm)| Row::new(drain, harm, known_until))
+                .map(|(drain, harm)| DisruptionRow::new(drain, harm, known_until))
                 .collect();
             rows.sort_by_key(|row| (!row.is_still_down(), Reverse(row.seconds), row.since));
             rows
@@ -257,7 +257,7 @@ impl Report {
             is_stale: open_gap.is_some(),
             is_behind: reading.is_behind && open_gap.is_none(),
             departed: count(counted, &direct).values().sum(),
-            operated: operated(&drains, scope.namespace.as_deref()),
+            operated: operator_managed_workloads(&drains, scope.namespace.as_deref()),
             now,
             subject: scope.subject.clone(),
             namespace: scope.namespace.clone(),
@@ -272,7 +272,7 @@ impl Report {
             not_observed: gaps.filter(|gap| gap.until >= scope.since).collect(),
             history_begins: Some(history.since).filter(|since| *since > scope.since),
             was_corrupted: history.replaces_corrupted && history.since > scope.since,
-            cut: Cut::of(history, &drains, scope.since),
+            cut: SizeLimitLoss::of(history, &drains, scope.since),
             store_loss: history
                 .inventory
                 .loss
@@ -280,23 +280,23 @@ impl Report {
                 .filter(|loss| loss.at >= scope.since || !loss.missing.is_empty()),
             drains: drains.into_iter().map(NodeRow::new).collect(),
         };
-        report.is_complete = report.history_begins.is_none() && !report.has_holes();
+        report.is_complete = report.history_begins.is_none() && !report.may_miss_disruptions();
         report
     }
 
     /// Whether a disruption may be missing from the period that the history covers.
-    fn has_holes(&self) -> bool {
+    fn may_miss_disruptions(&self) -> bool {
         let is_cut = self.cut.harms > 0 || self.cut.drains_until.is_some();
         is_cut || self.is_behind || !self.not_observed.is_empty() || !self.unconfirmed.is_empty()
     }
 
     /// Every disruption: down, interrupted and degraded.
-    pub(crate) fn rows(&self) -> impl Iterator<Item = &Row> {
+    pub(crate) fn rows(&self) -> impl Iterator<Item = &DisruptionRow> {
         self.down.iter().chain(&self.interrupted).chain(&self.degraded)
     }
 }
 
-fn operated(drains: &[&DrainRecord], namespace: Option<&str>) -> Option<Vec<String>> {
+fn operator_managed_workloads(drains: &[&DrainRecord], namespace: Option<&str>) -> Option<Vec<String>> {
     let is_meant = |name: &&String| namespace.is_none() || name.split('/').next() == namespace;
     let names: BTreeSet<_> = drains
         .iter()
@@ -323,7 +323,7 @@ fn count(drains: &[&DrainRecord], harms: &[(&DrainRecord, &Harm)]) -> BTreeMap<W
     counts
 }
 
-impl Cut {
+impl SizeLimitLoss {
     fn of(history: &History, drains: &[&DrainRecord], since: Timestamp) -> Self {
         let tallies = || drains.iter().flat_map(|drain| drain.all_tallies());
         let harms = tallies()

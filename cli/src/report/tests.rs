@@ -55,7 +55,7 @@ fn down(history: &mut History, mut departure: PodDeparture, seconds: Option<i64>
     );
 }
 
-fn upgrade() -> Reading {
+fn upgrade() -> HistoryReading {
     let mut history = History::beginning(at(-5000));
     let with = |hook, outcome: Outcome| PodOutcome {
         hook,
@@ -105,7 +105,7 @@ fn upgrade() -> Reading {
     for drain in &mut history.drains {
         drain.is_unfinished = false;
     }
-    Reading {
+    HistoryReading {
         history,
         is_abandoned: false,
         is_behind: false,
@@ -113,15 +113,15 @@ fn upgrade() -> Reading {
     }
 }
 
-fn last_day() -> Scope {
-    Scope {
+fn last_day() -> ReportScope {
+    ReportScope {
         since: at(70 - 24 * 60),
         subject: None,
         namespace: None,
     }
 }
 
-fn brief(reading: &Reading, scope: &Scope) -> String {
+fn brief(reading: &HistoryReading, scope: &ReportScope) -> String {
     text::render(&Report::new(reading, scope), false, 120, Colour::Off)
 }
 
@@ -138,15 +138,15 @@ fn an_upgrade_in_each_format() {
 
 #[test]
 fn a_name_or_a_namespace_narrows_it() {
-    let named = |name: &str| Some(Subject::Named(name.to_owned()));
+    let named = |name: &str| Some(ReportSubject::Named(name.to_owned()));
     for (subject, namespace, expected) in [
         (named("node-3"), None, &["db", "api"][..]),
         (named("kernel"), None, &["serve", "batch"]),
         (named("kernel-7"), None, &["serve", "batch"]),
-        (Some(Subject::Node("kernel".to_owned())), None, &[]),
+        (Some(ReportSubject::Node("kernel".to_owned())), None, &[]),
         (None, Some("ci".to_owned()), &["build-17"]),
     ] {
-        let scope = Scope {
+        let scope = ReportScope {
             subject,
             namespace,
             ..last_day()
@@ -158,14 +158,14 @@ fn a_name_or_a_namespace_narrows_it() {
         );
     }
     // What is still down is reported however long ago its pod left.
-    let last_minute = Scope {
+    let last_minute = ReportScope {
         since: at(69),
         ..last_day()
     };
     assert_eq!(Report::new(&upgrade(), &last_minute).down.len(), 1);
 }
 
-fn quiet() -> Reading {
+fn quiet() -> HistoryReading {
     let mut reading = upgrade();
     for drain in &mut reading.history.drains {
         drain.harms.clear();
@@ -176,7 +176,7 @@ fn quiet() -> Reading {
 #[test]
 fn it_never_says_that_nothing_was_down_in_a_time_that_it_did_not_see() {
     assert!(brief(&quiet(), &last_day()).contains("no workload was down"));
-    let changes: [fn(&mut Reading); 3] = [
+    let changes: [fn(&mut HistoryReading); 3] = [
         |reading| {
             reading.history.gaps.push(RecordingGap {
                 from: at(10),
@@ -190,8 +190,8 @@ fn it_never_says_that_nothing_was_down_in_a_time_that_it_did_not_see() {
         let mut reading = quiet();
         change(&mut reading);
         // The first recorded node of this rollout comes long after the gap, which may hide an earlier one.
-        for subject in [None, Some(Subject::Rollout("kernel".to_owned()))] {
-            let scope = Scope {
+        for subject in [None, Some(ReportSubject::Rollout("kernel".to_owned()))] {
+            let scope = ReportScope {
                 subject,
                 ..last_day()
             };
@@ -249,8 +249,8 @@ fn a_drain_that_has_moved_no_pod_does_not_read_as_an_empty_node() {
 fn a_node_is_drained_only_once_it_is_empty() {
     let mut reading = upgrade();
     reading.history.drains[3].is_unfinished = true;
-    let own = Scope {
-        subject: Some(Subject::Node("node-7".to_owned())),
+    let own = ReportScope {
+        subject: Some(ReportSubject::Node("node-7".to_owned())),
         ..last_day()
     };
     for (scope, words) in [
@@ -334,7 +334,7 @@ fn another_drain_is_advised_only_until_the_node_is_drained() {
 
 #[test]
 fn without_a_recorder_nothing_is_still_down() {
-    let reading = Reading {
+    let reading = HistoryReading {
         now: at(600),
         ..upgrade()
     };
@@ -448,7 +448,7 @@ fn it_says_that_it_cannot_see_the_leader_of_an_operators_workload() {
         (Some("ci"), true, [true, false]),
     ] {
         reading.history.drains[1].has_more_operated = is_cut;
-        let scope = Scope {
+        let scope = ReportScope {
             namespace: namespace.map(str::to_owned),
             ..last_day()
         };

@@ -8,17 +8,17 @@ use drydock_drain::times;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::{NodeRow, Report, Row, seconds};
+use super::{DisruptionRow, NodeRow, Report, seconds};
 use crate::output::{abridged, counted};
 use crate::table::table;
-use crate::terminal::{Colour, Meaning, printable, wrap};
+use crate::terminal::{Colour, TextStyle, printable, wrap};
 
 /// How many gaps a brief report lists.
-const GAPS: usize = 3;
+const MAX_GAPS: usize = 3;
 /// How many drains that the eviction bridge has delayed are described in a brief report.
-const STOPS: usize = 2;
+const MAX_DELAYED_DRAINS: usize = 2;
 /// How many drainers the heading names.
-const DRAINERS: usize = 4;
+const MAX_DRAINERS: usize = 4;
 /// The least width of a cause that stands next to its workload.
 const CAUSE_COLUMNS: usize = 40;
 
@@ -84,7 +84,7 @@ impl Report {
         by.sort_unstable();
         // Counts would not add up if two drainers have had the same node.
         let has_counts = by.len() > 1 && by.iter().map(|(count, _)| count.0).sum::<usize>() == nodes;
-        let busiest = by.iter().take(DRAINERS).map(|(count, name)| {
+        let busiest = by.iter().take(MAX_DRAINERS).map(|(count, name)| {
             if has_counts {
                 format!("{name} ({})", count.0)
             } else {
@@ -92,7 +92,7 @@ impl Report {
             }
         });
         let mut names: Vec<_> = busiest.collect();
-        names.extend((by.len() > DRAINERS).then(|| "others".to_owned()));
+        names.extend((by.len() > MAX_DRAINERS).then(|| "others".to_owned()));
         let last = names.pop().unwrap_or_default();
         let and = if names.is_empty() { "" } else { " and " };
         let (all, by) = (counted(nodes, "node"), format!("{}{and}{last}", names.join(", ")));
@@ -186,11 +186,15 @@ impl Report {
         if self.drains.is_empty() {
             return format!("{period}: no drain is recorded.");
         }
-        format!("{period}: {} {}", self.nodes(), self.pods(self.has_holes()))
+        format!(
+            "{period}: {} {}",
+            self.nodes(),
+            self.pods(self.may_miss_disruptions())
+        )
     }
 
-    fn cells(&self, row: &Row, is_wide: bool) -> Cells {
-        let Row {
+    fn cells(&self, row: &DisruptionRow, is_wide: bool) -> Cells {
+        let DisruptionRow {
             workload,
             pod,
             outcome,
@@ -226,7 +230,7 @@ impl Report {
             ("Interrupted", &self.interrupted),
             ("Short of a replica", &self.degraded),
         ];
-        let section = |((title, rows), limit): ((&'static str, &Vec<Row>), usize)| {
+        let section = |((title, rows), limit): ((&'static str, &Vec<DisruptionRow>), usize)| {
             let (mut of_workload, mut of_namespace) = (BTreeMap::new(), BTreeMap::new());
             let ranked = rows.iter().enumerate().map(|(index, row)| {
                 let repeat = occurrence(&mut of_workload, &row.workload);
@@ -319,7 +323,7 @@ impl Report {
                 let names = such_as(",", names);
                 format!("The report cannot see a change of leader in an operator's workload{names}. Writes may have failed while pods were ready.")
             }),
-            self.gaps(if is_wide { usize::MAX } else { GAPS }),
+            self.gaps(if is_wide { usize::MAX } else { MAX_GAPS }),
             self.was_corrupted.then(|| "The earlier history was corrupted, so older drains are missing.".to_owned()),
             (cut.harms > 0).then(|| {
                 let (harms, namespaces) = (counted(cut.harms, "harmed workload"), such_as(" in namespaces", &cut.namespaces));
@@ -329,7 +333,7 @@ impl Report {
                 .then(|| "The history has dropped details to save space, so a workload may be counted once for each node.".to_owned()),
             cut.drains_until.map(|at| format!("The history is full, and has lost drains up to {}.", time(at))),
         ];
-        let stops = self.stops(if is_wide { usize::MAX } else { STOPS });
+        let stops = self.stops(if is_wide { usize::MAX } else { MAX_DELAYED_DRAINS });
         stops.into_iter().chain(notes.into_iter().flatten()).collect()
     }
 
@@ -345,7 +349,7 @@ impl Report {
     }
 
     /// One sentence on a disruption.
-    pub(crate) fn sentence(&self, row: &Row) -> String {
+    pub(crate) fn sentence(&self, row: &DisruptionRow) -> String {
         let Cells {
             workload,
             length,
@@ -454,15 +458,15 @@ pub(crate) fn render(report: &Report, is_wide: bool, columns: usize, colour: Col
     };
     let sections = summary.sections.iter().flat_map(|section| {
         let meaning = if section.title == "Down" {
-            Meaning::Bad
+            TextStyle::Bad
         } else {
-            Meaning::Warning
+            TextStyle::Warning
         };
         std::iter::once(colour.paint(meaning, section.title)).chain(section.lines(columns))
     });
     let notes = wrapped(&summary.notes)
         .into_iter()
-        .map(|line| colour.paint(Meaning::Warning, &line));
+        .map(|line| colour.paint(TextStyle::Warning, &line));
     let blocks = [
         wrap(&summary.heading, columns),
         sections.collect(),

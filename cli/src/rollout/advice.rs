@@ -18,7 +18,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 
-use super::progress::{Progress, State};
+use super::progress::{RolloutProgress, RolloutState};
 use super::settings::{kubectl_arguments, uses_exec};
 use crate::same_cluster::SameCluster;
 use crate::terminal::{printable, quoted};
@@ -29,9 +29,9 @@ const MOST_NODES: usize = 3;
 
 /// What `explain` and the web page show.
 #[derive(Serialize)]
-pub(crate) struct Explained {
+pub(crate) struct RolloutExplanation {
     #[serde(flatten)]
-    pub(crate) progress: Progress,
+    pub(crate) progress: RolloutProgress,
     /// What an idle rollout waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     awaited: Option<String>,
@@ -40,7 +40,7 @@ pub(crate) struct Explained {
 
 /// The nodes that advice can offer to skip. Empty if the nodes are not known.
 #[derive(Default)]
-pub(crate) struct Skippable {
+pub(crate) struct SkippableNodes {
     /// The pending node that is next.
     pub(crate) next: Option<String>,
     /// The nodes that use up the rollout's own limit, although nobody works on them.
@@ -52,7 +52,7 @@ pub(crate) struct Skippable {
     pub(crate) unmatched: BTreeMap<String, String>,
 }
 
-impl Skippable {
+impl SkippableNodes {
     pub(crate) fn of(
         rollout: &NodeRollout,
         nodes: &[&Node],
@@ -78,11 +78,11 @@ impl Skippable {
     }
 }
 
-impl Explained {
+impl RolloutExplanation {
     pub(crate) fn new(
         rollout: &NodeRollout,
-        progress: Progress,
-        skippable: &Skippable,
+        progress: RolloutProgress,
+        skippable: &SkippableNodes,
         same_cluster: &SameCluster,
         now: Timestamp,
     ) -> Self {
@@ -100,11 +100,11 @@ impl Explained {
 
 pub(crate) fn advise(
     rollout: &NodeRollout,
-    progress: &Progress,
-    skippable: &Skippable,
+    progress: &RolloutProgress,
+    skippable: &SkippableNodes,
     now: Timestamp,
 ) -> Vec<Advice> {
-    let adviser = Adviser {
+    let adviser = RolloutAdviser {
         rollout,
         progress,
         skippable,
@@ -115,11 +115,11 @@ pub(crate) fn advise(
         let found = hint(CONTROLLER_DOWN, &progress.name);
         return Vec::from_iter(found.map(Advice::from));
     }
-    if reason == Some(BlockedReason::Restored.as_str()) && progress.state != State::Canceling {
+    if reason == Some(BlockedReason::Restored.as_str()) && progress.state != RolloutState::Canceling {
         return adviser.restored();
     }
     let mut advice = Vec::new();
-    if progress.state != State::Canceling {
+    if progress.state != RolloutState::Canceling {
         advice.extend(adviser.failed());
         advice.extend(
             reason
@@ -227,14 +227,14 @@ impl<'a> Details<'a> {
     }
 }
 
-struct Adviser<'a> {
+struct RolloutAdviser<'a> {
     rollout: &'a NodeRollout,
-    progress: &'a Progress,
-    skippable: &'a Skippable,
+    progress: &'a RolloutProgress,
+    skippable: &'a SkippableNodes,
     now: Timestamp,
 }
 
-impl Adviser<'_> {
+impl RolloutAdviser<'_> {
     fn blocked(&self, reason: &BlockedReason) -> Vec<Advice> {
         let mut advice = match reason {
             BlockedReason::Paused => {
@@ -312,7 +312,7 @@ impl Adviser<'_> {
         Some(with_command(
             format!(
                 "Or continue without {node}, and skip that node's action{}:",
-                self.how_long()
+                self.undo_skip_hint()
             ),
             self.on_node("skip", node),
         ))
@@ -482,7 +482,7 @@ impl Adviser<'_> {
                 advice.push(with_command(
                     format!(
                         "Or continue without that check, and skip the name {name}{}:",
-                        self.how_long()
+                        self.undo_skip_hint()
                     ),
                     self.on_node("skip", name),
                 ));
@@ -494,7 +494,7 @@ impl Adviser<'_> {
                 self.on_node("retry", name),
             ));
             advice.push(with_command(
-                format!("Or leave {name} as it is{}, and continue:", self.how_long()),
+                format!("Or leave {name} as it is{}, and continue:", self.undo_skip_hint()),
                 self.on_node("skip", name),
             ));
         }
@@ -568,7 +568,7 @@ impl Adviser<'_> {
     }
 
     /// How to undo a skip.
-    fn how_long(&self) -> &'static str {
+    fn undo_skip_hint(&self) -> &'static str {
         if self.rollout.spec.continuous == Some(true) {
             " (a skip lasts until you edit spec.skippedNodes)"
         } else {

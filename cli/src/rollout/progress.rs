@@ -12,13 +12,13 @@ use kube::ResourceExt as _;
 use serde::Serialize;
 
 use super::settings::{Setting, TRIGGER, settings};
-use crate::controller::{CONTROLLER_DOWN, Liveness};
+use crate::controller::{CONTROLLER_DOWN, ControllerLiveness};
 use crate::output::abridged;
 use crate::restored::is_restored;
 
-/// A rollout's state, the most urgent first. The JSON output uses these names; people see [`Progress::display_state`].
+/// A rollout's state, the most urgent first. The JSON output uses these names; people see [`RolloutProgress::display_state`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(crate) enum State {
+pub(crate) enum RolloutState {
     /// Nodes have failed, and nothing happens until they are retried or skipped.
     Stopped,
     /// A drain is blocked, or the controller is down.
@@ -35,9 +35,9 @@ pub(crate) enum State {
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Progress {
+pub(crate) struct RolloutProgress {
     pub(crate) name: String,
-    pub(crate) state: State,
+    pub(crate) state: RolloutState,
     /// The state as `kubectl get noderollouts` shows it.
     pub(crate) display_state: String,
     pub(crate) reason: String,
@@ -55,7 +55,7 @@ pub(crate) struct Progress {
     pub(crate) settings: Vec<Setting>,
 }
 
-impl Progress {
+impl RolloutProgress {
     pub(crate) fn of(rollout: &NodeRollout) -> Self {
         let status = rollout.status.clone().unwrap_or_default();
         let mut nodes = status.nodes;
@@ -85,17 +85,17 @@ impl Progress {
     pub(crate) fn with_controller(
         mut self,
         rollout: &NodeRollout,
-        controller: &Liveness,
+        controller: &ControllerLiveness,
         now: Timestamp,
     ) -> Self {
         let is_seen = rollout
             .status
             .iter()
             .any(|status| status.observed_generation.is_some());
-        if self.state != State::Complete
+        if self.state != RolloutState::Complete
             && let Some(why) = controller.problem(self.since.filter(|_| !is_seen), now)
         {
-            self.state = State::Blocked;
+            self.state = RolloutState::Blocked;
             self.display_state = format!("{BLOCKED}({CONTROLLER_DOWN})");
             self.blocked = Some(Blocked {
                 reason: CONTROLLER_DOWN.to_owned(),
@@ -113,7 +113,7 @@ impl Progress {
 
     /// What an idle rollout waits for, unless it is blocked.
     pub(super) fn awaited(&self) -> Option<String> {
-        (self.state == State::Idle && self.blocked.is_none()).then(|| {
+        (self.state == RolloutState::Idle && self.blocked.is_none()).then(|| {
             self.trigger().map_or_else(
                 || "a new node".to_owned(),
                 |trigger| format!("the trigger {trigger}"),
@@ -122,7 +122,7 @@ impl Progress {
     }
 
     /// Names the nodes that their action did not cure, if there are any.
-    pub(super) fn uncured(&self) -> Option<String> {
+    pub(super) fn describe_still_triggered(&self) -> Option<String> {
         let names = &self.still_triggered_nodes;
         (!names.is_empty()).then(|| format!("{} still triggered after the action", abridged(names)))
     }
@@ -132,12 +132,12 @@ impl Progress {
     }
 }
 
-fn holding<'a>(rollout: &'a NodeRollout, type_: &str) -> Option<&'a Condition> {
+fn true_condition<'a>(rollout: &'a NodeRollout, type_: &str) -> Option<&'a Condition> {
     condition(rollout, type_).filter(|one| one.status == "True")
 }
 
 fn blocked(rollout: &NodeRollout) -> Option<Blocked> {
-    let reported = holding(rollout, BLOCKED).map(|one| Blocked {
+    let reported = true_condition(rollout, BLOCKED).map(|one| Blocked {
         reason: one.reason.clone(),
         since: Some(one.last_transition_time.0),
         message: one.message.clone(),
@@ -163,7 +163,7 @@ fn display_state(rollout: &NodeRollout, blocked: Option<&Blocked>) -> String {
     let name = match blocked {
         _ if rollout.metadata.deletion_timestamp.is_some() => "Terminating",
         _ if is_complete(rollout) => COMPLETE,
-        _ if holding(rollout, FAILED).is_some() => FAILED,
+        _ if true_condition(rollout, FAILED).is_some() => FAILED,
         _ if rollout.spec.paused == Some(true) => "Paused",
         Some(blocked) => return format!("{BLOCKED}({})", blocked.reason),
         None if is_seen => "Running",
@@ -172,27 +172,27 @@ fn display_state(rollout: &NodeRollout, blocked: Option<&Blocked>) -> String {
     name.to_owned()
 }
 
-fn state(rollout: &NodeRollout) -> State {
+fn state(rollout: &NodeRollout) -> RolloutState {
     let status = rollout.status.as_ref();
     let is_current = status.and_then(|status| status.observed_generation) >= rollout.metadata.generation;
     let is_active = entries(rollout).iter().any(|node| node.phase != Phase::Failed);
-    let reason = holding(rollout, BLOCKED).map(|one| BlockedReason::from(one.reason.as_str()));
+    let reason = true_condition(rollout, BLOCKED).map(|one| BlockedReason::from(one.reason.as_str()));
     match reason {
-        _ if rollout.metadata.deletion_timestamp.is_some() => State::Canceling,
-        _ if is_complete(rollout) => State::Complete,
-        _ if is_restored(rollout) => State::Waiting,
-        _ if is_current && !is_active && waits_for_decision(rollout) => State::Stopped,
-        Some(BlockedReason::ReadFailed | BlockedReason::Other(_)) => State::Blocked,
-        _ if rollout.spec.paused == Some(true) => State::Paused,
-        _ if is_active || !is_current => State::Running,
-        Some(BlockedReason::Breaker | BlockedReason::Trigger) => State::Waiting,
+        _ if rollout.metadata.deletion_timestamp.is_some() => RolloutState::Canceling,
+        _ if is_complete(rollout) => RolloutState::Complete,
+        _ if is_restored(rollout) => RolloutState::Waiting,
+        _ if is_current && !is_active && waits_for_decision(rollout) => RolloutState::Stopped,
+        Some(BlockedReason::ReadFailed | BlockedReason::Other(_)) => RolloutState::Blocked,
+        _ if rollout.spec.paused == Some(true) => RolloutState::Paused,
+        _ if is_active || !is_current => RolloutState::Running,
+        Some(BlockedReason::Breaker | BlockedReason::Trigger) => RolloutState::Waiting,
         _ if rollout.spec.continuous == Some(true)
             && status.is_some_and(|one| one.counts.pending + one.counts.failed == 0) =>
         {
-            State::Idle
+            RolloutState::Idle
         }
-        Some(_) => State::Waiting,
-        None => State::Running,
+        Some(_) => RolloutState::Waiting,
+        None => RolloutState::Running,
     }
 }
 
@@ -200,15 +200,15 @@ fn state(rollout: &NodeRollout) -> State {
 fn waits_for_decision(rollout: &NodeRollout) -> bool {
     // A condition can outlast the spec that it was computed from.
     let current = |type_| {
-        holding(rollout, type_).filter(|one| {
+        true_condition(rollout, type_).filter(|one| {
             one.observed_generation.is_none() || one.observed_generation >= rollout.metadata.generation
         })
     };
     let is_decided =
         |node: &RolloutNode| is_retried(rollout, node) || rollout.spec.skipped_nodes.contains(&node.name);
-    let is_held = current(FAILED).is_some()
+    let is_failed = current(FAILED).is_some()
         || current(BLOCKED).is_some_and(|one| one.reason == BlockedReason::NodeFailed.as_str());
-    is_held && !entries(rollout).is_empty() && !entries(rollout).iter().any(is_decided)
+    is_failed && !entries(rollout).is_empty() && !entries(rollout).iter().any(is_decided)
 }
 
 /// An action in a few words.

@@ -7,13 +7,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 
-use super::advice::{Explained, Skippable, advise};
+use super::advice::{RolloutExplanation, SkippableNodes, advise};
 use super::preview::Preview;
-use super::progress::{Progress, State};
+use super::progress::{RolloutProgress, RolloutState};
 use super::text;
 use crate::api::{merged, typed};
-use crate::args::Program;
-use crate::controller::Liveness;
+use crate::args::ParsedArgs;
+use crate::controller::ControllerLiveness;
 use crate::same_cluster::SameCluster;
 use crate::terminal::Colour;
 use crate::{golden, selectors, trigger};
@@ -76,14 +76,14 @@ fn waiting(reason: &str) -> NodeRollout {
     }))
 }
 
-fn explained(rollout: &NodeRollout) -> Explained {
-    Explained::new(
+fn explained(rollout: &NodeRollout) -> RolloutExplanation {
+    RolloutExplanation::new(
         rollout,
-        Progress::of(rollout),
-        &Skippable {
+        RolloutProgress::of(rollout),
+        &SkippableNodes {
             next: Some("node-f".to_owned()),
             unavailable: vec!["node-g".to_owned()],
-            ..Skippable::default()
+            ..SkippableNodes::default()
         },
         &SameCluster::default(),
         now(),
@@ -108,7 +108,7 @@ fn every_reason_has_advice_whose_commands_parse() {
                 .strip_prefix("kubectl ")
                 .filter(|line| line.starts_with("drydock "))
             {
-                Program::read(&line.split(' ').map(Into::into).collect::<Vec<_>>()).unwrap();
+                ParsedArgs::read(&line.split(' ').map(Into::into).collect::<Vec<_>>()).unwrap();
             }
         }
         texts.push(text::explanation(&explained, now(), 120, Colour::Off));
@@ -124,44 +124,50 @@ fn a_rollout_has_stopped_only_when_nothing_more_happens_by_itself() {
     let stopped =
         json!({"status": {"nodes": [failed], "conditions": [condition("Failed", "NodeFailed", "")]}});
     for (changes, expected) in [
-        (json!({}), State::Stopped),
-        (json!({"spec": {"paused": true}}), State::Stopped),
+        (json!({}), RolloutState::Stopped),
+        (json!({"spec": {"paused": true}}), RolloutState::Stopped),
         (
             json!({"status": {"conditions": [condition("Blocked", "NodeFailed", "")]}}),
-            State::Stopped,
+            RolloutState::Stopped,
         ),
         (
             json!({"spec": {"retries": [{"name": "a", "startTime": "2026-01-01T00:00:00Z"}]}}),
-            State::Stopped,
+            RolloutState::Stopped,
         ),
         (
             json!({"spec": {"retries": [{"name": "a", "startTime": EARLIER}]}}),
-            State::Running,
+            RolloutState::Running,
         ),
-        (json!({"metadata": {"generation": 3}}), State::Running),
-        (json!({"spec": {"skippedNodes": ["a"]}}), State::Running),
-        (json!({"status": {"conditions": [outdated]}}), State::Waiting),
-        (json!({"status": {"nodes": [failed, acting]}}), State::Running),
+        (json!({"metadata": {"generation": 3}}), RolloutState::Running),
+        (json!({"spec": {"skippedNodes": ["a"]}}), RolloutState::Running),
+        (
+            json!({"status": {"conditions": [outdated]}}),
+            RolloutState::Waiting,
+        ),
+        (
+            json!({"status": {"nodes": [failed, acting]}}),
+            RolloutState::Running,
+        ),
         (
             json!({"status": {"conditions": [condition("Blocked", "Window", "")]}}),
-            State::Waiting,
+            RolloutState::Waiting,
         ),
         (
             json!({"metadata": {"deletionTimestamp": EARLIER}}),
-            State::Canceling,
+            RolloutState::Canceling,
         ),
-        (json!({"status": null}), State::Running),
+        (json!({"status": null}), RolloutState::Running),
         (
             json!({"status": {"nodes": [], "conditions": [condition("Complete", "Done", "")]}}),
-            State::Complete,
+            RolloutState::Complete,
         ),
         (
             json!({"spec": {"continuous": true}, "status": {"nodes": [], "conditions": [], "counts": {"pending": 0}}}),
-            State::Idle,
+            RolloutState::Idle,
         ),
     ] {
         let rollout = typed(merged(&json!(rollout(&stopped)), &changes).unwrap()).unwrap();
-        assert_eq!(Progress::of(&rollout).state, expected, "{changes}");
+        assert_eq!(RolloutProgress::of(&rollout).state, expected, "{changes}");
     }
 }
 
@@ -241,11 +247,15 @@ fn a_skip_is_said_to_last_in_a_continuous_rollout() {
 #[test]
 fn a_controller_that_is_down_replaces_stale_advice() {
     let rollout = waiting("Window");
-    let progress = Progress::of(&rollout).with_controller(&rollout, &Liveness::Down("why".to_owned()), now());
-    let advice = Explained::new(
+    let progress = RolloutProgress::of(&rollout).with_controller(
+        &rollout,
+        &ControllerLiveness::Down("why".to_owned()),
+        now(),
+    );
+    let advice = RolloutExplanation::new(
         &rollout,
         progress,
-        &Skippable::default(),
+        &SkippableNodes::default(),
         &SameCluster::default(),
         now(),
     )
@@ -273,7 +283,7 @@ fn busy(message: &str) -> NodeRollout {
 
 #[test]
 fn progress_is_shown_as_a_screen_as_lines_and_as_a_table() {
-    let all = [waiting("Window"), busy("The PDB allows no disruption.")].map(|one| Progress::of(&one));
+    let all = [waiting("Window"), busy("The PDB allows no disruption.")].map(|one| RolloutProgress::of(&one));
     let [before, after] = &all;
     let parts = [
         text::screen(before, now(), (80, 24), Colour::Off),
@@ -421,7 +431,7 @@ fn advice_is_about_the_closed_gate_and_never_removes_a_guard() {
             &json!({"spec": spec, "status": {"conditions": [blocked]}}),
         ))
     };
-    let commands = |explained: Explained| -> Vec<String> {
+    let commands = |explained: RolloutExplanation| -> Vec<String> {
         explained
             .advice
             .into_iter()
@@ -444,8 +454,8 @@ fn no_safeguard_is_offered_for_removal_while_the_wait_is_about_to_end() {
     let offers_patch = |rollout: &NodeRollout, now: &str| {
         let advice = advise(
             rollout,
-            &Progress::of(rollout),
-            &Skippable::default(),
+            &RolloutProgress::of(rollout),
+            &SkippableNodes::default(),
             now.parse().unwrap(),
         );
         format!("{advice:?}").contains("kubectl patch")
@@ -535,7 +545,7 @@ fn the_nodes_that_use_up_the_limit_can_be_skipped() {
     ];
     for (limit, expected) in [(1, vec!["b"]), (2, vec![])] {
         let rollout = rollout(&json!({"spec": {"maxUnavailable": limit}}));
-        let skippable = Skippable::of(
+        let skippable = SkippableNodes::of(
             &rollout,
             &Vec::from_iter(&nodes),
             &OwnNodes::default(),
@@ -549,10 +559,10 @@ fn the_nodes_that_use_up_the_limit_can_be_skipped() {
 fn a_restored_rollout_waits_whatever_the_status_of_the_backup_says() {
     let mut rollout = busy("stale");
     rollout.metadata.annotations = typed(json!({RESTORED_ANNOTATION: ""})).unwrap();
-    let Explained { progress, advice, .. } = explained(&rollout);
+    let RolloutExplanation { progress, advice, .. } = explained(&rollout);
     assert_eq!(
         (progress.state, progress.display_state.as_str()),
-        (State::Waiting, "Blocked(Restored)")
+        (RolloutState::Waiting, "Blocked(Restored)")
     );
     assert!(
         advice.iter().all(|one| !one.text.contains("node-e")),
@@ -563,7 +573,7 @@ fn a_restored_rollout_waits_whatever_the_status_of_the_backup_says() {
 #[test]
 fn a_wait_prints_the_next_cause_of_the_same_reason() {
     let [first, second] = ["gate \"a\" is false", "gate \"b\" is false"].map(|message| {
-        Progress::of(&rollout(
+        RolloutProgress::of(&rollout(
             &json!({"status": {"conditions": [condition("Blocked", "Gate", message)]}}),
         ))
     });
@@ -633,7 +643,12 @@ fn nobody_is_sent_to_look_at_a_failed_node_that_is_deleted() {
         failed["maintenance"] = json!(maintenance);
         let rollout = json!({"metadata": {"name": "kernel"}, "status": {"nodes": [failed]}});
         let rollout: NodeRollout = serde_json::from_value(rollout).unwrap();
-        let advice = advise(&rollout, &Progress::of(&rollout), &Skippable::default(), now());
+        let advice = advise(
+            &rollout,
+            &RolloutProgress::of(&rollout),
+            &SkippableNodes::default(),
+            now(),
+        );
         let has = |words| {
             advice
                 .iter()

@@ -7,11 +7,11 @@ use drydock_drain::explain::Blocked;
 use drydock_drain::times::{ago, timestamp, until};
 use jiff::Timestamp;
 
-use super::advice::Explained;
-use super::progress::{Progress, State};
-use crate::explain::Text;
+use super::advice::RolloutExplanation;
+use super::progress::{RolloutProgress, RolloutState};
+use crate::explain::FieldWriter;
 use crate::table::table;
-use crate::terminal::{Colour, Meaning, cut, cut_middle, printable};
+use crate::terminal::{Colour, TextStyle, cut, cut_middle, printable};
 
 const BAR: usize = 20;
 /// The most columns of the table that a trigger takes. Its expression can be long.
@@ -19,7 +19,7 @@ const WIDEST_TRIGGER: usize = 40;
 
 /// The lines of a screen, each at most `columns` wide, at most `rows` of them.
 pub(crate) fn screen(
-    progress: &Progress,
+    progress: &RolloutProgress,
     now: Timestamp,
     (columns, rows): (usize, usize),
     colour: Colour,
@@ -36,7 +36,7 @@ pub(crate) fn screen(
         heading = format!("{heading}: {}", progress.reason);
     }
     let mut lines = vec![
-        line(Meaning::Heading, &heading),
+        line(TextStyle::Heading, &heading),
         cut(
             &format!("[{}] {}", bar(&progress.counts), counts(&progress.counts)),
             columns,
@@ -47,8 +47,8 @@ pub(crate) fn screen(
     lines.extend(trigger.map(|text| cut(&text, columns)));
     lines.extend(
         progress
-            .uncured()
-            .map(|text| line(Meaning::Warning, &format!("Not fixed: {text}"))),
+            .describe_still_triggered()
+            .map(|text| line(TextStyle::Warning, &format!("Not fixed: {text}"))),
     );
     let mut below = Vec::new();
     if let Some(blocked) = &progress.blocked {
@@ -64,8 +64,8 @@ pub(crate) fn screen(
             .map(|at| cut(&format!("Next window: {}", opening(at, now)), columns)),
     );
 
-    let room = rows.saturating_sub(lines.len() + below.len() + 1) / 2;
-    let shown = || progress.nodes.iter().take(room);
+    let free_rows = rows.saturating_sub(lines.len() + below.len() + 1) / 2;
+    let shown = || progress.nodes.iter().take(free_rows);
     let widest = shown()
         .map(|node| node.name.chars().count())
         .max()
@@ -80,13 +80,16 @@ pub(crate) fn screen(
             reason_of(node)
         );
         lines.push(match node.phase {
-            Phase::Failed => line(Meaning::Bad, text.trim_end()),
+            Phase::Failed => line(TextStyle::Bad, text.trim_end()),
             _ => cut(text.trim_end(), columns),
         });
         lines.extend(quote(&node.message));
     }
-    if progress.nodes.len() > room {
-        lines.push(cut(&format!("and {} more", progress.nodes.len() - room), columns));
+    if progress.nodes.len() > free_rows {
+        lines.push(cut(
+            &format!("and {} more", progress.nodes.len() - free_rows),
+            columns,
+        ));
     }
     lines.extend(below);
     lines.truncate(rows);
@@ -94,7 +97,11 @@ pub(crate) fn screen(
 }
 
 /// A line for each change. The lines can contain control characters from users, so the caller must sanitize them.
-pub(crate) fn changes(before: Option<&Progress>, after: &Progress, now: Timestamp) -> Vec<String> {
+pub(crate) fn changes(
+    before: Option<&RolloutProgress>,
+    after: &RolloutProgress,
+    now: Timestamp,
+) -> Vec<String> {
     let known: BTreeMap<&str, &RolloutNode> = before
         .iter()
         .flat_map(|one| &one.nodes)
@@ -120,7 +127,7 @@ pub(crate) fn changes(before: Option<&Progress>, after: &Progress, now: Timestam
         .collect();
     // Compare the message too, since the next gate or the next unavailable node has the same reason. But not while a node is
     // active: that node's line already shows its drain's blocker.
-    let reason = |one: &Progress| {
+    let reason = |one: &RolloutProgress| {
         let blocked = one.blocked.as_ref()?;
         Some((
             blocked.reason.clone(),
@@ -133,11 +140,11 @@ pub(crate) fn changes(before: Option<&Progress>, after: &Progress, now: Timestam
         lines.push(joined(&["waits", &blocked.reason, &blocked.message]));
     }
     if let Some(what) = after.awaited()
-        && before.and_then(Progress::awaited).as_ref() != Some(&what)
+        && before.and_then(RolloutProgress::awaited).as_ref() != Some(&what)
     {
         lines.push(format!("waits for {what}"));
     }
-    if let Some(text) = after.uncured()
+    if let Some(text) = after.describe_still_triggered()
         && before.is_none_or(|one| one.still_triggered_nodes != after.still_triggered_nodes)
     {
         lines.push(format!("not fixed: {text}"));
@@ -163,17 +170,17 @@ pub(crate) fn changes(before: Option<&Progress>, after: &Progress, now: Timestam
 
 /// What `explain` prints.
 pub(crate) fn explanation(
-    Explained { progress, advice, .. }: &Explained,
+    RolloutExplanation { progress, advice, .. }: &RolloutExplanation,
     now: Timestamp,
     columns: usize,
     colour: Colour,
 ) -> String {
     let heading = colour.paint(
-        Meaning::Heading,
+        TextStyle::Heading,
         &printable(&format!("rollout {}", progress.name)),
     );
     let state = colour.paint(meaning(progress.state), &printable(&progress.display_state));
-    let mut text = Text {
+    let mut text = FieldWriter {
         lines: vec![format!("{heading}: {state}")],
         columns,
         colour,
@@ -183,7 +190,7 @@ pub(crate) fn explanation(
         text.wrapped(setting.name, &setting.text);
     }
     text.wrapped("Progress", &counts(&progress.counts));
-    if let Some(uncured) = progress.uncured() {
+    if let Some(uncured) = progress.describe_still_triggered() {
         text.wrapped("Not fixed", &uncured);
     }
     if let Some(blocked) = &progress.blocked {
@@ -212,7 +219,7 @@ pub(crate) fn explanation(
 }
 
 /// A row for each rollout.
-pub(crate) fn overview(all: &[Progress], now: Timestamp, is_wide: bool) -> String {
+pub(crate) fn overview(all: &[RolloutProgress], now: Timestamp, is_wide: bool) -> String {
     let header = [
         "NAME",
         "STATE",
@@ -225,13 +232,18 @@ pub(crate) fn overview(all: &[Progress], now: Timestamp, is_wide: bool) -> Strin
         "REASON",
     ];
     let columns = header.len() - if is_wide { 0 } else { 2 };
-    let row = |one: &Progress| {
+    let row = |one: &RolloutProgress| {
         let reason = one.blocked.as_ref().map(|blocked| blocked.reason.clone());
-        let waits = reason.or_else(|| Some(cut(&one.uncured().or_else(|| one.awaited())?, WIDEST_TRIGGER)));
+        let waits = reason.or_else(|| {
+            Some(cut(
+                &one.describe_still_triggered().or_else(|| one.awaited())?,
+                WIDEST_TRIGGER,
+            ))
+        });
         let cells = [
             one.name.clone(),
             one.display_state.clone(),
-            format!("{}/{}", cured(&one.counts), one.counts.total),
+            format!("{}/{}", done_and_untriggered(&one.counts), one.counts.total),
             one.counts.active.to_string(),
             one.counts.failed.to_string(),
             waits.unwrap_or_else(|| "-".to_owned()),
@@ -254,7 +266,7 @@ pub(super) fn opening(at: Timestamp, now: Timestamp) -> String {
 }
 
 /// How many nodes are done, without those that still match the trigger after their action.
-fn cured(counts: &Counts) -> i32 {
+fn done_and_untriggered(counts: &Counts) -> i32 {
     counts
         .done
         .saturating_sub(counts.still_triggered.unwrap_or_default())
@@ -262,7 +274,11 @@ fn cured(counts: &Counts) -> i32 {
 
 fn counts(counts: &Counts) -> String {
     let nodes = if counts.total == 1 { "node" } else { "nodes" };
-    let mut parts = vec![format!("{} of {} {nodes} done", cured(counts), counts.total)];
+    let mut parts = vec![format!(
+        "{} of {} {nodes} done",
+        done_and_untriggered(counts),
+        counts.total
+    )];
     let others = [
         (counts.still_triggered.unwrap_or_default(), "still triggered"),
         (counts.active, "active"),
@@ -283,7 +299,7 @@ fn counts(counts: &Counts) -> String {
 /// Full only when nothing is left to do.
 fn bar(counts: &Counts) -> String {
     let size = |count: i32| usize::try_from(count).unwrap_or_default();
-    let finished = size(cured(counts)) + size(counts.skipped) + size(counts.gone);
+    let finished = size(done_and_untriggered(counts)) + size(counts.skipped) + size(counts.gone);
     let filled = (finished * BAR)
         .checked_div(size(counts.total))
         .unwrap_or_default();
@@ -311,11 +327,11 @@ fn joined(parts: &[&str]) -> String {
     parts.join(": ")
 }
 
-const fn meaning(state: State) -> Meaning {
+const fn meaning(state: RolloutState) -> TextStyle {
     match state {
-        State::Stopped | State::Blocked => Meaning::Bad,
-        State::Canceling | State::Paused | State::Waiting => Meaning::Warning,
-        State::Running | State::Idle => Meaning::Faint,
-        State::Complete => Meaning::Good,
+        RolloutState::Stopped | RolloutState::Blocked => TextStyle::Bad,
+        RolloutState::Canceling | RolloutState::Paused | RolloutState::Waiting => TextStyle::Warning,
+        RolloutState::Running | RolloutState::Idle => TextStyle::Faint,
+        RolloutState::Complete => TextStyle::Good,
     }
 }

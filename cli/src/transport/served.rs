@@ -12,13 +12,13 @@ use crate::terminal::printable;
 const MOST_READS: usize = 10_000;
 
 #[derive(Default)]
-pub(super) struct Served {
+pub(super) struct ServedReads {
     reads: BTreeSet<String>,
     /// How many polls of waits are running.
     pub(super) polls: usize,
 }
 
-impl Served {
+impl ServedReads {
     /// Remembers a read that was served. During a poll, a 403 or a 404 that names no object fails with [`Error::NoLongerServed`] if
     /// the call is a write or a remembered read.
     pub(super) fn check(

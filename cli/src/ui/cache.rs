@@ -19,10 +19,10 @@ use kube::api::ObjectMeta;
 use kube::runtime::watcher::Event;
 use serde::Serialize;
 
-use crate::api::Kind;
+use crate::api::ApiKind;
 use crate::error::Error;
 use crate::other_drains::PodsLeft;
-use crate::progress::Held;
+use crate::progress::DrainBlocker;
 use crate::same_cluster::SameCluster;
 
 /// Everything that the page's state is computed from.
@@ -56,7 +56,7 @@ pub(crate) struct Health {
 /// Whether a store is current.
 #[derive(Debug, Default, PartialEq, Serialize)]
 #[serde(tag = "status", content = "message")]
-pub(crate) enum Source {
+pub(crate) enum WatchStatus {
     #[default]
     Loading,
     Live,
@@ -65,7 +65,7 @@ pub(crate) enum Source {
 }
 
 /// A kind of which only a part is cached.
-pub(crate) trait Cached: Kind {
+pub(crate) trait Cached: ApiKind {
     type Kept: PartialEq;
 
     /// `None` for an object that the page does not show.
@@ -77,7 +77,7 @@ type Key = (Option<String>, String);
 /// The objects of one kind, ordered by namespace and name.
 #[derive(Default)]
 pub(crate) struct Store<K: Cached> {
-    pub(crate) source: Source,
+    pub(crate) source: WatchStatus,
     objects: BTreeMap<Key, K::Kept>,
     /// Replaces `objects` when the list is complete.
     listed: BTreeMap<Key, K::Kept>,
@@ -102,7 +102,7 @@ impl<K: Cached> Store<K> {
             }
             Event::InitDone => {
                 self.objects = std::mem::take(&mut self.listed);
-                self.source = Source::Live;
+                self.source = WatchStatus::Live;
                 true
             }
             Event::Delete(object) => self.objects.remove(&key(&object)).is_some(),
@@ -121,9 +121,9 @@ impl<K: Cached> Store<K> {
     pub(crate) fn fail(&mut self, error: &Error, same_cluster: &SameCluster) {
         self.source = if error.is_forbidden() {
             self.objects.clear();
-            Source::Forbidden(error.to_string())
+            WatchStatus::Forbidden(error.to_string())
         } else {
-            Source::Failed(error.with_advice(same_cluster))
+            WatchStatus::Failed(error.with_advice(same_cluster))
         };
     }
 }
@@ -201,13 +201,13 @@ pub(crate) struct Eviction {
 }
 
 /// Shows a routine wait as an eviction in progress, although the API reports it as a blocker.
-impl From<Held> for Eviction {
-    fn from(held: Held) -> Self {
+impl From<DrainBlocker> for Eviction {
+    fn from(blocker: DrainBlocker) -> Self {
         Self {
-            pod: held.pod,
-            since: held.since,
+            pod: blocker.pod,
+            since: blocker.since,
             interceptor: None,
-            message: held.message,
+            message: blocker.message,
             blocked: None,
         }
     }
@@ -219,7 +219,7 @@ impl Cached for Lean<EvictionRequest> {
     fn keep(self) -> Option<Eviction> {
         // A message can have 32 KiB. The pod's details show all of it.
         let short = |message: &str| crate::terminal::cut(message, 300);
-        let cause = DrainDeadlines::of(&self.0).and_then(|terms| terms.stays_because);
+        let cause = DrainDeadlines::of(&self.0).and_then(|deadlines| deadlines.stays_because);
         let stay = cause.map(|cause| {
             format!(
                 "{}, since {cause}. If the drain has stopped, start it again.",

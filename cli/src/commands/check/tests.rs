@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::api::DRYDOCK;
-use crate::args::{Command, Program};
+use crate::args::{Command, ParsedArgs};
 use crate::doctor::bridge::NAMESPACE_LABEL;
 use crate::error::ExitStatus;
 use crate::{golden, mock};
@@ -133,7 +133,7 @@ impl Objects {
 }
 
 fn flags(line: &str) -> CheckFlags {
-    match Program::parse_from(format!("d check {line}").split_whitespace()).command {
+    match ParsedArgs::parse_from(format!("d check {line}").split_whitespace()).command {
         Command::Check(flags) => flags,
         other => panic!("{other:?}"),
     }
@@ -284,12 +284,17 @@ async fn the_bridge_saves_an_upgrade_only_in_the_namespaces_that_it_covers() {
         "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/drydock-eviction-bridge";
     let except = json!({"matchExpressions": [{"key": NAMESPACE_LABEL, "operator": "NotIn", "values": ["kube-system"]}]});
     for (name, has_webhook, installation, status) in [
-        ("shop/web", false, Installation::Installed, ExitStatus::Blocked),
-        ("shop/web", true, Installation::Bridged, ExitStatus::Success),
+        (
+            "shop/web",
+            false,
+            InstallationState::Installed,
+            ExitStatus::Blocked,
+        ),
+        ("shop/web", true, InstallationState::Bridged, ExitStatus::Success),
         (
             "kube-system/dns",
             true,
-            Installation::Bridged,
+            InstallationState::Bridged,
             ExitStatus::Blocked,
         ),
     ] {
@@ -315,7 +320,7 @@ async fn the_bridge_saves_an_upgrade_only_in_the_namespaces_that_it_covers() {
             .unwrap();
         assert_eq!(
             (forecast.installation, exit_status(&forecast)),
-            (Installation::Unknown, ExitStatus::Blocked)
+            (InstallationState::Unknown, ExitStatus::Blocked)
         );
     }
 }
@@ -323,7 +328,7 @@ async fn the_bridge_saves_an_upgrade_only_in_the_namespaces_that_it_covers() {
 #[tokio::test]
 async fn once_drydock_is_installed_what_will_happen_comes_first() {
     let mut forecast = ordinary().check(None, |_| false).await.unwrap();
-    forecast.installation = Installation::Bridged;
+    forecast.installation = InstallationState::Bridged;
     golden::check(
         "check/installed.txt",
         &forecast.summary(Detail::Brief).render(120, Colour::Off),

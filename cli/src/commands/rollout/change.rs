@@ -11,16 +11,16 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
-use super::follow::{Goal, follow};
-use super::read::bare;
+use super::follow::{RolloutGoal, follow};
+use super::read::strip_kind_prefix;
 use crate::api::{Session, typed};
-use crate::args::{Target, WaitFlags, node_name};
+use crate::args::{RolloutTarget, WaitFlags, node_name};
 use crate::commands::read;
 use crate::concurrent::try_each;
 use crate::error::Error;
 use crate::node_state;
 use crate::output::{abridged, print, print_as};
-use crate::rollout::progress::{Progress, State};
+use crate::rollout::progress::{RolloutProgress, RolloutState};
 use crate::rollout::settings::uses_exec;
 use crate::terminal::{note, printable, quoted};
 
@@ -36,9 +36,11 @@ pub(super) async fn update(
     let mut tries = 0;
     loop {
         let rollout: NodeRollout = session.get(None, name).await?;
-        match Progress::of(&rollout).state {
-            State::Complete => return Err(Error::Refused(format!("the rollout {name} is complete"))),
-            State::Canceling => return Err(Error::Refused(format!("the rollout {name} is being canceled"))),
+        match RolloutProgress::of(&rollout).state {
+            RolloutState::Complete => return Err(Error::Refused(format!("the rollout {name} is complete"))),
+            RolloutState::Canceling => {
+                return Err(Error::Refused(format!("the rollout {name} is being canceled")));
+            }
             _ => {}
         }
         let spec = changes(&rollout).await?;
@@ -64,15 +66,18 @@ pub(super) async fn update(
     }
 }
 
-fn report(target: &Target, object: &Value, done: &str) -> Result<(), Error> {
+fn report(target: &RolloutTarget, object: &Value, done: &str) -> Result<(), Error> {
     if print_as(target.output, object)? {
         return Ok(());
     }
-    print(&format!("noderollout/{} {done}\n", bare(&target.name)))
+    print(&format!(
+        "noderollout/{} {done}\n",
+        strip_kind_prefix(&target.name)
+    ))
 }
 
 /// Reports a change after which nodes may start.
-fn report_change(target: &Target, object: &Value, done: &str) -> Result<(), Error> {
+fn report_change(target: &RolloutTarget, object: &Value, done: &str) -> Result<(), Error> {
     report(target, object, done)?;
     if let Some(reminder) = exec_reminder(&typed(object)?) {
         note(reminder);
@@ -87,14 +92,21 @@ fn exec_reminder(rollout: &NodeRollout) -> Option<&'static str> {
     )
 }
 
-pub(super) async fn pause(session: &Session, target: &Target) -> Result<(), Error> {
-    let object = update(session, bare(&target.name), async |_| Ok(json!({"paused": true}))).await?;
+pub(super) async fn pause(session: &Session, target: &RolloutTarget) -> Result<(), Error> {
+    let object = update(session, strip_kind_prefix(&target.name), async |_| {
+        Ok(json!({"paused": true}))
+    })
+    .await?;
     report(target, &object, "paused")
 }
 
-pub(super) async fn resume(session: &Session, target: &Target, clock: &dyn Clock) -> Result<(), Error> {
+pub(super) async fn resume(
+    session: &Session,
+    target: &RolloutTarget,
+    clock: &dyn Clock,
+) -> Result<(), Error> {
     let changes = async |rollout: &NodeRollout| Ok(resumption(rollout, session.cluster_time(clock)));
-    let object = update(session, bare(&target.name), changes).await?;
+    let object = update(session, strip_kind_prefix(&target.name), changes).await?;
     let done = if trip_time(&typed(&object)?).is_some() {
         "resumed, and its breaker was reset"
     } else {
@@ -119,18 +131,18 @@ fn resumption(rollout: &NodeRollout, now: Timestamp) -> Value {
     }
 }
 
-pub(super) async fn retry(session: &Session, target: &Target, nodes: &[String]) -> Result<(), Error> {
+pub(super) async fn retry(session: &Session, target: &RolloutTarget, nodes: &[String]) -> Result<(), Error> {
     let changes = async |rollout: &NodeRollout| Ok(json!({"retries": retries(rollout, nodes)?}));
     report_change(
         target,
-        &update(session, bare(&target.name), changes).await?,
+        &update(session, strip_kind_prefix(&target.name), changes).await?,
         "retried",
     )
 }
 
 /// The new `spec.retries`: those asked for, and those that have yet to start.
 fn retries(rollout: &NodeRollout, words: &[String]) -> Result<Vec<Retry>, Error> {
-    let progress = Progress::of(rollout);
+    let progress = RolloutProgress::of(rollout);
     let failed: BTreeMap<&str, _> = progress
         .in_phase(Phase::Failed)
         .map(|node| (node.name.as_str(), node))
@@ -156,11 +168,11 @@ fn retries(rollout: &NodeRollout, words: &[String]) -> Result<Vec<Retry>, Error>
         .collect())
 }
 
-pub(super) async fn skip(session: &Session, target: &Target, words: &[String]) -> Result<(), Error> {
-    let name = bare(&target.name);
+pub(super) async fn skip(session: &Session, target: &RolloutTarget, words: &[String]) -> Result<(), Error> {
+    let name = strip_kind_prefix(&target.name);
     let names = || words.iter().map(|word| node_name(word));
     let old: NodeRollout = session.get(None, name).await?;
-    let before = Progress::of(&old);
+    let before = RolloutProgress::of(&old);
     let changes = async |rollout: &NodeRollout| {
         try_each(names(), |node| check_skippable(session, rollout, node)).await?;
         let mut all = BTreeSet::from_iter(rollout.spec.skipped_nodes.clone());
@@ -214,15 +226,15 @@ async fn check_skippable(session: &Session, rollout: &NodeRollout, node: &str) -
 
 pub(super) async fn cancel(
     session: &Session,
-    target: &Target,
+    target: &RolloutTarget,
     wait: WaitFlags,
     clock: &dyn Clock,
 ) -> Result<(), Error> {
-    let name = bare(&target.name);
+    let name = strip_kind_prefix(&target.name);
     let rollout: NodeRollout = session.get(None, name).await?;
     session.delete(&rollout).await?;
     report(target, &json!(rollout), "canceled")?;
-    let progress = Progress::of(&rollout);
+    let progress = RolloutProgress::of(&rollout);
     note_cordoned(session, &progress, |_| true).await;
     let acting: Vec<String> = progress
         .in_phase(Phase::Acting)
@@ -249,7 +261,7 @@ pub(super) async fn cancel(
         return follow(
             session,
             name,
-            Goal::Gone,
+            RolloutGoal::Gone,
             wait.timeout,
             target.output,
             None,
@@ -261,13 +273,13 @@ pub(super) async fn cancel(
 }
 
 /// Names the failed nodes that the rollout leaves out of service.
-async fn note_cordoned(session: &Session, progress: &Progress, is_left: impl Fn(&str) -> bool) {
+async fn note_cordoned(session: &Session, progress: &RolloutProgress, is_left: impl Fn(&str) -> bool) {
     for failed in progress
         .in_phase(Phase::Failed)
         .filter(|node| is_left(&node.name))
     {
         let node = read::node(session, &failed.name).await;
-        if node.is_ok_and(|node| node_state::holders(&node).contains(&failed.maintenance)) {
+        if node.is_ok_and(|node| node_state::recorded_maintenances(&node).contains(&failed.maintenance)) {
             let complete =
                 session.for_same_cluster(&format!("kubectl drydock complete nm/{}", failed.maintenance));
             note(&format!(

@@ -17,10 +17,10 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use crate::api::{Session, optional};
-use crate::commands::follow::{Goal, observe};
+use crate::commands::follow::{DrainGoal, observe};
 use crate::commands::interrupt::interruptible;
 use crate::commands::maintenance::has_ended;
-use crate::commands::wait::{REPEAT, Wait};
+use crate::commands::wait::{Poller, REPEAT};
 use crate::error::Error;
 use crate::terminal::note;
 
@@ -29,7 +29,7 @@ const SUCCEEDED: &str = "succeeded";
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs the command for the nodes of one rollout.
-pub(super) struct Runner<'a> {
+pub(super) struct ExecRunner<'a> {
     session: &'a Session,
     clock: &'a dyn Clock,
     command: &'a str,
@@ -38,14 +38,14 @@ pub(super) struct Runner<'a> {
     is_quiet: bool,
     /// This process's value of [`EXEC_ANNOTATION`]. It is unique, so the process recognises its own write even if the response was
     /// lost.
-    claim: String,
+    process_token: String,
     /// The commands whose outcome is not recorded yet, by node.
-    runs: BTreeMap<String, Run>,
+    runs: BTreeMap<String, CommandRun>,
     /// The UIDs of the maintenances that need nothing more from this process.
     handled: BTreeSet<String>,
 }
 
-struct Run {
+struct CommandRun {
     maintenance: NodeMaintenance,
     process: Option<Child>,
     failure: Option<String>,
@@ -53,27 +53,27 @@ struct Run {
 
 /// What to do about the maintenance of a node that the rollout reports as acting.
 #[derive(Debug, PartialEq, Eq)]
-enum Turn {
-    Claim,
+enum ExecStep {
+    Reserve,
     Start,
     /// Another process has started the command, and has recorded no outcome.
-    Foreign,
+    StartedElsewhere,
     Nothing,
 }
 
-fn turn(rollout: &NodeRollout, maintenance: &NodeMaintenance, claim: &str) -> Turn {
+fn next_step(rollout: &NodeRollout, maintenance: &NodeMaintenance, process_token: &str) -> ExecStep {
     let annotations = maintenance.annotations();
     if maintenance.labels().get(UID_LABEL) != rollout.metadata.uid.as_ref()
         || has_ended(maintenance)
         || annotations.contains_key(FAILED_ANNOTATION)
     {
-        return Turn::Nothing;
+        return ExecStep::Nothing;
     }
     match annotations.get(EXEC_ANNOTATION).map(String::as_str) {
-        None => Turn::Claim,
-        Some(SUCCEEDED) => Turn::Nothing,
-        Some(found) if found == claim => Turn::Start,
-        Some(_) => Turn::Foreign,
+        None => ExecStep::Reserve,
+        Some(SUCCEEDED) => ExecStep::Nothing,
+        Some(found) if found == process_token => ExecStep::Start,
+        Some(_) => ExecStep::StartedElsewhere,
     }
 }
 
@@ -98,7 +98,7 @@ fn outcome(rollout: Option<&NodeRollout>, maintenance: &NodeMaintenance, failure
     }
 }
 
-impl<'a> Runner<'a> {
+impl<'a> ExecRunner<'a> {
     pub(super) fn new(
         session: &'a Session,
         rollout: &'a NodeRollout,
@@ -112,7 +112,7 @@ impl<'a> Runner<'a> {
             command,
             rollout,
             is_quiet,
-            claim: format!("started {}", uuid::Uuid::new_v4()),
+            process_token: format!("started {}", uuid::Uuid::new_v4()),
             runs: BTreeMap::new(),
             handled: BTreeSet::new(),
         }
@@ -125,7 +125,7 @@ impl<'a> Runner<'a> {
             return Ok(());
         }
         if rollout.metadata.deletion_timestamp.is_some() {
-            return self.return_unclaimed(rollout).await;
+            return self.complete_unstarted_maintenances(rollout).await;
         }
         for node in acting(rollout) {
             // A retry waits for the command of the attempt that timed out.
@@ -138,7 +138,7 @@ impl<'a> Runner<'a> {
 
     /// Completes the maintenances of a canceled rollout whose command has not started. The rollout would otherwise wait for
     /// commands that nobody starts, and then leave their nodes cordoned.
-    async fn return_unclaimed(&self, rollout: &NodeRollout) -> Result<(), Error> {
+    async fn complete_unstarted_maintenances(&self, rollout: &NodeRollout) -> Result<(), Error> {
         // Skip retried nodes: an earlier attempt has failed on them.
         let is_untouched = |node: &&RolloutNode| {
             matches!(node.phase, Phase::Draining | Phase::Acting)
@@ -150,7 +150,7 @@ impl<'a> Runner<'a> {
                 .session
                 .find::<NodeMaintenance>(None, &node.maintenance)
                 .await?
-                && turn(rollout, &maintenance, &self.claim) == Turn::Claim
+                && next_step(rollout, &maintenance, &self.process_token) == ExecStep::Reserve
             {
                 let patch = json!({
                     "metadata": {"resourceVersion": maintenance.metadata.resource_version},
@@ -176,16 +176,18 @@ impl<'a> Runner<'a> {
         };
         // As for `drain --wait`, the nodes and pods must confirm the status.
         if maintenance.metadata.uid.as_ref() != Some(&node.maintenance_uid)
-            || !Goal::Drained.is_reached(&maintenance, &snapshot).unwrap_or(false)
+            || !DrainGoal::Drained
+                .is_reached(&maintenance, &snapshot)
+                .unwrap_or(false)
         {
             return Ok(());
         }
-        match turn(self.rollout, &maintenance, &self.claim) {
-            Turn::Nothing => {
+        match next_step(self.rollout, &maintenance, &self.process_token) {
+            ExecStep::Nothing => {
                 self.handled.insert(node.maintenance_uid.clone());
                 return Ok(());
             }
-            Turn::Foreign => {
+            ExecStep::StartedElsewhere => {
                 let complete = format!("kubectl drydock complete nm/{}", node.maintenance);
                 note(&format!(
                     "Another process has started the command for {}, so it is not repeated. If that process is gone, the node \
@@ -196,10 +198,10 @@ impl<'a> Runner<'a> {
                 self.handled.insert(node.maintenance_uid.clone());
                 return Ok(());
             }
-            Turn::Claim => {
+            ExecStep::Reserve => {
                 let patch = json!({"metadata": {
                     "resourceVersion": maintenance.metadata.resource_version,
-                    "annotations": {EXEC_ANNOTATION: self.claim},
+                    "annotations": {EXEC_ANNOTATION: self.process_token},
                 }});
                 match self
                     .session
@@ -207,10 +209,10 @@ impl<'a> Runner<'a> {
                     .await
                 {
                     Err(Error::Conflict(_) | Error::NotFound(_)) => return Ok(()),
-                    claimed => claimed?,
+                    reserved => reserved?,
                 };
             }
-            Turn::Start => {}
+            ExecStep::Start => {}
         }
         self.handled.insert(node.maintenance_uid.clone());
         note(&format!("Running the command for {}.", node.name));
@@ -220,7 +222,7 @@ impl<'a> Runner<'a> {
         };
         self.runs.insert(
             node.name.clone(),
-            Run {
+            CommandRun {
                 maintenance,
                 process,
                 failure,
@@ -304,7 +306,7 @@ impl<'a> Runner<'a> {
         if !self.runs.is_empty() {
             note("Waiting for the commands that have started. Press Ctrl-C to interrupt them.");
         }
-        let mut wait = Wait::new(self.session, REPEAT).brief();
+        let mut wait = Poller::new(self.session, REPEAT).give_up_when_unreachable();
         if is_strict {
             wait = wait.strict_at_first();
         }
@@ -317,7 +319,7 @@ impl<'a> Runner<'a> {
     }
 }
 
-impl Run {
+impl CommandRun {
     fn reap(&mut self, node: &str) {
         let failure = match self.process.as_mut().map(Child::try_wait) {
             None | Some(Ok(None)) => return,
@@ -355,23 +357,26 @@ mod tests {
     fn a_command_starts_only_under_the_claim_of_this_process() {
         let annotated = |annotations: Value| json!({"metadata": {"annotations": annotations}});
         for (changes, expected) in [
-            (json!({}), Turn::Claim),
-            (annotated(json!({EXEC_ANNOTATION: "ours"})), Turn::Start),
-            (annotated(json!({EXEC_ANNOTATION: "theirs"})), Turn::Foreign),
-            (annotated(json!({EXEC_ANNOTATION: SUCCEEDED})), Turn::Nothing),
+            (json!({}), ExecStep::Reserve),
+            (annotated(json!({EXEC_ANNOTATION: "ours"})), ExecStep::Start),
+            (
+                annotated(json!({EXEC_ANNOTATION: "theirs"})),
+                ExecStep::StartedElsewhere,
+            ),
+            (annotated(json!({EXEC_ANNOTATION: SUCCEEDED})), ExecStep::Nothing),
             (
                 annotated(json!({EXEC_ANNOTATION: "ours", FAILED_ANNOTATION: ""})),
-                Turn::Nothing,
+                ExecStep::Nothing,
             ),
-            (json!({"spec": {"stage": "Complete"}}), Turn::Nothing),
+            (json!({"spec": {"stage": "Complete"}}), ExecStep::Nothing),
             (
                 json!({"metadata": {"labels": {UID_LABEL: "other"}}}),
-                Turn::Nothing,
+                ExecStep::Nothing,
             ),
         ] {
             let rollout = rollout("Completed", "Acting", "m");
             assert_eq!(
-                turn(&rollout, &maintenance(&changes), "ours"),
+                next_step(&rollout, &maintenance(&changes), "ours"),
                 expected,
                 "{changes}"
             );
@@ -402,8 +407,8 @@ mod tests {
                 after.annotations().get(FAILED_ANNOTATION).map(String::as_str),
                 failure
             );
-            let again = turn(&self::rollout("Completed", "Acting", "m"), &after, "next");
-            assert_eq!(again, Turn::Nothing, "no outcome lets the command run again");
+            let again = next_step(&self::rollout("Completed", "Acting", "m"), &after, "next");
+            assert_eq!(again, ExecStep::Nothing, "no outcome lets the command run again");
         }
     }
 
@@ -428,14 +433,14 @@ mod tests {
             });
             let mut rollout = rollout("Completed", "Acting", "m");
             rollout.metadata.name = Some("r".to_owned());
-            let mut runner = Runner::new(
+            let mut runner = ExecRunner::new(
                 &session,
                 &rollout,
                 "",
                 true,
                 &drydock_machinery::clock::SystemClock,
             );
-            let run = Run {
+            let run = CommandRun {
                 maintenance: maintenance(&json!({})),
                 process: None,
                 failure: None,

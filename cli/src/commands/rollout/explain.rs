@@ -5,15 +5,15 @@ use drydock_machinery::clock::Clock;
 use kube::api::ListParams;
 
 use super::job;
-use super::read::{observe, or_too_old, own_nodes, postponed, prefixed};
+use super::read::{explain_old_server, observe, own_nodes, postponed, prefixed};
 use crate::api::Session;
 use crate::args::ExplainFlags;
 use crate::commands::read::list_nodes;
-use crate::commands::repeat::{Is, repeat};
+use crate::commands::repeat::{WatchState, repeat};
 use crate::error::Error;
 use crate::output::{print, print_as};
-use crate::rollout::advice::{Explained, Skippable};
-use crate::rollout::progress::State;
+use crate::rollout::advice::{RolloutExplanation, SkippableNodes};
+use crate::rollout::progress::RolloutState;
 use crate::rollout::text;
 use crate::terminal::Terminal;
 
@@ -24,7 +24,7 @@ pub(in crate::commands) async fn explain_any(
     clock: &dyn Clock,
 ) -> Result<(), Error> {
     if let Some(name) = prefixed(&flags.what) {
-        return or_too_old(session, run(session, name, flags, clock).await).await;
+        return explain_old_server(session, run(session, name, flags, clock).await).await;
     }
     let result = Box::pin(crate::commands::explain::run(session, flags, clock)).await;
     if result.as_ref().is_err_and(Error::is_not_found)
@@ -36,7 +36,7 @@ pub(in crate::commands) async fn explain_any(
 }
 
 async fn run(session: &Session, name: &str, flags: &ExplainFlags, clock: &dyn Clock) -> Result<(), Error> {
-    let render = |explained: &Explained| {
+    let render = |explained: &RolloutExplanation| {
         text::explanation(
             explained,
             clock.now(),
@@ -46,7 +46,10 @@ async fn run(session: &Session, name: &str, flags: &ExplainFlags, clock: &dyn Cl
     };
     if flags.watch {
         return repeat(session, async || {
-            Ok((render(&explain(session, name, clock).await?), Is::GoingOn))
+            Ok((
+                render(&explain(session, name, clock).await?),
+                WatchState::Continue,
+            ))
         })
         .await;
     }
@@ -57,15 +60,15 @@ async fn run(session: &Session, name: &str, flags: &ExplainFlags, clock: &dyn Cl
     print(&render(&explained))
 }
 
-async fn explain(session: &Session, name: &str, clock: &dyn Clock) -> Result<Explained, Error> {
+async fn explain(session: &Session, name: &str, clock: &dyn Clock) -> Result<RolloutExplanation, Error> {
     let (rollout, progress) = observe(session, name, clock).await?;
-    let mut skippable = Skippable::default();
+    let mut skippable = SkippableNodes::default();
     // Only the advice to skip a node needs the nodes.
-    if progress.state == State::Waiting
+    if progress.state == RolloutState::Waiting
         && let Ok(nodes) = list_nodes(session, &ListParams::default()).await
     {
         let postponed = Box::pin(postponed(session, &rollout, &nodes, clock)).await;
-        skippable = Skippable::of(
+        skippable = SkippableNodes::of(
             &rollout,
             &Vec::from_iter(&nodes),
             &own_nodes(session).await,
@@ -73,7 +76,7 @@ async fn explain(session: &Session, name: &str, clock: &dyn Clock) -> Result<Exp
         );
     }
     skippable.unmatched = Box::pin(job::unmatched_nodes(session, &rollout)).await;
-    Ok(Explained::new(
+    Ok(RolloutExplanation::new(
         &rollout,
         progress,
         &skippable,

@@ -7,19 +7,19 @@ use drydock_drain::times::timestamp;
 use drydock_machinery::clock::Clock;
 use kube::Api;
 
-use super::exec::Runner;
+use super::exec::ExecRunner;
 use super::read::observe;
 use crate::api::Session;
 use crate::args::Format;
 use crate::commands::follow::Frame;
 use crate::commands::interrupt::within;
-use crate::commands::pause::Pause;
+use crate::commands::poll_pause::PollPause;
 use crate::commands::report::epilogue;
-use crate::commands::wait::Wait;
+use crate::commands::wait::Poller;
 use crate::error::Error;
 use crate::output::{abridged, print};
-use crate::report::Subject;
-use crate::rollout::progress::{Progress, State};
+use crate::report::ReportSubject;
+use crate::rollout::progress::{RolloutProgress, RolloutState};
 use crate::rollout::text;
 use crate::terminal::{Terminal, printable};
 
@@ -27,7 +27,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// What to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Goal {
+pub(super) enum RolloutGoal {
     Complete,
     Gone,
 }
@@ -36,20 +36,20 @@ pub(super) enum Goal {
 pub(super) async fn follow(
     session: &Session,
     name: &str,
-    goal: Goal,
+    goal: RolloutGoal,
     timeout: Duration,
     format: Option<Format>,
-    runner: Option<&mut Runner<'_>>,
+    runner: Option<&mut ExecRunner<'_>>,
     clock: &dyn Clock,
 ) -> Result<(), Error> {
     let terminal = Terminal::detect();
     let view = match format {
-        Some(Format::Json | Format::Yaml | Format::Name) => View::Quiet,
+        Some(Format::Json | Format::Yaml | Format::Name) => ProgressDisplay::Quiet,
         // The output of `--exec` commands would garble a screen that is redrawn in place.
-        _ if terminal.is_live && runner.is_none() => View::Screen(Frame::default()),
-        _ => View::Lines,
+        _ if terminal.is_live && runner.is_none() => ProgressDisplay::Screen(Frame::default()),
+        _ => ProgressDisplay::Lines,
     };
-    let mut follower = Follower {
+    let mut follower = RolloutFollower {
         session,
         name,
         goal,
@@ -61,7 +61,7 @@ pub(super) async fn follow(
         Some(result) => result,
         None => Err(Error::TimedOut(format!(
             "{name} {} after {} s; it continues. {}",
-            if goal == Goal::Gone {
+            if goal == RolloutGoal::Gone {
                 "still exists"
             } else {
                 "is not complete"
@@ -72,32 +72,32 @@ pub(super) async fn follow(
     }
 }
 
-enum View {
+enum ProgressDisplay {
     Screen(Frame),
     Lines,
     /// Shows no progress, because `-o` reserves standard output for objects.
     Quiet,
 }
 
-struct Follower<'a> {
+struct RolloutFollower<'a> {
     session: &'a Session,
     name: &'a str,
-    goal: Goal,
+    goal: RolloutGoal,
     clock: &'a dyn Clock,
-    view: View,
-    before: Option<(NodeRollout, Progress)>,
+    view: ProgressDisplay,
+    before: Option<(NodeRollout, RolloutProgress)>,
 }
 
-impl Follower<'_> {
-    async fn run(&mut self, mut runner: Option<&mut Runner<'_>>) -> Result<(), Error> {
-        let mut wait = Wait::new(self.session, self.resume(runner.is_some()));
-        let mut pause = Pause::new(Api::all(self.session.client()));
+impl RolloutFollower<'_> {
+    async fn run(&mut self, mut runner: Option<&mut ExecRunner<'_>>) -> Result<(), Error> {
+        let mut wait = Poller::new(self.session, self.resume(runner.is_some()));
+        let mut pause = PollPause::new(Api::all(self.session.client()));
         let goal = self.goal;
         let has_ended = |rollout: &NodeRollout| {
-            goal == Goal::Complete
+            goal == RolloutGoal::Complete
                 && matches!(
-                    Progress::of(rollout).state,
-                    State::Complete | State::Stopped | State::Canceling
+                    RolloutProgress::of(rollout).state,
+                    RolloutState::Complete | RolloutState::Stopped | RolloutState::Canceling
                 )
         };
         loop {
@@ -106,7 +106,7 @@ impl Follower<'_> {
             match (polled, &mut self.view) {
                 (Some(true), _) => return Ok(()),
                 (Some(false), _) => pause.until(self.name, has_ended, INTERVAL).await,
-                (None, View::Screen(frame)) if wait.has_printed() => *frame = Frame::default(),
+                (None, ProgressDisplay::Screen(frame)) if wait.has_printed() => *frame = Frame::default(),
                 (None, _) => {}
             }
         }
@@ -116,12 +116,12 @@ impl Follower<'_> {
     fn resume(&self, runs_commands: bool) -> String {
         let (what, command) = match self.goal {
             // Only the user's own command line has the text of `--exec`.
-            Goal::Complete if runs_commands => {
+            RolloutGoal::Complete if runs_commands => {
                 return "The rollout continues, and its drained nodes wait until you repeat this command."
                     .to_owned();
             }
-            Goal::Complete => ("rollout", format!("status {} --watch", self.name)),
-            Goal::Gone => ("cancellation", format!("cancel {} --wait", self.name)),
+            RolloutGoal::Complete => ("rollout", format!("status {} --watch", self.name)),
+            RolloutGoal::Gone => ("cancellation", format!("cancel {} --wait", self.name)),
         };
         let command = self
             .session
@@ -130,12 +130,12 @@ impl Follower<'_> {
     }
 
     /// Returns whether the goal is reached.
-    async fn step(&mut self, runner: Option<&mut Runner<'_>>) -> Result<bool, Error> {
+    async fn step(&mut self, runner: Option<&mut ExecRunner<'_>>) -> Result<bool, Error> {
         let known = self.before.as_ref().map(|(rollout, _)| &rollout.metadata.uid);
         let (rollout, progress) = match observe(self.session, self.name, self.clock).await {
             Ok(found) if known.is_none_or(|uid| *uid == found.0.metadata.uid) => found,
             Err(error) if !error.is_not_found() => return Err(error),
-            _ if self.goal == Goal::Gone => return Ok(true),
+            _ if self.goal == RolloutGoal::Gone => return Ok(true),
             Err(error) if known.is_none() => return Err(error),
             _ => return Err(Error::Ended(format!("{} was deleted", self.name))),
         };
@@ -149,16 +149,18 @@ impl Follower<'_> {
         if let Some(runner) = runner {
             runner.step(rollout).await?;
         }
-        let has_ended = matches!(progress.state, State::Complete | State::Stopped);
-        if has_ended && self.goal == Goal::Complete && !matches!(self.view, View::Quiet) {
-            let subject = Subject::Rollout(self.name.to_owned());
+        let has_ended = matches!(progress.state, RolloutState::Complete | RolloutState::Stopped);
+        if has_ended && self.goal == RolloutGoal::Complete && !matches!(self.view, ProgressDisplay::Quiet) {
+            let subject = ReportSubject::Rollout(self.name.to_owned());
             let created = timestamp(rollout.metadata.creation_timestamp.as_ref());
             epilogue(self.session, subject, created, self.clock).await;
         }
         match (self.goal, progress.state) {
-            (Goal::Complete, State::Complete) => Ok(true),
-            (Goal::Complete, State::Canceling) => Err(Error::Ended(format!("{} was canceled", self.name))),
-            (Goal::Complete, State::Stopped) => {
+            (RolloutGoal::Complete, RolloutState::Complete) => Ok(true),
+            (RolloutGoal::Complete, RolloutState::Canceling) => {
+                Err(Error::Ended(format!("{} was canceled", self.name)))
+            }
+            (RolloutGoal::Complete, RolloutState::Stopped) => {
                 let failed: Vec<String> = progress
                     .in_phase(Phase::Failed)
                     .map(|node| node.name.clone())
@@ -174,21 +176,21 @@ impl Follower<'_> {
         }
     }
 
-    fn show(&mut self, progress: &Progress) -> Result<(), Error> {
+    fn show(&mut self, progress: &RolloutProgress) -> Result<(), Error> {
         let now = self.clock.now();
         match &mut self.view {
-            View::Screen(frame) => {
+            ProgressDisplay::Screen(frame) => {
                 let (columns, rows) = Terminal::size();
                 let size = (columns, rows.saturating_sub(1).max(3));
                 frame.draw(&text::screen(progress, now, size, Terminal::detect().colour))
             }
-            View::Lines => {
+            ProgressDisplay::Lines => {
                 let before = self.before.as_ref().map(|(_, before)| before);
                 text::changes(before, progress, now).iter().try_for_each(|line| {
                     print(&format!("{} {}\n", now.strftime("%H:%M:%S"), printable(line)))
                 })
             }
-            View::Quiet => Ok(()),
+            ProgressDisplay::Quiet => Ok(()),
         }
     }
 

@@ -33,7 +33,7 @@ pub(super) async fn run(session: &Session, command: &RolloutCommand, clock: &dyn
             Box::pin(change::cancel(session, target, *wait, clock)).await
         }
     };
-    read::or_too_old(session, result).await
+    read::explain_old_server(session, result).await
 }
 
 /// The message after Ctrl-C: the rollout continues, and these commands pause or cancel it.
@@ -44,7 +44,9 @@ pub(super) fn what_continues(command: &RolloutCommand, same_cluster: &SameCluste
             ", and its drained nodes wait until you repeat this command",
         ),
         RolloutCommand::Start(flags) => (start::name(flags).ok()?, ""),
-        RolloutCommand::Status(flags) if flags.watch => (read::bare(flags.name.as_ref()?).to_owned(), ""),
+        RolloutCommand::Status(flags) if flags.watch => {
+            (read::strip_kind_prefix(flags.name.as_ref()?).to_owned(), "")
+        }
         _ => return None,
     };
     let command = |verb| same_cluster.command(&format!("kubectl drydock rollout {verb} {}", quoted(&name)));

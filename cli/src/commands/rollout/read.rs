@@ -18,7 +18,7 @@ use crate::components::component;
 use crate::concurrent::each;
 use crate::doctor::SERVER;
 use crate::error::Error;
-use crate::rollout::progress::Progress;
+use crate::rollout::progress::RolloutProgress;
 
 /// The name in `nr/NAME`.
 pub(super) fn prefixed(word: &str) -> Option<&str> {
@@ -33,7 +33,7 @@ pub(super) fn prefixed(word: &str) -> Option<&str> {
 }
 
 /// Strips a prefix such as `nr/` from a rollout's name.
-pub(super) fn bare(word: &str) -> &str {
+pub(super) fn strip_kind_prefix(word: &str) -> &str {
     prefixed(word).unwrap_or(word)
 }
 
@@ -42,10 +42,11 @@ pub(super) async fn observe(
     session: &Session,
     name: &str,
     clock: &dyn Clock,
-) -> Result<(NodeRollout, Progress), Error> {
+) -> Result<(NodeRollout, RolloutProgress), Error> {
     let rollout: NodeRollout = session.get(None, name).await?;
     let controller = installation::controller(session, clock).await;
-    let progress = Progress::of(&rollout).with_controller(&rollout, &controller, session.cluster_time(clock));
+    let progress =
+        RolloutProgress::of(&rollout).with_controller(&rollout, &controller, session.cluster_time(clock));
     Ok((rollout, progress))
 }
 
@@ -70,7 +71,7 @@ pub(super) async fn interrupts_busy_pods(session: &Session, nodes: &[Node], cloc
     let now = session.cluster_time(clock);
     let busy = |pod: Pod| PodProfile::of(&pod).is_busy(now).then(|| trim::pod(&pod));
     let pods = read::pods_on_as(session, &names, busy).await.unwrap_or_default();
-    !read::only_marked(session, &pods, now).await.is_empty()
+    !read::busy_pods_without_hook(session, &pods, now).await.is_empty()
 }
 
 /// The nodes with a pod whose PDB allows no disruption, unless a surge would unblock the pod. Reads pods only if such a PDB exists.
@@ -128,7 +129,7 @@ pub(super) async fn postponed(
 
 /// Replaces the error with `NoRollouts` if Drydock's server is too old for rollouts. Such a server responds with 404, or
 /// kube-apiserver with 403 under the old roles, and neither names the cause.
-pub(super) async fn or_too_old(session: &Session, result: Result<(), Error>) -> Result<(), Error> {
+pub(super) async fn explain_old_server(session: &Session, result: Result<(), Error>) -> Result<(), Error> {
     if matches!(
         result,
         Err(Error::NotInstalled | Error::NotFound(_) | Error::Forbidden(_))
@@ -163,7 +164,10 @@ mod tests {
                 }
             });
             let result = session.get::<NodeRollout>(None, "a").await.map(drop);
-            let error = or_too_old(&session, result).await.unwrap_err().to_string();
+            let error = explain_old_server(&session, result)
+                .await
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(expected), "{resource} {code}: {error}");
         }
     }

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use super::change::update;
 use super::create::create;
-use super::exec::Runner;
-use super::follow::{Goal, follow};
+use super::exec::ExecRunner;
+use super::follow::{RolloutGoal, follow};
 use super::read::{interrupts_busy_pods, own_nodes, postponed};
 use super::{gates, job, waits};
 use crate::api::{DryRun, Session, merged, optional, typed};
@@ -25,7 +25,7 @@ use crate::commands::{check, losses, read};
 use crate::error::Error;
 use crate::output::{print, print_as};
 use crate::rollout::preview::Preview;
-use crate::rollout::progress::{Progress, State, describe};
+use crate::rollout::progress::{RolloutProgress, RolloutState, describe};
 use crate::rollout::settings::{USES_EXEC_ANNOTATION, uses_exec};
 use crate::terminal::{note, printable, quoted};
 
@@ -61,8 +61,8 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
     {
         note(&format!("Warning: {NOT_WAITING}"));
     }
-    let progress = Progress::of(&rollout);
-    if matches!(progress.state, State::Stopped | State::Paused) {
+    let progress = RolloutProgress::of(&rollout);
+    if matches!(progress.state, RolloutState::Stopped | RolloutState::Paused) {
         let explain = session.for_same_cluster(&format!("kubectl drydock explain nr/{name}"));
         note(&format!(
             "Its state is {}. See: {explain}",
@@ -82,11 +82,11 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
     if let Some(command) = &flags.exec {
         record_exec(session, &rollout).await;
         let is_quiet = output.is_some_and(|format| format != Format::Wide);
-        let mut runner = Runner::new(session, &rollout, command, is_quiet, clock);
+        let mut runner = ExecRunner::new(session, &rollout, command, is_quiet, clock);
         let following = follow(
             session,
             &name,
-            Goal::Complete,
+            RolloutGoal::Complete,
             flags.timeout,
             output,
             Some(&mut runner),
@@ -96,7 +96,16 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
         return runner.finish(ended).await;
     }
     if flags.waits() {
-        return follow(session, &name, Goal::Complete, flags.timeout, output, None, clock).await;
+        return follow(
+            session,
+            &name,
+            RolloutGoal::Complete,
+            flags.timeout,
+            output,
+            None,
+            clock,
+        )
+        .await;
     }
     if is_text {
         let status = session.for_same_cluster(&format!(
@@ -128,7 +137,7 @@ async fn start(
     let found: Option<NodeRollout> = session.find(None, name).await?;
     // The default breaker is added only when the rollout first gets a trigger, so a repeated command does not restore a removed
     // breaker.
-    let is_running = |found: &&NodeRollout| Progress::of(found).state != State::Complete;
+    let is_running = |found: &&NodeRollout| RolloutProgress::of(found).state != RolloutState::Complete;
     let mut spec = given.clone();
     if found
         .as_ref()

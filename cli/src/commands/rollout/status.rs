@@ -6,17 +6,17 @@ use kube::Resource as _;
 use kube::api::ListParams;
 use serde_json::Value;
 
-use super::follow::{Goal, follow};
-use super::read::{bare, observe};
+use super::follow::{RolloutGoal, follow};
+use super::read::{observe, strip_kind_prefix};
 use crate::api::Session;
 use crate::args::{Format, RolloutStatusFlags};
 use crate::commands::installation;
-use crate::commands::repeat::{Is, repeat};
+use crate::commands::repeat::{WatchState, repeat};
 use crate::commands::status::warn_if_stale;
 use crate::error::Error;
 use crate::output::{as_list, print, print_as};
-use crate::rollout::advice::{Skippable, advise};
-use crate::rollout::progress::Progress;
+use crate::rollout::advice::{SkippableNodes, advise};
+use crate::rollout::progress::RolloutProgress;
 use crate::rollout::text;
 use crate::terminal::Terminal;
 
@@ -27,16 +27,25 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     let is_wide = flags.output == Some(Format::Wide);
     let is_text = is_wide || flags.output.is_none();
-    match flags.name.as_deref().map(bare) {
+    match flags.name.as_deref().map(strip_kind_prefix) {
         Some(name) if flags.watch => {
             // Fails at once without a cluster, which `follow` would wait for.
             session.get::<NodeRollout>(None, name).await?;
-            follow(session, name, Goal::Complete, flags.timeout, None, None, clock).await
+            follow(
+                session,
+                name,
+                RolloutGoal::Complete,
+                flags.timeout,
+                None,
+                None,
+                clock,
+            )
+            .await
         }
         Some(name) if is_text => print(&one(session, name, is_wide, clock).await?),
         None if flags.watch => {
             repeat(session, async || {
-                Ok((all(session, false, clock).await?, Is::GoingOn))
+                Ok((all(session, false, clock).await?, WatchState::Continue))
             })
             .await
         }
@@ -58,7 +67,7 @@ async fn one(session: &Session, name: &str, is_wide: bool, clock: &dyn Clock) ->
         (columns, usize::MAX),
         Terminal::detect().colour,
     );
-    if !advise(&rollout, &progress, &Skippable::default(), clock.now()).is_empty() {
+    if !advise(&rollout, &progress, &SkippableNodes::default(), clock.now()).is_empty() {
         let explain = session.for_same_cluster(&format!("kubectl drydock explain nr/{name}"));
         lines.push(format!("What you can do: {explain}"));
     }
@@ -73,9 +82,9 @@ async fn all(session: &Session, is_wide: bool, clock: &dyn Clock) -> Result<Stri
     }
     let controller = installation::controller(session, clock).await;
     let now = session.cluster_time(clock);
-    let rows: Vec<Progress> = rollouts
+    let rows: Vec<RolloutProgress> = rollouts
         .iter()
-        .map(|one| Progress::of(one).with_controller(one, &controller, now))
+        .map(|one| RolloutProgress::of(one).with_controller(one, &controller, now))
         .collect();
     Ok(text::overview(&rows, now, is_wide))
 }

@@ -8,7 +8,7 @@ use kube::client::Body;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::args::Program;
+use crate::args::ParsedArgs;
 use crate::commands::dispatch;
 use crate::commands::interrupt::within;
 use crate::commands::maintenance::until;
@@ -48,7 +48,7 @@ async fn run(
         let rejection = reject(uri.path()).filter(|_| outage.contains(&began.elapsed().as_secs()));
         rejection.unwrap_or_else(|| stuck(uri))
     });
-    let program = Program::parse_from(format!("d {line}").split(' '));
+    let program = ParsedArgs::parse_from(format!("d {line}").split(' '));
     let result = within(Duration::from_secs(1000), Box::pin(dispatch(&session, &program))).await?;
     Some((result.expect_err(line), began.elapsed().as_secs()))
 }
@@ -153,7 +153,7 @@ async fn a_failed_login_backs_off_and_ends_the_wait_with_4() {
     });
     let transport = Transport::new(kube::Client::new(service, "default"), Settings::default());
     let session = Session::new(transport, SameCluster::default());
-    let mut wait = Wait::new(&session, "Resume.");
+    let mut wait = Poller::new(&session, "Resume.");
     let error = loop {
         if let Err(error) = wait.poll(session.get_path("/version")).await {
             break error;
@@ -183,7 +183,7 @@ async fn minutes_offline_do_not_count() {
         (62, true, true),
         (63, true, false),
     ] {
-        let pause = outage.after(Cause::Login, is_online, began + Duration::from_mins(minute));
+        let pause = outage.after(PollFailure::Login, is_online, began + Duration::from_mins(minute));
         assert_eq!(pause.is_some(), goes_on, "{minute}");
     }
 }

@@ -2,7 +2,7 @@
 
 use super::causes::{alarms, outage};
 use super::*;
-use crate::doctor::network::{Network, Probe, targets};
+use crate::doctor::network::{NetworkFacts, Probe, targets};
 
 const CONNECTED: &str = "invalid upgrade response: status code 200";
 const REFUSED: &str = "error dialing backend: dial tcp 10.78.1.3:8443: connect: connection refused";
@@ -24,7 +24,7 @@ fn probed(facts: &mut Facts, server: Read<()>, stand_in: Read<()>) {
         "ingress": [{"from": [{"ipBlock": {"cidr": "192.0.2.0/24"}}]}],
         "egress": [{"ports": [{"port": 6443}]}, {"to": [{"namespaceSelector": {}}]}],
     });
-    facts.network = Ok(Some(Network {
+    facts.network = Ok(Some(NetworkFacts {
         policies: typed(json!([{"metadata": {"name": SERVER}, "spec": spec}])),
         probes: vec![Probe::new(&pods[0], server), Probe::new(&pods[2], stand_in)],
         host_endpoints: Ok(typed(json!({"ports": [{"port": 6443}]}))),
@@ -54,7 +54,7 @@ fn without_a_policy_a_failed_connection_is_a_warning_and_an_impossible_probe_is_
         (forbidden(), Status::Skipped),
     ] {
         let mut facts = bridge::protected();
-        facts.network = Ok(Some(Network {
+        facts.network = Ok(Some(NetworkFacts {
             policies: Vec::new(),
             probes: vec![Probe::new(&facts.pods.as_ref().unwrap()[1], response)],
             host_endpoints: forbidden(),

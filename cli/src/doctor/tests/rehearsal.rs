@@ -2,23 +2,23 @@
 
 use super::bridge::{last_line, protected};
 use super::*;
-use crate::doctor::rehearsal::{Attempt, Outcome, Rehearsal, Step};
+use crate::doctor::rehearsal::{DryRunAttempt, DryRunOutcome, Rehearsal, SurgeWrite};
 
-fn rejected(namespace: &str, step: Step, status: Value) -> Attempt {
-    Attempt {
+fn rejected(namespace: &str, step: SurgeWrite, status: Value) -> DryRunAttempt {
+    DryRunAttempt {
         namespace: namespace.to_owned(),
         step,
         names: vec![format!("{namespace}-web-1")],
-        outcome: Outcome::of_rejection(step, &typed(status)),
+        outcome: DryRunOutcome::of_rejection(step, &typed(status)),
     }
 }
 
-fn denied(namespace: &str, step: Step, cause: &str) -> Attempt {
+fn denied(namespace: &str, step: SurgeWrite, cause: &str) -> DryRunAttempt {
     let message = format!("pods \"{namespace}-web-1-x\" is forbidden: {cause}");
     rejected(namespace, step, json!({"code": 403, "message": message}))
 }
 
-fn rehearsed(attempts: Vec<Attempt>) -> Facts {
+fn rehearsed(attempts: Vec<DryRunAttempt>) -> Facts {
     Facts {
         rehearsal: Some(Rehearsal {
             attempts,
@@ -39,29 +39,29 @@ fn a_denial_is_a_warning_with_its_cause_and_its_remedy() {
     let webhook = json!({"code": 500, "message": "Internal error occurred: failed calling webhook \"w.example.com\": EOF"});
     for (attempt, cause, remedy) in [
         (
-            denied("shop", Step::Request, parameter),
+            denied("shop", SurgeWrite::Request, parameter),
             "Policy 'p'",
             "drydock-apiserver-policy-params",
         ),
         (
-            rejected("shop", Step::Request, webhook),
+            rejected("shop", SurgeWrite::Request, webhook),
             "w.example.com",
             "drydock-apiserver must reach it too",
         ),
         (
-            denied("shop", Step::Detach, "owners are frozen"),
+            denied("shop", SurgeWrite::Detach, "owners are frozen"),
             "owners are frozen",
             "exempt",
         ),
         (
-            denied("shop", Step::Replacement, "violates PodSecurity"),
+            denied("shop", SurgeWrite::Replacement, "violates PodSecurity"),
             "plain drain would lose the pod too",
             "pod template",
         ),
         (
             denied(
                 "shop",
-                Step::Replacement,
+                SurgeWrite::Replacement,
                 "failed quota: q: must specify limits.cpu",
             ),
             "limits.cpu",
@@ -88,8 +88,8 @@ fn a_webhook_that_denies_with_401_is_a_denial() {
     let status =
         json!({"code": 401, "message": "admission webhook \"w.example.com\" denied the request: no"});
     assert!(matches!(
-        rejected("shop", Step::Detach, status).outcome,
-        Outcome::Denied(_)
+        rejected("shop", SurgeWrite::Detach, status).outcome,
+        DryRunOutcome::Denied(_)
     ));
 }
 
@@ -101,11 +101,11 @@ fn races_rate_limits_and_a_full_quota_are_no_findings() {
         .into_iter()
         .chain([terminating]);
     let mut attempts: Vec<_> = statuses
-        .map(|status| rejected("shop", Step::Detach, status))
+        .map(|status| rejected("shop", SurgeWrite::Detach, status))
         .collect();
     attempts.push(denied(
         "shop",
-        Step::Replacement,
+        SurgeWrite::Replacement,
         "exceeded quota: q, requested: pods=1",
     ));
     assert_eq!(last_line(&rehearsed(attempts)), "Drydock is healthy.");
@@ -117,17 +117,17 @@ fn a_cause_is_quoted_once_for_all_its_namespaces() {
         [
             denied(
                 name,
-                Step::Detach,
+                SurgeWrite::Detach,
                 &format!("resource Pod/{name}/{name}-web-1-abcde was blocked."),
             ),
             denied(
                 name,
-                Step::Replacement,
+                SurgeWrite::Replacement,
                 &format!("violates PodSecurity \"restricted:latest\": container \"c{name}\""),
             ),
         ]
     });
-    let other = denied("default", Step::Detach, "another policy");
+    let other = denied("default", SurgeWrite::Detach, "another policy");
     let found = warnings(&rehearsed(attempts.chain([other]).collect()));
     let shared: Vec<_> = found
         .iter()
@@ -138,7 +138,7 @@ fn a_cause_is_quoted_once_for_all_its_namespaces() {
 
 #[test]
 fn the_summary_follows_the_denials_and_counts_them() {
-    let facts = rehearsed(vec![denied("shop", Step::Request, "no")]);
+    let facts = rehearsed(vec![denied("shop", SurgeWrite::Request, "no")]);
     let found = crate::doctor::rehearsal::check(&facts);
     let statuses: Vec<_> = found.iter().map(|one| one.status).collect();
     assert_eq!(statuses, [Warning, Status::Ok]);
@@ -147,7 +147,7 @@ fn the_summary_follows_the_denials_and_counts_them() {
 
 #[test]
 fn a_denial_in_an_excluded_namespace_does_not_count_for_the_last_line() {
-    let facts = rehearsed(vec![denied("legacy", Step::Detach, "no")]);
+    let facts = rehearsed(vec![denied("legacy", SurgeWrite::Detach, "no")]);
     assert_eq!(last_line(&facts), "Drydock is healthy, with warnings.");
 }
 
@@ -158,8 +158,8 @@ fn a_tenant_can_neither_fail_doctor_nor_write_its_advice() {
         "x".repeat(100_000)
     );
     let full = json!({"code": 503, "message": text, "details": {"causes": [{"reason": "StoreFull"}]}});
-    let mut attempts = vec![rejected("shop", Step::Replacement, full)];
-    attempts.extend((0..99).map(|number| denied("shop", Step::Request, &format!("{number} {text}"))));
+    let mut attempts = vec![rejected("shop", SurgeWrite::Replacement, full)];
+    attempts.extend((0..99).map(|number| denied("shop", SurgeWrite::Request, &format!("{number} {text}"))));
     let found = warnings(&rehearsed(attempts));
     assert!(found.len() <= 21);
     for finding in found {
@@ -180,7 +180,7 @@ fn a_full_store_fails_also_for_a_user_who_may_not_impersonate() {
             check(Failed, remedy, |facts| {
                 let status =
                     json!({"code": 503, "details": {"causes": [{"reason": "StoreFull", "field": limit}]}});
-                let attempts = vec![rejected("shop", Step::Request, status)];
+                let attempts = vec![rejected("shop", SurgeWrite::Request, status)];
                 facts.rehearsal = Some(Rehearsal {
                     skipped,
                     attempts,
@@ -189,7 +189,7 @@ fn a_full_store_fails_also_for_a_user_who_may_not_impersonate() {
             });
         }
     }
-    let mut facts = rehearsed(vec![denied("shop", Step::Request, "not for this user")]);
+    let mut facts = rehearsed(vec![denied("shop", SurgeWrite::Request, "not for this user")]);
     facts.rehearsal.as_mut().unwrap().skipped = Some("you may not impersonate".to_owned());
     assert_eq!(diagnose(&facts).status, Status::Ok);
 }

@@ -7,13 +7,13 @@ use drydock_machinery::rollout::max_unavailable;
 use jiff::SignedDuration;
 use serde_json::{Value, json};
 
-use super::{Adviser, RESOURCE};
+use super::{RESOURCE, RolloutAdviser};
 use crate::terminal::quoted;
 
 /// A window that opens within this time is worth waiting for.
 const NEAR_WINDOW: SignedDuration = SignedDuration::from_hours(1);
 
-impl Adviser<'_> {
+impl RolloutAdviser<'_> {
     pub(super) fn window(&self) -> Vec<Advice> {
         let mut advice = vec![text_only(
             "Wait: the rollout continues when its next window opens.",
@@ -65,7 +65,7 @@ impl Adviser<'_> {
                 format!(
                     "Or skip those nodes{}. They miss the action and no longer count as unavailable, so more nodes are \
                      out of service at once:",
-                    self.how_long()
+                    self.undo_skip_hint()
                 ),
                 format!("{} {}", self.command("skip"), names.join(" ")),
             ));

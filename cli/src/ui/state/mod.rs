@@ -15,12 +15,12 @@ use serde::Serialize;
 
 use self::nodes::Zone;
 use self::other_drains::OtherDrain;
-use super::cache::{Cache, Eviction, Health, Source};
+use super::cache::{Cache, Eviction, Health, WatchStatus};
 
-use crate::lost::{Lost, lost};
-use crate::progress::{Held, Snapshot, is_routine};
+use crate::data_loss::{DataLossWarning, data_loss_warnings};
+use crate::progress::{DrainBlocker, DrainSnapshot, is_routine};
 use crate::restored;
-use crate::rollout::advice::Explained;
+use crate::rollout::advice::RolloutExplanation;
 use crate::same_cluster::SameCluster;
 
 /// How many blockers, and how many evictions, are sent to the browser.
@@ -31,23 +31,23 @@ const MAX_ROWS: usize = 200;
 pub(crate) struct State<'a> {
     sources: Sources<'a>,
     health: &'a Health,
-    lost: Vec<Lost>,
+    lost: Vec<DataLossWarning>,
     zones: Vec<Zone<'a>>,
-    rollouts: Vec<Explained>,
+    rollouts: Vec<RolloutExplanation>,
     maintenances: Vec<Maintenance>,
     other_drains: Oldest<OtherDrain<'a>>,
-    blockers: Oldest<Held>,
+    blockers: Oldest<DrainBlocker>,
     /// The evictions that are not among the blockers.
     evictions: Oldest<Cow<'a, Eviction>>,
 }
 
 #[derive(Serialize)]
 struct Sources<'a> {
-    nodes: &'a Source,
-    nodemaintenances: &'a Source,
-    evictionrequests: &'a Source,
+    nodes: &'a WatchStatus,
+    nodemaintenances: &'a WatchStatus,
+    evictionrequests: &'a WatchStatus,
     #[serde(skip_serializing_if = "Option::is_none")]
-    noderollouts: Option<&'a Source>,
+    noderollouts: Option<&'a WatchStatus>,
 }
 
 #[derive(Serialize)]
@@ -94,13 +94,13 @@ struct Maintenance {
 pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Timestamp) -> State<'a> {
     let snapshot = |object: &NodeMaintenance| {
         if !restored::is_restored(object) {
-            return Snapshot::from_status(object);
+            return DrainSnapshot::from_status(object);
         }
         let mut object = object.clone();
-        restored::mark(&mut object, cache.nodes.values());
-        Snapshot::from_status(&object)
+        restored::add_restored_blockers(&mut object, cache.nodes.values());
+        DrainSnapshot::from_status(&object)
     };
-    let snapshots: Vec<Snapshot> = cache.maintenances.values().map(snapshot).collect();
+    let snapshots: Vec<DrainSnapshot> = cache.maintenances.values().map(snapshot).collect();
     let mut drains: BTreeMap<&String, Vec<&DrainRecord>> = BTreeMap::new();
     for drain in &cache.drains {
         for name in &drain.maintenances {
@@ -125,7 +125,7 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Times
     let mut seen = BTreeSet::new();
     let reported = snapshots.iter().flat_map(|one| &one.blockers);
     let named: BTreeSet<&str> = reported.clone().map(|one| one.pod.as_str()).collect();
-    let mut blockers: Vec<Held> = reported
+    let mut blockers: Vec<DrainBlocker> = reported
         .filter(|one| seen.insert((&one.node, &one.pod, &one.reason)))
         .cloned()
         .collect();
@@ -138,7 +138,7 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Times
     {
         match eviction.blocked.clone() {
             None => evictions.push(Cow::Borrowed(eviction)),
-            Some(blocked) => blockers.push(Held {
+            Some(blocked) => blockers.push(DrainBlocker {
                 node: String::new(),
                 pod: eviction.pod.clone(),
                 reason: blocked.reason,
@@ -147,7 +147,7 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Times
             }),
         }
     }
-    let (waits, blockers): (Vec<Held>, Vec<Held>) = blockers
+    let (waits, blockers): (Vec<DrainBlocker>, Vec<DrainBlocker>) = blockers
         .into_iter()
         .partition(|one| is_routine(&one.reason) && !one.pod.is_empty());
     evictions.extend(waits.into_iter().map(|one| Cow::Owned(Eviction::from(one))));
@@ -162,7 +162,7 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Times
             noderollouts: (!cache.health.lacks_rollouts).then_some(&cache.rollouts.source),
         },
         health: &cache.health,
-        lost: lost(
+        lost: data_loss_warnings(
             cache.health.store_loss.as_ref(),
             nodes.iter().copied(),
             same_cluster,
@@ -178,19 +178,22 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Times
 
 /// Takes each blocker's start time from the pod's request, which covers the whole wait. The time in the maintenance's status
 /// restarts with each retry of a hook.
-fn date_by_requests(blockers: &mut [Held], cache: &Cache) {
+fn date_by_requests(blockers: &mut [DrainBlocker], cache: &Cache) {
     let requests = cache.requests.values();
     let blocked: BTreeMap<_, _> = requests
         .filter_map(|one| Some((&one.pod, one.blocked.as_ref()?)))
         .collect();
-    for held in blockers {
-        if let Some(own) = blocked.get(&held.pod).filter(|own| own.reason == held.reason) {
-            held.since = own.since;
+    for blocker in blockers {
+        if let Some(own) = blocked
+            .get(&blocker.pod)
+            .filter(|own| own.reason == blocker.reason)
+        {
+            blocker.since = own.since;
         }
     }
 }
 
-fn maintenance(object: &NodeMaintenance, snapshot: &Snapshot, drains: &[&DrainRecord]) -> Maintenance {
+fn maintenance(object: &NodeMaintenance, snapshot: &DrainSnapshot, drains: &[&DrainRecord]) -> Maintenance {
     let phase = match snapshot.stage {
         _ if snapshot.is_ending => Phase::Completing,
         Stage::Complete if object.metadata.finalizers.iter().all(Vec::is_empty) => Phase::Complete,

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::other_drains::OtherDrain;
 use super::rollouts::Membership;
-use crate::progress::{Snapshot, is_routine};
+use crate::progress::{DrainSnapshot, is_routine};
 
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
@@ -45,7 +45,7 @@ enum NodeState {
 
 pub(super) fn zones<'a>(
     nodes: impl Iterator<Item = &'a Node>,
-    snapshots: &[Snapshot],
+    snapshots: &[DrainSnapshot],
     others: &[OtherDrain<'_>],
     mut memberships: BTreeMap<&'a str, Vec<Membership<'a>>>,
 ) -> Vec<Zone<'a>> {

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 
 use crate::other_drains::{PodsLeft, is_under_way};
-use crate::progress::Held;
+use crate::progress::DrainBlocker;
 
 /// A node that another program has cordoned or tainted for a drain.
 #[derive(Serialize)]
@@ -27,7 +27,7 @@ pub(super) struct OtherDrain<'a> {
 }
 
 impl<'a> OtherDrain<'a> {
-    pub(super) fn all(nodes: &[&'a Node], left: &PodsLeft, blockers: &[Held]) -> Vec<Self> {
+    pub(super) fn all(nodes: &[&'a Node], left: &PodsLeft, blockers: &[DrainBlocker]) -> Vec<Self> {
         let blocked = blockers.iter().map(|one| &one.pod).collect();
         nodes
             .iter()

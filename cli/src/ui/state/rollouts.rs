@@ -9,8 +9,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 
-use crate::rollout::advice::{Explained, Skippable};
-use crate::rollout::progress::{Progress, State};
+use crate::rollout::advice::{RolloutExplanation, SkippableNodes};
+use crate::rollout::progress::{RolloutProgress, RolloutState};
 use crate::same_cluster::SameCluster;
 
 /// A node's part in a rollout.
@@ -26,18 +26,18 @@ pub(super) fn explained<'a>(
     nodes: &[&Node],
     same_cluster: &SameCluster,
     now: Timestamp,
-) -> Vec<Explained> {
+) -> Vec<RolloutExplanation> {
     let explain = |rollout: &NodeRollout| {
-        let progress = Progress::of(rollout);
-        let mut skippable = Skippable::default();
-        if progress.state == State::Waiting && !nodes.is_empty() {
-            skippable = Skippable::of(rollout, nodes, &OwnNodes::default(), &PostponedNodes::default());
+        let progress = RolloutProgress::of(rollout);
+        let mut skippable = SkippableNodes::default();
+        if progress.state == RolloutState::Waiting && !nodes.is_empty() {
+            skippable = SkippableNodes::of(rollout, nodes, &OwnNodes::default(), &PostponedNodes::default());
             // The order depends on where Drydock runs, which the page does not know.
             skippable.next = None;
         }
-        Explained::new(rollout, progress, &skippable, same_cluster, now)
+        RolloutExplanation::new(rollout, progress, &skippable, same_cluster, now)
     };
-    let mut all: Vec<Explained> = rollouts.map(explain).collect();
+    let mut all: Vec<RolloutExplanation> = rollouts.map(explain).collect();
     all.sort_by_key(|one| (one.progress.state, Reverse(one.progress.since)));
     all
 }

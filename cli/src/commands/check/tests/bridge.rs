@@ -43,14 +43,14 @@ async fn a_failed_self_test_of_the_holder_ends_the_promise_of_protection() {
         let forecast = objects.check(None, is_forbidden).await.unwrap();
         let expected = if is_protected {
             (
-                Installation::Bridged,
+                InstallationState::Bridged,
                 UpgradeOutcome::Unharmed,
                 ExitStatus::Success,
                 Value::Null,
             )
         } else {
             (
-                Installation::Installed,
+                InstallationState::Installed,
                 UpgradeOutcome::Blocks,
                 ExitStatus::Blocked,
                 note.clone(),

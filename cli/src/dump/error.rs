@@ -18,7 +18,7 @@ const MAX_MESSAGE_BYTES: usize = 300;
 
 /// Why a file cannot be used. The first `usize` of a variant is a line number.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Fault {
+pub(super) enum DumpError {
     #[error("the file is truncated: it ends inside a list or an object")]
     Truncated,
     #[error("the dump exceeds the limit of {} GiB", MAX_BYTES >> 30)]
@@ -36,7 +36,7 @@ pub(super) enum Fault {
     #[error("line {0}: kubectl failed while it wrote the dump: {cause}", cause = cut(.1, MAX_MESSAGE_BYTES))]
     Incomplete(usize, String),
     #[error("this is a {0} file. Unpack it first")]
-    Packed(&'static str),
+    Archive(&'static str),
     #[error("the file is empty. Did the command that wrote it fail?")]
     Empty,
     #[error("line {0}: this is a table. Dump the objects with -o json")]
@@ -58,7 +58,7 @@ pub(super) enum Fault {
 pub(super) const NEEDS_PODS: &str =
     "check needs the running pods of a cluster; kubectl drydock check --help shows how to dump them";
 
-impl From<io::Error> for Fault {
+impl From<io::Error> for DumpError {
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::UnexpectedEof {
             Self::Truncated

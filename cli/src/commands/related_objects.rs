@@ -11,8 +11,8 @@ use drydock_drain::{pod_fields, trim};
 use k8s_openapi::api::core::v1::{Event, Node, Pod};
 use kube::api::ListParams;
 
-use super::partial::Partial;
 use super::read::pod_warnings;
+use super::tolerant_reader::TolerantReader;
 use crate::api::Session;
 use crate::error::Error;
 
@@ -28,7 +28,7 @@ fn leaves_last(facts: &Facts<'_>) -> bool {
 }
 
 /// Reads what the advice for the blocked pods needs.
-pub(super) async fn surroundings(
+pub(super) async fn related_objects(
     session: &Session,
     shown: &[Facts<'_>],
     on_nodes: Vec<Pod>,
@@ -51,7 +51,7 @@ pub(super) async fn surroundings(
         .filter(|pod| pod.spec.as_ref().and_then(shared_volume).is_some())
         .map(pod_fields::namespace)
         .collect();
-    let read = Partial::new(session);
+    let read = TolerantReader::new(session);
     let matters = neighbour_filter(shown);
     let nodes = async {
         if namespaces.is_empty() || !cached_nodes.is_empty() {
@@ -114,7 +114,9 @@ async fn other_requests(
         .await
     {
         Err(error) if error.is_forbidden() => Ok((
-            Partial::new(session).within("requests", &namespaces).await?,
+            TolerantReader::new(session)
+                .within("requests", &namespaces)
+                .await?,
             false,
         )),
         all => Ok((all?, true)),

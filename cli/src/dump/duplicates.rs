@@ -4,7 +4,7 @@ use serde_json::Value;
 
 /// What becomes of an object whose name is taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Choice {
+pub(super) enum DuplicateChoice {
     Earlier,
     Later,
     /// Both are from a cluster, and differ.
@@ -13,16 +13,16 @@ pub(super) enum Choice {
 
 /// What shows that an object is from a cluster. The strongest comes last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Origin {
+enum ObjectOrigin {
     Manifest,
     HasStatus,
     Stored,
 }
 
 /// Whether a status has any value other than zeros and empty fields, which `kubectl create --dry-run` also writes.
-fn says_something(value: &Value) -> bool {
+fn has_nonzero_value(value: &Value) -> bool {
     match value {
-        Value::Object(fields) => fields.values().any(says_something),
+        Value::Object(fields) => fields.values().any(has_nonzero_value),
         Value::Array(items) => !items.is_empty(),
         Value::Null => false,
         other => *other != 0,
@@ -34,30 +34,30 @@ fn identity(object: &Value) -> [Option<&Value>; 2] {
         .map(|field| object.pointer(field).filter(|value| value.is_string()))
 }
 
-fn origin(object: &Value) -> Origin {
+fn origin(object: &Value) -> ObjectOrigin {
     if identity(object) != [None, None] {
-        Origin::Stored
-    } else if object.get("status").is_some_and(says_something) {
-        Origin::HasStatus
+        ObjectOrigin::Stored
+    } else if object.get("status").is_some_and(has_nonzero_value) {
+        ObjectOrigin::HasStatus
     } else {
-        Origin::Manifest
+        ObjectOrigin::Manifest
     }
 }
 
-pub(super) fn choose(earlier: &str, later: &str) -> Choice {
+pub(super) fn choose(earlier: &str, later: &str) -> DuplicateChoice {
     let [earlier, later] =
         [earlier, later].map(|json| serde_json::from_str::<Value>(json).unwrap_or_default());
     let is_same_version =
         matches!(identity(&earlier), [_, Some(_)]) && identity(&earlier) == identity(&later);
     match (origin(&earlier), origin(&later)) {
-        (first, second) if first > second => Choice::Earlier,
-        (first, second) if first < second || first == Origin::Manifest => Choice::Later,
-        _ if is_same_version || earlier == later => Choice::Later,
-        _ => Choice::Ambiguous,
+        (first, second) if first > second => DuplicateChoice::Earlier,
+        (first, second) if first < second || first == ObjectOrigin::Manifest => DuplicateChoice::Later,
+        _ if is_same_version || earlier == later => DuplicateChoice::Later,
+        _ => DuplicateChoice::Ambiguous,
     }
 }
 
 /// Whether nothing shows that the object is from a cluster.
 pub(super) fn is_manifest(json: &str) -> bool {
-    serde_json::from_str::<Value>(json).is_ok_and(|object| origin(&object) == Origin::Manifest)
+    serde_json::from_str::<Value>(json).is_ok_and(|object| origin(&object) == ObjectOrigin::Manifest)
 }

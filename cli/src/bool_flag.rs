@@ -4,14 +4,14 @@ use clap::builder::BoolishValueParser;
 use clap::{Arg, ArgAction};
 
 /// For `#[arg(...)]`.
-pub(crate) trait Switch {
+pub(crate) trait BoolFlag {
     /// A `bool`.
     fn switch(self) -> Self;
     /// An `Option<bool>`, where it matters whether the flag was given.
     fn optional_switch(self) -> Self;
 }
 
-impl Switch for Arg {
+impl BoolFlag for Arg {
     fn switch(self) -> Self {
         self.optional_switch()
             .default_value("false")

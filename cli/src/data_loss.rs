@@ -16,7 +16,7 @@ pub(crate) const RESTORE_FIRST: &str = "Pods are now evicted without those hooks
 
 /// Something that is gone, in printable sentences.
 #[derive(Debug, Serialize)]
-pub(crate) struct Lost {
+pub(crate) struct DataLossWarning {
     pub(crate) message: String,
     pub(crate) advice: &'static str,
     pub(crate) command: Option<String>,
@@ -24,22 +24,24 @@ pub(crate) struct Lost {
 
 /// Warnings about missing hooks, and about cordoned nodes whose maintenances are missing. If the store had no hooks, only those
 /// nodes reveal its loss.
-pub(crate) fn lost<'a>(
+pub(crate) fn data_loss_warnings<'a>(
     loss: Option<&StoreLoss>,
     nodes: impl IntoIterator<Item = &'a Node>,
     same_cluster: &SameCluster,
-) -> Vec<Lost> {
-    let hooks = loss.filter(|loss| !loss.missing.is_empty()).map(|loss| Lost {
-        message: printable(&loss.message()),
-        advice: RESTORE_FIRST,
-        command: None,
-    });
+) -> Vec<DataLossWarning> {
+    let hooks = loss
+        .filter(|loss| !loss.missing.is_empty())
+        .map(|loss| DataLossWarning {
+            message: printable(&loss.message()),
+            advice: RESTORE_FIRST,
+            command: None,
+        });
     let names: Vec<_> = nodes
         .into_iter()
         .filter(|node| stays_cordoned(node))
         .map(Node::name_any)
         .collect();
-    let nodes = names.first().map(|first| Lost {
+    let nodes = names.first().map(|first| DataLossWarning {
         message: printable(&format!(
             "These nodes stay cordoned, since their maintenances no longer exist: {}.",
             abridged(&names)

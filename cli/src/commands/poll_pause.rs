@@ -8,10 +8,10 @@ use futures_util::stream::LocalBoxStream;
 use kube::Api;
 use kube::api::{WatchEvent, WatchParams};
 
-use crate::api::Kind;
+use crate::api::ApiKind;
 
 /// The watch is only a hint: the poll decides, and suffices for a user who may not watch.
-pub(super) struct Pause<K> {
+pub(super) struct PollPause<K> {
     api: Api<K>,
     /// The name of the watched object, and its events.
     watch: Option<(String, LocalBoxStream<'static, kube::Result<WatchEvent<K>>>)>,
@@ -20,7 +20,7 @@ pub(super) struct Pause<K> {
     has_watched: bool,
 }
 
-impl<K: Kind + Clone + Debug + 'static> Pause<K> {
+impl<K: ApiKind + Clone + Debug + 'static> PollPause<K> {
     pub(super) const fn new(api: Api<K>) -> Self {
         Self {
             api,
@@ -108,7 +108,7 @@ mod tests {
                 counted.fetch_add(1, Ordering::Relaxed);
                 sent.clone()
             });
-            let mut pause = Pause::<Node>::new(Api::all(session.client()));
+            let mut pause = PollPause::<Node>::new(Api::all(session.client()));
             for expected in seconds {
                 let began = Instant::now();
                 pause

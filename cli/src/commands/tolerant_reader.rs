@@ -20,26 +20,26 @@ use kube::api::ListParams;
 use serde::Deserialize;
 
 use super::installation;
-use crate::api::{DRYDOCK, Kind, Session, is_served};
+use crate::api::{ApiKind, DRYDOCK, Session, is_served};
 use crate::concurrent::try_flat;
 use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::error::Error;
-use crate::unread::{Subject, Unread, Why};
+use crate::unread::{UnreadReason, UnreadResource, UnreadResources};
 
 /// A report about a part of the cluster lists up to this many namespaces one by one.
 const FEW_NAMESPACES: usize = 10;
 /// A call takes about as long as the transfer of this many objects.
 const OBJECTS_PER_CALL: usize = 100;
 
-fn lean<K: Kind>(mut object: K) -> K {
+fn trim_metadata<K: ApiKind>(mut object: K) -> K {
     trim::metadata(object.meta_mut());
     object
 }
 
 /// A reader that records what it could not read. Its reads may run concurrently.
-pub(super) struct Partial<'a> {
+pub(super) struct TolerantReader<'a> {
     session: &'a Session,
-    unread: RefCell<Unread>,
+    unread: RefCell<UnreadResources>,
     /// What is assumed if the controller's `--surge` cannot be read.
     pub(super) default_surge: SurgeMode,
     /// Whether the report is about all pods, so that a cluster-wide list has little that the report does not need.
@@ -50,7 +50,7 @@ pub(super) struct Partial<'a> {
     pub(super) surge_timeout: Cell<Option<Duration>>,
 }
 
-impl<'a> Partial<'a> {
+impl<'a> TolerantReader<'a> {
     pub(super) fn new(session: &'a Session) -> Self {
         Self {
             session,
@@ -63,37 +63,37 @@ impl<'a> Partial<'a> {
     }
 
     /// What is left out, and why.
-    pub(super) fn unread(&self) -> RefMut<'_, Unread> {
+    pub(super) fn unread(&self) -> RefMut<'_, UnreadResources> {
         self.unread.borrow_mut()
     }
 
-    pub(super) fn into_unread(self) -> Unread {
+    pub(super) fn into_unread(self) -> UnreadResources {
         self.unread.into_inner()
     }
 
     pub(super) fn or_default<T: Default>(
         &self,
-        what: impl Into<Subject>,
+        what: impl Into<UnreadResource>,
         read: Result<T, Error>,
     ) -> Result<T, Error> {
         let why = match read {
-            Err(Error::Forbidden(_)) => Why::Forbidden,
+            Err(Error::Forbidden(_)) => UnreadReason::Forbidden,
             // Standalone mode does not serve everything.
-            Err(error) if error.is_not_found() => Why::NotServed,
+            Err(error) if error.is_not_found() => UnreadReason::NotServed,
             read => return read,
         };
         self.unread().add(what, why);
         Ok(T::default())
     }
 
-    pub(super) async fn all<K: Kind>(&self, what: impl Into<Subject>) -> Result<Vec<K>, Error> {
-        self.all_as(what, |object| Some(lean(object))).await
+    pub(super) async fn all<K: ApiKind>(&self, what: impl Into<UnreadResource>) -> Result<Vec<K>, Error> {
+        self.all_as(what, |object| Some(trim_metadata(object))).await
     }
 
     /// Lists the objects of all namespaces, and collects what `keep` returns for each.
-    pub(super) async fn all_as<K: Kind, T>(
+    pub(super) async fn all_as<K: ApiKind, T>(
         &self,
-        what: impl Into<Subject>,
+        what: impl Into<UnreadResource>,
         keep: impl FnMut(K) -> Option<T>,
     ) -> Result<Vec<T>, Error> {
         let read = self
@@ -104,20 +104,20 @@ impl<'a> Partial<'a> {
     }
 
     /// Lists the objects of these namespaces. The result may include objects of other namespaces.
-    pub(super) async fn within<K: Kind>(
+    pub(super) async fn within<K: ApiKind>(
         &self,
-        what: impl Into<Subject>,
+        what: impl Into<UnreadResource>,
         namespaces: &BTreeSet<&str>,
     ) -> Result<Vec<K>, Error> {
-        self.within_as(what, namespaces, |object| Some(lean(object)))
+        self.within_as(what, namespaces, |object| Some(trim_metadata(object)))
             .await
     }
 
     /// Like `within`, but collects what `keep` returns for each object. Uses one cluster-wide list only if that costs less than a
     /// call for each namespace.
-    pub(super) async fn within_as<K: Kind, T>(
+    pub(super) async fn within_as<K: ApiKind, T>(
         &self,
-        what: impl Into<Subject>,
+        what: impl Into<UnreadResource>,
         namespaces: &BTreeSet<&str>,
         mut keep: impl FnMut(K) -> Option<T>,
     ) -> Result<Vec<T>, Error> {
@@ -184,9 +184,9 @@ impl<'a> Partial<'a> {
                 Ok(found) => all.extend(found),
                 Err(error) if matter && !error.is_not_found() => {
                     let why = if error.is_forbidden() {
-                        Why::Forbidden
+                        UnreadReason::Forbidden
                     } else {
-                        Why::Other(error.to_string())
+                        UnreadReason::Other(error.to_string())
                     };
                     self.unread().add("eviction webhooks", why);
                 }
@@ -262,7 +262,7 @@ mod tests {
                 )
             });
             let namespaces = names.iter().map(String::as_str).collect();
-            let found: Vec<Lease> = Partial::new(&session)
+            let found: Vec<Lease> = TolerantReader::new(&session)
                 .within("Leases", &namespaces)
                 .await
                 .unwrap();
@@ -281,7 +281,7 @@ mod tests {
                 DRYDOCK => (200, json!({"resources": [{"name": resource}]})),
                 _ => (code, json!({"code": code, "message": "rejected"})),
             });
-            let read = Partial::new(&session);
+            let read = TolerantReader::new(&session);
             assert_eq!(read.hooks(&["shop"].into()).await.unwrap(), []);
             assert_eq!(read.unread().iter().next(), unread);
         }
