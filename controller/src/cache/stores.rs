@@ -86,7 +86,7 @@ macro_rules! watched_kinds {
             /// The compiled selectors of hooks and budgets.
             pub selectors: Arc<Selectors>,
             /// What the hooks of each namespace have used of the controller.
-            pub shares: Arc<Shares>,
+            pub quotas: Arc<NamespaceQuotas>,
             /// What this replica knows about how pods leave.
             pub outcomes: Arc<Outcomes>,
             /// How long the pods of each owner must be ready.
@@ -106,7 +106,7 @@ macro_rules! watched_kinds {
                 $(let $field = Informer::new($trim);)*
                 let servers = Servers::default();
                 let mut informers = Self { $($field: $field.0.sharing_unchanged().of_server(&servers.$run, Need::$need),)* };
-                let stores = Stores { $($field: $field.1,)* servers, registered: Arc::default(), selectors: Arc::default(), shares: Arc::default(), outcomes: Arc::default(), min_ready: Arc::default() };
+                let stores = Stores { $($field: $field.1,)* servers, registered: Arc::default(), selectors: Arc::default(), quotas: Arc::default(), outcomes: Arc::default(), min_ready: Arc::default() };
                 stores.selectors.follow(&mut informers.hooks, &mut informers.budgets);
                 (informers, stores)
             }

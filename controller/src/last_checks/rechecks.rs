@@ -205,9 +205,9 @@ async fn evaluate(context: &Context, pod: &Pod, hook: &Arc<EvictionHook>) -> Res
         return Ok(HookEvaluation::NotApplicable);
     };
     let complete = serde_json::to_value(complete).map_err(|error| error.to_string())?;
-    let expressions = stores.shares.compile(&stores.selectors, Arc::clone(hook)).await;
+    let expressions = stores.quotas.compile(&stores.selectors, Arc::clone(hook)).await;
     let evaluation = stores
-        .shares
+        .quotas
         .evaluate(pod.namespace(), expressions, complete)
         .await;
     evaluation

@@ -212,9 +212,9 @@ impl InterceptorLookups {
         let pods = complete_pods(&self.context.clients.host, Some(namespace));
         let complete = Arc::new(json!(Box::pin(call(pods.get(pod.name()))).await.ok()?));
         for hook in hooks {
-            let expressions = stores.shares.compile(&stores.selectors, hook).await?;
+            let expressions = stores.quotas.compile(&stores.selectors, hook).await?;
             if stores
-                .shares
+                .quotas
                 .is_when_true(namespace, expressions, Arc::clone(&complete))
                 .await?
             {

@@ -378,7 +378,7 @@ impl ReconcilePass<'_> {
         if self.memory.of_generation.conditions.is_none() {
             let hook = Arc::clone(&self.hook);
             let stores = &self.reconciler.runner.context.stores;
-            self.memory.of_generation.conditions = stores.shares.compile(&stores.selectors, hook).await;
+            self.memory.of_generation.conditions = stores.quotas.compile(&stores.selectors, hook).await;
         }
         self.memory.of_generation.conditions.clone()
     }

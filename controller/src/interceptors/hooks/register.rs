@@ -88,7 +88,7 @@ impl Register for Flags {
                     .runner
                     .context
                     .stores
-                    .shares
+                    .quotas
                     .admit(&key, reconciler.reconcile(key.clone()), queue)
                     .await
             },

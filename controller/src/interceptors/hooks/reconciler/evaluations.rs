@@ -49,7 +49,7 @@ impl ReconcilePass<'_> {
                         runner
                             .context
                             .stores
-                            .shares
+                            .quotas
                             .evaluate(pod.namespace(), conditions.clone(), complete);
                     let Some(evaluation) = evaluation.await else { break };
                     let evaluations = &mut self.memory.of_generation.evaluations;
