@@ -79,33 +79,17 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
         note(text.trim_end());
         return Ok(());
     }
+    let (goal, timeout) = (RolloutGoal::Complete, flags.timeout);
     if let Some(command) = &flags.exec {
         record_exec(session, &rollout).await;
         let is_quiet = output.is_some_and(|format| format != Format::Wide);
         let mut runner = ExecRunner::new(session, &rollout, command, is_quiet, clock);
-        let following = follow(
-            session,
-            &name,
-            RolloutGoal::Complete,
-            flags.timeout,
-            output,
-            Some(&mut runner),
-            clock,
-        );
+        let following = follow(session, &name, goal, timeout, output, Some(&mut runner), clock);
         let ended = interruptible(Box::pin(following)).await;
         return runner.finish(ended).await;
     }
     if flags.waits() {
-        return follow(
-            session,
-            &name,
-            RolloutGoal::Complete,
-            flags.timeout,
-            output,
-            None,
-            clock,
-        )
-        .await;
+        return follow(session, &name, goal, timeout, output, None, clock).await;
     }
     if is_text {
         let status = session.for_same_cluster(&format!(
