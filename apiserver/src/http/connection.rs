@@ -169,11 +169,8 @@ where
     } else {
         ActivityState::ReadingHeaders(now)
     };
-    let activity = ConnectionActivity::new(
-        stage,
-        OutgoingResponses::new(unsent.clone()),
-        Arc::clone(&connection.priority),
-    );
+    let outgoing = OutgoingResponses::new(unsent.clone());
+    let activity = ConnectionActivity::new(stage, outgoing, Arc::clone(&connection.priority));
     let socket = Socket::new(stream, unsent);
     let io = ObservedSocket::new(socket.clone(), Arc::clone(&activity), http2);
     let connection = Arc::new(connection);
