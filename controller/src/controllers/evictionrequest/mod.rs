@@ -311,16 +311,10 @@ impl Controller {
             settle(AttemptResult::Used);
             return Ok(StepResult::End(Outcome::Wait(Some(at))));
         }
-        let written = match self.writer.write(request, Some(pod), step).await {
-            Ok(Some(written)) => written,
-            Ok(None) => {
-                settle(AttemptResult::Unused);
-                return Ok(StepResult::End(self.after_conflict()));
-            }
-            Err(error) => {
-                settle(AttemptResult::Unused);
-                return Err(error);
-            }
+        let written = self.writer.write(request, Some(pod), step).await;
+        let Some(written) = written.inspect_err(|_| settle(AttemptResult::Unused))? else {
+            settle(AttemptResult::Unused);
+            return Ok(StepResult::End(self.after_conflict()));
         };
         self.record_write(key, request, &written);
         let ignored_budgets = observed.request.ignores_budgets(self.context.clock.now());
