@@ -279,10 +279,8 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         let (view, others) = (self.view, self.without(member));
         let (kind, max_surge) = (view.deployment.kind, view.deployment.max_surge);
         let others_first = |why: &str| {
-            WaitDescription(
-                None,
-                format!("other pods of the {kind} to be replaced first ({why})"),
-            )
+            let what = format!("other pods of the {kind} to be replaced first ({why})");
+            WaitDescription(None, what)
         };
         if self.is_steady && member.owner != view.source.uid && kind == ReplicaSetOwner::Rollout {
             return self.wait(member, since, &others_first("one ReplicaSet at a time"));
