@@ -6,6 +6,7 @@ use std::sync::Arc;
 use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::interceptors::RuleSource;
 use drydock_drain::surge::{self, HPA_INTERCEPTOR, MinReplicasRaise, NoSurgeReason, Peers, TemplateFacts};
+use jiff::Timestamp;
 use kube::api::ListParams;
 use kube::{Api, Client};
 
@@ -248,14 +249,7 @@ fn decide(
                 )
             } else {
                 let since = member.queued_since(since).max(last_progress);
-                let usual = timer.for_pod(member).wait(since, &awaited);
-                match without_capacity {
-                    Some(pod) => {
-                        let cause = format!("the pod {} cannot be scheduled", pod.name);
-                        timer.for_lack_of_capacity(member, since.max(pod.created), &awaited, &cause, usual)
-                    }
-                    None => usual,
-                }
+                wait_for_extra_pod(member, since, timer, &awaited, without_capacity)
             }
         };
         if matches!(
@@ -267,6 +261,25 @@ fn decide(
         verdicts.insert(member.uid.clone(), fail_if_raised(before, member, verdict));
     }
     (Some(raise).filter(|raise| !raise.pods.is_empty()), verdicts)
+}
+
+/// The verdict for a pod that waits for the HPA's extra pod. `without_capacity` is the newest pending pod, if all pending pods lack
+/// capacity.
+fn wait_for_extra_pod(
+    member: &WorkloadPod,
+    since: Timestamp,
+    timer: SurgeTimer,
+    awaited: &WaitDescription,
+    without_capacity: Option<&WorkloadPod>,
+) -> WorkloadVerdict {
+    let usual = timer.for_pod(member).wait(since, awaited);
+    match without_capacity {
+        Some(pod) => {
+            let cause = format!("the pod {} cannot be scheduled", pod.name);
+            timer.for_lack_of_capacity(member, since.max(pod.created), awaited, &cause, usual)
+        }
+        None => usual,
+    }
 }
 
 #[cfg(test)]
