@@ -175,19 +175,7 @@ fn advice_for_single_pdb(
         one.metadata.deletion_timestamp.is_none() || pods::is_stuck_terminating(one, facts.now)
     });
     let lower = |healthy: usize| advice_to_lower_pdb(pod, budget, healthy, healthy + unready.len());
-    let counted = budget
-        .status
-        .as_ref()
-        .and_then(|status| usize::try_from(status.current_healthy?).ok())
-        .unwrap_or_default();
-    // Just after an eviction, the PDB's status still counts the evicted pod, so cap its count at the ready pods. If pods could not
-    // be listed, use the status alone.
-    let is_listed = ready.iter().any(|one| one.metadata.name == pod.metadata.name);
-    let healthy = if is_listed {
-        counted.min(ready.len())
-    } else {
-        counted
-    };
+    let healthy = count_healthy(pod, budget, &ready);
     let mut advice = vec![with_command(
         "See the PDB:",
         format!("kubectl get {}", pdb_arguments(budget)),
@@ -257,6 +245,23 @@ fn advice_for_single_pdb(
         }
     }
     advice
+}
+
+/// How many healthy pods the PDB of `pod` has. `ready` holds the ready pods that the PDB selects.
+fn count_healthy(pod: &Pod, budget: &PodDisruptionBudget, ready: &[&Pod]) -> usize {
+    let counted = budget
+        .status
+        .as_ref()
+        .and_then(|status| usize::try_from(status.current_healthy?).ok())
+        .unwrap_or_default();
+    // Just after an eviction, the PDB's status still counts the evicted pod, so cap its count at the ready pods. If pods could not
+    // be listed, use the status alone.
+    let is_listed = ready.iter().any(|one| one.metadata.name == pod.metadata.name);
+    if is_listed {
+        counted.min(ready.len())
+    } else {
+        counted
+    }
 }
 
 /// Whether a surge interceptor was activated and has not completed: it is still active, or was skipped at a deadline.
