@@ -312,10 +312,8 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
         state,
         PodEvictionState::Terminating | PodEvictionState::Evicted | PodEvictionState::LeftAlone
     ) {
-        let (of_drainer, of_workload) = (
-            other_drainer::advice(facts, &explanation),
-            no_surge::advice(facts, &explanation),
-        );
+        let of_drainer = other_drainer::advice(facts, &explanation);
+        let of_workload = no_surge::advice(facts, &explanation);
         explanation
             .advice
             .extend(of_drainer.into_iter().chain(of_workload));
