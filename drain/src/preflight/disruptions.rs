@@ -87,6 +87,14 @@ impl PdbBlockCause {
         })
     }
 
+    /// The cause to report if the pod itself is unready.
+    const fn for_unready_pod(self) -> Self {
+        match self {
+            Self::OnlyReplica | Self::EveryReplica | Self::EveryPod | Self::OthersFail => Self::Unready,
+            other => other,
+        }
+    }
+
     pub(super) fn explains(self, finding: Finding) -> Finding {
         finding.because(self.clause()).with_remedy(self.remedy())
     }
@@ -340,16 +348,8 @@ impl<'a> SimulatedDisruptions<'a> {
                 )
             }
         };
-        let is_kept_unready = later == EvictionHealth::Unready
-            && [
-                PdbBlockCause::OnlyReplica,
-                PdbBlockCause::EveryReplica,
-                PdbBlockCause::EveryPod,
-                PdbBlockCause::OthersFail,
-            ]
-            .contains(&cause);
-        let cause = if is_kept_unready {
-            PdbBlockCause::Unready
+        let cause = if later == EvictionHealth::Unready {
+            cause.for_unready_pod()
         } else {
             cause
         };
