@@ -1,5 +1,5 @@
 //! What maintenances write on a node: an annotation with the state of its drain and its original schedulability, the
-//! taint that keeps pods of DaemonSets away, labels, the protection from autoscalers, and `spec.unschedulable`.
+//! taint that keeps DaemonSet pods off the node, labels, the protection from autoscalers, and `spec.unschedulable`.
 
 use drydock_client::nodemaintenance::{
     DRAIN_TAINT, DRAIN_TAINT_EFFECT, HELD_LABEL, RELEASED_ANNOTATION, STATUS_ANNOTATION,

@@ -256,7 +256,7 @@ impl PodSpec {
 pub enum Volume {
     /// An emptyDir.
     EmptyDir,
-    /// The claim of this name.
+    /// The `PersistentVolumeClaim` of this name.
     Claim(String),
     /// The generic ephemeral volume of this name.
     Ephemeral(String),
@@ -483,7 +483,7 @@ impl Pod {
         Some(ready.since.as_ref().map(|time| time.0).unwrap_or_default())
     }
 
-    /// Why the scheduler does not place it.
+    /// Why the scheduler cannot schedule the pod.
     #[must_use]
     pub fn unschedulable(&self) -> Option<&str> {
         let mut conditions = self.status.conditions.iter();
@@ -556,7 +556,7 @@ impl Pod {
             .limit(read(&self.metadata, started)?, started.or(created))
     }
 
-    /// The names of its claims, also those of ephemeral volumes.
+    /// The names of the pod's PVCs, also those of ephemeral volumes.
     pub fn claims(&self) -> impl Iterator<Item = String> {
         self.spec.volumes.iter().filter_map(|volume| match volume {
             Volume::Claim(name) => Some(name.clone()),

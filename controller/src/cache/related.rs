@@ -63,7 +63,7 @@ fn selector_index_keys(selector: Option<&LabelSelector>, add: &mut dyn FnMut(Ter
     terms.into_iter().for_each(add);
 }
 
-/// The terms of the selectors that may select any of these pods.
+/// The index keys of the selectors that may select any of these pods.
 fn index_keys_of<'a>(pods: impl IntoIterator<Item = &'a Pod>) -> Vec<Term<'a>> {
     let labels = pods.into_iter().flat_map(Pod::labels);
     let labels: BTreeSet<_> = labels.map(|(key, value)| Term::Label(key, value)).collect();
@@ -90,7 +90,7 @@ impl Indexed for Pod {
     }
 }
 
-/// Whether the pod is one of Drydock's controllers, and not on its way out.
+/// Whether the pod is one of Drydock's controllers, and is neither terminating nor finished.
 pub(crate) fn is_controller(pod: &Pod) -> bool {
     let name = pod.labels().get("app.kubernetes.io/name");
     name.is_some_and(|name| name == CONTROLLER) && !pod.is_terminating() && !pod.is_terminal()
@@ -176,7 +176,7 @@ impl Stores {
         self.nodes.get("", pod.spec.node_name.as_ref()?)
     }
 
-    /// The nodes that are not ready, are cordoned, or have any other mark of a drain.
+    /// The nodes that are not ready, are cordoned, or have any other sign of a drain.
     #[must_use]
     pub fn nodes_out_of_service(&self) -> Vec<Arc<Node>> {
         self.nodes.find("", &[OUT_OF_SERVICE])

@@ -1,4 +1,5 @@
-//! What the cache keeps of how a pod gets its node: whether a gate holds it back, and whether it bypasses the scheduler.
+//! What the cache keeps of how a pod gets its node: whether a scheduling gate blocks the pod, and whether the pod bypasses the
+//! scheduler.
 
 use drydock_drain::scheduling_gate::GATE;
 use k8s_openapi::api::core::v1::PodSchedulingGate;
