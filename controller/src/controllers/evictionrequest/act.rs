@@ -233,6 +233,7 @@ impl RequestWriter {
     /// Whether the pod has run to completion since its last eviction was rejected. The completion makes the pod's PDB allow a
     /// disruption, and the cache may show that change first. The eviction API would then delete the finished pod, and its log
     /// with it.
+    /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go#L172-L196>
     async fn has_just_finished(&self, request: &EvictionRequest, pod: &Pod) -> bool {
         let mut attempts = request
             .status
@@ -246,8 +247,8 @@ impl RequestWriter {
         current.is_ok_and(|current| current.uid() == pod.uid() && current.is_terminal())
     }
 
-    /// Deletes a pod that its hook has made unready, if [`UnreadyPodDeletions::admit`] allows the deletion. Returns whether the pod was
-    /// deleted.
+    /// Deletes a pod that its hook has made unready, if [`UnreadyPodDeletions::admit`] allows the deletion. Returns whether the
+    /// pod was deleted.
     ///
     /// Admission webhooks and policies have already accepted the pod's eviction, because kube-apiserver checks the PDB last:
     /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>

@@ -98,7 +98,6 @@ pub fn next_attempt(snapshot: &Snapshot<'_>, pod: &TargetPod) -> NextAttempt {
     }
 }
 
-/// The budgets that protect the pod.
 fn protecting_budgets(budgets: &[Budget]) -> Vec<&Budget> {
     match budgets {
         // Only a single PDB can exempt an unhealthy pod. The eviction API rejects a pod with several PDBs before it checks the

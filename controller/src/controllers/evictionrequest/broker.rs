@@ -285,7 +285,7 @@ mod tests {
             broker.wait(&key("db"), &request);
             broker.admit(&key("db"), &request, 3, at(0)).0 == AttemptPermission::Now
         });
-        // Three places, and one attempt after the back-off of the budget.
+        // Three allowed disruptions, and one attempt after the back-off of the budget.
         assert_eq!(admitted.count(), 4);
     }
 
@@ -316,8 +316,8 @@ mod tests {
         assert_eq!(tries, [0, 1, 3, 7, 15, 31, 63]);
     }
 
-    /// One place is freed after another, each when the pod before has left. Every request asks each second, as if its own
-    /// back-off were always over.
+    /// The PDB allows one disruption at a time, each when the previous pod has left. Every request asks each second, as if its
+    /// own back-off were always over.
     #[test]
     fn thousand_waiting_requests_cause_few_attempts_per_freed_place() {
         let broker = PdbBroker::default();

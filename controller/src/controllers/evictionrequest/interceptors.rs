@@ -68,7 +68,6 @@ pub enum OrderError {
     UnlistedOwner,
 }
 
-/// A hook as an interceptor.
 struct HookInterceptor {
     name: String,
     priority: i32,

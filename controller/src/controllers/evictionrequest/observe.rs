@@ -285,6 +285,7 @@ impl Observer {
     }
 
     /// The budgets that protect the pod, by name. The eviction API ignores budgets for pending pods.
+    /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go#L389-L397>
     fn budgets(&self, pod: &Pod) -> Vec<Budget> {
         if pod.is_pending() {
             return Vec::new();

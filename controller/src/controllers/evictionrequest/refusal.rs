@@ -1,4 +1,6 @@
 //! Why a call of the eviction API failed, from its response and the budgets of the pod. Pure functions.
+//!
+//! The responses are those of <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>
 
 use std::time::Duration;
 

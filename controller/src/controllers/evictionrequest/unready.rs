@@ -1,11 +1,14 @@
 //! Takes a surged pod out of its Services before its eviction.
 //!
 //! An application without a preStop hook stops listening at SIGTERM, while kube-proxy still sends it connections. So the
-//! controller first *marks* the pod, by setting its condition Ready to False, and evicts it after a delay. The kubelet resets the
-//! condition within about ten seconds, which also undoes the mark after a cancellation or a crash.
+//! controller first sets the pod's condition Ready to False, and evicts the pod after a delay. The kubelet [resets the
+//! condition][reset] within about ten seconds, so the pod also becomes ready again after a cancellation or a crash.
 //!
-//! The eviction API does not charge an unready pod to its PDB. The PDB is therefore checked here, by consistent reads, before the
-//! mark and again before the eviction.
+//! The eviction API [does not charge an unready pod][unready] to its PDB. The PDB is therefore checked here, by consistent reads,
+//! before the pod is set unready and again before the eviction.
+//!
+//! [reset]: https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/kubelet/status/status_manager.go#L184
+//! [unready]: https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go#L238-L254
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,9 +38,9 @@ use crate::runtime::informer::{ObjectKey, Store};
 use crate::runtime::store_index::{Indexed, Term};
 use crate::runtime::sync::lock;
 
-/// The reason of the condition Ready on a marked pod.
+/// The reason of the condition Ready on a pod that the controller has set unready.
 const REASON: &str = "EvictionPending";
-/// How often one pod is marked, if its kubelet keeps resetting the condition.
+/// How often one pod is set unready, if its kubelet keeps resetting the condition.
 const MAX_UNREADY_WRITES: u8 = 3;
 
 impl Indexed for Service {
@@ -72,10 +75,10 @@ impl Cached for Service {
     }
 }
 
-/// The settings for marking pods unready. Without them, no pod is marked.
+/// The settings for making pods unready before their eviction. Without them, no pod is set unready.
 #[derive(Debug, Clone)]
 pub struct UnreadySettings {
-    /// The time between the mark and the eviction.
+    /// The time between setting a pod unready and evicting it.
     pub delay: Duration,
     /// The Services of the cluster.
     pub services: Store<Service>,
@@ -86,19 +89,19 @@ pub struct UnreadySettings {
 pub(super) enum EvictionClearance {
     /// The eviction may be posted now.
     Now,
-    /// The pod has been marked unready, and its eviction waits until this time.
+    /// The pod has been set unready, and its eviction waits until this time.
     NotBefore(Timestamp),
     /// The eviction would fail, or would violate the PDB.
     Refused(Refusal),
 }
 
-/// A pod that this process has marked, or is about to mark.
+/// A pod that this process has set unready, or is about to.
 #[derive(Debug, Clone, Copy, Default)]
 struct UnreadyPod {
     /// A sequence number. When the PDB is checked for this pod, pods with a lower number count as gone.
     sequence: u64,
     count: u8,
-    /// The end of the delay, once the pod is marked.
+    /// The end of the delay, once the pod has been set unready.
     until: Option<Timestamp>,
 }
 
@@ -112,14 +115,15 @@ enum Readiness {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NextStep {
-    /// Evict without checking the PDB here. The pod is not marked, so the eviction API sees its true readiness.
+    /// Evict without checking the PDB here. The controller has not overridden the condition Ready, so the eviction API sees the
+    /// pod's true readiness.
     Evict,
     SetUnready,
     Wait(Timestamp),
     EvictWithinBudget,
 }
 
-/// Marks pods, and remembers the marks by the key of their requests. After a restart the delay begins again.
+/// Sets pods unready, and remembers them by the key of their requests. After a restart the delay begins again.
 #[derive(Debug)]
 pub(super) struct UnreadySetter {
     context: Arc<Context>,
@@ -144,12 +148,12 @@ impl UnreadySetter {
             .is_some_and(|record| record.until.is_some())
     }
 
-    /// Forgets the pod's mark, once its eviction was posted or is no longer due.
+    /// Forgets that the pod was set unready, once its eviction was posted or is no longer due.
     pub(super) fn forget(&self, key: &ObjectKey) {
         lock(&self.unready_pods).remove(key);
     }
 
-    /// Decides whether a due eviction may be posted now, and first marks the pod unready if needed. Makes API calls only for a
+    /// Decides whether a due eviction may be posted now, and first sets the pod unready if needed. Makes API calls only for a
     /// surged pod behind a Service.
     pub(super) async fn prepare_eviction(
         &self,
@@ -193,7 +197,7 @@ impl UnreadySetter {
         }
     }
 
-    /// Whether marking the pod unready removes it from at least one Service, and leaves no node-local Service without an endpoint
+    /// Whether setting the pod unready removes it from at least one Service, and leaves no node-local Service without an endpoint
     /// on the pod's node.
     fn is_worth_setting_unready(&self, services: &Store<Service>, pod: &Pod) -> bool {
         let labels: Vec<_> = pod

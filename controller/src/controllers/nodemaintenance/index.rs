@@ -1,6 +1,6 @@
-//! Indexes by node that the informers keep up to date: the node's pods, the evictions of pods that may come back to it (`RecordedEviction`),
-//! and which of its pods have an unfinished request from a maintenance. Each change that concerns a node gives the node a new
-//! version, so a round reads only what has changed instead of the whole cluster.
+//! Indexes by node that the informers keep up to date: the node's pods, the evictions of pods that may come back to it
+//! (`RecordedEviction`), and which of its pods have an unfinished request from a maintenance. Each change that concerns a node
+//! gives the node a new version, so a round reads only what has changed instead of the whole cluster.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeSet, HashMap, HashSet};

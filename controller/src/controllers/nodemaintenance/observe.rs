@@ -226,8 +226,7 @@ impl Observer {
         observation
     }
 
-    /// Decides which of Drydock's own pods may be evicted. A node that a maintenance is about to cordon does not count as a place
-    /// to move to.
+    /// Decides which of Drydock's own pods may be evicted. They cannot move to a node that a maintenance is about to cordon.
     fn decide_own_pods(
         &self,
         own: &OwnPodInventory,

@@ -44,7 +44,7 @@ pub struct Origin {
     /// The Deployment behind the controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deployment: Option<String>,
-    /// Why the cordon does not keep its pods away, for people.
+    /// Why the cordon does not keep its pods off the node, for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
 }

@@ -1,5 +1,6 @@
 //! Which volumes are attached to a node. `status.volumesAttached` of the node cannot tell: Kubernetes removes a volume
 //! from it before the detach begins.
+//! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/volume/attachdetach/reconciler/reconciler.go#L249-L276>
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex};

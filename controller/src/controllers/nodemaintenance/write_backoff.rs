@@ -33,7 +33,7 @@ pub enum WriteTarget {
     Completion(String),
 }
 
-/// The backoff of one item.
+/// The backoff of one `WriteTarget`.
 #[derive(Debug, Clone, Copy)]
 struct TargetBackoff {
     /// The number of consecutive failures other than conflicts. For a repair, how often it was written.

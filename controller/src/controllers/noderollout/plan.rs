@@ -1,8 +1,8 @@
 //! Plans all rollouts together: a pure function of the caches, live reads and the time. Start at [`Planner::plan`].
 //!
 //! For each rollout, `advance` moves the started nodes through their phases, and `admit` starts the waiting nodes that `trigger`
-//! and `breaker` allow. `effects` derives the writes from the new status, and `report` sets the conditions. Then `node_metadata` computes
-//! the taints and annotations of all nodes.
+//! and `breaker` allow. `effects` derives the writes from the new status, and `report` sets the conditions. Then `node_metadata`
+//! computes the taints and annotations of all nodes.
 //!
 //! # Invariants
 //!

@@ -400,7 +400,7 @@ fn stored(blocked: &Blocked) -> StoredCondition {
     }
 }
 
-/// A pod whose grace period has ended a minute ago, held by these finalizers.
+/// A pod whose grace period has ended a minute ago, and whose deletion these finalizers block.
 fn deleted(finalizers: &[&str]) -> TargetPod {
     TargetPod {
         deletion: Some(PodDeletion {

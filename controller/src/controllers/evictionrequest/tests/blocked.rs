@@ -1,4 +1,4 @@
-//! What wakes requests that are held: budgets, nodes and rules.
+//! What wakes blocked requests: budgets, nodes and rules.
 
 use super::*;
 use drydock_client::evictioninterceptor::EvictionInterceptor;

@@ -1,4 +1,4 @@
-//! Writes that fail, requests that change meanwhile, and APIs that are away: nothing is evicted without an intent.
+//! Writes that fail, requests that change meanwhile, and APIs that are unavailable: nothing is evicted without an intent.
 
 use super::*;
 use crate::runtime::api::Clients;

@@ -1,4 +1,4 @@
-//! A thousand pods wait for one budget, whose places are freed one by one.
+//! A thousand pods wait for one PDB, which allows one disruption at a time.
 
 use super::*;
 use std::sync::atomic::AtomicUsize;
@@ -8,7 +8,7 @@ const PODS: usize = 1_000;
 /// The host and the server: what they store is what the controller's stores have.
 struct World {
     stores: Stores,
-    /// How many pods the budget lets go now, and its version.
+    /// How many disruptions the PDB allows now, and its version.
     budget: Mutex<(i32, usize)>,
     evictions: AtomicUsize,
 }
@@ -34,7 +34,7 @@ impl World {
         world
     }
 
-    /// Sets how many pods the budget lets go, and returns the change that a watch delivers.
+    /// Sets how many disruptions the PDB allows, and returns the change that a watch delivers.
     fn set_places(&self, places: i32) -> Change<PodDisruptionBudget> {
         let mut state = self.budget.lock().unwrap();
         *state = (places, state.1 + 1);

@@ -1,4 +1,4 @@
-//! Fates, rescues and lookups, on three nodes `a`, `b` and `c`.
+//! Eviction decisions, rescues and lookups for Drydock's own pods, on three nodes `a`, `b` and `c`.
 
 use drydock_client::nodemaintenance::{DRAIN_TAINT, STATUS_ANNOTATION};
 use jiff::Timestamp;

@@ -1,4 +1,4 @@
-//! Which maintenances keep each node cordoned (*hold* it), and whether the node was schedulable before them.
+//! Which maintenances keep each node cordoned, and whether the node was schedulable before them.
 //!
 //! The node's record, in its status annotation, names those maintenances. A maintenance releases the node by completing, or by no
 //! longer selecting it. A named maintenance that no longer exists has *vanished*: its finalizer was removed, or the store was

@@ -39,7 +39,7 @@ pub(super) fn is_reached(entry: Option<&PlanPosition>) -> bool {
     entry.map(|entry| entry.pod_type) >= PodType::DaemonSet.rank()
 }
 
-/// Whether the scheduling gate keeps the targeted DaemonSet pods of the node away.
+/// Whether the scheduling gate keeps the targeted DaemonSet pods off the node.
 pub(super) fn uses_gate(node: &Node<'_>) -> bool {
     node.rules()
         .any(|rules| rules.has_gate && rules.drains_daemon_sets())

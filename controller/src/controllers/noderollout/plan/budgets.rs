@@ -29,7 +29,7 @@ pub(super) struct Budgets {
     pods_by_node: HashMap<String, PodsByUsage>,
 }
 
-/// For the index of an [`DisruptionUsage`], the number of its ready pods on a node.
+/// For the index of a [`DisruptionUsage`], the number of its ready pods on a node.
 type PodsByUsage = BTreeMap<usize, usize>;
 
 /// A PDB or the group of a hook, and what the active nodes use of it.

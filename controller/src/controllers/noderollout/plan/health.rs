@@ -29,7 +29,9 @@ fn daemon_set(pod: &Pod) -> Option<String> {
     (kind == DAEMON_SET).then(|| format!("{namespace}/{name}"))
 }
 
-/// The static pod behind a mirror pod, as `NAMESPACE/NAME`. The kubelet appends the node's name, which a replacement does not share.
+/// The static pod behind a mirror pod, as `NAMESPACE/NAME`. The kubelet appends the node's name, which a replacement does not
+/// share.
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/kubelet/config/common.go#L56-L58>
 pub(super) fn static_pod(pod: &Pod) -> Option<String> {
     let node = pod.spec.node_name.as_deref().unwrap_or_default();
     let stem = pod

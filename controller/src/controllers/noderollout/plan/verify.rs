@@ -191,6 +191,7 @@ fn check_returned_node(attempt: &NodeAttempt<'_>, node: &Node) -> Check {
 }
 
 /// The checks for a deleted Node. Its pods look ready until the garbage collector removes them, so wait for that first.
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/podgc/gc_controller.go#L224>
 fn check_deleted_node(attempt: &NodeAttempt<'_>) -> Check {
     let pods = attempt.pass.index.pods_on(node_to_verify(&attempt.entry));
     let counted = pods

@@ -1,4 +1,4 @@
-//! What holds a request before it starts, during an interceptor's turn, and after the eviction.
+//! What blocks a request before it starts, during an interceptor's turn, and after the eviction.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Imperative eviction: when an attempt is made, and what holds the pod meanwhile.
+//! Imperative eviction: when an attempt is made, and what blocks the eviction meanwhile.
 
 use super::*;
 
@@ -150,7 +150,7 @@ fn attempt_that_a_budget_refused_is_repeated_when_the_budget_opens() {
         // Closed as before, or not known to have been open.
         (vec![budget(0)], Some(&closed_then), Step::Wait, Some(800)),
         (vec![budget(0)], None, Step::Wait, Some(800)),
-        // Open now: the broker admits as many as there are places.
+        // Open now: the broker admits as many requests as the PDB allows disruptions.
         (vec![budget(1)], Some(&closed_then), evict(Some("db")), None),
         (vec![budget(1)], None, evict(Some("db")), None),
         // Gone.

@@ -141,7 +141,7 @@ async fn maintenance_completes_when_no_node_that_the_api_lists_names_it() {
 async fn maintenance_that_lists_its_nodes_reads_no_others_to_complete() {
     let field = |operator: &str, name: &str| json!({"matchFields": [{"key": "metadata.name", "operator": operator, "values": [name]}]});
     let label = json!({"matchExpressions": [{"key": "pool", "operator": "Exists"}]});
-    // Node "one" is held. An empty name stands for all nodes.
+    // Node "one" is under maintenance. An empty name stands for all nodes.
     for (terms, expected, completes) in [
         (json!([field("In", "two")]), &["two"][..], true),
         (

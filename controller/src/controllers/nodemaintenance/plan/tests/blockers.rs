@@ -104,7 +104,7 @@ fn tolerant_daemon_set_pods_are_no_blockers() {
 }
 
 proptest! {
-    /// The list has the oldest blockers in order, is bounded, and contains each obstructed pod while there is room.
+    /// The list has the oldest blockers in order, is bounded, and contains each obstructed pod unless the list is full.
     #[test]
     fn blockers_are_the_oldest_and_bounded(ages in proptest::collection::vec(0_i64..50, 1..40), length in 0_usize..3000) {
         let mut cluster = Cluster::default();

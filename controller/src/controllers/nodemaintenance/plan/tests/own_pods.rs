@@ -1,4 +1,4 @@
-//! The place of Drydock's own pods in a drain.
+//! When a drain evicts Drydock's own pods.
 
 use super::*;
 use crate::controllers::nodemaintenance::model::RequestObstacle;

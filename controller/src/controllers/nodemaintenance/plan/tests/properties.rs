@@ -147,7 +147,7 @@ impl Cluster {
     }
 }
 
-/// Whether the drain has still to wait before it tells what holds the pod.
+/// Whether the drain must still wait before it reports what blocks the pod's eviction.
 fn is_judged_later(request: &RequestFacts, now: Timestamp) -> bool {
     let is_deleted_now = request
         .deletion
@@ -206,8 +206,8 @@ proptest! {
         }
     }
 
-    /// A pod that is to leave is requested to and nothing is known to hold it, or it is among the blockers with a reason, or
-    /// what holds it has begun only now.
+    /// Each pod that must leave has a request that nothing is known to block, or is listed among the blockers with a reason, or
+    /// has only just become blocked.
     #[test]
     fn every_pod_that_is_held_is_named_with_a_reason(mut cluster in clusters(), hindrances in hindrances()) {
         cluster.settle();

@@ -53,7 +53,7 @@ fn nodes_of_a_vanished_maintenance_stay_until_their_annotation_is_removed() {
         record.message
     );
     assert_eq!(requested(&cluster), 0);
-    // A person makes the node schedulable: nobody fights for it.
+    // A person makes the node schedulable: the controller does not cordon it again.
     cluster.state.nodes[node].is_unschedulable = false;
     assert_eq!(cluster.execute(), Plan::default());
     cluster.state.nodes[node].is_unschedulable = true;

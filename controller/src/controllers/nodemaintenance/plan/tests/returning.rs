@@ -38,7 +38,7 @@ impl Scenario {
         });
     }
 
-    /// Ends the pod if it is requested to leave. The life is recorded as the controller would find it in its store.
+    /// Ends the pod if it is requested to leave. The eviction is recorded as the controller would find it in its store.
     fn evict(&mut self) -> bool {
         let Some(pod) = self.cluster.state.pods.first().cloned() else {
             return false;

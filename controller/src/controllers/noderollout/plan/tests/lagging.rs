@@ -1,4 +1,4 @@
-//! Each watch is held back in turn, and no node starts, is acted on or is done because of it.
+//! Each watch is delayed in turn, and no node starts, is acted on or is done because of it.
 
 use drydock_client::noderollout::COMPLETE;
 use serde_json::json;

@@ -69,7 +69,7 @@ impl World {
         self.pods.get(name).is_some_and(|pod| pod.is_ready())
     }
 
-    /// Holds back the watch of pods, or lets it catch up.
+    /// Pauses the watch of pods, or lets it catch up.
     pub(super) fn hold_pod_watch(&mut self, is_held: bool) -> &mut Self {
         if is_held {
             self.held_pod_changes.get_or_insert_default();

@@ -55,7 +55,7 @@ pub(super) struct World {
     pub(super) hooks: Vec<EvictionHook>,
     pub(super) budgets: Vec<PodDisruptionBudget>,
     pub(super) surges: SurgePredictor,
-    /// The changes that the watch of pods has not delivered, while it is held back.
+    /// The changes that the watch of pods has not delivered, while it is paused.
     pub(super) held_pod_changes: Option<Vec<Change<Pod>>>,
     pub(super) index: ClusterIndex,
     pub(super) tally: WorkloadPodCounts,
@@ -517,7 +517,7 @@ impl World {
         meant.map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(" ")
     }
 
-    /// The marks, maintenances, Jobs and finalizers that exist.
+    /// The nodes with a rollout's taints or annotations, and the maintenances, Jobs and finalizers that exist.
     pub(super) fn leftovers(&self) -> Vec<String> {
         let marked = self
             .nodes
