@@ -117,6 +117,7 @@ impl ClusterSnapshot<'_> {
         };
         let preemptors = is_preempted.then(|| preemptors(Some(name.clone())).or_else(|| preemptors(None)));
         // Kubernetes sets a node's pods to unready right after the node itself.
+        // <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/nodelifecycle/node_lifecycle_controller.go#L746>
         let is_node_down = self
             .stores
             .nodes
