@@ -22,8 +22,8 @@ use crate::last_checks::{
 use crate::registry::Registry;
 
 impl Bridge {
-    /// Why the pod must wait until other pods have left its node, if it must. Also records the result in `drain.terms`, which is
-    /// stored on the request. From there the controller learns that this drain can wait.
+    /// Why the pod must wait until other pods have left its node, if it must. Also records the result in `drain.deadlines`, which
+    /// is stored on the request. From there the controller learns that this drain can wait.
     pub(super) async fn leaves_last(
         &self,
         eviction: &ReviewedEviction<'_>,

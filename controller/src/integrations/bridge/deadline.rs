@@ -26,7 +26,7 @@ pub(super) struct ReservedTime {
     pub(super) grace: SignedDuration,
     /// The time for evicting the other pods of the same PDB, batch by batch. See [`pdb_batch_time`].
     pub(super) pdb_batches: SignedDuration,
-    /// The grace periods of the pods that Karpenter evicts afterwards. See [`later_tiers`].
+    /// The grace periods of the pods that Karpenter evicts afterwards. See [`later_tiers_time`].
     pub(super) later_tiers: SignedDuration,
     /// Whether the pod waits only for its workload's built-in interceptor, and not for a hook or an application's interceptor.
     pub(super) is_only_surged: bool,
@@ -63,7 +63,8 @@ pub(super) fn before_shutdown(notice: TimeSpan, reserve: SignedDuration) -> Time
     after_start(notice, wait.max(SignedDuration::ZERO))
 }
 
-/// Computes a pod's deadlines from its node's drain. `reserved_time` is `None` for a pod that waits for nothing, which gets no deadlines.
+/// Computes a pod's deadlines from its node's drain. `reserved_time` is `None` for a pod that waits for nothing, which gets no
+/// deadlines.
 pub(super) fn drain_deadlines(drain: &NodeDrain, reserved_time: Option<&ReservedTime>) -> DrainDeadlines {
     let mut deadlines = DrainDeadlines {
         drainer: Some(drain.drainer.name.to_owned()),

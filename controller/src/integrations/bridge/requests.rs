@@ -189,8 +189,8 @@ impl BridgeRequestWriter {
         lock(&self.unfinished).contains_key(uid)
     }
 
-    /// Starts writing the result of [`asked`] in the background. With `is_paced`, only one pod of a workload may have a request
-    /// at a time.
+    /// Starts writing the result of [`request_update`] in the background. With `is_paced`, only one pod of a workload may have a
+    /// request at a time.
     pub(super) fn start(
         self: &Arc<Self>,
         eviction: &ReviewedEviction<'_>,

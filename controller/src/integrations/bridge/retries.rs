@@ -3,6 +3,7 @@
 //! `kubectl drain` and Cluster Autoscaler evict by name until they get success or 404. If the controller evicts the pod between
 //! two attempts and a `StatefulSet` recreates it, the next attempt would request the new pod too, and so on for ever. The users
 //! who evict by name are stored on the request, so that every replica knows them.
+//! <https://github.com/kubernetes/kubectl/blob/v0.34.3/pkg/drain/drain.go#L312-L320>
 
 use std::collections::HashMap;
 use std::sync::Mutex;

@@ -24,6 +24,7 @@ pub(super) enum GatedPodAction {
 /// Whether a new pod gets the gate. `rescued` tells whether one of Drydock's own pods needs the DaemonSets of a node.
 pub(super) fn needs_gate(stores: &Stores, pod: &Pod, rescued: impl Fn(&str) -> bool) -> bool {
     // kube-apiserver rejects a pod that has both a node and a gate.
+    // <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/apis/core/validation/validation.go#L5489>
     pod.spec.node_name.is_none()
         && !pod.spec.gates.has_ours
         && drained_node(stores, pod, rescued)

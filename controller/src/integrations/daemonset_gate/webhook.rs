@@ -1,4 +1,5 @@
 //! The mutating webhook that adds the gate. It never denies: the DaemonSet controller would then skip other nodes too.
+//! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/daemon/daemon_controller.go#L1041-L1048>
 
 use std::sync::Arc;
 

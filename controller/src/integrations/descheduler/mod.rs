@@ -1,4 +1,4 @@
-//! Works with programs that move pods to better places.
+//! Works with programs that move pods to better nodes.
 //!
 //! - [`annotations`]: tells the descheduler of Kubernetes which evictions are in progress.
 //! - [`nominations`]: requests pods that other programs nominate, within the limits of [`plan`].

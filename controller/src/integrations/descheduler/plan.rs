@@ -140,7 +140,6 @@ pub fn plan(
         .collect()
 }
 
-/// How much of each limit is used.
 #[derive(Debug, Default)]
 struct LimitUsage {
     nodes: BTreeMap<String, usize>,

@@ -170,6 +170,7 @@ impl PreemptorCandidates<'_> {
 
     /// Whether an older nomination may still explain the DELETE. The scheduler deletes the last of several victims only after the
     /// others, and a second preemptor may want the same victim.
+    /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/scheduler/framework/preemption/preemption.go#L547-L563>
     fn is_possible(&self, nominee: &Nominee) -> bool {
         nominee.has_victims()
             || self

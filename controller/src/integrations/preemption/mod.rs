@@ -6,9 +6,11 @@
 //!       └───────── 429 with Retry-After ◀─── request ◀─────┘
 //! ```
 //!
-//! The scheduler's client repeats a DELETE up to ten times after a 429, and the preemptor keeps its nomination meanwhile.
-//! [`webhook`] answers in every replica by the rules in [`decide`]. In the leader, [`supervisor`] withdraws from the victim's
-//! request when the preemptor no longer waits.
+//! The scheduler's client repeats a DELETE [up to ten times][retries] after a 429, and the preemptor keeps its nomination
+//! meanwhile. [`webhook`] answers in every replica by the rules in [`decide`]. In the leader, [`supervisor`] withdraws from the
+//! victim's request when the preemptor no longer waits.
+//!
+//! [retries]: https://github.com/kubernetes/client-go/blob/v0.34.3/rest/request.go#L166
 
 mod decide;
 mod metrics;

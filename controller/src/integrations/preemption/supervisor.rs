@@ -106,7 +106,8 @@ impl Supervisor {
     }
 
     /// Keeps the scheduler's `DisruptionTarget` condition on the victim until its deletion. The scheduler and the pod failure
-    /// policies of Jobs read the condition.
+    /// policies of Jobs read the condition, and the disruption controller resets it after two minutes.
+    /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/disruption/disruption.go#L70-L75>
     async fn renew_disruption_target(&self, victim: &Pod, preemption: &Preemption) {
         let now = self.context.clock.now();
         let condition = victim.status.conditions.iter().find(|one| one.is_preempted());
@@ -147,7 +148,8 @@ mod tests {
     };
     use crate::runtime::informer::Store;
 
-    /// The writes for a victim that was marked at second 0. The cache lacks the preemptor, which the API may have.
+    /// The writes for a victim that got its `DisruptionTarget` at second 0. The cache lacks the preemptor, which the API may
+    /// have.
     async fn writes(is_waiting: bool, is_withdrawn: bool, policy: &str, second: i64) -> Vec<ReceivedRequest> {
         let (start, end) = ("1970-01-01T00:00:00Z", "1970-01-01T00:10:00Z");
         let note = json!({"namespace": "shop", "name": "urgent", "uid": "uid-9", "since": start, "deadline": end, "withdrawn": is_withdrawn});

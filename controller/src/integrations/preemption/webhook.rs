@@ -233,6 +233,7 @@ fn retry(message: &str, seconds: i64) -> Value {
 }
 
 /// Denies with 404. The scheduler concludes that the victim is gone, and does not retry.
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/scheduler/framework/preemption/preemption.go#L191-L198>
 fn not_found(message: &str) -> Value {
     denied(404, "NotFound", message)
 }

@@ -25,6 +25,7 @@ const LONGEST_LATE_NOTICE: SignedDuration = SignedDuration::from_mins(5);
 pub(super) struct SeenTaint {
     taint: Taint,
     /// When this process first saw the taint. Kubernetes counts in the same way, and ignores `timeAdded`.
+    /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/tainteviction/taint_eviction.go#L480-L481>
     since: Timestamp,
     /// Whether the node already had the taint when this process first saw the node, so that the taint may be older than `since`.
     may_be_older: bool,
@@ -82,6 +83,7 @@ pub(super) fn notice(pod: &Pod, taints: &[SeenTaint]) -> Option<TaintNotice> {
         Some((start, TaintNotice { seen, from, deadline }))
     });
     // Once Kubernetes has started a pod's timer, a further taint does not shorten it.
+    // <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/tainteviction/taint_eviction.go#L482-L487>
     let first = notices.min_by_key(|(start, notice)| (*start, notice.deadline));
     first.map(|(_, notice)| notice)
 }

@@ -1,4 +1,4 @@
-//! Withdraws an expiring requester (a `ExpiringRequester`) from each request on which its time has run out. Acts in the leader.
+//! Withdraws an `ExpiringRequester` from each request on which its time has run out. Acts in the leader.
 
 use std::sync::Arc;
 use std::time::Duration;

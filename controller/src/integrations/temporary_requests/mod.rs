@@ -1,7 +1,7 @@
 //! EvictionRequests that expire. Drydock makes them on behalf of programs that may stop without notice, such as `kubectl drain`.
 //! An annotation on the request says until when the eviction is wanted, and [`expiry`] withdraws the requester after that time.
 //!
-//! Each such requester, a `ExpiringRequester`, applies under its own field manager, so that its writes never touch the entries of other
+//! Each `ExpiringRequester` applies under its own field manager, so that its writes never touch the entries of other
 //! requesters.
 
 pub mod expiry;

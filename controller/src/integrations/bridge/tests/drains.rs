@@ -591,7 +591,7 @@ async fn a_hand_over_keeps_its_disruption_from_evictions_on_any_node() {
 #[tokio::test(start_paused = true)]
 async fn an_eviction_by_the_controller_takes_the_spare_disruption_from_the_bridge() {
     let evicting = json!({"activeInterceptors": ["imperative-eviction.k8s.io"]});
-    // Without a request of the holder, its claim binds the bridge, but not the controller.
+    // If the pod with the slot has no request, its PDB reservation blocks the bridge, but not the controller.
     for theirs in [
         Some(json!({"metadata": {"name": "uid-2"}, "status": evicting})),
         None,

@@ -1,4 +1,4 @@
-//! A cluster that is slow, and a server that is away.
+//! A cluster that is slow, and a server that is unavailable.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -177,7 +177,7 @@ async fn a_slow_read_does_not_fail_a_drainer_that_never_retries() {
     assert_eq!(tokio::join!(outcome(&bridge, &caller), watch).0, "unprotected");
 }
 
-/// A bridge whose server has just gone away, and the switch that brings it back.
+/// A bridge whose server has just gone down, and the switch that brings it back.
 pub(super) async fn without_server(stores: Stores) -> (Bridge, Arc<AtomicBool>, Arc<ManualClock>) {
     let is_back = Arc::<AtomicBool>::default();
     let switch = Arc::clone(&is_back);
@@ -196,7 +196,7 @@ pub(super) async fn without_server(stores: Stores) -> (Bridge, Arc<AtomicBool>, 
 async fn all_evictions_wait_the_same_minute_for_the_server_also_those_that_need_no_write() {
     for request in [None, Some(request(&asked_until(900)))] {
         let (bridge, is_back, clock) = without_server(stores(&intercepted(), request)).await;
-        // No review comes while kube-apiserver is away too.
+        // No review comes while kube-apiserver is down too.
         for second in [300, 359] {
             clock.set(at(second));
             bridge.server.probe().await;
@@ -372,7 +372,7 @@ async fn evictions_pass_after_five_minutes_of_reviews_without_a_leader() {
     bridge.leaderless = LeaderlessTimer::new(Arc::clone(&fence));
     for _ in 0..2 {
         fence.saw_leader();
-        // The first review comes just before kube-apiserver goes away for ten minutes.
+        // The first review comes just before kube-apiserver goes down for ten minutes.
         for (pause, expected) in [
             (2, Some("waiting")),
             (600, Some("waiting")),
