@@ -201,7 +201,7 @@ impl ObservedHookPods {
     }
 }
 
-/// Makes members of pods.
+/// Builds a `HookPod` from each cached pod.
 struct HookPodBuilder<'a> {
     observed: &'a ObservedHookPods,
     stores: &'a Stores,

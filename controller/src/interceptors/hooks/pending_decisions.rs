@@ -1,5 +1,5 @@
-//! The pending decisions of hooks. A *turn* is the time in which a hook is a request's active interceptor. A `PendingHookDecision` keeps one
-//! turn in memory until the hook's reconciler has given its final verdict.
+//! The pending decisions of hooks. A *turn* is the time in which a hook is a request's active interceptor. A
+//! `PendingHookDecision` keeps one turn in memory until the hook's reconciler has given its final verdict.
 
 use std::collections::HashMap;
 use std::sync::Mutex;

@@ -1,4 +1,4 @@
-//! The observer, the actor and the reconciler against a double of the API.
+//! `observe`, `act` and the reconciler against a double of the API.
 
 mod facts;
 

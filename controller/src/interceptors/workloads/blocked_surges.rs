@@ -103,6 +103,7 @@ pub(super) fn blocking_pdb(
     let budgets: Vec<_> = budgets.iter().map(Arc::as_ref).collect();
     // No PDB blocks a pod that its hook has made unready, if the only PDB requires no healthy pod. The eviction API would reject
     // that pod, but the EvictionRequest controller deletes it directly.
+    // <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go#L246-L253>
     if is_handed_over && matches!(budgets.as_slice(), [budget] if requires_no_pod(budget)) {
         return None;
     }
@@ -110,8 +111,8 @@ pub(super) fn blocking_pdb(
     BlockingPdb::of(health, &budgets, peers)
 }
 
-/// Sets [`WorkloadPod::blocking_pdb`] for the pods whose turn it is. `adds_pod` says whether the built-in interceptor of the given name could
-/// add an extra pod.
+/// Sets [`WorkloadPod::blocking_pdb`] for the pods whose turn it is. `adds_pod` says whether the built-in interceptor of the
+/// given name could add an extra pod.
 pub(super) fn add_blocking_pdbs(
     cluster: &WorkloadCaches,
     interceptor: &str,

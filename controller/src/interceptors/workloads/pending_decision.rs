@@ -1,5 +1,5 @@
-//! The pending decision about one pod. A *turn* is the time in which the interceptor is active for one request. A `PendingDecision` keeps
-//! one turn in memory while the workload's reconciler decides about the pod.
+//! The pending decision about one pod. A *turn* is the time in which the interceptor is active for one request. A
+//! `PendingDecision` keeps one turn in memory while the workload's reconciler decides about the pod.
 
 use std::sync::Mutex;
 

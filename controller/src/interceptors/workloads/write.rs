@@ -113,6 +113,7 @@ pub(super) fn is_permanent(error: &Error) -> bool {
 
 /// Whether the controller lacks the permission for a write. Admission also responds with 403, so this matches the words of
 /// `forbiddenMessage` in kube-apiserver 1.34.
+/// <https://github.com/kubernetes/apiserver/blob/v0.34.3/pkg/endpoints/handlers/responsewriters/errors.go#L57-L77>
 pub(super) fn lacks_permission(error: &Error) -> bool {
     let status = error.status();
     status.is_some_and(|status| status.code == 403 && status.message.contains("\" cannot patch resource \""))

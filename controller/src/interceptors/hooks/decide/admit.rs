@@ -2,7 +2,8 @@
 //! it. [`HookGroup`] limits how many pods have one.
 //!
 //! Two rules prevent deadlocks. A pod that is evicted last never waits for another pod that an earlier interceptor may be
-//! blocking on its account. And two requests that have their interceptors in opposite orders do not wait for each other.
+//! blocking because of the first pod. And two requests that have their interceptors in opposite orders do not wait for each
+//! other.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -153,8 +154,8 @@ impl<'a> HookRound<'a> {
         }
     }
 
-    /// Finds deadlocks between two requests. A queued pod has passed the interceptor at which a slot's holder is stuck, so each
-    /// pod would wait for the other. Returns the UIDs of those queued pods, and of those holders.
+    /// Finds deadlocks between two requests. A queued pod has passed the interceptor at which a pod with a slot is stuck, so each
+    /// pod would wait for the other. Returns the UIDs of those queued pods, and of those stuck pods.
     ///
     /// Two requests can have their interceptors in different orders if, between the two, a hook's action was changed or Drydock
     /// was upgraded.

@@ -14,7 +14,7 @@ async fn starts(scene: &mut Scene, request: &Value) -> bool {
     scene.reconcile("db").await.contains(&"POST jobs".to_owned())
 }
 
-/// Requests `db-0`, and returns whether the hook lets it go.
+/// Requests `db-0`, and returns whether the hook releases it.
 async fn passes(scene: &mut Scene, request: &Value) -> bool {
     let mut verdict = scene.request("db-0", &[DB], request).await;
     scene.reconcile("db").await;

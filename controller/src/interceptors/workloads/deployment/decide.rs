@@ -3,19 +3,21 @@
 //! ```text
 //!              ┌── reattach: canceled, updated, scaled down ──┐
 //!              ▼                                              │
-//! turn ─▶ queued ────────── detach, maxSurge at a time ─▶ detached ─▶ replaced ─▶ let go
+//! turn ─▶ queued ────────── detach, maxSurge at a time ─▶ detached ─▶ replaced ─▶ released
 //!   │        │ no surge possible, maxUnavailable at a time    │ no replacement:     ▲
 //!   │        │                                                │ abort or timeout,   │
 //!   │        │                                                ▼ and reattach        │
 //!   └ skip ─▶└───────────────────────────────────────────────▶└─────────────────────┘
 //! ```
 //!
-//! A pod's *turn* is the time in which this interceptor is active for the pod's request. To *let a pod go* is to end that turn, so
-//! that later interceptors and the eviction follow. [`SurgeRound::admit`] decides about a queued pod, and [`SurgeRound::await_replacement`]
-//! about a detached pod. The pods are decided in order, and each verdict updates the [`ReplicaCounts`] for the next pod.
+//! A pod's *turn* is the time in which this interceptor is active for the pod's request. To *release* a pod is to end that turn,
+//! so that later interceptors and the eviction follow. [`SurgeRound::admit`] decides about a queued pod, and
+//! [`SurgeRound::await_replacement`] about a detached pod. The pods are decided in order, and each verdict updates the
+//! [`ReplicaCounts`] for the next pod.
 //!
 //! An interceptor runs only once for a request. So while a PDB rejects the eviction, a timeout or a temporary obstacle does not
-//! end the turn: the pod stays queued for another attempt. See [`setbacks`](crate::interceptors::workloads::setbacks).
+//! end the turn: the pod stays queued for another attempt. See
+//! [`blocked_surges`](crate::interceptors::workloads::blocked_surges).
 //!
 //! # What a surge relies on in Kubernetes
 //!
@@ -151,13 +153,13 @@ fn undo<'a>(view: &View<'a>) -> Decision<'a> {
 /// The state of the whole Deployment's surge. One abort or timeout applies to all waiting pods.
 enum SurgeState {
     Running,
-    /// The replacements cannot start. All waiting pods are let go without a replacement, except the last available pod.
+    /// The replacements cannot start. All waiting pods are released without a replacement, except the last available pod.
     Aborted(WorkloadVerdict),
-    /// The timeout has passed. All waiting pods are let go, including the last available pod.
+    /// The timeout has passed. All waiting pods are released, including the last available pod.
     TimedOut(WorkloadVerdict),
 }
 
-/// Whether any pod has been let go, but is not terminating yet.
+/// Whether any pod has been released, but is not terminating yet.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReleasedPods {
     None,
@@ -171,11 +173,11 @@ enum ReleasedPods {
 struct SurgeRound<'v, 'a> {
     view: &'v View<'a>,
     state: SurgeState,
-    /// The replica counts, without the pods that have been let go.
+    /// The replica counts, without the pods that have been released.
     counts: ReplicaCounts,
     detached: usize,
-    /// How many detached pods count against `maxSurge`. A pod that was let go and marked unready is about to terminate, and does
-    /// not count.
+    /// How many detached pods count against `maxSurge`. A pod that was released and marked unready is about to terminate, and
+    /// does not count.
     surging: usize,
     released: ReleasedPods,
     /// False while a ReplicaSet is about to delete a pod, because of a rolling update, a scale-down or a reattachment.
@@ -263,7 +265,7 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         self.skip(member, skip)
     }
 
-    /// Decides whether a queued pod keeps waiting, is detached, or is let go without a surge.
+    /// Decides whether a queued pod keeps waiting, is detached, or is released without a surge.
     fn admit(&mut self, member: &'a WorkloadPod, since: Timestamp, method: SurgeMethod) -> WorkloadVerdict {
         if let Some(verdict) = member.after_timeout(self.view.timer.now) {
             return self.apply(member, verdict);
@@ -299,7 +301,7 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         if let Some(wait) = yield_to_others((member, since), view.members, view.timer.now, is_queued) {
             return wait;
         }
-        // The PDB's status does not yet include the evictions of pods that were just let go.
+        // The PDB's status does not yet include the evictions of pods that were just released.
         let budget_allows = view.budget_allows && self.released == ReleasedPods::None;
         let resolved = others.resolve(method, budget_allows, view.deployment);
         if resolved == SurgeMethod::Surge && !others.is_last() && self.awaits_soft_spread(method, since) {
@@ -393,7 +395,8 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         Some(verdict)
     }
 
-    /// Decides about a detached pod. The pod is let go once it is replaced, and reattached if the surge is aborted or times out.
+    /// Decides about a detached pod. The pod is released once it is replaced, and reattached if the surge is aborted or times
+    /// out.
     fn await_replacement(
         &mut self,
         member: &'a WorkloadPod,
@@ -470,7 +473,7 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         self.decision.detach.push(member);
     }
 
-    /// Removes the pod from the counts if the verdict lets it go.
+    /// Removes the pod from the counts if the verdict releases it.
     fn apply(&mut self, member: &WorkloadPod, verdict: WorkloadVerdict) -> WorkloadVerdict {
         if verdict.is_final() {
             self.release(member, verdict)
@@ -500,7 +503,7 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         )
     }
 
-    /// After an abort, lets the pod go without a replacement. The last available replica keeps waiting.
+    /// After an abort, releases the pod without a replacement. The last available replica keeps waiting.
     fn release_unless_last(&mut self, member: &WorkloadPod, since: Timestamp) -> WorkloadVerdict {
         if self.without(member).is_last() {
             self.decision.deferred.push(member.uid.clone());

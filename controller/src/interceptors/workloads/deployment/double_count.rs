@@ -1,5 +1,6 @@
 //! Predicts how Kubernetes counts the pods of an Argo Rollout's PDBs during a surge. The Rollout owns its detached pods, so a PDB
 //! expects the Rollout's replicas in addition to those of its ReplicaSets.
+//! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/disruption/disruption.go#L850-L856>
 //!
 //! The PDB's status cannot be used for this: it lags, and does not say whether it already includes the double count.
 

@@ -3,6 +3,7 @@
 //!
 //! A reattachment leaves the ReplicaSet with one pod too many. The ReplicaSet then deletes an unready pod first, regardless of
 //! that pod's deletion cost and PDB.
+//! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/controller_utils.go#L845-L858>
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -62,7 +63,7 @@ pub(super) fn exclude_unsafe_reattachments<'a>(
     let mut capacities = BTreeMap::new();
     let withheld = returning.extract_if(.., |&mut pod| {
         match capacities.entry(pod.source()).or_insert_with(|| capacity_in(pod)) {
-            // Withhold only ready pods. If the returning pod is unready, the ReplicaSet can delete that pod itself.
+            // Exclude only ready pods. If the returning pod is unready, the ReplicaSet can delete that pod itself.
             Some(capacity) if pod.ready_since.is_some() => {
                 let is_full = *capacity == 0;
                 *capacity = capacity.saturating_sub(1);

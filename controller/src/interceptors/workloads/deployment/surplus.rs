@@ -3,6 +3,7 @@
 //! A ReplicaSet that gets a pod back has one too many. Among ready pods, it prefers to delete those that share a node
 //! (`ActivePodsWithRanks` in Kubernetes 1.34). That choice may hit an original pod whose hooks have not run. A lower deletion
 //! cost overrides the preference.
+//! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/controller_utils.go#L851-L866>
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -165,7 +165,7 @@ impl World {
         }
     }
 
-    /// Reconciles at this time, evicts the pods that were let go, and returns how many those are.
+    /// Reconciles at this time, evicts the pods that were released, and returns how many those are.
     fn evict_at(&mut self, now: i64) -> usize {
         self.now = now;
         self.reconcile(|| true);

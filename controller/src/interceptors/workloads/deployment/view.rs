@@ -109,8 +109,8 @@ impl<'a> View<'a> {
         self.members.iter().filter(must_return).collect()
     }
 
-    /// [Withholds](exclude_unsafe_reattachments) the pods whose reattachment would delete an older replica. That includes the pods of an old
-    /// ReplicaSet, because a rolling update may stall before it deletes that replica.
+    /// [Excludes](exclude_unsafe_reattachments) the pods whose reattachment would delete an older replica. That includes the pods
+    /// of an old ReplicaSet, because a rolling update may stall before it deletes that replica.
     pub(super) fn exclude_unsafe_reattachments(
         &self,
         returning: &mut Vec<&'a WorkloadPod>,
@@ -206,7 +206,7 @@ impl<'a> View<'a> {
         failed
     }
 
-    /// The replacements among the [pending](Self::pending) pods, and the [bystanders](Self::older_unavailable).
+    /// The replacements among the [pending](Self::pending) pods, and the [older, unavailable pods](Self::older_unavailable).
     pub(super) fn split_replacements(
         &self,
         pending: &[&'a WorkloadPod],

@@ -106,7 +106,7 @@ impl Reconciler {
             self.warn(&pending.turn, "SurgeFailed", format!("Retrying: {cause}."))
         };
         if write.turns.is_empty() {
-            // A failed undo holds up every turn of the workload. If it keeps failing, the verdicts apply without it.
+            // A failed undo blocks every turn of the workload. If it keeps failing, the verdicts apply without it.
             state
                 .pending_decisions
                 .values()
@@ -153,7 +153,6 @@ impl Reconciler {
     }
 }
 
-/// Why a write has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WriteFailure {
     /// Admission or validation.

@@ -1,4 +1,4 @@
-//! A last replica does not use up its drainer's time for room that is not coming.
+//! A last replica does not use up its drainer's time waiting for capacity that is not coming.
 
 use super::*;
 
