@@ -1,4 +1,5 @@
-//! Decides whether a pod may be evicted, or its hook started, right now. A pure function of who acts and of the observed [`LastCheckFacts`].
+//! Decides whether a pod may be evicted, or its hook started, right now. A pure function of who acts and of the observed
+//! [`LastCheckFacts`].
 //!
 //! Two of the checks close gaps in how Kubernetes enforces a PDB:
 //!

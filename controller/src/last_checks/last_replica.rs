@@ -1,8 +1,8 @@
 //! Whether a pod is the last replica of its workload, that is, whether no other pod can stand in for it.
 //!
-//! Which other pods count depends on the decision, so each caller names its [`ReplicaScope`]. Only the surge does not use this module.
-//! It decides for all pods of a Deployment in one round, and lowers its [`Counts`](drydock_drain::surge::Counts) for each pod
-//! that it releases for eviction.
+//! Which other pods count depends on the decision, so each caller names its [`ReplicaScope`]. Only the surge does not use this
+//! module. It decides for all pods of a Deployment in one round, and lowers its
+//! [`ReplicaCounts`](drydock_drain::surge::ReplicaCounts) for each pod that it releases for eviction.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub enum ReplicaScope {
     Scheduled,
     /// Ready replicas. This tells whether the workload is down now, since traffic does not wait for `minReadySeconds`.
     Ready,
-    /// Available replicas on another node that is not cordoned or otherwise marked for a drain. Cordoned nodes do not count,
+    /// Available replicas on another node that has no cordon or other sign of a drain. Cordoned nodes do not count,
     /// since a pod that is pinned to its node cannot be back before those are drained too.
     NodesInService,
     /// Available replicas on another node whose drain has not begun. An upgrade may cordon a whole pool first, and that must not

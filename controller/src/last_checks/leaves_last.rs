@@ -1,8 +1,9 @@
 //! Delays the eviction of a workload's last serving replica while other pods on its node wait for their surges or hooks. The
 //! [rules](drydock_drain::leaves_last) call that *leaving last*. A replica that can run on no other node is *pinned*.
 //!
-//! This module gathers the facts about each of the other pods, and two pure functions decide: [`NeighborProgress::is_worth_waiting`] and
-//! [`stays_for`]. A fact that needs an API call is read only if the answer can depend on it.
+//! This module gathers the facts about each of the other pods, and two pure functions decide:
+//! [`NeighborProgress::is_worth_waiting`] and [`stays_for`]. A fact that needs an API call is read only if the answer can depend
+//! on it.
 
 mod drain;
 mod interceptors;

@@ -1,9 +1,9 @@
 //! The last checks before a pod is evicted, or its hook is started. The pod's earlier interceptors are done, but the conditions
-//! under which they released it may no longer hold. Every actor ([`Evictor`]) runs these checks just before it takes a pod out of
+//! under which they released it may no longer hold. Every [`Evictor`] runs these checks just before it takes a pod out of
 //! service. Start at [`decide()`], which has every rule and every exemption.
 //!
 //! ```text
-//! actor ──▶ observe (reads a pod that has passed a wait hook) ──▶ lock ──▶ count its PDB ──▶ decide ──▶ record ──▶ unlock
+//! evictor ──▶ observe (reads a pod that has passed a wait hook) ──▶ lock ──▶ count its PDB ──▶ decide ──▶ record ──▶ unlock
 //! ```
 //!
 //! | module | finds out |

@@ -63,7 +63,7 @@ type Change = fn(&mut LastCheckFacts);
 
 fn nothing(_: &mut LastCheckFacts) {}
 
-/// An obstacle, a further fact, and an x for each of [`WAYS`] whose pod stays.
+/// An obstacle, a further fact, and an x for each of [`WAYS`] that is blocked.
 #[rustfmt::skip]
 const TABLE: &[(&str, Change, Change, &str)] = &[
     ("nothing", nothing, nothing, "...."),
