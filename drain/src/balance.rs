@@ -11,7 +11,9 @@ use crate::surge::{InvalidAnnotation, annotation, boolean_annotation};
 pub const BALANCE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/balance";
 /// On a pod, a copy of the deletion cost that Drydock has set. A cost that differs from it is somebody else's.
 pub const OWN_COST: &str = "evictionrequest.coordination.k8s.io/balance-cost";
-/// The node label to balance by when a template has no spread constraint. The scheduler spreads by it by default.
+/// The node label to balance by when a template has no spread constraint. The scheduler spreads by it by default. See
+/// `systemDefaultConstraints` in
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/scheduler/framework/plugins/podtopologyspread/plugin.go>.
 pub const DEFAULT_TOPOLOGY_KEY: &str = "topology.kubernetes.io/zone";
 
 /// Whether a workload has opted in.

@@ -223,7 +223,8 @@ pub fn replicas_for_one_disruption(budget: &PodDisruptionBudget) -> Option<i32> 
     match budget.spec.as_ref()?.min_available.as_ref()? {
         IntOrString::Int(minimum) => Some(minimum.saturating_add(1)),
         IntOrString::String(percent) => {
-            // The disruption controller rounds `minAvailable` up, so the remaining percentage must amount to a whole pod.
+            // The disruption controller rounds `minAvailable` up, so the remaining percentage must amount to a whole pod. See
+            // <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/disruption/disruption.go>.
             let rest = 100_u8
                 .checked_sub(percent.strip_suffix('%')?.parse().ok()?)
                 .filter(|rest| *rest > 0)?;

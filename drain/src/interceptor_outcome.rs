@@ -35,7 +35,7 @@ pub enum InterceptorOutcome {
 }
 
 impl InterceptorOutcome {
-    /// All endings, in the order in which messages are matched. `Skipped` is last, because its words are a prefix of three
+    /// All outcomes, in the order in which messages are matched. `Skipped` is last, because its words are a prefix of three
     /// others.
     const ALL: [Self; 11] = [
         Self::Replaced,
@@ -51,7 +51,7 @@ impl InterceptorOutcome {
         Self::Skipped,
     ];
 
-    /// How its message begins. For an ending without a cause, that is the whole message.
+    /// How its message begins. For an outcome without a cause, that is the whole message.
     #[must_use]
     pub const fn message_prefix(self) -> &'static str {
         match self {
@@ -69,13 +69,13 @@ impl InterceptorOutcome {
         }
     }
 
-    /// The interceptor's last message for this ending. `rest` completes the first sentence, and has no period.
+    /// The interceptor's last message for this outcome. `rest` completes the first sentence, and has no period.
     #[must_use]
     pub fn message(self, rest: impl Display) -> String {
         format!("{} {rest}.", self.message_prefix())
     }
 
-    /// The ending that a last message stores; `None` for any other text.
+    /// The outcome that a last message stores; `None` for any other text.
     #[must_use]
     pub fn of_message(message: &str) -> Option<Self> {
         Self::ALL
@@ -83,7 +83,7 @@ impl InterceptorOutcome {
             .find(|one| message.starts_with(one.message_prefix()))
     }
 
-    /// The ending in an interceptor's entry of a request.
+    /// The outcome in an interceptor's entry of a request.
     #[must_use]
     pub fn of(entry: &InterceptorStatus) -> Option<Self> {
         Self::of_message(&entry.message)

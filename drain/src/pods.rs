@@ -42,7 +42,7 @@ pub(crate) fn is_stuck_terminating(pod: &Pod, now: Timestamp) -> bool {
 
 pub(crate) static NO_LABELS: BTreeMap<String, String> = BTreeMap::new();
 
-/// What the [rules](crate::plan::Rules) of a maintenance read of a pod.
+/// What the [rules](crate::plan::DrainRules) of a maintenance read of a pod.
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct PodProfile<'a> {
@@ -188,7 +188,9 @@ pub fn workload(pod: &ObjectMeta) -> Option<(&str, &str)> {
 /// Whether it is a mirror pod. Only the node's kubelet can end the static pod behind it.
 ///
 /// Its owner does not matter: whoever creates a pod chooses its owners. The annotation can be set only together with a node
-/// and never changed, and a kubelet deletes mirror pods that mirror nothing.
+/// and never changed, and a kubelet deletes mirror pods that mirror nothing. See
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/apis/core/validation/validation.go> and
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/kubelet/kubelet_pods.go>.
 #[must_use]
 pub fn is_static(pod: &ObjectMeta) -> bool {
     pod.annotations
@@ -289,7 +291,7 @@ mod tests {
 
     use super::*;
 
-    /// Until which minute a marked pod that started at minute 0 is busy. Each word is the state of a container.
+    /// Until which minute a do-not-evict pod that started at minute 0 is busy. Each word is the state of a container.
     fn busy_until(phase: &str, init: &str, main: &str) -> String {
         let statuses = |words: &str| {
             let state = |word| match word {

@@ -40,7 +40,8 @@ pub fn invalid_annotation(pod: &ObjectMeta) -> Option<&str> {
     annotation(pod).filter(|value| !["true", "false"].contains(value))
 }
 
-/// The node for which the DaemonSet controller created a pod. It names it in the required node affinity.
+/// The node for which the DaemonSet controller created a pod. It names it in the required node affinity. See
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/daemon/util/daemonset_util.go>.
 #[must_use]
 pub fn pinned_node(terms: &[NodeSelectorTerm]) -> Option<&str> {
     let mut fields = terms.iter().flat_map(|term| term.match_fields.iter().flatten());

@@ -85,7 +85,7 @@ pub fn is_lost(state: &ContainerState) -> bool {
 }
 
 /// Why a container cannot start, such as `ImagePullBackOff`. The kubelet has two reasons for one that waits in the ordinary way.
-/// All others name an error or a backoff.
+/// All others name an error or a backoff. See <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/kubelet/kubelet_pods.go>.
 #[must_use]
 pub fn stuck_reason(state: &ContainerState) -> Option<&str> {
     let reason = state.waiting.as_ref()?.reason.as_deref()?;

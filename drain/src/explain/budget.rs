@@ -304,7 +304,8 @@ fn advice_to_lower_pdb(pod: &Pod, budget: &PodDisruptionBudget, healthy: usize, 
 }
 
 /// The advice to wait if the PDB's `disruptedPods` lists a pod that still runs. The eviction API writes that entry before it
-/// deletes the pod, so an interrupted eviction leaves the entry behind.
+/// deletes the pod, so an interrupted eviction leaves the entry behind. See `checkAndDecrement` in
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>.
 pub(super) fn interrupted_eviction(facts: &Facts<'_>, budget: &PodDisruptionBudget) -> Option<Vec<Advice>> {
     let disrupted = budget.status.as_ref()?.disrupted_pods.as_ref()?;
     let mut pods = facts.pod.into_iter().chain(&facts.surroundings.neighbours);

@@ -121,7 +121,7 @@ pub struct RelatedObjects {
     pub has_all_requests: bool,
 }
 
-/// Where a pod is on its way out.
+/// How far a pod's eviction has progressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub enum PodEvictionState {
     /// Nobody has asked for its eviction.
@@ -176,7 +176,7 @@ pub struct Explanation {
     /// What created it, such as `deployment/web`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workload: Option<String>,
-    /// Where it is on its way out.
+    /// How far its eviction has progressed.
     pub state: PodEvictionState,
     /// The name of its request.
     #[serde(skip_serializing_if = "Option::is_none")]

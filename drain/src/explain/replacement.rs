@@ -74,7 +74,8 @@ fn last_seen(event: &Event) -> Option<Timestamp> {
 }
 
 /// The advice to make the ReplicaSet retry, if it has created no replacement. The ReplicaSet controller watches neither quotas nor
-/// policies, and doubles its backoff after each rejection. Any change of the ReplicaSet triggers a retry.
+/// policies, and doubles its backoff after each rejection. Any change of the ReplicaSet triggers a retry. See
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/replicaset/replica_set.go>.
 pub(super) fn retry_now(facts: &Facts<'_>) -> Option<Advice> {
     let pod = facts.pod?;
     let detachment = Detachment::of(&pod.metadata)?;

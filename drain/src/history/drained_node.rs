@@ -53,7 +53,7 @@ impl DrainedNode {
     }
 
     /// The start of the drain, given the creation time of one of its requests. A request can be older than the drain, so the
-    /// result is never before `signaled`.
+    /// result is never before `signaled_at`.
     pub(super) fn drain_start(&self, requested: Timestamp) -> Timestamp {
         self.signaled_at
             .map_or(requested, |signaled| requested.max(signaled))
@@ -82,7 +82,7 @@ impl History {
                 node: drained_node.node.clone(),
                 drainer: drained_node.drainer.clone(),
                 started: now,
-                // `drained_node.marked` comes from another machine's clock, which may be ahead of ours.
+                // `drained_node.signaled_at` comes from another machine's clock, which may be ahead of ours.
                 ended: drained_node.drain_start(now),
                 is_unfinished: true,
                 ..DrainRecord::default()

@@ -1,8 +1,8 @@
 //! What drains did to workloads: the record that the controller keeps in a `ConfigMap`, and `kubectl drydock report` reads.
 //!
 //! ```text
-//! changes of pods ──▶ Census ──▶ Departure, Loss ──▶ History ──▶ stored text
-//! drained nodes and their requests ──▶ Progress, Holds ──┘
+//! changes of pods ──▶ AvailabilityTracker ──▶ PodDeparture, IndirectLoss ──▶ History ──▶ stored text
+//! drained nodes and their requests ──▶ NodeDrainProgress, DrainerStopDetector ──┘
 //! ```
 //!
 //! The history has one [`DrainRecord`] for each drain of a node, with counts and with a [`Harm`] for each workload that suffered.

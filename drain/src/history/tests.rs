@@ -51,7 +51,7 @@ fn site(node: &str, drainer: &str) -> DrainedNode {
     }
 }
 
-/// A census and a history, as the controller joins them.
+/// An availability tracker and a history, as the controller joins them.
 #[derive(Default)]
 struct World {
     census: AvailabilityTracker,
@@ -571,7 +571,7 @@ fn a_request_gives_the_outcome_and_a_failed_hook_is_never_completed() {
             false,
             (Surged, HookResult::None),
         ),
-        // A deadline that passes while a PDB holds the pod has skipped nothing.
+        // A deadline that passes while a PDB blocks the pod's eviction has skipped nothing.
         (
             &[(SURGE, done)],
             "",

@@ -27,7 +27,7 @@ struct NamespaceUsage {
 }
 
 impl ExpressionBudget {
-    /// Evaluates the expressions of a hook, which are compiled once. `None` if its namespace has used up the allowance.
+    /// Evaluates the expressions of a hook, which are compiled once. `None` if its namespace has used up its time budget.
     pub fn spend<T>(
         &self,
         hook: &EvictionHook,

@@ -51,8 +51,8 @@ pub struct DrainDeadlines {
     /// outage of drydock-apiserver, whichever is later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leaves_last_since: Option<Timestamp>,
-    /// Whether the pod had to leave last without being [pinned](crate::leaves_last::Pin) to its node. In release 0.6, only pinned
-    /// pods left last.
+    /// Whether the pod had to leave last without being [pinned](crate::leaves_last::NodePin) to its node. In release 0.6, only
+    /// pinned pods left last.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_unpinned: bool,
     /// Why the pod leaves last, as a clause, if it was still waiting for other pods at the caller's last attempt.

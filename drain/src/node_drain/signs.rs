@@ -13,7 +13,8 @@ use crate::node_record::is_under_maintenance;
 use crate::nodes::AUTOSCALER_TAINT;
 use crate::times::timestamp;
 
-/// The taint that Kubernetes adds shortly after a cordon.
+/// The taint that Kubernetes adds shortly after a cordon. See
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/nodelifecycle/node_lifecycle_controller.go>.
 const CORDON_TAINT: &str = "node.kubernetes.io/unschedulable";
 
 impl DrainSign {

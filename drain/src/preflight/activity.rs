@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use crate::pods::is_application_interceptor;
 use crate::times::timestamp;
 
-/// Whether an interceptor has been heard of. Nothing else tells whether its program runs.
+/// Whether an interceptor has reported in any EvictionRequest. Nothing else tells whether its program runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum InterceptorActivity {
     /// It has reported, last at this time.

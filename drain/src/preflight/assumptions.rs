@@ -15,7 +15,7 @@ const MAX_NAMED_WORKLOADS: usize = 3;
 /// Displays and serializes as a line of text.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Assumption {
-    /// Some replacements lack room, and no spare node was asked for.
+    /// Some replacements fit on no node, and no spare node was asked for.
     NoSpareNode,
     /// Some pods have volumes on their nodes, and no spare node was asked for.
     NodesReturn,

@@ -257,7 +257,7 @@ fn workload_finding<'a>(
     };
     let why = why_not_surged(&exposed, exposed.len() == evictions.len());
     // A PDB protects the workload only if it allows fewer disruptions than there are ready members. A PDB that also covers other
-    // applications, or only the leader, may let every replica go.
+    // applications, or only the leader, may allow the eviction of every replica.
     let keeping = |one: &&&SimulatedEviction<'a>| {
         one.budget.filter(|budget| {
             let members = ready.max(cluster.applications.ready(one.pod, budget));

@@ -37,7 +37,8 @@ pub(super) fn operator_that_may_relax<'a>(
     operators::of_budget(budget, pod, &cluster.facts.workloads).filter(|_| can_be_evicted())
 }
 
-/// Adjusts the finding of a PDB's rejection for operators and HPAs. `has_capacity` says whether another node can run a further replica.
+/// Adjusts the finding of a PDB's rejection for operators and HPAs. `has_capacity` says whether another node can run a further
+/// replica.
 pub(super) fn finding(
     cluster: &IndexedCluster<'_>,
     pod: &Pod,

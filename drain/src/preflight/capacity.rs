@@ -119,7 +119,7 @@ impl<'a> ClusterCapacity<'a> {
         self.schedulable.get(name(self.equivalence.at(position)?))
     }
 
-    /// Reduces a pod's requests to a cache key for the search for room. The key ends at a resource that every node lacks, since
+    /// Reduces a pod's requests to a cache key for the search for capacity. The key ends at a resource that every node lacks, since
     /// [`SchedulableNode::lacks`] names only the first resource that is short.
     pub(super) fn demand(&self, needed: &Amounts, priority: i32) -> RequestsKey {
         let mut shortages = Vec::new();

@@ -62,7 +62,7 @@ impl<'a> EffectCollector<'a> {
         self.group_limits.extend(limits);
     }
 
-    /// Adds the findings for pods that are tied to their nodes, if the upgrade replaces those nodes.
+    /// Adds the findings for pods that can run only on their current nodes, if the upgrade replaces those nodes.
     pub(super) fn add_replaced_nodes(&mut self, node_bound: &NodeBoundPods<'_>) {
         let bridge = self.scenario.bridge.as_ref();
         for packed in &node_bound.pods {

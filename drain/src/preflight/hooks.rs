@@ -57,7 +57,7 @@ impl<'a> IndexedHook<'a> {
         self.selection.selects(PodProfile::of(pod).labels)
     }
 
-    /// Evaluates the hook's conditions for the pod. If the allowance for expressions is used up, the hook is assumed to apply.
+    /// Evaluates the hook's conditions for the pod. If the time budget for expressions is used up, the hook is assumed to apply.
     fn evaluate(&self, found: &ParsedPod, expression_budget: &ExpressionBudget) -> HookEvaluation {
         let spec = &self.hook.spec;
         let is_pending = pod_fields::phase(&found.pod) == "Pending";

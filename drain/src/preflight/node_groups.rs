@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::memo::LruMemo;
 
-/// A pod's requests as a cache key. Two pods have equal keys if every node has room for both, or lacks the same resource for both.
+/// A pod's requests as a cache key. Two pods have equal keys if every node has capacity for both, or lacks the same resource for
+/// both.
 #[derive(PartialEq, Eq)]
 pub(super) struct RequestsKey {
     /// The lowest priority that it cannot preempt.
@@ -17,12 +18,12 @@ pub(super) struct RequestsKey {
     pub(super) shortages: Vec<(String, usize)>,
 }
 
-/// How far a group has been searched for room.
+/// How far a group has been searched for capacity.
 #[derive(Default)]
 struct CapacitySearch {
     tried: usize,
     with_capacity: Vec<usize>,
-    /// The tried nodes without room, by the resource that they lack.
+    /// The tried nodes that are full, by the resource that they lack.
     without_capacity: BTreeMap<String, Vec<usize>>,
 }
 
@@ -70,7 +71,7 @@ impl NodeGroups {
             .zip(sizes)
     }
 
-    /// Returns from each group the first node that has room and is not special, or else one node for each lacking resource. The
+    /// Returns from each group the first node that has capacity and is not special, or else one node for each lacking resource. The
     /// search resumes where the last one for this demand stopped, so `lacks` must not depend on the drain.
     pub(super) fn worth_trying<'r>(
         &self,

@@ -121,7 +121,7 @@ impl<'a> OutcomePredictor<'a> {
             let upgrader = self.cluster.capacity.node_of(pod).and_then(upgrader_of);
             let awaits_empty_node = upgrader.is_some_and(|upgrader| upgrader.awaits_empty_node);
             // kubectl drain does not wait for pods that are recreated on the node, and ignores do-not-evict annotations and hooks'
-            // Jobs.
+            // Jobs. Its wait ends when the UID changes: <https://github.com/kubernetes/kubectl/blob/v0.37.2/pkg/drain/drain.go>.
             if is_plain
                 && ((comes_back && !awaits_empty_node)
                     || matches!(finding.check, Check::Annotated | Check::HookJob))

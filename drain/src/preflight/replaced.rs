@@ -1,4 +1,5 @@
-//! An upgrade that replaces each node. A pod that is tied to its node never runs again, so losses add up from drain to drain.
+//! An upgrade that replaces each node. A pod that can run only on its current node never runs again, so losses add up from drain
+//! to drain.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +50,7 @@ impl<'a> NodeBoundPods<'a> {
         }
     }
 
-    /// The findings for one tied pod when the nodes are replaced. `group_limit` is how many pods of its group a hook lets be
+    /// The findings for one node-bound pod when the nodes are replaced. `group_limit` is how many pods of its group a hook lets be
     /// unavailable.
     pub(super) fn outcomes<'p>(
         &self,

@@ -28,7 +28,8 @@ pub(super) fn merge(into: &mut Amounts, other: Amounts, by: fn(i128, i128) -> i1
     }
 }
 
-/// As the scheduler counts: sidecars run with the containers, other init containers before them.
+/// As the scheduler counts: sidecars run with the containers, other init containers before them. See `PodRequests` in
+/// <https://github.com/kubernetes/component-helpers/blob/v0.37.2/resource/helpers.go>.
 pub(super) fn total(pod: &Pod, part: fn(&ResourceRequirements) -> Option<&Quantities>) -> Amounts {
     let (mut running, mut peak) = (Amounts::new(), Amounts::new());
     let Some(spec) = &pod.spec else { return running };

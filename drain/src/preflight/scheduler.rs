@@ -52,7 +52,7 @@ pub(super) enum Destination<'a> {
     Node(&'a str),
     /// On a node that Karpenter adds.
     NewNode,
-    /// The nodes cannot be listed, so room is assumed.
+    /// The nodes cannot be listed, so capacity is assumed.
     Unknown,
     /// Another scheduler decides, whose rules are not known, and which may bring its own nodes.
     OtherScheduler,

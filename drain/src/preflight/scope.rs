@@ -11,7 +11,7 @@ use crate::plan::DrainRules;
 /// By node, a resource that suffices for a replacement only if the scheduler places it before those of other workloads.
 pub(super) type ContendedResources = BTreeMap<String, String>;
 
-/// The order in which the scheduler places the replacements of workloads that compete for room.
+/// The order in which the scheduler places the replacements of workloads that compete for capacity.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum SchedulingOrder<'a> {
     /// The order of the evictions.

@@ -93,7 +93,8 @@ fn findings(
     findings
 }
 
-/// What makes the pod's eviction wait for the replacements of others: the check, its name, and how many it lets go at once.
+/// What makes the pod's eviction wait for the replacements of others: the check, its name, and how many evictions it allows at
+/// once.
 fn limits(one: &SimulatedEviction<'_>) -> impl Iterator<Item = (Check, String, usize)> {
     let budget = one.budget.map(|budget| {
         let name = format!("the PDB {}", truncated(budgets::name(budget)));

@@ -278,7 +278,7 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    /// Looks for room for the replacement, and takes it if the pod is evicted.
+    /// Looks for capacity for the replacement, and reserves it if the pod is evicted.
     fn replace(&mut self, pod: &'a Pod, is_evicted: bool, is_surged: bool) -> Option<Finding> {
         let Some(workload) = pod_fields::workload(pod).filter(|_| !pods::is_daemon_set_pod(&pod.metadata))
         else {

@@ -12,7 +12,8 @@ use crate::{pod_fields, pods, shell, times};
 
 /// A grace period above this many seconds is worth a warning.
 const LONG_GRACE: u64 = 600;
-/// The Job controller removes this finalizer as soon as the pod has ended.
+/// The Job controller removes this finalizer as soon as the pod has ended. See `canRemoveFinalizer` in
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/job/job_controller.go>.
 const JOB_TRACKING: &str = "batch.kubernetes.io/job-tracking";
 
 pub(super) fn check(

@@ -301,7 +301,7 @@ fn replacements_without_room_use_up_a_pdb() {
             .says(why);
     }
     two.with(cpu, "2").finds("Protected");
-    // The first replacement fits, so the PDB lets the second pod go.
+    // The first replacement fits, so the PDB allows the second pod's eviction.
     two.with(cpu, "3").finds("?NoRoom Protected");
     two.with("pods.*.spec.affinity", anti_affinity())
         .finds("?NoRoom Protected");

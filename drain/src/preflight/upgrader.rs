@@ -60,7 +60,7 @@ impl BridgeSettings {
         self.deadline?.for_upgrade_of(node)
     }
 
-    /// Corrects the findings with Drydock (`comparison.ours`) for a node that another program drains through the bridge.
+    /// Corrects the findings with Drydock (`comparison.with_drydock`) for a node that another program drains through the bridge.
     pub(super) fn apply(
         &self,
         cluster: &IndexedCluster<'_>,

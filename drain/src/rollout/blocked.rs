@@ -64,7 +64,8 @@ impl BlockedNodes {
             {
                 continue;
             }
-            // The eviction API rejects a pod that has two PDBs.
+            // The eviction API rejects a pod that has two PDBs. See
+            // <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>.
             let has_two = !guarded.insert(pod.metadata.name.clone().unwrap_or_default());
             let owner = pods::controller(pod.metadata).map(|owner| (&owner.kind, &owner.name));
             let mut is_freed = || {

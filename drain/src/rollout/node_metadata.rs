@@ -27,7 +27,7 @@ pub struct RolloutNodeMetadata<'a> {
 }
 
 impl<'a> RolloutNodeMetadata<'a> {
-    /// The marks that the node has.
+    /// Reads the rollouts' taint and annotations from the node.
     #[must_use]
     pub fn of(node: &'a Node) -> Self {
         Self {
@@ -46,7 +46,8 @@ impl<'a> RolloutNodeMetadata<'a> {
         finished(node).any(|uid| uid == rollout)
     }
 
-    /// The merge patch that gives the node these marks, with its resource version as a precondition. `None` if it has them.
+    /// The merge patch that gives the node this taint and these annotations, with its resource version as a precondition. `None`
+    /// if it has them.
     #[must_use]
     pub fn patch(&self, node: &Node) -> Option<Value> {
         let current = RolloutNodeMetadata::of(node);

@@ -187,7 +187,8 @@ impl Constraints {
 /// The `ScheduleAnyway` constraints, except those by hostname: a replacement can never stay in the domain of the drained node.
 ///
 /// A preferred anti-affinity is not included. The scheduler counts terminating pods for it, so evicting the pod before creating
-/// its replacement would not improve the placement.
+/// its replacement would not improve the placement. See
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/scheduler/framework/plugins/interpodaffinity/scoring.go>.
 fn soft_spreads(template: &PodSpec) -> Vec<TopologySpreadConstraint> {
     let spreads = template.topology_spread_constraints.iter().flatten();
     spreads

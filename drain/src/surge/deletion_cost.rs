@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 use super::annotation;
 
-/// The annotation that the ReplicaSet controller reads.
+/// The annotation that the ReplicaSet controller reads. See `ActivePodsWithRanks` in
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/controller_utils.go>.
 pub const COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// The annotation that saves the cost from before Drydock lowered it; empty if the pod had none.
 pub const FORMER_COST: &str = "evictionrequest.coordination.k8s.io/former-deletion-cost";

@@ -388,7 +388,7 @@ pub fn select(
     }
 }
 
-/// What the rules read of a pod and its surroundings.
+/// What the rules read of a pod and its related objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct PodFacts<'a> {

@@ -23,7 +23,8 @@ const LABEL_VALUE: &str = "true";
 /// The field of the annotation that has the pod's UID.
 const POD_UID: &str = "podUid";
 
-/// The maximum length of an object's name. Kubernetes truncates a Deployment's name so that its ReplicaSets' names fit.
+/// The maximum length of an object's name. Kubernetes truncates a Deployment's name so that its ReplicaSets' names fit. See
+/// `generateReplicaSetName` in <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/deployment/sync.go>.
 const MAX_NAME: usize = 253;
 
 /// The record on a detached pod. Whoever may patch the pod can forge it.

@@ -72,9 +72,9 @@ pub fn needed_for_readiness<'a>(
         .max_by_key(|lease| acquired(lease))
 }
 
-/// The time from which a slow start no longer explains the unready replacement, so that it must be waiting for the [`needed_for_readiness`]
-/// Lease. `None` if the replacement has restarted or is not running. `old` is the startup of the Lease's holder, and
-/// `idling_since` the result of [`idling_since`].
+/// The time from which a slow start no longer explains the unready replacement, so that it must be waiting for the
+/// [`needed_for_readiness`] Lease. `None` if the replacement has restarted or is not running. `old` is the startup of the Lease's
+/// holder, and `idling_since` the result of [`idling_since`].
 #[must_use]
 pub fn awaited_from(old: StartupTimes, replacement: &Pod, idling_since: Timestamp) -> Option<Timestamp> {
     if startup::has_restarted(replacement) {

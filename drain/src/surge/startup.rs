@@ -28,8 +28,8 @@ pub struct StartupTimes {
 }
 
 impl StartupTimes {
-    /// Measures the pod's startup. `lease` is a Lease that the pod may [need](super::lease::needed) to be ready. The time that
-    /// the pod spent waiting for that Lease does not count.
+    /// Measures the pod's startup. `lease` is a Lease that the pod may [need](super::lease::needed_for_readiness) to be ready. The
+    /// time that the pod spent waiting for that Lease does not count.
     #[must_use]
     pub fn of(pod: &Pod, lease: Option<&LeaseSpec>) -> Self {
         let (took, warm_up) = measured(pod, lease).unwrap_or_default();

@@ -1,5 +1,7 @@
 //! Predicts where the scheduler can place a replacement, given the running pods. The scheduler counts a detached pod until it is
-//! evicted. So a surge's replacement may land in a different domain than after a plain eviction, or fit nowhere.
+//! evicted. So a surge's replacement may land in a different domain than after a plain eviction, or fit nowhere. See
+//! `countPodsMatchSelector` in
+//! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/scheduler/framework/plugins/podtopologyspread/common.go>.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +20,8 @@ pub enum SchedulingObstacle {
     /// The replacement could run in another topology domain, and the spread would end skewed.
     #[error("a replacement that starts first could violate the topology spread constraint")]
     Spread,
-    /// The same for a `ScheduleAnyway` spread. The pod is [surged anyway](super::Counts::resolve) if its workload cannot spare
-    /// it.
+    /// The same for a `ScheduleAnyway` spread. The pod is [surged anyway](super::ReplicaCounts::resolve) if its workload cannot
+    /// spare it.
     #[error("a replacement that starts first could skew the preferred topology spread")]
     SoftSpread,
     /// The replacement would stay Pending.
@@ -197,7 +199,8 @@ impl SoftSpread {
     }
 
     /// Whether a surge can leave the skew above `max_skew`. While the old pod still counts, another domain may tie with its
-    /// domain for the fewest pods, and the scheduler may put the replacement there.
+    /// domain for the fewest pods, and the scheduler may put the replacement there. See
+    /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/scheduler/framework/plugins/podtopologyspread/filtering.go>.
     fn can_skew(&self, host: &Node) -> bool {
         let Spread {
             key,

@@ -6,7 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 pub const ABORT_AFTER: SignedDuration = SignedDuration::from_secs(30);
 
 /// How long a last replica waits for an unschedulable replacement when no capacity is on its way, if the program that evicts it
-/// [may give up soon](crate::node_drain::terms::has_impatient_caller).
+/// [may give up soon](crate::node_drain::deadlines::caller_may_time_out).
 pub const CAPACITY_WAIT: SignedDuration = SignedDuration::from_secs(60);
 
 /// The words in a surge's message that precede the time at which its wait ends.
