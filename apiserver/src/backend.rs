@@ -152,7 +152,7 @@ pub enum OpenError {
     /// The backend refused to open it.
     #[error("the storage cannot be opened")]
     Refused(#[source] Box<dyn Error + Send + Sync>),
-    /// Values are sealed, and no configuration says how: new ones would be written in clear.
+    /// The store has encrypted values, but no encryption is configured: new values would be written in plain text.
     #[error("{values} values are encrypted, such as {first}, and --encryption-provider-config is missing")]
     Encrypted {
         /// How many.
@@ -199,7 +199,7 @@ pub(crate) fn etcd_options(config: &EtcdConfig, encryption: &Encryption) -> Etcd
     }
 }
 
-/// Opens the store, whose values are sealed and opened by `encryption`.
+/// Opens the store, whose values are encrypted and decrypted by `encryption`.
 ///
 /// # Errors
 /// [`OpenError`].

@@ -54,7 +54,8 @@ impl HealthBuilder {
             .check("log", HealthCheckScope::All, || Ok(()))
     }
 
-    /// Adds a check. It must return at once, from state in memory. Names that dashboards use: `etcd` (storage), `informer-sync`, `etcd-readiness`, `shutdown`, `poststarthook/NAME`.
+    /// Adds a check. It must return at once, from state in memory. Names that dashboards use: `etcd` (storage), `informer-sync`,
+    /// `etcd-readiness`, `shutdown`, `poststarthook/NAME`.
     #[must_use]
     pub fn check(
         mut self,
@@ -70,7 +71,7 @@ impl HealthBuilder {
         self
     }
 
-    /// Adds `poststarthook/NAME`, which passes once the returned mark is set.
+    /// Adds `poststarthook/NAME`, which passes once the returned flag is set.
     pub fn post_start_hook(&mut self, name: &str) -> OnceFlag {
         let flag = OnceFlag::default();
         let seen = flag.clone();

@@ -140,7 +140,7 @@ pub struct ServerBase {
 
 /// What differs between the modes of serving.
 pub struct ServerParts<S: Store> {
-    /// What seals the values of the store.
+    /// What encrypts the values of the store.
     pub encryption: Arc<Encryption>,
     /// The cluster we serve for.
     pub host: Arc<dyn Host>,
@@ -512,7 +512,7 @@ impl ServerBase {
         catch_up
     }
 
-    /// The health checks, and the mark to set when the caches are filled.
+    /// The health checks, and the flag to set when the caches are filled.
     fn health<S: Backend>(
         &self,
         store: &S,

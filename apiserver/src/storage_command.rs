@@ -77,7 +77,7 @@ pub enum CommandError {
     /// The store refused a write.
     #[error(transparent)]
     Store(StoreError),
-    /// An object is sealed, and its key is not at hand: nothing says that it is damaged.
+    /// An object is encrypted, and its key is not available. That is no sign of corruption.
     #[error(
         "{key} cannot be decrypted: {reason}. That is not corruption. Pass --encryption-provider-config with its key; \
          docs/operations/encryption.md says what to do if the key is lost"
@@ -102,7 +102,7 @@ pub enum CommandError {
     /// A schema of our own kinds cannot be read: a bug of this program.
     #[error(transparent)]
     Schema(#[from] UnusableSchema),
-    /// Verification found damaged values.
+    /// Verification found corrupt values.
     #[error("{count} stored values are corrupted: they are named in the report")]
     Corrupt {
         /// How many.
@@ -446,7 +446,7 @@ mod tests {
         command: StorageCommand,
     }
 
-    /// While set, damages the next payload that is sealed: the value of an object, which comes before its history.
+    /// While set, corrupts the next payload that is encrypted: the value of an object, which comes before its history.
     #[derive(Default)]
     struct Damaging(AtomicBool);
 

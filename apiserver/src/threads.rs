@@ -1,4 +1,4 @@
-//! Threads when every core is busy: their priorities, and work that would hold up the workers.
+//! Threads when every core is busy: their priorities, and work that would block the workers.
 //!
 //! A commit waits for the disk and then for a core. Among busy threads of equal priority the latter takes a scheduler tick,
 //! many times the time of the disk. So everything that can wait has a lower priority than the commit thread: workers, which
@@ -112,8 +112,8 @@ impl Drop for HeavyPollGuard {
 ///
 /// It is polled beside the workers: tokio starts another worker for the other requests meanwhile, so that health checks
 /// and small requests go on however many large ones there are. At most [`HEAVY_AT_ONCE`] compute at the same time, in the
-/// order of their arrival; one that awaits something lets the next compute. Inside another one it needs no place of its
-/// own: with a place each, requests that hold the outer ones would wait for the inner ones for ever. Within a runtime of a
+/// order of their arrival; one that awaits something lets the next compute. Inside another one it needs no permit of its
+/// own: with a permit each, requests that hold the outer ones would wait for the inner ones for ever. Within a runtime of a
 /// single thread, as in tests, it is polled like any other future.
 pub struct CpuHeavy<F> {
     inner: Pin<Box<F>>,
@@ -149,7 +149,7 @@ impl<F: Future> Future for CpuHeavy<F> {
         let waiting = this
             .waiting
             .get_or_insert_with(|| Arc::clone(permits).acquire_owned().boxed());
-        // The semaphore is never closed. If it were, the future would run without a place.
+        // The semaphore is never closed. If it were, the future would run without a permit.
         let _permit = ready!(waiting.poll_unpin(context)).ok();
         this.waiting = None;
         let inner = this.inner.as_mut();
@@ -208,7 +208,7 @@ mod tests {
     }
 
     /// Heavy futures compute until they are told to end; a single worker serves others meanwhile, and only as many compute at
-    /// once as there are places.
+    /// once as there are permits.
     #[test]
     fn heavy_futures_leave_the_workers_to_others() {
         let runtime = Builder::new_multi_thread().worker_threads(1).build().unwrap();
@@ -228,7 +228,7 @@ mod tests {
             tasks.push(runtime.spawn(CpuHeavy::with_permits(work, &permits)));
         }
         let computing = [starts.recv().unwrap(), starts.recv().unwrap()];
-        // Nothing but this task can have made the worker free: both futures compute, and the third waits for a place.
+        // Nothing but this task can have made the worker free: both futures compute, and the third waits for a permit.
         assert_eq!(runtime.block_on(runtime.spawn(async { 7 })).unwrap(), 7);
         assert!(starts.try_recv().is_err());
         ends[&computing[0]].send(()).unwrap();

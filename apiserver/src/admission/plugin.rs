@@ -28,7 +28,7 @@ pub trait MutatingPlugin: Send + Sync {
     /// Its name and configuration.
     fn plugin(&self) -> &dyn Plugin;
 
-    /// Changes the object through [`AdmissionAttributes::change`], or rejects the write.
+    /// Changes the object through [`AdmissionAttributes::replace_object`], or rejects the write.
     ///
     /// # Errors
     /// The response to the client.
@@ -96,7 +96,8 @@ impl<'a> MutatingPass<'a> {
             && self.ran.get(id).is_some_and(|&changes| changes < self.changes)
     }
 
-    /// Records that the webhook or policy `id` has run, and whether it changed the object through [`AdmissionAttributes::change`].
+    /// Records that the webhook or policy `id` has run, and whether it changed the object through
+    /// [`AdmissionAttributes::replace_object`].
     pub fn record_run(&mut self, id: &str, changed: bool) {
         self.changes += u32::from(changed);
         self.ran.insert(id.to_owned(), self.changes);

@@ -68,7 +68,7 @@ pub struct MutatingWebhooks(Webhooks);
 /// Calls validating webhooks.
 pub struct ValidatingWebhooks(Webhooks);
 
-/// Why a webhook does not let a request go on.
+/// Why a webhook has not admitted a request.
 enum WebhookFailure {
     /// The call failed, so `failurePolicy` decides. In the error message, this text follows the webhook's name.
     Call(String),

@@ -36,7 +36,7 @@ pub enum PageRevision {
 pub struct ContinueToken {
     /// Which state the page is read from.
     pub revision: PageRevision,
-    /// Where it starts, relative to the prefix of the list's scope; see [`super::Query::start`].
+    /// Where it starts, relative to the prefix of the list's scope; see [`super::ListQuery::start`].
     pub start: String,
 }
 

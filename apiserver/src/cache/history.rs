@@ -168,8 +168,8 @@ impl History {
         self.log.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Empties the log after the cache has missed events: no event up to revision `compaction_revision` is held. Returns the position of the
-    /// next event, which no event had before.
+    /// Empties the log after the cache has missed events: no event up to revision `compaction_revision` is held. Returns the
+    /// position of the next event, which no event had before.
     pub(super) fn restart(&self, compaction_revision: Revision) -> u64 {
         let mut log = self.log.write().unwrap_or_else(PoisonError::into_inner);
         let next = log.end() + 1;

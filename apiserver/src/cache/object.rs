@@ -37,10 +37,10 @@ pub(super) enum IndexKeyKind {
 pub(super) struct IndexKey(u64);
 
 impl IndexKey {
-    /// Stands in for all terms of an object that has too many to index. No other term equals it.
+    /// Stands in for all index keys of an object that has too many to index. No other index key equals it.
     pub(super) const ANY: Self = Self(0);
 
-    /// The term of a name and a value.
+    /// The index key of a label or field with this name and value.
     pub(super) fn new(kind: IndexKeyKind, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
         static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
         Self(HASHER.hash_one((kind, name.as_ref(), value.as_ref())) | 1)

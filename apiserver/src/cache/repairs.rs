@@ -18,7 +18,7 @@ pub(super) struct RepairRequests {
 }
 
 impl RepairRequests {
-    /// Asks for a check of keys whose value may be damaged.
+    /// Asks for a check of keys whose value may be corrupt.
     pub(super) fn request_key_check(&self, keys: impl IntoIterator<Item = Key>) {
         lock(&self.suspects).extend(keys);
         self.suspected.notify_one();

@@ -14,7 +14,7 @@ use super::progress::WatchProgress;
 use super::selection::Selection;
 
 /// A watch that reads the store's history. While the client reads a buffer, the stream is parked elsewhere: see
-/// [`super::replays`].
+/// [`super::replay_limiter`].
 pub(super) struct Replay<E> {
     stream: Option<E>,
 }

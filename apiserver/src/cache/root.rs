@@ -58,7 +58,7 @@ impl Root {
     /// Whether every object that may match can be read.
     ///
     /// # Errors
-    /// [`ReadError::Sealed`] if values cannot be decrypted; else [`StoreError::Corrupt`] with the first corrupt key.
+    /// [`ReadError::Undecryptable`] if values cannot be decrypted; else [`StoreError::Corrupt`] with the first corrupt key.
     pub(super) fn check_readable(&self, selection: &Selection) -> Result<(), ReadError> {
         let unreadable = self.unreadable.iter().filter(|(key, _)| selection.may_match(key));
         let mut first_corrupt = None;

@@ -68,7 +68,7 @@ impl<S: Store> WatchCache<S> {
     /// The object under `key`; read from the store while the cache has not been filled.
     ///
     /// # Errors
-    /// [`ReadError::Store`] with [`drydock_storage::StoreError::Corrupt`] when the value is damaged, else as
+    /// [`ReadError::Store`] with [`drydock_storage::StoreError::Corrupt`] when the value is corrupt, else as
     /// [`WatchCache::list`].
     pub async fn get(&self, key: &Key, freshness: Freshness) -> Result<Option<Arc<CachedObject>>, ReadError> {
         if self.is_ready() {
@@ -84,7 +84,7 @@ impl<S: Store> WatchCache<S> {
     ///
     /// # Errors
     /// - [`ReadError::Store`] with [`drydock_storage::StoreError::Corrupt`] when the value of a key that may match is
-    ///   damaged;
+    ///   corrupt;
     /// - [`ReadError::NotReady`] for other lists while the cache has not been filled;
     /// - [`ReadError::TooLargeResourceVersion`] when the revision is not reached in time;
     /// - [`ReadError::Expired`] when the state is not kept any more;

@@ -422,7 +422,7 @@ impl WatchClasses {
         if self.by_index_key.is_empty() {
             return;
         }
-        // Each class is indexed under one term, so deduplicating the terms notes the event only once per class.
+        // Each class is indexed under one index key, so deduplicating the keys notes the event only once per class.
         let index_keys = event
             .new
             .iter()

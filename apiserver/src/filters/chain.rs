@@ -204,7 +204,7 @@ impl<H: Handler> FilterChain<H> {
         deadlines: Deadlines,
     ) -> Result<Response<ResponseBody>, ApiError> {
         let (metrics, authorizer) = (&self.metrics, &*self.authorizer);
-        // Strangers: before anything that costs a review or takes a place. 403.
+        // Direct anonymous requests: 403, before anything that costs a review or takes a permit.
         if found.is_direct_anonymous() && self.anonymous == AnonymousAccess::OpenPaths {
             authorization::reject_direct_anonymous(authorizer, state, &found.user)?;
         }

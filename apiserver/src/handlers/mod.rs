@@ -70,7 +70,7 @@ pub trait Extension: Send + Sync {
         false
     }
 
-    /// Handles a request that the extension has claimed.
+    /// Handles a request that this extension serves.
     fn handle(&self, context: RequestContext, headers: HeaderMap, body: RequestBody) -> ResponseFuture<'_>;
 }
 

@@ -58,7 +58,7 @@ pub struct UnreadableCertificate;
 /// Why a certificate is not accepted.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum CertificateError {
-    /// See [`Unreadable`].
+    /// See [`UnreadableCertificate`].
     #[error(transparent)]
     Unreadable(#[from] UnreadableCertificate),
     /// Expired or not yet valid.

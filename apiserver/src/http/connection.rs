@@ -111,12 +111,12 @@ impl Connection {
         Self { peer, ..self }
     }
 
-    /// The same in a place of the listener.
+    /// Sets the priority by which the listener's connection limiter chooses a connection to evict.
     pub(super) fn with_priority(self, priority: Arc<ConnectionPriority>) -> Self {
         Self { priority, ..self }
     }
 
-    /// The client has authenticated: its connection does not make way for those of strangers.
+    /// Records that the client has authenticated, so the connection limiter evicts unauthenticated connections before this one.
     pub fn set_authenticated(&self) {
         self.priority.set_authenticated();
     }

@@ -1,8 +1,8 @@
 //! Decides who may have a connection when there are many.
 //!
 //! A client address has a share of the connections, and some are kept for front proxies and for clients with a trusted
-//! certificate. When there is no room, a connection of somebody who has not authenticated makes way: first one without a
-//! request, of the address that has the most, and the oldest of those. So probes always find room.
+//! certificate. At a limit, an unauthenticated connection is evicted: first one without a request, of the address that has the
+//! most, and the oldest of those. So probes can always connect.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -28,7 +28,7 @@ pub(super) struct ConnectionLimits {
     pub(super) reserved: usize,
 }
 
-/// What decides whether a connection makes way for others.
+/// What decides whether a connection is evicted to admit a new one.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionPriority {
     trust_level: AtomicUsize,
@@ -36,8 +36,8 @@ pub(super) struct ConnectionPriority {
     evicted: CancellationToken,
 }
 
-/// Values of [`ConnectionPriority::trust_level`]. Whoever has not authenticated makes way at any time, a known client only without a
-/// request, and a front proxy never.
+/// Values of [`ConnectionPriority::trust_level`]. An unauthenticated connection can be evicted at any time, an authenticated one
+/// only without a request, and a front proxy never.
 const UNAUTHENTICATED: usize = 0;
 const AUTHENTICATED: usize = 1;
 const FRONT_PROXY: usize = 2;
@@ -56,7 +56,7 @@ impl ConnectionPriority {
         self.requests.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// How readily the connection makes way, 0 first. None if it does not.
+    /// The connection's rank in the order of eviction, 0 first. `None` if it cannot be evicted.
     fn eviction_rank(&self) -> Option<usize> {
         let is_busy = self.requests.load(Ordering::Relaxed) > 0;
         match self.trust_level.load(Ordering::Relaxed) {
@@ -102,7 +102,8 @@ impl ConnectionLimiter {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A place for a new connection, if need be that of another one, which ends. None if nobody makes way.
+    /// A permit for a new connection. At a limit, another connection is evicted. `None` if none can be evicted, and either the
+    /// address's share or the reserve is used up.
     pub(super) fn admit(self: &Arc<Self>, address: IpAddr) -> Option<ConnectionPermit> {
         let mut state = self.lock();
         let own = state.by_address.get(&address).copied().unwrap_or_default();
@@ -164,7 +165,7 @@ impl State {
 }
 
 impl ConnectionPermit {
-    /// Cancelled when the connection has to make way.
+    /// Cancelled when the limiter evicts the connection.
     pub(super) fn evicted(&self) -> &CancellationToken {
         &self.priority.evicted
     }
@@ -173,7 +174,8 @@ impl ConnectionPermit {
         &self.priority
     }
 
-    /// The peer is known by its certificate, or not. False if the place is kept for others.
+    /// Records what the peer's certificate has proved. False if the peer has no trusted certificate, and the listener is above its
+    /// limit: the reserve is only for trusted peers.
     pub(super) fn record_peer_kind(&self, peer: PeerKind) -> bool {
         match peer {
             PeerKind::FrontProxy => {
@@ -232,7 +234,7 @@ mod tests {
         let proxies: Vec<ConnectionPermit> = (0..5).map(|_| admit()).collect();
         assert_eq!(ended(&proxies), Vec::<usize>::new());
         drop(proxies);
-        // Their places count once.
+        // Their permits are released from the address's share only once.
         let held: Vec<ConnectionPermit> = (0..4).map(|_| limiter.admit(address(1)).unwrap()).collect();
         assert_eq!(ended(&held), Vec::<usize>::new());
     }
@@ -242,7 +244,7 @@ mod tests {
         let limiter = ConnectionLimiter::new(LIMITS);
         let held: Vec<ConnectionPermit> = (0..4).map(|_| limiter.admit(address(1)).unwrap()).collect();
         held[0].priority().begin_request();
-        // Its own connections make way: idle ones first, and then the oldest.
+        // Its own connections are evicted: idle ones first, and then the oldest.
         let fifth = limiter.admit(address(1)).unwrap();
         assert_eq!(ended(&held), [1]);
         for permit in [&held[2], &held[3], &fifth] {

@@ -159,7 +159,7 @@ pub fn is_complete(new: &Value, is_released: impl Fn(&str) -> bool) -> bool {
 mod tests {
     use super::*;
 
-    /// Decides on a stored object whose finalizers all hold it.
+    /// Decides on a stored object whose finalizers all block its removal.
     fn plain(object: &Value, options: &DeleteOptions, grace: Option<i64>) -> Deletion {
         let collection = CollectionFinalizers::STORED;
         decide(

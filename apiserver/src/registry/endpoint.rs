@@ -1,4 +1,4 @@
-//! An endpoint is a resource in one served version (a *face*). Only this module converts the objects of requests and responses
+//! An endpoint is a resource in one served version. Only this module converts the objects of requests and responses
 //! between that version and the stored version (the *hub*).
 //!
 //! A version can be an *alias*: a separate resource that shows the same stored objects under other names and UIDs, as Evacuations

@@ -47,10 +47,10 @@ pub struct UnusableSchema {
 }
 
 impl Registration {
-    /// Registers a kind. `tables` has one table for each served version (face) of the kind, in the same order.
+    /// Registers a kind. `tables` has one table for each served version of the kind, in the same order.
     ///
     /// # Panics
-    /// If the numbers of tables and faces differ. Registrations are constants, so such a kind does not compile.
+    /// If the numbers of tables and served versions differ. Registrations are constants, so such a kind does not compile.
     #[must_use]
     pub const fn new(
         kind: Kind,

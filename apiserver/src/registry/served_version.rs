@@ -40,7 +40,7 @@ pub struct ServedVersion {
     pub table: Table,
     /// How objects convert between this version and the hub.
     pub conversion: Conversion,
-    /// Pairs of a field's path in the hub and its different path in this version. See [`drydock_proto::kinds::ServedVersion::paths`].
+    /// Pairs of a field's path in the hub and its different path in this version. See [`drydock_proto::kinds::Face::paths`].
     pub paths: &'static [(&'static str, &'static str)],
 }
 

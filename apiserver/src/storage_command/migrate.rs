@@ -36,7 +36,7 @@ pub(super) async fn run(
         // The old volume may be deleted once the migration is over.
         return found.map_or(Err(OpenError::Missing { path }.into()), report_migrated);
     }
-    // A store that is full must take its marks too.
+    // Lift the size limit, since the objects of a full store must be annotated as restored too.
     let (store, _) = RocksStore::open(Options {
         object_bytes: 0,
         ..source

@@ -4,7 +4,7 @@
 //! cache, calls of webhooks, transactions of the store and the encoding of the response; calls to the host and of webhooks carry
 //! the trace on. Users of `system:masters` and `system:monitoring` continue
 //! the trace that they send; for all others it is a link, so that strangers cannot force sampling. At most 2048 spans wait for
-//! the collector; without room, they are dropped, and no request ever waits.
+//! the collector; further spans are dropped, and no request ever waits.
 
 #[cfg(test)]
 pub(crate) mod collector;

@@ -1,6 +1,7 @@
 //! Joins admission policies with their bindings, and finds the pairs that apply to a write.
 //!
-//! A misconfigured policy or binding is never skipped silently. It becomes a [`PolicyMisconfiguration`], and the policy's `failurePolicy` decides.
+//! A misconfigured policy or binding is never skipped silently. It becomes a [`PolicyMisconfiguration`], and the policy's
+//! `failurePolicy` decides.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -89,7 +90,7 @@ pub(super) struct PolicyMisconfiguration<P> {
 }
 
 impl<P> PolicyMisconfiguration<P> {
-    /// The name of the binding; `None` if the fault is the policy's.
+    /// The name of the binding; `None` if the policy itself is misconfigured.
     pub(super) fn binding(&self) -> Option<&str> {
         self.binding.as_ref().map(|binding| binding.compiled.name())
     }
@@ -208,7 +209,7 @@ impl<P: 'static> BoundPolicies<P> {
         index
     }
 
-    /// The invocations and faults for a write, ordered by policy and then by binding.
+    /// The invocations and misconfigurations for a write, ordered by policy and then by binding.
     pub(super) async fn invocations_for(
         &self,
         attributes: &AdmissionAttributes<'_>,
@@ -254,7 +255,7 @@ impl<P: 'static> BoundPolicies<P> {
     }
 
     /// The version in which a policy matches, and the kind of its parameters; `None` if it does not match. An unknown kind is
-    /// a fault of the policy, also for writes that no binding selects.
+    /// a misconfiguration of the policy, also for writes that no binding selects.
     async fn matched<'a>(
         &self,
         definition: &'a PolicyDefinition<P>,

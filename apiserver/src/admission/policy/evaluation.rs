@@ -46,7 +46,7 @@ pub(super) enum ValidationOutcome {
 }
 
 /// Runs `work` on a blocking thread. Whenever `work` stops at an authorization check, stores the answer in `decisions` and runs
-/// `work` again. `evaluation_pool` is the policy's concurrency pool; waiting for a permit occupies no thread.
+/// `work` again. `pool` is the policy's concurrency pool; waiting for a permit occupies no thread.
 pub(super) async fn run<T: Send + 'static>(
     context: &PolicyContext,
     pool: &EvaluationPool,

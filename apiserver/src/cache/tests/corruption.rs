@@ -14,7 +14,7 @@ use super::super::*;
 use super::faulty::FaultyStore;
 use super::fixture::*;
 
-/// Things `a/1`, `a/2`, `b/1`; the value of `a/2` is damaged.
+/// Things `a/1`, `a/2`, `b/1`; the value of `a/2` is corrupt.
 async fn damaged_store() -> MemoryStore {
     let store = MemoryStore::new();
     for (serial, (namespace, name)) in (1..).zip([("a", "1"), ("a", "2"), ("b", "1")]) {
@@ -68,7 +68,7 @@ async fn check_damage_is_isolated(cache: &WatchCache<MemoryStore>) {
     );
 }
 
-/// One damaged value once made the whole resource unreadable.
+/// One corrupt value once made the whole resource unreadable.
 #[tokio::test(start_paused = true)]
 async fn a_damaged_value_fails_only_reads_that_cover_it() {
     let fixture = Fixture::over(damaged_store().await, CacheLimits::default()).await;
@@ -95,7 +95,7 @@ async fn damage_found_later_fails_only_reads_that_cover_it() {
                 .is_some()
         );
         if by_a_write {
-            // A suspect that is not damaged stays readable.
+            // A key that is reported as unreadable stays readable if its value is not corrupt.
             fixture.cache.report_unreadable(key("a", "1").as_str());
             fixture.cache.report_unreadable(key("a", "2").as_str());
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -197,7 +197,7 @@ async fn removal_of_an_object_the_cache_never_read_causes_no_reload() {
     assert_eq!(drain(&mut watcher).await.len(), 1);
 }
 
-/// Reading a sealed value may wait for a key service, which once held up every event.
+/// Reading an encrypted value may wait for a KMS plugin, which must not block events.
 #[tokio::test(start_paused = true)]
 async fn events_are_applied_while_sealed_values_are_tried() {
     let store = FaultyStore {
@@ -207,13 +207,13 @@ async fn events_are_applied_while_sealed_values_are_tried() {
     store.faults.locks.store(true, Ordering::Relaxed);
     let fixture = Fixture::over(store, CacheLimits::default()).await;
     let mut watcher = fixture.watch(everything(), WatchStart::Now).await;
-    // Longer than the pause before sealed values are tried.
+    // Longer than the pause before undecryptable values are read again.
     tokio::time::sleep(Duration::from_secs(5)).await;
     fixture.put(&key("b", "1"), &thing("a", 9)).await;
     assert_eq!(drain(&mut watcher).await.len(), 1);
 }
 
-/// Damages the next payload that goes to disk while `spoils` is set: the value of an object, not its history.
+/// Corrupts the next payload that goes to disk while `spoils` is set: the value of an object, not its history.
 #[derive(Default)]
 struct Spoiling {
     spoils: AtomicBool,
@@ -234,7 +234,7 @@ impl Seal for Spoiling {
     }
 }
 
-/// The record on disk is damaged; the value in memory is right.
+/// The record on disk is corrupt; the value in memory is right.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_value_that_is_damaged_on_disk_is_served_from_memory_until_it_is_written_again() {
     let folder = tempfile::TempDir::new().unwrap();

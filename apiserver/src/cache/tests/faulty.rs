@@ -21,7 +21,7 @@ pub(super) struct Faults {
     pub(super) deaf: AtomicBool,
     /// Tells of each watch that could not be started.
     pub(super) refused: tokio::sync::Notify,
-    /// Damaged values show as sealed, and reads of them wait for ever.
+    /// Corrupt values are reported as undecryptable, and reads of them wait for ever.
     pub(super) locks: AtomicBool,
     pub(super) watches: AtomicUsize,
     pub(super) scans: AtomicUsize,

@@ -1,4 +1,4 @@
-//! Writes that depend on the store's room and on the state of the namespace.
+//! Writes that depend on the store's capacity and on the state of the namespace.
 
 use super::*;
 

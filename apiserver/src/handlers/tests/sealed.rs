@@ -1,4 +1,4 @@
-//! Objects whose value is sealed: with a key that is replaced, missing, and back.
+//! Objects whose value is encrypted: with a key that is replaced, missing, and back.
 
 use drydock_storage::conformance::sealing::rules;
 use drydock_storage::rocks::RocksStore;
@@ -108,7 +108,7 @@ async fn check_nothing_opens<S: Store>(served: &Served<S>) {
     assert_eq!(causes.len(), 3);
     assert_eq!(causes[1]["field"], format!("/{}", key(1)));
     assert_eq!(causes[1]["reason"], "UnexpectedServerResponse");
-    // What can be sealed can be written, and others are not affected.
+    // What can be encrypted can be written, and others are not affected.
     served.create(&REQUESTS, 3).await;
     served.get(&REQUESTS.item(3)).await.json(200).await;
     let body = REQUESTS.object(1).to_string();
@@ -148,7 +148,7 @@ async fn what_does_not_open_fails_and_comes_back_with_its_key() {
         )
         .await;
 
-    // The key is back: the store opens the values, and the cache notices.
+    // The key is back: the store decrypts the values, and the cache notices.
     seal.replace(rules(&[("new", 2), ("old", 1)]));
     let deadline = tokio::time::Instant::now() + Duration::from_mins(1);
     loop {

@@ -475,7 +475,7 @@ async fn a_deleted_evacuation_waits_for_its_instigators() {
         .await;
     served.get(&REQUESTS.item(3)).await.json(404).await;
 
-    // A delete of the request is not held by requesters.
+    // A delete of the request is not blocked by requesters.
     post(&served, EVACUATIONS, &evacuation(4)).await;
     served
         .send(&format!("DELETE {EVACUATIONS}/{}", name(4)), &Value::Null)
@@ -521,7 +521,7 @@ async fn namespace_deletion_removes_everything_in_either_order() {
         }
         served.host.namespaces.lock().unwrap().clear();
     }
-    // In an active namespace too, the second kind of the collection removes what the first has marked.
+    // In an active namespace too, the second kind of the collection removes what the first has marked for deletion.
     for n in 1..4 {
         post(&served, EVACUATIONS, &evacuation(n)).await;
     }
@@ -562,7 +562,7 @@ async fn each_resource_has_its_own_finalizers_of_the_garbage_collector() {
         .json(200)
         .await;
     let hub = get(&served, REQUESTS.path, &uid(1)).await;
-    // No hold: it would resume the eviction.
+    // No `hold` finalizer: it would resume the eviction.
     let finalizers = json!(["foregroundDeletion", "evacuation.coordination.k8s.io/orphan"]);
     assert_eq!(hub["metadata"]["finalizers"], finalizers);
     let shown = get(&served, EVACUATIONS, &name(1)).await;

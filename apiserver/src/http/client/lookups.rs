@@ -99,7 +99,7 @@ impl Lookups {
         }
         let look_up = self.look_up(host.to_owned(), port).shared();
         in_flight.extend(look_up.downgrade().map(|look_up| (key, look_up)));
-        // It goes on to its end if all callers give up, and holds its place until then.
+        // The look-up runs to its end even if all callers give up, and holds its permit until then.
         tokio::spawn(look_up.clone().map(drop));
         look_up
     }

@@ -63,7 +63,7 @@ enum DeleteStep {
 }
 
 impl<S: Store> ResourceStore<S> {
-    /// Removes an object, or sets its deletion timestamp if finalizers or a grace period hold it.
+    /// Removes an object, or sets its deletion timestamp if finalizers or a grace period block the removal.
     ///
     /// # Errors
     /// Every error of a delete: 403, 404, 409, 5xx.
@@ -373,7 +373,7 @@ impl<S: Store> ResourceStore<S> {
         })
     }
 
-    /// Adds the `hold` finalizer of the endpoint's alias resource if `is_held`, and otherwise removes every such finalizer.
+    /// Adds the `hold` finalizer of the endpoint's alias resource if `is_blocked`, and otherwise removes every such finalizer.
     /// Returns whether the finalizers changed.
     ///
     /// An Evacuation shows its requesters as finalizers, which are not stored as such. The `hold` finalizer blocks the removal on

@@ -161,7 +161,7 @@ impl DeleteOptions {
     /// Checks that the options are allowed for a deletecollection.
     ///
     /// # Errors
-    /// 422 for an unsafe delete: damaged objects are removed one by one.
+    /// 422 for an unsafe delete: corrupt objects are removed one by one.
     pub fn check_for_collection(&self) -> Result<(), ApiError> {
         if !self.unsafe_delete {
             return Ok(());
