@@ -1,4 +1,5 @@
-//! Which pods `kubectl drain` evicts, ignores or rejects. Scripts match its messages, so they are the same here.
+//! Which pods `kubectl drain` evicts, ignores or rejects. Scripts match its messages, so they are the same here. See
+//! <https://github.com/kubernetes/kubectl/blob/v0.37.2/pkg/drain/filters.go>.
 
 use std::collections::BTreeMap;
 

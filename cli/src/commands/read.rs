@@ -173,7 +173,7 @@ pub(super) async fn budgets_of(session: &Session, pods: &[Pod]) -> Result<Vec<Po
     .await
 }
 
-/// The busy pods that only their do-not-evict mark protects: no hook that the user may read waits for them.
+/// The busy pods that only their do-not-evict annotation or label protects: no hook that the user may read waits for them.
 pub(super) async fn busy_pods_without_hook<'a>(
     session: &Session,
     pods: impl IntoIterator<Item = &'a Pod>,

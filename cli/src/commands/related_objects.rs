@@ -16,7 +16,8 @@ use super::tolerant_reader::TolerantReader;
 use crate::api::Session;
 use crate::error::Error;
 
-/// Whether a hook is among the pod's interceptors, may override the pod's do-not-evict mark, or may have created the pod's Job.
+/// Whether a hook is among the pod's interceptors, may override the pod's do-not-evict annotation or label, or may have created
+/// the pod's Job.
 fn depends_on_hooks(facts: &Facts<'_>) -> bool {
     let is_awaited = |pod: PodProfile<'_>| pod.busy.is_some() || pod.is_hook_job();
     facts.pod.map(PodProfile::of).is_some_and(is_awaited)

@@ -12,8 +12,8 @@ use crate::terminal::Terminal;
 /// The poll interval.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Prints what `look` returns until it returns `WatchState::Done`: in place on a terminal, and elsewhere whenever the text changes. After
-/// the first success, transient failures are retried.
+/// Prints what `look` returns until it returns `WatchState::Done`: in place on a terminal, and elsewhere whenever the text
+/// changes. After the first success, transient failures are retried.
 pub(super) async fn repeat(
     session: &Session,
     mut look: impl AsyncFnMut() -> Result<(String, WatchState), Error>,
@@ -51,8 +51,6 @@ pub(super) async fn repeat(
 /// Whether to poll again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WatchState {
-    /// Yes.
     Continue,
-    /// No.
     Done,
 }

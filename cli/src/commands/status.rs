@@ -216,7 +216,7 @@ async fn warn_if_lost(session: &Session) {
     }
 }
 
-/// The nodes that are cordoned or marked for a drain. There are none for a user who may not list nodes.
+/// The nodes that are cordoned or labeled as being drained. There are none for a user who may not list nodes.
 async fn cordoned_or_draining_nodes(session: &Session) -> Vec<Node> {
     // Avoid listing all nodes, since `--watch` repeats this. No selector can match a taint, so the label is used in its place.
     let labeled = ListParams::default().labels(CORDONED_LABEL);

@@ -813,7 +813,7 @@ fn the_command_shows_the_replacement_that_the_message_names() {
         let mut scene = Scene::blocked_by("ReplacementUnschedulable", &message);
         scene.pod = Some(detached.clone());
         scene.surroundings.neighbours = ["web-h-1", "web-h-12"].map(replacement).into();
-        // A last replica without room waits for less than the surge timeout.
+        // A last replica whose replacement fits on no node waits for less than the surge timeout.
         scene.says(&format!("kubectl describe pod {name} -n"), "surge timeout");
     }
 }

@@ -1,7 +1,7 @@
 //! The progress of a drain: which pods are left on which node, what blocks the drain, and how fast it goes.
 //!
 //! ```text
-//! objects ──▶ Snapshot ──▶ History (peaks, rate) ──▶ screen (a terminal) or lines (everything else)
+//! objects ──▶ DrainSnapshot ──▶ ProgressHistory (peaks, rate) ──▶ screen (a terminal) or lines (everything else)
 //! ```
 //!
 //! Everything here is pure; `commands::follow` reads the objects and the clock.

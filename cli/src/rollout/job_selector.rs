@@ -1,5 +1,6 @@
 //! The nodes on which a rollout's Job cannot run. The controller binds the Job's pod to its node, and the kubelet rejects a pod
-//! whose node selector or required node affinity does not match.
+//! whose node selector or required node affinity does not match. See `generalFilter` in
+//! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/kubelet/lifecycle/predicate.go>.
 
 use std::collections::BTreeMap;
 

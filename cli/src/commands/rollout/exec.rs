@@ -1,7 +1,7 @@
 //! `rollout start --exec`: runs a local command for each drained node, at most once an attempt.
 //!
-//! A conditional write claims the node's maintenance before the command starts, and the outcome is written there too.
-//! A claim is never taken over: if its process dies, the node stays cordoned until the action times out.
+//! A conditional write reserves the node's maintenance before the command starts, and the outcome is written there too.
+//! A reservation is never taken over: if its process dies, the node stays cordoned until the action times out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Command, Stdio};
