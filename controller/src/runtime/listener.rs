@@ -174,7 +174,6 @@ impl Listener {
     }
 }
 
-/// An open connection.
 struct OpenConnection {
     address: IpAddr,
     connection: AbortHandle,

@@ -160,7 +160,7 @@ impl<K> Store<K> {
 }
 
 impl<K: Indexed> Store<K> {
-    /// The objects of a namespace that have any of these terms, unordered.
+    /// The objects of a namespace that have any of these index keys, unordered.
     #[must_use]
     pub fn find(&self, namespace: &str, terms: &[Term<'_>]) -> Vec<Arc<K>> {
         self.search(|index| index.find(namespace, terms))

@@ -1,4 +1,5 @@
-//! An index of a store by labels, owners and other terms, so that the cost of a lookup does not grow with the namespace.
+//! An index of a store by labels, owners and other keys ([`Term`]), so that the cost of a lookup does not grow with the
+//! namespace.
 //!
 //! The index is built at the first lookup. A controller that never looks pays nothing.
 
