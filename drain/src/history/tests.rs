@@ -563,6 +563,8 @@ fn request(steps: &[(&str, Option<&str>)], gave_up: &str, deadline: Option<Times
 fn a_request_gives_the_outcome_and_a_failed_hook_is_never_completed() {
     use Outcome::*;
     let (done, silent) = (Some("Done."), Some("Skipped: no heartbeat within 60 s."));
+    let both_done = [(SURGE, done), (HOOK, done)];
+    let failed_hook = (HookFailed, HookResult::Failed);
     for (steps, gave_up, surge, is_late, expected) in [
         (
             &[(SURGE, done)][..],
@@ -587,15 +589,9 @@ fn a_request_gives_the_outcome_and_a_failed_hook_is_never_completed() {
             false,
             (SurgeFailed, HookResult::None),
         ),
+        (&both_done, HOOK, Some(Surged), false, failed_hook),
         (
-            &[(SURGE, done), (HOOK, done)],
-            HOOK,
-            Some(Surged),
-            false,
-            (HookFailed, HookResult::Failed),
-        ),
-        (
-            &[(SURGE, done), (HOOK, done)],
+            &both_done,
             HOOK,
             Some(SurgeTimedOut),
             false,
@@ -630,13 +626,7 @@ fn a_request_gives_the_outcome_and_a_failed_hook_is_never_completed() {
             (Bypassed, HookResult::Unfinished),
         ),
         (&[(OWN, None)], "", None, false, (Bypassed, HookResult::None)),
-        (
-            &[(OWN, silent)],
-            "",
-            None,
-            false,
-            (HookFailed, HookResult::Failed),
-        ),
+        (&[(OWN, silent)], "", None, false, failed_hook),
         (&[], "", None, false, (NoInterceptors, HookResult::None)),
         (&[], "", None, true, (Deadline, HookResult::None)),
     ] {
