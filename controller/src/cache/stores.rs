@@ -90,7 +90,7 @@ macro_rules! watched_kinds {
             /// What this replica knows about how pods leave.
             pub outcomes: Arc<Outcomes>,
             /// How long the pods of each owner must be ready.
-            pub min_ready: Arc<MinReady>,
+            pub min_ready: Arc<MinReadySeconds>,
         }
 
         /// What fills the stores. Handlers are added before the informers run.
@@ -105,7 +105,7 @@ macro_rules! watched_kinds {
             pub fn new() -> (Self, Stores) {
                 $(let $field = Informer::new($trim);)*
                 let servers = Servers::default();
-                let mut informers = Self { $($field: $field.0.sharing_unchanged().of_server(&servers.$run, Need::$need),)* };
+                let mut informers = Self { $($field: $field.0.sharing_unchanged().of_server(&servers.$run, WatchImportance::$need),)* };
                 let stores = Stores { $($field: $field.1,)* servers, registered: Arc::default(), selectors: Arc::default(), quotas: Arc::default(), outcomes: Arc::default(), min_ready: Arc::default() };
                 stores.selectors.follow(&mut informers.hooks, &mut informers.budgets);
                 (informers, stores)
@@ -119,10 +119,10 @@ macro_rules! watched_kinds {
 
         impl Stores {
             /// What `read` finds in each watch.
-            fn collect<T>(&self, read: impl Fn(&dyn Watch, Need) -> Option<T>) -> Vec<T> {
+            fn collect<T>(&self, read: impl Fn(&dyn Watch, WatchImportance) -> Option<T>) -> Vec<T> {
                 let registered = lock(&self.registered);
-                let registered = registered.iter().map(|watch| read(&**watch, Need::Optional));
-                [$(read(&self.$field, Need::$need),)*].into_iter().chain(registered).flatten().collect()
+                let registered = registered.iter().map(|watch| read(&**watch, WatchImportance::Optional));
+                [$(read(&self.$field, WatchImportance::$need),)*].into_iter().chain(registered).flatten().collect()
             }
         }
     };

@@ -164,7 +164,7 @@ pub struct PodOutcome {
     /// How it left.
     pub outcome: Outcome,
     /// What became of its hooks.
-    #[serde(skip_serializing_if = "Hook::is_none")]
+    #[serde(skip_serializing_if = "HookResult::is_none")]
     pub hook: HookResult,
     /// Whether `hook` describes another program's interceptor, and not an EvictionHook.
     #[serde(rename = "isInterceptor", skip_serializing_if = "std::ops::Not::not")]
