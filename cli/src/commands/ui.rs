@@ -187,7 +187,7 @@ async fn check_health(session: &Session, cache: &RefCell<Cache>, clock: &dyn Clo
         let mut health = Health::default();
         match session.discovery().await {
             Err(error) if !error.is_forbidden() => {
-                health.unreachable = Some(error.with_advice(session.same_cluster()))
+                health.unreachable = Some(error.with_advice(session.same_cluster()));
             }
             discovery => {
                 health.lacks_rollouts = discovery.is_ok_and(|found| !is_served::<NodeRollout>(&found));
