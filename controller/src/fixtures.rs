@@ -152,7 +152,7 @@ pub(crate) fn empty_stores() -> Stores {
         servers: Servers::default(),
         registered: Arc::default(),
         selectors: Arc::default(),
-        shares: Arc::default(),
+        quotas: Arc::default(),
         min_ready: Arc::default(),
         outcomes: Arc::default(),
     }

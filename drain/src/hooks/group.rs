@@ -308,39 +308,45 @@ impl HookGroup {
         &mut self,
         input: &GroupInput<'_>,
         owner: &str,
-        owned: &OwnerPods<'_>,
+        siblings: &OwnerPods<'_>,
         holders: &HashSet<&str>,
     ) {
         let known = input.replicas.get(owner).copied();
         let wanted = known.map_or_else(
-            || owned.recorded_replicas(input.now),
-            |desired| owned.awaited_replicas(desired),
+            || siblings.recorded_replicas(input.now),
+            |desired| siblings.awaited_replicas(desired),
         );
-        let mut shortfall = owned.shortfall(wanted, holders);
-        let is_ungrouped = owned.is_ungrouped();
+        let mut shortfall = siblings.shortfall(wanted, holders);
+        let is_ungrouped = siblings.is_ungrouped();
         let pods = if is_ungrouped {
             wanted
         } else {
-            wanted.max(owned.live.len())
+            wanted.max(siblings.live.len())
         };
         self.owner_pods.insert(owner.to_owned(), pods);
         if is_ungrouped {
             // Only ready pods are counted, because age cannot tell a replacement from a stuck pod: the replacement from a failed
             // surge is older than the slot.
-            let ready = owned.live.iter().filter(|one| one.health == MemberHealth::Ready);
+            let ready = siblings
+                .live
+                .iter()
+                .filter(|one| one.health == MemberHealth::Ready);
             shortfall.missing = wanted.saturating_sub(ready.count());
-            shortfall.uncreated = known.unwrap_or(wanted).saturating_sub(owned.live.len());
-            shortfall
-                .unnamed
-                .extend(owned.live.iter().filter(|one| one.health != MemberHealth::Ready));
+            shortfall.uncreated = known.unwrap_or(wanted).saturating_sub(siblings.live.len());
+            shortfall.unnamed.extend(
+                siblings
+                    .live
+                    .iter()
+                    .filter(|one| one.health != MemberHealth::Ready),
+            );
             shortfall.unnamed.sort_by_key(|one| (one.created, one.name));
             if known.is_some() && shortfall.missing == 0 {
                 shortfall.unready.clear();
             }
         }
 
-        let present: HashSet<&str> = owned.live.iter().map(|one| one.uid).collect();
-        for slot in owned.slots_to_match() {
+        let present: HashSet<&str> = siblings.live.iter().map(|one| one.uid).collect();
+        for slot in siblings.slots_to_match() {
             let is_replacement_due = !owner.is_empty() && !present.contains(slot.uid.as_str());
             let clause = match is_replacement_due.then(|| shortfall.match_with(slot)).flatten() {
                 Some(clause) => clause,
@@ -362,13 +368,13 @@ impl HookGroup {
         for one in shortfall.unready.iter().filter(|one| is_slotless(one)) {
             self.add_member(one, NOT_READY);
         }
-        for one in owned.live.iter().filter(|one| is_slotless(one)) {
+        for one in siblings.live.iter().filter(|one| is_slotless(one)) {
             if one.health == MemberHealth::Ready && one.is_evicting {
                 self.add_member(one, "is being evicted");
             }
         }
         let may_be_unreplaced = known.is_none() && !owner.is_empty();
-        for one in owned.terminating.iter().filter(|one| is_slotless(one)) {
+        for one in siblings.terminating.iter().filter(|one| is_slotless(one)) {
             if shortfall.missing > 0 || may_be_unreplaced {
                 shortfall.missing = shortfall.missing.saturating_sub(1);
                 self.add_member(one, "is terminating");

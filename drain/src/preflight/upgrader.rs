@@ -209,7 +209,7 @@ impl FindingComparison<'_> {
                     ));
                 }
                 OnBlockingPdb::MayRefuse | OnBlockingPdb::NeverBegins => {
-                    self.with_drydock.push(judged.clone())
+                    self.with_drydock.push(judged.clone());
                 }
             }
         }

@@ -13,7 +13,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-mod blocked;
+mod blocked_condition;
 mod faults;
 mod hand_over;
 mod herd;

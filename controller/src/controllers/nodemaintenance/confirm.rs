@@ -199,10 +199,10 @@ impl Confirmer {
             match self.last_result(&ReadSubject::Contents(node.name.clone())) {
                 // Pods can still be scheduled to the node until it is cordoned, so an earlier read would prove nothing.
                 _ if !node.is_unschedulable => {
-                    drop(unconfirmed_by_index.insert(index, "it is not cordoned".to_owned()))
+                    drop(unconfirmed_by_index.insert(index, "it is not cordoned".to_owned()));
                 }
                 Some(ReadResult::Unconfirmed { cause, .. }) => {
-                    drop(unconfirmed_by_index.insert(index, cause))
+                    drop(unconfirmed_by_index.insert(index, cause));
                 }
                 Some(ReadResult::Confirmed(known)) if known == scope => {}
                 _ => due.push((index, node.name.clone(), scope)),

@@ -133,7 +133,7 @@ impl Reconciler {
             (Step::Update(asked), _) => {
                 REQUESTER
                     .request(&clients.drydock, &target, &asked, request)
-                    .await?
+                    .await?;
             }
             (Step::Withdraw, Some(request)) => {
                 REQUESTER.withdraw(&clients.drydock, request, &target).await?;

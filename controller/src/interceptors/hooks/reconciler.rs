@@ -519,7 +519,7 @@ impl ReconcilePass<'_> {
                     .await
                 {
                     Ok(ActionProgress::Absent) if attempt.is_some() => {
-                        progress = Some(ActionProgress::StillAbsent)
+                        progress = Some(ActionProgress::StillAbsent);
                     }
                     Ok(read) => progress = Some(read),
                     Err(error) => self.record_failure(error),

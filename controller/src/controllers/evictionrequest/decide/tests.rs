@@ -6,7 +6,7 @@ use super::*;
 use crate::cache::pod_groups::PodGroupDisruption;
 use crate::controllers::evictioninterceptor::rules::UnusableRule;
 
-mod blocked;
+mod blocked_condition;
 mod caller;
 mod escalation;
 mod eviction;

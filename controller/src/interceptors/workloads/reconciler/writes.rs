@@ -103,7 +103,7 @@ impl Reconciler {
             rejection != WriteFailure::Transient || now.duration_since(pending.since) >= retry_timeout
         };
         let retrying = |pending: &PendingDecision| {
-            self.warn(&pending.turn, "SurgeFailed", format!("Retrying: {cause}."))
+            self.warn(&pending.turn, "SurgeFailed", format!("Retrying: {cause}."));
         };
         if write.turns.is_empty() {
             // A failed undo blocks every turn of the workload. If it keeps failing, the verdicts apply without it.
