@@ -1,8 +1,7 @@
 //! The configuration of the process, parsed and validated into a typed [`Config`].
 //!
-//! Every flag can also be set by an environment variable (`DRYDOCK_` and the flag in upper case) or by a member of the
-//! YAML file that `--config` names. A flag overrides the environment, which overrides the file, which overrides the
-//! default.
+//! Every flag can also be set by an environment variable (`DRYDOCK_` and the flag in upper case) or by a key of the YAML file
+//! that `--config` names. A flag overrides the environment, which overrides the file, which overrides the default.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -30,11 +29,12 @@ pub struct Config {
     pub apiserver_kubeconfig: Option<PathBuf>,
     /// Leader election; `None` acts without a Lease.
     pub election: Option<ElectionConfig>,
-    /// The namespace of the history if the process has no service account: that of the Lease. `None` keeps no history.
+    /// The namespace in which the history of drains is stored if the process has no service account. It is the Lease's namespace.
+    /// `None` turns the history off.
     pub history_namespace: Option<String>,
-    /// The address of health and metrics.
+    /// The address of the HTTPS port that serves health checks, metrics and webhooks.
     pub address: SocketAddr,
-    /// The paths that anybody may read; others need a token of a user who may get them.
+    /// The URL paths that need no authorization. Other paths need the bearer token of a user who has permission to get them.
     pub open_paths: Vec<String>,
     /// The certificate of the secure port; `None` creates a self-signed one.
     pub certificate: Option<CertificateFiles>,
@@ -42,7 +42,7 @@ pub struct Config {
     pub log: LogConfig,
     /// How long the watch of a kind may fail before the leader gives up the Lease.
     pub watch_failure_deadline: Duration,
-    /// Which reserved names interceptors may have.
+    /// The names under `k8s.io` and `kubernetes.io` that interceptors may use.
     pub allowed_names: AllowedNames,
     /// Which labels eviction requests copy from their pods.
     pub labels: RequestLabels,
@@ -242,7 +242,7 @@ impl Config {
         if let Some(path) = config_file(&arguments, &environment) {
             all.extend(from_file(path, &environment)?);
         }
-        // The last value of a flag overrides earlier ones: the command line comes after the file.
+        // Append the command line after the file's arguments, because the last value of a flag overrides earlier ones.
         all.extend(arguments.into_iter().skip(1));
         Flags::try_parse_from(all)
             .map_err(ConfigError::Arguments)?
@@ -268,7 +268,7 @@ fn config_file(arguments: &[OsString], environment: &impl Fn(&str) -> Option<OsS
     path.map(PathBuf::from)
 }
 
-/// The members of the file as arguments, except those that the environment sets.
+/// Converts the YAML file's entries to command-line arguments. Skips each flag that an environment variable sets.
 fn from_file(
     path: PathBuf,
     environment: &impl Fn(&str) -> Option<OsString>,
@@ -383,7 +383,7 @@ fn check_timing(timing: ElectionTiming) -> Result<(), ConfigError> {
             "must be longer than 1.2 times the retry period",
         ));
     }
-    // A Lease counts whole seconds.
+    // Round the lease duration down before comparing, because a Lease stores it in whole seconds.
     if Duration::from_secs(timing.lease_duration.as_secs()) <= timing.renew_deadline {
         return Err(invalid(
             "leader-elect-lease-duration",

@@ -39,6 +39,6 @@ list! {
     daemonset_gate: integrations::daemonset_gate::register::Flags,
     preemption: integrations::preemption::register::Flags,
     bridge: integrations::bridge::register::Flags,
-    // After the bridge, on which a default depends.
+    // Register this after the bridge (our eviction webhook), because a default depends on whether the bridge is on.
     descheduler: integrations::descheduler::register::Flags,
 }

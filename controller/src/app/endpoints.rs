@@ -1,4 +1,5 @@
-//! What the secure port serves: health and metrics, and the routes of controllers.
+//! Routes the requests to the process's HTTPS port: to the handlers that controllers have registered, such as webhooks, or else
+//! to the health checks and metrics.
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -10,12 +11,12 @@ use crate::cache::own_pod::OwnPod;
 use crate::registry::SecurePort;
 use crate::runtime::listener::{Peer, Respond};
 
-/// Everything that is served.
+/// The handlers of the HTTPS port.
 #[derive(Debug)]
 pub struct Endpoints {
     /// Health and metrics.
     pub health: Health,
-    /// The routes of controllers.
+    /// The routes that controllers have registered, such as webhooks.
     pub port: SecurePort,
     pub(super) pod: OwnPod,
 }

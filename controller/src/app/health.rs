@@ -54,7 +54,7 @@ impl Health {
         }
     }
 
-    /// Why the process is not ready.
+    /// Why the readiness probe should fail; `None` if the process is ready.
     pub(super) fn why_not_ready(&self) -> Option<String> {
         if self.shutdown.is_cancelled() {
             return Some("shutting down".to_owned());
@@ -63,7 +63,7 @@ impl Health {
             .not_serving(self.grace.get(), self.grace.is_server_down())
     }
 
-    /// Notes that a webhook is called.
+    /// Records that kube-apiserver has called one of our webhooks, which proves that kube-apiserver is up.
     pub(super) fn note_admission_review(&self) {
         self.stores.note_review();
     }
@@ -87,8 +87,8 @@ impl Health {
         }
     }
 
-    /// Whether the controllers' thread runs a new task in time. Tasks that have ended need no check, since they make the process
-    /// exit.
+    /// Whether the controllers' thread runs a new task within `LIVENESS_TIMEOUT`. This does not look for background tasks that
+    /// have ended, because the process exits when one does.
     async fn is_alive(&self) -> bool {
         let turn = self.controllers.spawn(async {});
         matches!(tokio::time::timeout(LIVENESS_TIMEOUT, turn).await, Ok(Ok(())))

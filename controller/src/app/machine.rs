@@ -1,4 +1,4 @@
-//! What the process takes from its machine: a name, the time, and the network.
+//! The process's access to its host name, clock and network, behind a trait so that tests can simulate them.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -16,10 +16,10 @@ use crate::runtime::dialer::Dialer;
 use crate::runtime::listener::{Listener, ListenerError, TlsFiles};
 use crate::runtime::transport::TransportLayer;
 
-/// A bound port. It serves the endpoints until it is cancelled.
+/// A bound HTTPS port. Calling it serves the endpoints until the token is cancelled.
 pub type BoundPort = Box<dyn FnOnce(Arc<Endpoints>, CancellationToken) -> BoxFuture<'static, ()> + Send>;
 
-/// The surroundings of a process.
+/// The identity, clock and network of a process.
 pub trait Machine {
     /// A unique name of the process. If the process runs in a pod, the part before the first `_` is the pod's name.
     fn identity(&self) -> String;
@@ -27,10 +27,10 @@ pub trait Machine {
     /// The local time.
     fn clock(&self) -> Arc<dyn Clock>;
 
-    /// How pods are reached.
+    /// The dialer that opens connections to pods.
     fn dialer(&self) -> Dialer;
 
-    /// As [`Connections::new`].
+    /// Creates the API clients, as [`Connections::new`] does.
     fn connect<'a>(
         &'a self,
         host: Option<&'a Path>,
@@ -47,7 +47,7 @@ pub trait Machine {
     ) -> BoxFuture<'static, Result<BoundPort, ListenerError>>;
 }
 
-/// The operating system.
+/// The real [`Machine`], backed by the operating system.
 pub(super) struct System;
 
 impl Machine for System {

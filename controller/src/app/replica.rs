@@ -1,8 +1,8 @@
-//! The life cycle of a controller replica: it follows, leads or pauses, and every voluntary exit takes the same steps.
+//! The life cycle of a controller replica: it waits for the Lease, leads, and pauses while it cannot renew the Lease.
 //!
-//! The webhooks fail open, so a replica must not exit while its Service routes to it. The replica stops its work, awaits evictions
-//! in flight, releases the Lease, turns unready, and serves until its pod has left the Service. The next process decides again from
-//! the stored objects.
+//! Our webhooks fail open, so an eviction would pass unchecked if the Service routed it to a replica that has exited. Every
+//! voluntary exit therefore takes the same steps: the replica stops its work, awaits evictions in flight, releases the Lease,
+//! turns unready, and serves until its pod has left the Service. The next process decides again from the stored objects.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::watch_health::{READY_GRACE, WatchFailure};
 use crate::runtime::work_queue;
 
-/// How long an exiting replica waits for kube-apiserver to answer. The fault may be in this process, and then a restart cures it.
+/// How long an exiting replica waits for kube-apiserver to answer. The wait is limited because the fault may be in this process,
+/// and then a restart cures it.
 const NO_RESPONSE_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Why a replica exits by choice.
@@ -31,7 +32,7 @@ pub enum ExitReason {
     /// Another replica has been the leader, or may have been, so this replica's in-memory state is stale.
     #[error("leadership was lost")]
     LeadershipLost,
-    /// A watch failed for longer than the bound. The Lease was given up.
+    /// A watch failed for longer than `--watch-failure-deadline`, so the replica gave up the Lease.
     #[error("the watch of {kind} has failed for {} s, so the lease was given up: {cause}", lasting.as_secs())]
     WatchFailed {
         /// The kind.
@@ -90,7 +91,7 @@ impl Replica {
         ended
     }
 
-    /// Waits for leadership, runs the controllers for one term, and releases the Lease.
+    /// Acquires the Lease, runs the controllers until this replica stops leading, and releases the Lease.
     async fn lead(
         &self,
         candidate: Option<Election>,
@@ -147,7 +148,8 @@ impl Replica {
         }
         self.context.metrics.set_leader(false);
         let (mut election, ended) = renewing.await.map_err(|_| ExitReason::TaskEnded)?;
-        // Until kube-apiserver is back, no kubelet can take this pod out of the Service, and the next process could not list.
+        // Delay the exit until kube-apiserver answers. While it is down, no kubelet can take this pod out of the webhooks'
+        // Service, and a restarted process could not fill its caches.
         if self.has_webhook && !self.shutdown.is_cancelled() {
             tracing::warn!("work has stopped; exiting once kube-apiserver answers");
             let answered = timeout(NO_RESPONSE_TIMEOUT, election.until_answered());
@@ -157,7 +159,8 @@ impl Replica {
         ended
     }
 
-    /// Logs the leader's pauses, and clears the leader metric during each, so that the alert for a missing leader covers them.
+    /// Logs each time that the leader pauses because it cannot renew the Lease. Clears the leader metric during the pause, so
+    /// that the alert for a missing leader covers pauses too.
     async fn report_pauses(&self) -> Infallible {
         loop {
             self.context.metrics.set_leader(true);

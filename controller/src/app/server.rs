@@ -1,10 +1,11 @@
 //! Builds the parts of the process in order, runs them, and stops them in reverse order.
 //!
-//! Watches start before leadership is acquired, so that a new leader acts at once. `replica` decides when the process ends.
+//! Watches start before leadership is acquired, so that a new leader acts at once. The module `replica` decides when the process
+//! ends.
 //!
 //! Controllers and watches share one thread: they wait for servers most of the time, and threads that wake each other cost more
-//! than they compute. Plans and rules are computed on separate threads. The secure port and the leader election also have a thread
-//! each, so that no amount of work delays the renewals of the Lease.
+//! than they compute. Drain plans and interceptor rules are computed on separate threads. The secure port and the leader election
+//! also have a thread each, so that no amount of work delays the renewals of the Lease.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -203,7 +204,7 @@ pub async fn run_until(
     Ok(Box::pin(running).await?)
 }
 
-/// Starts what was registered, and stops it when the replica has ended.
+/// Starts the registered watches, tasks and HTTPS port, runs the replica, and stops them all once the replica has ended.
 async fn run_registered(
     replica: Replica,
     candidate: Option<Election>,
@@ -212,7 +213,8 @@ async fn run_registered(
     serve: BoundPort,
     secure_port: &Handle,
 ) -> Result<(), ExitReason> {
-    // Tasks that need no leadership. They end last: reviews need the watches, and Events are still to be written.
+    // Start the tasks that need no leadership, and stop them last: admission reviews need the watches, and queued Events must
+    // still be written.
     let (mut tasks, background) = (JoinSet::new(), CancellationToken::new());
     let (port, controllers) = registry.start(watches, &background, &mut tasks);
     let (mut serving, closed) = (JoinSet::new(), CancellationToken::new());
@@ -224,7 +226,8 @@ async fn run_registered(
         ended = replica.run(candidate, controllers, tasks.join_next()) => ended,
         _ = serving.join_next() => Err(ExitReason::TaskEnded),
     };
-    // A replica that exits without a signal has already waited to leave its Service, so only the reviews in flight remain.
+    // Without a signal, give the HTTPS port only a short time to close. The replica has already waited to leave its Service, so
+    // only the admission reviews in flight remain.
     let limit = if replica.shutdown.is_cancelled() {
         SHUTDOWN_TIMEOUT
     } else {
