@@ -1,4 +1,4 @@
-//! Whether a pod is available, for the rules that see pods without their owners.
+//! Tells whether a pod is available (ready for its owner's `minReadySeconds`), for code that has the pod but not its owner.
 
 use std::collections::HashMap;
 use std::sync::Mutex;

@@ -1,4 +1,4 @@
-//! What all controllers share.
+//! The caches, API clients, Event recorder, log and metrics that all controllers share.
 
 use std::hash::Hash;
 use std::sync::Arc;
@@ -31,12 +31,14 @@ pub struct Context {
     pub metrics: Metrics,
     /// Which labels eviction requests copy from their pods.
     pub labels: RequestLabels,
-    /// The clock. It shows the time of drydock-apiserver, which rejects times that differ from its own.
+    /// The clock. It follows drydock-apiserver's time, because that server rejects timestamps that are too far from its own
+    /// clock.
     pub clock: Arc<dyn Clock>,
 }
 
 impl Context {
-    /// Logs a step of a request, once for each reason and key. A retry has the same key, and is not logged again.
+    /// Logs a step in the life of an EvictionRequest, once for each `content.reason` and `key`. A retry has the same key, and so
+    /// is not logged again.
     pub fn log_step(&self, request: &EvictionRequest, pod: &Pod, key: impl Hash, content: &EventContent) {
         self.log_step_on(
             request,
@@ -58,8 +60,8 @@ impl Context {
             .write_once((&request.metadata.uid, key), subject, content);
     }
 
-    /// Reports a write of the object's status that the server rejected. A retry is unlikely to help, and the status cannot
-    /// say so itself.
+    /// Publishes a Warning Event if the server rejected a write of the object's status. A retry is unlikely to help, and the
+    /// status itself cannot report the failure.
     pub fn report_status_write<K: Resource<DynamicType = ()>, T>(
         &self,
         object: &K,

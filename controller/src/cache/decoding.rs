@@ -1,4 +1,5 @@
-//! How watched kinds are decoded. Skipping a field costs a fraction of decoding and dropping it.
+//! Decodes watched objects, and skips the fields that no controller reads. That is much cheaper than decoding a field and
+//! dropping it afterwards.
 
 use std::borrow::Cow;
 
@@ -20,7 +21,7 @@ pub trait Cached: Object {
     /// Whether the kind is a custom resource. Such a kind is watched only while its CRD is installed.
     const IS_CUSTOM: bool = false;
 
-    /// Decodes an object of the watch. It may skip what no controller reads.
+    /// Decodes an object that the watch has delivered. An implementation may skip the fields that no controller reads.
     ///
     /// # Errors
     ///
@@ -29,7 +30,8 @@ pub trait Cached: Object {
         Self::deserialize(object)
     }
 
-    /// Drops what no controller reads, before the object of a registered watch is stored.
+    /// Drops the fields that no controller reads before the object is cached. Only watches added with `Registry::watch` call
+    /// this.
     fn trim(&mut self) {}
 }
 
@@ -89,7 +91,7 @@ struct SentNodeMetadata {
     rest: ObjectMeta,
 }
 
-/// The managers of a node's spec show who has cordoned it.
+/// An entry of a node's `managedFields`. Its `spec` part is kept, because it shows which client has cordoned the node.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SentManager {

@@ -1,4 +1,4 @@
-//! Which hooks concern a pod.
+//! Which EvictionHooks apply to a pod.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use crate::cache::pod::Pod;
 use crate::cache::selectors::Selectors;
 
-/// Whether the labels have what `matchLabels` requires. It rules out most selectors without compiling them.
+/// Whether the labels satisfy the selector's `matchLabels`. This cheap check rules out most selectors without compiling them.
 #[must_use]
 pub fn may_match(selector: Option<&LabelSelector>, labels: &BTreeMap<String, String>) -> bool {
     let required = selector.and_then(|selector| selector.match_labels.as_ref());
@@ -16,7 +16,8 @@ pub fn may_match(selector: Option<&LabelSelector>, labels: &BTreeMap<String, Str
     required.all(|(key, value)| labels.get(key) == Some(value))
 }
 
-/// The name of the Job of this hook that the pod claims to belong to. Only the hook's status proves that the Job runs.
+/// The name of the pod's Job, if the pod's owner and label say that the Job belongs to this hook. Anybody can set those, so only
+/// the hook's status proves that the hook runs that Job.
 #[must_use]
 pub fn job_of<'a>(hook: &EvictionHook, pod: &'a Pod) -> Option<&'a str> {
     let (kind, name) = pod.controller_owner()?;
@@ -30,8 +31,8 @@ pub fn intercepts(selectors: &Selectors, hook: &EvictionHook, pod: &Pod) -> bool
         && (job_of(hook, pod).is_some() || selects(selectors, hook, pod))
 }
 
-/// Whether the hook selects a pod in its namespace. A hook that cannot be compiled selects every pod with its `matchLabels`, so
-/// that the fault blocks the pod instead of skipping the hook.
+/// Whether the hook selects a pod in its namespace. If the hook's selector cannot be compiled, only its `matchLabels` are
+/// checked, so that a faulty hook blocks the pod's eviction instead of being skipped.
 #[must_use]
 pub fn selects(selectors: &Selectors, hook: &EvictionHook, pod: &Pod) -> bool {
     may_match(hook.spec.pod_selector.as_ref(), pod.labels())

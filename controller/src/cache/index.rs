@@ -1,4 +1,5 @@
-//! Watched objects grouped by what they belong to, so that the work for one workload does not grow with its namespace.
+//! An index of watched objects by another object, such as their owner. It lets a controller find one workload's objects without
+//! scanning the namespace.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -44,7 +45,7 @@ impl Key {
     }
 }
 
-/// By key, then by name.
+/// The indexed objects, by their [`Key`] and then by their own name.
 type Groups<K> = HashMap<Key, BTreeMap<String, Arc<K>>>;
 
 #[derive(Debug, Default)]
@@ -76,7 +77,8 @@ impl<K: Resource> Index<K> {
         }
     }
 
-    /// The objects of these groups, read under one lock, so that an object that moves between the groups is returned once.
+    /// The objects indexed under these keys. They are read under one lock, so that an object that moves from one key to another
+    /// is returned once.
     pub(crate) fn get<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) -> Vec<Arc<K>> {
         let groups = lock(&self.0);
         let found = keys.into_iter().filter_map(|key| groups.get(key));

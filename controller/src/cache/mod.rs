@@ -1,4 +1,4 @@
-//! What is kept of watched objects.
+//! The in-memory caches of watched objects, trimmed to what controllers read, and the lookups on them.
 
 pub mod affinity;
 pub mod availability;

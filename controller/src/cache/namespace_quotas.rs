@@ -1,7 +1,9 @@
-//! Limits how much of the shared workers and expression threads the hooks of one namespace may use.
+//! Limits how much of the controller's workers and CPU time the EvictionHooks of one namespace may use.
 //!
-//! A namespace gets a few workers and one thread. After a burst, its evaluations may take a tenth of the time, and its reconciles
-//! half of the time of the controllers' thread. A namespace that needs more is throttled, which delays only its own hooks.
+//! A namespace gets a few workers for its reconciles, and one thread to evaluate its hooks' CEL expressions. The time that it
+//! uses is charged as *debt*, which decays in real time. After an initial burst, its evaluations may take a tenth of the elapsed
+//! time, and its reconciles half of the controllers' thread. A namespace that needs more is throttled, which delays only its own
+//! hooks.
 
 use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
@@ -26,7 +28,8 @@ use crate::runtime::work_queue::Outcome;
 const WORKERS: usize = 8;
 /// The time that an evaluation takes is multiplied by this factor, and added to the namespace's debt. Debt decays in real time.
 const EVALUATION_PRICE: u32 = 10;
-/// The factor for a namespace's reconciles, whose time grows with the number of its pods times the size of its selectors.
+/// Like `EVALUATION_PRICE`, for the time of a reconcile. That time grows with the number of the namespace's pods times the size
+/// of its selectors.
 const RECONCILE_PRICE: u32 = 2;
 /// How much debt a namespace may have before it is throttled.
 const CREDIT: Duration = Duration::from_secs(5);
@@ -61,7 +64,7 @@ impl NamespaceQuota {
         self.debt() > CREDIT
     }
 
-    /// A throttled namespace keeps one worker, which sleeps until the debt is paid.
+    /// How many more reconciles may start. A throttled namespace gets only one worker, which first sleeps until the debt is zero.
     fn free_workers(&self) -> usize {
         let limit = if self.is_throttled() { 1 } else { WORKERS };
         limit.saturating_sub(self.workers)
@@ -74,8 +77,8 @@ impl NamespaceQuota {
 }
 
 impl NamespaceQuotas {
-    /// Runs `reconcile` if the hook's namespace has a free worker. Otherwise the key is parked, and queued when a worker becomes
-    /// free.
+    /// Runs `reconcile` if the hook's namespace has a free worker. Otherwise remembers the hook's key, which is passed to `queue`
+    /// when a worker becomes free.
     pub async fn admit(
         &self,
         key: &ObjectKey,
@@ -120,7 +123,7 @@ impl NamespaceQuotas {
         self.on_thread(&namespace, compile).await
     }
 
-    /// Evaluates the expressions for a complete pod; `None` if the namespace is throttled.
+    /// Evaluates a hook's expressions against the pod's full JSON; `None` if the namespace is throttled.
     pub async fn evaluate(
         self: &Arc<Self>,
         namespace: &str,
@@ -136,7 +139,8 @@ impl NamespaceQuotas {
         evaluated.unwrap_or_else(|| Some(HookEvaluation::Error("it panicked".to_owned())))
     }
 
-    /// Whether `spec.when` is true for a complete pod. `None` if the namespace is throttled, or the evaluation panicked.
+    /// Whether a hook's `spec.when` is true for the pod's full JSON. `None` if the namespace is throttled, or the evaluation
+    /// panicked.
     pub async fn is_when_true(
         self: &Arc<Self>,
         namespace: &str,

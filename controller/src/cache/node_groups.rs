@@ -1,11 +1,12 @@
-//! Saves checking a pod's selector, affinity, tolerations and spread against every node of a large cluster.
+//! Picks a few representative nodes, so that a pod's scheduling rules (node selector, affinity, tolerations and topology spread)
+//! need not be checked against every node of a large cluster.
 //!
 //! Nodes that those rules cannot tell apart form a group, and only a sample of each group is checked. For a pod that reads only the
 //! zone label, 5,000 untainted nodes in three zones are three groups.
 //!
-//! The nodes of a group agree in their taints, in being schedulable or cordoned, and in each label that the rules read. A value that
-//! only one node has, such as its hostname, would give each node its own group, so it is ignored. Instead, the sample always has
-//! the nodes that a rule names, and those with a pod that it counts.
+//! The nodes of a group agree in their taints, in being schedulable or cordoned, and in each label that the rules read. A value
+//! that only one node has, such as its hostname, would give each node its own group, so it is ignored. Instead, the sample always
+//! has the nodes that a rule names, and the nodes of the pods that a spread or anti-affinity rule counts.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -36,7 +37,8 @@ pub(super) fn name(node: &Node) -> &str {
 pub(super) struct NodeGroups(Vec<Grouping>);
 
 impl NodeGroups {
-    /// A few nodes for which the rules give the same answer as for `all`: those that they name, and some of each group.
+    /// A few nodes for which the scheduling rules give the same answer as for `all`: the nodes that the rules name, and some
+    /// nodes of each group.
     pub(super) fn sample(
         &mut self,
         criteria: &NodeCriteria<'_>,
@@ -121,8 +123,8 @@ impl Grouping {
         }
     }
 
-    /// Adds the node to those with a label, or removes it. If one other node has that label, its value stops or starts being
-    /// unique, which moves that node to another group.
+    /// Adds the node to the set of nodes with this label and value, or removes it. If exactly one other node is in that set, the
+    /// value stops or starts being unique, so that other node is moved to another group.
     fn relabel(&mut self, label: u64, node: &Arc<Node>, change: fn(&mut NodeSets, u64, &Arc<Node>)) {
         let few = self.by_label.0.get(&label).filter(|nodes| nodes.len() <= 2);
         let peer = few.and_then(|nodes| nodes.values().find(|other| name(other) != name(node)).cloned());
@@ -152,14 +154,16 @@ impl Grouping {
             .collect()
     }
 
-    /// The hash of all that the node has in common with its group.
+    /// The key of the node's group: a hash of its relevant labels, its taints and whether it is cordoned.
     fn group(&self, node: &Node) -> u64 {
         let labels = self.read(node).map(|(key, value)| {
-            // The operators Gt and Lt select numbers without naming them.
+            // Leave a label value out of the hash if only this node has it, unless it is a number: the operators `Gt` and `Lt`
+            // select numbers without naming them.
             let counts = self.by_label.only(self.label(key, value)).is_none() || value.parse::<i64>().is_ok();
             (key, counts.then_some(value))
         });
-        // Taints that rule out nothing must not split a group: those of Cluster Autoscaler have a time as their value.
+        // Hash only the taints that can keep a pod off an otherwise schedulable node. Others would split groups needlessly:
+        // Cluster Autoscaler's taints have a timestamp as their value.
         let taints = is_schedulable(node).then(|| {
             let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
             let hard = taints.filter(|one| one.effect != "PreferNoSchedule");

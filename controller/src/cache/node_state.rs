@@ -1,5 +1,8 @@
-//! What maintenances write on a node: an annotation with the state of its drain and its original schedulability, the
-//! taint that keeps DaemonSet pods off the node, labels, the protection from autoscalers, and `spec.unschedulable`.
+//! Reads and patches what NodeMaintenances write on a node.
+//!
+//! That is `spec.unschedulable`, the drain taint that keeps DaemonSet pods off the node, labels, the annotations that keep
+//! autoscalers from removing the node, and the node's *record*: an annotation with the state of its drain and its original
+//! schedulability.
 
 use drydock_client::nodemaintenance::{
     DRAIN_TAINT, DRAIN_TAINT_EFFECT, HELD_LABEL, RELEASED_ANNOTATION, STATUS_ANNOTATION,
@@ -14,23 +17,24 @@ use serde_json::{Map, Value, json};
 /// What is out of date in the metadata of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct OutdatedMetadata {
-    /// The node has `HELD_LABEL` without a maintenance record or the reverse, or its exclusion from load balancers or its
-    /// protection from autoscalers is outdated.
+    /// `HELD_LABEL` is present without a record, or missing despite one. Also set if the label that excludes the node from load
+    /// balancers, or the annotations that protect it from autoscalers, are outdated.
     pub label: bool,
-    /// `RELEASED_ANNOTATION` is obsolete: the maintenances from which the node was released by force have ended.
+    /// `RELEASED_ANNOTATION` can be removed. It lists the maintenances from which a user has released the node by force, and
+    /// those have ended.
     pub released_annotation: bool,
 }
 
 /// What to do with a node.
 #[derive(Debug, Clone, PartialEq)]
 pub enum NodeAction {
-    /// Keep it unschedulable, with this record.
+    /// Make or keep the node unschedulable, and write this record.
     Cordon {
         /// The record.
         record: NodeRecord,
-        /// Whether it has the drain taint.
+        /// Whether the node should have the drain taint.
         is_tainted: bool,
-        /// Whether the record was lost and is restored.
+        /// Whether the node had lost its record, so that this write restores it.
         is_restored: bool,
     },
     /// Write this record and change nothing else.
@@ -47,7 +51,7 @@ pub enum NodeAction {
     },
 }
 
-/// The message of a node whose maintenances vanished.
+/// The message for a node whose record names maintenances that no longer exist, and never released the node.
 pub(crate) fn vanished_message(names: &[String]) -> String {
     format!(
         "Maintenance {} vanished without having been completed. The node stays as it is until the annotation {STATUS_ANNOTATION} is removed from it.",
@@ -67,7 +71,7 @@ pub fn is_tainted(node: &Node) -> bool {
     taints(node).iter().any(is_drain_taint)
 }
 
-/// The record that the action writes, if it restores what somebody undid: the annotation, the cordon or the taint.
+/// The action's record, if the action restores a record, cordon or drain taint that another client has removed from the node.
 #[must_use]
 pub fn repaired_record<'a>(node: &Node, action: &'a NodeAction) -> Option<&'a NodeRecord> {
     let NodeAction::Cordon {
@@ -85,7 +89,8 @@ pub fn repaired_record<'a>(node: &Node, action: &'a NodeAction) -> Option<&'a No
     is_undone.then_some(after)
 }
 
-/// The annotations that keep autoscalers off a node for as long as this record shows a drain; none if the node has them.
+/// The annotation changes that protect the node from autoscalers while `record` shows a drain, and remove that protection
+/// otherwise. Empty if the node is up to date.
 #[must_use]
 pub fn protection_changes(node: &Node, record: Option<&NodeRecord>) -> Map<String, Value> {
     ScaleDownProtector::Maintenance.changes(node, record.is_some_and(NodeRecord::is_draining))
@@ -94,7 +99,7 @@ pub fn protection_changes(node: &Node, record: Option<&NodeRecord>) -> Map<Strin
 /// The merge patch for the action, with the resource version of the node as a precondition.
 #[must_use]
 pub fn patch(node: &Node, action: &NodeAction) -> Value {
-    // Serializing a record does not fail.
+    // Ignore the error of `to_string`: serializing a record cannot fail.
     let annotations = |record: Option<&NodeRecord>| {
         let text = record.map(|record| serde_json::to_string(record).unwrap_or_default());
         let mut all = protection_changes(node, record);

@@ -1,4 +1,8 @@
-//! What this replica knows about how pods leave, beyond what their requests store. All keys are UIDs of pods.
+//! Remembers in memory how each pod's eviction went, for the details that its EvictionRequest ("request") does not store. All
+//! keys are pod UIDs.
+//!
+//! The *bridge* is our eviction webhook. A *surge* starts a pod's replacement before the eviction; for that, the pod is
+//! *detached* from its ReplicaSet.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -13,9 +17,9 @@ use kube::ResourceExt as _;
 use super::pod::Pod;
 use crate::runtime::sync::lock;
 
-/// For how long after the bridge has admitted an eviction the pod's deletion is attributed to that eviction.
+/// For how long after the bridge has allowed an eviction the pod's deletion is attributed to that eviction.
 const ADMITTED_WINDOW: SignedDuration = SignedDuration::from_secs(30);
-/// How many admitted evictions are remembered. Further ones are not counted.
+/// How many evictions that the bridge has allowed are remembered. Further ones are not recorded.
 const MAX_ADMITTED: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -30,19 +34,19 @@ struct RequestedPodState {
 pub struct Outcomes {
     /// What is known about each pod with a request, until that request is canceled or deleted.
     requested: Mutex<HashMap<String, RequestedPodState>>,
-    /// The evictions that the bridge has admitted without a request.
+    /// Why and when the bridge allowed an eviction for which it had made no EvictionRequest.
     admitted: Mutex<HashMap<String, (Outcome, Timestamp)>>,
     has_bridge: AtomicBool,
 }
 
 impl Outcomes {
-    /// Notes how the surge of a pod has ended. Its request stores only a message.
+    /// Records how the pod's surge has ended. The pod's request stores that only as a message for people.
     pub fn note_surge(&self, uid: &str, outcome: Outcome) {
         lock(&self.requested).entry(uid.to_owned()).or_default().surge = Some(outcome);
     }
 
-    /// The outcome of a pod that leaves under this request. The first call's result is kept, because once the pod is terminating,
-    /// interceptors complete without having done anything.
+    /// How the pod of this request was evicted. The first call's result is cached, because once the pod is terminating, its
+    /// remaining interceptors complete without having done anything.
     pub fn of_request(&self, request: &EvictionRequest, pod: Option<&Pod>, now: Timestamp) -> PodOutcome {
         let mut requested = lock(&self.requested);
         let own = requested.entry(request.name_any()).or_default();
@@ -51,8 +55,8 @@ impl Outcomes {
         own.pod_outcome.get_or_insert_with(pod_outcome).clone()
     }
 
-    /// Recomputes a `Bypassed` outcome from a request that shows the controller's own eviction. The watch of requests can deliver
-    /// that update after the pod's deletion was seen.
+    /// If the cached outcome is `Bypassed`, recomputes it from this newer version of the request. The update that shows the
+    /// controller's own eviction can arrive after the pod's deletion was seen.
     pub fn revise(&self, request: &EvictionRequest, now: Timestamp) {
         if let Some(own) = lock(&self.requested).get_mut(&request.name_any())
             && own
@@ -79,7 +83,7 @@ impl Outcomes {
         self.has_bridge.load(Ordering::Relaxed)
     }
 
-    /// Notes why the bridge has admitted an eviction. A PDB may still reject the eviction.
+    /// Records why the bridge has allowed an eviction. A PDB may still reject the eviction.
     pub fn note_admitted_eviction(&self, uid: &str, outcome: Outcome, now: Timestamp) {
         let mut admitted = lock(&self.admitted);
         if admitted.len() >= MAX_ADMITTED {
@@ -90,7 +94,7 @@ impl Outcomes {
         }
     }
 
-    /// Why the bridge admitted the pod's eviction, if it did so recently enough to explain a deletion at `now`.
+    /// Why the bridge allowed the pod's eviction, if it did so recently enough to explain a deletion at `now`.
     pub fn admitted_eviction(&self, uid: &str, now: Timestamp) -> Option<Outcome> {
         let (outcome, at) = *lock(&self.admitted).get(uid)?;
         (now.duration_since(at) < ADMITTED_WINDOW).then_some(outcome)

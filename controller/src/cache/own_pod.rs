@@ -1,4 +1,4 @@
-//! The pod of this process, whose state shows whether the Service still routes to the process.
+//! The pod in which this controller process runs. Its state shows whether the webhooks' Service still routes to the process.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,9 +11,10 @@ use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::runtime::api::find;
 
-/// How long endpoints and proxies may take to follow the pod's readiness, as in the chart's preStop hook.
+/// How long endpoints and proxies may take to stop routing to a pod that has turned unready. The chart's preStop hook waits
+/// equally long.
 const PROPAGATION: Duration = Duration::from_secs(7);
-/// How long a replica serves after it has turned unready in order to exit.
+/// How long at most an exiting replica keeps serving after it has turned unready.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(45);
 /// The part of `LEAVE_TIMEOUT` that is reserved for admission reviews in flight.
 pub(crate) const LAST_REVIEWS: Duration = Duration::from_secs(2);
@@ -29,7 +30,7 @@ pub(crate) struct OwnPod {
 }
 
 impl OwnPod {
-    /// An identity has the pod's name before its first `_`.
+    /// Takes the pod's name from `identity`, this process's name in the leader election: it is the part before the first `_`.
     pub(crate) fn new(context: &Arc<Context>, namespace: &str, identity: &str) -> Self {
         Self {
             context: Arc::clone(context),
@@ -44,7 +45,7 @@ impl OwnPod {
         &self.identity
     }
 
-    /// For an Event about this process.
+    /// A reference to the pod, for an Event about this process.
     pub(crate) fn reference(&self) -> ObjectReference {
         ObjectReference {
             api_version: Some("v1".to_owned()),
@@ -64,7 +65,7 @@ impl OwnPod {
         self.cached().is_some()
     }
 
-    /// True already during the preStop hook, before SIGTERM.
+    /// Whether the pod is being deleted. This is already true during the preStop hook, before SIGTERM.
     pub(crate) fn is_terminating(&self) -> bool {
         self.cached().is_some_and(|pod| pod.is_terminating())
     }
@@ -75,7 +76,8 @@ impl OwnPod {
             .is_none_or(|pod| pod.is_ready() && !pod.is_terminating())
     }
 
-    /// Waits until no new connection comes to this process, which has turned unready.
+    /// Waits until the Service sends no new connections to this process, or a timeout passes. Call it after the readiness probe
+    /// has been made to fail.
     pub(crate) async fn until_out_of_service(&self) {
         if !self.exists() {
             return;

@@ -1,5 +1,5 @@
 //! Reads a pod's owners from kube-apiserver while their watches lag. If an owner were missing from the cache, the pod would seem
-//! ineligible for a surge.
+//! ineligible for a surge, which starts its replacement before its eviction.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,15 +14,15 @@ use crate::runtime::api::Error;
 use crate::runtime::informer::Watch;
 use crate::runtime::sync::lock;
 
-/// The kinds that decide about the interceptors of their pods.
+/// The owner kinds that determine which built-in interceptors a pod gets.
 const WORKLOADS: [&str; 4] = ["ReplicaSet", "Deployment", "Rollout", "StatefulSet"];
-/// A ReplicaSet, and its Deployment or Rollout.
+/// How many levels of owners are followed: a ReplicaSet, and then its Deployment or Argo Rollout.
 const DEPTH: usize = 2;
 /// After a watch has made no progress for this long, missing owners are no longer fetched, and its cache is used as it is.
 const LONGEST_STALL: Duration = Duration::from_mins(5);
 
 impl Stores {
-    /// Whether [`Self::fetch_owners`] may have something to read.
+    /// Whether the watch of an owner kind lags, so that [`Self::fetch_owners`] may find an owner that the cache lacks.
     #[must_use]
     pub fn may_lack_owners(&self) -> bool {
         lock(&self.registered)
@@ -51,7 +51,7 @@ impl Stores {
         let watches: Vec<Arc<dyn Watch>> = lock(&self.registered).clone();
         let (mut next, mut has_fetched) = (Key::of_controller(pod), false);
         for _ in 0..DEPTH {
-            // A tenant chooses the name, and it becomes part of a URL.
+            // Stop at an owner name that is not a valid object name: a tenant chooses it, and it would become part of a URL.
             let Some(key) = next
                 .take()
                 .filter(|key| dns_subdomain_errors(&key.name).is_empty())

@@ -1,4 +1,5 @@
-//! Where a replacement can run. The rules see only the pods that they select, and a [sample](super::node_groups) of the nodes.
+//! Tells from the caches where a pod's replacement could be scheduled. To save time, the scheduling rules are given only the pods
+//! that they may select, and a [sample](super::node_groups) of the nodes.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -28,7 +29,7 @@ impl Stores {
         nodes
     }
 
-    /// Whether a node that is ready and not cordoned meets the rules of these replicas.
+    /// Whether any ready, uncordoned node satisfies `constraints` for one more replica, given the nodes on which `replicas` run.
     pub fn has_schedulable_node<'a>(
         &self,
         constraints: &Constraints,
@@ -40,7 +41,8 @@ impl Stores {
         constraints.allow_any(nodes.iter().map(Arc::as_ref), hosts.iter().map(Arc::as_ref))
     }
 
-    /// How other pods constrain the placement of the pod's replacement. The result holds only for the nodes of `replicas`.
+    /// How other pods constrain the placement of the pod's replacement, by topology spread and anti-affinity. The result is
+    /// computed from a sample of nodes, and is valid only for questions about the nodes on which `replicas` run.
     pub fn topology<'a>(
         &self,
         constraints: &Constraints,
@@ -88,7 +90,8 @@ impl Stores {
         Topology::new(constraints, &pod.metadata, &layout)
     }
 
-    /// The pods of the same template, and those that a rule may select, each once.
+    /// The pods that matter for the replacement's placement, each once: those of the same pod template, and those that a topology
+    /// spread or an anti-affinity term may select.
     fn counted_pods(&self, constraints: &Constraints, pod: &Pod) -> Vec<Arc<Pod>> {
         let template = pod
             .labels()
@@ -101,7 +104,7 @@ impl Stores {
         for term in constraints.anti_affinity_terms() {
             pods.extend(self.candidates_of_term(term, pod));
         }
-        // By name, since a pod can change between two lookups.
+        // Remove duplicates by name rather than by pointer, since the cache can replace a pod between two lookups.
         pods.sort_unstable_by(|a, b| (a.name(), a.namespace()).cmp(&(b.name(), b.namespace())));
         pods.dedup_by(|a, b| a.name() == b.name() && a.namespace() == b.namespace());
         pods

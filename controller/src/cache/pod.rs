@@ -22,26 +22,28 @@ use crate::cache::pod_condition::{Disruptor, PodCondition};
 use crate::cache::probe::is_probed;
 use crate::cache::scheduling::{Gates, SentFields};
 
-/// The annotation of pods whose eviction takes time, for the descheduler.
+/// The annotation that tells the descheduler that the pod's eviction takes time, and is only requested by its call.
 pub const REQUEST_EVICT_ONLY: &str = "descheduler.alpha.kubernetes.io/request-evict-only";
-/// The annotation of pods whose eviction is in progress, for the descheduler.
+/// The annotation that tells the descheduler that the pod's eviction is in progress.
 pub const EVICTION_IN_PROGRESS: &str = "descheduler.alpha.kubernetes.io/eviction-in-progress";
-/// The maximum length of the name of an object. Kubernetes does not limit references to one.
+/// The maximum length of an object's name. Kubernetes does not enforce it for references to objects, so `truncate_reference`
+/// does.
 const MAX_NAME_BYTES: usize = 253;
-/// How much of a condition's message is kept. The scheduler repeats what the pod refers to in it.
+/// How many bytes of a condition's message are kept. The scheduler quotes names from the pod's spec in it, so it can be very
+/// long.
 const MAX_MESSAGE_BYTES: usize = 4096;
 
 /// A pod, reduced to the fields that controllers read.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(from = "SentPod")]
 pub struct Pod {
-    /// Standard object metadata: what controllers read.
+    /// The object metadata, reduced to what controllers read.
     pub metadata: ObjectMeta,
     /// The spec.
     pub spec: PodSpec,
     /// The status.
     pub status: PodStatus,
-    /// Whether whoever created it named its node, so that no scheduler placed it.
+    /// Whether the pod's creator set `spec.nodeName`, bypassing the scheduler.
     pub is_placed_by_creator: bool,
     /// Whether the eviction API has accepted its eviction.
     pub is_evicted: bool,
@@ -193,31 +195,32 @@ pub struct PodSpec {
     /// The resolved priority; absent is zero.
     #[serde(default)]
     pub priority: Option<i32>,
-    /// The tolerations of the drain taint and of the cordon. All tolerations are kept if any has a time limit.
+    /// The tolerations of Drydock's drain taint and of the cordon taint. All tolerations are kept if any has a time limit.
     #[serde(default)]
     pub tolerations: Vec<Toleration>,
-    /// The volumes that hold data.
+    /// Only its emptyDir, PVC and generic ephemeral volumes.
     #[serde(default)]
     pub volumes: Vec<Volume>,
-    /// Whether its `restartPolicy` lets it end.
+    /// Whether its `restartPolicy` lets it run to completion.
     #[serde(rename = "restartPolicy", default, deserialize_with = "can_finish")]
     pub can_finish: bool,
-    /// Whether its first container has a readiness probe. A later one may be the sidecar of a task.
+    /// Whether its first container has a readiness probe. Later containers are ignored, because a batch task may have a probed
+    /// sidecar.
     #[serde(rename = "containers", default, deserialize_with = "is_probed")]
     pub is_probed: bool,
     /// The termination grace period.
     #[serde(default)]
     pub termination_grace_period_seconds: Option<i64>,
-    /// Interceptors in order, under the name of the second revision of KEP-4563.
+    /// `spec.evictionInterceptors`: the pod's interceptors in order, in the field that the second revision of KEP-4563 defines.
     #[serde(default)]
     pub eviction_interceptors: Vec<InterceptorReference>,
-    /// Interceptors in order, under the name of Kubernetes 1.37.
+    /// `spec.evictionResponders`: the pod's interceptors in the field that Kubernetes 1.37 defines, which calls them responders.
     #[serde(default)]
     pub eviction_responders: Vec<InterceptorReference>,
-    /// Its `PriorityClass`, until it is bound.
+    /// The name of its `PriorityClass`. The cache drops it once the pod is bound to a node.
     #[serde(default)]
     pub priority_class_name: Option<Box<str>>,
-    /// Its scheduler, until it is bound.
+    /// The name of its scheduler. The cache drops it once the pod is bound to a node.
     #[serde(default)]
     pub scheduler_name: Option<Box<str>>,
     /// Whether it has `ResourceClaim`s.
@@ -287,7 +290,7 @@ impl From<SentVolume> for Volume {
 /// An interceptor that the pod's spec names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct InterceptorReference {
-    /// The priority of a responder.
+    /// Its priority, for an entry of `spec.evictionResponders`.
     #[serde(default)]
     pub priority: Option<i32>,
     /// The name.
@@ -312,11 +315,11 @@ pub struct PodStatus {
     pub has_failing_container: bool,
     /// Whether an init container has failed to start.
     pub has_failing_init_container: bool,
-    /// Whether a container has ended without an exit, as in a reboot.
+    /// Whether a container was terminated without a recorded exit, as happens when the node reboots.
     pub has_lost_container: bool,
     /// Why a container cannot start, such as `ImagePullBackOff`.
     pub stuck_reason: Option<Box<str>>,
-    /// What its containers do.
+    /// Whether its containers are running, starting or stuck.
     pub work: ContainerActivity,
 }
 
@@ -451,7 +454,7 @@ impl Pod {
         pods::is_terminal(self.status.phase.as_deref())
     }
 
-    /// Whether its phase is Pending. Budgets do not protect such pods.
+    /// Whether its phase is Pending. PDBs do not protect such pods.
     #[must_use]
     pub fn is_pending(&self) -> bool {
         self.status.phase.as_deref() == Some("Pending")
@@ -463,7 +466,7 @@ impl Pod {
         self.status.conditions.iter().any(PodCondition::is_ready)
     }
 
-    /// Whether Drydock has taken it out of its Services, and is about to evict it.
+    /// Whether Drydock has set the pod's condition `Ready` to False, to take it out of its Services just before evicting it.
     #[must_use]
     pub fn has_left_services(&self) -> bool {
         self.status
@@ -511,20 +514,21 @@ impl Pod {
         pods::is_daemon_set_pod(&self.metadata)
     }
 
-    /// Whether a DaemonSet controls it and creates it again although the node has the drain taint. Such pods are left
-    /// alone by maintenances.
+    /// Whether it is a DaemonSet pod that tolerates the drain taint, so that the DaemonSet would recreate it on a drained node.
+    /// Maintenances leave such a pod alone, unless it has opted in to Drydock's scheduling gate.
     #[must_use]
     pub fn is_tolerant_daemon_set_pod(&self) -> bool {
         pods::is_tolerant_daemon_set_pod(&self.metadata, &self.spec.tolerations)
     }
 
-    /// Why its controller may create it again on its node, although that is unschedulable.
+    /// Why the pod's controller may recreate it on the same node despite a cordon; `None` if the cordon prevents that.
     #[must_use]
     pub fn comes_back(&self) -> Option<CordonBypass> {
         pods::cordon_bypass(&self.metadata, &self.spec.tolerations, self.is_placed_by_creator)
     }
 
-    /// The pod's do-not-evict annotation, if the pod is at work and its `restartPolicy` lets it finish.
+    /// As [`Self::do_not_evict`], but only for a pod whose `restartPolicy` lets it run to completion. Such a pod is called
+    /// *busy*.
     #[must_use]
     pub fn busy(&self) -> Option<DoNotEvict> {
         if self.spec.can_finish {
@@ -534,7 +538,8 @@ impl Pod {
         }
     }
 
-    /// The pod's do-not-evict annotation, if the pod is at work, whatever its `restartPolicy` is.
+    /// The protection that the pod's do-not-evict annotation or label gives it, whatever its `restartPolicy` is. A pod that has
+    /// ended or is stuck has none, and a starting pod has it only until a timeout.
     #[must_use]
     pub fn do_not_evict(&self) -> Option<DoNotEvict> {
         self.do_not_evict_by(DoNotEvict::of)

@@ -1,4 +1,4 @@
-//! What is kept of a pod's conditions.
+//! A pod condition, reduced to the fields that the pod cache keeps.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Deserialize;
@@ -32,7 +32,7 @@ pub struct PodCondition {
 }
 
 impl PodCondition {
-    /// Whether it marks the pod as a victim of the scheduler.
+    /// Whether the condition marks the pod as a victim of the scheduler's preemption.
     #[must_use]
     pub fn is_preempted(&self) -> bool {
         self.is_disruption_by(Disruptor::Scheduler)
@@ -42,7 +42,8 @@ impl PodCondition {
         self.reason == disruptor && self.is_disruption()
     }
 
-    /// Whether it says that the pod is stopped from outside, such as by its kubelet.
+    /// Whether this is the condition `DisruptionTarget` with status True: the pod is about to be stopped, for example by its
+    /// kubelet.
     #[must_use]
     pub fn is_disruption(&self) -> bool {
         self.type_ == DISRUPTION_TARGET && self.status == "True"
@@ -63,7 +64,7 @@ impl PodCondition {
     }
 }
 
-/// The reason of a pod's condition, as far as it says who disrupts the pod.
+/// Who disrupts the pod, parsed from the `reason` of a pod condition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "Option<String>")]
 pub enum Disruptor {

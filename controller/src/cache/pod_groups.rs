@@ -1,6 +1,6 @@
-//! The disruption modes of the `PodGroup`s that pods name.
+//! Caches the disruption mode of each `PodGroup` that a pod names: whether its pods may be evicted singly, or only all together.
 //!
-//! They are read when a pod appears, not watched: the mode is immutable, and most clusters do not serve the kind.
+//! Groups are read when a pod appears, not watched: the mode is immutable, and most clusters do not serve the kind.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -56,8 +56,8 @@ impl PodGroups {
         lock(&self.0).contains_key(key)
     }
 
-    /// Records the change of a pod. Returns the group to [`read`](Self::read): that of a pod that is new, or newly
-    /// scheduled, since a pod may be created before its group.
+    /// Records the change of a pod. Returns the pod's group if the caller should [`read`](Self::read) it: when the pod is new,
+    /// and again when it is scheduled, since a pod may be created before its group.
     pub fn observe(&self, change: &Change<Pod>) -> Option<ObjectKey> {
         let (old, new) = (change.old.as_deref(), change.new.as_deref());
         if old
@@ -82,7 +82,7 @@ impl PodGroups {
         joined
     }
 
-    /// Reads a group from the host.
+    /// Reads a group from kube-apiserver, and caches its disruption mode.
     pub async fn read(&self, host: &Client, key: &ObjectKey) -> Outcome {
         let found = Box::pin(get(host, key)).await;
         let mut groups = lock(&self.0);

@@ -1,4 +1,4 @@
-//! What is kept of a pod's containers.
+//! Reduces a pod's `spec.containers` to the one fact that the pod cache keeps: whether there is a readiness probe.
 
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};

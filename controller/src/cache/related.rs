@@ -1,5 +1,8 @@
 //! Indexed lookups of related nodes, pods, PDBs and hooks. A lookup's cost grows with its result, not with the size of the
 //! namespace.
+//!
+//! A *hook* is an EvictionHook. It handles a limited number of pods at a time, and each of them occupies a *slot* in the hook's
+//! status. A *request* is an EvictionRequest.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -23,22 +26,23 @@ use super::pod::Pod;
 use super::stores::Stores;
 use crate::runtime::store_index::{Indexed, Term};
 
-/// A selector that requires no particular label, and so may select any pod.
+/// The index key of a PDB or hook whose selector requires no particular label, and so may select any pod.
 const UNLABELED: Term<'static> = Term::Class("unlabeled");
-/// A hook that has `group.last`.
+/// The index key of a hook with `spec.group.last`, which selects the pods to evict last.
 const RANKS: Term<'static> = Term::Class("ranks");
-/// A hook with an HTTP call or a Job, and at least one occupied slot.
+/// The index key of a hook that makes an HTTP call or runs a Job, and has at least one occupied slot.
 const HANDS_OVER: Term<'static> = Term::Class("hands over");
-/// A pod for which the scheduler has found no node.
+/// The index key of a pod for which the scheduler has found no node.
 const UNSCHEDULABLE: Term<'static> = Term::Everywhere("unschedulable");
 /// See [`Stores::nodes_out_of_service`].
 const OUT_OF_SERVICE: Term<'static> = Term::Class("out of service");
-/// The name of Drydock's controllers, and of their PDB.
+/// The `app.kubernetes.io/name` of drydock-controller's pods, and the name of their PDB.
 pub(crate) const CONTROLLER: &str = "drydock-controller";
 /// A PDB with at most this many candidate pods is recounted at each call. The counts of larger PDBs are cached.
 const FEW_PODS: usize = 64;
 
-/// For each requirement of the selector that names values: the labels of which a selected pod has one.
+/// One list of labels for each `matchLabels` entry and each `In` expression of the selector. A selected pod has at least one
+/// label of every list.
 fn requirements(selector: Option<&LabelSelector>) -> impl Iterator<Item = Vec<Term<'_>>> {
     let labels = selector
         .into_iter()
@@ -52,7 +56,8 @@ fn requirements(selector: Option<&LabelSelector>) -> impl Iterator<Item = Vec<Te
             .map(|value| Term::Label(&one.key, value))
             .collect::<Vec<_>>()
     });
-    // A set without values is invalid, and an invalid hook concerns every pod.
+    // Skip an `In` expression without values. It is invalid, and a hook with an invalid selector must still be found for every
+    // pod that it may block.
     sets.filter(|set| !set.is_empty())
         .chain(labels.map(|(key, value)| vec![Term::Label(key, value)]))
 }
@@ -90,13 +95,13 @@ impl Indexed for Pod {
     }
 }
 
-/// Whether the pod is one of Drydock's controllers, and is neither terminating nor finished.
+/// Whether the pod runs drydock-controller, and is neither terminating nor finished.
 pub(crate) fn is_controller(pod: &Pod) -> bool {
     let name = pod.labels().get("app.kubernetes.io/name");
     name.is_some_and(|name| name == CONTROLLER) && !pod.is_terminating() && !pod.is_terminal()
 }
 
-/// Whether it is the PDB of Drydock's controllers.
+/// Whether this is the PDB of drydock-controller's pods.
 pub(crate) fn is_controller_budget(budget: &PodDisruptionBudget) -> bool {
     budget.metadata.name.as_deref() == Some(CONTROLLER)
 }
@@ -188,13 +193,13 @@ impl Stores {
         self.nodes.count("", &[Term::Address(address)]) > 0
     }
 
-    /// Whether one of Drydock's controllers runs in a pod of this cluster.
+    /// Whether drydock-controller runs in a pod of this cluster.
     #[must_use]
     pub fn has_controller(&self) -> bool {
         self.pods.count("", &[Term::Everywhere(CONTROLLER)]) > 0
     }
 
-    /// The PDBs of Drydock's controllers, in every namespace.
+    /// The PDBs of drydock-controller's pods, in every namespace.
     #[must_use]
     pub fn controller_budgets(&self) -> Vec<Arc<PodDisruptionBudget>> {
         self.budgets.find("", &[Term::Everywhere(CONTROLLER)])
@@ -212,7 +217,8 @@ impl Stores {
         self.pods.find("", &[Term::Node(node)])
     }
 
-    /// The pods of the controllers with these UIDs. A detached pod counts for its ReplicaSet.
+    /// The pods whose controlling owner has one of these UIDs. A pod that Drydock has detached from its ReplicaSet, so that a
+    /// replacement starts early, still counts for that ReplicaSet.
     #[must_use]
     pub fn pods_of_owners<'a>(
         &self,
@@ -232,7 +238,7 @@ impl Stores {
         pods
     }
 
-    /// The pods that the selector may select: those that meet its rarest requirement.
+    /// A superset of the pods that the selector selects: those that meet the requirement with the fewest matching pods.
     #[must_use]
     pub fn candidates(&self, namespace: &str, selector: Option<&LabelSelector>) -> Vec<Arc<Pod>> {
         match requirements(selector).min_by_key(|terms| self.pods.count(namespace, terms)) {
@@ -257,7 +263,7 @@ impl Stores {
         pods
     }
 
-    /// The pods that claim to belong to a Job of the hook.
+    /// The pods whose owner and label say that they belong to a Job of the hook.
     #[must_use]
     pub fn job_pods(&self, hook: &EvictionHook) -> Vec<Arc<Pod>> {
         let mut pods = self.pods.find(
@@ -268,7 +274,7 @@ impl Stores {
         pods
     }
 
-    /// The PDBs that select the pod, by name.
+    /// The PDBs that select the pod, sorted by name, each corrected by [`Self::budget_for`].
     #[must_use]
     pub fn budgets_of(&self, pod: &Pod) -> Vec<Arc<PodDisruptionBudget>> {
         let budgets = self.budgets_of_any(pod.namespace(), &[pod]);
@@ -323,7 +329,7 @@ impl Stores {
         healthy.try_into().unwrap_or(i32::MAX)
     }
 
-    /// The PDBs that select any of these pods of one namespace, by name.
+    /// The PDBs that select any of these pods of one namespace, sorted by name.
     #[must_use]
     pub fn budgets_of_any(&self, namespace: &str, pods: &[&Pod]) -> Vec<Arc<PodDisruptionBudget>> {
         if self.budgets.len_in(namespace) == 0 {
@@ -335,7 +341,8 @@ impl Stores {
         budgets
     }
 
-    /// The hooks that may concern a pod in any of these states: by its labels, by its slot, or by a slot of its owner.
+    /// The hooks that may apply to a pod, given one or more versions of it (`states`). These are the hooks whose selector may
+    /// match any version's labels, and those with a slot for the pod or for another pod of its owner.
     #[must_use]
     pub fn hooks_concerning(&self, states: &[&Pod]) -> Vec<Arc<EvictionHook>> {
         let Some(pod) = states.last().filter(|pod| self.hooks.len_in(pod.namespace()) > 0) else {
@@ -356,13 +363,13 @@ impl Stores {
         self.hooks.find(pod.namespace(), &[Term::Pod(pod.uid())])
     }
 
-    /// The hooks of a namespace that have `group.last`.
+    /// The hooks of a namespace that have `spec.group.last`, and so affect the order of evictions.
     #[must_use]
     pub fn ranking_hooks(&self, namespace: &str) -> Vec<Arc<EvictionHook>> {
         self.hooks.find(namespace, &[RANKS])
     }
 
-    /// The hooks of a namespace that have a call or a Job, and a slot taken.
+    /// The hooks of a namespace that make an HTTP call or run a Job, and have at least one occupied slot.
     #[must_use]
     pub fn acting_hooks(&self, namespace: &str) -> Vec<Arc<EvictionHook>> {
         self.hooks.find(namespace, &[HANDS_OVER])

@@ -1,6 +1,6 @@
-//! Trims eviction requests for the cache. A map entry or list item takes many times its stored size in memory, so the collections
-//! that requesters write are cut to what controllers read. The status of an unfinished request is kept whole, because status writes
-//! replace its lists.
+//! Trims EvictionRequests ("requests") for the cache. A map entry or list item takes many times its stored size in memory, so the
+//! collections that requesters write are cut to what controllers read. The status of an unfinished request is kept whole, because
+//! status writes replace its lists.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -19,17 +19,18 @@ use drydock_machinery::interceptors::EVACUATORS_ANNOTATION;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::ResourceExt;
 
-/// The annotation on the request of a successor: its origin as JSON.
+/// The annotation on the request of a pod that its controller may recreate, or has recreated, on a node that is being drained.
+/// Its value is JSON that names the node and the controller.
 pub const SUCCESSOR_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/successor";
-/// The annotation with the number of requests that this one replaced, one after the other.
+/// The annotation that counts the earlier requests for the same pod that a maintenance has deleted and created again.
 pub const REPLACED_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/replaced-requests";
-/// The annotation that says who nominated the pod.
+/// The annotation that says which program nominated the pod for eviction, through `POST /descheduling/nominations`.
 pub const NOMINATIONS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/descheduling";
-/// The requester of nominated pods.
+/// The requester name in the requests that Drydock makes for pods that were nominated for eviction.
 pub const NOMINATIONS_REQUESTER: &str = "descheduler.k8s.io";
 
-// The interceptors' SDK shares the cached objects, so their type cannot have extra fields. Summaries of the dropped data are
-// therefore annotations of the cached copy. A key with a space is invalid, so no stored request has these keys.
+// Keep summaries of the dropped data in pseudo-annotations of the cached copy. The cached type cannot have extra fields, because
+// the SDK for interceptors shares the cached objects. A key with a space is invalid, so no stored request has these keys.
 /// The names of the requesters that were dropped, separated by spaces.
 const DROPPED_REQUESTERS: &str = "dropped requesters";
 /// The [`digest`] of the labels.
@@ -57,9 +58,9 @@ const OWN_REQUESTERS: [&str; 5] = [
     NOMINATIONS_REQUESTER,
     TAINT_REQUESTER,
 ];
-/// How many requesters are kept whether or not a decision depends on them.
+/// How many of the first requesters are always kept. A later requester is kept only if a decision depends on it.
 const REQUESTERS_KEPT: usize = 5;
-/// How many finalizers are kept. Those of other programs are only named in a message.
+/// How many of the first finalizers are always kept. Other programs' finalizers are needed only to name them in a message.
 const FINALIZERS_KEPT: usize = 8;
 
 /// Drops what no controller reads. Trimming twice changes nothing.
@@ -74,8 +75,8 @@ pub fn trim(request: &mut EvictionRequest) {
     }
     let Some(status) = &mut request.status else { return };
     if is_finished {
-        // No controller reads the rest of the status. Dropping it saves memory: a cluster keeps many finished requests for their
-        // TTL.
+        // Keep only the final condition and the cancellation policy, since no controller reads the rest. That saves memory: a
+        // cluster keeps many finished requests for their TTL.
         let mut conditions = std::mem::take(&mut status.conditions);
         conditions.retain(|one| one.status == "True" && (one.type_ == EVICTED || one.type_ == CANCELED));
         *status = EvictionRequestStatus {

@@ -5,7 +5,7 @@ use kube::{Api, Client};
 use super::pod::Pod;
 use crate::runtime::api::{Error, find};
 
-/// Whether both the cache and a consistent read show that the pod has not ended and is not terminating.
+/// Whether both the cache and a consistent read from kube-apiserver show that the pod has not ended and is not terminating.
 pub(crate) async fn is_alive(host: &Client, cached: &Pod) -> Result<bool, Error> {
     let runs = |pod: &Pod| pod.uid() == cached.uid() && !pod.is_terminating() && !pod.is_terminal();
     let pods: Api<Pod> = Api::namespaced(host.clone(), cached.namespace());

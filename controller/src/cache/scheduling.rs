@@ -12,7 +12,7 @@ use serde::de::IgnoredAny;
 pub struct Gates {
     /// Whether the pod has any gate.
     pub has_any: bool,
-    /// Whether it has the gate with which a drain keeps a DaemonSet's pod off its node.
+    /// Whether the pod has Drydock's gate, with which a drain keeps a DaemonSet's pod off its node.
     pub has_ours: bool,
 }
 

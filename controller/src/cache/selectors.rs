@@ -1,4 +1,5 @@
-//! The selectors of hooks and PDBs, and the expressions of hooks, compiled once per generation. Tenants write both, and choose their size.
+//! Caches the compiled selectors of EvictionHooks and PDBs, and the compiled CEL expressions of hooks. Tenants can make them
+//! large, so each is compiled once per generation.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -15,7 +16,7 @@ use crate::cache::pod::Pod;
 use crate::runtime::informer::{Change, Informer};
 use crate::runtime::sync::lock;
 
-/// How many compiled objects of a kind are kept. A cluster with more compiles some again.
+/// The size limit of each cache. A full cache is cleared, so a cluster with more objects compiles some of them again.
 const MAX_COMPILED: usize = 50_000;
 
 /// The expressions of a hook, or why they do not compile.
@@ -45,7 +46,7 @@ impl Selectors {
         budgets.add_handler(move |change| this.budgets.forget_deleted(change));
     }
 
-    /// The selection of a hook.
+    /// The hook's compiled pod selectors.
     ///
     /// # Errors
     ///
@@ -60,7 +61,7 @@ impl Selectors {
         self.expressions.get(&hook.metadata, Arc::default)
     }
 
-    /// The selector of a PDB. One without a valid selector selects nothing.
+    /// The PDB's compiled selector. `None` if the selector is missing or invalid, in which case the PDB selects no pod.
     #[must_use]
     pub fn of_budget(&self, budget: &PodDisruptionBudget) -> Option<Arc<Selector>> {
         self.budgets
@@ -79,7 +80,7 @@ impl Selectors {
 /// The generation of an object, and whether it is being deleted.
 type Version = (i64, bool);
 
-/// By the UID of the object.
+/// A cache of compiled values by the UID of their object, each with the version from which it was compiled.
 #[derive(Debug)]
 struct Compiled<T>(Mutex<HashMap<String, (Version, T)>>);
 
@@ -91,7 +92,7 @@ impl<T> Default for Compiled<T> {
 
 impl<T: Clone> Compiled<T> {
     fn get(&self, object: &ObjectMeta, compile: impl FnOnce() -> T) -> T {
-        // Without a UID or a generation, nothing distinguishes one spec from another.
+        // Do not cache without a UID and a generation, since nothing would distinguish one spec from another.
         let (Some(uid), Some(generation)) = (&object.uid, object.generation) else {
             return compile();
         };

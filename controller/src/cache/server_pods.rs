@@ -1,4 +1,7 @@
 //! Infers the health of drydock-apiserver from its pods. Unlike a failed call, the pods look the same to every controller replica.
+//!
+//! Also has the timeouts after which the *bridge*, our eviction webhook, fails open: it stops rejecting evictions during an
+//! outage.
 
 use std::sync::Arc;
 
@@ -11,13 +14,14 @@ use crate::runtime::store_index::Term;
 
 /// The label `app.kubernetes.io/name` of the server's pods.
 pub(crate) const SERVER: &str = "drydock-apiserver";
-/// How long evictions wait for drydock-apiserver, and for a cluster whose watches fail.
+/// How long the bridge rejects evictions while drydock-apiserver is down, or while the controller's watches fail.
 pub(crate) const FAIL_OPEN_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
-/// How long evictions wait for a leader, and for a drydock-apiserver that is recovering, whose volume may have to move first.
+/// The longer timeout that applies while no controller replica leads, or while drydock-apiserver is starting. The server's volume
+/// may have to move to another node first.
 pub(crate) const RECOVERY_FAIL_OPEN_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 const NAME_LABEL: &str = "app.kubernetes.io/name";
 
-/// How long evictions wait in an outage.
+/// How long the bridge rejects evictions during an outage before it fails open.
 pub(crate) const fn fail_open_timeout(is_recovering: bool) -> SignedDuration {
     if is_recovering {
         RECOVERY_FAIL_OPEN_TIMEOUT
@@ -26,7 +30,7 @@ pub(crate) const fn fail_open_timeout(is_recovering: bool) -> SignedDuration {
     }
 }
 
-/// Which of Drydock's programs the pod runs, if it is in Drydock's namespace.
+/// The pod's `app.kubernetes.io/name` label. For a pod in Drydock's namespace, it says which of Drydock's programs the pod runs.
 pub(crate) fn component(pod: &Pod) -> Option<&str> {
     pod.labels().get(NAME_LABEL).map(String::as_str)
 }
@@ -42,7 +46,7 @@ impl Stores {
         self.pods.find(namespace, &[Term::Label(NAME_LABEL, SERVER)])
     }
 
-    /// Whether the server has pods, and none that a controller can be expected to reach.
+    /// Whether drydock-apiserver has pods, and each of them is unready or became ready only recently.
     pub(crate) fn is_server_down(&self, namespace: &str, now: Timestamp) -> bool {
         let pods = self.server_pods(namespace);
         !pods.is_empty() && pods.iter().all(|pod| may_be_unreachable(pod, now))

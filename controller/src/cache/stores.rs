@@ -1,4 +1,8 @@
-//! The kinds that are always watched: one table row, one informer and one store for each.
+//! The caches of the kinds that the controller always watches, and the health of all its watches.
+//!
+//! Each row of `watched_kinds!` declares one informer and one store. The process cannot work without an *essential* kind, but
+//! continues without an *optional* one. A *hook* is an EvictionHook, and a *surge* starts a pod's replacement before its
+//! eviction.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -43,7 +47,7 @@ use crate::runtime::watch_health::WatchFailure;
 const SYNC_POLL: Duration = Duration::from_millis(50);
 /// How often to check whether a watch fails.
 const FAILURE_POLL: Duration = Duration::from_secs(1);
-/// How long the list of an optional kind is waited for without progress.
+/// How long to wait for the list of an optional kind while that list makes no progress.
 const LIST_STALL_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long the cached PDBs are used while their watch makes no progress. A stale PDB that allows no disruption must not block a
 /// hook for ever.
@@ -59,7 +63,7 @@ const NODE_ANNOTATIONS: [&str; 7] = [
     BOOT_ANNOTATION,
 ];
 
-/// The two servers, as their watches see them.
+/// The outage and recovery state of each of the two API servers, as inferred from the watches.
 #[derive(Debug, Clone, Default)]
 pub struct Servers {
     /// drydock-apiserver.
@@ -71,25 +75,25 @@ pub struct Servers {
 /// The watches that controllers have registered. Clones share them.
 pub type RegisteredWatches = Arc<Mutex<Vec<Arc<dyn Watch>>>>;
 
-/// Declares [`Stores`] and [`Informers`]: `field: Type, server (also the function that runs its informer), need, trim
-/// function`.
+/// Declares [`Stores`] and [`Informers`]. A row is `field: Type, server, importance, trim function`. The server, `drydock` or
+/// `host` (kube-apiserver), also names the function that runs the informer.
 macro_rules! watched_kinds {
     ($($(#[$doc:meta])* $field:ident: $kind:ty, $run:ident, $need:ident, $trim:expr;)*) => {
         /// The last known state of every watched kind.
         #[derive(Debug, Clone)]
         pub struct Stores {
             $($(#[$doc])* pub $field: Store<$kind>,)*
-            /// The optional watches of single controllers, which hold the stores themselves.
+            /// The further, optional watches that individual controllers have registered. Those controllers keep the stores.
             pub registered: RegisteredWatches,
             /// Whether each API server is back after an outage, and the stores have caught up with it.
             pub servers: Servers,
-            /// The compiled selectors of hooks and budgets.
+            /// The compiled selectors of hooks and PDBs.
             pub selectors: Arc<Selectors>,
-            /// What the hooks of each namespace have used of the controller.
+            /// How many workers and how much CPU time the hooks of each namespace use.
             pub quotas: Arc<NamespaceQuotas>,
-            /// What this replica knows about how pods leave.
+            /// How each pod's eviction went, as far as this replica knows.
             pub outcomes: Arc<Outcomes>,
-            /// How long the pods of each owner must be ready.
+            /// The `minReadySeconds` of the pods' owners.
             pub min_ready: Arc<MinReadySeconds>,
         }
 
@@ -118,7 +122,7 @@ macro_rules! watched_kinds {
         }
 
         impl Stores {
-            /// What `read` finds in each watch.
+            /// Calls `read` on every watch, and returns the results that are `Some`.
             fn collect<T>(&self, read: impl Fn(&dyn Watch, WatchImportance) -> Option<T>) -> Vec<T> {
                 let registered = lock(&self.registered);
                 let registered = registered.iter().map(|watch| read(&**watch, WatchImportance::Optional));
@@ -135,7 +139,7 @@ watched_kinds! {
     maintenances: NodeMaintenance, drydock, Essential, drop_bookkeeping;
     /// Eviction interceptors: the rules that register interceptors.
     interceptors: EvictionInterceptor, drydock, Essential, drop_bookkeeping;
-    /// Eviction hooks. An upgraded controller may run under roles, or against a server, that do not know them.
+    /// EvictionHooks. They are optional, because during an upgrade the RBAC roles or the server may not know the kind yet.
     hooks: EvictionHook, drydock, Optional, trim_hook;
     /// Pods.
     pods: Pod, host, Essential, keep;
@@ -143,7 +147,8 @@ watched_kinds! {
     nodes: Node, host, Essential, trim_node;
     /// Namespaces.
     namespaces: Namespace, host, Essential, trim_namespace;
-    /// Disruption budgets. They say when an eviction may succeed; the eviction API knows it in any case.
+    /// PDBs. They are optional, because the controller uses them to predict when an eviction may succeed, and the eviction API
+    /// enforces them anyway.
     budgets: PodDisruptionBudget, host, Optional, trim_budget;
 }
 
@@ -164,7 +169,7 @@ async fn host<K: Cached>(informer: Informer<K>, clients: Clients, cancel: Cancel
 }
 
 impl Stores {
-    /// The live node agent of the node with this name.
+    /// The node agent (drydock-node-agent) on the node with this name, if the agent's pod is ready.
     #[must_use]
     pub fn agent(&self, node: &str) -> Option<Agent> {
         Agent::of(&*self.nodes.get("", node)?, |namespace, name| {
@@ -199,7 +204,8 @@ impl Stores {
         })
     }
 
-    /// Whether a kind is being listed whose CRD was installed after the start. The process stays ready meanwhile.
+    /// Whether the first list of a kind is still in progress, has not failed and has not stalled. After startup, this happens
+    /// when a CRD is installed; the process stays ready meanwhile.
     #[must_use]
     pub fn is_listing(&self) -> bool {
         let is_listing = |watch: &dyn Watch| {
@@ -239,7 +245,7 @@ impl Stores {
             .is_empty()
     }
 
-    /// Notes that kube-apiserver has called a webhook.
+    /// Records that kube-apiserver has called one of our webhooks, which proves that it is up.
     pub fn note_review(&self) {
         self.pods.state().reviewed();
     }
@@ -264,7 +270,7 @@ impl Stores {
 
     /// Why the process should fail its readiness probe, and so leave its Service. Time in which kube-apiserver is down does not
     /// count: nobody can evict then, and a kubelet could report the pod unready only just as evictions resume. While
-    /// drydock-apiserver is down for all replicas, the watches of its kinds do not count either.
+    /// drydock-apiserver is down for all replicas, failing watches of its kinds are ignored too.
     #[must_use]
     pub fn not_serving(&self, grace: Duration, is_server_down: bool) -> Option<String> {
         let ours = [
@@ -276,7 +282,7 @@ impl Stores {
         self.obstacle(grace, |watch| self.stall_of(watch).filter(|_| !is_excused(watch)))
     }
 
-    /// Why the process cannot act now, for people; `None` when it can. `grace` is how long the watch of a kind may fail.
+    /// Why the caches are not fit to act on, as a message; `None` if they are. `grace` is how long an essential watch may fail.
     #[must_use]
     pub fn not_ready(&self, grace: Duration) -> Option<String> {
         self.obstacle(grace, |watch| watch.state().failure())
@@ -328,14 +334,16 @@ impl Stores {
         }
     }
 
-    /// Why budgets are not known.
+    /// Why the cached PDBs may be missing or outdated; `None` while their watch works.
     #[must_use]
     pub fn unwatched_budgets(&self) -> Option<String> {
         self.budgets.unavailable()
     }
 
-    /// Why surges and hooks must do without PDBs. During an outage or a relist they rely on the cached PDBs, because kube-apiserver
-    /// does not check a hook's call as it checks an eviction, and a skipped surge is not repeated.
+    /// Why surges and hooks cannot use the cached PDBs; `None` if they can.
+    ///
+    /// They keep using the cache for `STALE_BUDGETS_TIMEOUT` of an outage or a relist. kube-apiserver checks no PDB before a
+    /// hook's call, as it does before an eviction, and a surge that was skipped is not tried again.
     #[must_use]
     pub fn unusable_budgets(&self) -> Option<String> {
         self.unwatched_budgets().filter(|_| {
@@ -345,7 +353,7 @@ impl Stores {
     }
 }
 
-/// Pods are trimmed while they are decoded.
+/// Trims nothing, because pods are already trimmed while they are decoded.
 fn keep(_pod: &mut Pod) {}
 
 /// Drops metadata that no controller reads.
@@ -377,7 +385,8 @@ fn trim_node(node: &mut Node) {
             ..NodeSpec::default()
         });
     }
-    // Readiness and the conditions of maintenances change seldom; everything else changes with each heartbeat.
+    // Keep only the conditions that controllers read, and drop their heartbeat times. A kubelet's heartbeat then leaves the
+    // cached node unchanged.
     let conditions = ["Ready"]
         .iter()
         .chain(&node_conditions::TYPES)
