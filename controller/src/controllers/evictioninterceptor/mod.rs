@@ -1,5 +1,7 @@
-//! The controller of EvictionInterceptors. It reports in the status of each whether its rule was accepted and how many
-//! pods it matches. Start at [`Controller::reconcile`].
+//! The controller of EvictionInterceptors. Each object is a *rule* that gives an interceptor to the pods that it matches.
+//!
+//! The controller reports in each object's status whether the rule is valid, and how many pods it matches. Start at
+//! [`Controller::reconcile`].
 
 pub mod register;
 pub mod rules;
@@ -23,9 +25,10 @@ use rules::{InterceptorRuleCache, Rule, blocking};
 
 /// How often matched pods are counted.
 const COUNT_INTERVAL: Duration = Duration::from_mins(1);
-/// How often matched pods are counted for a rule with conditions, which needs complete pods from the API.
+/// How often matched pods are counted for a rule with CEL conditions. The cached pods are trimmed, so that count lists the pods
+/// from kube-apiserver.
 const API_COUNT_INTERVAL: Duration = Duration::from_mins(5);
-/// How many complete pods are listed per page.
+/// The page size for listing pods from kube-apiserver.
 const PAGE_SIZE: u32 = 500;
 
 /// The evictioninterceptor controller.
@@ -101,7 +104,7 @@ impl Controller {
         set_condition(&mut status.conditions, condition);
     }
 
-    /// Counts the pods that both selectors match, from the store.
+    /// Counts the cached pods that match the rule's namespace selector and pod selector.
     fn count(&self, rule: &Rule) -> i32 {
         let matched = self
             .context
@@ -117,8 +120,8 @@ impl Controller {
         i32::try_from(matched).unwrap_or(i32::MAX)
     }
 
-    /// Counts the pods that match a rule with conditions, by listing complete pods. Skips the list if the rule's selectors match
-    /// no cached pod.
+    /// Counts the pods that match a rule with CEL conditions, by listing full pods from kube-apiserver. Skips the list if the
+    /// rule's selectors match no cached pod.
     async fn count_from_api(&self, rule: &Arc<Rule>) -> Result<i32, Error> {
         if self.count(rule) == 0 {
             return Ok(0);

@@ -1,4 +1,5 @@
-//! The rules of EvictionInterceptors, compiled once per generation, and which of them match a pod.
+//! Compiles EvictionInterceptors once per generation, and finds those that match a pod. A *rule* is one such object: it gives an
+//! interceptor to the pods that match its selectors and CEL conditions.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -29,7 +30,7 @@ pub struct MatchedInterceptor {
 pub enum RuleMatches {
     /// Every rule could be evaluated, and these interceptors match.
     Known(Vec<MatchedInterceptor>),
-    /// This rule cannot be evaluated for the pod. The pod waits, so that no interceptor is skipped by mistake.
+    /// This rule cannot be evaluated for the pod. The pod's eviction waits, so that no interceptor is skipped by mistake.
     Unknown(UnusableRule),
 }
 
@@ -77,7 +78,7 @@ impl InterceptorRuleCache {
     ///
     /// # Errors
     ///
-    /// [`Error`] of reading the complete pod, which only rules with conditions need.
+    /// [`Error`] of reading the full pod from kube-apiserver, which only rules with CEL conditions need.
     pub async fn matching(&self, stores: &Stores, host: &Client, pod: &Pod) -> Result<RuleMatches, Error> {
         let namespace = stores.namespaces.get("", pod.namespace());
         let mut complete_pod: Option<Arc<Value>> = None;
@@ -87,7 +88,7 @@ impl InterceptorRuleCache {
                 let name = object.metadata.name.clone().unwrap_or_default();
                 Ok(RuleMatches::Unknown(UnusableRule { name, why }))
             };
-            // The watch of namespaces may be behind that of pods.
+            // Do not evaluate a namespace selector without the namespace: the watch of namespaces may be behind that of pods.
             if namespace.is_none() && object.spec.namespace_selector.is_some() {
                 return unknown(format!("namespace {} is not known yet", pod.namespace()));
             }
@@ -136,7 +137,7 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     tokio::task::spawn_blocking(work).await.ok()
 }
 
-/// The complete pod as JSON; `None` when it no longer exists.
+/// Reads the pod with all its fields from kube-apiserver, as JSON; `None` if it no longer exists.
 async fn read_complete_pod(host: &Client, pod: &Pod) -> Result<Option<Value>, Error> {
     let object = find(&complete_pods(host, Some(pod.namespace())), pod.name()).await?;
     Ok(object.and_then(|object| serde_json::to_value(object).ok()))
