@@ -1,8 +1,10 @@
-//! Executes the steps that `decide` chooses: writes of the EvictionRequest, and evictions of its pod.
+//! Executes the steps that `decide` chooses: writes of the EvictionRequest ("request"), and evictions of its pod.
 //!
 //! Executing a step twice is harmless: status writes and deletions of the request have the observed resource version as a
 //! precondition, and evictions have the pod's UID. An eviction is posted only after [`RequestWriter::write`] has recorded the
 //! *intent* to evict, which is the time of the attempt, in the request's status.
+//!
+//! A *hook* is an EvictionHook. It can make its pod unready before the eviction, for example by stopping the application.
 
 use std::sync::Arc;
 
@@ -176,7 +178,8 @@ impl RequestWriter {
         patched.map(as_cached)
     }
 
-    /// Evicts the pod, or deletes it after `ignoreBudgetsAfter`, and publishes the result. The intent must have been written before.
+    /// Evicts the pod, and publishes the result as an Event. Once the request's `ignoreBudgetsAfter` has passed, deletes the pod
+    /// instead, bypassing its PDBs. The intent must have been written before.
     pub async fn evict(
         &self,
         request: &EvictionRequest,
@@ -284,7 +287,7 @@ impl RequestWriter {
         (!self.is_pod_gone(pod, &error).await).then(|| Refusal::from_error(&error, budgets))
     }
 
-    /// Counts and publishes a refusal.
+    /// Counts the rejected eviction in the metrics, and publishes a Warning Event.
     #[must_use]
     pub fn report_refusal(&self, request: &EvictionRequest, pod: &Pod, refusal: Refusal) -> EvictionOutcome {
         self.context

@@ -1,4 +1,4 @@
-//! The Events and log lines about a request.
+//! Writes the Events and log lines about an EvictionRequest ("request").
 
 use std::hash::Hash;
 
@@ -17,7 +17,7 @@ use crate::runtime::events::{EventContent, EventType, object_reference};
 
 pub(super) struct Announcer<'a> {
     pub(super) context: &'a Context,
-    /// The request as it was before the step.
+    /// The request as it was before the step that is being announced.
     pub(super) request: &'a EvictionRequest,
     pub(super) pod: Option<&'a Pod>,
 }
@@ -62,7 +62,7 @@ impl Announcer<'_> {
     }
 
     /// Logs and publishes that the eviction is blocked. Repeats are detected by `reason`, not by `note`, because the note changes
-    /// with each hook Job and with each pod ahead in a queue.
+    /// with each new Job of an EvictionHook, and with each pod ahead of this one in a queue.
     pub(super) fn report_blocked(&self, reason: Reason, note: &str) {
         let content = EventContent::warning("EvictionBlocked", "Evict", note);
         self.log((active_interceptor(self.request), reason), &content);
@@ -76,7 +76,8 @@ impl Announcer<'_> {
     }
 
     fn activated(&self, interceptor: &str, content: &EventContent) {
-        // Surges and evictions write their own log lines, so their activation is not logged.
+        // Log only warnings and the activation of an application's interceptor. The built-in interceptors write their own log
+        // lines.
         if content.event_type == EventType::Warning || is_application_interceptor(interceptor) {
             self.log(interceptor, content);
         }
@@ -87,9 +88,10 @@ impl Announcer<'_> {
 
     fn deserves_warning(&self, blocked: &Blocked) -> bool {
         match blocked.reason {
-            // An interceptor without a heartbeat already gets the Event `Unresponsive`.
+            // Do not warn here: an interceptor without a heartbeat already gets the Event `Unresponsive`.
             Reason::InterceptorSilent => false,
-            // Warn only if the replacement cannot start, not if it is merely slow. The message contains the replacement's name.
+            // Warn only if the replacement pod cannot start, not if it is merely slow. Find that pod by looking up each word of
+            // the message, which contains its name.
             Reason::ReplacementNotReady => {
                 let namespace = self.request.metadata.namespace.as_deref().unwrap_or_default();
                 let words = blocked.message.split(' ');

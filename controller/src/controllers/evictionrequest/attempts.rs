@@ -1,4 +1,7 @@
-//! When the eviction API may be called for a request. Pure functions.
+//! Decides when the eviction API may next be called for an EvictionRequest ("request"). Pure functions.
+//!
+//! A *budget* is a PDB, which *opens* when it begins to allow a disruption. The *broker* (`PdbBroker`) shares a PDB's allowed
+//! disruptions among the requests that wait for it. The next attempt depends on the result of the last one:
 //!
 //! ```text
 //! first attempt ─▶ at once
@@ -42,12 +45,13 @@ pub enum NextAttempt {
     },
 }
 
-/// The delay after this refusal.
+/// How long to wait before the next attempt, after the eviction API has given this refusal.
 #[must_use]
 pub fn delay_after(refusal: &Refusal, snapshot: &Snapshot<'_>) -> Duration {
     let failures = snapshot.request.failed_evictions.saturating_add(1);
     let delay = backoff(failures, FIRST_DELAY, LONGEST_DELAY, snapshot.jitter);
-    // Jitter can shorten the delay to less than a second, and the next attempt could then fall into the same second as this one.
+    // Wait at least a second. Jitter can shorten the backoff below that, and the next attempt could then fall into the same
+    // second as this one.
     delay
         .max(FIRST_DELAY)
         .max(refusal.retry_after.unwrap_or_default())
@@ -84,7 +88,8 @@ pub fn next_attempt(snapshot: &Snapshot<'_>, pod: &TargetPod) -> NextAttempt {
             None,
         );
     }
-    // If the pod's PDBs have not changed since the last attempt, a new attempt would be rejected too.
+    // Retry before the backoff ends only if the pod's PDBs have changed since the last attempt. Otherwise the new attempt would
+    // be rejected too.
     let has_changed = snapshot
         .attempt
         .is_none_or(|attempt| attempt.budgets != pod.budgets);

@@ -1,7 +1,8 @@
-//! Computes a request's condition `Blocked`: what blocks the pod's eviction, and since when. Pure functions.
+//! Computes the condition `Blocked` of an EvictionRequest ("request"): what blocks the pod's eviction, and since when. Pure
+//! functions.
 //!
-//! A message changes only when its cause does, so a request costs no writes while nothing happens. For that reason, the numbers
-//! in a message are those of the last eviction attempt.
+//! A message changes only when its cause does, so a request costs no writes while nothing happens. For that reason, a PDB's
+//! numbers in a message are those of the last eviction attempt.
 
 use std::time::Duration;
 
@@ -16,11 +17,11 @@ use crate::controllers::evictioninterceptor::rules::UnusableRule;
 
 /// How long an active interceptor may take to send its first heartbeat before the request is `Blocked`.
 pub const UNRESPONSIVE_AFTER: Duration = Duration::from_mins(2);
-/// How long an accepted eviction may take to delete the pod.
+/// How long after an accepted eviction the pod may still lack a deletion timestamp before the request is `Blocked`.
 pub const NOT_DELETING_AFTER: Duration = Duration::from_secs(30);
 /// How long finalizers may keep a pod after its grace period before the request is `Blocked`.
 const FINALIZERS_AFTER: Duration = Duration::from_secs(10);
-/// How long a maintenance may take to act on a DaemonSet pod.
+/// How long a DaemonSet pod's request waits for a NodeMaintenance to evict the pod before the request is `Blocked`.
 pub const DAEMON_SET_POD_AFTER: Duration = Duration::from_secs(30);
 
 /// What blocks the pod's eviction.
@@ -46,7 +47,7 @@ pub enum BlockedUpdate {
 }
 
 impl BlockedUpdate {
-    /// Whether the stored condition differs.
+    /// Whether applying this update would change the stored condition.
     #[must_use]
     pub fn differs_from(&self, stored: Option<&StoredCondition>) -> bool {
         match (self, stored) {
@@ -104,8 +105,8 @@ pub fn by_deletion(deletion: &PodDeletion, now: Timestamp) -> TimedBlockedUpdate
 /// `Blocked`.
 #[must_use]
 pub fn by_interceptor(reported: &StoredCondition) -> Option<BlockedUpdate> {
-    // An interceptor cannot report `Restored`: the controller would clear that reason at once, since the request is not from a
-    // backup.
+    // Ignore the reason `Restored` from an interceptor. It is for requests that were restored from a backup, and the controller
+    // would clear it at once on any other request.
     let is_valid = |reason: &Reason| Reason::OF_REQUESTS.contains(reason) && *reason != Reason::Restored;
     Some(BlockedUpdate::Set(Blocked {
         reason: Reason::parse(&reported.reason).filter(is_valid)?,
@@ -138,7 +139,7 @@ pub fn by_missing_heartbeat(active: &InterceptorState, now: Timestamp) -> TimedB
 }
 
 /// The condition `Blocked` for a static pod or a DaemonSet pod, which this controller never evicts. A DaemonSet pod gets some
-/// time first, because a maintenance of its node usually evicts it soon.
+/// time first, because a NodeMaintenance of its node usually evicts it soon.
 #[must_use]
 pub fn by_exemption(
     exemption: EvictionExemption,

@@ -1,15 +1,15 @@
-//! Shares each PDB's allowed disruptions among the requests that wait for that PDB. When a PDB allows N disruptions, about N
-//! requests may attempt their eviction, the longest waiting first. So one freed disruption does not cause an attempt for every
-//! waiting pod.
+//! Shares each PDB's allowed disruptions among the EvictionRequests ("requests") that wait for that PDB. When a PDB allows N
+//! disruptions, about N requests may attempt their eviction, the longest waiting first. So one freed disruption does not cause an
+//! attempt for every waiting pod.
 //!
 //! ```text
 //! wait ──▶ waiting ──budget opens──▶ granted ──admit──▶ attempt ──settle──▶ waiting again, or gone
 //!             └──────the budget stays closed, back-off over──admit──▶ one attempt for all
 //! ```
 //!
-//! A PDB is *closed* while it allows no disruption. Its waiting requests then share one backoff, since all their attempts would
-//! fail for the same reason. They do not stop trying, because the cached PDB may be stale. Losing this state costs at most some
-//! futile attempts.
+//! A *grant* is a request's permission to attempt its eviction. A PDB ("budget") is *closed* while it allows no disruption, and
+//! *opens* when it allows one. Its waiting requests then share one backoff, since all their attempts would fail for the same
+//! reason. They do not stop trying, because the cached PDB may be stale. Losing this state costs at most some futile attempts.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Mutex;
@@ -35,7 +35,7 @@ pub enum AttemptPermission {
     NotBefore(Timestamp),
 }
 
-/// How an admitted attempt ended.
+/// How an eviction attempt that the broker has granted ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AttemptResult {
     /// The eviction was accepted, and has used one allowed disruption.
@@ -47,7 +47,7 @@ pub enum AttemptResult {
     Unused,
 }
 
-/// The requests that wait for budgets.
+/// The queues of the requests that wait for each PDB.
 #[derive(Debug, Default)]
 pub struct PdbBroker {
     state: Mutex<State>,
@@ -62,7 +62,7 @@ struct State {
     last_sequence: u64,
 }
 
-/// The requests of one budget.
+/// The requests that wait for one PDB, or have a grant for it.
 #[derive(Debug, Default)]
 struct PdbWaiters {
     /// The waiting requests, by sequence number.
@@ -103,7 +103,7 @@ impl PdbWaiters {
 }
 
 impl PdbBroker {
-    /// Lets a request wait for a budget, at the end of its queue unless it waits already.
+    /// Adds the request to the end of the PDB's queue, unless it is already queued or has a grant.
     pub fn wait(&self, budget: &ObjectKey, request: &ObjectKey) {
         lock(&self.state).enqueue(budget, request);
     }

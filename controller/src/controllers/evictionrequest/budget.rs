@@ -1,6 +1,6 @@
 //! The state of a PodDisruptionBudget, reduced to what the decisions about one pod need.
 
-/// A disruption budget that selects the pod.
+/// A PDB that selects the pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Budget {
     /// Its name.
@@ -9,13 +9,13 @@ pub struct Budget {
     pub version: String,
     /// `status.disruptionsAllowed`.
     pub disruptions_allowed: i32,
-    /// How many healthy pods it has.
+    /// `status.currentHealthy`.
     pub healthy: i32,
-    /// How many healthy pods it wants.
+    /// `status.desiredHealthy`.
     pub desired_healthy: i32,
-    /// Whether its controller has observed its current generation.
+    /// Whether Kubernetes' disruption controller has observed the PDB's current generation.
     pub is_observed: bool,
-    /// Why its controller cannot compute it.
+    /// Why the disruption controller cannot compute the PDB's status.
     pub sync_failure: Option<String>,
     /// Whether the eviction API skips this PDB for the pod: the pod is pending, or it is unhealthy and the PDB allows evicting
     /// such pods.
@@ -23,7 +23,7 @@ pub struct Budget {
     pub exempts_pod: bool,
 }
 
-/// What is known about the budgets of a pod.
+/// What is known about the PDBs of a pod.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct KnownBudgets<'a> {
     /// The PDBs that select the pod.

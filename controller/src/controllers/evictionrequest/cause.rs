@@ -1,4 +1,5 @@
-//! Tells a pod's owners why the pod is evicted, since they usually may not read NodeMaintenances.
+//! Copies a NodeMaintenance's reason into the messages and Events about an eviction. The people who own the pod usually have no
+//! permission to read NodeMaintenances.
 
 use drydock_client::evictionrequest::{EvictionRequest, NODE_MAINTENANCE_REQUESTER};
 
@@ -6,7 +7,7 @@ use crate::cache::node_state;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
-/// Limits a maintenance's reason, because the reason is copied into every request of the drain.
+/// The length limit of the copied reason. It is needed because the reason is copied into every EvictionRequest of the drain.
 const MAX_REASON_BYTES: usize = 256;
 
 /// A sentence with the `spec.reason` of a maintenance that requests the eviction. It begins with a space, to be appended to a

@@ -1,4 +1,8 @@
-//! Decides the next step of one request: a pure function of the stored request, the state of its pod, and the time.
+//! Decides the next step of one EvictionRequest ("request"): a pure function of the stored request, the state of its pod, and the
+//! time.
+//!
+//! A request's interceptors are activated one after the other. The last one, *imperative eviction*, is this controller calling
+//! the eviction API. A *hook* is an interceptor that an EvictionHook defines.
 //!
 //! [`super::observe`] fills its input, [`super::act`] executes the step. After each step the request is observed again, so
 //! a crash between two steps changes nothing.
@@ -33,9 +37,10 @@ use super::snapshot::{
     EvictionExemption, InterceptorState, Request, Snapshot, Suspension, Target, TargetPod,
 };
 
-/// How often a suspended request is rechecked. A change of its node can end the suspension, but does not queue the request.
+/// How often a suspended request, one that may no longer be wanted, is rechecked. A change of its node can end the suspension,
+/// but does not queue the request.
 const SUSPENSION_RETRY: Duration = Duration::from_secs(5);
-/// Added to deadlines. The server checks them by its own clock and must agree that they have passed.
+/// Added to deadlines, because drydock-apiserver checks them by its own clock, and must agree that they have passed.
 const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
 /// The condition and reason of a finished request.
@@ -62,9 +67,9 @@ pub enum ActivationReason {
     PreviousSkipped {
         /// Why the interceptor is skipped. This becomes its status message.
         message: String,
-        /// Whether to set the skipped interceptor's completion time. The server knows only the request's heartbeat deadline, not
-        /// a shorter one from an EvictionInterceptor. Before the request's deadline, the server rejects the next activation
-        /// unless the previous interceptor has completed.
+        /// Whether to set the skipped interceptor's completion time. This is needed to skip it before the request's heartbeat
+        /// deadline, because until then drydock-apiserver rejects the next activation unless the previous interceptor has
+        /// completed. The server does not know of a shorter deadline from an EvictionInterceptor.
         complete: bool,
     },
 }
@@ -76,8 +81,8 @@ pub enum Step {
     Wait,
     /// Delete the request, whose TTL has passed.
     DeleteRequest,
-    /// Remove the requesters of a finished request whose deletion waits for a finalizer. When the request is served as an
-    /// Evacuation, its requesters appear as finalizers.
+    /// Remove the requesters of a finished request whose deletion waits for a finalizer. They would block the deletion when the
+    /// request is served as an Evacuation, an older form of the API in which requesters appear as finalizers.
     RemoveRequesters,
     /// Set the final condition.
     Finish {
@@ -102,16 +107,16 @@ pub enum Step {
     },
     /// Activate the next interceptor.
     Activate {
-        /// Its index.
+        /// Its index in the request's list of interceptors.
         index: usize,
-        /// Why; `None` for the first.
+        /// Why it is activated; `None` if no interceptor is active.
         reason: Option<ActivationReason>,
         /// Whether to write the intent to evict, and to evict then.
         evict: bool,
     },
     /// Write the intent to evict, and evict then.
     Evict {
-        /// The PDB for which the broker must first grant the attempt.
+        /// If set, `PdbBroker` must first grant the attempt one of this PDB's allowed disruptions.
         budget: Option<String>,
     },
     /// Write that the eviction was refused.
@@ -123,14 +128,14 @@ pub enum Step {
     },
     /// Write the condition `Blocked`.
     RecordBlocked(BlockedUpdate),
-    /// Write what the eviction waits for, although nothing blocks it.
+    /// Write this message about what the eviction waits for, without reporting the request as `Blocked`.
     RecordWait(String),
     /// Write `status.observedGeneration`.
     ObserveGeneration,
 }
 
 impl Step {
-    /// Records the names of the interceptors that have ended without success.
+    /// The step that writes the `gave-up` annotation. `names` lists the interceptors that have ended without success.
     #[must_use]
     pub fn recording_give_up(names: String) -> Self {
         Self::CopyLabels {
@@ -175,7 +180,7 @@ pub enum RequestWarning {
 pub struct Decision {
     /// What to do next.
     pub step: Step,
-    /// When to decide again without a change.
+    /// When to decide again, even if no watched object changes.
     pub next: Option<Timestamp>,
     /// The PDB that the request waits for. If it allows a disruption before `next`, the request is decided again at once.
     pub budget: Option<String>,
@@ -234,7 +239,8 @@ impl DecisionWithBlocked {
     }
 }
 
-/// The next step of the request. `default_ttl` is for requests without a TTL of their own; zero keeps them.
+/// The next step of the request. `default_ttl` applies to a finished request without its own TTL; zero means that it is kept for
+/// ever.
 #[must_use]
 pub fn decide(snapshot: &Snapshot<'_>, default_ttl: Duration) -> Decision {
     let request = snapshot.request;
@@ -323,7 +329,7 @@ fn decide_deletion(
 
 /// The pod, if it is still to be evicted; otherwise how the request finishes.
 fn check_target<'a>(snapshot: &Snapshot<'a>) -> Result<&'a TargetPod, (FinishReason, String)> {
-    // A request is blocked only after its pod was found, so `Blocked` also proves that the pod existed.
+    // Treat the request as validated if it has interceptors or is `Blocked`: either is written only after the pod was found.
     let is_validated = !snapshot.request.interceptors.is_empty() || snapshot.request.blocked.is_some();
     let pod = match (snapshot.target, is_validated) {
         (Target::Present(pod), _) => pod,
@@ -345,7 +351,8 @@ fn check_target<'a>(snapshot: &Snapshot<'a>) -> Result<&'a TargetPod, (FinishRea
     Ok(pod)
 }
 
-/// The time from which the server lets the controller skip interceptors because of a requester's deadline.
+/// When the remaining interceptors may be skipped: a margin after the earliest requester's deadline, so that drydock-apiserver
+/// accepts the write.
 fn skip_time(request: &Request) -> Option<Timestamp> {
     after(request.deadline?, DEADLINE_MARGIN)
 }
@@ -415,7 +422,8 @@ fn supervise_active(snapshot: &Snapshot<'_>, pod: &TargetPod, index: usize) -> D
         (None, None, None) => blocked::by_missing_heartbeat(active, now),
     };
     let is_last = index + 1 >= request.interceptors.len();
-    // After the DaemonSet interceptor would come imperative eviction, which never evicts pods of DaemonSets.
+    // Never advance past the DaemonSet interceptor for a DaemonSet pod. Imperative eviction would be next, and it does not evict
+    // such pods.
     if is_last || daemon_set_exemption(pod, active).is_some() {
         return DecisionWithBlocked::wait(update, changes_at);
     }
@@ -510,8 +518,8 @@ fn decide_eviction(
         let delay = attempts::delay_after(&refusal, snapshot);
         return DecisionWithBlocked::step(Step::RecordRefusal { refusal, delay });
     }
-    // An attempt has no stored result if the eviction was accepted, or if the controller restarted before it could store the
-    // result.
+    // If the last attempt has no stored result, report a pod that is still not terminating. There is no stored result if the
+    // eviction was accepted, or if the controller restarted before it could store one.
     let update = match (snapshot.last_attempt_at(), request.next_attempt_at) {
         (Some(last), None) => blocked::by_missing_deletion(last, request.blocked.as_ref(), now).0,
         _ => BlockedUpdate::Keep,

@@ -1,5 +1,5 @@
-//! Remembers the requested pods whose deletion the watch has reported. This saves an API read: otherwise a pod that is missing
-//! from the cache could also be a new pod that the watch has not delivered yet.
+//! Remembers the pods with an EvictionRequest ("request") whose deletion the pod watch has reported. This saves an API read:
+//! otherwise a pod that is missing from the cache could also be a new pod that the watch has not delivered yet.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::{Arc, Mutex};

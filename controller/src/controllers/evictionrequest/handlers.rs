@@ -1,4 +1,4 @@
-//! Which changes queue a request.
+//! The informer handlers that queue an EvictionRequest ("request") for reconciliation.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ pub fn add_handlers(
             if let Some(pod) = &change.new {
                 gone_pods.exists(pod);
             }
-            // The name of a request is the UID of its pod.
+            // Queue the pod's request, if it has one. A request is named after its pod's UID.
             for pod in change.states() {
                 if requests.get(pod.namespace(), pod.uid()).is_some() {
                     queue.add((pod.namespace().to_owned(), pod.uid().to_owned()));
@@ -90,7 +90,7 @@ pub fn add_handlers(
 /// Whether a change of an EvictionInterceptor can affect the request. It can if the request's interceptors are not ordered yet,
 /// or if the object names the request's active interceptor, whose heartbeat deadline it can set.
 pub(super) fn affects_request(change: &Change<EvictionInterceptor>, request: &EvictionRequest) -> bool {
-    // Ignore updates of the status alone, which changes whenever the number of matching pods does.
+    // Ignore an update of only the EvictionInterceptor's status, which changes whenever the number of matching pods does.
     let specs: Vec<_> = change.states().map(|object| &object.spec).collect();
     if matches!(specs.as_slice(), [old, new] if old == new) || request.is_finished() {
         return false;
@@ -131,8 +131,8 @@ pub(super) fn on_budget_change(
     if is_gone || has_new_spec {
         queue_blocked(queue, stores, change, |_| true);
     } else {
-        // A PDB that now exempts unready pods admits them without an allowed disruption, so the broker would not wake their
-        // requests.
+        // If the PDB has begun to exempt unready pods, queue their requests here. They need no allowed disruption now, so
+        // `PdbBroker`, which hands those out, would not wake them.
         if exempts(latest, EvictionHealth::Unready)
             && change.states().any(|old| !exempts(old, EvictionHealth::Unready))
         {
@@ -145,7 +145,8 @@ pub(super) fn on_budget_change(
     }
 }
 
-/// Queues the requests that a budget blocks and whose pod this budget selects or selected.
+/// Queues the requests that are blocked by a PDB, if the old or new version of this PDB selects their pod and `is_concerned`
+/// accepts the pod.
 fn queue_blocked(
     queue: &WorkQueue<ObjectKey>,
     stores: &Stores,

@@ -1,4 +1,8 @@
-//! The interceptors of a cached pod. [`drydock_machinery::interceptors`] merges their sources.
+//! Finds a pod's interceptors and their order.
+//!
+//! They come from the pod's spec and annotations, from EvictionInterceptors ("rules"), from EvictionHooks ("hooks"), and from the
+//! built-in interceptors. [`drydock_machinery::interceptors`] merges these sources. A *workload interceptor* is a built-in one
+//! for the pods of a Deployment, StatefulSet, ReplicaSet or HPA.
 
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -29,7 +33,7 @@ const OPTIONAL: [&str; 4] = [
     REPLICA_SET_INTERCEPTOR,
 ];
 
-/// An interceptor of this program that adds itself to pods.
+/// An interceptor that is built into the controller, and can apply to pods that do not declare it.
 pub trait BuiltInInterceptor: Send + Sync + Debug {
     /// Its name, priority and role.
     fn declaration(&self) -> RuleSource<'static>;
@@ -44,23 +48,24 @@ pub trait BuiltInInterceptor: Send + Sync + Debug {
     }
 }
 
-/// The merged order.
+/// A pod's interceptors from all sources, in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct InterceptorOrder {
-    /// The interceptors in the order of their activation, imperative eviction last.
+    /// The interceptors in the order of their activation, ending with the one that calls the eviction API.
     pub names: Vec<String>,
     /// Faults in the declarations that do not affect which interceptors run.
     pub warnings: Vec<String>,
-    /// Faults that may hide an interceptor.
+    /// Declarations that cannot be parsed, so that an interceptor may be missing from `names`.
     pub unreadable: Vec<String>,
-    /// The value of the annotation that lists the evacuators' priorities and roles, if the pod declares an evacuator.
+    /// The value for `EVACUATORS_ANNOTATION`, if the pod declares an *evacuator*, as the older Evacuation API calls an
+    /// interceptor. It lists the evacuators' priorities and roles.
     pub evacuators: Option<String>,
 }
 
 /// Why there is no order of interceptors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OrderError {
-    /// The pod declares too many.
+    /// The pod has more interceptors than an EvictionRequest can list.
     TooMany(TooManyInterceptors),
     /// An EvictionInterceptor cannot be evaluated, so it is unknown whether its interceptor applies to the pod.
     Unknown(UnusableRule),
@@ -99,14 +104,15 @@ impl InterceptorOrderer {
         pod: &Pod,
     ) -> Result<(Vec<HookInterceptor>, Option<String>), Error> {
         let (hooks, failure) = match self.clients.get().filter(|_| !stores.hooks.is_synced()) {
-            // The cached hooks still apply while their watch fails, as it does whenever the server restarts.
+            // Use the cached hooks, even while their watch fails, as it does whenever drydock-apiserver restarts.
             None => (stores.hooks_concerning(&[pod]), None),
             // The watch has not synced, perhaps only because of its backoff. List the hooks directly, so that the pod does not
             // bypass them.
             Some(clients) => {
                 let api: Api<EvictionHook> = Api::namespaced(clients.drydock.clone(), pod.namespace());
                 match Box::pin(call(api.list(&ListParams::default()))).await {
-                    // During an upgrade, the server or the roles may not know hooks yet. That must not stop all evictions.
+                    // Continue without hooks after a 404 or 403. During an upgrade, the server or the RBAC roles may not know
+                    // hooks yet, and that must not stop all evictions.
                     Err(Error::Status(status)) if status.code == 404 => (Vec::new(), None),
                     Err(error) if error.is_forbidden() => (Vec::new(), Some(error.to_string())),
                     listed => (listed?.into_iter().map(Arc::new).collect(), None),
@@ -140,7 +146,7 @@ impl InterceptorOrderer {
     ///
     /// # Errors
     ///
-    /// [`Error`] of reading the complete pod, which only rules with conditions need, or of listing hooks that are not watched.
+    /// [`Error`] of reading the full pod, which only rules with CEL conditions need, or of listing hooks that are not watched.
     pub async fn order_of(
         &self,
         rules: &InterceptorRuleCache,
@@ -183,8 +189,8 @@ impl InterceptorOrderer {
         })
     }
 
-    /// As [`Self::order_of`], for the order that is stored in a request and cannot change later. It also reads the pod's owners that
-    /// are missing from the caches, and returns no order while a workload interceptor would need such an owner.
+    /// As [`Self::order_of`], for the order that is stored in an EvictionRequest and cannot change later. It also reads the pod's
+    /// owners that are missing from the caches, and returns no order while a workload interceptor would need such an owner.
     ///
     /// # Errors
     ///

@@ -10,7 +10,7 @@ use crate::cache::stores::Stores;
 use crate::last_checks::{EvictionBlocker, ResumedWait};
 use crate::runtime::metrics::{Counts, Label, MetricSet, PlainCounter, expose};
 
-/// The counters. Get them with `Metrics::of`.
+/// The counters of the evictionrequest controller. Get them with `Metrics::of`.
 #[derive(Debug)]
 pub struct RequestMetrics {
     evictions: Family<Label, PlainCounter>,
@@ -45,8 +45,8 @@ impl MetricSet for RequestMetrics {
 }
 
 impl RequestMetrics {
-    /// Counts a call of the eviction API by its result: `accepted`, `budget`, `refused`, `throttled`, or `failed` when the API
-    /// did not decide.
+    /// Counts a call of the eviction API by its result: `accepted`, `budget`, `refused`, `throttled`, or `failed` when the call
+    /// ended without a verdict, such as by a timeout.
     pub fn count_eviction(&self, result: &'static str) {
         self.evictions
             .get_or_create(&[("result", result.to_owned())])
@@ -55,7 +55,7 @@ impl RequestMetrics {
     }
 }
 
-/// Counts objects, at each scrape.
+/// Computes the gauges of unfinished EvictionRequests from the cache, at each scrape.
 pub(super) fn counts(stores: &Stores) -> Vec<Counts> {
     let mut active = Counts::new(
         "evictionrequest_controller_active_interceptor",
@@ -136,8 +136,8 @@ pub(super) fn counts(stores: &Stores) -> Vec<Counts> {
     ]
 }
 
-/// Whether a `wait` hook is giving the pod time to finish its work. A hook that has failed, or has no slot for the pod, makes the
-/// request `Blocked`, and does not count.
+/// Whether an EvictionHook with `spec.wait` is giving the pod time to finish its work. False while the request is `Blocked`, as
+/// it is if the hook has failed or is at its limit of concurrent pods.
 fn is_in_running_wait(stores: &Stores, request: &EvictionRequest) -> bool {
     let Some(status) = request
         .status
@@ -152,8 +152,8 @@ fn is_in_running_wait(stores: &Stores, request: &EvictionRequest) -> bool {
     };
     let namespace = request.metadata.namespace.as_deref().unwrap_or_default();
     let hook = hook_name(&active.name).and_then(|name| stores.hooks.get(namespace, name));
-    // A finished wait can resume just before the eviction. Only the leader remembers that, so detect it by the status message,
-    // which every replica of the controller sees.
+    // Also count a wait that had finished, and has resumed just before the eviction. Only the leader remembers that, so detect it
+    // by the status message, which every replica of the controller sees.
     let has_begun_again = |hook: &str| {
         let wait = ResumedWait {
             hook: hook.to_owned(),

@@ -1,5 +1,8 @@
-//! The evictionrequest controller: which changes queue a request, and one reconciliation. Start at
-//! [`Controller::reconcile`]; the rules are in [`mod@decide`].
+//! The controller of EvictionRequests ("requests"). It activates each request's interceptors in order, and then evicts the pod.
+//! Start at [`Controller::reconcile`]; the rules are in [`mod@decide`].
+//!
+//! The *broker* shares each PDB's allowed disruptions among the requests that wait for it; a *grant* is its permission to attempt
+//! an eviction. The *intent* to evict is the time of the attempt, written to the request's status before the eviction is posted.
 //!
 //! ```text
 //! requests, pods, budgets, interceptors ──changes──▶ queue ──key──▶ observe ──▶ decide ──▶ act
@@ -73,7 +76,7 @@ const RESYNC_INTERVAL: Duration = Duration::from_mins(10);
 pub struct Options {
     /// The reserved names that interceptors may have.
     pub allowed: AllowedNames,
-    /// How long finished requests without a TTL are kept; zero keeps them.
+    /// How long finished requests without a TTL are kept; zero keeps them for ever.
     pub default_ttl: Duration,
     /// Orders the interceptors of pods.
     pub orders: Arc<InterceptorOrderer>,
@@ -81,7 +84,8 @@ pub struct Options {
     pub groups: Arc<PodGroups>,
     /// The checks that run just before each eviction.
     pub last_checks: Arc<LastChecks>,
-    /// Whether surged pods are marked unready before their eviction.
+    /// If set, a pod whose replacement was started ahead of its eviction (a surge) is marked unready shortly before that
+    /// eviction.
     pub unready: Option<unready::UnreadySettings>,
 }
 
@@ -97,7 +101,8 @@ pub struct Controller {
     queue: Arc<WorkQueue<ObjectKey>>,
     broker: Arc<PdbBroker>,
     writes: Arc<UndeliveredWrites>,
-    /// The last eviction attempt of each request. It only saves API calls: losing it does not change decisions.
+    /// The last eviction attempt of each request. Losing it is harmless: at worst an eviction is attempted again, or a refusal is
+    /// not recorded until the next attempt.
     attempts: Mutex<HashMap<ObjectKey, LastEvictionAttempt>>,
 }
 
@@ -110,7 +115,8 @@ enum StepResult {
 }
 
 impl Controller {
-    /// A controller. It queues requests that the broker wakes. [`handlers::add_handlers`] fills `gone_pods`, and empties `writes`.
+    /// Creates a controller. It adds the requests that the broker wakes to `queue`. [`handlers::add_handlers`] must be given the
+    /// same `gone_pods` and `writes`, to keep them up to date.
     #[must_use]
     pub fn new(
         context: Arc<Context>,
@@ -188,7 +194,7 @@ impl Controller {
                 StepResult::End(outcome) => return Ok(outcome),
             }
         }
-        // Another writer may be reverting the steps, so the next attempt is delayed.
+        // The step limit was reached. Retry with a backoff, because another writer may be reverting the steps.
         Ok(Outcome::Retry)
     }
 
@@ -222,12 +228,14 @@ impl Controller {
         }
     }
 
-    /// Waits for a change, a deadline, or the budget that the decision names.
+    /// Ends the reconcile. The request is queued again by a change, by the decision's deadline, or when the PDB that it waits for
+    /// allows a disruption.
     fn wait(&self, key: &ObjectKey, observed: &ObservedRequest, decision: &Decision) -> Outcome {
         let now = self.context.clock.now();
         self.unready_setter.forget(key);
         if let Some(budget) = decision.budget.as_ref().map(|name| (key.0.clone(), name.clone())) {
-            // If the request has a grant from the broker and still waits, it has found that the PDB would reject the eviction.
+            // Return any grant as refused: a request that has a grant and still waits has found that the PDB would reject its
+            // eviction.
             self.wake(self.broker.settle(key, AttemptResult::Refused));
             self.broker.wait(&budget, key);
             if self.has_budget_changed(&budget, observed) {
@@ -333,7 +341,7 @@ impl Controller {
             EvictionOutcome::Accepted => settle(AttemptResult::Used),
             EvictionOutcome::PodGone => {
                 settle(AttemptResult::Unused);
-                // The watch will deliver the deletion.
+                // Write nothing now: the watch will deliver the pod's deletion, and the request finishes then.
                 return Ok(StepResult::End(self.after_conflict()));
             }
             EvictionOutcome::Refused(refusal) => {
@@ -349,7 +357,8 @@ impl Controller {
         Ok(StepResult::Next(written))
     }
 
-    /// Handles an eviction that a pre-eviction check has stopped: runs the rest of the step, or records why the pod stays.
+    /// Handles an eviction that a pre-eviction check has stopped. If the step also activates an interceptor, does only that.
+    /// Otherwise records in the status why the eviction waits.
     async fn postpone(
         &self,
         key: &ObjectKey,
@@ -358,8 +367,8 @@ impl Controller {
         step: &Step,
         EvictionBlocked { cause, next }: EvictionBlocked,
     ) -> Result<StepResult, Error> {
-        // A request that waits for a rolling update keeps its grant from the broker, since the PDB's other requests would be
-        // stopped too.
+        // Give up the broker's grant, unless the request waits for a rolling update: that would stop the PDB's other requests
+        // too.
         if cause != EvictionBlocker::RollingUpdate {
             self.unready_setter.forget(key);
             self.wake(self.broker.forget(key));
@@ -436,7 +445,7 @@ impl Controller {
     }
 }
 
-/// Whether the server rejected a status because of its times.
+/// Whether drydock-apiserver rejected a status write because its timestamps disagree with the server's clock.
 fn is_clock_skew(error: &Error) -> bool {
     let causes = error.status().and_then(|status| status.details.as_ref());
     error.is_invalid()

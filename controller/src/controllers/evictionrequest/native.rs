@@ -1,5 +1,7 @@
-//! Requests that come from Kubernetes' own eviction controller. It asks a pod's responders first, and then calls the eviction API,
-//! which the bridge turns into a request.
+//! Recognizes the EvictionRequests that originate from Kubernetes' own eviction controller.
+//!
+//! That controller first runs a pod's *responders*, its name for interceptors, and then calls the eviction API. The *bridge*, our
+//! eviction webhook, turns that call into an EvictionRequest, which must not run the same responders again.
 
 use std::borrow::Cow;
 
@@ -12,7 +14,8 @@ use serde_json::Value;
 
 use crate::cache::pod::Pod;
 
-/// Whether this user is the evictor of Kubernetes 1.38. No other controller of kube-controller-manager calls the eviction API.
+/// Whether this user is the eviction controller of Kubernetes 1.38. kube-controller-manager's own user counts, because none of
+/// its other controllers calls the eviction API.
 #[must_use]
 pub fn is_native_evictor(user: &str) -> bool {
     [
@@ -22,8 +25,8 @@ pub fn is_native_evictor(user: &str) -> bool {
     .contains(&user)
 }
 
-/// The pod without the responders that Kubernetes has already run. Built-in interceptors stay, because they act only on Drydock's
-/// requests.
+/// The pod without the responders that Kubernetes has already run, if the request originates from Kubernetes. Drydock's built-in
+/// interceptors are kept, because they act only on Drydock's requests and so have not run yet.
 pub(super) fn without_asked_responders<'a>(pod: &'a Pod, request: &EvictionRequest) -> Cow<'a, Pod> {
     let mut requesters = request.spec.requesters.iter();
     let asked = request.annotations().get(EVICTION_BRIDGE_ANNOTATION);

@@ -1,4 +1,5 @@
-//! Observes one request: the stored request, its pod, the budgets that select the pod, and its interceptors.
+//! Gathers the input for the decision about one EvictionRequest ("request"): the stored request, its pod, the PDBs that select
+//! the pod, and the pod's interceptors.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -60,7 +61,7 @@ pub struct ObservedRequest {
     pub request: Request,
     /// Its pod, reduced to what decisions read.
     pub target: Target,
-    /// The order of its interceptors, until they are initialized.
+    /// The order of the pod's interceptors; `None` once the request's status lists them.
     pub order: Option<Result<InterceptorOrder, OrderError>>,
     /// The pod, if its UID is that of the request.
     pub pod: Option<Arc<Pod>>,
@@ -73,9 +74,9 @@ pub struct Observer {
     rules: Arc<InterceptorRuleCache>,
     options: Options,
     gone_pods: Arc<GonePods>,
-    /// The requests whose labels differ from their pod's only by labels that this controller may not remove. Each entry has the
-    /// digests of the request's labels and of the labels wanted from the pod, at the last check. Losing an entry costs one API
-    /// read.
+    /// Saves reading a request's metadata again when its labels differ from the pod's only by labels that this controller may not
+    /// remove. Each value has two hashes from the last check: of the request's labels, and of the labels to copy from the pod.
+    /// Losing an entry costs one API read.
     foreign_labels: Mutex<HashMap<ObjectKey, [Option<u64>; 2]>>,
 }
 
@@ -126,7 +127,8 @@ impl Observer {
             Some(pod) if pod.uid() == reference.uid => Some(pod),
             known if self.gone_pods.contains(&reference.uid) => known,
             _ if reference.name.is_empty() => None,
-            // The store may not contain a new pod yet, and finishing the request cannot be undone.
+            // Read the pod from kube-apiserver, because the cache may not have a new pod yet, and finishing the request cannot be
+            // undone.
             _ => {
                 let pods: Api<Pod> = Api::namespaced(self.context.clients.host.clone(), namespace);
                 Box::pin(find(&pods, &reference.name)).await?.map(Arc::new)
@@ -159,7 +161,8 @@ impl Observer {
                 .insert(EVACUATORS_ANNOTATION.to_owned(), evacuators.clone());
         }
         let mut target = self.target_pod(&pod);
-        // A maintenance requests all pods of a group that must be disrupted together, so only other requesters need this check.
+        // Check the `PodGroup`'s disruption mode only if no NodeMaintenance is a requester. A maintenance evicts all pods of a
+        // group that must be disrupted together.
         let mut requesters = request.spec.requesters.iter();
         if !requesters.any(|requester| requester.name == NODE_MAINTENANCE_REQUESTER) {
             target.disruption = self.options.groups.disruption(&pod);
@@ -186,7 +189,8 @@ impl Observer {
             .await
     }
 
-    /// Whether the request is canceled, and Drydock is among the requesters that have all withdrawn.
+    /// Whether the request was canceled because all requesters withdrew, and its managed fields show that Drydock was one of
+    /// them.
     async fn is_withdrawn(&self, request: &EvictionRequest) -> Result<bool, Error> {
         Ok(request.spec.requesters.is_empty()
             && request
@@ -284,7 +288,7 @@ impl Observer {
         })
     }
 
-    /// The budgets that protect the pod, by name. The eviction API ignores budgets for pending pods.
+    /// The PDBs that protect the pod, sorted by name. There are none for a pending pod, because the eviction API ignores them.
     /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go#L389-L397>
     fn budgets(&self, pod: &Pod) -> Vec<Budget> {
         if pod.is_pending() {

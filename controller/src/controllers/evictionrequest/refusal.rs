@@ -1,4 +1,4 @@
-//! Why a call of the eviction API failed, from its response and the budgets of the pod. Pure functions.
+//! Why a call of the eviction API failed, from its response and the PDBs of the pod. Pure functions.
 //!
 //! The responses are those of <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>
 
@@ -12,21 +12,22 @@ use super::budget::{Budget, KnownBudgets};
 use crate::controllers::rejection;
 use crate::runtime::api::Error;
 
-/// The longest cause, in bytes. Texts of webhooks may be long, and every refused request has one.
+/// The length limit of a quoted error, in bytes. A webhook's text may be long, and it is stored in every EvictionRequest that it
+/// blocks.
 const MAX_CAUSE_BYTES: usize = 1024;
 
 /// A refusal by the eviction API, or a failure of the call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// The reason of the condition `Blocked`.
+    /// The reason for the EvictionRequest's condition `Blocked`.
     pub reason: Reason,
     /// The message of the condition `Blocked`, with names and numbers.
     pub message: String,
-    /// The cause in the message of the interceptor.
+    /// The short cause that [`Self::interceptor_message`] quotes.
     pub cause: String,
-    /// The result as the metric names it.
+    /// The value of the `result` label in the metric of evictions.
     pub result: &'static str,
-    /// The delay that the API requested.
+    /// The retry delay that the eviction API's response asked for.
     pub retry_after: Option<Duration>,
 }
 
@@ -109,7 +110,7 @@ impl Refusal {
         let names: Vec<&str> = budgets.iter().map(|budget| budget.name.as_str()).collect();
         let blocked_by = rejection::budgets(&names);
         let (reason, message) = match budgets {
-            // kube-apiserver knows a PDB that the cache does not have yet.
+            // The cache does not have the rejecting PDB yet, so take the reason from kube-apiserver's response.
             [] => {
                 let reason = if has_several {
                     Reason::MultipleBudgets
@@ -128,8 +129,8 @@ impl Refusal {
                 ),
             ),
             [budget] => match &budget.sync_failure {
-                // Leave the fix to the PDB's owner, since an operator that manages the PDB would revert an edit. Only the
-                // plugin's `explain` can tell whether one does.
+                // Address the advice to the PDB's owner, since an operator that manages the PDB would revert anybody else's edit.
+                // Only `kubectl drydock explain` can tell whether an operator does.
                 Some(failure) => (
                     Reason::BudgetNotComputable,
                     format!(
@@ -138,7 +139,7 @@ impl Refusal {
                         budget.name
                     ),
                 ),
-                // The PDB has enough healthy pods, so its numbers would mislead. Either it selects only pods without a
+                // Omit the PDB's numbers, which would mislead: it has enough healthy pods. Either it selects only pods without a
                 // controller, or its healthy count does not reflect a recent eviction yet.
                 None if budget.healthy > budget.desired_healthy => (
                     Reason::Budget,
@@ -167,14 +168,14 @@ impl Refusal {
         }
     }
 
-    /// The message of the interceptor after this many failed attempts.
+    /// The status message for the interceptor that calls the eviction API, after this many failed attempts.
     #[must_use]
     pub fn interceptor_message(&self, retries: i32) -> String {
         rejection::message(&self.cause, retries, MAX_MESSAGE_BYTES)
     }
 }
 
-/// Whether an admission webhook or policy of the host refused, or could not be called.
+/// Whether an admission webhook or admission policy rejected the eviction, or kube-apiserver could not call a webhook.
 fn is_by_webhook(text: &str) -> bool {
     text.contains("admission webhook \"")
         || text.contains("failed calling webhook")

@@ -21,7 +21,8 @@ const WORKERS: usize = 96;
 /// How many pod groups are read at a time.
 const GROUP_READERS: usize = 4;
 
-/// The kubelet resets the condition Ready about every ten seconds, so a longer delay would rarely pass uninterrupted.
+/// The upper limit of `--surge-unready-delay`. The kubelet resets the condition Ready about every ten seconds, so a longer delay
+/// would rarely pass uninterrupted.
 const MAX_UNREADY_DELAY: Duration = Duration::from_secs(5);
 
 /// The flags.
@@ -47,7 +48,8 @@ pub struct Flags {
     surge_unready_delay: GoDuration,
 }
 
-/// Keeps the shared [`PodGroups`] current in every replica, since each serves the eviction bridge.
+/// Keeps the shared [`PodGroups`] current in every replica, not only in the leader, because every replica serves the eviction
+/// webhook.
 fn read_pod_groups(registry: &mut Registry) -> Arc<PodGroups> {
     let groups = registry.shared::<PodGroups>();
     let known = Arc::clone(&groups);
@@ -102,8 +104,9 @@ impl Register for Flags {
                 }
             }
         });
-        // Queue a request when its pod's slot in a hook changes. The slot decides whether this controller or the bridge's caller
-        // evicts the pod, and its watch event can arrive after those of the request and of the pod's readiness.
+        // Queue an EvictionRequest when its pod's slot, the pod's entry in an EvictionHook's status, changes. The slot decides
+        // who evicts the pod: this controller, or the program that retries its eviction through our webhook. The hook's watch
+        // event can arrive after those of the request and of the pod's readiness.
         registry.informers.hooks.add_handler({
             let queue = Arc::clone(&queue);
             move |change| {

@@ -1,4 +1,7 @@
-//! The model of one request, independent of the API version: [`super::observe`] fills it, [`mod@super::decide`] reads it.
+//! The input for the decision about one EvictionRequest ("request"), independent of the API version. [`super::observe`] fills it,
+//! and [`mod@super::decide`] reads it.
+//!
+//! The *bridge* is our eviction webhook. It rejects another program's eviction, and creates a request for the pod instead.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,19 +22,19 @@ pub struct Snapshot<'a> {
     pub request: &'a Request,
     /// Its pod.
     pub target: &'a Target,
-    /// The order of the pod's interceptors; `None` once they are initialized.
+    /// The order of the pod's interceptors; `None` once the request's status lists them.
     pub order: Option<&'a Result<InterceptorOrder, OrderError>>,
-    /// The last attempt of this process.
+    /// This process's last attempt to evict the pod.
     pub attempt: Option<&'a LastEvictionAttempt>,
     /// The time.
     pub now: Timestamp,
-    /// A random number from 0 to 1 that spreads attempts.
+    /// A random number from 0 to 1: the jitter for the backoff between attempts.
     pub jitter: f64,
 }
 
 impl Snapshot<'_> {
-    /// The second in which the last attempt ended or, if that is unknown, began. Counting from the end keeps a slow eviction call
-    /// from being overdue as soon as it is accepted.
+    /// When the last eviction attempt ended or, if that is unknown, began, in whole seconds. The end is preferred so that, after
+    /// a slow eviction call, the pod's deletion is not overdue at once.
     #[must_use]
     pub fn last_attempt_at(&self) -> Option<Timestamp> {
         let began = self.request.last_attempt_at?;
@@ -65,13 +68,13 @@ pub struct Request {
     pub ttl: Option<Duration>,
     /// When `Evicted` or `Canceled` became true.
     pub finished_at: Option<Timestamp>,
-    /// The interceptors in order; empty until they are initialized.
+    /// The interceptors in order; empty until the request's status lists them.
     pub interceptors: Vec<InterceptorState>,
     /// The active interceptor: an index into `interceptors`.
     pub active: Option<usize>,
-    /// How many interceptors were active before.
+    /// How many interceptors have been active and are no longer: the length of `status.processedInterceptors`.
     pub processed: usize,
-    /// How many calls of the eviction API were rejected.
+    /// How many calls of the eviction API were rejected or failed.
     pub failed_evictions: u32,
     /// When the eviction API was last called, or was about to be called.
     pub last_attempt_at: Option<Timestamp>,
@@ -79,7 +82,7 @@ pub struct Request {
     pub next_attempt_at: Option<Timestamp>,
     /// The condition `Blocked`, if it is True.
     pub blocked: Option<StoredCondition>,
-    /// Why it must not proceed now.
+    /// Set if the request may no longer be wanted, and so must not proceed now.
     pub suspension: Option<Suspension>,
     /// The condition `InterceptorBlocked`, if it is True.
     pub interceptor_blocked: Option<StoredCondition>,
@@ -94,16 +97,16 @@ pub struct Request {
 /// What a request leaves to its *caller*: the program, such as `kubectl drain`, whose eviction the bridge has turned into the
 /// request.
 ///
-/// The caller may have stopped, and the pod must not lose its protection for an eviction that nobody wants. So after an
-/// interceptor has failed, a request that only the bridge has made continues only when the caller retries.
+/// The caller may have stopped, and the pod must not lose its protection for an eviction that nobody wants. So if the bridge is
+/// the only requester and an interceptor has failed, the request continues only when the caller retries its eviction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CallerDependency {
     /// Whether the next interceptor has to wait for the caller's next attempt.
     pub is_awaited: bool,
     /// Whether only the caller's next attempt may evict the pod, so that the controller must not.
     pub evicts: bool,
-    /// The new value of the annotation `gave-up`, should the active interceptor fail. `None` if the request has no caller that
-    /// retries, or if the annotation already names that interceptor.
+    /// The value to write to the `gave-up` annotation, which lists the failed interceptors, if the active interceptor fails.
+    /// `None` if the request has no caller that retries, or if the annotation already names that interceptor.
     pub gave_up_annotation: Option<String>,
 }
 
@@ -124,14 +127,14 @@ impl Request {
 /// Why a request must not proceed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Suspension {
-    /// It comes from a backup and is not confirmed.
+    /// The request was restored from a backup, and no user has confirmed it yet.
     Restored,
-    /// The reason for the eviction is gone: the node was released by force, has lost its taint, or is no longer being drained.
-    /// The only requester is about to withdraw.
+    /// The reason for the eviction is gone: a user has released the node from its maintenance by force, the node has lost its
+    /// `NoExecute` taint, or its drain was called off. The only requester is about to withdraw.
     Released,
 }
 
-/// The condition `Blocked` as it is stored.
+/// A stored condition whose status is True: `Blocked` or `InterceptorBlocked`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoredCondition {
     /// Its reason.
@@ -187,9 +190,9 @@ pub struct TargetPod {
     pub deletion: Option<PodDeletion>,
     /// Whether this request may evict the pod alone, or the pod's group must be disrupted together.
     pub disruption: PodGroupDisruption,
-    /// Why it is exempt from the eviction API.
+    /// Why this controller must not call the eviction API for the pod.
     pub exemption: Option<EvictionExemption>,
-    /// The budgets that select it.
+    /// The PDBs that select it.
     pub budgets: Vec<Budget>,
     /// Why PDBs cannot be watched, if they cannot. `budgets` is then empty.
     pub unwatched_budgets: Option<String>,
@@ -217,7 +220,7 @@ pub struct PodDeletion {
     pub unready_node: Option<String>,
 }
 
-/// Why the eviction API is never called for a pod.
+/// Why this controller never calls the eviction API for a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EvictionExemption {
     /// Its DaemonSet would create it again.
@@ -244,12 +247,12 @@ impl EvictionExemption {
     }
 }
 
-/// The last attempt of this process.
+/// This process's last attempt to evict a request's pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LastEvictionAttempt {
     /// The pod's PDBs at the time of the attempt. While they are unchanged, another attempt would have the same result.
     pub budgets: Vec<Budget>,
-    /// A refusal that is not written yet.
+    /// The eviction API's refusal, until it has been written to the request's status.
     pub unwritten_refusal: Option<Refusal>,
     /// Whether it was a deletion instead of an eviction.
     pub ignored_budgets: bool,

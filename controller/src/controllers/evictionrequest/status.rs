@@ -1,5 +1,5 @@
-//! Pure translations between the API object and the model of [`mod@super::decide`]: [`to_model`] reads an object, the other
-//! functions return the status to write. Every write is a status transition that the server accepts.
+//! Pure translations between an EvictionRequest ("request") and the model of [`mod@super::decide`]. [`to_model`] reads a request.
+//! The other functions build the status to write, as a transition that drydock-apiserver's validation allows.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use super::refusal::Refusal;
 use super::snapshot::{CallerDependency, InterceptorState, Request, StoredCondition};
 use crate::runtime::conditions::{set_condition, whole_seconds};
 
-/// The server rejects heartbeats that are closer together.
+/// drydock-apiserver rejects two heartbeats of an interceptor that are closer together than this.
 const MIN_HEARTBEAT_INTERVAL: SignedDuration = SignedDuration::from_mins(1);
 
 const PROGRESSING: &str = "Nothing is known to block the eviction.";
@@ -168,8 +168,8 @@ fn activate(status: &mut EvictionRequestStatus, index: usize, now: Time) -> Opti
     let name = status.target_interceptors.get(index)?.name.clone();
     deactivate(status);
     status.active_interceptors.push(name.clone());
-    // Add the condition `Blocked` at the first activation, even if the server has set the interceptors instead of this
-    // controller.
+    // Add the condition `Blocked`, as False, at the first activation. `initialize` cannot do it, because drydock-apiserver may
+    // have written the list of interceptors instead of this controller.
     if !status
         .conditions
         .iter()
@@ -194,8 +194,8 @@ fn deactivate(status: &mut EvictionRequestStatus) {
     end_hook_job(status);
 }
 
-/// Forbids canceling the request while a hook's Job runs. A condition records that the hook set this policy, so that the end of
-/// the Job never lifts another interceptor's prohibition.
+/// Forbids canceling the request while an EvictionHook's Job runs. A condition records that the hook set this policy, so that the
+/// end of the Job never lifts another interceptor's prohibition.
 pub fn begin_hook_job(status: &mut EvictionRequestStatus, job: &str, now: Timestamp) {
     if !status.is_cancellation_forbidden() {
         let message = format!("The request cannot be canceled while Job {job} runs.");
@@ -215,7 +215,8 @@ pub fn end_hook_job(status: &mut EvictionRequestStatus) {
     }
 }
 
-/// Writes that the eviction API is about to be called. The server accepts it only if the request is unchanged.
+/// Records in the status that the eviction API is about to be called. The write has a precondition, so the eviction is not posted
+/// if the request has changed.
 fn record_intent(status: &mut EvictionRequestStatus, now: Timestamp) -> Option<()> {
     let attempts = status
         .pod_eviction_status
@@ -236,7 +237,7 @@ fn record_refusal(
         .pod_eviction_status
         .get_or_insert_with(PodEvictionStatus::default);
     attempts.failed_api_eviction_counter = attempts.failed_api_eviction_counter.saturating_add(1);
-    // Rounded up: an attempt is never made before the delay has passed.
+    // Round up to a whole second, so that the next attempt is not made before the delay has passed.
     let next = now
         .checked_add(delay.saturating_add(Duration::from_millis(999)))
         .ok()?;
@@ -282,7 +283,8 @@ fn set_blocked(status: &mut EvictionRequestStatus, update: &BlockedUpdate, now: 
     }
 }
 
-/// Appends a sentence to the message of a request that is not blocked.
+/// Appends `cause`, a sentence about why the pod is evicted, to the message of the condition `Blocked` while nothing blocks the
+/// request.
 pub fn add_cause(status: &mut EvictionRequestStatus, cause: &str) {
     for condition in &mut status.conditions {
         if condition.type_ == BLOCKED && condition.message == PROGRESSING {
@@ -291,7 +293,7 @@ pub fn add_cause(status: &mut EvictionRequestStatus, cause: &str) {
     }
 }
 
-/// Appends how the pod left to the message of a request that has evicted it.
+/// Appends a sentence about how the pod's eviction went to the message of the condition `Evicted`.
 pub fn add_outcome(status: &mut EvictionRequestStatus, outcome: &PodOutcome) {
     for condition in status.conditions.iter_mut().filter(|one| one.type_ == EVICTED) {
         condition.message = format!("{} {}", condition.message, outcome.sentence());
@@ -320,7 +322,7 @@ fn condition(
     }
 }
 
-/// Whether the interceptor is part of this program.
+/// Whether this is one of the two built-in interceptors that evict the pod. This controller writes their completion and messages.
 fn is_built_in(name: &str) -> bool {
     [IMPERATIVE_EVICTION, DAEMON_SET_INTERCEPTOR].contains(&name)
 }
@@ -337,7 +339,7 @@ fn finish(status: &mut EvictionRequestStatus, reason: FinishReason, message: &st
         && is_built_in(&entry.name)
         && entry.completion_time.is_none()
     {
-        // Other interceptors write their own completion; these two are part of this program.
+        // Complete the interceptor that evicted the pod. All other interceptors write their own completion.
         entry.completion_time = Some(now.clone());
         entry.expected_finish_time = None;
         message.clone_into(&mut entry.message);

@@ -1,5 +1,7 @@
-//! Requests that may no longer be wanted: those from a backup, those of a maintenance whose node was released by force, and
-//! those for a taint that is gone or a drain that was called off.
+//! Suspends the EvictionRequests ("requests") that may no longer be wanted.
+//!
+//! These are requests restored from a backup, requests of a NodeMaintenance from which a user has released the node by force, and
+//! requests made for a `NoExecute` taint that is gone or for another program's drain that was called off.
 
 use drydock_client::evictionrequest::{
     EvictionRequest, NODE_MAINTENANCE_REQUESTER, RESTORED_ANNOTATION, TAINT_REQUESTER,
@@ -16,7 +18,8 @@ use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 use crate::last_checks::called_off::{ends_with_its_requester, is_called_off};
 
-/// Why the request must not proceed now.
+/// Why the request must not proceed now. `None` if it may, which includes the case that a maintenance requests the eviction and
+/// still drains the node.
 pub(super) fn suspension(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Suspension> {
     let node = stores.node_of(pod);
     let is_over = node.as_ref().is_some_and(|node| {
@@ -51,8 +54,8 @@ pub(super) fn suspension(stores: &Stores, request: &EvictionRequest, pod: &Pod) 
     (!is_wanted).then_some(suspension)
 }
 
-/// Whether the request was made for a `NoExecute` taint that the node no longer has. After an outage of the controller, the
-/// request's deadline may have passed, and the pod would be evicted before the taint's requester withdraws.
+/// Whether the request was made for a `NoExecute` taint that the node no longer has. Without this check, after an outage of the
+/// controller the request's deadline may have passed, and the pod would be evicted before Drydock withdraws the request.
 fn is_for_removed_taint(request: &EvictionRequest, node: &Node) -> bool {
     let first = request.spec.requesters.first();
     first.is_some_and(|one| one.name == TAINT_REQUESTER)

@@ -1,5 +1,5 @@
-//! The requests that this process has written and that the watch has not delivered yet: decisions are made from them
-//! instead of the older ones in the store.
+//! Remembers the EvictionRequests ("requests") that this process has written until the watch delivers those writes. Decisions
+//! then use the written version instead of the older one in the cache.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
@@ -16,7 +16,7 @@ pub struct UndeliveredWrites(Mutex<HashMap<ObjectKey, WrittenRequest>>);
 /// A written request.
 #[derive(Debug)]
 struct WrittenRequest {
-    /// The resource versions before each write.
+    /// The resource versions that this process's writes have replaced.
     superseded: HashSet<String>,
     latest: Arc<EvictionRequest>,
 }
@@ -49,7 +49,7 @@ impl UndeliveredWrites {
             .superseded
             .extend(before.metadata.resource_version.clone());
         written.latest = Arc::clone(latest);
-        // The watch may be faster than the response.
+        // Drop the entry if the cache is already past the replaced versions: the watch can be faster than the write's response.
         if !stored.is_some_and(|stored| written.supersedes(stored)) {
             writes.remove(key);
         }
@@ -66,7 +66,7 @@ impl UndeliveredWrites {
         is_latest
     }
 
-    /// The request as it was last written, unless the stored one is newer.
+    /// The request as this process last wrote it, unless the cached version (`stored`) is newer.
     #[must_use]
     pub fn latest(&self, key: &ObjectKey, stored: Arc<EvictionRequest>) -> Arc<EvictionRequest> {
         match lock(&self.0).get(key) {

@@ -1,4 +1,5 @@
-//! Takes a surged pod out of its Services before its eviction.
+//! Takes a pod out of its Services before its eviction, if the pod was *surged*: its replacement was started ahead of the
+//! eviction.
 //!
 //! An application without a preStop hook stops listening at SIGTERM, while kube-proxy still sends it connections. So the
 //! controller first sets the pod's condition Ready to False, and evicts the pod after a delay. The kubelet [resets the
@@ -40,7 +41,7 @@ use crate::runtime::sync::lock;
 
 /// The reason of the condition Ready on a pod that the controller has set unready.
 const REASON: &str = "EvictionPending";
-/// How often one pod is set unready, if its kubelet keeps resetting the condition.
+/// How many times at most one pod is set unready, if its kubelet keeps resetting the condition.
 const MAX_UNREADY_WRITES: u8 = 3;
 
 impl Indexed for Service {
@@ -84,7 +85,7 @@ pub struct UnreadySettings {
     pub services: Store<Service>,
 }
 
-/// What becomes of an eviction that is due.
+/// Whether an eviction that is due may be posted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum EvictionClearance {
     /// The eviction may be posted now.
@@ -98,7 +99,7 @@ pub(super) enum EvictionClearance {
 /// A pod that this process has set unready, or is about to.
 #[derive(Debug, Clone, Copy, Default)]
 struct UnreadyPod {
-    /// A sequence number. When the PDB is checked for this pod, pods with a lower number count as gone.
+    /// The order in which pods were recorded. When the PDB is checked for this pod, pods with a lower number count as gone.
     sequence: u64,
     count: u8,
     /// The end of the delay, once the pod has been set unready.
@@ -123,7 +124,7 @@ enum NextStep {
     EvictWithinBudget,
 }
 
-/// Sets pods unready, and remembers them by the key of their requests. After a restart the delay begins again.
+/// Sets pods unready, and remembers them by the key of their EvictionRequests. After a restart the delay begins again.
 #[derive(Debug)]
 pub(super) struct UnreadySetter {
     context: Arc<Context>,
@@ -245,7 +246,7 @@ impl UnreadySetter {
         let patch = Patch::Strategic(patch);
         // This write is optional and delays the eviction, so it uses the short timeout of `call`, not the longer one for writes.
         if let Err(error) = call(pods.patch_status(pod.name(), &PatchParams::default(), &patch)).await {
-            // A plain eviction is no worse than kubectl drain, and a missing permission must not stop the drain.
+            // Evict at once. A plain eviction is no worse than `kubectl drain`, and a missing permission must not stop the drain.
             tracing::warn!(namespace = pod.namespace(), pod = pod.name(), %error, "cannot mark the pod unready; evicting it at once");
             return EvictionClearance::Now;
         }
@@ -260,7 +261,8 @@ impl UnreadySetter {
 
     /// Records that the pod is about to be evicted, and returns a refusal if one of its PDBs cannot spare the pod.
     async fn check_budgets(&self, key: &ObjectKey, pod: &core::Pod) -> Result<Option<Refusal>, Error> {
-        // This comes before the reads, so a pod that is evicted meanwhile is either in this set or terminating in the list.
+        // Collect the pods that are about to be evicted before reading from the API. A pod that is evicted meanwhile is then
+        // either in this set, or terminating in the list of pods.
         let leaving = self.leaving_up_to(key);
         let host = &self.context.clients.host;
         let all: Api<PodDisruptionBudget> = Api::namespaced(host.clone(), &key.0);
@@ -335,10 +337,12 @@ fn is_node_local(service: &Service) -> bool {
     })
 }
 
-/// The PDB's numbers, if it cannot be met by the selected pods that are not `leaving`.
+/// The PDB's numbers for a refusal, if its ready pods other than those in `leaving` are too few, or if its status is outdated or
+/// cannot be computed. `None` if the PDB can spare the pod.
 fn shortfall(budget: &PodDisruptionBudget, selected: &[Pod], leaving: &HashSet<String>) -> Option<Budget> {
     let status = budget.status.clone().unwrap_or_default();
-    // The eviction API has already admitted the evictions of these pods, although they may not be terminating yet.
+    // Do not count the pods in `disruptedPods`: the eviction API has already admitted their evictions, although they may not be
+    // terminating yet.
     let disrupted = status.disrupted_pods.unwrap_or_default();
     let staying = selected.iter().filter(|pod| {
         pod.is_ready()
@@ -356,7 +360,7 @@ fn shortfall(budget: &PodDisruptionBudget, selected: &[Pod], leaving: &HashSet<S
     };
     (!is_observed || sync_failure.is_some() || staying < desired_healthy).then(|| Budget {
         name: budgets::name(budget).to_owned(),
-        // As in the PDB's own status, the pod that is to go still counts.
+        // Add the pod that is about to be evicted, because the PDB's own status would still count it as healthy.
         healthy: staying.saturating_add(1),
         desired_healthy,
         is_observed,

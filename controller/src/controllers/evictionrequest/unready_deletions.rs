@@ -1,4 +1,5 @@
-//! Decides when to delete a pod directly, because its PDB rejects the eviction only since a hook has made the pod unready.
+//! Decides when to delete a pod directly instead of evicting it: when its PDB rejects the eviction only because an EvictionHook
+//! ("hook") has made the pod unready.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -12,17 +13,17 @@ use crate::last_checks::hand_over::{HandOver, halfway_to_kill};
 use crate::runtime::informer::{ObjectKey, key_of};
 use crate::runtime::sync::lock;
 
-/// The pods whose deletion was admitted and that are still cached, by UID. They count as gone, so that two pods cannot each rely
-/// on the other to satisfy the PDB.
+/// The pods whose direct deletion was allowed and that are still cached, by UID. They count as gone, so that two pods cannot each
+/// rely on the other to satisfy the PDB.
 #[derive(Debug, Default)]
 pub(super) struct UnreadyPodDeletions(Mutex<HashMap<String, ObjectKey>>);
 
 impl UnreadyPodDeletions {
     /// Whether the PDB, which was just read, would allow the eviction if the pod were still ready.
     ///
-    /// A pod that is terminated in any case, as in a node's shutdown, runs its hooks whatever its PDB allows. Several such pods
-    /// would become unready, and block each other's eviction until the machine is gone. So for such a pod, the other such pods
-    /// that hooks have made unready count as ready too.
+    /// A *doomed* pod, one that will be killed anyway as in a node's shutdown, runs its hooks whatever its PDB allows. Several
+    /// doomed pods would become unready, and block each other's eviction until the machine is gone. So for a doomed pod, the
+    /// other doomed pods that hooks have made unready count as ready too.
     pub(super) fn admit(&self, stores: &Stores, budget: &PodDisruptionBudget, pod: &Pod) -> bool {
         let is_doomed = |pod: &Pod| {
             let request = stores.open_request_of(pod);

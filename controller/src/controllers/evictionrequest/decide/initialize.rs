@@ -1,5 +1,5 @@
-//! Decides when to write the order of a request's interceptors. The order cannot change afterwards, so the request waits while
-//! any input to the order is unknown.
+//! Decides when to write the order of interceptors into an EvictionRequest ("request"). The order cannot change afterwards, so
+//! the request waits while any input to the order is unknown.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::cache::pod_groups::PodGroupDisruption;
 /// How often a blocked request rechecks whether an EvictionInterceptor can be evaluated, or whether the pod's `PodGroup` has been
 /// read.
 const RETRY: Duration = Duration::from_mins(1);
-/// How long a new request waits for its pod's group to be read before it is `Blocked`.
+/// How long a new request waits for its pod's `PodGroup` to be read before it is `Blocked`.
 const GROUP_LAG: Duration = Duration::from_secs(30);
 /// How often a new request checks whether its pod's group has been read.
 const GROUP_RETRY: Duration = Duration::from_secs(1);
@@ -69,8 +69,8 @@ pub(super) fn initialize(snapshot: &Snapshot<'_>, pod: &TargetPod) -> Decision {
     }
 }
 
-/// Writes the order, unless one of the pod's declarations of interceptors cannot be parsed. Such a declaration blocks the
-/// eviction for one heartbeat deadline, as an unresponsive interceptor would.
+/// Writes the order, unless one of the pod's declarations of interceptors cannot be parsed. Then the eviction is blocked for the
+/// length of the request's heartbeat deadline, as it would be by an unresponsive interceptor.
 fn start_if_readable(snapshot: &Snapshot<'_>, pod: &TargetPod, order: &InterceptorOrder) -> Decision {
     let (request, now) = (snapshot.request, snapshot.now);
     let since = request.blocked.as_ref().map_or(now, |stored| stored.since);
