@@ -1,4 +1,5 @@
-//! Whether a Job and its pod would be admitted. Most policies look only at the pod, which is created later.
+//! Checks by dry runs whether kube-apiserver would admit a Job and its pod. The pod needs its own dry run, because most admission
+//! policies look only at the pod, which the Job controller creates later.
 
 use http::header::WARNING;
 use k8s_openapi::api::batch::v1::Job;
@@ -48,8 +49,8 @@ pub async fn dry_run(context: &Context, job: &Job) -> Result<(), JobTemplateErro
 /// Decides whether a failed dry run of the pod means that the real pod would be rejected.
 fn classify_pod_error(error: Error) -> Result<(), JobTemplateError> {
     match error.status() {
-        // A custom role written for an earlier release lets the controller create Jobs, but not pods. That says nothing about
-        // admission.
+        // Ignore a 403 from RBAC, which says nothing about admission. A custom role written for an earlier release lets the
+        // controller create Jobs, but not pods.
         Some(status) if status.code == 403 && status.message.contains("cannot create resource") => Ok(()),
         Some(status) if matches!(status.code, 400 | 403 | 422) => {
             Err(JobTemplateError::PodRejected(status.message.clone()))

@@ -1,4 +1,4 @@
-//! Jobs that are copied from a suspended CronJob, for rollouts and hooks.
+//! Creates the Jobs of NodeRollouts and EvictionHooks. A user supplies the template as a suspended CronJob.
 
 mod admission;
 mod pod_security;
@@ -46,7 +46,8 @@ impl JobTemplateError {
         matches!(self, Self::PodRejected(cause) if cause.contains("exceeded quota"))
     }
 
-    /// The message about the CronJob `NAMESPACE/NAME`. `remedy` is added if the controller lacks a permission.
+    /// The error as a message for users. `cron_job` is `NAMESPACE/NAME`. `remedy` is appended if the controller lacks a
+    /// permission.
     #[must_use]
     pub fn describe(&self, cron_job: &str, remedy: &str) -> String {
         let name = format!("CronJob {cron_job}");
@@ -82,7 +83,8 @@ pub fn hex_digest(text: &str) -> String {
     hex
 }
 
-/// A name that begins with `stem` and is unique to `identity`, so that creating the Job twice creates one.
+/// A Job name that begins with `stem` and ends in a hash of `identity`. A retry gets the same name, and so cannot create a second
+/// Job.
 #[must_use]
 pub fn name(stem: &str, identity: &str) -> String {
     let mut suffix = hex_digest(identity);
@@ -107,7 +109,7 @@ pub fn copy(
     let pod_metadata = spec.template.metadata.get_or_insert_default();
     let pod_labels = pod_metadata.labels.get_or_insert_default();
     pod_labels.extend(labels.clone());
-    // Keep the pod out of backups, because a restore would run it again. `of_pod` below adds the same label for the Job.
+    // Label the pod so that backups skip it, because a restore would run it again. `of_pod` below adds the same label to the Job.
     pod_labels.insert(NO_BACKUP.0.to_owned(), NO_BACKUP.1.to_owned());
     let mut job_labels = rules.of_pod(&metadata.labels.unwrap_or_default());
     job_labels.extend(labels);

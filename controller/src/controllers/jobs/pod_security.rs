@@ -14,9 +14,10 @@ const BASELINE_VIOLATIONS: [&str; 4] = [
     "volume type \"hostPath\"",
 ];
 
-/// The text of a `Warning` header of the Job's dry run, if it means that a namespace with these labels rejects the pod.
+/// The text of a `Warning` header from the Job's dry run, if the warning means that the pod would be rejected. `namespace` has
+/// the labels of the Job's namespace.
 ///
-/// A namespace may warn at a stricter level than it enforces, so a warning alone is no reason to block.
+/// A namespace may warn at a stricter level than it enforces, so a warning alone does not prove a rejection.
 pub(super) fn rejection(header: &str, namespace: &BTreeMap<String, String>) -> Option<String> {
     let (_, text) = header.split_once(WARNING)?;
     let text = text.strip_suffix('"').unwrap_or(text).replace("\\\"", "\"");
