@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Node;
 use crate::controllers::nodemaintenance::model::MaintenanceEvent;
 use crate::runtime::events::EventContent;
 
-/// The maintenances that the Event is about, and its content.
+/// The names of the maintenances on which to publish the Event, and its content.
 pub(super) fn content_of(event: &MaintenanceEvent) -> (Vec<&str>, EventContent) {
     match event {
         MaintenanceEvent::FastForwarded { maintenance, node } => {

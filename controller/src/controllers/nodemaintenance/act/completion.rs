@@ -1,5 +1,8 @@
-//! Finds the nodes that a maintenance has not released yet, by a consistent read. The cache may not show a recent cordon. If the
-//! finalizer were removed then, that node would stay cordoned for a maintenance that no longer exists.
+//! Finds the nodes that a NodeMaintenance has not released (returned to their earlier state) yet, before its finalizer is
+//! removed.
+//!
+//! This takes a consistent read, because the cache may not show a recent cordon. If the finalizer were removed then, that node
+//! would stay cordoned for a maintenance that no longer exists.
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use k8s_openapi::api::core::v1::Node;

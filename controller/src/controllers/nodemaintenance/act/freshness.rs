@@ -9,8 +9,8 @@ use crate::cache::stores::Stores;
 use crate::controllers::nodemaintenance::model::PodFacts;
 use crate::controllers::nodemaintenance::observe::ObservedCluster;
 
-/// Whether the pod still exists, and a maintenance that drained the node at planning time still drains it. A new spec of any such
-/// maintenance, or a forced release of the node, makes this false.
+/// Whether the pod still exists, and a maintenance that drained the node at planning time still drains it. False if the spec of
+/// any of those maintenances has changed since, or if a user has released the node from a maintenance by force.
 pub(super) fn is_eviction_still_wanted(
     stores: &Stores,
     observed: &ObservedCluster,
@@ -31,7 +31,7 @@ pub(super) fn is_eviction_still_wanted(
             released_from(&now).any(|id| !then.released_from.iter().any(|known| known == id))
         })
     });
-    // A new generation of a maintenance may have options that forbid this eviction.
+    // Skip the write if a maintenance has a new generation, because its new options may forbid this eviction.
     let is_unchanged = drainers.clone().all(|one| {
         let now = stores.maintenances.get("", &one.name);
         now.is_none_or(|now| now.metadata.generation <= one.generation)
@@ -42,7 +42,8 @@ pub(super) fn is_eviction_still_wanted(
         && drainers.any(|one| is_in_stage(stores, &one.name, &one.uid, is_drained))
 }
 
-/// Whether one of the maintenances in the record still keeps its nodes unschedulable.
+/// Whether one of the maintenances that the record (the node's planned status annotation) names is still in the stage Cordon or
+/// Drain.
 pub(super) fn is_cordon_still_wanted(stores: &Stores, record: &NodeRecord) -> bool {
     let cordons = |stage: &Stage| matches!(stage, Stage::Cordon | Stage::Drain);
     let mut named = record.maintenances.iter();

@@ -1,4 +1,4 @@
-//! The log lines of maintenances. Their field `requester` has the name of the maintenance.
+//! Writes the log lines about NodeMaintenances. In these lines, the field `requester` has the name of the maintenance.
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceStatus};
 use drydock_client::reason::Reason;
@@ -9,8 +9,8 @@ use crate::cache::node_state::{self, NodeAction, is_unschedulable};
 use crate::runtime::action_log::{self, ActionLog, LogSubject};
 use crate::runtime::events::EventContent;
 
-/// Logs a cordon or release. It is called only after a successful write, so retries log no duplicates. `node` is the version
-/// before the write.
+/// Logs that a node was cordoned, or that its maintenance has ended. It is called only after a successful write, so retries log
+/// no duplicates. `node` is the version before the write.
 pub(super) fn node_change(node: &Node, action: &NodeAction) {
     let before = node_state::record(node);
     let (record, content) = match action {
@@ -46,7 +46,8 @@ pub(super) fn node_change(node: &Node, action: &NodeAction) {
     action_log::write(subject, &content);
 }
 
-/// Logs the blockers that no request reports, such as a busy pod or an attached volume.
+/// Logs the blockers in the maintenance's status that no EvictionRequest reports, such as a pod with a do-not-evict annotation or
+/// an attached volume.
 pub(super) fn blockers(log: &ActionLog, maintenance: &NodeMaintenance, status: &NodeMaintenanceStatus) {
     for blocker in &status.blockers {
         let is_reason_of_request =

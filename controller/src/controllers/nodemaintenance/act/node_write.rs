@@ -24,11 +24,12 @@ pub(super) async fn write(host: &Client, node: &Node, patch: &Value) -> Result<N
         host.request(request.map_err(kube::Error::HttpError)?).await
     })
     .await;
-    // kube-apiserver reports a failed `test` operation as 422. For the caller, that is a conflict.
+    // Return the original conflict if a `test` operation has failed, which kube-apiserver reports as 422.
     written.map_err(|error| if error.is_invalid() { conflict } else { error })
 }
 
-/// The JSON patch that tests each field before it writes it. To Kubernetes an absent field equals `null`.
+/// Converts the merge patch to a JSON patch that first tests that each written field still has its cached value. For an absent
+/// field it tests `null`, which kube-apiserver treats as equal.
 fn json_patch(node: &Node, merge: &Value) -> Value {
     let node = json!(node);
     let path = |parent: &str, key: &str| format!("{parent}/{}", key.replace('/', "~1"));
@@ -36,8 +37,8 @@ fn json_patch(node: &Node, merge: &Value) -> Value {
     let mut operations = vec![test("/metadata/uid")];
     if node.pointer("/metadata/annotations").is_some() {
         operations.push(test(&path("/metadata/annotations", RELEASED_ANNOTATION)));
-        // Maintenances and rollouts share the annotations that keep autoscalers off a node, so the rollout's must be unchanged
-        // too.
+        // When changing the maintenance's protection from autoscalers, also test that a NodeRollout's is unchanged. The two share
+        // the annotations that keep autoscalers off a node.
         let written = |key: &str| merge.pointer(&path("/metadata/annotations", key)).is_some();
         if written(ScaleDownProtector::Maintenance.record_key()) {
             operations.push(test(&path(

@@ -1,5 +1,7 @@
-//! Writes EvictionRequests for maintenances. The maintenance requester is added and removed by server-side apply, so that those
-//! writes do not touch the entries of other requesters.
+//! Writes the EvictionRequests ("requests") of NodeMaintenances.
+//!
+//! All maintenances share one entry in a request's `spec.requesters`, the *maintenance requester*. It is added and removed by
+//! server-side apply, so that those writes do not touch the entries of other requesters.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
@@ -24,7 +26,8 @@ use crate::controllers::nodemaintenance::successor::{KEPT_SECONDS, Origin, SUCCE
 use crate::runtime::api::{self, Error, call, find, merge_patch};
 use crate::runtime::sync::lock;
 
-/// The field manager. It is the controller's own, because the controller also keeps a request's labels in sync with the pod's.
+/// The field manager for server-side apply. It is shared with the evictionrequest controller, which later keeps the request's
+/// labels in sync with the pod's.
 const FIELD_MANAGER: &str = request_labels::MANAGER;
 /// The size limit of each in-memory map or set in this file. A full map or set is cleared.
 const MAX_REMEMBERED: usize = 100_000;
@@ -39,7 +42,8 @@ pub(super) struct MaintenanceRequestWriter {
 /// In-memory state that saves calls and explains failures. Losing it only restarts the count of replaced requests.
 #[derive(Debug, Default)]
 struct Memory {
-    /// By pod UID: how many requests have been replaced, for the annotation of the pod's next request.
+    /// By pod UID: how many finished requests were deleted to make way for a new one. The pod's next request gets this number as
+    /// an annotation.
     replaced: HashMap<String, u32>,
     /// By the UID of the pod: why its request could not be written.
     refused: HashMap<String, RequestObstacle>,
@@ -54,7 +58,7 @@ pub(super) enum RequestWriteResult {
     Withdrawn,
     /// The old request is gone, and a new one can be created.
     Deleted,
-    /// Nothing that changes whether the pod is requested.
+    /// The write neither added nor removed the maintenance requester, or nothing was written.
     Nothing,
 }
 
@@ -155,7 +159,7 @@ impl MaintenanceRequestWriter {
         }
     }
 
-    /// Creates the request, or joins it when somebody else created it meanwhile.
+    /// Creates the request. If another client has created it meanwhile, adds the maintenance requester to that request.
     async fn create(
         &self,
         pod: &PodFacts,
@@ -189,7 +193,8 @@ impl MaintenanceRequestWriter {
         if let Some(mut request) = self.context.stores.requests.get(&pod.namespace, &pod.uid) {
             if !has_all_requesters(&request) {
                 let whole = call(requests.get(&pod.uid)).await?;
-                // The cache is behind. The watch will deliver the newer version, and cause a new plan.
+                // Write nothing, because the plan was made from an outdated request. The watch will deliver the newer version,
+                // and cause a new plan.
                 if whole.metadata.resource_version != request.metadata.resource_version {
                     return Ok(RequestWriteResult::Nothing);
                 }
@@ -199,7 +204,8 @@ impl MaintenanceRequestWriter {
             let Some(amended) = requesters.get_mut(entry_for_deadlines(&request)) else {
                 return Ok(RequestWriteResult::Nothing);
             };
-            // Deadlines that were planned for our entry must not be written to another requester's entry, nor the reverse.
+            // Write nothing if the maintenance requester was added or removed since planning. Deadlines that were planned for our
+            // entry must not be written to another requester's entry, nor the reverse.
             if observed.map(|it| it.has_maintenance_requester)
                 != Some(amended.name == NODE_MAINTENANCE_REQUESTER)
             {
@@ -225,8 +231,8 @@ impl MaintenanceRequestWriter {
         pod: &PodFacts,
         request: Option<&RequestFacts>,
     ) -> Result<RequestWriteResult, Error> {
-        // An apply removes the omitted fields that only this field manager owns. The UID keeps the apply from recreating a
-        // deleted request.
+        // Apply a configuration without the requester: an apply removes the omitted fields that only this field manager owns.
+        // Include the request's UID, so that the apply cannot recreate a deleted request.
         let with_uid = |mut config: Value| {
             if let (Some(request), Some(metadata)) = (request, config.get_mut("metadata")) {
                 metadata["uid"] = json!(request.uid);
@@ -248,8 +254,8 @@ impl MaintenanceRequestWriter {
             names.any(|requester| requester.name == NODE_MAINTENANCE_REQUESTER)
         };
         if is_listed(&left) && !left.is_finished() {
-            // The apply left the entry, because a patch by `amend` or another field manager, such as an earlier release's, owns
-            // it too.
+            // Remove the entry by a patch. The apply has left it, because it is also owned by a patch from `amend` or by another
+            // field manager, such as an earlier release's.
             left.spec
                 .requesters
                 .retain(|requester| requester.name != NODE_MAINTENANCE_REQUESTER);
@@ -287,8 +293,8 @@ impl MaintenanceRequestWriter {
     }
 }
 
-/// The reason and the message of a blocker for a rejected write. `None` if the server returned no status, or if another client
-/// wrote or deleted the request meanwhile.
+/// The reason and message with which the maintenance's status reports a rejected write of a request. `None` if the server
+/// returned no status, or if another client wrote or deleted the request meanwhile.
 fn refusal(error: &Error) -> Option<(&'static str, String)> {
     let status = error.status()?;
     if error.is_conflict() || error.is_not_found() {
@@ -379,7 +385,8 @@ fn join_apply_config(
     config
 }
 
-/// The value of the successor annotation, which names the pod's node and controller. `None` if the pod has no controller.
+/// The value of `SUCCESSOR_ANNOTATION`, from which the planner counts how often a controller recreates its pod on the node. It
+/// names the pod's node and controller. `None` if the pod has no controller.
 fn origin_of(node: &str, pod: &PodFacts, is_first: bool) -> Option<String> {
     let controller = pod.controller.as_ref()?;
     let origin = Origin {
