@@ -1,4 +1,6 @@
-//! Decides for each of Drydock's own pods whether drains may evict it, considering all maintenances together. Pure functions.
+//! Decides for each of Drydock's own pods whether drains may evict it, considering all NodeMaintenances together. Pure functions.
+//!
+//! A pod's *replicas* are the other pods of its workload. A *surge* starts a pod's replacement before its eviction.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +18,10 @@ use super::rescue::is_needed_and_unscheduled;
 pub enum OwnPodDecision {
     /// The pod is evicted, but not at the same time as the replicas with these UIDs.
     Evict(Vec<String>),
-    /// The pod waits for the replica of this name. `None` if it waits until Drydock's pods have been read.
+    /// The eviction waits until the replica of this name is ready or replaced. With `None`, it waits until Drydock's pods have
+    /// been read.
     Wait(Option<String>),
-    /// It stays for this reason.
+    /// The pod is not evicted, for this reason.
     Stay(String),
 }
 
@@ -36,7 +39,8 @@ pub struct OwnPodDecisions {
 }
 
 impl OwnPodDecisions {
-    /// `is_requested` tells whether a maintenance has an unfinished request for a pod.
+    /// Decides for every pod of the inventory. `is_requested` tells whether a maintenance has an unfinished EvictionRequest for a
+    /// pod.
     pub fn decide(
         inventory: &OwnPodInventory,
         placement: &Placement<'_>,
@@ -80,7 +84,7 @@ impl OwnPodDecisions {
         }
     }
 
-    /// The decision for a pod; `None` unless the pod is Drydock's. A pod that the inventory lacks is never evicted.
+    /// The decision for a pod; `None` unless the pod is Drydock's. A pod of Drydock that the inventory lacks is not evicted.
     #[must_use]
     pub fn of(
         &self,
@@ -98,7 +102,8 @@ impl OwnPodDecisions {
 }
 
 /// The verdict for a pod that is being surged, ignoring its replacement. Otherwise the replacement could make the drain withdraw
-/// the request, which would delete the replacement and restart the surge. The surge's interceptor waits for the replicas instead.
+/// the pod's EvictionRequest, which would delete the replacement and restart the surge. The surge's interceptor waits for the
+/// replicas instead.
 fn verdict_during_surge(pod: &Pod, detachment: &Detachment, placement: &Placement<'_>) -> Verdict {
     let mut pods = placement.pods.to_vec();
     pods.retain(|other| !detachment.is_replacement(&other.metadata));

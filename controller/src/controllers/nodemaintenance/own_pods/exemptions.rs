@@ -1,12 +1,14 @@
-//! Keeps the PDB of the controllers from blocking another program's drain for ever, or making it fail.
+//! Keeps the PDB of drydock-controller's pods ("controllers") from blocking a drain for ever, or making it fail. This concerns
+//! the drains of another program, the *drainer*, such as `kubectl drain` or an autoscaler.
 //!
 //! That PDB blocks until an evicted controller's replacement is ready. If the replacement cannot start, each remaining controller
 //! on a draining node gets a label that excludes it from the PDB, once no other pod of its node waits for interceptors. If the
-//! drainer does not retry, the controller gets the label at once. Every replica runs this, without the Lease, because the drain
-//! may already have evicted drydock-apiserver.
+//! drainer does not retry rejected evictions, the controller gets the label at once. Every replica runs this, without the Lease,
+//! because the drain may already have evicted drydock-apiserver.
 //!
-//! No replacement can start while drydock-apiserver is down, either. A controller that stays ready only because of that outage
-//! gets the label too.
+//! While drydock-apiserver ("the server") is down, no replacement can become ready either. A running controller stays ready
+//! during such an outage, although its watches fail. On a draining node it gets the label too, once the outage has lasted long
+//! enough.
 
 use std::cell::LazyCell;
 use std::collections::HashSet;
@@ -34,13 +36,13 @@ use crate::runtime::work_queue::{self, Outcome, WorkQueue};
 const LABEL: &str = "evictionrequest.coordination.k8s.io/pdb-exempt";
 /// How long changes are collected before the next reconciliation. A large drain causes thousands of changes.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The pause after a write, which a replica with different caches would otherwise undo at once. It is shorter than the retry
-/// interval of most drainers.
+/// The pause after a label was written. Without it, two replicas whose caches differ would undo each other's writes in a tight
+/// loop. It is shorter than the retry interval of most drainers.
 const PAUSE_AFTER_WRITE: Duration = Duration::from_secs(2);
 /// How often the labels are checked while the server is down, because they then depend on timeouts.
 const OUTAGE_POLL: Duration = Duration::from_secs(2);
 
-/// What the labels depend on, apart from the caches.
+/// The inputs that decide which controllers get the label, apart from the caches.
 #[derive(Debug, Clone, Copy)]
 struct Settings<'a> {
     unprotected: &'a [String],
@@ -49,7 +51,7 @@ struct Settings<'a> {
     now: Timestamp,
 }
 
-/// Adds the handlers and the worker. `unprotected` are the field managers of drainers that do not retry.
+/// Adds the handlers and the worker. `unprotected` are the field managers of the drainers that do not retry a rejected eviction.
 pub fn register(registry: &mut Registry, unprotected: Vec<String>) {
     let (context, host) = (Arc::clone(&registry.context), registry.unfenced.host.clone());
     let queue = registry.queue("pdbexemptions", |()| false);
@@ -99,7 +101,8 @@ fn add_handlers(informers: &mut Informers, stores: &Stores, queue: &Arc<WorkQueu
     });
     let (changed, requests) = (Arc::clone(queue), stores.requests.clone());
     informers.pods.add_handler(move |change| {
-        // Watch the pods of requests too: while the server is down, a request does not finish when its pod is gone.
+        // Also react to pods that have an EvictionRequest: while the server is down, the request does not change when its pod is
+        // gone.
         let matters = |pod: &Arc<Pod>| {
             is_controller(pod)
                 || component(pod) == Some(SERVER)
@@ -111,7 +114,8 @@ fn add_handlers(informers: &mut Informers, stores: &Stores, queue: &Arc<WorkQueu
     });
 }
 
-/// Corrects the labels. `host` must be a client that may write without the leader's Lease.
+/// Adds the exemption label to the controllers that need it, and removes it from the others. `host` must be a client that may
+/// write without the leader's Lease.
 async fn reconcile(stores: &Stores, host: &Client, settings: Settings<'_>) -> Outcome {
     let changes = changes(stores, settings);
     let pause = if changes.is_empty() {
@@ -157,7 +161,8 @@ fn changes(stores: &Stores, settings: Settings<'_>) -> Vec<(Arc<Pod>, bool)> {
             .stall_of(&stores.requests)
             .filter(|_| stores.is_server_down(&namespace, settings.now));
         let may_leave = |node: &Node, is_labeled: bool| {
-            // A replica that has restarted has seen less of the outage, and must not remove a label that another replica has set.
+            // During an outage, treat an existing label as proof that the outage has lasted long enough. A replica that has
+            // restarted has seen less of the outage, and must not remove a label that another replica has set.
             let is_overdue = outage
                 .as_ref()
                 .is_some_and(|one| is_labeled || one.lasting >= settings.ready_grace);
@@ -187,13 +192,13 @@ fn has_exemptions(budget: &PodDisruptionBudget) -> bool {
 
 /// Whether the pod fits on no node, or fails to start on its node.
 fn is_stuck(pod: &Pod) -> bool {
-    // A nominated pod gets its node when the scheduler's victims have terminated.
+    // A pod with a nominated node is not stuck: it gets that node once the pods that it preempts have terminated.
     let has_no_node = pod.unschedulable().is_some() && pod.status.nominated_node.is_none();
     has_no_node || pod.status.has_failing_container || pod.status.has_failing_init_container
 }
 
-/// Whether the bridge may still be rejecting evictions on the node, because its fail-open timeout has not passed. With the server
-/// down, no EvictionRequest can show that.
+/// Whether the bridge (our eviction webhook) may still be rejecting evictions on the node, because its fail-open timeout has not
+/// passed. This is inferred from the node, because no EvictionRequest can be created while the server is down.
 fn may_await_server(stores: &Stores, node: &Node, own_namespace: &str, now: Timestamp) -> bool {
     let attempts = Attempts::all(node, now).into_values().map(|one| one.since);
     let fail_open_timeout = fail_open_timeout(stores.is_server_starting(own_namespace, now));

@@ -1,5 +1,6 @@
-//! Reads Drydock's own pods in full, with their volumes, using only kube-apiserver. The pod cache lacks the fields that decide
-//! where a pod can run, so it only tells when to read again.
+//! Reads Drydock's own pods in full, with their volumes, using only kube-apiserver. The result is the *inventory*.
+//!
+//! The pod cache lacks the fields that decide where a pod can run, so it is used only to notice when to read again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -20,9 +21,9 @@ use crate::runtime::sync::lock;
 
 /// How long a result is reused while none of Drydock's pods changes.
 pub const MAX_AGE: Duration = Duration::from_secs(30);
-/// How long an incomplete result is used.
+/// How long a result is reused if one of its reads failed, and a retry may help.
 const RETRY: Duration = Duration::from_secs(2);
-/// How long each part of a lookup may delay the drain of other pods.
+/// The timeout for each part of a lookup. It limits how long the lookup delays the drain of other pods.
 const DEADLINE: Duration = Duration::from_secs(5);
 /// Where Drydock is assumed to run if neither the `APIService` nor a service account says so.
 const DEFAULT_NAMESPACE: &str = "drydock-system";
@@ -30,8 +31,8 @@ const DEFAULT_NAMESPACE: &str = "drydock-system";
 /// Which pods are Drydock's.
 #[derive(Debug, Clone, Default, Hash)]
 pub struct OwnPodScope {
-    /// Drydock's namespaces, each with the selector of the server's Service, or an empty selector if the Service is elsewhere or
-    /// unknown.
+    /// Drydock's namespaces. Each has the selector of drydock-apiserver's Service, or an empty selector if that Service is in
+    /// another namespace or unknown.
     pub namespaces: BTreeMap<String, BTreeMap<String, String>>,
     /// Whether Drydock depends on cluster DNS, so that the DNS pods count as its own.
     pub has_dns: bool,
@@ -54,7 +55,7 @@ pub fn is_dns(namespace: &str, labels: &BTreeMap<String, String>) -> bool {
     namespace == DNS_NAMESPACE && labels.get(DNS_LABEL.0).is_some_and(|value| value == DNS_LABEL.1)
 }
 
-/// The result of a lookup.
+/// Drydock's own pods and their volumes, as one lookup has read them.
 #[derive(Debug, Default)]
 pub struct OwnPodInventory {
     /// Which pods are Drydock's.
@@ -101,7 +102,7 @@ impl std::fmt::Debug for OwnPodLookup {
 }
 
 impl OwnPodLookup {
-    /// `namespace` is that of this process, if it is a pod.
+    /// Creates a lookup. `namespace` is the namespace of this process's pod, if it runs in one.
     #[must_use]
     pub fn new(host: Client, pods: Store<crate::cache::pod::Pod>, namespace: Option<String>) -> Self {
         Self {
@@ -112,7 +113,7 @@ impl OwnPodLookup {
         }
     }
 
-    /// The inventory, at least as new as the cache of pods.
+    /// The inventory. It is read again if it has expired, or if the pod cache shows a change to one of Drydock's pods.
     pub async fn read(&self) -> Arc<OwnPodInventory> {
         let last = lock(&self.last).clone();
         let mut scope = OwnPodScope::default();

@@ -1,4 +1,5 @@
-//! Drydock's own pods: no drain may leave Drydock unable to finish or undo it. See `docs/concepts/own-pods.md`.
+//! Protects Drydock's own pods in a drain, so that no drain leaves Drydock unable to finish or undo that drain. See
+//! `docs/concepts/own-pods.md`.
 //!
 //! [`inventory`] reads those pods, [`decisions`] says which may be evicted, and the planner says when. [`rescue`] helps a pod that a
 //! maintenance keeps from being scheduled.

@@ -1,5 +1,5 @@
-//! Maintains the node label that keeps the controller's pods off a node that another program drains. The installer maintains the
-//! label too, by the same rule, but the plain manifests have no installer.
+//! Maintains the node label that keeps drydock-controller's pods off a node that another program drains. Drydock's installer
+//! maintains the label too, by the same rule, but an installation from the plain manifests has no installer.
 
 use std::sync::Arc;
 
@@ -44,7 +44,8 @@ pub fn register(registry: &mut Registry) {
 
 async fn reconcile(context: &Context, name: &str) -> Outcome {
     let stores = &context.stores;
-    // A controller that runs outside the cluster has no use for the label, and one that outlives an uninstall must not restore it.
+    // Add the label only if drydock-controller has a pod in this cluster. A controller that runs outside the cluster has no use
+    // for the label, and one that outlives an uninstall must not restore it.
     let may_change = |node: &Arc<Node>| node.labels().contains_key(CORDONED_LABEL) || stores.has_controller();
     let node = stores.nodes.get("", name).filter(may_change);
     let Some(patch) = node.and_then(|node| correction(&node)) else {

@@ -1,6 +1,8 @@
-//! Helps a pod of Drydock that a maintenance keeps from being scheduled or from starting, by adding tolerations or removing the
-//! drain taint. Every replica runs this, without the Lease and using only kube-apiserver, because no replica can become the
-//! leader while drydock-apiserver is down.
+//! Helps one of Drydock's own pods that a NodeMaintenance keeps from being scheduled or from starting.
+//!
+//! An unschedulable pod gets tolerations for the cordon and the drain taint. If a pod may be waiting for a CSI or CNI DaemonSet
+//! pod, the drain taint, which keeps DaemonSet pods away, is removed from its node. Every controller replica runs this, without
+//! the Lease and using only kube-apiserver, because no replica can become the leader while drydock-apiserver is down.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -27,8 +29,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// How long to wait before adding tolerations to an unschedulable pod that seems to fit on a node in service. The scheduler may
 /// be preempting other pods for it.
 const SCHEDULING_GRACE: SignedDuration = SignedDuration::from_secs(45);
-/// How long a replica that turned unready still counts as serving, before tolerations are added to a pod that a drain has
-/// evicted.
+/// When deciding whether an unscheduled pod needs tolerations, another replica of its workload still counts as serving for this
+/// long after turning unready.
 const READINESS_GRACE: SignedDuration = SignedDuration::from_secs(20);
 
 /// The nodes on which a pod that Drydock needs may be waiting for a CSI or CNI DaemonSet pod.
@@ -60,7 +62,7 @@ pub async fn run(
     cancel.run_until_cancelled(Box::pin(rounds)).await;
 }
 
-/// Returns the delay before the next round.
+/// Patches the pods and nodes that need it, once. Returns the delay before the next pass.
 async fn round(context: &Context, host: &Client, lookup: &OwnPodLookup, rescued: &RescuedNodes) -> Duration {
     let mut delay = INTERVAL;
     let nodes = context.stores.nodes.all();
@@ -91,7 +93,7 @@ async fn round(context: &Context, host: &Client, lookup: &OwnPodLookup, rescued:
             };
         let event = match written {
             Ok(()) => EventContent::normal(reason, "Recover", note),
-            // Another replica was faster.
+            // Skip the Event: the object has changed or is gone, usually because another controller replica has patched it first.
             Err(error) if error.is_conflict() || error.is_not_found() => continue,
             Err(error) => {
                 tracing::warn!(pod = pod.name_any(), %error, "cannot {action} for a pod of Drydock");
@@ -112,8 +114,8 @@ fn is_in_maintenance(node: &Node) -> bool {
     node_state::is_under_maintenance(node) || node_state::is_tainted(node)
 }
 
-/// Whether Drydock needs the pod, because fewer than two other replicas serve, or no majority of the others does. Otherwise a
-/// drain may keep the pod out of service on purpose.
+/// Whether Drydock needs the pod: fewer than two of its workload's other pods are serving, or no majority of them is. A drain may
+/// keep a pod that is not needed out of service on purpose.
 fn is_needed(pod: &Pod, placement: &Placement<'_>) -> bool {
     is_needed_beside(pod, placement, |other| is_serving(other, placement))
 }
@@ -138,7 +140,7 @@ fn may_recover(pod: &Pod, placement: &Placement<'_>, now: Timestamp) -> bool {
         && changes.any(|since| (SignedDuration::ZERO..READINESS_GRACE).contains(&now.duration_since(since.0)))
 }
 
-/// Whether the pod is needed and has no node.
+/// Whether Drydock needs the pod, and the pod has no node. False for the pods of cluster DNS.
 pub(super) fn is_needed_and_unscheduled(pod: &Pod, placement: &Placement<'_>) -> bool {
     node_name(pod).is_none()
         && !is_dns(&pod.namespace().unwrap_or_default(), pod.labels())
@@ -163,7 +165,8 @@ pub(super) fn untaint_patch(pod: &Pod, placement: &Placement<'_>) -> Option<(Str
     })
 }
 
-/// Whether a topology spread could force a spare replica onto a node that another program drains, again after each eviction.
+/// Whether tolerations would start a loop: a topology spread could force this spare replica onto a node that another program
+/// drains, and again after each eviction.
 fn would_keep_returning(pod: &Pod, placement: &Placement<'_>) -> bool {
     let specs = pod.spec.iter();
     let mut spreads = specs.flat_map(|spec| spec.topology_spread_constraints.iter().flatten());
@@ -194,8 +197,8 @@ pub(super) fn tolerations_patch(pod: &Pod, placement: &Placement<'_>, now: Times
     {
         return None;
     }
-    // Tolerations cannot be removed, so the pod would stay on a node that was reported as drained. Hence also count the replicas
-    // that may recover.
+    // Check again whether the pod is needed, now also counting the replicas that may be ready again soon. Tolerations cannot be
+    // removed, so a needlessly patched pod would stay on a node that was reported as drained.
     let counts = |other: &Pod| is_serving(other, placement) || may_recover(other, placement, now);
     if !is_needed_beside(pod, placement, counts) || would_keep_returning(pod, placement) {
         return None;
