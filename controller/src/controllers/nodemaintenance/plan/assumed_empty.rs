@@ -1,4 +1,7 @@
-//! The nodes on which a plan relies on the absence of pods. The cache may lack some, so these nodes are read first.
+//! Finds the nodes for which the plan assumes that there are no pods besides the cached ones. The cache may lag, so a consistent
+//! read must confirm that before the plan is executed.
+//!
+//! An *entry* is a step of a drain plan. A node *advances* when it moves on to a later entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +12,8 @@ use super::volumes;
 use crate::cache::node_state::NodeRecord;
 use crate::controllers::nodemaintenance::model::EmptyNodeAssumption;
 
-/// The nodes that become drained or excluded from load balancers, and the undrained nodes of each maintenance that advances on
-/// any node. The keys are positions in the cluster state.
+/// The nodes to confirm: those that the plan newly reports as drained or excludes from load balancers, and the undrained nodes of
+/// each maintenance that advances on any node. The keys are indexes into `ClusterState::nodes`.
 pub(super) fn find(progress: &Progress<'_>) -> BTreeMap<usize, EmptyNodeAssumption> {
     let nodes = || progress.cluster.nodes.iter().map(|node| progress.node(node.id));
     let advancing: BTreeSet<MaintenanceId> = nodes()
@@ -39,7 +42,8 @@ pub(super) fn find(progress: &Progress<'_>) -> BTreeMap<usize, EmptyNodeAssumpti
     nodes().filter(is_relied_on).map(assumption).collect()
 }
 
-/// Whether the node advances beyond both its first and its recorded entry, or the eviction of a pod of Drydock begins on it.
+/// Whether the node moves past both the first entry and the entry that its annotation has recorded. Also true if the plan begins
+/// to evict one of Drydock's own pods on the node.
 fn advances(progress: &Progress<'_>, one: NodeProgress<'_>) -> bool {
     let first = one
         .node
@@ -51,7 +55,7 @@ fn advances(progress: &Progress<'_>, one: NodeProgress<'_>) -> bool {
         || deferred.any(|pod| progress.is_targeted(*pod) && !pod.is_requested())
 }
 
-/// Whether the node was already recorded as drained for these maintenances, and has stayed cordoned.
+/// Whether the node's annotation already records it as drained for these maintenances, and the node has stayed cordoned.
 fn was_confirmed(NodeProgress { node, .. }: NodeProgress<'_>) -> bool {
     node.record.as_ref().is_some_and(NodeRecord::is_drained) && node.is_unschedulable && !node.has_new_drain()
 }

@@ -1,5 +1,8 @@
-//! What blocks a drain: the targeted pods that cannot be evicted, attached volumes, and the controllers whose pods come back. The
-//! status lists the oldest blockers. The list has no counts of attempts, so it changes only when a cause does.
+//! Computes a NodeMaintenance's `status.blockers`: targeted pods that cannot be evicted, attached volumes, and controllers that
+//! keep recreating their pods on the node.
+//!
+//! A pod is *targeted* once the drain plan has reached it. A *request* is an EvictionRequest. The status lists the oldest
+//! blockers. The list has no counts of eviction attempts, so it does not change with each retry.
 
 use std::borrow::Cow;
 
@@ -114,7 +117,7 @@ fn of_node<'a>(progress: &Progress<'a>, one: NodeProgress<'a>) -> Vec<NodeBlocke
 fn of_pod<'a>(progress: &Progress<'a>, one: NodeProgress<'a>, pod: Pod<'a>) -> Option<BlockerCause<'a>> {
     let (node, timer) = (one.node, progress.timer);
     if let Some(protected) = progress.targets.protected.get(&pod.id) {
-        // The first plan of a drain has not recorded its start yet.
+        // Use the current time if the drain's start is missing, as it is in the first plan of a drain.
         let start = node.drain_start.unwrap_or(timer.now);
         let since = pod.created.map_or(start, |created| created.max(start));
         Some(of_protected(*protected, since))
@@ -187,8 +190,8 @@ fn of_own_pod(decision: &OwnPodDecision, since: Timestamp) -> Option<BlockerCaus
     Some((since, reason, message.into()))
 }
 
-/// The blockers of a draining maintenance, the oldest first. If the list is too long, the nodes that wait for a user's
-/// confirmation are kept first.
+/// The blockers of a draining maintenance, the oldest first. If there are too many, those of skipped nodes are kept first,
+/// because only a user can resolve them.
 pub(super) fn of_drain(
     progress: &Progress<'_>,
     blockers: &Blockers<'_>,
@@ -229,7 +232,8 @@ fn no_node_selected(progress: &Progress<'_>, maintenance: &Maintenance<'_>) -> B
     }
 }
 
-/// The blockers for the nodes that the maintenance leaves alone.
+/// The blockers for the selected nodes that the maintenance skips, because it was restored from a backup or a user has released
+/// the node by force.
 pub(super) fn of_skipped_nodes(maintenance: &Maintenance<'_>, now: Timestamp) -> Vec<Blocker> {
     let name = &maintenance.name;
     let blocker = |(node, why): (&String, &SkippedNodeReason)| {
@@ -272,7 +276,7 @@ pub(super) fn of_skipped_nodes(maintenance: &Maintenance<'_>, now: Timestamp) ->
 fn of_targeted<'a>(state: &'a ClusterState, pod: Pod<'a>, timer: &Timer) -> Option<BlockerCause<'a>> {
     if state.is_unstoppable_static_pod(&pod) {
         let message = Cow::Borrowed("This is a static pod, which only the kubelet of its node can stop.");
-        // A pod without a request is reported only if its namespace is being deleted.
+        // Take the blocker's start time from the request, or else from the namespace's deletion. With neither, report no blocker.
         let since = pod
             .request
             .map(|request| request.created)
@@ -312,7 +316,7 @@ fn of_request<'a>(pod: Pod<'_>, request: &'a RequestFacts, timer: &Timer) -> Opt
         return Some((since, OBSTRUCTED, Cow::Owned(message)));
     }
     match (request.state, &request.obstacle) {
-        // The first canceled request is replaced at once, so it is no blocker.
+        // Do not report a pod's first canceled request: the planner replaces it with a new request at once.
         (RequestState::Canceled, _) if request.replaced == 0 && !request.is_cancellation_forbidden => None,
         (_, Some(obstacle)) => Some(of_obstacle(obstacle)),
         (RequestState::Evicted, None) => {

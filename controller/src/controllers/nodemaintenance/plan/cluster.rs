@@ -1,5 +1,8 @@
-//! The input of the planner with its references resolved: each maintenance with its nodes, and each node with its pods
-//! and the maintenances that drain it. Only this file reads the positions in [`ClusterState`].
+//! The planner's input with its list indexes resolved: each NodeMaintenance with its nodes, and each node with its pods and the
+//! maintenances that drain it. The other steps use typed IDs instead of the indexes in [`ClusterState`].
+//!
+//! A node's *record* is the annotation that stores the progress of its drain. An *entry* is a step of a drain plan, and a pod is
+//! *targeted* once its node has reached an entry that matches it. A *request* is an EvictionRequest.
 
 use std::ops::Deref;
 
@@ -11,7 +14,7 @@ use super::ids::{ByMaintenance, ByNode, ByPod, MaintenanceId, NodeId, PodId, Tab
 use crate::cache::node_state::NodeRecord;
 use crate::controllers::nodemaintenance::model::{self, ClusterState, NodeFacts, PodFacts, RequestFacts};
 
-/// What is planned.
+/// The maintenances, nodes and pods to plan for.
 #[derive(Debug)]
 pub(super) struct Cluster<'a> {
     pub(super) state: &'a ClusterState,
@@ -50,7 +53,7 @@ pub(super) struct Node<'a> {
     pub(super) drain_start: Option<Timestamp>,
     /// The node's record, whose progress this plan continues. `None` without a record, or if the drain plan starts again.
     pub(super) resumed: Option<&'a NodeRecord>,
-    /// The drain targets in `resumed`.
+    /// The entries that the node has already reached, according to `resumed`.
     pub(super) recorded_targets: Vec<PlanEntry>,
 }
 
@@ -126,9 +129,9 @@ impl<'a> Maintenance<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// Continues from the progress in the node's record. If all earlier drains had a `podSelector`, a new drain starts from its
-    /// first entry instead. Otherwise all pods that those drains left out would be evicted at once, including storage and network
-    /// agents.
+    /// Continues from the progress in the node's record. A new drain starts from its first entry instead if all earlier drains
+    /// had a `podSelector`. If it continued, it would evict all pods that those drains left out at once, including storage and
+    /// network agents.
     fn resume(&mut self) {
         self.drain_start = self
             .drains
@@ -151,7 +154,7 @@ impl<'a> Node<'a> {
         })
     }
 
-    /// The entry of the drain plan that the node had reached before this round.
+    /// The entry of the drain plan that the node had reached before this plan.
     pub(super) fn resumed_entry(&self) -> Option<&'a PlanPosition> {
         self.resumed?.reached.as_ref()
     }
@@ -191,12 +194,12 @@ impl<'a> Node<'a> {
 }
 
 impl Pod<'_> {
-    /// Whether the pod has an unfinished request with the maintenance requester.
+    /// Whether the pod has an unfinished request from a maintenance.
     pub(super) fn is_requested(&self) -> bool {
         self.request.is_some_and(RequestFacts::is_active_for_maintenance)
     }
 
-    /// The reason why the pod's request is blocked, if the request is unfinished and has the maintenance requester.
+    /// The reason why the pod's request is blocked, if it is an unfinished request from a maintenance.
     pub(super) fn blocked_reason(&self) -> Option<&str> {
         let request = self.request.filter(|one| one.is_active_for_maintenance())?;
         Some(&request.obstacle.as_ref()?.reason)

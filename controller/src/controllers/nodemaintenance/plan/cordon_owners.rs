@@ -3,6 +3,8 @@
 //! The node's record, in its status annotation, names those maintenances. A maintenance releases the node by completing, or by no
 //! longer selecting it. A named maintenance that no longer exists has *vanished*: its finalizer was removed, or the store was
 //! lost. It is then unknown whether the node may take pods, so the node stays as it is.
+//!
+//! A maintenance is *active* while it is in the stage Cordon or Drain. It becomes active only once it has its finalizer.
 
 use std::collections::HashMap;
 
@@ -24,13 +26,13 @@ pub(super) struct CordonOwners {
     pub(super) vanished: Vec<String>,
     /// Whether the node was unschedulable before its first maintenance.
     pub(super) was_unschedulable: bool,
-    /// Whether an active maintenance must first correct `status.cordonedBefore` for this node. The node is not written until
-    /// then.
+    /// Whether an active maintenance must first add this node to its `status.cordonedBefore`, or remove it. That list remembers
+    /// which nodes stay cordoned after the maintenance, so the node is not written until it is correct.
     pub(super) is_unrecorded: bool,
     /// The active maintenances that complete because the node was uncordoned. The node is not written until their stage is
     /// stored.
     pub(super) uncordoned: Vec<MaintenanceId>,
-    /// Whether an active maintenance would revert an uncordon.
+    /// Whether an active maintenance would cordon the node again after an uncordon, instead of completing.
     pub(super) reverts_uncordon: bool,
 }
 
@@ -43,7 +45,7 @@ enum CordonOwnerState {
     Ended,
     /// It is about to become active.
     Starting,
-    /// It vanished.
+    /// The maintenance no longer exists, or its name now belongs to one that does not keep this node cordoned.
     Vanished,
 }
 
@@ -65,8 +67,8 @@ pub(super) fn find(cluster: &Cluster<'_>) -> ByNode<CordonOwners> {
             let has_capacity = maintenance.status.cordoned_before.len() < MAX_CORDONED_BEFORE;
             let is_new_and_cordoned = node.record.is_none() && node.is_unschedulable;
             owners.is_unrecorded |= is_new_and_cordoned && !lists(maintenance, node) && has_capacity;
-            // The name may belong to a new node now. Remove it from `cordonedBefore` first, or the new node would later stay
-            // cordoned.
+            // If the record was rebuilt and says that the node was schedulable, first remove the node's name from
+            // `cordonedBefore`. The name may belong to a new node now, which would otherwise stay cordoned after the maintenance.
             let is_recovered = node.record_source == RecordSource::Recovered;
             owners.is_unrecorded |= is_recovered && !owners.was_unschedulable && lists(maintenance, node);
             owners.reverts_uncordon |= !maintenance.completes_on_uncordon();
@@ -80,7 +82,8 @@ pub(super) fn find(cluster: &Cluster<'_>) -> ByNode<CordonOwners> {
     by_node
 }
 
-/// What the record of the node says. `lists` is whether a maintenance has a node in `status.cordonedBefore`.
+/// The cordon owners according to the node's record, without the active ones, which `find` adds. `lists` tells whether a
+/// maintenance has a node in `status.cordonedBefore`.
 fn recorded(
     node: &Node<'_>,
     by_name: &HashMap<&str, &Maintenance<'_>>,
@@ -93,7 +96,8 @@ fn recorded(
     };
     for named in record.into_iter().flat_map(|record| &record.maintenances) {
         let maintenance = by_name.get(named.name.as_str()).copied();
-        // A recovered record has taken `cordonedBefore` into account, and whether the node is the same one.
+        // Skip `cordonedBefore` for a record that was rebuilt after its annotation was lost. The rebuild has already applied that
+        // list, and has checked whether this is still the same node.
         if node.record_source != RecordSource::Recovered {
             owners.was_unschedulable |= maintenance.is_some_and(|one| lists(one, node));
         }
@@ -101,7 +105,7 @@ fn recorded(
         if let Some(one) = maintenance
             .filter(|one| is_uncordoned && one.completes_on_uncordon() && named.is(&one.name, &one.uid))
         {
-            // The uncordon also ends a cordon from before the maintenance.
+            // Leave the node schedulable afterwards: the user's uncordon also lifts a cordon from before the maintenance.
             owners.was_unschedulable = false;
             owners.uncordoned.extend(one.is_active().then_some(one.id));
         }

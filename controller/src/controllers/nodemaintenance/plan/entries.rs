@@ -1,9 +1,10 @@
-//! Which entry of the drain plans each node has reached.
+//! Computes how far each node has advanced through the drain plans of its NodeMaintenances. An *entry* is one step of a drain
+//! plan.
 //!
-//! The entries of all drain plans have a common order ([`PlanPosition`]). A pod is evicted if it matches the entry that its node
-//! has *reached*, or an earlier entry. The reached entry is recorded on the node, and never moves back. A node has *passed* an
-//! entry when it has reached a later entry, or has reached this entry and has no targeted pod left. The *current* entry of a
-//! maintenance is the first entry that not all of its nodes have passed.
+//! The entries of all drain plans have a common order ([`PlanPosition`]). A pod is *targeted*, and so evicted, if it matches the
+//! entry that its node has *reached*, or an earlier entry. The reached entry is recorded on the node, and never moves back. A
+//! node has *passed* an entry when it has reached a later entry, or has reached this entry and has no targeted pod left. The
+//! *current* entry of a maintenance is the first entry that not all of its nodes have passed.
 //!
 //! A node advances to the lowest current entry among the maintenances that drain it, so the slowest plan sets the pace
 //! of a shared node. The maintenances whose current entry a node has reached *limit* the others there.
@@ -33,17 +34,17 @@ impl NodeProgress<'_> {
         self.remaining.has_targets_at(self.reached)
     }
 
-    /// Whether targeted pods are left, and PDBs or backoffs block all of them.
+    /// Whether targeted pods are left, and each is blocked by a PDB or has its eviction deferred, such as by a backoff.
     pub(super) fn is_stalled(&self) -> bool {
         self.remaining.is_stalled_at(self.reached)
     }
 
-    /// Whether the node's pods are gone and its volumes are detached, and no read has contradicted that.
+    /// Whether the node's pods are gone and its volumes are detached, and no consistent read has failed or contradicted that.
     pub(super) fn is_vacated(&self) -> bool {
         self.remaining.is_empty() && self.node.unconfirmed.is_none()
     }
 
-    /// Until when the vacated node waits for load balancers.
+    /// If the node's pods are gone: until when it waits for load balancers to stop sending it traffic.
     pub(super) fn awaits_load_balancers(&self) -> Option<Timestamp> {
         self.remaining
             .exclusion?
@@ -55,7 +56,8 @@ impl NodeProgress<'_> {
         self.is_vacated() && self.awaits_load_balancers().is_none()
     }
 
-    /// Whether the node is drained and its cordon has been observed. The write of a planned cordon may fail.
+    /// Whether the node is drained, and the cache shows it as cordoned. A planned cordon is not enough, because its write may
+    /// fail.
     pub(super) fn is_out_of_service(&self) -> bool {
         self.is_drained() && self.node.is_unschedulable
     }
@@ -78,7 +80,8 @@ impl NodeProgress<'_> {
             && timer.is_due(after(since, rules.spec.entry_timeout_seconds))
     }
 
-    /// The drain targets: per pod type the entry without a selector, then one entry per selector.
+    /// The reached entries, merged for the node's annotation and the maintenance's status. For each pod type there is the entry
+    /// without a selector, then one entry per selector, each with the highest priority reached.
     pub(super) fn drain_targets(&self) -> Vec<DrainPlanEntry> {
         let planned = self.node.rules().flat_map(|rules| &rules.entries);
         let planned = planned.map(|entry| (entry, Some(&entry.position) <= self.reached));
@@ -194,12 +197,12 @@ impl<'a> EntryProgress<'a> {
         Some(&drain.facts.rules.entries.get(self.passed[drain.id])?.position)
     }
 
-    /// Whether a maintenance has passed an entry.
+    /// Whether the maintenance has passed at least one entry.
     pub(super) fn has_passed_any(&self, maintenance: MaintenanceId) -> bool {
         self.passed[maintenance] > 0
     }
 
-    /// The maintenances whose current entry the node has reached.
+    /// The maintenances that limit the others on this node: those whose current entry the node has reached.
     pub(super) fn limiting(&self, node: NodeId) -> BTreeSet<MaintenanceId> {
         let is_reached = |entry| Some(entry) <= self.reached[node];
         let drains = self.cluster.nodes[node].drains.iter();
@@ -207,7 +210,7 @@ impl<'a> EntryProgress<'a> {
         limiting.map(|drain| drain.id).collect()
     }
 
-    /// The maintenances that limit the nodes that have not passed this maintenance's current entry.
+    /// The maintenances that this one waits for: those that set the pace on its nodes that have not passed its current entry.
     pub(super) fn awaited(
         &self,
         maintenance: &Maintenance<'_>,

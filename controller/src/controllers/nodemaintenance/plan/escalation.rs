@@ -1,4 +1,4 @@
-//! The escalation of a drain: when interceptors are skipped, PDBs are bypassed, and pods no longer count.
+//! Applies a NodeMaintenance's `spec.escalation`: when its drain skips interceptors, bypasses PDBs, and stops waiting for a pod.
 
 use drydock_client::nodemaintenance::PodType;
 use drydock_client::reason::Reason;
@@ -10,16 +10,16 @@ use super::timer::Timer;
 use crate::controllers::nodemaintenance::model::{Maintenance, RequesterDeadlines};
 use crate::runtime::conditions::whole_seconds;
 
-/// Why a targeted pod does not count against `Drained`. It keeps its request.
+/// Why a pod that is to be evicted does not keep its node from being `Drained`. Its EvictionRequest stays in place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum IgnoredPodReason {
-    /// It has been terminating for longer than its maintenances wait.
+    /// It has been terminating for longer than the `ignoreTerminatingAfterSeconds` of all its maintenances.
     Terminating,
     /// It is a DaemonSet pod under a PDB that cannot be computed, so no eviction of it can succeed.
     BudgetNotComputable,
 }
 
-/// When the drain began. Its first plan records this time.
+/// When the maintenance's drain began. During the first plan, which records that time, this is `now`.
 pub(super) fn start_of(maintenance: &Maintenance, now: Timestamp) -> Timestamp {
     maintenance.drain_start().unwrap_or(whole_seconds(now).0)
 }
@@ -50,7 +50,8 @@ pub(super) fn pod_deadlines<'a>(node: &Node<'a>, pod: Pod<'a>, now: Timestamp) -
 
 pub(super) fn ignored<'a>(node: &Node<'a>, pod: Pod<'a>, timer: &Timer) -> Option<IgnoredPodReason> {
     if pod.deleted.is_some() {
-        // The node is drained for all of its maintenances or for none, so all must have stopped waiting.
+        // Ignore a terminating pod only once all of its maintenances have stopped waiting for it: a node is drained for all of
+        // its maintenances or for none.
         let mut ends = node
             .drains_covering(pod)
             .map(|one| one.rules.waits_until(&pod.profile()))

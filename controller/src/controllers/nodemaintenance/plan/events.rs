@@ -9,7 +9,7 @@ use super::progress::Progress;
 use super::report;
 use crate::controllers::nodemaintenance::model::{MaintenanceEvent, is_drained};
 
-/// How many new blockers get an Event at a time. All are in the status.
+/// How many new blockers get an Event in one plan. The others appear only in the status.
 const MAX_BLOCKER_EVENTS: usize = 3;
 
 pub(super) fn of_drain(
@@ -91,7 +91,7 @@ pub(super) fn of_new_blockers(
         .collect()
 }
 
-/// The reason and the note of each timeout and each step of the escalation that is in effect.
+/// The reason and the text of an Event for each timeout that has expired, and each `spec.escalation` deadline that has passed.
 fn ended_waits(
     progress: &Progress<'_>,
     maintenance: &Maintenance<'_>,

@@ -1,4 +1,7 @@
-//! Pod groups that can only be disrupted together: when one member is to be evicted, all are, on whichever node.
+//! Plans the eviction of `PodGroup`s that can only be disrupted together: when one member is to be evicted, all are, on whichever
+//! node.
+//!
+//! A pod is *targeted* once the drain has reached it, and *protected* if it blocks the drain instead of being evicted.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +22,8 @@ const UNREAD_RETRY_SECONDS: i32 = 1;
 /// The groups whose eviction has begun.
 #[derive(Debug)]
 pub(super) struct GroupEvictions {
-    /// For each node's record: the groups that the node's drain evicts, each with the creation time of its youngest member.
+    /// By node, to be stored in its annotation: the groups that the node's drain evicts, each with the creation time of its
+    /// youngest member. Pods created after that time are replacements, and are not evicted with the group.
     pub(super) begun: ByNode<BTreeMap<String, Time>>,
     /// For each pod that is evicted only because of its group: the node whose drain causes the eviction.
     pub(super) causing_nodes: BTreeMap<PodId, NodeId>,
@@ -70,7 +74,8 @@ pub(super) fn target_whole_groups<'a>(
                 .max()
                 .unwrap_or_default(),
         );
-        // The member that must stay, if any, cached by the set of drains: nodes with the same drains get the same answer.
+        // Caches the search for a member that must not be evicted. The key is a node's set of drains, because nodes with the same
+        // drains get the same answer.
         let mut staying = BTreeMap::new();
         for &pod in members {
             let node = &cluster.nodes[pod.node];
@@ -135,7 +140,8 @@ fn evicted_with_group(
     followers
 }
 
-/// Whether the maintenances of `node` would evict this member if it ran on `node`, and nothing protects it on its own node.
+/// Whether this member may be evicted with its group: the maintenances of `node` would evict it if it ran on `node`, and it is
+/// not protected on its own node.
 fn may_leave(cluster: &Cluster<'_>, targets: &Targets<'_>, node: &Node<'_>, pod: Pod<'_>) -> bool {
     let profile = pod.profile();
     let mut treatments = node.rules().map(|rules| rules.treat(&profile));

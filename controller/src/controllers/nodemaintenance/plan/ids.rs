@@ -29,7 +29,7 @@ macro_rules! id {
 }
 
 id! {
-    /// A node. Its position is the one in the cluster state.
+    /// A node. Its position is its index in `ClusterState::nodes`.
     NodeId
 }
 id! {
@@ -45,7 +45,8 @@ pub(super) type ByNode<T> = Table<NodeId, T>;
 pub(super) type ByPod<T> = Table<PodId, T>;
 pub(super) type ByMaintenance<T> = Table<MaintenanceId, T>;
 
-/// One value for each index. A plan builds one table for each type of index, and derives the others by [`Table::map`].
+/// One value for each ID of type `I`. The planner builds one table per ID type and derives all others by [`Table::map`], so every
+/// ID is valid in every table of its type.
 #[derive(Debug)]
 pub(super) struct Table<I, T>(Vec<T>, PhantomData<I>);
 

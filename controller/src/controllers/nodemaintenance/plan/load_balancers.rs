@@ -1,4 +1,4 @@
-//! The exclusion of a node from external load balancers, from when its pods are gone until it returns to service. An earlier
+//! Excludes a drained node from external load balancers, from when its pods are gone until it returns to service. An earlier
 //! exclusion would cut off pods that still serve under `externalTrafficPolicy: Local`.
 
 use drydock_client::nodemaintenance::LoadBalancers;
@@ -15,13 +15,14 @@ use crate::runtime::conditions::whole_seconds;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Exclusion {
     pub(super) since: Timestamp,
-    /// Whether the node's record already has the exclusion. The same write sets the label.
+    /// Whether the node's status annotation already records the exclusion. The write that records it also sets the exclusion
+    /// label.
     pub(super) is_recorded: bool,
     /// The node does not count as drained until this time; `None` once the time has passed.
     pub(super) waits_until: Option<Timestamp>,
 }
 
-/// The exclusion that the node has or gets now. `is_vacated` is whether its pods are confirmed to be gone.
+/// The node's existing exclusion, or the one that begins now. `is_vacated` is whether its pods are confirmed to be gone.
 pub(super) fn exclusion(node: &Node<'_>, is_vacated: bool, timer: &Timer) -> Option<Exclusion> {
     let options = node
         .rules()
@@ -36,7 +37,7 @@ pub(super) fn exclusion(node: &Node<'_>, is_vacated: bool, timer: &Timer) -> Opt
         None if is_vacated && delay.is_some() => whole_seconds(timer.now).0,
         None => return None,
     };
-    // The recorded time is rounded down, by up to a second.
+    // Add a second to a nonzero delay, because the recorded start time is rounded down to whole seconds.
     let until = after(since, delay.map(|delay| delay.saturating_add(delay.signum())));
     Some(Exclusion {
         since,

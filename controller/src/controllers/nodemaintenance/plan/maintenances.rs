@@ -52,7 +52,7 @@ pub(super) fn plan(
             (status, events)
         }
         Stage::Complete => (status::of_completion(progress, blockers, maintenance), Vec::new()),
-        // A maintenance in the stage Idle has changed no node, so there is nothing to release.
+        // Remove the finalizer at once: a maintenance in the stage Idle has changed no node, so there is nothing to undo.
         Stage::Idle if maintenance.is_deleting && maintenance.has_finalizer => {
             return only(Some(MaintenanceAction::RemoveFinalizer));
         }
@@ -82,7 +82,7 @@ pub(super) fn plan(
     (action, events)
 }
 
-/// When a completed maintenance is deleted.
+/// When a completed maintenance is deleted, by its `ttlSecondsAfterComplete`.
 fn expiry(maintenance: &Maintenance<'_>) -> Option<Timestamp> {
     let mut stages = maintenance.status.stage_statuses.iter();
     let complete = stages.find(|stage| stage.name == Stage::Complete)?;
@@ -93,8 +93,9 @@ fn expiry(maintenance: &Maintenance<'_>) -> Option<Timestamp> {
     .filter(|_| maintenance.stage == Stage::Complete && !maintenance.is_deleting)
 }
 
-/// Whether no node's record names the maintenance, and no unfinished maintenance request is left on its nodes. Nodes that another
-/// maintenance still drains or keeps are not checked for requests.
+/// Whether the maintenance's work is undone: no node's status annotation names it, and no pod on its nodes has an unfinished
+/// EvictionRequest from a maintenance. Pods are not checked on nodes that another maintenance still drains, is about to cordon,
+/// or has left cordoned by vanishing.
 fn is_completed(
     cluster: &Cluster<'_>,
     cordon_owners: &ByNode<CordonOwners>,

@@ -1,4 +1,5 @@
-//! Plans the change of a node: its cordon, its taint, its labels and its record.
+//! Plans the write to a node: its cordon, its drain taint, its labels, and its *record*, the annotation that stores the state of
+//! its NodeMaintenances. A maintenance is *active* while it keeps its nodes cordoned.
 
 use drydock_client::nodemaintenance::Stage;
 use drydock_drain::plan::DrainRules;
@@ -39,7 +40,8 @@ pub(super) fn plan(
     let mut recorded = node.record.iter();
     let was_tainted =
         recorded.any(|record| taint::is_reached(record.reached.as_ref()) && !record.omits_taint);
-    // The rescue removes the taint so that the DaemonSet pods that a pod of Drydock needs can start. Do not restore it then.
+    // Do not restore a removed drain taint while one of Drydock's own pods is on the node. `own_pods::rescue` removes the taint
+    // so that the DaemonSet pods that such a pod needs can start.
     let is_lifted =
         was_tainted && !node.is_tainted && !own_pods::running(progress.cluster.state, node).is_empty();
     let is_tainted = taint.is_wanted && !is_lifted;
@@ -111,7 +113,7 @@ fn record(
     }
 }
 
-/// Since when only PDBs block the node; `None` unless a maintenance has a timeout for that.
+/// Since when only PDBs have blocked the node's drain; `None` unless one of its maintenances sets `entryTimeoutSeconds`.
 fn stalled_since(one: NodeProgress<'_>, now: Timestamp) -> Option<Timestamp> {
     let has_timeout = one
         .node
@@ -140,7 +142,8 @@ fn plan_unselected(node: &Node<'_>, owners: &CordonOwners) -> Option<NodeAction>
     (noted != *record).then_some(NodeAction::WriteRecord { record: noted })
 }
 
-/// An Event for each maintenance that begins to drain a node that is already past the maintenance's current entry.
+/// An Event for each maintenance that begins to drain a node that is already past the maintenance's current step of the drain
+/// plan.
 fn fast_forwards(progress: &Progress<'_>, node: &Node<'_>) -> Vec<MaintenanceEvent> {
     let Some(record) = node.resumed else {
         return Vec::new();

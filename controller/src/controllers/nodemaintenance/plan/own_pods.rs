@@ -1,5 +1,5 @@
-//! Drydock's own pods on a node that is drained. They are evicted after the other Default pods, and before the node's
-//! DaemonSet pods.
+//! Plans for Drydock's own pods on a node that is being drained. They are evicted after the other pods of type `Default` (neither
+//! DaemonSet nor static pods), and before the node's DaemonSet pods. An *entry* is a step of the drain plan.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,8 @@ use crate::controllers::nodemaintenance::own_pods::decisions::OwnPodDecision;
 #[derive(Debug, Default)]
 pub(super) struct OwnPods {
     pub(super) decisions: BTreeMap<PodId, OwnPodDecision>,
-    /// Whether a pod of Drydock that stayed on the drained node is being recreated. The new pod will need the DaemonSet pods
-    /// again.
+    /// Whether one of Drydock's pods stayed on the drained node, and may now be getting recreated. The new pod will need the
+    /// node's DaemonSet pods again.
     is_recreated: bool,
 }
 
@@ -53,7 +53,8 @@ impl OwnPods {
     }
 }
 
-/// Whether the pod is evicted, waits or stays. `None` unless the pod is Drydock's, and a drain of its node has to deal with it.
+/// Whether the pod is evicted, waits or stays. `None` for a pod that is not Drydock's, is not of type `Default`, has ended, or is
+/// no longer waited for, and if no maintenance drains the node.
 fn decide<'a>(state: &ClusterState, node: &Node<'a>, pod: Pod<'a>, timer: &Timer) -> Option<OwnPodDecision> {
     let decision = state.own_pods.of(&pod.namespace, &pod.labels, &pod.uid)?;
     if !pod.profile().is(&PodType::Default)
@@ -78,7 +79,8 @@ fn decide<'a>(state: &ClusterState, node: &Node<'a>, pod: Pod<'a>, timer: &Timer
     Some(decision)
 }
 
-/// The last Default entry, which every drain plan has. Drydock's own pods delay no earlier entry, whatever their priority.
+/// The last entry for `Default` pods, which every drain plan has. Drydock's own pods count for this entry whatever their
+/// priority, so that they delay no earlier entry.
 pub(super) fn last_default_entry() -> TargetedFrom {
     TargetedFrom::Level(PlanPosition {
         priority: i32::MAX,
@@ -96,7 +98,8 @@ pub(super) fn running<'a>(state: &ClusterState, node: &Node<'a>) -> Vec<Pod<'a>>
     own
 }
 
-/// Whether the pod was there when its node was cordoned. With a label selector, that can be long after the drain began.
+/// Whether the pod was already on its node when the node was cordoned. The drain's start time cannot tell that: a node can begin
+/// to match the maintenance's node selector long after the drain began.
 pub(super) fn precedes_cordon(node: &Node<'_>, pod: Pod<'_>) -> bool {
     let record = node.record.as_ref();
     record.is_none_or(|record| record.own_pods_before.contains(&pod.uid))

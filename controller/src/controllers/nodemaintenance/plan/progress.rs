@@ -1,4 +1,5 @@
-//! The progress of all drains: the results of the steps that decide which pods are evicted.
+//! The progress of all drains: what is left on each node, which step (*entry*) of its drain plans the node has reached, and which
+//! pods are to be evicted now. The planner's later steps turn this into writes.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,7 @@ pub(super) struct Progress<'a> {
     pub(super) entries: EntryProgress<'a>,
     pub(super) targets: Targets<'a>,
     pub(super) groups: GroupEvictions,
-    /// The reached entries as the record and the status show them.
+    /// The entries that each node has reached, in the form in which its annotation and the maintenance's status list them.
     pub(super) drain_targets: ByNode<Vec<DrainPlanEntry>>,
     /// For each maintenance: the maintenances that it waits for, which may include itself.
     pub(super) awaited: ByMaintenance<BTreeSet<MaintenanceId>>,

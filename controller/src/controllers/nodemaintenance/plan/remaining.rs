@@ -1,5 +1,8 @@
-//! What is left on one node: its pods, sorted into those that count against `Drained` and those that do not, its
-//! volumes, and the traffic of load balancers. It does not depend on the entry that the node has reached.
+//! What is left to drain on one node: its pods, its attached volumes, and the traffic of load balancers.
+//!
+//! An *entry* is a step of the drain plan, and a pod is *targeted*, or due for eviction, once the node has reached the pod's
+//! entry. A pod *counts against* `Drained` if the node is not drained while the pod is there. Nothing here depends on the entry
+//! that the node has reached.
 
 use std::collections::BTreeMap;
 
@@ -31,15 +34,15 @@ pub(super) struct Remaining<'a> {
     /// The earliest entry that waits for something that is not stalled. A pod is stalled if a PDB blocks it, or if its eviction
     /// is deferred.
     next_unblocked_entry: Option<TargetedFrom>,
-    /// Whether Default pods are left that count against `Drained`.
+    /// Whether pods of type `Default` (neither DaemonSet nor static pods) are left that count against `Drained`.
     pub(super) has_default_pods: bool,
     /// Whether a pod with a persistent volume had to be evicted.
     pub(super) had_pvcs: bool,
     pub(super) detach: Option<DetachWait<'a>>,
     pub(super) exclusion: Option<Exclusion>,
-    /// How many pods count against `Drained` and have no unfinished request from a maintenance.
+    /// How many pods count against `Drained` and have no unfinished EvictionRequest from a maintenance.
     pub(super) pending: i32,
-    /// How many pods count against `Drained` and have such a request.
+    /// How many pods count against `Drained` and have an unfinished EvictionRequest from a maintenance.
     pub(super) requested: i32,
     pub(super) own: OwnPods,
     /// Whether DaemonSet pods that the drain selects have to wait or stay for Drydock's own pods.
@@ -48,11 +51,12 @@ pub(super) struct Remaining<'a> {
     pub(super) static_pods: usize,
     /// How many pods the drain plan or an option excludes, by cause. They do not count against `Drained`.
     pub(super) excluded: BTreeMap<Exemption, usize>,
-    /// The UIDs of the DaemonSets whose pods are excluded, and could not be recreated while the node has the drain taint.
+    /// The UIDs of the DaemonSets whose pods the drain excludes, but that could not recreate those pods while the node has the
+    /// drain taint.
     pub(super) excluded_daemon_sets: Vec<&'a str>,
     /// How many pods tolerate the drain taint, by namespace and name of their DaemonSet. They do not count against `Drained`.
     pub(super) tolerant_daemon_sets: BTreeMap<(&'a str, &'a str), usize>,
-    /// The controllers whose pods have come back since the drain began.
+    /// The controllers that have recreated, or may recreate, evicted pods on this node despite the cordon.
     pub(super) returning: ReturningByController<'a>,
 }
 
@@ -101,14 +105,14 @@ impl<'a> Remaining<'a> {
         self.next_entry.is_none() && !self.is_empty()
     }
 
-    /// Whether something is left that a node has to wait for at this entry.
+    /// Whether a node that has reached this entry still has to wait for a pod or a volume.
     pub(super) fn has_targets_at(&self, entry: Option<&PlanPosition>) -> bool {
         self.next_entry
             .as_ref()
             .is_some_and(|next| next.is_reached(entry))
     }
 
-    /// Whether pods are left at this entry, and PDBs or backoffs block all of them.
+    /// Whether pods are left at this entry, and all of them are stalled: blocked by a PDB, or with their eviction deferred.
     pub(super) fn is_stalled_at(&self, entry: Option<&PlanPosition>) -> bool {
         let unblocked = self.next_unblocked_entry.as_ref();
         self.has_targets_at(entry) && !unblocked.is_some_and(|next| next.is_reached(entry))
@@ -157,7 +161,8 @@ impl<'a> Remaining<'a> {
         if let Some(reason) = ignored {
             self.ignored.push((pod, reason));
         } else {
-            // Anybody can give a pod the labels of a hook's Job, so such a pod delays later entries no longer than a PDB would.
+            // Count a pod in backoff, or a pod of an EvictionHook's Job, as stalled. Anybody can give a pod the labels of such a
+            // Job, so it must delay later entries no longer than a PDB would.
             let is_deferred = self.is_in_backoff(node, pod, timer.now) || pod.profile().is_hook_job();
             self.count(state, pod, Some(&from), is_deferred);
         }
@@ -174,7 +179,7 @@ impl<'a> Remaining<'a> {
         }
     }
 
-    /// Adds a pod that no maintenance drains.
+    /// Adds a pod that no entry of the node's drain plans targets.
     fn add_unplanned(&mut self, state: &ClusterState, node: &Node<'a>, pod: Pod<'a>) {
         let exemption = node.rules().find_map(|rules| match rules.treat(&pod.profile()) {
             PodTreatment::Stay(why @ (Exemption::NotSelected | Exemption::Ignored | Exemption::Skipped)) => {
@@ -222,7 +227,7 @@ impl<'a> Remaining<'a> {
         }
     }
 
-    /// Keeps the node from passing an entry.
+    /// Records that the node cannot pass this entry yet. `is_stalled` says that the cause is a PDB or a deferred eviction.
     fn delay(&mut self, entry: &TargetedFrom, is_stalled: bool) {
         let lower = |next: &mut Option<TargetedFrom>| {
             if next.as_ref().is_none_or(|next| entry < next) {

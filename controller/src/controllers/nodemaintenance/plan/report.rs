@@ -1,9 +1,11 @@
-//! The messages that describe a drain to people.
+//! Builds the messages that describe a drain to people, in a NodeMaintenance's status and in a node's annotation.
 //!
-//! A maintenance *limits* another on a shared node if its earlier entry sets the pace there. A maintenance's message names the
-//! maintenances that limit it if it has not passed its first entry, or if they are older. A node's message names them if a
-//! limited maintenance is older than one of them, or has passed an entry. A node without targeted pods names the maintenances
-//! that its limiting maintenances wait for.
+//! An *entry* is a step of a drain plan. When maintenances share a node, the one at the earliest entry sets the pace there, and
+//! *limits* the others. The messages name the limiting maintenances in these cases:
+//!
+//! - A maintenance's message names them if they are older, or if it has not passed its first entry.
+//! - A node's message names them if a limited maintenance is older than one of them, or has passed an entry.
+//! - On a node with no pod to evict at its entry, the message names the maintenances that the limiting ones wait for.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -32,12 +34,12 @@ fn load_balancer_message() -> String {
     format!("{WAITING_PREFIX} for load balancers.")
 }
 
-/// The message of nodes whose pods are gone, while a controller that ignores the cordon may create another.
+/// The message of nodes whose pods are gone, while a controller whose pods ignore the cordon may still recreate one there.
 fn settling_message() -> String {
     format!("{WAITING_PREFIX} to see whether evicted pods come back.")
 }
 
-/// The first names, and how many more there are.
+/// The first `MAX_NAMED` names, separated by commas, and how many more there are.
 pub(crate) fn first_names(names: impl IntoIterator<Item: ToString, IntoIter: ExactSizeIterator>) -> String {
     first(MAX_NAMED, names.into_iter())
 }
@@ -232,7 +234,8 @@ pub(super) fn describe_detach(node: &str, detach: &DetachWait<'_>) -> String {
     }
 }
 
-/// The pods that stay because of an option, the plan or a PDB that cannot be computed.
+/// Describes the pods that the drain leaves on the nodes: those that an option or the drain plan excludes, those that it no
+/// longer waits for to terminate, and DaemonSet pods whose PDB cannot be computed.
 fn describe_excluded(nodes: &[NodeProgress<'_>]) -> Vec<String> {
     let mut texts = Vec::new();
     let skipped = format!("pods that the plan leaves out by {DRAIN_LABEL}={SKIP}");
@@ -306,7 +309,7 @@ pub(super) fn describe_tolerant(nodes: &[NodeProgress<'_>]) -> Option<String> {
         .then(|| format!("{total} pods of DaemonSets that tolerate the drain taint (DaemonSetPod): {names}"))
 }
 
-/// The controllers that block the drain because their pods come back; `None` when there are none.
+/// Describes the controllers that block the drain by recreating their pods on its nodes; `None` if there are none.
 pub(super) fn describe_all_returning(nodes: &[NodeProgress<'_>], now: Timestamp) -> Option<String> {
     let all = nodes.iter().flat_map(|one| one.remaining.returning.values());
     let blocking: Vec<_> = all.filter(|controller| controller.is_blocking()).collect();
@@ -316,7 +319,7 @@ pub(super) fn describe_all_returning(nodes: &[NodeProgress<'_>], now: Timestamp)
     (!blocking.is_empty()).then(|| first(MAX_CONTROLLERS_NAMED, texts))
 }
 
-/// What has come back, where and how often, and when it is evicted again.
+/// Describes which controller has recreated its pod on which node, how often, and when the pod is evicted again.
 pub(super) fn describe_returning(controller: &ReturningController<'_>, now: Timestamp) -> String {
     let Origin {
         node,
