@@ -1,9 +1,12 @@
-//! Executes plans: first the writes to nodes, then those to EvictionRequests, then those to maintenances. Every write has a
-//! precondition or is idempotent.
+//! Executes the planner's output for NodeMaintenances: first the writes to nodes, then those to EvictionRequests ("requests"),
+//! then those to maintenances. Every write has a precondition or is idempotent.
 //!
 //! A large plan takes long to execute, and the cluster changes meanwhile. So before it cordons a node or requests an eviction,
 //! the executor checks the caches again ([`freshness`]), and it begins no write to a node or request after [`MAX_ROUND`].
 //! Removing a maintenance's finalizer cannot be undone, so that is decided from a consistent read of the nodes ([`completion`]).
+//!
+//! A node's *record* is the annotation that stores the state of its maintenances. To *release* a node is to remove that record
+//! and the drain taint, and to restore the node's original schedulability.
 
 mod announcements;
 mod completion;
@@ -45,13 +48,13 @@ use requests::{MaintenanceRequestWriter, RequestWriteResult};
 
 /// How many calls are in flight at a time.
 const CONCURRENT_CALLS: usize = 32;
-/// How many requests are changed before the cluster is observed again.
+/// How many requests one plan writes at most. The rest wait for the next plan.
 const MAX_REQUESTS_PER_PLAN: usize = 2000;
-/// How long nodes and requests are changed before the cluster is observed again.
+/// How long one plan keeps starting writes to nodes and requests. The rest wait for the next plan.
 const MAX_ROUND: Duration = Duration::from_secs(5);
-/// How often Drydock restores a node's cordon, taint or annotation before it warns that another client keeps removing them.
+/// How many times Drydock restores a node's cordon, taint or annotation before it warns that another client keeps removing them.
 const REPAIRS_UNTIL_WARNING: u32 = 3;
-/// The delay after a partially executed plan.
+/// The delay before planning again, if a plan has left writes for the next one.
 const PARTIAL_PLAN_DELAY: Duration = Duration::from_millis(500);
 
 /// The time limit for executing one plan.
@@ -80,7 +83,8 @@ pub struct PlanExecutor {
 }
 
 impl PlanExecutor {
-    /// Creates an executor. `deleted` collects the unfinished requests that were deleted.
+    /// Creates an executor. `deleted` has the names of the requests that were deleted before they finished; an informer handler
+    /// fills it.
     #[must_use]
     pub fn new(context: Arc<Context>, deleted: Arc<DeletedRequests>) -> Self {
         Self {
@@ -121,7 +125,7 @@ impl PlanExecutor {
             .into_iter()
             .filter_map(|(index, done)| done.is_none().then_some(index))
             .collect();
-        // No pod is requested to leave a node that may still be schedulable, or whose taint may be missing.
+        // Request no eviction for a node whose write failed or was skipped: the node may still be schedulable, or lack its taint.
         let mut is_partial = false;
         let mut due = Vec::new();
         for (index, action) in &plan.requests {
@@ -165,7 +169,7 @@ impl PlanExecutor {
         next.into_iter().chain(again).min()
     }
 
-    /// Runs the write, unless the item is in backoff or the plan's time limit has passed. `None` if the write was skipped or
+    /// Runs the write, unless its target is in backoff or the plan's time limit has passed. `None` if the write was skipped or
     /// failed.
     async fn with_backoff<T>(
         &self,
@@ -197,8 +201,8 @@ impl PlanExecutor {
         }
     }
 
-    /// Applies the action to a node. If another client keeps undoing Drydock's change, it is restored with a growing backoff.
-    /// `None` if the write was skipped or failed.
+    /// Applies the action to a node. If another client keeps undoing Drydock's change, Drydock repeats the change with a growing
+    /// backoff. `None` if the write was skipped or failed.
     async fn cordon_or_release(
         &self,
         observed: &ObservedCluster,
@@ -466,7 +470,7 @@ impl PlanExecutor {
 
     /// Whether the maintenance's finalizer may be removed, because a consistent read shows that it has released all its nodes.
     async fn may_complete(&self, maintenance: &NodeMaintenance) -> Result<bool, Error> {
-        // A maintenance in the stage Idle has changed no node.
+        // Skip the read for a maintenance in the stage Idle, which has changed no node.
         if maintenance.spec.stage == Stage::Idle {
             return Ok(true);
         }
@@ -494,7 +498,7 @@ impl PlanExecutor {
     }
 
     fn publish_events(&self, observed: &ObservedCluster, plan: &Plan) {
-        // `publish_change` publishes the Event `Completed` later, once the finalizer has been removed.
+        // Skip the Event `Completed` here. `publish_change` publishes it later, once the finalizer has been removed.
         let is_told_now = |event: &&MaintenanceEvent| !matches!(event, MaintenanceEvent::Completed { .. });
         for event in plan.events.iter().filter(is_told_now) {
             let (maintenances, content) = content_of(event);
@@ -513,8 +517,8 @@ impl PlanExecutor {
     }
 }
 
-/// Whether the new status bypasses the rate limit, because the stages, `cordonedBefore`, or a condition's status or reason have
-/// changed.
+/// Whether the new status is written at once, bypassing the rate limit on status writes. It is if the stages, `cordonedBefore`,
+/// or a condition's status or reason have changed.
 fn is_urgent(before: Option<&NodeMaintenanceStatus>, after: &NodeMaintenanceStatus) -> bool {
     let Some(before) = before else { return true };
     let conditions = |status: &NodeMaintenanceStatus| -> Vec<(String, String, String)> {

@@ -3,7 +3,7 @@
 
 use super::model::{Maintenance, NodeBinding, NodeFacts};
 
-/// Removes all other nodes from the selection of each bound maintenance, and notes when its node is missing.
+/// Removes all other nodes from the selection of each bound maintenance. Sets the binding to `Missing` if its node is not cached.
 pub(super) fn bind(maintenances: &mut [Maintenance], nodes: &[NodeFacts]) {
     for maintenance in maintenances {
         if maintenance.binding == NodeBinding::Selected && maintenance.nodes.is_empty() {

@@ -42,8 +42,8 @@ impl UnionFind {
     }
 }
 
-/// For each pod group that has or had a member on a node that is being drained: the nodes of its members, and the nodes whose
-/// record names it. `nodes` is sorted by name.
+/// For each `PodGroup` that has or had a member on a node that is being drained: the indexes of its members' nodes, and of the
+/// nodes whose status annotation (`record`) names the group. `nodes` is sorted by name.
 pub(super) fn group_nodes(
     groups: &[PodGroup],
     maintenances: &[Maintenance],
@@ -84,7 +84,7 @@ pub(super) fn components(
         for node in &maintenance.nodes {
             sets.merge(number, *node);
         }
-        // The status may list nodes that the maintenance has changed and no longer selects.
+        // Also link the nodes in the maintenance's status: it may have changed them, and no longer select them.
         let status = &maintenance.status;
         let listed = status.node_statuses.iter().map(|one| &one.node_ref.name);
         for name in listed.chain(&status.cordoned_before) {

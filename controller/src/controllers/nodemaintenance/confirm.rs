@@ -1,6 +1,8 @@
 //! Confirms by consistent reads the cached facts behind a plan's irreversible steps. A watch can lag without failing, and a cache
 //! then shows neither a new pod nor a canceled maintenance. Start at [`Confirmer::check`].
 //!
+//! An *entry* is a step of a maintenance's drain plan. A *round* is one reconciliation of the maintenances.
+//!
 //! | step | what is read |
 //! | --- | --- |
 //! | a node is drained, or goes on to a later entry | its pods, after its cordon was observed; its volumes, if it had any |
@@ -8,7 +10,7 @@
 //! | the condition `Drained` becomes true | the selected nodes |
 //! | a maintenance is completed because its node is gone | that node |
 //!
-//! A step that is not confirmed waits. Nothing is read while a drain only waits for its pods.
+//! A step that is not confirmed is left for a later round. Nothing is read while a drain only waits for its pods to go.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, Mutex};
@@ -44,7 +46,7 @@ const LONGEST_RETRY: Duration = Duration::from_secs(10);
 /// How long a confirmation is kept. In a large drain, one entry of the drain plan can need several rounds of reads.
 const KEPT_FOR: Duration = Duration::from_mins(10);
 
-/// What is read.
+/// What a consistent read checks.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum ReadSubject {
     /// The pods and volumes of the node of this name.
@@ -58,7 +60,7 @@ enum ReadSubject {
 /// The result of the last read of a subject.
 #[derive(Debug, Clone)]
 enum ReadResult {
-    /// The read agreed with the cache. The result stays valid while the plan's `ConfirmationScope` are the same.
+    /// The read agreed with the cache. The result can be reused as long as the node's `ConfirmationScope` is the same.
     Confirmed(ConfirmationScope),
     /// The read failed or contradicted the cache, `failures` times in a row.
     Unconfirmed { cause: String, failures: u32 },
@@ -79,7 +81,7 @@ struct ConfirmationScope {
 pub(super) struct UnconfirmedSteps {
     /// The nodes that may have more pods or volumes than the cache shows, each with the cause.
     nodes: BTreeMap<usize, String>,
-    /// The nodes of maintenances that may have changed.
+    /// The nodes of the maintenances that have changed since they were cached, or could not be read.
     outdated_nodes: HashSet<usize>,
     /// The maintenances whose nodes may differ from the cached ones.
     selections: HashSet<usize>,
@@ -98,8 +100,8 @@ impl UnconfirmedSteps {
         !self.nodes.is_empty()
     }
 
-    /// Removes from the plan the eviction requests of outdated maintenances, and the writes to maintenances whose nodes are
-    /// unconfirmed.
+    /// Removes from the plan the evictions for maintenances that may have changed. Also removes the writes and the Event
+    /// `Drained` of maintenances whose set of nodes is unconfirmed.
     pub(super) fn restrict(&self, state: &ClusterState, plan: &mut Plan) {
         let requests = std::mem::take(&mut plan.requests).into_iter();
         plan.requests = requests
@@ -120,7 +122,7 @@ impl UnconfirmedSteps {
     }
 }
 
-/// If this change of a request can lead to an eviction: the node whose drain causes the eviction.
+/// If this action on a pod's EvictionRequest can lead to an eviction: the node whose drain causes the eviction.
 fn causing_node(state: &ClusterState, plan: &Plan, (pod, action): (usize, RequestAction)) -> Option<usize> {
     let evicts = matches!(action, RequestAction::Create { .. } | RequestAction::Join { .. })
         || (action == RequestAction::Amend && plan.deadlines.contains_key(&pod));
@@ -155,8 +157,8 @@ impl Confirmer {
         };
         self.check_maintenances(observed, plan, &mut unconfirmed).await;
         unconfirmed.selections = self.check_selections(observed, plan, &unconfirmed).await;
-        // A node that only waits for its cordon needs no timer, because the watch reports the cordon. No event says when to
-        // repeat a read.
+        // Set a retry timer if a read has to be repeated, because no watch event says when to do that. A node that only waits for
+        // its cordon needs no timer: the watch reports the cordon.
         let is_cordoned = |index: &usize| {
             observed
                 .state
@@ -197,7 +199,8 @@ impl Confirmer {
                 continue;
             };
             match self.last_result(&ReadSubject::Contents(node.name.clone())) {
-                // Pods can still be scheduled to the node until it is cordoned, so an earlier read would prove nothing.
+                // Do not read a node that is not cordoned yet: pods can still be scheduled to it, so the read would prove
+                // nothing.
                 _ if !node.is_unschedulable => {
                     drop(unconfirmed_by_index.insert(index, "it is not cordoned".to_owned()));
                 }
@@ -211,7 +214,7 @@ impl Confirmer {
         if due.is_empty() {
             return unconfirmed_by_index;
         }
-        // The API cannot select VolumeAttachments by node, so all nodes of a round share one list.
+        // List VolumeAttachments at most once, for all nodes of the round, because the API cannot select them by node.
         let mut listed = None;
         let pods = observed.state.pods.iter().chain(&observed.job_pods);
         let cached: CachedPods<'_> = pods.map(|pod| (pod.uid.as_str(), &pod.labels)).collect();
@@ -270,8 +273,8 @@ impl Confirmer {
         }
     }
 
-    /// Reads each maintenance that the plan advances or evicts for. If it has changed or cannot be read, adds its nodes to
-    /// `unconfirmed`.
+    /// Reads each maintenance for which the plan evicts a pod, or relies on a node's pods being gone. If the maintenance has
+    /// changed or cannot be read, adds its nodes to `unconfirmed`.
     async fn check_maintenances(
         &self,
         observed: &ObservedCluster,
@@ -393,7 +396,8 @@ impl Confirmer {
         Ok(())
     }
 
-    /// Awaits the reads that are due, and returns the indexes that are not confirmed, each with the cause.
+    /// Runs the reads, except those in backoff or past the round's time limit. Returns the indexes that are not confirmed, each
+    /// with the cause.
     async fn read_all<F>(
         &self,
         reads: Vec<(usize, ReadSubject, Option<ConfirmationScope>, F)>,
@@ -428,7 +432,7 @@ impl Confirmer {
         (expiry > self.context.clock.now()).then_some(last)
     }
 
-    /// Stores a failure with its backoff, or a confirmation if it has `scope`. Returns `result` unchanged.
+    /// Stores a failure with its backoff. Stores a success only if `scope` is set. Returns `result` unchanged.
     fn remember(
         &self,
         subject: ReadSubject,
@@ -462,7 +466,7 @@ impl Confirmer {
 /// The labels of the pods that the plan knew, by UID.
 type CachedPods<'a> = HashMap<&'a str, &'a BTreeMap<String, String>>;
 
-/// The `ConfirmationScope` of each node on which the plan relies on the absence of pods.
+/// The `ConfirmationScope` of each node that the plan assumes to have no pods besides the cached ones.
 fn confirmation_scopes(observed: &ObservedCluster, plan: &Plan) -> BTreeMap<usize, ConfirmationScope> {
     let of_node = |(index, assumption): (&usize, &EmptyNodeAssumption)| {
         let scope = ConfirmationScope {

@@ -1,4 +1,5 @@
-//! Collects a burst of changes into one plan. A user's change to a maintenance skips the delay.
+//! Delays the planning of NodeMaintenances briefly, so that a burst of watch events leads to one plan. A user's change to a
+//! maintenance skips the delay.
 
 use std::time::Duration;
 

@@ -1,6 +1,8 @@
-//! Indexes by node that the informers keep up to date: the node's pods, the evictions of pods that may come back to it
-//! (`RecordedEviction`), and which of its pods have an unfinished request from a maintenance. Each change that concerns a node
-//! gives the node a new version, so a round reads only what has changed instead of the whole cluster.
+//! Indexes by node that the informers keep up to date for the planner of NodeMaintenances.
+//!
+//! For each node they have its pods, which of those have an unfinished EvictionRequest ("request") from a maintenance, and the
+//! evictions of pods that may *come back*: their controller can recreate them on the node despite the cordon. Each change that
+//! concerns a node gives the node a new version, so a *round* (one reconciliation) reads only the nodes that have changed.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -31,9 +33,9 @@ struct Indexes {
     pods: HashSet<PodByUid>,
     /// The bound pods that belong to a pod group, by [`group_of`].
     groups: HashMap<String, HashSet<PodByUid>>,
-    /// The bound pods that can finish, and have a do-not-evict annotation or label.
+    /// The bound pods that are *busy*: they can run to completion, and have a do-not-evict annotation or label.
     busy: HashSet<PodByUid>,
-    /// Unfinished requests with the requester of maintenances.
+    /// The unfinished requests that have a maintenance among their requesters.
     active_requests: HashSet<ObjectKey>,
     /// The version that was last given to a node. Every change increments it.
     version: u64,
@@ -46,12 +48,12 @@ struct NodeEntry {
     pods: Vec<Arc<Pod>>,
     /// The evictions of pods that may come back to the node, by the key of their request.
     evictions: HashMap<ObjectKey, RecordedEviction>,
-    /// The UIDs of its pods that have an unfinished request for maintenances.
+    /// The UIDs of its pods that have an unfinished request from a maintenance.
     requested: HashSet<String>,
     version: u64,
 }
 
-/// A pod that is found by its UID.
+/// A pod that hashes and compares by its UID, so that a set can be searched by UID.
 #[derive(Debug)]
 struct PodByUid(Arc<Pod>);
 
@@ -192,7 +194,7 @@ impl ClusterIndex {
         contents.unwrap_or_default()
     }
 
-    /// The nodes with a pod that has an unfinished request for maintenances.
+    /// The nodes with a pod that has an unfinished request from a maintenance.
     #[must_use]
     pub fn nodes_with_requested_pods(&self) -> HashSet<String> {
         let indexes = lock(&self.indexes);
@@ -214,7 +216,7 @@ impl ClusterIndex {
         nodes.map(|(name, _)| name.clone()).collect()
     }
 
-    /// The nodes with a pod that is busy now.
+    /// The nodes with a pod that can run to completion, and whose do-not-evict annotation or label is still in effect at `now`.
     #[must_use]
     pub fn nodes_with_busy_pods(&self, now: Timestamp) -> BTreeSet<String> {
         let indexes = lock(&self.indexes);

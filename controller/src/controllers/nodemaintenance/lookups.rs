@@ -1,5 +1,8 @@
-//! Looks up what the planner has to know about the interceptors of some pods. An interceptor rule or a hook may need the complete
-//! pod from the API, so the lookups run between observing and planning, and their answers are cached for a while.
+//! Looks up what the planner of NodeMaintenances has to know about the interceptors of some pods.
+//!
+//! Matching an EvictionInterceptor ("rule") or an EvictionHook ("hook") may need the full pod from kube-apiserver, and the
+//! planner is pure. So the lookups run between observing and planning in each *round* (one reconciliation), and their answers are
+//! cached for a while. An *application's interceptor* is any that is not built into Drydock.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -36,15 +39,17 @@ const TIME_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Question {
-    /// Whether a pod that a `Block` option would keep from being evicted has an application's interceptor.
+    /// Whether the pod has an application's interceptor. Asked if a maintenance option set to `Block` would otherwise forbid the
+    /// eviction.
     ApplicationInterceptor,
-    /// Whether a pod whose request was canceled has more interceptors than a request can have.
+    /// Whether the pod has more interceptors than an EvictionRequest can list. Asked if its requests keep being canceled.
     TooManyInterceptors,
-    /// Whether a hook decides how long a busy pod stays.
+    /// Whether a hook with `spec.wait` applies to the pod. Asked for a pod with a do-not-evict annotation, because the hook then
+    /// decides how long to wait, instead of the maintenance.
     WaitHook,
 }
 
-/// A question about the pod at this index of the state.
+/// A question about one pod. `index` is the pod's position in `ClusterState::pods`.
 #[derive(Debug, Clone)]
 struct Query {
     question: Question,
@@ -65,7 +70,7 @@ struct Answer {
     is_yes: bool,
 }
 
-/// The lookups.
+/// Runs the lookups, and caches their answers.
 #[derive(Debug)]
 pub(super) struct InterceptorLookups {
     context: Arc<Context>,
@@ -129,7 +134,7 @@ impl InterceptorLookups {
         let mut queries = Vec::new();
         for (index, pod) in state.pods.iter().enumerate() {
             let of_node = by_node.get(&pod.node).into_iter().flatten().copied();
-            // A member of a pod group may be evicted by the drain of any node.
+            // For a member of a `PodGroup`, consider every drain: the drain of another member's node may evict it.
             let drains = of_node.chain(pod.group.iter().flat_map(|_| draining()));
             for question in [
                 Question::ApplicationInterceptor,

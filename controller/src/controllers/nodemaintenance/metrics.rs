@@ -11,7 +11,7 @@ use crate::cache::node_state;
 use crate::cache::stores::Stores;
 use crate::runtime::metrics::{Counts, Label, MetricSet, registered};
 
-/// The counters. Get them with `Metrics::of`.
+/// The counters of the nodemaintenance controller. Get them with `Metrics::of`.
 #[derive(Debug)]
 pub struct MaintenanceMetrics {
     requests: Counter,
@@ -38,18 +38,19 @@ impl MetricSet for MaintenanceMetrics {
 }
 
 impl MaintenanceMetrics {
-    /// Counts an eviction request created or joined for a maintenance.
+    /// Counts an EvictionRequest that a maintenance has created, or has added itself to as a requester.
     pub fn count_request(&self) {
         self.requests.inc();
     }
 
-    /// Counts something that was lost and restored: `finalizer` of a maintenance, or `record` of a node.
+    /// Counts a repair. `what` is `finalizer` for a maintenance's lost finalizer, or `record` for a node's lost status
+    /// annotation.
     pub fn count_repair(&self, what: &'static str) {
         self.repairs.get_or_create(&[("what", what.to_owned())]).inc();
     }
 }
 
-/// Counts objects, at each scrape.
+/// Computes the gauges of maintenances and their nodes from the caches, at each scrape.
 pub(super) fn counts(stores: &Stores) -> Vec<Counts> {
     let mut maintenances = Counts::new(
         "nodemaintenance_controller_maintenances",

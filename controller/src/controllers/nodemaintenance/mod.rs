@@ -1,6 +1,9 @@
-//! The nodemaintenance controller: the handlers that queue a reconciliation, and the reconciliation itself. It observes, plans,
-//! confirms and acts on all maintenances that have changed, together with the maintenances that they depend on. Start at
+//! The controller of NodeMaintenances: the handlers that queue a reconciliation, and the reconciliation itself. Start at
 //! [`Controller::reconcile`]; the rules are in [`mod@plan`].
+//!
+//! One reconciliation, a *round*, handles all maintenances that have changed, together with those that they depend on. It
+//! observes the caches, computes a plan, confirms the plan's irreversible steps by consistent reads, and executes the plan. A
+//! *request* is an EvictionRequest.
 
 pub mod act;
 mod binding;
@@ -63,7 +66,8 @@ use observe::{Observation, ObservedCluster, Observer};
 use own_pods::inventory::{self, OwnPodLookup};
 use plan::plan;
 
-/// How often to retry an unavailable drydock-apiserver while a node waits to be cordoned again.
+/// How often to check whether drydock-apiserver is back, while a plan that would undo another client's change to a node waits for
+/// it.
 const SERVER_RETRY: Duration = Duration::from_secs(2);
 
 /// The nodemaintenance controller.
@@ -88,7 +92,8 @@ impl Controller {
         self.debounce.wait().await;
         let own = self.own_pods.read().await;
         let begun = self.context.clock.now();
-        // The volumes of Drydock's own pods and the controller's permissions are not watched, so poll them during a drain.
+        // Schedule another round during a drain, to read Drydock's own pods again. Their volumes and the controller's permissions
+        // are not watched.
         let has_own_pods = !own.pods.is_empty() || own.failure.is_some() || own.is_incomplete;
         let is_draining = self
             .context
@@ -130,7 +135,8 @@ impl Controller {
             |observation: Observation| compute(move || (plan(&observation.cluster.state, now), observation));
         let (mut plan, mut observation) = planned(observation).await?;
         let unconfirmed = self.confirmer.check(&observation.cluster, &plan).await;
-        // Flagging a node as unconfirmed only keeps it from advancing, so the second plan has no step that the first plan lacked.
+        // Plan again with the unconfirmed nodes flagged. The second plan needs no new reads: the flag only keeps a node from
+        // advancing, so that plan has no step that the first plan lacked.
         if unconfirmed.flag_nodes(&mut observation.cluster.state) {
             (plan, observation) = planned(observation).await?;
         }
@@ -252,8 +258,10 @@ async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
     }
 }
 
-/// The reason of the maintenance that drains the pod's node; `None` unless the drain has reached the pod. This must agree with
-/// the planner, because every pod that a drain waits for must also be evicted.
+/// The `spec.reason` of the maintenance that drains the pod's node, or its name if the reason is empty. `None` unless the drain
+/// plan has reached the pod.
+///
+/// This must agree with the planner, because every pod that a drain waits for must also be evicted.
 #[must_use]
 pub fn drain_reason(stores: &Stores, pod: &Pod) -> Option<String> {
     let node = stores.node_of(pod)?;

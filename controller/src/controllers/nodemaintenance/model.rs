@@ -1,4 +1,9 @@
-//! Input and output of the planner: the state of all maintenances, nodes, pods and requests, and the plan for them.
+//! The input and output of the planner of NodeMaintenances: the state of all maintenances, nodes, pods and EvictionRequests
+//! ("requests"), and the plan for them.
+//!
+//! A node's *record* is the annotation that stores the state of its maintenances. An *entry* is a step of a drain plan. The
+//! *maintenance requester* is the one item in a request's `spec.requesters` that all maintenances share. The *drain taint* keeps
+//! DaemonSet pods off a node. The *node agent* is Drydock's optional DaemonSet, which can stop static pods.
 
 mod event;
 
@@ -37,7 +42,7 @@ pub struct Maintenance {
     pub name: String,
     /// Its UID.
     pub uid: String,
-    /// When it was created. Older maintenances come first.
+    /// When it was created. The planner orders maintenances by age.
     pub created: Timestamp,
     /// Its generation.
     pub generation: Option<i64>,
@@ -45,7 +50,7 @@ pub struct Maintenance {
     pub stage: Stage,
     /// Whether it is being deleted.
     pub is_deleting: bool,
-    /// Whether it has the completion finalizer.
+    /// Whether it has the finalizer that delays its deletion until its nodes are returned to service.
     pub has_finalizer: bool,
     /// Its drain plan and its options.
     pub rules: Arc<DrainRules>,
@@ -55,7 +60,8 @@ pub struct Maintenance {
     pub status: NodeMaintenanceStatus,
     /// Whether it was restored from a backup, and no user has confirmed yet that it should continue.
     pub is_restored: bool,
-    /// The nodes that its selector matches and that it leaves alone, by name. They are not in `nodes`.
+    /// By node name: the nodes that its selector matches but that it must not change, each with the reason. They are not in
+    /// `nodes`.
     pub skipped_nodes: BTreeMap<String, SkippedNodeReason>,
     /// Whether it is restricted to one Node object.
     pub binding: NodeBinding,
@@ -69,7 +75,7 @@ pub enum NodeBinding {
     Unbound,
     /// It is bound to the node with this UID.
     Node(String),
-    /// It belongs to a rollout that has not recorded the UID, so it is bound to whichever node it selects.
+    /// It was created by a NodeRollout that has not recorded the node's UID, so it is bound to whichever node it selects.
     Selected,
     /// It is bound to a node that the cache does not have.
     Missing,
@@ -159,7 +165,8 @@ impl Maintenance {
         self.status.cordoned_before.iter().map(String::as_str).collect()
     }
 
-    /// Whether an uncordon of its node completes it.
+    /// Whether the maintenance completes when somebody uncordons its node. This needs `spec.completeOnUncordon`, and exactly one
+    /// node.
     pub(super) fn completes_on_uncordon(&self) -> bool {
         self.rules.spec.complete_on_uncordon == Some(true) && self.nodes.len() == 1
     }
@@ -187,7 +194,7 @@ pub struct NodeFacts {
     pub is_unschedulable: bool,
     /// Whether it has the drain taint.
     pub is_tainted: bool,
-    /// What maintenances have stored in its status annotation, or what was recovered from their status.
+    /// The node's record: parsed from its annotation, or rebuilt from the maintenances' status if the annotation was lost.
     pub record: Option<NodeRecord>,
     /// Where `record` comes from.
     pub record_source: RecordSource,
@@ -214,9 +221,9 @@ pub enum LoadBalancing {
     /// The node is eligible for traffic.
     #[default]
     Target,
-    /// It has no exclusion label, but is not ready or is being deleted.
+    /// The node has no label that excludes it from load balancers, but is not ready or is being deleted.
     Ineligible,
-    /// It has the exclusion label of a maintenance.
+    /// A maintenance has set the label that excludes the node from load balancers.
     Excluded,
     /// Another client has set the exclusion label, so maintenances leave the label alone.
     LabeledByOthers,
@@ -239,7 +246,8 @@ pub enum RecordSource {
 pub struct PodFacts {
     /// Its node: an index into [`ClusterState::nodes`].
     pub node: usize,
-    /// The `deletionTimestamp` of its namespace. Such a pod is deleted with the namespace, so no eviction request is created.
+    /// The `deletionTimestamp` of its namespace. If set, the pod will be deleted with the namespace, so no request is created for
+    /// it.
     pub namespace_deleted: Option<Timestamp>,
     /// The properties that depend only on the pod itself.
     pub pod: CowArc<PodProperties>,
@@ -281,13 +289,14 @@ pub struct PodProperties {
     pub created: Option<Timestamp>,
     /// The controller that owns it.
     pub controller: Option<PodController>,
-    /// Whether its DaemonSet would recreate it despite the drain taint. Such a pod is evicted only with the scheduling gate.
+    /// Whether its DaemonSet would recreate it despite the drain taint. Such a pod is evicted only if Drydock's scheduling gate
+    /// keeps its replacement off the node.
     pub is_tolerant_daemon_set_pod: bool,
     /// Whether it has opted in to the scheduling gate for DaemonSet pods.
     pub has_opted_in: bool,
     /// Why its controller can recreate it on the same node despite the cordon.
     pub comes_back: Option<CordonBypass>,
-    /// The Deployment behind its controller.
+    /// The name of its Deployment, if its controller is a Deployment's ReplicaSet.
     pub deployment: Option<String>,
     /// Its `deletionTimestamp`.
     pub deleted: Option<Timestamp>,
@@ -295,13 +304,16 @@ pub struct PodProperties {
     pub has_empty_dir: bool,
     /// Whether it has a persistent volume.
     pub has_pvcs: bool,
-    /// Whether it has an application's interceptor. Set only for pods that a `Block` option would otherwise keep.
+    /// Whether it has an interceptor that is not built into Drydock. Looked up only if a maintenance option set to `Block` would
+    /// otherwise forbid its eviction.
     pub has_application_interceptor: bool,
-    /// Whether it has more interceptors than a request can have. Set only for pods whose request was canceled again.
+    /// Whether it has more interceptors than a request can list. Looked up only if its request was canceled, and had already
+    /// replaced an earlier one.
     pub has_too_many_interceptors: bool,
     /// Its `PodGroup`, as `NAMESPACE/NAME`.
     pub group: Option<String>,
-    /// Its do-not-evict annotation or label, if the pod can finish, is still at work, and has no `wait` hook.
+    /// Its do-not-evict annotation or label, if the pod can run to completion and is running or starting. `None` if an
+    /// EvictionHook with `spec.wait` applies to it instead.
     pub busy: Option<DoNotEvict>,
 }
 
@@ -317,7 +329,7 @@ pub struct PodController {
 }
 
 impl PodProperties {
-    /// What the rules of a maintenance read.
+    /// The properties of the pod from which a maintenance's drain plan and options decide how to treat it.
     #[must_use]
     pub fn profile(&self) -> PodProfile<'_> {
         PodProfile {
@@ -358,11 +370,13 @@ pub struct RequestFacts {
     pub replaced: u32,
     /// Set while the request is being deleted, but finalizers still block the deletion.
     pub deletion: Option<BlockedDeletion>,
-    /// The name in its target, if that is not the name of the pod with the target's UID.
+    /// The pod name in the request's `spec.target`, if it is wrong: the pod with the target's UID has another name.
     pub other_pod: Option<String>,
-    /// Whether the request has no node agent among its interceptors, or has already moved on to the final eviction.
+    /// Whether the node agent will not be activated for this request: it is not among the interceptors, or the request has
+    /// already moved on to the final eviction.
     pub has_missed_agent: bool,
-    /// The grace period and deadlines of the maintenance requester, or of the first requester if no maintenance has joined.
+    /// The grace period and deadlines of the maintenance requester, or of the first requester if there is no maintenance
+    /// requester.
     pub deadlines: RequesterDeadlines,
 }
 
@@ -420,15 +434,16 @@ pub enum RequestState {
 /// The input of the planner.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterState {
-    /// Maintenances, in any order, with all that they depend on.
+    /// The maintenances to plan, in any order. The other fields have everything that these maintenances depend on.
     pub maintenances: Vec<Maintenance>,
     /// Nodes.
     pub nodes: Vec<NodeFacts>,
     /// The pods of these nodes.
     pub pods: Vec<PodFacts>,
-    /// Requests by the UID of their pod; there may be some of other pods.
+    /// Requests by the UID of their pod. The map may include requests for pods that are not in `pods`.
     pub requests: CowArc<HashMap<String, CowArc<RequestFacts>>>,
-    /// The evictions of pods that may come back to these nodes, as their requests record them.
+    /// The evictions of pods that their controller may recreate on these nodes despite the cordon, as the pods' requests record
+    /// them.
     pub evictions: Vec<RecordedEviction>,
     /// Why requests could not be written, by the UID of their pod.
     pub refused: HashMap<String, RequestObstacle>,
@@ -439,7 +454,7 @@ pub struct ClusterState {
     /// The pod groups that the drains affect and that can only be disrupted as a whole. A value is `Some` if the group's
     /// disruption mode is unknown, and says why. All members that are bound to a node are in `pods`.
     pub atomic_groups: BTreeMap<String, Option<String>>,
-    /// Why it is not known which volumes are attached.
+    /// Why the attached volumes are unknown; `None` if they are known.
     pub volumes_unknown: Option<String>,
     /// How many nodes of the whole cluster are a [`LoadBalancing::Target`].
     pub load_balancer_targets: usize,
@@ -476,7 +491,8 @@ impl ClusterState {
 pub enum RequestAction {
     /// Create it.
     Create {
-        /// Set if the pod's controller may recreate it on the node. True if the pod existed before the node's drain began.
+        /// `Some` if the pod's controller may recreate it on the node. The request then gets an annotation with that node and
+        /// controller. The value is true if the pod existed before the node's drain began.
         origin: Option<bool>,
     },
     /// Add the maintenance requester to a request that another requester created.
@@ -489,8 +505,8 @@ pub enum RequestAction {
         /// How many requests the new one will have replaced.
         count: u32,
     },
-    /// Change the grace period and deadlines of the maintenance requester, or of the first requester if no maintenance has
-    /// joined.
+    /// Change the grace period and deadlines of the maintenance requester, or of the first requester if there is no maintenance
+    /// requester.
     Amend,
     /// Remove the maintenance requester.
     Withdraw,
@@ -526,13 +542,13 @@ pub struct EmptyNodeAssumption {
 /// The output of the planner, in the order of execution. Numbers are indexes into the lists of [`ClusterState`].
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Plan {
-    /// What has to be confirmed before anything is executed, by node.
+    /// By node: the assumptions that a consistent read must confirm before the plan is executed.
     pub assumed_empty: BTreeMap<usize, EmptyNodeAssumption>,
     /// Changes of nodes.
     pub nodes: Vec<(usize, NodeAction)>,
     /// Changes of the requests of pods.
     pub requests: Vec<(usize, RequestAction)>,
-    /// The grace period and deadlines that those changes write, by pod. Pods with none are left out.
+    /// By pod: the grace period and deadlines that the changes in `requests` write. Pods with none are left out.
     pub deadlines: BTreeMap<usize, RequesterDeadlines>,
     /// For each pod that is evicted only because of its pod group: the node whose drain causes the eviction.
     pub causing_nodes: BTreeMap<usize, usize>,
@@ -540,6 +556,6 @@ pub struct Plan {
     pub maintenances: Vec<(usize, MaintenanceAction)>,
     /// Events to publish.
     pub events: Vec<MaintenanceEvent>,
-    /// When to plan again without a change.
+    /// When to plan again, even if no watched object changes.
     pub next: Option<Timestamp>,
 }

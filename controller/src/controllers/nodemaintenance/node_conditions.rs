@@ -1,5 +1,5 @@
-//! Reports a node's maintenance state, from its status annotation, as node conditions. This has its own queue, so that no drain
-//! waits for it.
+//! Reports a node's maintenance state, from its status annotation, as node conditions. These writes have their own work queue, so
+//! that no drain waits for them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +26,8 @@ use crate::runtime::work_queue::Outcome;
 
 /// How many nodes are written at a time.
 const WORKERS: usize = 8;
-/// After this many conflicts the patch is sent without a precondition, so that a node that is written often does not wrongly stay
-/// `Drained`.
+/// After this many conflicts the patch is sent without a precondition. Otherwise a node that other clients write often could keep
+/// an outdated `Drained` condition.
 const MAX_CONFLICTS: usize = 3;
 /// How long to wait after a conflict, for the watch to deliver the newer node.
 const CONFLICT_DELAY: Duration = Duration::from_millis(100);
@@ -91,7 +91,7 @@ async fn reconcile(context: &Context, name: &str) -> Outcome {
     Outcome::Retry
 }
 
-/// The strategic merge patch of the node's status; `None` when no condition of Drydock changes.
+/// The strategic merge patch that updates the node's maintenance conditions; `None` if they are up to date.
 fn patch(node: &Node, now: Timestamp) -> Option<Value> {
     let Some(record) = node_state::record(node) else {
         return removal(node);
@@ -114,7 +114,8 @@ fn patch(node: &Node, now: Timestamp) -> Option<Value> {
     let changes: Vec<_> = wanted
         .into_iter()
         .filter(|(type_, is_wanted)| match find(node, type_) {
-            // Take over kubectl's condition even if it is correctly True, so that it is removed when the maintenance ends.
+            // During a drain, overwrite a condition that kubectl wrote even if it is already correctly True. It then counts as
+            // Drydock's, and is removed when the maintenance ends.
             Some(condition) if is_draining && is_kubectls(condition) => *is_wanted || is_true(type_),
             condition => condition.is_none_or(is_ours) && *is_wanted != is_true(type_),
         })

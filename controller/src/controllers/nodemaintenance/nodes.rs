@@ -1,4 +1,5 @@
-//! All nodes with their facts, kept across rounds, so that a round reads only the nodes that have changed.
+//! A sorted list of all nodes, each with the `NodeFacts` that the planner of NodeMaintenances reads. The list is kept between
+//! reconciliations, so that facts are recomputed only for the nodes that have changed.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
-//! Builds the planner's [`ClusterState`] from the cached maintenances, nodes, pods and requests. Maintenances and nodes that
-//! depend on each other form a group ([`components`]). The state has only the groups that have changed since their last plan, or
-//! whose next plan is due. Whatever is computed from an object is cached until the object changes.
+//! Builds the planner's [`ClusterState`] from the cached NodeMaintenances, nodes, pods and EvictionRequests ("requests").
+//!
+//! Maintenances and nodes that depend on each other form a *group* ([`components`]). A *round*, one reconciliation, plans only
+//! the groups whose next plan is due, or whose *fingerprint* has changed: a hash of the versions of everything in the group.
+//! Whatever is computed from an object is cached until the object changes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
@@ -39,7 +41,7 @@ use crate::cache::pod_groups::PodGroups;
 use crate::cache::stores::Stores;
 use crate::runtime::sync::lock;
 
-/// The longest time without a plan of a group: it bounds the harm of a missed change.
+/// The longest time between two plans of a group. It limits the harm of a missed change.
 const RESYNC_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The input of the planner, and the API objects behind it.
@@ -51,7 +53,7 @@ pub struct ObservedCluster {
     pub maintenances: Vec<Arc<NodeMaintenance>>,
     /// The objects of `state.nodes`, by the same indexes.
     pub nodes: Vec<Arc<Node>>,
-    /// The pods of rollouts' Jobs, which `state` leaves out.
+    /// The pods of the Jobs that NodeRollouts run on these nodes. `state` leaves them out, so that the drain does not evict them.
     pub job_pods: Vec<PodFacts>,
 }
 
@@ -79,12 +81,13 @@ pub struct Observer {
     pub(super) gate: Arc<DaemonSetGate>,
 }
 
-/// Whether a webhook adds the scheduling gate to DaemonSet pods. It is set before the controllers start.
+/// Whether our webhook that adds a scheduling gate to DaemonSet pods is on. The gate keeps those pods off a drained node. The
+/// flag is set before the controllers start.
 #[derive(Debug, Default)]
 pub struct DaemonSetGate(AtomicBool);
 
 impl DaemonSetGate {
-    /// Makes drains rely on the gate.
+    /// Records that the webhook is on, so that drains rely on the gate.
     pub fn turn_on(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -113,7 +116,7 @@ struct CachedMaintenance {
     nodes: Vec<usize>,
 }
 
-/// The pods of a node, and the evictions of pods that may come back, at one version of the index.
+/// A node's pods, and the evictions of pods that may be recreated on it despite the cordon, at one version of `ClusterIndex`.
 #[derive(Debug, Default)]
 struct CachedContents {
     version: u64,
@@ -181,7 +184,8 @@ impl Observer {
             .iter()
             .filter(|node| node.load_balancing == LoadBalancing::Target)
             .count();
-        // For a group with nothing to do, it only matters whether none, one or more load balancer targets are left.
+        // Hash the cluster-wide inputs, which are part of every group's fingerprint. Cap the number of load balancer targets at
+        // 2: for a group with nothing to do, it only matters whether none, one or more are left.
         let shared = (&own_decisions, &pod_groups, &volumes_unknown, targets.min(2));
         let shared = BuildHasherDefault::<DefaultHasher>::default().hash_one(shared);
         let requested = self.index.nodes_with_requested_pods();
@@ -196,7 +200,8 @@ impl Observer {
         let mut observation = Observation::default();
         let mut chosen = Component::default();
         for group in groups {
-            // These values depend on objects outside the group, so the fingerprint must include them.
+            // Add the skipped nodes, the bindings and the outdated node metadata to the fingerprint. They depend on objects
+            // outside the group, so the group's own versions do not cover them.
             let withheld: Vec<_> = group
                 .maintenances
                 .iter()
@@ -290,7 +295,8 @@ impl Observer {
         hasher.finish()
     }
 
-    /// Reads the chosen maintenances and nodes, which get new indexes, with their pods and requests.
+    /// Builds the planner's input from the chosen maintenances and nodes, with their pods and requests. The indexes are
+    /// renumbered.
     fn read(
         &self,
         mut chosen: Component,
@@ -503,7 +509,7 @@ fn maintenance(object: &NodeMaintenance, cached: &CachedMaintenance) -> Maintena
     }
 }
 
-/// Whether a maintenance has left anything on the node.
+/// Whether the node still has an annotation, taint or label that a maintenance has written.
 fn has_traces(node: &NodeFacts) -> bool {
     node.record.is_some()
         || node.is_tainted

@@ -1,5 +1,8 @@
-//! Plans what to do with nodes under maintenance: a pure function of all maintenances, nodes, pods and requests. It
-//! plans for all maintenances together, because those that share nodes wait for each other. Start at [`plan`].
+//! The planner: decides what to write for NodeMaintenances, as a pure function of all maintenances, nodes, pods and
+//! EvictionRequests. Start at [`plan`].
+//!
+//! It plans for all maintenances together, because those that share nodes wait for each other. An *entry* is a step of a
+//! maintenance's drain plan.
 //!
 //! Each step returns a value, and reads only the values of earlier steps:
 //!
@@ -46,7 +49,8 @@ use progress::Progress;
 pub(crate) use report::first_names;
 use timer::Timer;
 
-/// Plans what to do. After the plan is executed, the next plan contains nothing to do.
+/// Plans the writes that are due now. One change can take several plans: a new maintenance, for example, gets its finalizer in
+/// one plan, and cordons its nodes in a later one.
 #[must_use]
 pub fn plan(state: &ClusterState, now: Timestamp) -> Plan {
     let (cluster, timer) = (Cluster::new(state), Timer::new(now));

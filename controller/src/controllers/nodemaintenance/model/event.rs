@@ -5,7 +5,8 @@ use drydock_client::nodemaintenance::Stage;
 /// An Event to publish about maintenances.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MaintenanceEvent {
-    /// A maintenance began to drain a node on which another drain is already past this maintenance's current entry.
+    /// A maintenance began to drain a node on which another drain is already past this maintenance's current step of the drain
+    /// plan.
     FastForwarded {
         /// The maintenance.
         maintenance: String,
@@ -75,7 +76,7 @@ pub enum MaintenanceEvent {
         /// The maintenance.
         maintenance: String,
     },
-    /// A maintenance was completed: its nodes are released and its requests withdrawn.
+    /// A maintenance was completed: it has undone its changes to its nodes, and withdrawn its EvictionRequests.
     Completed {
         /// The maintenance.
         maintenance: String,
