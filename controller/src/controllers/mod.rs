@@ -1,4 +1,4 @@
-//! Reconcilers of the served kinds: observe, decide or plan, act.
+//! The controllers of Drydock's API kinds. Each observes the cluster, decides or plans in a pure function, and then acts.
 
 pub mod evictioninterceptor;
 pub mod evictionrequest;
