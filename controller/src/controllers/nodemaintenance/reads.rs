@@ -14,7 +14,7 @@ use super::nodes::is_selected;
 use crate::cache::pod::Pod;
 use crate::runtime::api::{Error, call, for_each_listed};
 
-/// How many nodes are read one by one, instead of listing all.
+/// Up to this many nodes are read by name. For more, the nodes are listed.
 const MAX_SINGLE_READS: usize = 10;
 
 /// Which nodes a read has to return.
@@ -26,7 +26,8 @@ pub(super) enum NodeReadScope {
     EverSelected,
 }
 
-/// Calls `visit` for at least the nodes of `scope`, each with whether the maintenance selects it.
+/// Calls `visit` for each node in `scope`, and possibly for others. Its second argument says whether the maintenance selects the
+/// node.
 pub(super) async fn visit_nodes(
     host: &Client,
     maintenance: &NodeMaintenance,
@@ -36,8 +37,8 @@ pub(super) async fn visit_nodes(
     let selector = maintenance.spec.node_selector.as_ref();
     let matcher = selector.and_then(|selector| NodeMatcher::try_from(selector).ok());
     let selector = selector.filter(|_| matcher.is_some());
-    // The selector cannot change after the stage Idle, so a selector that names its nodes has never selected any other. Read
-    // those by name: a rollout has a maintenance for each node, and must not list the whole cluster each time.
+    // If the selector names its nodes, read only those: a rollout has a maintenance for each node, and must not list the whole
+    // cluster each time. This also covers `EverSelected`, because the selector cannot change after the stage Idle.
     let lists = match selector.and_then(listed_nodes) {
         Some(names) if names.len() <= MAX_SINGLE_READS => {
             let one = |name| ListParams::default().fields(&format!("metadata.name={name}"));
@@ -65,7 +66,7 @@ pub(super) async fn visit_nodes(
     Ok(())
 }
 
-/// The only nodes that a valid selector can select; `None` unless each term names one.
+/// The names of the only nodes that a valid selector can select; `None` unless each of its `nodeSelectorTerms` names a node.
 fn listed_nodes(selector: &NodeSelector) -> Option<BTreeSet<&str>> {
     let terms = selector.node_selector_terms.iter();
     let names = terms.map(|term| {
@@ -85,7 +86,7 @@ fn required_label(selector: &NodeSelector) -> Option<String> {
     (label.values.iter().all(is_plain)).then(|| format!("{} in ({})", label.key, label.values.join(",")))
 }
 
-/// The pods that are bound to the node. Without a limit, kube-apiserver answers from its index by node.
+/// The pods that are bound to the node. The list is not paginated, so that kube-apiserver can answer from its index by node.
 pub(super) async fn pods_on(host: &Client, node: &str) -> Result<Vec<Pod>, Error> {
     let params = ListParams::default().fields(&format!("spec.nodeName={node}"));
     Ok(call(Api::<Pod>::all(host.clone()).list(&params)).await?.items)

@@ -1,4 +1,6 @@
-//! Recovers the record of a node whose status annotation was lost, from the status of the node's maintenances. A pure function.
+//! Rebuilds a node's lost *record* from the status of the node's maintenances. A pure function.
+//!
+//! The record is the node annotation that names the node's maintenances and stores the progress of its drain.
 //!
 //! A maintenance lists a node in its status only after the node has a record, so a listed node without a record has lost it.
 //! Without recovery the drain would start again, and it would be unknown whether the node was schedulable before.
@@ -10,7 +12,7 @@ use crate::cache::node_state::{NodeRecord, RecordedMaintenance};
 use drydock_client::nodemaintenance::{DrainPlanEntry, Stage};
 use drydock_drain::plan::{PlanEntry, PlanPosition, entries};
 
-/// Sets the lost records of all nodes.
+/// Fills in `record` for each node that has lost it.
 pub fn recover_records(state: &mut ClusterState) {
     let lost: HashMap<&str, usize> = state
         .nodes
@@ -47,7 +49,8 @@ pub fn recover_records(state: &mut ClusterState) {
                 .take()
                 .max(last_reached(&maintenance.rules.entries, &status.drain_targets));
             record.is_selective |= maintenance.rules.is_selective();
-            // A node that is schedulable now is either a new node of the same name, or was uncordoned on purpose.
+            // Trust `cordonedBefore` only if the node is still unschedulable. Otherwise it is either a new node of the same name,
+            // or was uncordoned on purpose.
             let is_unschedulable = state.nodes.get(index).is_some_and(|node| node.is_unschedulable);
             record.was_unschedulable |= is_unschedulable && cordoned_before.contains(name);
         }
@@ -75,14 +78,14 @@ fn should_recover(
     if maintenance.is_active() {
         return maintenance.selects(index);
     }
-    // The status of a completing maintenance lists only the nodes whose record was lost.
+    // No selector check is needed here: a completing maintenance keeps only the nodes with a lost record in its status.
     let is_cordoned_by_it = node.is_unschedulable && !cordoned_before.contains(node.name.as_str());
     maintenance.stage == Stage::Complete
         && maintenance.has_started_stage()
         && (node.is_tainted || is_cordoned_by_it)
 }
 
-/// The last entry of a plan that the targets of a node contain.
+/// The last entry of the drain plan that the node's `drainTargets` cover, which shows how far its drain had got.
 fn last_reached(plan: &[PlanEntry], targets: &[DrainPlanEntry]) -> Option<PlanPosition> {
     let targets = entries(targets);
     plan.iter()

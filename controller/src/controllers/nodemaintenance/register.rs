@@ -30,8 +30,8 @@ impl Register for Flags {
 
         let queue = registry.queue("nodemaintenances", |()| false);
         let controller = controller(registry, &queue, self.static_pods);
-        // Plan once at startup: a node's record may name a maintenance that no longer exists, and no watch event would report
-        // that.
+        // Plan once at startup: a node's status annotation may name a maintenance that no longer exists, and no watch event would
+        // report that.
         queue.add(());
         let rescued = registry.shared();
         registry.in_background({
@@ -46,7 +46,7 @@ impl Register for Flags {
     }
 }
 
-/// The controller, with the watches that fill `queue`.
+/// Builds the controller, and adds the watch handlers that fill `queue`.
 pub(super) fn controller(
     registry: &mut Registry,
     queue: &Arc<WorkQueue<()>>,

@@ -1,4 +1,5 @@
-//! A finished request whose pod still exists blocks a drain. The drain replaces such a request a bounded number of times.
+//! The limits on replacing EvictionRequests ("requests"). A finished request whose pod still exists blocks a drain, so the drain
+//! deletes it and creates a new one, a bounded number of times.
 
 use std::time::Duration;
 
@@ -7,7 +8,8 @@ use crate::runtime::backoff::backoff;
 
 /// How many requests are replaced one after the other, for one pod during one drain.
 pub const MAX_REPLACEMENTS: u32 = 5;
-/// For how long a request that is being deleted may wait for finalizers of others before it is reported.
+/// How long a request may be stuck before it is reported as a blocker: either finalizers block its deletion, or it is finished
+/// and its pod still exists.
 pub const LONGEST_DELETION: Duration = Duration::from_mins(1);
 /// The backoff before the second replacement of a request.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);

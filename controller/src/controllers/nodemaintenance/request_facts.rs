@@ -1,4 +1,4 @@
-//! Eviction requests as the planner sees them. Pure functions.
+//! Converts an EvictionRequest ("request") into the facts that the maintenance planner uses. Pure functions.
 
 use drydock_client::evictionrequest::{
     BLOCKED, CANCELED, EVICTED, EvictionRequest, NODE_MAINTENANCE_REQUESTER,
@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use super::model::{BlockedDeletion, RequestFacts, RequestObstacle, RequestState, RequesterDeadlines};
 use super::replacement::REPLACED_ANNOTATION;
 
-/// Whether node maintenances are among the requesters.
+/// Whether `spec.requesters` has the entry that all NodeMaintenances share.
 #[must_use]
 pub fn has_maintenance_requester(request: &EvictionRequest) -> bool {
     request
@@ -20,8 +20,8 @@ pub fn has_maintenance_requester(request: &EvictionRequest) -> bool {
         .any(|requester| requester.name == NODE_MAINTENANCE_REQUESTER)
 }
 
-/// The index of the requester entry that gets a drain's deadlines: the maintenance requester, or else the first requester, for
-/// when the cancellation policy `Forbid` keeps the drain from joining.
+/// The index of the entry in `spec.requesters` that gets a drain's deadlines: the maintenances' own, or else the first. The first
+/// is used when the cancellation policy `Forbid` keeps the drain from adding its own entry.
 #[must_use]
 pub fn entry_for_deadlines(request: &EvictionRequest) -> usize {
     let mut requesters = request.spec.requesters.iter();
@@ -53,7 +53,7 @@ fn obstacle(object: &EvictionRequest) -> Option<RequestObstacle> {
     })
 }
 
-/// The request as the planner sees it. `pod` is the name of the pod whose UID it has.
+/// The request as the planner sees it. `pod` is the name of the pod whose UID is the request's name.
 #[must_use]
 pub fn request_facts(object: &EvictionRequest, pod: &str) -> RequestFacts {
     let conditions = object.status.iter().flat_map(|status| &status.conditions);

@@ -1,4 +1,4 @@
-//! The pods of a rollout's Job, which no drain of its node evicts.
+//! Recognizes the pods of the Job that a NodeRollout runs on a node. Drains of that node do not evict them.
 //!
 //! The rollout's maintenance names the Job in an annotation, before the Job exists. A pod's labels are not trusted, because any
 //! tenant can set them.
@@ -12,11 +12,11 @@ use drydock_client::noderollout::{JOB_ANNOTATION, UID_LABEL};
 use super::model::Maintenance;
 use crate::cache::pod::Pod;
 
-/// The index of the node, and the namespace and name of the Job.
+/// The rollouts' Jobs, each as the index of its node, its namespace and its name.
 pub(super) struct RolloutJobs<'a>(HashSet<(usize, &'a str, &'a str)>);
 
 impl<'a> RolloutJobs<'a> {
-    /// `objects` has the same indexes as `maintenances`.
+    /// `objects[i]` must be the API object of `maintenances[i]`.
     pub(super) fn of(maintenances: &[Maintenance], objects: &'a [Arc<NodeMaintenance>]) -> Self {
         let mut jobs = HashSet::new();
         for (maintenance, object) in maintenances.iter().zip(objects) {

@@ -1,9 +1,12 @@
-//! The selected nodes that a maintenance must leave alone: after a forced release, and after a restore. Pure functions.
+//! Finds the selected nodes that a maintenance must leave alone. Pure functions.
+//!
+//! Those are the nodes that a user has released from the maintenance by force. For a maintenance that was restored from a backup,
+//! they also include the nodes whose *record* (their status annotation) does not name it.
 
 use super::model::{Maintenance, NodeFacts, SkippedNodeReason};
 
-/// Moves such nodes from each maintenance's `nodes` to its `skipped_nodes`, and flags the nodes whose annotation of a forced release
-/// is obsolete. Call it with all maintenances, and before any lost record is recovered.
+/// Moves the nodes to leave alone from each maintenance's `nodes` to its `skipped_nodes`. Also flags the nodes whose annotation
+/// of a forced release is obsolete. Call it with all maintenances, and before any lost record is recovered.
 pub(super) fn skip_nodes(maintenances: &mut [Maintenance], nodes: &mut [NodeFacts]) {
     for maintenance in &mut *maintenances {
         for index in std::mem::take(&mut maintenance.nodes) {

@@ -1,10 +1,9 @@
-//! Pods that come back: their controller creates them again on their node although it is under maintenance, because
-//! they name the node or tolerate every taint.
+//! Tracks pods that their controller recreates on a node under maintenance, because they set `nodeName` or tolerate every taint.
 //!
-//! A *successor* is a pod that was created after the drain of its node began. The eviction request of a successor, or of an
-//! original pod that may get a successor, has an annotation with the pod's node and controller. Recreations are counted from the
-//! requests with this annotation, so the count survives a restart, and other drains cost no additional write. Those requests are
-//! kept for [`KEPT_SECONDS`], whatever the default TTL is, because deleting them would reset the count.
+//! A *successor* is a pod that was created after the drain of its node began. The EvictionRequest ("request") of a successor, or
+//! of an original pod that may get a successor, has an annotation with the pod's node and controller. Recreations are counted
+//! from the requests with this annotation, so the count survives a restart, and other drains cost no additional write. Those
+//! requests are kept for [`KEPT_SECONDS`], whatever the default TTL is, because deleting them would reset the count.
 
 use std::time::Duration;
 
@@ -44,7 +43,7 @@ pub struct Origin {
     /// The Deployment behind the controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deployment: Option<String>,
-    /// Why the cordon does not keep its pods off the node, for people.
+    /// For messages: why the cordon does not keep the controller's pods off the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
 }
@@ -52,13 +51,13 @@ pub struct Origin {
 /// The requested eviction of a successor, or of an original pod that may get one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordedEviction {
-    /// Its node and controller.
+    /// The pod's node and controller.
     pub origin: Origin,
-    /// Its namespace.
+    /// The pod's namespace.
     pub namespace: String,
-    /// When its eviction was requested.
+    /// When the pod's eviction was requested.
     pub requested_at: Timestamp,
-    /// When it ended; `None` while its request is not finished.
+    /// When the pod ended; `None` while its request is not finished.
     pub ended_at: Option<Timestamp>,
 }
 

@@ -20,7 +20,7 @@ use crate::runtime::api::{Error, for_each_listed};
 use crate::runtime::informer::{Change, Store};
 use crate::runtime::sync::lock;
 
-/// For how many nodes `departures` keeps a time. A node that is forgotten costs a list of all attachments.
+/// For how many nodes `departures` keeps a time. For a forgotten node, all attachments of the cluster have to be listed.
 const MAX_DEPARTURES: usize = 10_000;
 
 /// The names of the attached volumes, by node and attachment.
@@ -61,7 +61,7 @@ impl Attachments {
 /// the alternative is to list those of the whole cluster for each drained node.
 ///
 /// A watch delivers changes in order. Once it shows a detach that began after the node's last pod with a PVC began to terminate,
-/// it has shown all attachments of the node's pods. The detach of that pod's own volume is such a proof.
+/// it has shown all attachments of the node's pods. The detach of that pod's own volume is enough.
 #[derive(Debug, Default)]
 struct AttachmentWatchProgress {
     /// The latest `deletionTimestamp` of an attachment that the watch has delivered.
@@ -86,7 +86,7 @@ impl AttachmentWatchProgress {
     }
 
     fn has_caught_up(&self, node: &str) -> bool {
-        // Stored times are whole seconds.
+        // Compare whole seconds, because a `deletionTimestamp` has no finer resolution.
         let times = self.last_detach.zip(self.departures.get(node));
         times.is_some_and(|(detach, departure)| detach.as_second() >= departure.as_second())
     }
@@ -102,7 +102,7 @@ pub(super) struct VolumeCache {
 }
 
 impl VolumeCache {
-    /// Watches both kinds. `changed` gets the node of each attachment that changes.
+    /// Starts watching `VolumeAttachment`s and PVCs. `changed` is called with the node's name whenever an attachment changes.
     pub(super) fn watch(
         registry: &mut Registry,
         changed: impl Fn(&str) + Send + Sync + 'static,

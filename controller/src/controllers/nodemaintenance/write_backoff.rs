@@ -1,5 +1,8 @@
-//! Backoff and rate limits for writes. An item whose write failed, or was undone by another client, gets its own exponential
-//! backoff. A status with only new counts or messages is written at most once a second. Losing this state changes no decision.
+//! Backoff and rate limits for the maintenance controller's writes. Losing this state changes no decision.
+//!
+//! An *item* is a `WriteTarget`. An item whose write failed gets its own exponential backoff. So does a *repair*: a write that
+//! restores our change to a node after another client undid it. A status with only new counts or messages is written at most once
+//! a second.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -25,7 +28,7 @@ pub enum WriteTarget {
     Node(String),
     /// The repair of the node of this name, after another client undid Drydock's change.
     Repair(String),
-    /// The request of the pod with this UID.
+    /// The EvictionRequest of the pod with this UID.
     Request(String),
     /// The maintenance of this name.
     Maintenance(String),
@@ -52,7 +55,7 @@ pub struct WriteBackoff {
 }
 
 impl WriteBackoff {
-    /// Begins a round, and drops expired entries.
+    /// Call at the start of each reconcile. Drops the expired entries.
     pub fn begin(&mut self, now: Timestamp) {
         let oldest = now.checked_sub(FORGOTTEN_AFTER).unwrap_or(Timestamp::MIN);
         self.waiting.retain(|_, waiting| waiting.until > oldest);
@@ -110,7 +113,7 @@ impl WriteBackoff {
         due.is_none()
     }
 
-    /// The status was written.
+    /// Records that the maintenance's status was written, which starts its rate limit.
     pub fn wrote_status(&mut self, maintenance: &str, now: Timestamp) {
         self.statuses.insert(maintenance.to_owned(), now);
     }

@@ -1,5 +1,7 @@
-//! Plans the changes to pods' EvictionRequests. A finished request whose pod still exists blocks a new request, so it is
-//! replaced.
+//! Plans the changes that drains make to their pods' EvictionRequests ("requests").
+//!
+//! All maintenances share one entry in a request's `spec.requesters`, which carries the drain's deadlines. A pod is *targeted*
+//! once the drain plan has reached it. A finished request whose pod still exists blocks a new request, so it is replaced.
 
 use drydock_client::nodemaintenance::PodType;
 use jiff::Timestamp;
@@ -21,13 +23,13 @@ use crate::controllers::nodemaintenance::replacement::{
 /// What to do with the request of a targeted pod.
 enum Decision {
     Write(RequestAction),
-    /// Write these deadlines and this grace period into another requester's entry.
+    /// Write these deadlines and this grace period into another requester's entry, because the drain may not add its own.
     Escalate(RequesterDeadlines),
     /// Do nothing until this time, or until something changes.
     Wait(Option<Timestamp>),
 }
 
-/// The change to the pod's request, with the grace period and deadlines that it writes.
+/// The change to make to the pod's request, if any, with the grace period and deadlines to write.
 pub(super) fn plan<'a>(
     progress: &Progress<'a>,
     cordon_owners: &ByNode<CordonOwners>,
@@ -75,9 +77,9 @@ pub(super) fn plan<'a>(
     }
 }
 
-/// Withdraws a request that no drain needs any more.
+/// Withdraws the maintenances from a request that no drain needs any more.
 fn plan_untargeted(owners: &CordonOwners, pod: Pod<'_>) -> Option<RequestAction> {
-    // A maintenance that is about to become active still wants the eviction. A maintenance that has vanished does not.
+    // Keep the request for a maintenance that is about to become active, but not for one that has vanished without completing.
     let is_kept = owners.kept.len() > owners.vanished.len();
     let request = pod
         .request
@@ -85,11 +87,12 @@ fn plan_untargeted(owners: &CordonOwners, pod: Pod<'_>) -> Option<RequestAction>
     if !request.is_cancellation_forbidden && request.deletion.is_none() {
         return Some(RequestAction::Withdraw);
     }
-    // The requester cannot be removed, but its deadlines must not outlive the drain, so clear them.
+    // The maintenances' requester entry cannot be removed now. Clear its deadlines instead, so that they do not outlive the
+    // drain.
     (request.deadlines != RequesterDeadlines::default()).then_some(RequestAction::Amend)
 }
 
-/// `Some` if the pod's controller may recreate it on the node, with whether the pod existed before the drain began.
+/// `Some` if the pod's controller may recreate it on this node. The value says whether the pod existed before the drain began.
 fn origin(node: &Node<'_>, pod: Pod<'_>) -> Option<bool> {
     let is_successor = node.is_successor(pod);
     (is_successor || pod.comes_back.is_some()).then_some(!is_successor)
@@ -116,7 +119,7 @@ fn decide<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Tim
         }),
         RequestState::Canceled => replace(node, pod, request, timer),
         RequestState::Evicted => {
-            // The deletion of the pod may not have been delivered yet.
+            // Wait before replacing the request, because the watch may not have delivered the pod's deletion yet.
             match request
                 .ended
                 .and_then(|ended| ended.checked_add(LONGEST_DELETION).ok())
@@ -128,9 +131,10 @@ fn decide<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Tim
     }
 }
 
-/// The cancellation policy `Forbid` keeps a drain from joining a request, but must not defeat the drain's escalation. So each
-/// deadline is written into another requester's entry. That happens only once the deadline is due, because it is never removed
-/// from there.
+/// Applies the drain's deadlines to a request that the drain may not join, because its cancellation policy is `Forbid`.
+///
+/// That policy must not defeat the deadlines, so they are written into another requester's entry. Each is written only once it is
+/// due, because nothing removes it from that entry again.
 fn escalate_without_joining(
     ours: RequesterDeadlines,
     theirs: RequesterDeadlines,
@@ -161,7 +165,7 @@ fn escalate_without_joining(
 /// Replaces a finished request whose pod still exists, after a backoff that grows with each replacement.
 fn replace<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Timer) -> Decision {
     let ended = request.ended.unwrap_or(request.created);
-    // Replacements of earlier drains do not count.
+    // Restart the count if the request ended before this drain began: replacements in earlier drains do not count.
     let count = match node.drain_start {
         Some(start) if ended < start => 0,
         _ => request.replaced,
@@ -173,8 +177,8 @@ fn replace<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Ti
     let pause = if has_missed_deadline(node, pod, request, timer) {
         replacement_backoff(count.min(1))
     } else if count >= MAX_REPLACEMENTS || (count > 0 && pod.has_too_many_interceptors) {
-        // With too many interceptors, the next request would be canceled too. Save the remaining replacements until some
-        // interceptors are removed.
+        // Stop replacing. If the pod has too many interceptors, the next request would be canceled too, so the remaining
+        // replacements are saved until some interceptors are removed.
         return Decision::Wait(None);
     } else {
         replacement_backoff(count)

@@ -1,9 +1,9 @@
-//! Controllers that recreate their pods on a node that is being drained. Such a pod is a
+//! Finds the workload controllers that recreate their pods on a node that is being drained. A recreated pod is called a
 //! [`successor`](crate::controllers::nodemaintenance::successor).
 //!
-//! After a controller has recreated its pod several times, its successors are evicted with a growing backoff, and count against
-//! `Drained` meanwhile. After a successor has ended, the node does not count as drained for a short time, because another may
-//! follow.
+//! After a controller has recreated its pod several times, its successors are evicted with a growing backoff, and keep the
+//! `Drained` condition false meanwhile. After a successor has ended, the node does not count as drained for a short time, because
+//! another may follow.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -18,11 +18,12 @@ use crate::controllers::nodemaintenance::successor::{
 /// The successors of one controller on one node.
 #[derive(Debug, Clone)]
 pub(super) struct ReturningController<'a> {
-    /// The most recently requested eviction, which has the names for messages.
+    /// The controller's most recently requested eviction. Messages take the controller's kind and name from it.
     pub(super) last: &'a RecordedEviction,
     /// When an evicted pod of the controller last ended.
     ended_at: Option<Timestamp>,
-    /// When the backoff begins: the latest end of a pod, or the latest request for a pod that has not ended.
+    /// When the backoff begins: the latest time at which one of the controller's pods ended or, if a pod has not ended yet, its
+    /// eviction was requested.
     last_at: Timestamp,
     /// For how many successors an eviction was requested. This includes pods that have not ended: a controller creates the next
     /// pod as soon as a pod is terminating, and termination may take long.
@@ -46,16 +47,16 @@ impl ReturningController<'_> {
         self.ended_at?.checked_add(SETTLING_TIME).ok()
     }
 
-    /// Until when no successor's eviction is requested.
+    /// The end of the backoff. Before it, the drain does not request the eviction of another successor.
     pub(super) fn backoff_end(&self) -> Option<Timestamp> {
         self.last_at.checked_add(eviction_backoff(self.recreations)).ok()
     }
 }
 
-/// The controllers that come back to one node, by UID.
+/// The controllers that recreate pods on one node, by the controller's UID.
 pub(super) type ReturningByController<'a> = BTreeMap<&'a str, ReturningController<'a>>;
 
-/// Until when the pod's eviction is not requested, if it is a successor.
+/// The end of the backoff that delays the pod's eviction; `None` if the pod is not a successor.
 pub(super) fn backoff_end(
     node: &Node<'_>,
     returning: &ReturningByController<'_>,
@@ -65,7 +66,7 @@ pub(super) fn backoff_end(
     returning.get(controller.uid.as_str())?.backoff_end()
 }
 
-/// The controllers that have come back since the drain of each node began.
+/// For each node, the controllers that have recreated a pod there since its drain began, or may do so.
 pub(super) fn find<'a>(cluster: &Cluster<'a>, now: Timestamp) -> ByNode<ReturningByController<'a>> {
     let mut returning = cluster.nodes.map(|_| ReturningByController::new());
     if cluster.state.evictions.is_empty() {

@@ -1,4 +1,6 @@
-//! The status of a maintenance at each stage.
+//! Computes the status of a NodeMaintenance at each stage.
+//!
+//! A node's *record* is the annotation that names the node's maintenances and says whether the node was schedulable before them.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -17,7 +19,7 @@ use super::report;
 use crate::controllers::nodemaintenance::model::RecordSource;
 use crate::runtime::conditions::{set_condition, whole_seconds};
 
-/// How many bytes of a status may be node statuses. It keeps objects well below the size limit of the server.
+/// The most bytes that `status.nodeStatuses` may take. It keeps a NodeMaintenance well below drydock-apiserver's size limit.
 const MAX_NODE_STATUS_BYTES: usize = 600 * 1024;
 
 pub(super) fn of_cordon(
@@ -96,8 +98,8 @@ pub(super) fn of_completion(
     status
 }
 
-/// The nodes whose record was lost, and that may still have to be released. They stay in the status of a completing maintenance,
-/// so that their record can be recovered.
+/// The nodes whose record was lost, and that may still have to be uncordoned or untainted. They stay in the status of a
+/// completing maintenance, so that their record can be recovered.
 fn lost_nodes<'a>(cluster: &'a Cluster<'_>, maintenance: &Maintenance<'_>) -> HashSet<&'a str> {
     let before = maintenance.cordoned_before();
     cluster
@@ -126,8 +128,8 @@ fn cordoned_before(
     names.into_iter().take(MAX_CORDONED_BEFORE).cloned().collect()
 }
 
-/// The statuses of as many nodes as fit: first nodes with targeted pods, then nodes that wait, then drained nodes. Only nodes
-/// with a record are listed, so that recovery can conclude that a listed node without a record has lost it.
+/// The statuses of as many nodes as fit: first nodes with pods to evict now, then nodes that wait, then drained nodes. Only nodes
+/// with a record are listed, so that the `recovery` module can conclude that a listed node without a record has lost it.
 fn node_statuses(progress: &Progress<'_>, maintenance: &Maintenance<'_>) -> Vec<NodeStatus> {
     fn order<'a>(one: &NodeProgress<'a>) -> (bool, bool, &'a str) {
         (one.is_drained(), !one.has_targets(), &one.node.facts.name)

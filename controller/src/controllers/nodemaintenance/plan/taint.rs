@@ -1,10 +1,11 @@
-//! When a node has the drain taint.
+//! Decides when a node gets the drain taint, which keeps DaemonSets from recreating their evicted pods there.
 //!
 //! The taint keeps the pods of all DaemonSets off the node, including those that a `podSelector` leaves out. So a drain with a
 //! `podSelector` sets the taint only to evict a DaemonSet pod, and removes it while the pod of a DaemonSet that should stay is
 //! missing.
 //!
-//! With the scheduling gate, the taint waits until the last DaemonSet step has passed.
+//! If the drain uses the scheduling gate, which our webhook adds to new DaemonSet pods, the taint normally waits until after the
+//! drain plan's last DaemonSet step.
 
 use std::collections::BTreeMap;
 
@@ -18,11 +19,11 @@ use super::entries::NodeProgress;
 use super::timer::Timer;
 use crate::runtime::conditions::whole_seconds;
 
-/// How long the taint stays off a ready node while a DaemonSet's pod is missing. The wait is limited because the DaemonSet may
-/// have been deleted.
+/// How long the taint stays off a ready node, so that a DaemonSet that should stay can recreate its missing pod. The wait is
+/// limited because the DaemonSet may have been deleted.
 const RECREATION_SECONDS: i32 = 60;
 
-/// How often a DaemonSet's pod may come back without the gate before the drain falls back on the taint.
+/// How often a DaemonSet's pod may be recreated without the scheduling gate before the drain falls back on the taint.
 const MAX_UNGATED_RECREATIONS: u32 = 2;
 
 /// The decision for one node.
@@ -30,11 +31,12 @@ const MAX_UNGATED_RECREATIONS: u32 = 2;
 pub(super) struct TaintDecision {
     /// Whether the node should have the taint. DaemonSet pods are evicted only with the taint or the scheduling gate.
     pub(super) is_wanted: bool,
-    /// For the node's record: the UIDs of the DaemonSets that should stay, each with the time since which its pod is missing.
+    /// To store in the node's status annotation: the UIDs of the DaemonSets that should stay, each with the time since which its
+    /// pod is missing.
     pub(super) spared: Option<BTreeMap<String, Option<Time>>>,
 }
 
-/// Whether the entry is that of the DaemonSet step or a later one.
+/// Whether this position in a drain plan is at the DaemonSet steps or later.
 pub(super) fn is_reached(entry: Option<&PlanPosition>) -> bool {
     entry.map(|entry| entry.pod_type) >= PodType::DaemonSet.rank()
 }

@@ -1,4 +1,7 @@
-//! The pods that are to be evicted now, and those that block the drain instead.
+//! Finds the pods that are to be evicted now, and those that block the drain instead.
+//!
+//! A drain plan is a list of *entries*, which a node passes in order. A pod is *targeted* once its node has reached the pod's
+//! entry. *Default* pods are those that are neither DaemonSet pods nor static pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,15 +24,15 @@ pub(super) enum ProtectionReason<'a> {
     ByOption(Protection, &'a str),
     /// The drain waits for the pod to finish.
     Finishing(CompletionWait),
-    /// Its pod group has not been read, for this reason.
+    /// The pod's group has not been read, for this reason.
     GroupUnknown(&'a str),
-    /// Its pod group can only be disrupted together, and this member has to stay.
+    /// The pod's group can only be disrupted as a whole, and `member` must not be evicted.
     GroupMember { group: &'a str, member: &'a str },
 }
 
 #[derive(Debug)]
 pub(super) struct Targets<'a> {
-    /// Whether the drain has reached each pod.
+    /// For each pod, whether the drain plan has reached it.
     pub(super) is_targeted: ByPod<bool>,
     pub(super) protected: BTreeMap<PodId, ProtectionReason<'a>>,
 }
@@ -106,7 +109,8 @@ impl OtherDefaultPods {
     }
 }
 
-/// Drydock's own pods to evict now: after the other Default pods of their maintenances, and one replica at a time.
+/// Drydock's own pods to evict now. They go after the other Default pods on all nodes of the same maintenances, and one replica
+/// at a time.
 fn due_own_pods(
     cluster: &Cluster<'_>,
     remaining: &ByNode<Remaining<'_>>,
@@ -120,8 +124,8 @@ fn due_own_pods(
     let others = cluster
         .nodes
         .map(|node| OtherDefaultPods::of(node, &remaining[node.id], is_targeted));
-    // Do not wait for pods that a PDB blocks. A storage pod's PDB may be waiting for the server's volume, and later entries wait
-    // for that storage pod, which would deadlock.
+    // Do not wait for pods that a PDB blocks, nor for the later entries behind them. A storage pod's PDB may itself be waiting
+    // for drydock-apiserver's volume to leave the node, which would be a deadlock.
     let may_evict = |node: NodeId| {
         let drains = cluster.nodes[node].drains.iter();
         let nodes = drains.flat_map(|drain| &cluster.maintenances[drain.id].nodes);

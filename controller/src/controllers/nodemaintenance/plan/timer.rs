@@ -1,11 +1,11 @@
-//! The time of a plan, and when the next plan is due.
+//! The current time for one run of the planner, and when the planner must run again.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use jiff::Timestamp;
 
-/// Remembers the earliest future time that a step has asked about.
+/// Remembers the earliest future time at which a step of the planner has asked to run again.
 #[derive(Debug)]
 pub(super) struct Timer {
     pub(super) now: Timestamp,
@@ -32,12 +32,12 @@ impl Timer {
         at.is_some_and(|at| at <= self.now)
     }
 
-    /// Whether this much time has passed. It does not ask for another plan.
+    /// Whether `span` has passed since `since`. Unlike `is_due`, it does not ask for another plan.
     pub(super) fn has_passed(&self, since: Timestamp, span: Duration) -> bool {
         since.checked_add(span).is_ok_and(|until| until <= self.now)
     }
 
-    /// When to plan again without a change.
+    /// When to plan again even if no watched object changes.
     pub(super) fn next(&self) -> Option<Timestamp> {
         self.next.get()
     }

@@ -1,5 +1,5 @@
-//! The wait for volumes to detach. It delays the end of the last Default entry, because the DaemonSet pod that unstages a volume
-//! must still be running.
+//! A drain's wait for the node's volumes to detach after its ordinary (`Default`) pods have left. The drain does not go on to the
+//! DaemonSet pods meanwhile, because the CSI pod that unstages a volume must still be running.
 
 use drydock_drain::plan::after;
 use jiff::Timestamp;
@@ -13,11 +13,11 @@ use crate::controllers::nodemaintenance::model::ClusterState;
 pub(super) struct DetachWait<'a> {
     pub(super) since: Timestamp,
     pub(super) has_timed_out: bool,
-    /// The volumes, or why they are not known.
+    /// The names of the volumes that are still attached, or why they are not known.
     pub(super) attached: Result<&'a [String], &'a str>,
 }
 
-/// The longest timeout among the maintenances that drain the node.
+/// The longest `volumeDetachTimeoutSeconds` among the maintenances that drain the node; `None` if none of them waits.
 pub(super) fn timeout(node: &Node<'_>) -> Option<i32> {
     let timeouts = node
         .rules()
@@ -25,7 +25,8 @@ pub(super) fn timeout(node: &Node<'_>) -> Option<i32> {
     timeouts.max().filter(|seconds| *seconds > 0)
 }
 
-/// The wait for attached volumes that no pod uses; `None` if there is nothing to wait for. The node's Default pods must be gone.
+/// The wait for attached volumes that no pod uses; `None` if there is nothing to wait for. Call it only once the node's `Default`
+/// pods are gone.
 pub(super) fn detach<'a>(
     state: &'a ClusterState,
     node: &Node<'a>,

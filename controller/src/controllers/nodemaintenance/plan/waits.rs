@@ -1,4 +1,5 @@
-//! The pods that a drain lets finish before it requests their eviction: busy pods, and the pods of hooks' Jobs.
+//! The pods that a drain lets finish before it requests their eviction: pods that are marked as busy, and the pods of the Jobs
+//! that EvictionHooks run.
 
 use drydock_drain::plan::{CompletionWait, wait};
 
