@@ -1,5 +1,6 @@
-//! Executes a plan. For each rollout it writes the status first, and then the maintenances, Jobs and reboots that follow from the
-//! status.
+//! Executes the rollout planner's result for one round (one reconcile of all rollouts).
+//!
+//! For each rollout it writes the status first, and then the maintenances, Jobs and reboot requests that follow from that status.
 
 use std::collections::HashMap;
 
@@ -23,7 +24,7 @@ use crate::runtime::events::object_reference;
 
 /// How many writes are sent at a time.
 const CONCURRENCY: usize = 16;
-/// How many nodes a round patches, so that tainting a large pool does not delay the nodes that have started.
+/// The most nodes that one round patches, so that tainting a large pool does not delay the nodes that are already in progress.
 const MAX_NODE_PATCHES: usize = 256;
 
 /// The outcome of a round's writes.

@@ -1,13 +1,13 @@
-//! What has changed since the last round.
+//! What the watches have reported since the last *round* (one reconcile of all rollouts).
 //!
-//! A round visits every node, so a round for each node heartbeat would be too expensive. A heartbeat only causes that node's
-//! gates and triggers to be evaluated again, and a round follows if a result differs.
+//! A round visits every node, so a round for each node heartbeat would be too expensive. A heartbeat only causes the rollouts'
+//! gates and triggers (their checks on a Node object) to be evaluated again for that node. A round follows if a result differs.
 
 use std::collections::{BTreeSet, HashMap};
 
 use super::model::{NodeDetails, Read};
 
-/// With more heartbeats than this, run a full round instead, which reads the nodes in batches.
+/// With heartbeats from more nodes than this, a full round runs instead, which reads the nodes in batches.
 const MAX_HEARTBEATS: usize = 256;
 
 /// The changes that the watches have delivered.

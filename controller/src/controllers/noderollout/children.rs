@@ -1,4 +1,7 @@
-//! The maintenances and Jobs that a rollout creates. Pure functions.
+//! Builds and inspects a rollout's *children*: the maintenances and Jobs that it creates. Pure functions.
+//!
+//! An *entry* is a node's item in the rollout's `status.nodes`. The *action* is what the rollout does to a drained node, such as
+//! a reboot or a Job.
 
 use std::collections::BTreeMap;
 
@@ -32,8 +35,8 @@ pub fn rollout_of(object: &impl Resource) -> Option<&str> {
     object.meta().labels.as_ref()?.get(UID_LABEL).map(String::as_str)
 }
 
-/// The name of the maintenance or Job for this attempt at a node, in its current phase. It fits a label value, as a Job's name
-/// must.
+/// The name of the maintenance or Job for this attempt at a node, in its current phase. The name is a valid label value, as a
+/// Job's name must be.
 #[must_use]
 pub fn child_name(rollout: &NodeRollout, entry: &RolloutNode) -> String {
     let start = entry.start_time.as_ref().map_or(0, |time| time.0.as_second());
@@ -55,7 +58,7 @@ fn labels(rollout: &NodeRollout) -> BTreeMap<String, String> {
     BTreeMap::from(labels.map(|(key, value)| (key.to_owned(), value.to_owned())))
 }
 
-/// The maintenance of a node: it drains the node, or keeps a failed one cordoned.
+/// Builds the maintenance for a node. It drains the node or, if the node has failed, only keeps it cordoned.
 ///
 /// The maintenance has no owner reference, or deleting the rollout could make the garbage collector uncordon a node in the middle
 /// of its action.
@@ -112,7 +115,7 @@ pub fn ended_since(child: &NodeMaintenance) -> Option<&Time> {
         .or(child.metadata.deletion_timestamp.as_ref())
 }
 
-/// Whether the maintenance still has its finalizer, so that its node may be cordoned.
+/// Whether the maintenance still has its finalizer. While it does, its node may still be cordoned.
 #[must_use]
 pub fn has_finalizer(child: &NodeMaintenance) -> bool {
     child.finalizers().iter().any(|one| one == COMPLETION_FINALIZER)
@@ -132,7 +135,7 @@ pub fn drained_since(child: &NodeMaintenance) -> Option<Timestamp> {
     Some(drained.last_transition_time.0)
 }
 
-/// The Job of this name for a node.
+/// Builds the Job `name` from the template, to run on `node`.
 #[must_use]
 pub fn job(
     rollout: &NodeRollout,
@@ -143,17 +146,17 @@ pub fn job(
 ) -> Job {
     let mut job = jobs::copy(template, rules, labels(rollout), (&action.namespace, name));
     let spec = job.spec.get_or_insert_default();
-    // The rollout has to see the result, and deletes the Job afterwards.
+    // Remove the TTL: the rollout has to see the Job's result, and deletes the Job itself afterwards.
     spec.ttl_seconds_after_finished = None;
     let pod = spec.template.spec.get_or_insert_default();
     pod.node_name = Some(node.to_owned());
-    // A NoExecute taint, such as that of an unready node, must not interrupt the work.
+    // Tolerate every taint, so that a NoExecute taint, such as that of an unready node, does not interrupt the Job.
     pod.tolerations = Some(vec![Toleration {
         operator: Some("Exists".to_owned()),
         ..Toleration::default()
     }]);
     if action.expect_reboot == Some(true) {
-        // The reboot kills the pod. A retry of the pod would reboot the node again.
+        // Disable retries: the reboot kills the pod, and a retry would reboot the node again.
         pod.restart_policy = Some("Never".to_owned());
         spec.backoff_limit = Some(0);
         spec.pod_failure_policy = None;

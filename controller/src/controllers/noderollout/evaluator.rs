@@ -1,4 +1,5 @@
-//! Evaluates the triggers of all rollouts on a complete Node. The result is kept until the Node changes.
+//! Evaluates the rollouts' triggers on a full Node object, not the trimmed one in the cache. A *trigger* (`spec.trigger`) says
+//! whether a node needs the rollout's action. The caller keeps the result until the Node changes.
 
 use drydock_client::noderollout::{NodeRollout, Trigger};
 use drydock_drain::rollout::TriggerRecord;
@@ -15,7 +16,7 @@ pub struct TriggerEvaluation {
     pub rollout: String,
     /// Whether the trigger is true, or why that is unknown.
     pub result: Result<bool, String>,
-    /// The trigger's history, from the node's annotation.
+    /// Since when the trigger has been true, and its backoff, from the node's annotation.
     pub record: TriggerRecord,
 }
 
@@ -36,14 +37,14 @@ pub(super) fn sources<'a>(rollouts: impl IntoIterator<Item = &'a NodeRollout>) -
 }
 
 impl TriggerEvaluator {
-    /// Compiles the triggers. Blocks.
+    /// Compiles the triggers. CPU-bound, so call it on a blocking thread.
     pub(super) fn compile(sources: TriggerSources) -> Self {
         let compile = |trigger| CompiledTrigger::compile(trigger).map_err(|errors| errors.to_string());
         let compiled = sources.iter().map(|(_, trigger)| compile(trigger)).collect();
         Self { sources, compiled }
     }
 
-    /// Evaluates every trigger on the node, which `value` gives as JSON. Blocks.
+    /// Evaluates every trigger on the node. `value` returns the node as JSON. CPU-bound, so call it on a blocking thread.
     pub(super) fn evaluate<'a>(&self, node: &Node, value: impl Fn() -> &'a Value) -> Vec<TriggerEvaluation> {
         let all = self.sources.iter().zip(&self.compiled);
         all.map(|((uid, _), compiled)| TriggerEvaluation {

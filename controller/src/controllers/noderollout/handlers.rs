@@ -1,5 +1,7 @@
-//! Which watch events queue a round. While no rollout is running, only a change of a rollout or of a node with leftover taints or
-//! annotations does.
+//! Decides which watch events queue a *round* (one reconcile of all rollouts).
+//!
+//! While no rollout is running, a round is queued only for a change of a rollout, or of a node with a rollout's leftover taint or
+//! annotations.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
@@ -33,9 +35,9 @@ impl Cached for NodeRollout {
 struct AwaitedObjects {
     is_running: bool,
     has_gates: bool,
-    /// The started nodes.
+    /// The nodes that rollouts are working on.
     nodes: HashSet<String>,
-    /// The workloads that have to recover.
+    /// The workloads whose evicted pods have to become ready again.
     workloads: HashSet<WorkloadKey>,
 }
 
@@ -63,13 +65,14 @@ impl AwaitedObjects {
         awaited
     }
 
-    /// Records the change if it matters, and returns whether it does.
+    /// Records a node's change in `changes` if it can affect a rollout. Returns whether it can.
     fn note_node(&self, change: &Change<Node>, changes: &mut Changes) -> bool {
         let Some(node) = change.latest() else { return false };
         if self.needs_round(change, node) {
             changes.require_round();
         } else if self.has_gates {
-            // The cache drops most of the fields that gates and triggers read, so any update may change their results.
+            // Have the node read again: the cache drops most of the fields that the rollouts' gates and triggers check, so any
+            // update may change their results.
             changes.add_heartbeat(name_of(&**node));
         } else {
             return false;
@@ -79,7 +82,7 @@ impl AwaitedObjects {
 
     fn needs_round(&self, change: &Change<Node>, node: &Node) -> bool {
         if !self.is_running {
-            // The node may still have taints or annotations of a rollout that is gone.
+            // Queue a round only to clean up taints or annotations that an earlier rollout has left on the node.
             return RolloutNodeMetadata::of(node) != RolloutNodeMetadata::default();
         }
         let is_unchanged = matches!((&change.old, &change.new), (Some(old), Some(new))
@@ -88,7 +91,7 @@ impl AwaitedObjects {
                 && old.metadata.uid == new.metadata.uid
                 && old.metadata.labels == new.metadata.labels
                 && old.metadata.annotations == new.metadata.annotations);
-        // The cache lacks boot IDs, so any new version of a started node counts.
+        // Any update of a node in progress needs a round: it may be a reboot, and the cache does not keep boot IDs.
         !is_unchanged || self.nodes.contains(name_of(node))
     }
 

@@ -44,7 +44,7 @@ impl RolloutMetrics {
     }
 }
 
-/// Counts objects, at each scrape.
+/// Counts the rollouts and their nodes for the gauges. Called at each scrape.
 pub(super) fn counts(store: &Store<NodeRollout>) -> Vec<Counts> {
     if !store.is_synced() {
         return Vec::new();
@@ -104,8 +104,8 @@ fn state(rollout: &NodeRollout) -> &'static str {
     }
 }
 
-/// The gauges that name each rollout and its started nodes, for notifications. Label values need no escaping, because
-/// drydock-apiserver validates them.
+/// The gauges with a series for each rollout and each of its started nodes, so that alerts can name them. Label values need no
+/// escaping, because drydock-apiserver validates them.
 #[derive(Debug)]
 pub(super) struct RolloutInfoGauges(pub(super) Store<NodeRollout>);
 

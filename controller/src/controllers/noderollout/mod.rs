@@ -1,5 +1,8 @@
-//! The noderollout controller. One round plans all rollouts, since they share nodes: it lists them, lets the planner ask for
-//! live reads until it has enough, and writes. Start at [`Controller::reconcile`]; the rules are in [`plan`].
+//! The NodeRollout controller. Start at [`Controller::reconcile`]; the rules are in [`plan`].
+//!
+//! One reconcile, called a *round*, plans all rollouts together, since they share nodes. It lists the rollouts, runs the planner,
+//! makes the live (uncached) reads that the planner asks for, repeats until the planner has enough, and then writes. *Gates* are
+//! the checks that must pass before a node starts or finishes. A *trigger* says whether a node needs the rollout's action.
 
 mod act;
 mod changes;
@@ -48,14 +51,14 @@ use crate::runtime::work_queue::Outcome;
 
 /// The pause between rounds. It collects a burst of changes into one round, and lets the caches see the last round's writes.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// The pause between rounds for each node, if that adds up to more than `DEBOUNCE`. A round visits every node.
+/// The pause between rounds grows by this much per node, because a round visits every node. `DEBOUNCE` is the minimum.
 const DEBOUNCE_PER_NODE: Duration = Duration::from_micros(200);
 /// The delay after a round that had a write conflict, or left reads or writes undone.
 const CONFLICT_RETRY: Duration = Duration::from_millis(250);
 /// The delay after a round with a failed call.
 const RETRY: Duration = Duration::from_secs(3);
 /// How many batches of reads a round makes. Further reads wait for the next round, so that a large pool with gates does not delay
-/// the nodes that have started.
+/// the nodes that are already in progress.
 const MAX_PASSES: usize = 12;
 
 /// The noderollout controller.
@@ -71,7 +74,7 @@ pub struct Controller {
     memory: Mutex<Memory>,
 }
 
-/// State that saves calls in the next round. No decision depends on it.
+/// State that is carried over to the next round, mostly to save API calls. A new leader starts without it.
 #[derive(Debug, Default)]
 struct Memory {
     gates: Arc<CompiledGates>,
@@ -176,8 +179,8 @@ impl Controller {
         Outcome::Wait(next)
     }
 
-    /// `Some` if this round can be skipped, with the time at which the next is due. That requires that only heartbeats have
-    /// arrived since the last round, and that they change no gate or trigger.
+    /// `Some` if this round can be skipped, with the time at which the next is due. That requires that only node heartbeats have
+    /// arrived since the last round, and that they change the result of no gate or trigger.
     async fn last_plan_valid_until(&self) -> Option<Timestamp> {
         let (changes, now) = (take(&mut *lock(&self.changes)), self.context.clock.now());
         let (next, reads, reader) = {
@@ -207,8 +210,8 @@ impl Controller {
         }
     }
 
-    /// Lists the rollouts from the server. Their status has the slots, which must not come from a stale cache. The list also
-    /// shows that the server is up.
+    /// Lists the rollouts from drydock-apiserver, not from the cache: their status says which nodes count against
+    /// `maxUnavailable`, and must not be stale. A successful list also shows that the server is up.
     async fn list(&self) -> Result<Vec<NodeRollout>, Outcome> {
         let api: Api<Lean<NodeRollout>> = Api::all(self.context.clients.drydock.clone());
         let list = call(api.list(&ListParams::default())).await.map_err(|error| {
@@ -234,7 +237,8 @@ impl Memory {
         }
     }
 
-    /// Keeps the results of a round's writes. `done` names the nodes that the round planned to annotate as done.
+    /// Stores the results of a round's writes for the next round. `done` names the nodes that the round planned to annotate as
+    /// done.
     fn note_writes(&mut self, executed: act::WriteResults, done: Vec<String>, sent: Timestamp) {
         for name in done {
             // `patched` also repeats the patches of earlier rounds. Those are not recent writes, so skip them.

@@ -1,4 +1,7 @@
-//! The input and the output of the planner.
+//! The input and the output of the rollout planner.
+//!
+//! A *round* is one reconcile of all rollouts. A *gate* is a check that must be *open* before a node starts (`Before`) or
+//! finishes (`After`). A *trigger* says whether a node needs the rollout's *action*, such as a reboot or a Job.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap};
@@ -27,7 +30,7 @@ use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodInventory;
 use crate::runtime::events::EventContent;
 use crate::runtime::informer::Store;
 
-/// What a round starts from.
+/// The rollouts and the cached cluster state at the start of a round.
 #[derive(Debug)]
 pub struct Cluster<'a> {
     /// All rollouts, as the server listed them in this round.
@@ -42,21 +45,21 @@ pub struct Cluster<'a> {
     pub pod_store: &'a Store<Pod>,
     /// The cached PDBs.
     pub budgets: &'a Store<PodDisruptionBudget>,
-    /// Tells which pods would be surged.
+    /// Predicts which pods would be surged, that is, get their replacement before their eviction.
     pub surges: &'a SurgePredictor,
     /// The compiled selectors of hooks and PDBs.
     pub selectors: &'a Selectors,
     /// The cached hooks.
     pub hooks: &'a Store<EvictionHook>,
-    /// The cached pods, by workload.
+    /// The number of ready and unready pods of each workload.
     pub workloads: &'a WorkloadPodCounts,
     /// Drydock's own pods.
     pub own: &'a OwnPodInventory,
-    /// Why the watch of nodes or pods fails.
+    /// Why the watch of nodes or pods is failing; `None` if both work.
     pub watch_failure: Option<String>,
     /// Whether the cache of nodes is known to be current, so that no list has to confirm it.
     pub is_node_cache_current: bool,
-    /// Which labels of a Job template are left out.
+    /// The rules for which labels of a Job template are not copied to the Job.
     pub labels: &'a RequestLabels,
     /// The time.
     pub now: Timestamp,
@@ -67,7 +70,7 @@ pub struct Cluster<'a> {
 pub struct Explanation {
     /// The message.
     pub message: String,
-    /// Which case of the reason applies.
+    /// A finer, machine-readable cause within the condition's reason.
     pub cause: Option<Cause>,
     /// The name of the closed gate.
     pub gate: String,
@@ -98,17 +101,17 @@ impl<Message: Into<String>> From<Message> for Explanation {
     }
 }
 
-/// The compiled gates of the rollouts that have some, by UID, each with its source.
+/// By rollout UID: the rollout's compiled gates, and what they were compiled from. Rollouts without gates are left out.
 pub type CompiledGates = HashMap<String, (GateSource, Result<Gates, String>)>;
 /// What compiled gates depend on: the gates, and whether their rollout has a trigger.
 pub type GateSource = (Vec<Gate>, bool);
 
-/// The gates on objects and on Prometheus that a rollout checks at one time.
+/// The gates on objects and on Prometheus that one rollout checks together: either before a node starts, or before it finishes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GateSet {
     /// The UID of the rollout.
     pub rollout: String,
-    /// Whether they are its `After` gates.
+    /// Whether these are the rollout's `After` gates.
     pub is_after: bool,
 }
 
@@ -143,19 +146,19 @@ pub enum Read {
     Jobs(String),
     /// The Job template of the rollout of this UID.
     Template(String),
-    /// How many replicas the workload should have.
+    /// The desired number of replicas of this workload.
     Replicas(WorkloadKey),
     /// The nodes that are not ready.
     UnreadyNodes,
     /// The maintenances that no rollout has created.
     OtherMaintenances,
-    /// Pods.
+    /// The pods on a node or in a namespace.
     Pods(PodScope),
     /// Why a Job cannot create its pod.
     PodRejection {
         /// The namespace of the Job.
         namespace: String,
-        /// Its UID.
+        /// The UID of the Job.
         job: String,
     },
     /// Whether gates on objects and on Prometheus are open.
@@ -169,9 +172,9 @@ pub struct LiveReads {
     pub tried: BTreeSet<Read>,
     /// The error of the last failed read.
     pub failure: Option<String>,
-    /// By name; `None` if it does not exist.
+    /// The nodes that were read, by name; `None` for a node that does not exist.
     pub nodes: HashMap<String, Option<Node>>,
-    /// By name; `None` if it does not exist.
+    /// The maintenances that were read, by name; `None` for one that does not exist.
     pub maintenances: HashMap<String, Option<NodeMaintenance>>,
     /// The names of the cordoned nodes.
     pub cordoned: Option<Vec<String>>,
@@ -189,7 +192,7 @@ pub struct LiveReads {
     pub pods: HashMap<PodScope, Vec<Pod>>,
     /// The message of a Job's last Event `FailedCreate`, by the UID of the Job; `None` if there is none.
     pub pod_rejections: HashMap<String, Option<String>>,
-    /// The first closed gate; `None` if all are open.
+    /// For each set of gates, the first closed gate; `None` if all are open.
     pub gates: HashMap<GateSet, Option<Explanation>>,
     /// The details of each node, by name. Unlike the other results, these are kept across rounds.
     pub details: HashMap<String, NodeDetails>,
@@ -210,14 +213,15 @@ pub struct NodeDetails {
     pub heartbeat: Option<Timestamp>,
     /// When that condition last changed.
     pub ready_since: Option<Timestamp>,
-    /// The first gate that the node fails, by the rollout's UID and the gate's time.
+    /// The first gate that the node fails, by the rollout's UID and the gate's `when`.
     pub closed_gates: HashMap<(String, GateTime), Explanation>,
     /// The result of each rollout's trigger on the node.
     pub triggers: Vec<TriggerEvaluation>,
 }
 
 impl NodeDetails {
-    /// The boot ID that the rollout's action has to change. The agent's reboot is for a new kernel, so a soft reboot does not count.
+    /// The boot ID that must change for the node to count as rebooted. A reboot by the node agent is meant to load a new kernel,
+    /// so a soft reboot does not count for that action.
     #[must_use]
     pub fn boot_id(&self, rollout: &NodeRollout) -> &str {
         if rollout.spec.action.reboot.is_some() {
@@ -227,7 +231,8 @@ impl NodeDetails {
         }
     }
 
-    /// Reads a complete Node, and evaluates the gates and the trigger of each rollout on it. Blocks.
+    /// Extracts the details from a full Node, and evaluates each rollout's gates and trigger on it. CPU-bound, so call it on a
+    /// blocking thread.
     pub(super) fn of<'a>(
         node: &Node,
         gates: impl IntoIterator<Item = (&'a str, &'a Result<Gates, String>)>,
@@ -261,37 +266,37 @@ impl NodeDetails {
     }
 }
 
-/// What to do.
+/// The planner's result: the reads that it still needs, or the writes to make.
 #[derive(Debug, Default)]
 pub struct Plan<'a> {
     /// What to read before planning again. The plan is complete only if this is empty.
     pub reads: BTreeSet<Read>,
-    /// The oldest rollout first.
+    /// The plan for each rollout, the oldest rollout first.
     pub rollouts: Vec<RolloutPlan<'a>>,
     /// Merge patches of nodes, the most urgent first.
     pub nodes: Vec<(&'a Node, Value)>,
     /// The names of the nodes that these patches annotate as done.
     pub done: Vec<String>,
-    /// When to plan again without a change.
+    /// When to plan again even if no watched object changes.
     pub next: Option<Timestamp>,
 }
 
 /// What to do for one rollout.
 #[derive(Debug)]
 pub struct RolloutPlan<'a> {
-    /// The rollout. Its resource version is the precondition of the status and the finalizer.
+    /// The rollout. Its resource version is the precondition for writing its status and its finalizer.
     pub rollout: &'a NodeRollout,
     /// The new status, if it has changed. If that write fails, the fields below are not executed.
     pub status: Option<NodeRolloutStatus>,
-    /// What follows from the status, in any order.
+    /// The writes that follow from the status. They may run in any order.
     pub writes: Vec<Write>,
     /// Events about the rollout.
     pub events: Vec<EventContent>,
-    /// For each node that has ended: Done, Failed or Gone.
+    /// For the metrics: the final phase (Done, Failed or Gone) of each node that has ended in this round.
     pub results: Vec<Phase>,
 }
 
-/// A write that may be repeated.
+/// A write that is safe to repeat.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Write {
     /// Replaces the rollout's finalizers.
@@ -305,7 +310,7 @@ pub enum Write {
         /// Its UID.
         uid: String,
     },
-    /// Asks the node agent for a reboot, or withdraws that request.
+    /// Sets or removes the annotation on a maintenance that asks the node agent for a reboot.
     Reboot {
         /// The name of the maintenance.
         name: String,

@@ -1,11 +1,11 @@
-//! Whether the cache of nodes is known to be current, which saves listing all nodes before a start.
+//! Finds out whether the node cache is current. If so, a rollout can start its next node without listing all nodes first.
 //!
 //! A watch delivers changes in order. So once the cache shows one of the controller's own writes, it has every earlier change
 //! too. Most nodes start right after the write that annotates the previous node as done, and that write serves as the proof.
 
 use jiff::{SignedDuration, Timestamp};
 
-/// How long after it was sent a write counts as proof.
+/// For how long after it was sent a write can prove that the cache is current.
 const MAX_AGE: SignedDuration = SignedDuration::from_secs(1);
 
 /// The recent writes that annotated a node as done.
@@ -22,12 +22,13 @@ struct DoneWrite {
 }
 
 impl DoneWrites {
-    /// Records a successful write that was sent at this time or later.
+    /// Records a successful write. `sent` must not be later than the time at which the write was sent.
     pub(super) fn add(&mut self, node: String, replaced: Option<String>, sent: Timestamp) {
         self.0.push(DoneWrite { node, replaced, sent });
     }
 
-    /// Whether the cache shows a recent write. `version` gives the resource version of a cached node.
+    /// Whether the cache shows one of the recent writes, which proves it current. `version` gives the resource version of a
+    /// cached node.
     pub(super) fn prove_current(&mut self, now: Timestamp, version: impl Fn(&str) -> Option<String>) -> bool {
         self.0.retain(|write| now.duration_since(write.sent) <= MAX_AGE);
         let is_shown =

@@ -1,8 +1,10 @@
-//! Plans all rollouts together: a pure function of the caches, live reads and the time. Start at [`Planner::plan`].
+//! Plans all rollouts together: a pure function of the caches, live (uncached) reads and the time. Start at [`Planner::plan`].
 //!
-//! For each rollout, `advance` moves the started nodes through their phases, and `admit` starts the waiting nodes that `trigger`
-//! and `breaker` allow. `effects` derives the writes from the new status, and `report` sets the conditions. Then `node_metadata`
-//! computes the taints and annotations of all nodes.
+//! For each rollout, `advance` moves the started nodes through their phases, and `admit` chooses the waiting nodes to start, as
+//! far as `trigger` and the circuit `breaker` allow. `effects` derives the writes from the new status, and `report` sets the
+//! conditions. Then `node_metadata` computes the taints and annotations of all nodes.
+//!
+//! A *round* is one reconcile of all rollouts. A *slot* is one of the nodes that `maxUnavailable` allows to be out of service.
 //!
 //! # Invariants
 //!
@@ -57,7 +59,7 @@ use crate::runtime::events::EventContent;
 /// The longest time without a plan while a rollout runs, in seconds. This resync notices when a maintenance window closes.
 const RESYNC: i32 = 60;
 
-/// Plans one round.
+/// Plans one round. It can be run several times, as live reads come in.
 #[derive(Debug)]
 pub struct Planner<'a>(Index<'a>);
 
@@ -68,7 +70,7 @@ impl<'a> Planner<'a> {
         Self(Index::of(cluster))
     }
 
-    /// Plans with the reads so far. If the plan asks for more, read them and plan again.
+    /// Plans with the live reads made so far. If the plan asks for more reads, the caller makes them and plans again.
     #[must_use]
     pub fn plan<'b>(&'b self, live: &'b LiveReads) -> Plan<'b> {
         let index: &Index<'b> = &self.0;
@@ -199,7 +201,8 @@ fn run<'a>(
     plan
 }
 
-/// Admits nodes as far as the breaker allows, and updates its state.
+/// Chooses the waiting nodes to start, or none if the rollout's circuit breaker (`spec.breaker`) has tripped. Also updates the
+/// breaker's state in `status`.
 fn start_nodes<'a>(
     pass: &PlannerPass<'a>,
     limits: &mut Option<Limits<'a>>,

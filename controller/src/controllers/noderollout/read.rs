@@ -1,4 +1,4 @@
-//! Makes the live reads that the planner asks for.
+//! Makes the live (uncached) reads that the rollout planner asks for.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -34,7 +34,7 @@ const CONCURRENCY: usize = 16;
 const REMEDY: &str =
     "If the controller lacks permission, add the namespace to the chart value rollouts.jobNamespaces.";
 
-/// Reads for one round.
+/// Makes the reads for one reconcile of all rollouts.
 pub(super) struct Reader<'a> {
     pub(super) context: &'a Context,
     pub(super) rollouts: &'a [NodeRollout],
@@ -44,7 +44,7 @@ pub(super) struct Reader<'a> {
     pub(super) now: Timestamp,
 }
 
-/// A node of a list. An empty spec may be left out.
+/// A Node with only the fields that `unready_nodes` decodes. The spec is optional, because the server may omit an empty one.
 type ListedNode = Object<Option<NotUsed>, ListedStatus>;
 
 /// The part of a node's status that says whether it is ready. The rest, such as its images, is not decoded.
@@ -62,7 +62,7 @@ struct ListedCondition {
 }
 
 impl Reader<'_> {
-    /// Adds the results to `live`.
+    /// Makes the reads concurrently, and adds their results to `live`.
     pub(super) async fn read(&self, reads: BTreeSet<Read>, live: &mut LiveReads) {
         live.tried.extend(reads.iter().cloned());
         let calls: Vec<_> = reads.into_iter().map(|read| Box::pin(self.one(read))).collect();
@@ -187,7 +187,7 @@ impl Reader<'_> {
         Ok(found)
     }
 
-    /// No field selector covers readiness, so this lists all nodes.
+    /// The nodes that are not ready. This lists all nodes, because no field selector covers readiness.
     async fn unready_nodes(&self) -> Result<Vec<Node>, Error> {
         let host = self.context.clients.host.clone();
         let nodes: Api<ListedNode> = Api::all_with(host, &ApiResource::erase::<Node>(&()));
@@ -217,7 +217,8 @@ impl Reader<'_> {
         Some((rollout, rollout.spec.action.job.as_ref()?))
     }
 
-    /// The template of a suspended CronJob. A dry run shows whether its Job would be accepted, before a node is drained for it.
+    /// Reads the Job template from the action's suspended CronJob. A dry run checks that a Job from it would be accepted, before
+    /// a node is drained for that Job.
     async fn template(
         &self,
         rollout: &NodeRollout,

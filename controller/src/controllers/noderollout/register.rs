@@ -88,7 +88,7 @@ impl Flags {
     }
 }
 
-/// The source that `NAME=VALUE` is about, and the value.
+/// Splits `NAME=VALUE`, and returns the Prometheus source called NAME with the value.
 fn setting_of<'s, 't>(
     sources: &'s mut BTreeMap<String, PrometheusSource>,
     text: &'t str,

@@ -1,4 +1,5 @@
-//! How rollouts learn from the workload interceptors which pods get a replacement before their eviction.
+//! Lets the rollout controller ask the workload interceptors which pods would be *surged*: get a replacement before their
+//! eviction.
 
 use std::fmt::Debug;
 use std::sync::{Arc, OnceLock};

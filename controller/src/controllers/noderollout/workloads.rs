@@ -1,4 +1,5 @@
-//! How many pods of each workload are ready. The counts follow each change, so that a round reads no pod of another node.
+//! Counts the ready pods of each workload. The counts are updated on each pod event, so that a rollout can check a workload
+//! without going through its pods on other nodes.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -14,7 +15,8 @@ use crate::runtime::sync::lock;
 /// The kind whose pods are verified on their own node, instead of by counting ready replicas.
 pub const DAEMON_SET: &str = "DaemonSet";
 
-/// How many workloads, DaemonSets or static pods the status records of one node. A kubelet runs fewer pods than that.
+/// The most workloads, DaemonSets or static pods that a rollout's status records for one node. A kubelet normally runs far fewer
+/// pods.
 pub const MAX_RECORDED: usize = 500;
 /// The maximum lengths of a kind and of the name of an object.
 const MAX_KIND_AND_NAME: (usize, usize) = (63, 253);
@@ -41,7 +43,7 @@ pub struct WorkloadPodCounts {
     counts: Mutex<HashMap<u64, PodCount>>,
 }
 
-/// The key of a workload in a status.
+/// The key of a workload that a rollout's status records.
 #[must_use]
 pub fn key_of(workload: &Workload) -> WorkloadKey {
     let owned = workload.clone();
@@ -52,8 +54,8 @@ pub fn key_of(workload: &Workload) -> WorkloadKey {
 #[must_use]
 pub fn recorded_owner(pod: &Pod) -> Option<(&str, &str)> {
     match pods::workload(&pod.metadata)? {
-        // An Argo Rollout runs more pods than its replicas during an update. Only its ReplicaSets say how many pods must come
-        // back.
+        // Use the pod's ReplicaSet. An Argo Rollout runs more pods than its `replicas` during an update, so only its ReplicaSets
+        // say how many pods must come back.
         ("Rollout", _) => pod.controller_owner(),
         workload => Some(workload),
     }
@@ -117,7 +119,7 @@ impl WorkloadPodCounts {
         lock(&self.counts).get(&key).copied().unwrap_or_default()
     }
 
-    /// The workloads that have a ready pod among these, each with its ready pods on all nodes.
+    /// The workloads that have a ready pod among `pods`, each with its number of ready pods in the whole cluster.
     #[must_use]
     pub fn record(&self, pods: &[Arc<Pod>]) -> Vec<Workload> {
         let ready = pods.iter().filter(|pod| pod.is_ready());

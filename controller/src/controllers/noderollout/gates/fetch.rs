@@ -1,4 +1,5 @@
-//! A GET whose response has a bounded size.
+//! The HTTP GET with which a rollout's gates (its health checks) query kube-apiserver or Prometheus. The size of the response is
+//! limited.
 
 use std::time::Duration;
 
@@ -51,7 +52,7 @@ pub(super) async fn get(
     };
     let document = serde_json::from_slice::<Value>(&body).ok();
     if !parts.status.is_success() {
-        // Only the error fields of Kubernetes and Prometheus are quoted: the page of a proxy may repeat credentials.
+        // Quote only the error fields of Kubernetes and Prometheus, because a proxy's error page may repeat credentials.
         let text = |key: &str| {
             document
                 .as_ref()?

@@ -1,5 +1,8 @@
-//! Evaluates the gates on objects and on Prometheus. The planner asks for them only when a node could otherwise start or finish,
-//! and at most once in a round, so the cost does not depend on the number of nodes.
+//! Evaluates the rollout gates that check Kubernetes objects or query Prometheus. A *gate* is a check that must pass (be *open*)
+//! before a node starts or finishes.
+//!
+//! The planner asks for these gates only when a node could otherwise start or finish, and at most once in a *round* (one
+//! reconcile of all rollouts). So the cost does not depend on the number of nodes.
 //!
 //! A gate that cannot be evaluated is closed. Only closed results are cached, so an open result always comes from the current
 //! round.
@@ -28,13 +31,13 @@ pub(super) use self::prometheus::{PrometheusSource, PrometheusSources};
 use super::model::{CompiledGates, Explanation, GateSet};
 use crate::runtime::sync::lock;
 
-/// The deadline of one gate. The round waits for it.
+/// The timeout for evaluating one gate. The whole round waits for the result.
 const DEADLINE: Duration = Duration::from_secs(5);
 /// How long a closed gate is not evaluated again, in seconds.
 const CLOSED_TTL: i32 = 4;
 /// How long a gate that timed out is not evaluated again, in seconds, so that it does not delay every round.
 const TIMEOUT_TTL: i32 = 29;
-/// How long a message may be, in bytes.
+/// The longest message about a closed gate, in bytes.
 const MAX_MESSAGE_BYTES: usize = 1024;
 
 /// The gates on objects and on Prometheus of all rollouts.
@@ -46,7 +49,8 @@ pub(super) struct ClusterGates {
 
 #[derive(Debug, Default)]
 struct State {
-    /// When a node of any rollout last entered the phase Verifying. A Prometheus gate needs a sample from after that.
+    /// When a node of any rollout last returned from its action, that is, entered the phase Verifying. A Prometheus gate needs a
+    /// sample from after that time.
     last_return: Option<Timestamp>,
     closed: HashMap<GateSet, CachedClosedGate>,
 }
@@ -81,7 +85,7 @@ impl ClusterGates {
             .iter()
             .flat_map(entries)
             .filter(|entry| entry.phase == Phase::Verifying);
-        // Stored times are rounded down.
+        // Add a second, because stored times are rounded down.
         let returns = returned.filter_map(|entry| after(entry.phase_time.as_ref()?.0, Some(1)));
         let mut state = lock(&self.state);
         // A new leader does not know when the last node returned, so it assumes that a node has just returned.

@@ -1,4 +1,4 @@
-//! Reads the objects of a gate.
+//! Lists the Kubernetes objects that a rollout's gate (one of its health checks) examines.
 
 use drydock_client::noderollout::GateObjects;
 pub(super) use drydock_drain::rollout::objects::check;

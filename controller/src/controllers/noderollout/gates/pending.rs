@@ -4,7 +4,8 @@
 const LABEL: &str = "alertstate";
 const QUOTES: [char; 3] = ['"', '\'', '`'];
 
-/// The query with `alertstate=~"firing|pending"` for each matcher that asks for `firing`; `None` if it has none.
+/// The query with each matcher `alertstate="firing"` replaced by `alertstate=~"firing|pending"`; `None` if it has no such
+/// matcher.
 pub(super) fn including_pending(query: &str) -> Option<String> {
     let (mut widened, mut rest) = (String::new(), query);
     while let Some((before, after)) = rest.split_once(LABEL) {

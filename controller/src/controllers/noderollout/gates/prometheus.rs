@@ -1,5 +1,5 @@
-//! Gates on Prometheus. A gate is open if its query returns no series, and Prometheus has enough recent data for the empty result
-//! to be trusted.
+//! The rollout gates (health checks) that query Prometheus. A gate is *open*, and lets nodes proceed, if its query returns no
+//! series and Prometheus has enough recent data for the empty result to be trusted.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,7 +18,8 @@ use super::fetch::{Error, get};
 use super::pending::including_pending;
 use crate::controllers::nodemaintenance::plan::first_names;
 
-/// How long Prometheus may go without a sample, in seconds. It allows for a scrape interval of one minute.
+/// The longest gap between samples for which Prometheus's data still counts as current, in seconds. It allows for a scrape
+/// interval of one minute.
 ///
 /// This gap plus the default warm-up is less than Prometheus's lookback of five minutes. So after a restart of Prometheus, either
 /// the query still finds the earlier alerts, or they are pending again, or the warm-up has not passed.
@@ -35,7 +36,7 @@ pub(crate) struct PrometheusSources {
 /// One server with the query API of Prometheus.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PrometheusSource {
-    /// The file with its address and credentials.
+    /// The kubeconfig file with the server's address and credentials.
     pub(crate) kubeconfig: PathBuf,
     /// Sent with each query, such as the tenant for Mimir.
     pub(crate) headers: HeaderMap,
@@ -48,7 +49,7 @@ pub(crate) struct PrometheusSource {
 #[serde(rename_all = "camelCase")]
 struct Response {
     data: Data,
-    /// Thanos and remote read use these to report a store that failed.
+    /// Thanos and remote read report a failed store in `warnings`.
     #[serde(default)]
     warnings: Vec<String>,
     /// `VictoriaMetrics` sets it while storage nodes are down.
@@ -106,8 +107,8 @@ impl PrometheusSources {
             .and_then(|series| series.value.as_ref()?.1.parse::<f64>().ok());
         let query = with_current_exclusions(&spec.query);
         let mut found = source.query(client, &query).await?;
-        // Both queries must be empty. The widened query alone is not enough: under `unless` or `absent`, more alerts give fewer
-        // series.
+        // Also run the query widened to pending alerts; both must be empty. The widened query alone is not enough: under `unless`
+        // or `absent`, more alerts give fewer series.
         if found.is_empty()
             && let Some(widened) = including_pending(&query)
         {
@@ -187,7 +188,7 @@ impl PrometheusSource {
         let (Data::Vector(series) | Data::Matrix(series)) = data;
         let partial = is_partial.then_some("the server marks it with isPartial");
         match warnings.first().map(String::as_str).or(partial) {
-            // An empty partial result proves nothing: the series may be in the missing part.
+            // Treat an empty partial result as an error, because the series may be in the missing part.
             Some(cause) if series.is_empty() => {
                 Err(Error::Invalid(format!("the result may be incomplete: {cause}")))
             }

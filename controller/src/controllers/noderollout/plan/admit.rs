@@ -1,4 +1,9 @@
-//! Which waiting nodes of a rollout's pool (its *members*) start now, or why none does.
+//! Decides which waiting nodes of a rollout start their drain now, or why none does.
+//!
+//! The nodes that a rollout processes are the *members* of its *pool*. A started or failed member has an *entry* in
+//! `status.nodes`. A *slot* is one of the nodes that `maxUnavailable` allows to be out of service. A *window* is a maintenance
+//! window from `spec.windows`. A *pass* is one run of the planner, which is repeated once the live reads that it asked for are
+//! made.
 
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, Duty};
 use drydock_client::nodemaintenance::DaemonSetPods;
@@ -29,12 +34,12 @@ use crate::controllers::noderollout::model::Explanation;
 use crate::controllers::noderollout::workloads::{DAEMON_SET, MAX_RECORDED};
 use crate::runtime::conditions::whole_seconds;
 
-/// No further node starts while the workloads recorded in the status take more bytes than this. That keeps the status below 1
-/// MiB.
+/// No further node starts while the workloads recorded in the status take more bytes than this. That keeps the rollout's status
+/// below 1 MiB.
 const MAX_WORKLOAD_BYTES: usize = 192 * 1024;
-/// How many nodes are read at a time for their gates.
+/// For how many nodes one pass requests the live reads that their checks, such as `spec.gates`, need.
 const GATE_BATCH: usize = 32;
-/// How often to retry a start that waits for something that triggers no round, in seconds.
+/// How often to check again, in seconds, when a start waits for something whose change queues no reconcile.
 const POLL: i32 = 2;
 
 /// The result of deciding which nodes start.
@@ -45,7 +50,7 @@ pub(super) struct StartDecision {
     pub(super) obstacle: Option<StartObstacle>,
 }
 
-/// The failed nodes that are not skipped.
+/// The failed nodes that are not listed in `spec.skippedNodes`.
 pub(super) fn failures<'a>(rollout: &NodeRollout, entries: &'a [RolloutNode]) -> Vec<&'a RolloutNode> {
     let failed = entries.iter().filter(|entry| entry.phase == Phase::Failed);
     failed
@@ -89,7 +94,7 @@ pub(super) fn admit<'a>(
     };
     let failed = failures(rollout, entries);
     let is_stopped = is_stopped(rollout, failed.len());
-    // A member with an entry is a retry. A user has asked for it, so `maxFailed` does not stop it.
+    // A waiting member that already has an entry has failed, and a user has asked to retry it. So `maxFailed` does not stop it.
     let may_start = |member: &RolloutMember<'_>| {
         pool.is_waiting(member)
             && (member.entry.is_some() || !is_stopped)
@@ -111,8 +116,8 @@ pub(super) fn admit<'a>(
         pass.poll(POLL);
         return Err(NeedsRead);
     }
-    // No node starts while drydock-apiserver's node is active. Other nodes can be waiting behind that node only if nodes are
-    // ordered by window.
+    // Start no node while drydock-apiserver's node is active. That node normally goes last, so the check is needed only if nodes
+    // are ordered by the window since which they have waited.
     let is_by_window = rollout.spec.trigger.is_some() && !rollout.spec.windows.is_empty();
     if is_by_window
         && active
@@ -124,7 +129,7 @@ pub(super) fn admit<'a>(
     let postponed = pass.index.postponed(rollout);
     let mut waiting = pool.order(&pass.index.own, &postponed);
     waiting.retain(|member| may_start(member));
-    // If all active nodes are deleted, their zone is unknown, so no node can start.
+    // Nodes are processed one zone at a time. If all active nodes are deleted, their zone is unknown, so start no node.
     let known = active.iter().find(|member| member.node.is_some());
     if known.is_none() && !active.is_empty() && !rollout.spec.topology_key.is_empty() {
         return blocked(None);
@@ -143,8 +148,11 @@ pub(super) fn admit<'a>(
     blocked(obstacle)
 }
 
-/// The waiting members of the zones to try: the first zone and, if nodes are ordered by window, the first zone of each later
-/// window. A node that cannot start keeps the oldest window, so its zone would otherwise block all other zones for ever.
+/// The waiting members of each zone that may start nodes now, in order.
+///
+/// Normally that is only the first zone. If nodes are ordered by the window since which they have waited, it is the first zone
+/// for each such window. Otherwise a node that cannot start would stay the oldest, and its zone would block all other zones for
+/// ever.
 fn next_zones<'w, 'a>(
     pass: &PlannerPass<'a>,
     pool: &RolloutPool<'a>,
@@ -202,8 +210,8 @@ fn choose<'a>(
         if is_replacement || (is_server(member) && follows_others(member, &admission.starts)) {
             continue;
         }
-        // drydock-apiserver's node must run alone. Start nothing more, or the nodes of later windows could keep the slots busy
-        // for ever.
+        // drydock-apiserver's node must be the only active node, so it waits for the others to finish. Start no node behind it,
+        // or the nodes of later windows could keep the slots busy for ever.
         if is_server(member) && active > 0 {
             break;
         }
@@ -215,7 +223,8 @@ fn choose<'a>(
             admission.obstacle = Some((BlockedReason::NodeFailed, message.into()));
             break;
         }
-        // Only the first obstacle is reported, and a full pool may have thousands of waiting members.
+        // Skip a member for which there is no slot without computing why: only the first obstacle is reported, and thousands of
+        // members may be waiting.
         if admission.obstacle.is_some() && limits.is_full(pool, node) {
             continue;
         }
@@ -234,7 +243,8 @@ fn choose<'a>(
                     admission.obstacle = Some((BlockedReason::Gate, closed));
                     break;
                 }
-                // Take the slot even if `start` still needs reads, so that one pass requests the reads of all starts.
+                // Take the slot even if `start` still needs live reads, so that a single pass requests the reads for all nodes
+                // that will start.
                 let start = start(pass, limits, pool, member, node);
                 limits.take(pool, node);
                 queue.start(node);
@@ -266,7 +276,7 @@ fn choose<'a>(
 
 /// The size of what the entry records about workloads and pods, as JSON.
 fn recorded_bytes(entry: &RolloutNode) -> usize {
-    /// The keys and punctuation of a workload.
+    /// The bytes of the JSON keys and punctuation around one workload.
     const FRAME: usize = 56;
     let workloads = entry.workloads.iter();
     let workloads = workloads.map(|one| one.namespace.len() + one.kind.len() + one.name.len() + FRAME);
@@ -365,7 +375,7 @@ fn can_reboot(pass: &PlannerPass<'_>, node: &Node) -> bool {
     agent.is_some() && duties.is_some_and(|duties| Duty::Reboot.is_in(duties))
 }
 
-/// The entry of a member that starts, once live reads have confirmed what the caches say.
+/// Builds the status entry for a member that starts. Returns `NeedsRead` until live reads confirm what the caches say.
 fn start(
     pass: &PlannerPass<'_>,
     limits: &Limits<'_>,

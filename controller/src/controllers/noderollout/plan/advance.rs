@@ -1,4 +1,8 @@
-//! Moves a started node through its phases.
+//! Moves a node that a rollout has started through its phases: Draining, Acting and Verifying, or Failed.
+//!
+//! The *action* is what happens to the drained node: a Job, a reboot by the node agent, or an *external* action by another
+//! program, whose end `until` defines. The node's *entry* is its item in `status.nodes`, and its *child* is the maintenance that
+//! the rollout has created for it. A node's *slot* is its share of `maxUnavailable`.
 
 use std::collections::HashSet;
 
@@ -30,12 +34,12 @@ use crate::controllers::noderollout::children::{
 use crate::controllers::noderollout::model::{Explanation, PodScope};
 use crate::runtime::conditions::whole_seconds;
 
-/// How often a running Job is read, in seconds. Jobs are not watched, because the controller has permission only in certain
+/// How often a running Job is read, in seconds. Jobs are not watched, because the controller may read them only in certain
 /// namespaces.
 const JOB_POLL: i32 = 2;
 /// How long a node that is going down may still look ready, in seconds.
 const SHUTDOWN_GRACE: i32 = 120;
-/// The reason of a node whose drain waits for a busy pod.
+/// The entry's reason while the drain waits for a pod that is marked as busy.
 const BUSY: &str = Reason::BusyPod.as_str();
 
 /// The next step of a started node. `taken` names the nodes that cannot be its replacement.
@@ -65,7 +69,7 @@ pub(super) fn advance(
     })
 }
 
-/// Whether the step cannot be taken back.
+/// Whether the step changes something that cannot be undone, such as the node's phase, so that live reads must confirm it.
 fn is_irreversible(old: &RolloutNode, step: &Step) -> bool {
     let new = &step.entry;
     step.is_verified
@@ -79,7 +83,8 @@ fn step(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Result<Step, Need
     if is_restored(rollout) && !is_deleting(rollout) {
         return Ok(attempt.stay());
     }
-    // Only after a restore can a Node be annotated as done while its entry is in another phase than Verifying.
+    // Move a Node that is already annotated as done straight to Verifying. Its entry can be in another phase only after the
+    // rollout was restored from a backup.
     let is_done = attempt
         .node
         .is_some_and(|node| RolloutNodeMetadata::is_done(node, uid_of(rollout)));
@@ -88,7 +93,8 @@ fn step(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Result<Step, Need
         _ if is_done => Ok(attempt.enter(Phase::Verifying)),
         (Phase::Failed, _) => Ok(failed(attempt, taken)),
         (Phase::Draining, Some(node)) => draining(attempt, node),
-        // A status that was restored from a backup may describe an action that ended long ago.
+        // Drop the entry instead of resuming the action: a status that was restored from a backup may describe an action that
+        // ended long ago.
         (Phase::Acting, Some(_)) if is_restored(rollout) => Ok(attempt.enter(Phase::Pending)),
         (Phase::Acting, Some(node)) => acting(attempt, node),
         (Phase::Draining | Phase::Acting, None) => deleted(attempt),
@@ -96,9 +102,9 @@ fn step(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Result<Step, Need
     }
 }
 
-/// The Node was deleted during its drain or its action.
+/// The step for a Node that was deleted during its drain or its action.
 ///
-/// A Job or an external action may be what replaces nodes. Such a replacement needs no action: a continuous rollout that
+/// A Job or an external action may itself be what replaces nodes. The new node then needs no action: a continuous rollout that
 /// processed it would never end.
 fn deleted(attempt: &NodeAttempt<'_>) -> Result<Step, NeedsRead> {
     let (rollout, entry) = (attempt.rollout, &attempt.entry);
@@ -107,7 +113,7 @@ fn deleted(attempt: &NodeAttempt<'_>) -> Result<Step, NeedsRead> {
     step.entry.replacement_needs_action = rollout.spec.continuous == Some(true)
         && match until(rollout) {
             Some(Until::Deleted) => false,
-            // An external action may begin as soon as the node is drained.
+            // The deletion counts as the external action once the node is drained, because that action may begin right then.
             Some(_) => !is_acting && attempt.child.and_then(drained_since).is_none(),
             None if is_acting && rollout.spec.action.job.is_some() => {
                 let jobs = attempt.pass.jobs(rollout)?;
@@ -121,7 +127,7 @@ fn deleted(attempt: &NodeAttempt<'_>) -> Result<Step, NeedsRead> {
 fn draining(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     let rollout = attempt.rollout;
     let is_drained = attempt.child.and_then(drained_since).is_some();
-    // An external action may have begun as soon as the node was drained.
+    // Once the node is drained, assume that an external action may have begun, even though the phase is still Draining.
     let may_be_acting = is_drained && until(rollout).is_some();
     let is_canceled = attempt.entry.reason == NodeReason::Canceled.as_str();
     if is_deleting(rollout) && (is_canceled || !may_be_acting) {
@@ -153,7 +159,8 @@ fn draining(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
             .boot_id(rollout, node)?
             .clone_into(&mut step.entry.boot_id);
     }
-    // The wait for busy pods has its own timeout. The drain's timeout starts only after that wait.
+    // Do not apply the drain's timeout while the drain waits for busy pods, which has its own timeout. Restart it when that wait
+    // ends.
     if step.entry.reason == BUSY {
         return Ok(step);
     }
@@ -170,7 +177,8 @@ fn draining(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     if step.entry.phase == Phase::Draining && attempt.is_overdue(seconds) {
         let message = format!("The drain took more than {seconds} s. {}", step.entry.message);
         if may_be_acting && until(rollout) != Some(Until::Drained) {
-            // The external program may act without waiting for Drydock's quorum check, so the node must stay cordoned.
+            // Fail the node but keep it cordoned: the external program may be acting already, because it need not wait for
+            // Drydock's quorum check.
             return Ok(attempt.fail(&NodeReason::ActionTimeout, message.trim_end()));
         }
         return Ok(attempt.abort(&NodeReason::DrainTimeout, message.trim_end()));
@@ -178,8 +186,8 @@ fn draining(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     Ok(step)
 }
 
-/// If the drain will stop the node's etcd, and a quorum check fails: why the drain must be aborted. The usual check before the
-/// action would come too late.
+/// Why the drain must be aborted, if it would stop the node's static etcd pod while a quorum check fails. The usual quorum check
+/// comes after the drain, which would be too late.
 fn endangered_quorum(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Option<String>, NeedsRead> {
     let etcd = format!("etcd-{}", name_of(node));
     if !Agent::of(node, |_, _| true).is_some_and(|agent| agent.stops("kube-system", &etcd)) {
@@ -197,7 +205,7 @@ fn endangered_quorum(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Option<St
     }
 }
 
-/// What the drain waits for.
+/// The step of a node that is still draining, with what its drain waits for as the reason.
 fn blocker(attempt: &NodeAttempt<'_>) -> Step {
     let rejection = attempt.pass.live.rejections.get(&attempt.entry.maintenance);
     if let (None, Some(cause)) = (attempt.child, rejection) {
@@ -226,7 +234,7 @@ fn begin_action(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRea
         let explanation = Explanation::of_cause(Cause::OnlyStoreCopy, format!("{cause}."));
         return Ok(attempt.wait(&NodeReason::OwnStore, explanation));
     }
-    // An external program that has completed the maintenance has acted already.
+    // Skip the checks if the maintenance has ended: the external program that completed it has acted already.
     if !attempt.is_child_ended()
         && let Some(blocked) = attempt.step_if_action_blocked()?
     {
@@ -251,10 +259,10 @@ fn begin_action(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRea
     }
     let mut step = attempt.enter(Phase::Acting);
     if until.is_some() {
-        // The external program does not wait for this status write. So keep the boot ID from the drain, and count the action from
-        // the drain's end.
+        // The external program may have begun before this status write. So keep the boot ID that was recorded during the drain,
+        // and start the action's timeout at the drain's end.
         let since = attempt.child.and_then(drained_since);
-        // The time that the node waited for a quorum does not count against the action's timeout.
+        // If the node had to wait for a quorum check, start the timeout now instead, so that the wait does not count against it.
         let was_blocked = [NodeReason::ControlPlane, NodeReason::OwnStore]
             .iter()
             .any(|one| attempt.entry.reason == one.as_str());
@@ -344,8 +352,8 @@ fn action_seconds(attempt: &NodeAttempt<'_>) -> i32 {
     seconds.unwrap_or(Timeouts::ACTION_SECONDS)
 }
 
-/// The maintenance was ended while the node still waits for its action, such as a reboot or a deletion. The node may be shutting
-/// down, so it keeps its slot for a while. If it stays up, it is left in service.
+/// The step for a node whose maintenance has ended while the node still waits for its action, such as a reboot or a deletion. The
+/// node may be shutting down, so it keeps its slot for a while. If it stays up, it fails and is left in service.
 fn ended_during_action(attempt: &NodeAttempt<'_>, node: &Node) -> Step {
     let is_external = until(attempt.rollout).is_some();
     if is_external && is_deleting(attempt.rollout) {
@@ -412,7 +420,8 @@ fn run_job(attempt: &NodeAttempt<'_>, node: &Node, action: &JobAction) -> Result
         (_, Some(failure)) => {
             let message = format!("Job {name} failed: {}", jobs::cause(failure));
             let since = failure.last_transition_time.as_ref();
-            // If the Job reboots the node, the shutdown kills its pod, so a failed Job is expected.
+            // If the Job reboots the node, the shutdown kills its pod and so fails the Job. Keep waiting for the reboot, unless
+            // the node is still ready after `SHUTDOWN_GRACE`.
             if expects_reboot && !(is_node_ready(node) && pass.has_passed(since, SHUTDOWN_GRACE)) {
                 attempt.wait(&NodeReason::Action, format!("Waiting for the reboot. {message}"))
             } else {
@@ -482,14 +491,14 @@ fn failed(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Step {
     if is_settled && is_deleting(rollout) {
         return attempt.enter(Phase::Pending);
     }
-    // In a continuous rollout, failed nodes that were deleted would add up over months until they stop the rollout. This node
-    // failed before its action, so the action cannot have harmed it.
+    // In a continuous rollout, forget a deleted node that failed before its action, which therefore cannot have harmed it.
+    // Otherwise such failures would add up over months until `maxFailed` stops the rollout.
     if is_settled && rollout.spec.continuous == Some(true) && attempt.node.is_none() && !holds_slot(entry) {
         return attempt.enter(Phase::Gone);
     }
     let mut step = attempt.stay();
     if is_retried(rollout, entry) && (attempt.node.is_none() || !entry.replacement.is_empty()) {
-        // The node itself is gone: only the wait for its replacement can be repeated.
+        // The original node is gone, so the retry only repeats the wait for its replacement.
         step = attempt.enter(Phase::Verifying);
         if attempt.node.is_none() {
             let name = replacement(attempt, taken).unwrap_or_default();
@@ -497,7 +506,7 @@ fn failed(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Step {
         }
         step.entry.start_time.clone_from(&step.entry.phase_time);
     } else if attempt.node.is_none() {
-        // Drop the maintenance, which would cordon the next node of this name.
+        // Remove the maintenance from the entry, or it would cordon the next node that gets this name.
         step.entry.maintenance.clear();
         step.entry.maintenance_uid.clear();
     }

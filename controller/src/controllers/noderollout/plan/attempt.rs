@@ -1,4 +1,7 @@
 //! One started node of a rollout (`NodeAttempt`), and its next state (`Step`).
+//!
+//! The node's *entry* is its item in the rollout's `status.nodes`, and its *child* is the maintenance that the rollout has
+//! created for it. The *action* is what the rollout does to the drained node, such as a reboot or a Job.
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{
@@ -114,13 +117,13 @@ impl<'a> NodeAttempt<'a> {
         }
     }
 
-    /// Whether the maintenance existed, and is completed or deleted.
+    /// Whether the node's maintenance has been created, and has since been completed or deleted.
     pub(super) fn is_child_ended(&self) -> bool {
         self.child
             .map_or(!self.entry.maintenance_uid.is_empty(), is_ended)
     }
 
-    /// Whether all of the rollout's maintenances have released the node.
+    /// Whether all maintenances that the rollout has created for the node have ended and lost their finalizer.
     pub(super) fn is_released(&self) -> bool {
         let nodes = [self.entry.name.as_str(), node_to_verify(&self.entry)];
         let others = nodes
@@ -129,8 +132,8 @@ impl<'a> NodeAttempt<'a> {
         others.chain(self.child).all(is_released)
     }
 
-    /// Checks by consistent reads whether the drained node's action may begin. Returns the waiting step if not, and `None` if it
-    /// may.
+    /// Checks with consistent reads whether the drained node's action may begin. Returns `None` if it may, and otherwise the step
+    /// that keeps the node waiting.
     pub(super) fn step_if_action_blocked(&self) -> Result<Option<Step>, NeedsRead> {
         let (pass, pool) = (self.pass, self.pool);
         let node = pass.node(&self.entry.name)?;
@@ -171,7 +174,7 @@ impl<'a> NodeAttempt<'a> {
         request == Some(&self.entry.boot_id)
     }
 
-    /// Whether the timeout of the phase has passed.
+    /// Whether the node has been in its current phase for more than `seconds`.
     pub(super) fn is_overdue(&self, seconds: i32) -> bool {
         self.pass.has_passed(self.entry.phase_time.as_ref(), seconds)
     }
@@ -220,7 +223,8 @@ impl<'a> NodeAttempt<'a> {
         step.because(NodeReason::ActionFailed.as_str(), message)
     }
 
-    /// Fails the node and leaves it cordoned. If its maintenance has ended, the entry names a new maintenance for that.
+    /// Fails the node and leaves it cordoned. If its maintenance has ended, the entry gets the name of a new maintenance, which
+    /// will cordon the node.
     pub(super) fn fail(&self, reason: &NodeReason, message: &str) -> Step {
         let mut step = self.enter(Phase::Failed).because(reason.as_str(), message);
         if self.node.is_none() {

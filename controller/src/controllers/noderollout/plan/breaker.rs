@@ -1,4 +1,5 @@
-//! The breaker stops a rollout whose trigger is true on too many nodes, since their fault probably has a common cause.
+//! A rollout's circuit breaker (`spec.breaker`). It *trips*, and stops further nodes from starting, if the rollout's trigger is
+//! true on too many nodes or too many nodes start within a period. Their fault then probably has a common cause.
 //!
 //! The breaker's state is in the rollout's status, so one write stores both a trip and the nodes that start in the same round.
 
@@ -15,7 +16,7 @@ use crate::controllers::noderollout::children::name_of;
 use crate::runtime::conditions::whole_seconds;
 use crate::runtime::events::EventContent;
 
-/// The breaker of one rollout during a pass.
+/// The breaker of one rollout during one pass (run) of the planner.
 pub(super) struct BreakerState<'a> {
     rollout: &'a NodeRollout,
     spec: &'a Breaker,
@@ -26,7 +27,8 @@ pub(super) struct BreakerState<'a> {
 }
 
 impl<'a> BreakerState<'a> {
-    /// Loads the stored state, applies a reset that is due, and drops the expired starts. `None` if the rollout has no breaker.
+    /// Loads the stored state, applies `resetTime` if it is due, and forgets the node starts that are older than `perSeconds`.
+    /// `None` if the rollout has no breaker.
     pub(super) fn of(pass: &PlannerPass<'_>, rollout: &'a NodeRollout) -> Option<Self> {
         let (spec, now) = (rollout.spec.breaker.as_ref()?, pass.now);
         let stored = rollout.status.as_ref().and_then(|status| status.breaker.clone());
@@ -95,8 +97,8 @@ impl<'a> BreakerState<'a> {
         }
     }
 
-    /// Records the starts. The first start that would exceed `maxStarts` trips the breaker, and is removed from `starts` with all
-    /// later ones.
+    /// Records the nodes that start. The first node that would exceed `maxStarts` trips the breaker, and is removed from `starts`
+    /// with all later ones.
     pub(super) fn count_starts(&mut self, starts: &mut Vec<RolloutNode>) {
         let Some(most) = self.spec.max_starts else { return };
         let mut allowed = 0;

@@ -1,4 +1,8 @@
-//! Which nodes the PDBs block, and which nodes share a PDB or a hook's group. This only orders nodes, so the caches are enough.
+//! Finds the nodes whose drain a PDB would block, and the nodes that share a PDB or a hook group. The result only reorders or
+//! postpones nodes, so the caches are accurate enough.
+//!
+//! A *hook group* (`spec.group` of an EvictionHook) limits disruptions like a PDB: each pod that is being disrupted takes one of
+//! its *slots*. A *surged* pod gets its replacement before its eviction.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -21,7 +25,7 @@ use crate::controllers::noderollout::workloads::recorded_owner;
 /// The cluster's PDBs and hook groups.
 #[derive(Debug, Default)]
 pub(super) struct Budgets {
-    /// The nodes with a pod whose PDB allows no disruption, and that would not be surged.
+    /// The nodes with a pod that would not be surged, and whose PDB allows no disruption.
     pub(super) blocked: BTreeSet<String>,
     /// The usage of each PDB and hook group that allows a disruption while all its pods are healthy.
     pub(super) usages: Vec<DisruptionUsage>,
@@ -32,17 +36,18 @@ pub(super) struct Budgets {
 /// For the index of a [`DisruptionUsage`], the number of its ready pods on a node.
 type PodsByUsage = BTreeMap<usize, usize>;
 
-/// A PDB or the group of a hook, and what the active nodes use of it.
+/// The disruptions that one PDB or hook group allows, and how many of them the rollouts' active nodes use.
 #[derive(Debug, Clone)]
 pub(super) struct DisruptionUsage {
     /// How many disruptions it allows while all its pods are healthy.
     pub(super) max_disruptions: usize,
     /// How many disruptions will be left once the draining nodes are empty.
     disruptions_left: usize,
-    /// The namespace and the owner of its pods, if they are stateful. An evicted stateful pod may have to wait for its node, and
-    /// uses a disruption until then. One workload can have a PDB and several hooks.
+    /// The namespace and the owner of the covered pods, if they are stateful. An evicted stateful pod may be unable to run until
+    /// its node is back, and uses a disruption until then. The owner identifies the workload, which can have a PDB and several
+    /// hooks.
     pub(super) stateful_owner: Option<(String, String)>,
-    /// Whether a draining node has or had one of its pods.
+    /// Whether a draining node has or had one of the covered pods.
     pub(super) is_draining: bool,
     /// The topology key of a hook group that disrupts one zone at a time.
     topology_key: Option<String>,
@@ -51,7 +56,7 @@ pub(super) struct DisruptionUsage {
 }
 
 impl DisruptionUsage {
-    /// Whether a pod on this node would have to wait.
+    /// Whether the eviction of a covered pod on this node would have to wait.
     pub(super) fn is_full_for(&self, node: &Node) -> bool {
         self.disruptions_left == 0 || (self.zone.is_some() && self.zone != self.zone_of(node))
     }
@@ -239,8 +244,8 @@ fn of_group(
         *zones.entry(hooks::group::zone(&hook.spec, node)).or_default() += 1;
     }
     let max_disruptions = limit(zones.into_values().min()?)?.max(1);
-    // The slot of a departed pod and that pod's unready replacement are the same unavailable member, so take the maximum and not
-    // the sum.
+    // Take the maximum of the two counts, not the sum: the slot of a pod that has left and that pod's unready replacement stand
+    // for the same unavailable member.
     let slots = hooks::slots(hook);
     let gone = slots
         .iter()
@@ -289,7 +294,8 @@ fn by_label(pods: &[Arc<Pod>]) -> ByLabel<'_> {
     index
 }
 
-/// The pods with the rarest label that the selector requires; `None` if it requires none.
+/// Narrows down the pods that the selector can match: those with the rarest of its `matchLabels`. `None` if it has no
+/// `matchLabels`.
 fn candidates<'a>(selector: Option<&'a LabelSelector>, index: &ByLabel<'a>) -> Option<Vec<&'a Arc<Pod>>> {
     let labels = selector?.match_labels.as_ref()?;
     let having = labels.iter().map(|(key, value)| {

@@ -48,7 +48,7 @@ fn other_maintenances(pass: &PlannerPass<'_>) -> Result<(), NeedsRead> {
     )
 }
 
-/// Confirms that the cache shows the node's pods as they are.
+/// Confirms that the cached pods of the node match a live list.
 ///
 /// The watch of pods delivers changes in order, so the counts of workloads are then at least as new as the last change on this
 /// node. That costs one small list, however many replicas the workloads have.

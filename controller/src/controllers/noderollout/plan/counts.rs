@@ -1,4 +1,7 @@
-//! How many members of a rollout are in each phase. Each node counts once.
+//! Computes a rollout's `status.counts`: how many of its nodes (*members*) are in each phase. Each node counts once.
+//!
+//! A *continuous* rollout never completes, and processes a node again whenever the node matches again. Its *trigger* says whether
+//! a node needs the rollout's action.
 
 use std::collections::HashSet;
 
@@ -16,9 +19,10 @@ fn as_count(count: usize) -> i32 {
     i32::try_from(count).unwrap_or(i32::MAX)
 }
 
-/// Updates the counts of a status whose `nodes` are already current. Gone nodes are counted when they leave the status. So are
-/// done nodes, because their Node may be deleted later. A continuous rollout can process a node many times, so it counts the
-/// annotated Nodes instead.
+/// Updates `status.counts`. `status.nodes` must already be current.
+///
+/// Gone nodes are counted at the moment they leave `status.nodes`. So are done nodes, because their Node may be deleted later. A
+/// continuous rollout can process a node many times, so it counts the Nodes that are annotated as done instead.
 pub(super) fn update<'a>(
     index: &Index<'a>,
     pool: &RolloutPool<'a>,
@@ -52,7 +56,8 @@ pub(super) fn update<'a>(
             .filter(|node| is_still_triggered(pool, node, done_values));
         uncured.extend(triggered.map(|node| name_of(node).to_owned()));
     } else {
-        // After a restore, the annotations of the nodes are newer than the status. A member that has vanished is gone.
+        // After a restore from a backup, count only the nodes annotated as done, because the annotations are newer than the
+        // status. Any member that is no longer accounted for counts as gone.
         let counted = if is_restored(rollout) { 0 } else { counts.done };
         counts.done = counted.max(members(Phase::Done));
         counts.gone = before
@@ -86,7 +91,7 @@ fn done_nodes<'a>(
         .map(|one| one.name)
         .chain(started.map(|one| node_to_verify(&one.entry)))
         .collect();
-    // Release 0.2 left only the trigger's record on a node that it had finished.
+    // Also accept an action in the trigger's annotation, which is all that release 0.2 left on a node that it had finished.
     let was_done = |node: &Node| {
         RolloutNodeMetadata::is_done(node, uid)
             || RolloutNodeMetadata::is_done(node, &done_values.earlier)
@@ -99,7 +104,7 @@ fn done_nodes<'a>(
 }
 
 /// Whether the trigger has stayed true since the node's action. That is expected, and so not reported, if the rollout retires its
-/// nodes.
+/// nodes (`until: Drained`).
 fn is_still_triggered(pool: &RolloutPool<'_>, node: &Node, done_values: &ContinuousDoneValues) -> bool {
     let uid = uid_of(pool.rollout);
     TriggerRecord::is_triggered(node, uid)

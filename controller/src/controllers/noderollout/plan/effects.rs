@@ -1,4 +1,8 @@
-//! The writes that follow from a status. They are derived anew in each round, so a crash loses none.
+//! Derives from a rollout's status the maintenances, Jobs and reboot requests to write. They are derived anew in each reconcile,
+//! so a crash loses none.
+//!
+//! An *entry* is a node's item in `status.nodes`. The *action* is what the rollout does to a drained node, such as a reboot or a
+//! Job.
 
 use std::collections::HashSet;
 
@@ -15,7 +19,8 @@ use crate::controllers::noderollout::children::{
 };
 use crate::controllers::noderollout::model::Write;
 
-/// How often the quorum is checked until a requested reboot begins, in seconds.
+/// How often the quorums of the control plane and of Drydock's store are checked again until a requested reboot begins, in
+/// seconds.
 const REBOOT_POLL: i32 = 2;
 
 /// The writes for a started node.
@@ -54,8 +59,8 @@ pub(super) fn for_entry(pass: &PlannerPass<'_>, pool: &RolloutPool<'_>, entry: &
     if !is_restored(rollout) {
         let write = match entry.phase {
             Phase::Acting => action(&attempt),
-            // Withdraw the reboot. An agent that waits for an inhibitor lock would otherwise reboot the node long after the
-            // rollout has moved on.
+            // Withdraw the reboot request. A node agent that waits for a systemd inhibitor lock would otherwise reboot the node
+            // long after the rollout has moved on.
             Phase::Failed if attempt.is_reboot_requested() => {
                 Ok(attempt.child.map(|child| reboot(child, None)))
             }
@@ -69,7 +74,8 @@ pub(super) fn for_entry(pass: &PlannerPass<'_>, pool: &RolloutPool<'_>, entry: &
     writes
 }
 
-/// The write that starts the action on a drained node; `None` if it has started, or is not the controller's to start.
+/// The write that starts the action on a drained node, or that withdraws a reboot which is no longer safe. `None` if there is
+/// nothing to write, as for an action that another program performs.
 fn action(attempt: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
     let (pass, rollout, entry) = (attempt.pass, attempt.rollout, &attempt.entry);
     if let Some(action) = &rollout.spec.action.job {
@@ -91,7 +97,8 @@ fn action(attempt: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
     if !attempt.is_reboot_requested() {
         return Ok(confirmed_drain(attempt)?.map(|child| reboot(child, Some(&entry.boot_id))));
     }
-    // While the agent waits for an inhibitor lock or restarts, another member of a quorum may go down. Withdraw the reboot if so.
+    // Withdraw the reboot if the checks before the action no longer pass. While the node agent waits for an inhibitor lock or
+    // restarts, another member of a quorum may go down.
     if attempt.node.is_some_and(is_node_ready) {
         pass.poll(REBOOT_POLL);
         if attempt.step_if_action_blocked()?.is_some() {
@@ -134,7 +141,8 @@ fn delete(child: &NodeMaintenance) -> Option<Write> {
 
 /// Deletes the completed maintenances and the Jobs of nodes that have left the status. Returns whether none is left.
 ///
-/// A maintenance that is not completed stays: its node is retired, or has failed and was skipped.
+/// A maintenance that is not completed is kept, so that its node stays cordoned: the node is retired (`until: Drained`), or has
+/// failed and was skipped.
 pub(super) fn delete_leftovers(
     pass: &PlannerPass<'_>,
     rollout: &NodeRollout,

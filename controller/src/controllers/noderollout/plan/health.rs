@@ -1,5 +1,5 @@
-//! A node that is back from its action is healthy when the DaemonSet pods and static pods that were ready before its drain are
-//! ready again.
+//! Checks the health of a node after a rollout's action on it, such as a reboot. The node is healthy when the DaemonSet pods and
+//! static pods that were ready before its drain are ready again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::cache::pod::Pod;
 use crate::controllers::noderollout::children::name_of;
 use crate::controllers::noderollout::workloads::{DAEMON_SET, MAX_RECORDED, workload_of};
 
-/// Whether the node was part of the control plane when it started.
+/// Whether the node was part of the control plane when its drain started.
 pub(super) fn was_control_plane(entry: &RolloutNode) -> bool {
     entry
         .ready_at_start
@@ -29,8 +29,8 @@ fn daemon_set(pod: &Pod) -> Option<String> {
     (kind == DAEMON_SET).then(|| format!("{namespace}/{name}"))
 }
 
-/// The static pod behind a mirror pod, as `NAMESPACE/NAME`. The kubelet appends the node's name, which a replacement does not
-/// share.
+/// The static pod behind a mirror pod, as `NAMESPACE/NAME`. The suffix with the node's name, which the kubelet appends, is
+/// removed so that the name also matches on a replacement node.
 /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/kubelet/config/common.go#L56-L58>
 pub(super) fn static_pod(pod: &Pod) -> Option<String> {
     let node = pod.spec.node_name.as_deref().unwrap_or_default();
@@ -42,8 +42,8 @@ pub(super) fn static_pod(pod: &Pod) -> Option<String> {
         .then(|| format!("{}/{}", pod.namespace(), stem.unwrap_or(pod.name())))
 }
 
-/// Records what is ready on a node that starts. A retry keeps the record of the failed attempt, because that attempt may have
-/// broken a pod.
+/// Records which pods are ready on a node whose drain starts. A retry adds to the record of the `failed` attempt, because that
+/// attempt may have broken a pod.
 pub(super) fn record(node: &Node, pods: &[Arc<Pod>], failed: Option<&RolloutNode>) -> ReadyAtStart {
     let mut record = failed
         .and_then(|entry| entry.ready_at_start.clone())
@@ -70,8 +70,8 @@ pub(super) struct NodePods<'a> {
 }
 
 impl<'a> NodePods<'a> {
-    /// Keeps the pods that were ready when the node started. An entry from an older release has no such record, so all DaemonSet
-    /// pods count.
+    /// Keeps only the pods that were ready when the node's drain started. A status entry from an older release does not record
+    /// those, so all DaemonSet pods are kept.
     pub(super) fn of(entry: &'a RolloutNode, mut pods: Vec<Arc<Pod>>) -> Self {
         pods.retain(|pod| match &entry.ready_at_start {
             Some(before) => {
@@ -113,7 +113,7 @@ impl<'a> NodePods<'a> {
         Some(format!("Static pod {missing}-{} is missing.", name_of(node)))
     }
 
-    /// A DaemonSet that had a ready pod on the node, and has no pod there.
+    /// Describes a DaemonSet that had a ready pod on the node before the drain, and has no pod there now.
     pub(super) fn missing_daemon_set(&self) -> Option<String> {
         let recorded = self
             .entry

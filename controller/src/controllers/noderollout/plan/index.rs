@@ -1,4 +1,5 @@
-//! The caches, indexed once for all passes of a round.
+//! Indexes the caches for the rollout planner. The index is built once per *round* (one reconcile of all rollouts), and serves
+//! all runs of the planner in that round.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -22,11 +23,10 @@ use crate::controllers::noderollout::workloads::WorkloadKey;
 /// The label of drydock-apiserver's pods, for when the selector of its Service is not known.
 const SERVER_LABEL: (&str, &str) = ("app.kubernetes.io/name", "drydock-apiserver");
 
-/// The values that a continuous rollout stores in a node's annotation of finished rollouts, besides its plain UID. Each is the
-/// UID with a suffix.
+/// The values besides its plain UID with which a continuous rollout annotates a node as finished. Each is the UID with a suffix.
 #[derive(Debug)]
 pub(super) struct ContinuousDoneValues {
-    /// The node stopped matching before it was done.
+    /// The node stopped matching the selector or the trigger while the rollout was still working on it.
     pub(super) unmatched: String,
     /// The node was done earlier, and may be processed again.
     pub(super) earlier: String,
@@ -41,7 +41,7 @@ impl ContinuousDoneValues {
     }
 }
 
-/// The UID of the rollout that such an annotation value belongs to.
+/// The rollout's UID in an annotation value, without any suffix from `ContinuousDoneValues`.
 pub(super) fn owner_of(value: &str) -> &str {
     value.split_once('.').map_or(value, |(uid, _)| uid)
 }
@@ -61,11 +61,11 @@ type Children<'a> = HashMap<NodeName<'a>, Vec<&'a NodeMaintenance>>;
 #[derive(Debug)]
 pub(super) struct Index<'a> {
     pub(super) cluster: &'a Cluster<'a>,
-    /// The pools of the rollouts that are not complete, the oldest first.
+    /// The nodes of each rollout that is not complete, the oldest rollout first.
     pub(super) pools: Vec<RolloutPool<'a>>,
     pub(super) activity: NodeActivity<'a>,
-    /// The nodes of Drydock's own pods. To save time, this is computed as if the pods had no node to move to, so `pinned` may
-    /// list too many nodes. [`Self::pinned`] gives the exact answer.
+    /// The nodes of Drydock's own pods. To save time, this assumes that the pods have no other node to move to, so `own.pinned`
+    /// (the nodes with a pod that cannot move) may list too many. [`Self::pinned`] gives the exact answer.
     pub(super) own: OwnNodes,
     exact_own: OnceLock<OwnNodes>,
     budgets: OnceLock<Budgets>,
@@ -121,7 +121,7 @@ impl<'a> Index<'a> {
         of_node.cloned().unwrap_or_default()
     }
 
-    /// The rollout's cached maintenances of the nodes whose name is accepted.
+    /// The rollout's cached maintenances of the nodes for whose name `accepts` returns true.
     pub(super) fn children_where(
         &self,
         rollout: &NodeRollout,
@@ -135,7 +135,7 @@ impl<'a> Index<'a> {
         accepted.flat_map(|(_, all)| all).copied().collect()
     }
 
-    /// `None` unless the rollout is continuous.
+    /// The rollout's extra annotation values for finished nodes; `None` unless the rollout is continuous.
     pub(super) fn done_values(&self, rollout: &'a NodeRollout) -> Option<&ContinuousDoneValues> {
         self.done_values.get(&RolloutUid(uid_of(rollout)))
     }
@@ -145,8 +145,8 @@ impl<'a> Index<'a> {
         self.cluster.pods.contents_of(node).pods
     }
 
-    /// The PDBs and the hook groups. Only a round with a free slot computes them, because that visits all pods of their
-    /// namespaces.
+    /// The usage of PDBs and of EvictionHook groups. It is computed on first use, when a node may start, because that visits all
+    /// pods of their namespaces.
     pub(super) fn budgets(&self) -> &Budgets {
         self.budgets
             .get_or_init(|| Budgets::of(self.cluster, &self.pools))

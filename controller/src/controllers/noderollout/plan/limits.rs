@@ -1,4 +1,7 @@
-//! The slots of all rollouts. A node starts only if every rollout that selects it has a free slot.
+//! Enforces `maxUnavailable` across all rollouts.
+//!
+//! A rollout's *pool* is the nodes that it selects, and it has one *slot* for each node that `maxUnavailable` allows to be out of
+//! service. A node starts only if every rollout that selects it has a free slot.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +20,8 @@ use crate::controllers::noderollout::model::Explanation;
 /// Why no node starts.
 pub(super) type StartObstacle = (BlockedReason, Explanation);
 
-/// The slots in stored statuses, and those taken in this pass. A slot that this pass frees still counts, because the write
-/// that frees it may fail.
+/// The slots in use: those in the stored statuses, and those taken in this pass of the planner. A slot that this pass frees still
+/// counts as used, because the status write that frees it may fail.
 pub(super) struct Limits<'a> {
     pub(super) activity: NodeActivity<'a>,
     /// The nodes that have started in this pass.
@@ -82,7 +85,7 @@ impl<'a> Limits<'a> {
         self.full_pool(pool, node).is_some()
     }
 
-    /// Whether the node may start in the pool.
+    /// Checks that `maxUnavailable` of every affected rollout lets the node start, and says why if not.
     pub(super) fn check(&self, pool: &RolloutPool<'_>, node: &Node) -> Result<(), StartObstacle> {
         if let Some(slots) = self.full_pool(pool, node) {
             let (rollout, limit) = (slots.pool.rollout, slots.pool.limit());

@@ -1,4 +1,5 @@
-//! The taints and annotations that each node should have. Those of rollouts that no longer exist are removed too.
+//! Computes the taint and annotations that rollouts should have on each node. Those of rollouts that no longer exist are removed
+//! too.
 
 use std::collections::{HashMap, HashSet};
 
@@ -22,8 +23,8 @@ pub(super) fn is_over(pool: &RolloutPool<'_>) -> bool {
     is_finished(pool.rollout) || (is_deleting(pool.rollout) && entries(pool.rollout).is_empty())
 }
 
-/// The patches of nodes. `verified` maps the name of each node that has passed verification to its rollout's UID. The patches of
-/// verified and protected nodes come first.
+/// The merge patches for all nodes whose metadata must change. `verified` maps the name of each node that has passed verification
+/// to its rollout's UID. The patches for verified nodes, and for nodes that need protection from autoscalers, come first.
 pub(super) fn patches<'a>(
     pass: &PlannerPass<'a>,
     verified: &HashMap<String, &'a str>,
@@ -37,7 +38,8 @@ pub(super) fn patches<'a>(
             && !is_restored(rollout)
             && rollout.finalizers().iter().any(|one| one == FINALIZER)
     });
-    // A started node keeps the taint for pending nodes, or it would attract the pods that tolerate a cordon.
+    // Keep the `PreferNoSchedule` taint of pending nodes during the drain and the action too. Otherwise the node would attract
+    // the pods that tolerate a cordon.
     let pending = running
         .flat_map(|pool| &pool.members)
         .filter(|member| matches!(member.phase, Phase::Pending | Phase::Draining | Phase::Acting));
@@ -87,9 +89,11 @@ fn protected_nodes<'a>(
     protected
 }
 
-/// Lets a continuous rollout process a node again. When a done node stops matching, or its trigger is false, the rollout's UID in
-/// its annotation is replaced by `earlier`, which keeps the node counted as done. If that happens while the node is still in the
-/// status, `unmatched` remembers it until the node has left the status.
+/// Lets a continuous rollout process a node again.
+///
+/// When a done node stops matching the selector, or its trigger is false, the rollout's UID in the node's annotation is replaced
+/// by the value `earlier`, which keeps the node counted as done. If that happens while the node is still in `status.nodes`, the
+/// value `unmatched` remembers it until the node has left that list.
 fn rearm<'a>(
     pool: &RolloutPool<'_>,
     names: &'a ContinuousDoneValues,

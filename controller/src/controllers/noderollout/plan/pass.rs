@@ -1,7 +1,8 @@
-//! One pass of the planner: the live reads that it has, those that it needs, and when to plan again.
+//! One *pass* (run) of the rollout planner: the live (uncached) reads that it has, those that it needs, and when to plan again.
 //!
-//! The planner makes no call itself. A rule that needs a read which has not been made gets [`NeedsRead`] and returns it with
-//! `?`. The controller then makes all requested reads together, and runs another pass.
+//! The planner makes no API call itself. A rule that needs a read which has not been made gets [`NeedsRead`] and returns it with
+//! `?`. The controller then makes all requested reads together, and runs another pass. All passes of one reconcile form a
+//! *round*.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -20,7 +21,7 @@ use crate::controllers::noderollout::children::{name_of, template_hash, uid_of};
 use crate::controllers::noderollout::model::{Explanation, GateSet, LiveReads, NodeDetails, PodScope, Read};
 use crate::controllers::noderollout::workloads::WorkloadKey;
 
-/// How often a Job template that cannot be used is read, in seconds.
+/// How often an unusable Job template is read again, in seconds.
 const TEMPLATE_POLL: i32 = 5;
 /// How often the gates on objects and on Prometheus are evaluated while a node waits, in seconds.
 const GATE_POLL: i32 = 5;
@@ -34,7 +35,7 @@ pub(super) struct NeedsRead;
 pub(super) enum CheckFailure<Reason> {
     /// The answer is not known yet.
     NeedsRead,
-    /// The check has failed, with what the status says about it.
+    /// The check has failed, with the reason and the message for the rollout's status.
     Because(Reason, Explanation),
 }
 
@@ -72,7 +73,7 @@ impl<'a> PlannerPass<'a> {
         }
     }
 
-    /// The result of a read. If there is none, requests the read, unless it has failed in this round.
+    /// Returns `result` if the read has been made. Otherwise requests the read, unless it was already tried in this round.
     fn require<T>(&self, result: Option<T>, read: impl FnOnce() -> Read) -> Result<T, NeedsRead> {
         result.ok_or_else(|| {
             let read = read();
@@ -88,12 +89,13 @@ impl<'a> PlannerPass<'a> {
         self.next.set(self.next.get().into_iter().chain(at).min());
     }
 
-    /// Plans again in so many seconds, at the latest.
+    /// Plans again after `seconds`, at the latest.
     pub(super) fn poll(&self, seconds: i32) {
         self.wake(after(self.now, Some(seconds)));
     }
 
-    /// Whether so many seconds have passed since a stored time, which is rounded down. If not, plans again then.
+    /// Whether `seconds` have passed since a stored time. One second is added, because stored times are rounded down. If they
+    /// have not passed, plans again when they have.
     pub(super) fn has_passed(&self, since: Option<&Time>, seconds: i32) -> bool {
         let due = since.and_then(|since| after(since.0, Some(seconds.saturating_add(1))));
         let has_passed = seconds <= 0 || due.is_none_or(|due| due <= self.now);
@@ -113,7 +115,8 @@ impl<'a> PlannerPass<'a> {
         self.require(maintenance, || Read::Maintenance(name.to_owned()))
     }
 
-    /// The details of this version of the node, or of the version that was read in this round.
+    /// The fields of the node that the cache drops. They come from this round's live read, or from an earlier read of the same
+    /// resource version.
     pub(super) fn details(&self, node: &Node) -> Result<&'a NodeDetails, NeedsRead> {
         self.require(self.known_details(node), || Read::Node(name_of(node).to_owned()))
     }
@@ -128,7 +131,7 @@ impl<'a> PlannerPass<'a> {
         self.live.details.get(name).filter(is_current)
     }
 
-    /// Describes the first gate that the node fails; `None` if it passes all.
+    /// Describes the first of the rollout's gates (`spec.gates`) that the node fails; `None` if it passes all.
     pub(super) fn closed_gate(
         &self,
         rollout: &NodeRollout,
@@ -172,7 +175,7 @@ impl<'a> PlannerPass<'a> {
         self.require(self.live.gates.get(&set).cloned(), || Read::Gates(set))
     }
 
-    /// The boot ID of the node that the rollout's action has to change.
+    /// The node's current boot ID, of the kind that a reboot by this rollout changes.
     pub(super) fn boot_id(&self, rollout: &NodeRollout, node: &Node) -> Result<&'a str, NeedsRead> {
         Ok(self.details(node)?.boot_id(rollout))
     }
@@ -221,7 +224,7 @@ impl<'a> PlannerPass<'a> {
         rollout: &NodeRollout,
     ) -> Result<Result<&'a JobTemplateSpec, Explanation>, NeedsRead> {
         let uid = uid_of(rollout);
-        // Both reads are requested before either is required, so that one pass makes both.
+        // Request both reads before returning `NeedsRead` for either, so that they are made together.
         let jobs = self.jobs(rollout);
         let template = self.require(self.live.templates.get(uid), || Read::Template(uid.to_owned()));
         let recorded = rollout

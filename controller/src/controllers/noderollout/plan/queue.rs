@@ -1,6 +1,8 @@
-//! The order in which the waiting nodes of a zone are tried. Among nodes of equal rank, it postpones a node that shares an
-//! exhausted PDB or hook group with a draining node, even one of another rollout. That node would take a slot only to wait for
-//! the other drain.
+//! The order in which a rollout tries to start the waiting nodes (*members*) of a zone.
+//!
+//! Among nodes of equal rank, a node is postponed if it shares an exhausted PDB or hook group with a draining node, even one of
+//! another rollout. It would use up one of the `maxUnavailable` *slots* only to wait for the other drain. A *hook group*
+//! (`spec.group` of an EvictionHook) limits disruptions like a PDB.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,8 +20,8 @@ struct Priority {
     rank: MemberRank,
     /// How many of the member's PDBs and hook groups allow no further disruption. It only grows while members start.
     full_budgets: usize,
-    /// How many batches the waiting nodes of the member's largest stateful workload need. More batches go first: left to the end,
-    /// those nodes would leave slots idle.
+    /// In how many batches the waiting nodes that share a stateful workload with this member must be drained, for the workload
+    /// that needs the most. More batches go first: left to the end, those nodes would leave slots idle.
     batches: Reverse<usize>,
     position: usize,
 }
@@ -30,7 +32,7 @@ pub(super) struct Queue<'q, 'a> {
     /// slot, whose nodes never drain at the same time.
     usages: Vec<DisruptionUsage>,
     waiting: BTreeMap<Priority, &'q RolloutMember<'a>>,
-    /// The first member that was left out because it could deadlock.
+    /// The first member that was held back because its drain could deadlock with another drain.
     pub(super) deadlock_risk: Option<&'a str>,
 }
 
@@ -90,8 +92,8 @@ impl<'q, 'a> Queue<'q, 'a> {
         queue
     }
 
-    /// The next member to try. A member whose PDBs are exhausted is returned after the others of its rank, unless it could
-    /// deadlock.
+    /// The next member to try. A member whose PDBs are exhausted is returned after the others of its rank. If its drain could
+    /// deadlock, it is not returned at all.
     pub(super) fn pop(&mut self) -> Option<&'q RolloutMember<'a>> {
         while let Some((priority, member)) = self.waiting.pop_first() {
             let full_budgets = self.exhausted_usages(member).count();

@@ -1,5 +1,7 @@
-//! Whether the control plane and Drydock's store can do without a node. It is checked before the node starts, and again before
-//! its action, since a drain can take an hour. Both times, consistent reads decide.
+//! Checks whether the control plane and Drydock's store (its own etcd) can do without a node.
+//!
+//! A rollout checks this before it drains the node, and again before its *action* on the node, such as a reboot, since a drain
+//! can take an hour. Both times, consistent reads decide.
 
 use drydock_client::noderollout::{BlockedReason, Cause, Phase};
 use drydock_drain::pods;
@@ -17,9 +19,11 @@ use crate::controllers::noderollout::children::name_of;
 use crate::controllers::noderollout::model::{Explanation, PodScope};
 use crate::controllers::noderollout::workloads::WorkloadKey;
 
-/// A store with fewer members loses its majority whenever a single member is down, so waiting would not protect it.
+/// The smallest store that is protected. A smaller one loses its majority whenever a single member is down, so waiting would not
+/// help.
 const MIN_STORE_MEMBERS: usize = 3;
-/// How often a node that waits is checked again, in seconds. Changes of the pods that it waits for queue no round.
+/// How often a waiting node is checked again, in seconds. Polling is needed because changes of the pods that it waits for queue
+/// no reconcile.
 const POLL: i32 = 2;
 
 /// The static pod of a control-plane node that is a member of etcd.
@@ -31,7 +35,8 @@ type Check = Result<(), CheckFailure<BlockedReason>>;
 pub(super) struct QuorumChecks<'a> {
     pub(super) pass: &'a PlannerPass<'a>,
     pub(super) pool: &'a RolloutPool<'a>,
-    /// The unavailable nodes. During admission, this includes the nodes that have started in this pass.
+    /// The unavailable nodes. While nodes are being chosen to start, this includes those already chosen in this pass of the
+    /// planner.
     pub(super) activity: &'a NodeActivity<'a>,
 }
 
@@ -48,8 +53,8 @@ impl QuorumChecks<'_> {
         result
     }
 
-    /// Why another node may be down now or soon. A cordon alone does not count: some clusters keep their control plane
-    /// cordoned. Nor does the maintenance that a skipped or retired node keeps.
+    /// Why another node may be down now or soon; `None` if it is up. A cordon alone does not count, because some clusters keep
+    /// their control plane cordoned. Nor does the maintenance that keeps a skipped or retired (`until: Drained`) node cordoned.
     fn outage(&self, other: &Node) -> Option<UnavailableReason<'_>> {
         match self.activity.unavailable(other)? {
             UnavailableReason::Cordoned => None,
@@ -92,7 +97,7 @@ impl QuorumChecks<'_> {
             };
             return unavailable(&entry.name, cause);
         }
-        // All reads are requested before any is required, so that one pass makes them.
+        // Request all reads before returning `NeedsRead` for any, so that they are made together.
         let reads = others.iter().map(|other| {
             let other = name_of(*other);
             (
@@ -109,7 +114,8 @@ impl QuorumChecks<'_> {
                 pod.is_mirror() && !pod.is_ready() && pod.status.phase.as_deref() != Some("Succeeded")
             };
             let pods = pods?;
-            // A failed action or a drain may have removed etcd's manifest from a skipped node. No unready pod would show that.
+            // Also check that a skipped node still has its etcd pod. A failed action or a drain may have removed the manifest,
+            // and no unready pod would show that.
             if self.pool.exempt().contains(other)
                 && !has_etcd(pods)
                 && has_etcd(pass.pods(&PodScope::OnNode(name.to_owned()))?)

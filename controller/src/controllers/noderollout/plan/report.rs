@@ -1,4 +1,4 @@
-//! The status of a rollout, and the Events about its changes.
+//! Sets the conditions in a rollout's status, and builds the Events about the rollout and its nodes.
 
 use drydock_client::nodemaintenance::RESTORED_ANNOTATION;
 use drydock_client::noderollout::{
@@ -19,7 +19,7 @@ use crate::runtime::events::EventContent;
 const PROGRESSING: &str = "Progressing";
 const NOT_BLOCKED: &str = "Nothing blocks the rollout.";
 
-/// Writes conditions.
+/// Sets the conditions of one rollout, and collects the Events about their changes.
 pub(super) struct Report<'a> {
     pub(super) rollout: &'a NodeRollout,
     pub(super) status: &'a mut NodeRolloutStatus,
@@ -28,7 +28,7 @@ pub(super) struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// Returns whether the condition has become True.
+    /// Sets a condition. Returns whether it has just become True.
     fn set(&mut self, type_: &str, is_true: bool, reason: &str, message: &str) -> bool {
         let condition = Condition {
             type_: type_.to_owned(),
@@ -38,7 +38,8 @@ impl Report<'_> {
             observed_generation: self.rollout.metadata.generation,
             last_transition_time: whole_seconds(self.now),
         };
-        // The time of Blocked says how long the rollout has waited for this reason.
+        // Reset the transition time of Blocked when its reason changes, so that it shows how long the rollout has waited for this
+        // reason.
         let is_new_cause =
             |old: &&mut Condition| type_ == BLOCKED && old.type_ == BLOCKED && old.reason != reason;
         if let Some(old) = self.status.conditions.iter_mut().find(is_new_cause) {
@@ -47,7 +48,8 @@ impl Report<'_> {
         set_condition(&mut self.status.conditions, condition) && is_true
     }
 
-    /// The conditions of a rollout that is not finished. If admission could not decide, `Blocked` stays as it was.
+    /// Sets the conditions of a rollout that is not finished. `admission` is the decision which nodes start, or `None` if none
+    /// could be made. `Blocked` then stays as it was, unless something else decides it.
     pub(super) fn running(&mut self, admission: Option<&StartDecision>, read_failure: Option<String>) {
         let (rollout, counts) = (self.rollout, self.status.counts);
         let is_continuous = rollout.spec.continuous == Some(true);
@@ -122,7 +124,7 @@ impl Report<'_> {
         self.status.blocked_gate = explanation.gate;
     }
 
-    /// The conditions of a rollout that has cleaned up.
+    /// Sets the conditions of a rollout that has finished and cleaned up.
     pub(super) fn complete(&mut self) {
         let Counts {
             done, skipped, gone, ..
@@ -153,7 +155,7 @@ fn explanation_of(entry: &RolloutNode) -> Explanation {
     }
 }
 
-/// The Event about a node that has entered its phase.
+/// The Event about a node that has just entered the phase in `entry`; `None` if that phase has no Event.
 pub(super) fn event(entry: &RolloutNode) -> Option<EventContent> {
     let RolloutNode {
         name,

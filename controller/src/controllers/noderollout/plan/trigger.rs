@@ -1,7 +1,8 @@
-//! Which nodes of a pool are triggered, and when they may start.
+//! Applies a rollout's *trigger* (`spec.trigger`), which says whether a node needs the rollout's action: which selected nodes are
+//! triggered, and when they may start.
 //!
-//! A node becomes a member once its annotation records that the trigger is true. A start reads the node live, which evaluates
-//! the trigger again.
+//! A node becomes a *member*, which the rollout will process, once its annotation records that the trigger is true. Before the
+//! node starts, it is read from kube-apiserver and the trigger is evaluated again.
 
 use drydock_client::noderollout::{BlockedReason, NodeRollout};
 use drydock_drain::rollout::{RolloutMember, RolloutNodeMetadata, RolloutPool, TriggerRecord};
@@ -15,7 +16,8 @@ use crate::controllers::noderollout::children::{name_of, uid_of};
 use crate::controllers::noderollout::evaluator::TriggerEvaluation;
 use crate::runtime::conditions::whole_seconds;
 
-/// How many nodes one pass asks to read, so that a new rollout of a large pool does not delay the nodes that have started.
+/// For how many nodes one pass of the planner requests a live read, so that a new rollout of a large pool does not delay the
+/// nodes that are already in progress.
 const READ_BATCH: usize = 256;
 
 /// The results of the trigger on all nodes of a pool, except the skipped nodes.
@@ -30,7 +32,7 @@ pub(super) struct TriggerResults<'a> {
 
 /// Why a member does not start yet.
 enum Delay {
-    /// Its trigger is no longer true, or its annotation is about to be written.
+    /// The trigger is not known to be true any more, or the node's annotation does not record it yet.
     Unconfirmed,
     ForSeconds(i32),
     Backoff(Timestamp),
@@ -46,7 +48,7 @@ fn evaluation<'a>(
 }
 
 /// Collects the trigger's results, and requests reads of the nodes that have changed. No node may start until all results are
-/// known, since any of them could trip the breaker.
+/// known, since any of them could trip the rollout's circuit breaker (`spec.breaker`).
 pub(super) fn collect_results<'a>(
     pass: &PlannerPass<'a>,
     pool: &RolloutPool<'a>,
@@ -97,7 +99,7 @@ fn delay(pass: &PlannerPass<'_>, rollout: &NodeRollout, member: &RolloutMember<'
     (!pass.has_passed(record.since.as_ref(), seconds)).then_some(Delay::ForSeconds(seconds))
 }
 
-/// Whether the trigger lets a waiting member start. True if the rollout has none.
+/// Whether the trigger lets a waiting member start. True if the rollout has no trigger.
 pub(super) fn is_due(pass: &PlannerPass<'_>, rollout: &NodeRollout, member: &RolloutMember<'_>) -> bool {
     delay(pass, rollout, member).is_none()
 }

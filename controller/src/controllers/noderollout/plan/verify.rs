@@ -1,4 +1,5 @@
-//! The phase Verifying: the node, or its replacement, and the evicted workloads have to be ready.
+//! The phase Verifying of a rollout's node, which follows its drain and its *action*, such as a reboot. The node, or its
+//! replacement, and the evicted workloads have to become ready.
 
 use std::collections::HashSet;
 
@@ -52,7 +53,8 @@ pub(super) fn verifying(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> R
         name.clone_into(&mut step.entry.replacement);
         return Ok(step);
     }
-    // An autoscaler does not replace a node that it found unneeded. The control plane needs its member back.
+    // Wait for a replacement only if one is expected. An autoscaler does not replace a node that it found unneeded, but a
+    // control-plane node must be replaced in any case.
     let was_autoscaled = entry
         .ready_at_start
         .as_ref()
@@ -84,8 +86,8 @@ pub(super) fn verifying(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> R
     let mut step = attempt.stay();
     let seconds = rollout.spec.min_ready_seconds.unwrap_or_default();
     if seconds > 0 {
-        // Use the last transition of Ready, because the node may have been unready between two rounds. Ignore a future time: the
-        // node's clock may be ahead.
+        // Count from the last transition of the Ready condition, because the node may have been unready between two reconciles.
+        // Ignore a time in the future: the node's clock may be ahead.
         let changed = pass.details(node)?.ready_since.filter(|at| *at <= pass.now);
         let since = entry.ready_time.as_ref().map_or(pass.now, |time| time.0);
         step.entry.ready_time = Some(whole_seconds(changed.map_or(since, |at| at.max(since))));
@@ -99,8 +101,8 @@ pub(super) fn verifying(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> R
     Ok(step)
 }
 
-/// Whether the node is a replacement that the rollout still has to process. A reboot or a retirement never replaces a node
-/// itself, so with those actions every replacement is still to be processed.
+/// Whether the node is a replacement that the rollout still has to process. A reboot or `until: Drained` never replaces a node
+/// itself, so with those actions a continuous rollout processes every replacement.
 fn is_replacement_pending(attempt: &NodeAttempt<'_>) -> bool {
     let (spec, entry) = (&attempt.rollout.spec, &attempt.entry);
     let never_replaces = spec.action.reboot.is_some() || until(attempt.rollout) == Some(Until::Drained);
@@ -109,7 +111,7 @@ fn is_replacement_pending(attempt: &NodeAttempt<'_>) -> bool {
         && (entry.replacement_needs_action || never_replaces)
 }
 
-/// Waits, or fails the node after its timeout.
+/// Keeps the node waiting for this reason, or fails it once `timeouts.returnSeconds` has passed.
 fn not_ready(
     attempt: &NodeAttempt<'_>,
     reason: &NodeReason,
@@ -164,7 +166,8 @@ fn check_returned_node(attempt: &NodeAttempt<'_>, node: &Node) -> Check {
         ));
     }
     let on_node = NodePods::of(&attempt.entry, pass.index.pods_on(name));
-    // After a quick reboot, the kubelet may report the node before it reports that the pods have restarted.
+    // Shortly after a reboot, accept only pods that became ready since this attempt started. The kubelet may report the node as
+    // ready before it reports that the pods have restarted.
     let is_fresh_boot = !on_node.pods.is_empty()
         && pass.boot_id(attempt.rollout, node)? != attempt.entry.boot_id
         && !attempt.is_overdue(CREATION_GRACE);
@@ -222,8 +225,8 @@ fn parts(workload: &Workload) -> (&str, &str, &str) {
     (&workload.namespace, &workload.kind, &workload.name)
 }
 
-/// How many other nodes are out of service, and had a pod of the workload that `workload.ready` includes. Such a pod may have
-/// nowhere else to run, which must not fail this node.
+/// How many of the workload's pods other started or failed nodes have displaced, counting only pods that `workload.ready`
+/// includes. Such a pod may have nowhere else to run, which must not fail this node.
 fn displaced(attempt: &NodeAttempt<'_>, workload: &Workload) -> i32 {
     let all = attempt
         .pass
@@ -255,7 +258,8 @@ fn check_workloads(attempt: &NodeAttempt<'_>) -> Check {
             continue;
         }
         if count.unready == 0 {
-            // The workload was scaled down or deleted, or its new pod has not been created yet.
+            // Compare with the desired replicas: the workload may have been scaled down or deleted, or its new pod may not have
+            // been created yet.
             pass.poll(REPLICAS_POLL);
             let has_all = match pass.replicas(&key_of(workload))? {
                 Some(replicas) => count.ready >= replicas,
