@@ -1,4 +1,4 @@
-//! The text of a failed eviction in the message of a request's interceptor. Pure functions.
+//! Builds the message about a failed eviction, for the interceptor's entry in the status of an EvictionRequest. Pure functions.
 
 /// What precedes the cause.
 const PREFIX: &str = "Could not evict the pod: ";
@@ -9,7 +9,7 @@ const BUDGETS: &str = "blocked by PodDisruptionBudget ";
 /// What separates the names of PDBs.
 const SEPARATOR: &str = ", ";
 
-/// The message for a cause, cut to `max_bytes`.
+/// The full message for a cause. The cause is shortened so that the message fits into `max_bytes`.
 #[must_use]
 pub fn message(cause: &str, retries: i32, max_bytes: usize) -> String {
     let suffix = format!("{SUFFIX}{retries}.");
