@@ -1,4 +1,4 @@
-//! Reads and writes the `ConfigMap` of the history.
+//! Reads and writes the `ConfigMap` that stores the history of drains.
 
 use std::collections::BTreeMap;
 
@@ -26,10 +26,10 @@ pub(super) enum Error {
 
 pub(super) struct HistoryConfigMap {
     api: Api<ConfigMap>,
-    /// The resource version at which the `ConfigMap` is known not to have a newer release's format. It is the next write's
-    /// precondition.
+    /// The resource version of the last read or write, which is the next write's precondition. At that version the `ConfigMap` is
+    /// known not to be in a newer release's format, which must not be overwritten.
     version: Option<String>,
-    /// For Events.
+    /// The `ConfigMap` as the subject of Events; `None` until it has been read.
     pub(super) reference: Option<ObjectReference>,
 }
 
@@ -42,7 +42,7 @@ impl HistoryConfigMap {
         }
     }
 
-    /// Whether [`Self::write`] can follow without [`Self::read`].
+    /// Whether [`Self::write`] may be called without calling [`Self::read`] first.
     pub(super) const fn is_current(&self) -> bool {
         self.version.is_some()
     }
@@ -77,7 +77,8 @@ impl HistoryConfigMap {
         }
     }
 
-    /// Creates the `ConfigMap`, for standalone mode. The chart's roles forbid this, since RBAC cannot limit `create` to one name.
+    /// Creates the `ConfigMap`, for standalone mode, in which Drydock runs without a real cluster. The chart's roles forbid this,
+    /// since RBAC cannot limit `create` to one name.
     async fn create(&self) -> Result<ConfigMap, Error> {
         let empty = ConfigMap {
             metadata: ObjectMeta {

@@ -1,4 +1,4 @@
-//! Which drain a change of a pod belongs to, although the watches of pods and nodes may lag behind each other.
+//! Finds out which drain a change of a pod belongs to, although the watches of pods and nodes may lag behind each other.
 //!
 //! Changes that are seen within [`LAG`] of each other count as simultaneous. Beyond that, resource versions give their order, since
 //! pods and nodes nearly always share one etcd. With separate etcds, a pod's version is unlikely to fall between two recent
@@ -13,9 +13,11 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use kube::{Resource, ResourceExt as _};
 
-/// How long a change of a pod waits for the watches of nodes and requests. A drain evicts right after its cordon.
+/// How long a pod's change is held back, so that the watches of nodes and EvictionRequests can catch up. A drainer evicts right
+/// after its cordon.
 pub(super) const LAG: SignedDuration = SignedDuration::from_millis(500);
-/// How late a watch may be, and how long the pods of a deleted node may outlast it.
+/// How long ended drains and unattributed changes are remembered. It covers a watch that lags, and pods that outlast their
+/// deleted node.
 const RETENTION: SignedDuration = SignedDuration::from_mins(5);
 /// How many ended drains of one node are kept.
 const MAX_ENDED: usize = 4;
@@ -42,7 +44,7 @@ struct EndedDrain {
     /// The node as it was last seen during the drain.
     node: Arc<Node>,
     at: Timestamp,
-    /// A change of a pod belongs to the drain if it is in either range.
+    /// A pod's change belongs to this drain if its time is in `times`, or its resource version is in `revisions`.
     times: RangeInclusive<Timestamp>,
     revisions: Range<u64>,
 }
@@ -60,8 +62,8 @@ pub(super) struct DrainedNodes {
 }
 
 impl DrainedNodes {
-    /// Records a change of a node. If it reveals a drain after some of the node's pods were taken for unrelated to any drain,
-    /// returns when the first of those pods left.
+    /// Records a change of a node. If the change reveals a drain late, after changes of the node's pods were already dismissed as
+    /// unrelated to any drain, returns the time of the first of those changes.
     pub(super) fn observe(
         &mut self,
         old: Option<&Arc<Node>>,
@@ -70,7 +72,7 @@ impl DrainedNodes {
     ) -> Option<Timestamp> {
         let name = new.or(old)?.name_any();
         if old.is_none() {
-            // An upgrade may bring a node back under its old name.
+            // Forget the drains of an earlier node of this name: an upgrade may bring a node back under its old name.
             self.ended.remove(&name);
         }
         let revision = new.map_or(0, |node| revision(&**node));
@@ -117,7 +119,7 @@ impl DrainedNodes {
         self.unattributed.extend(changes);
     }
 
-    /// The node as it was during its drain, if it was being drained when a pod changed.
+    /// The node as last seen during its drain, if it was being drained at the time of a pod's `change`.
     pub(super) fn during(&self, node: &str, change: ChangeTime) -> Option<&Arc<Node>> {
         let ended = || self.ended.get(node).into_iter().flatten();
         let by_order = ended().find(|one| one.revisions.contains(&change.revision));

@@ -1,4 +1,7 @@
-//! Finds out whether a pod that has left was part of a drain, and how it left.
+//! Finds out, for the history of drains, whether a pod that has left its node was part of a drain, and how it left.
+//!
+//! A *request* is an EvictionRequest, and a *hook* is an EvictionHook. The *bridge* is our eviction webhook. A *surge* starts a
+//! pod's replacement before its eviction. A *task* is a pod that is not a serving replica, such as a Job's pod.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,14 +35,14 @@ pub(super) fn is_own(pod: &Pod, own_namespace: &str) -> bool {
 }
 
 /// Whether the history records the pod. It omits DaemonSet and static pods, which belong to their node, the pods of hooks' Jobs,
-/// and Drydock's own pods, which show up as the causes of outcomes.
+/// and Drydock's own pods, whose absence shows up in the outcomes of other pods instead.
 pub(super) fn is_recorded(pod: &Pod, own_namespace: &str) -> bool {
     let is_of_hook = pod.spec.can_finish && pod.labels().contains_key(evictionhook::NAME_LABEL);
     !(pod.is_daemon_set_pod() || pod.is_mirror() || is_own(pod, own_namespace) || is_of_hook)
 }
 
-/// Whether the pod is a serving replica. The controller does not watch Services, so a readiness probe is the sign that a pod
-/// serves.
+/// Whether the pod is a serving replica. The controller does not watch Services, so it takes a readiness probe as the sign that a
+/// pod which can finish is serving.
 pub(super) fn is_replica(pod: &Pod) -> bool {
     history::is_replica(&pod.metadata, pod.spec.can_finish, pod.spec.is_probed)
 }
@@ -78,7 +81,7 @@ pub(super) fn has_begun_hand_over(stores: &Stores, pod: &Pod) -> bool {
     })
 }
 
-/// Whether drydock-apiserver does not answer, and kube-apiserver is not to blame.
+/// Whether drydock-apiserver does not answer although kube-apiserver has been answering for `HOST_RECOVERY_GRACE`.
 pub(super) fn is_server_unavailable(stores: &Stores) -> bool {
     stores.requests.state().answered_for().is_none()
         && stores.pods.state().answered_for() >= Some(HOST_RECOVERY_GRACE)
@@ -94,7 +97,7 @@ pub(super) struct LeavingPod {
     pub(super) revision: u64,
     pub(super) node: Option<Arc<Node>>,
     pub(super) request: Option<Arc<EvictionRequest>>,
-    /// Why the bridge of this replica admitted the pod's eviction.
+    /// Why the bridge in this controller replica allowed the pod's eviction, if it did so without making a request.
     pub(super) admit_reason: Option<Outcome>,
     pub(super) is_evicted: bool,
     /// Whether the scheduler, the kubelet, a taint or a reboot has stopped the pod.
@@ -135,7 +138,8 @@ impl LeavingPod {
         let is_mere_cordon = node.metadata.deletion_timestamp.is_none()
             && stores.node_of(&self.pod).is_some()
             && (drain.drainer == "kubectl" || drainer_of(node) == Some(&UNKNOWN));
-        // Of the drainers, only a maintenance waits for a pod that it has not requested.
+        // Ignore a pod that finished by itself without a request, unless a maintenance drains the node. Other drainers do not
+        // wait for such a pod.
         if self.has_finished && self.request.is_none() && drain.maintenances.is_empty() {
             return None;
         }
@@ -159,14 +163,14 @@ impl LeavingPod {
             was_stopped: self.was_stopped || self.is_preempted,
             is_isolated: is_alone && is_mere_cordon,
             is_evicted: self.is_evicted,
-            // A task that is missing from a relist may have run to completion.
+            // Do not count a task that is merely missing from a relist as interrupted: it may have run to completion.
             was_running: !self.pod.is_pending()
                 && (!self.is_from_relist || !is_task || self.is_evicted || self.was_stopped),
             impact: self.impact,
             outcome: if self.has_finished {
                 PodOutcome::default()
             } else if self.is_from_relist {
-                // The request shows its present state, not what had been done when the pod left.
+                // Do not use the request: after a relist it shows its present state, not what had been done when the pod left.
                 self.admit_reason.unwrap_or_default().into()
             } else {
                 self.pod_outcome(stores, replicas)
@@ -205,14 +209,15 @@ impl LeavingPod {
                 .or(self.admit_reason)
                 .unwrap_or(Outcome::Bypassed);
         }
-        // A pod that leaves last can outlive the leader that skipped its surge.
+        // Work out again why the surge was skipped. A pod that is evicted last on its node can outlive the leader that knew the
+        // reason.
         if result.outcome == Outcome::Unknown {
             result.outcome = self
                 .skipped_surge(replicas)
                 .filter(|skip| is_inherent(*skip))
                 .unwrap_or(Outcome::Unknown);
         }
-        // A request that has hit its deadline may have ended before it listed any interceptor.
+        // Report the pod's hook as not run: a request that has hit its deadline may have ended before it listed any interceptor.
         if result.outcome == Outcome::Deadline && result.hook == HookResult::None && has_hook() {
             result.hook = HookResult::NotRun;
         }
@@ -232,7 +237,7 @@ impl LeavingPod {
         if !stores.outcomes.has_bridge() {
             return Some(Outcome::BridgeOff);
         }
-        // A watch notices a power loss only after some seconds.
+        // Check the server's state both then and now, because a watch notices a power loss only after some seconds.
         (self.was_server_unavailable || is_server_unavailable(stores)).then_some(Outcome::ServerUnavailable)
     }
 
@@ -244,7 +249,8 @@ impl LeavingPod {
             .map(Outcome::from)
     }
 
-    /// The outcome of a pod without a request. The bridge of another replica may have admitted its eviction.
+    /// The outcome of a pod without a request. `admit_reason` may be missing, because the bridge in another controller replica
+    /// may have allowed the eviction.
     fn outcome_without_request(&self, stores: &Stores, replicas: &WorkloadLookup, has_hook: bool) -> Outcome {
         let (is_down, skip) = (self.impact.down_since.is_some(), self.skipped_surge(replicas));
         let inherent = skip.filter(|skip| is_inherent(*skip));

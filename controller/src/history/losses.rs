@@ -1,4 +1,5 @@
-//! Describes a pod that has stopped serving without leaving a drained node, and finds the drains that may be to blame.
+//! Describes *indirect losses* for the history of drains: pods that were preempted, or stopped serving, without leaving a drained
+//! node. Also finds the drains that may be to blame.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeSet, HashMap};
@@ -14,12 +15,13 @@ use super::leaving::{LeavingPod, drained_node, has_begun_hand_over, is_own, is_r
 use crate::cache::pod::Pod;
 use crate::cache::stores::{Stores, is_ready};
 
-/// For how long a newly bound pod may be a preemptor. A victim that ends at once frees its capacity before it is seen to have left,
-/// and the time of a binding has only whole seconds.
+/// For how long after its binding a pod still counts as a possible preemptor. A victim that ends at once frees its capacity
+/// before we see it leave, and the time of a binding has only whole seconds.
 const JUST_BOUND: SignedDuration = SignedDuration::from_secs(5);
 /// How many pods are considered as possible preemptors of one victim.
 const MAX_PREEMPTORS: usize = 8;
-/// How long after one of Drydock's own pods has left a node another counts as its replacement.
+/// For how long after one of Drydock's own pods has left a drained node another of its pods counts as the replacement, and so as
+/// caused by that drain.
 const OWN_REPLACEMENT_WINDOW: SignedDuration = SignedDuration::from_mins(10);
 
 /// What one pass over all pods finds.
@@ -32,12 +34,12 @@ struct PodScan {
     arriving: HashMap<Option<String>, Vec<Arc<Pod>>>,
 }
 
-/// The state of the cluster for the losses of one tick.
+/// The cluster state against which the losses of one tick of the observer are described.
 pub(super) struct ClusterSnapshot<'a> {
     pub(super) stores: &'a Stores,
     pub(super) availability: &'a AvailabilityTracker,
     pub(super) drained_nodes: &'a DrainedNodes,
-    /// Drydock's namespace, and the drained node that one of its pods has left last.
+    /// Drydock's namespace, and the last drained node that one of Drydock's pods has left, with the time.
     pub(super) own: (&'a str, Option<&'a (DrainedNode, Timestamp)>),
     pub(super) now: Timestamp,
 }
@@ -83,7 +85,7 @@ impl ClusterSnapshot<'_> {
         let suspect = |pod: &Pod| {
             let workload = WorkloadRef::of(&pod.metadata);
             let nodes = (!self.drained_nodes.is_empty()).then(|| scan().drained.get(&workload.id()));
-            // The pod itself may be gone by now.
+            // Try the pod's own node first: the pod may be gone by now, and so be missing from the scan.
             let mut nodes = pod
                 .spec
                 .node_name
@@ -105,7 +107,8 @@ impl ClusterSnapshot<'_> {
                 workload,
             }
         };
-        // The scheduler does not name the preemptor on its victim, and may nominate it only afterwards.
+        // Guess the preemptor: a pod of higher priority that is headed for this node, or else one without any node. The scheduler
+        // does not name the preemptor on its victim, and may nominate it only afterwards.
         let preemptors = |node: Option<String>| {
             let arriving = scan().arriving.get(&node).into_iter().flatten();
             let stronger = arriving.take_while(|other| priority(other) > priority(pod));
@@ -116,7 +119,8 @@ impl ClusterSnapshot<'_> {
             Some(found).filter(|found| !found.is_empty())
         };
         let preemptors = is_preempted.then(|| preemptors(Some(name.clone())).or_else(|| preemptors(None)));
-        // Kubernetes sets a node's pods to unready right after the node itself.
+        // Check the node now, to blame it for an unready pod: Kubernetes sets a node's pods to unready right after the node
+        // itself.
         // <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/nodelifecycle/node_lifecycle_controller.go#L746>
         let is_node_down = self
             .stores

@@ -4,9 +4,9 @@
 //! pods, nodes ──▶ observer (every replica) ──▶ recorder (holder of its Lease) ──▶ ConfigMap, Events
 //! ```
 //!
-//! The history must report outages of drydock-apiserver, and no controller leads during a long outage. So the recorder has a
-//! separate Lease, and needs only pods and nodes. Every replica remembers the last two minutes, so that a change of the Lease's
-//! holder leaves no gap. Nothing waits for the recorder.
+//! The history must report outages of drydock-apiserver, but the controller has no leader during a long outage. So the recorder
+//! has a separate Lease, and needs only pods and nodes. Every replica remembers the last two minutes, so that a change of the
+//! Lease's holder leaves no gap. Nothing waits for the recorder.
 
 mod config_map;
 mod drained_nodes;
@@ -32,7 +32,7 @@ use crate::registry::Registry;
 use crate::runtime::leader::{Election, ElectionTiming};
 use crate::runtime::lease_fence::LeaseFence;
 
-/// A replica in the election of the recorder.
+/// A controller replica that competes for the recorder's Lease.
 #[derive(Debug)]
 pub struct Candidate {
     namespace: String,
@@ -52,9 +52,11 @@ impl Candidate {
     }
 }
 
-/// Adds the history to the process. Call it before the controllers register: the observer must read the bridge's admitted evictions
-/// before the bridge's counter removes them. `namespace` applies without a service account. Without a candidate there is no
-/// election.
+/// Starts the observer and the recorder.
+///
+/// Call it before the controllers register: the observer must read why the bridge (our eviction webhook) allowed an eviction
+/// before the bridge's metrics handler removes that entry. `namespace` is used if the process has no service account. Without a
+/// `candidate`, this replica records without an election.
 pub fn register(registry: &mut Registry, namespace: String, candidate: Option<Candidate>) {
     let namespace = registry.own_namespace.clone().unwrap_or(namespace);
     let observer = Observer::register(registry, namespace);

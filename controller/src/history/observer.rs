@@ -1,4 +1,8 @@
-//! Observes pods and nodes in every replica, and tracks the period for which its observations are complete.
+//! Observes pods and nodes for the history of drains, and tracks the period for which its observations are complete.
+//!
+//! Every controller replica runs an observer. Only the *recorder*, the replica that holds the recorder's Lease, writes the
+//! observations to the history. A *gap* is a period whose observations may be incomplete. A *request* is an EvictionRequest, and
+//! a *task* is a pod that is not a serving replica.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -32,13 +36,14 @@ use crate::runtime::informer::{Change, Informer, Object, Watch as _};
 use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::sync::lock;
 
-/// How often the observer and the recorder work.
+/// The interval at which the observer and the recorder run.
 pub(super) const TICK: Duration = Duration::from_secs(1);
-/// A longer pause between two ticks is a gap in the history, because the process has seen all changes late.
+/// A longer pause between two ticks counts as a gap, because the stalled process has seen all changes late.
 const STALL: SignedDuration = SignedDuration::from_secs(10);
-/// How long observations are kept for a change of the recorder, whose last write may be a heartbeat ago.
+/// How long observations are kept in case this replica becomes the recorder. The previous recorder's last write may be up to a
+/// minute (`HEARTBEAT`) old.
 const RETENTION: SignedDuration = SignedDuration::from_mins(2);
-/// The bound of each queue.
+/// The most entries in each of the observer's queues.
 pub(super) const CAPACITY: usize = 8192;
 
 /// What a replica has seen.
@@ -60,17 +65,17 @@ pub(super) struct ObserverState {
     /// A gap that a lagging watch of nodes has revealed afterwards: when the gap began, and when it was noticed.
     pub(super) late_gap: Option<(Timestamp, Timestamp)>,
     last_tick: Timestamp,
-    /// When it last seemed that no replica could record. Observations age only from then.
+    /// The last time at which apparently no replica could record. `RETENTION` counts from this time at the earliest.
     no_recorder_at: Timestamp,
     /// The resource version up to which pods are known, and the highest version so far in the relist that is being handled.
     revisions: (u64, u64),
-    /// The resource version of the last list that has shown a departure.
+    /// The resource version of the last relist of pods that showed a pod as having left.
     listed_revision: Option<u64>,
     is_listing_pods: bool,
     is_listing_nodes: bool,
     /// The resource version of the pod deletion that is being handled.
     deletion_revision: u64,
-    /// The hooks and interceptors whose deletion a watch has reported.
+    /// The EvictionHooks and EvictionInterceptors whose deletion a watch has reported.
     pub(super) deleted_hooks: HashSet<String>,
     /// Whether a hook or an interceptor was created or has disappeared.
     pub(super) have_hooks_changed: bool,
@@ -83,8 +88,8 @@ impl ObserverState {
             .take_if(|_| !self.leaving.iter().any(|one| one.is_from_relist))
     }
 
-    /// Corrects the impact on each workload at the end of a relist, whose changes come in no order. A workload whose ready pods are
-    /// all new may have been down meanwhile, and counts neither as down nor as served.
+    /// Corrects the impact on each workload at the end of a relist, whose changes come in no order. If all ready pods of a
+    /// workload are new, it is unknown whether the workload was down meanwhile, so it counts neither as down nor as served.
     fn end_list_of_pods(&mut self, stores: &Stores) {
         self.revisions = (self.revisions.1, 0);
         if !self.leaving.iter().any(|one| one.is_from_relist) {
@@ -105,8 +110,8 @@ impl ObserverState {
         }
     }
 
-    /// The resource version of the change that is being handled. A change from a relist is only known to be later than the end of
-    /// the watch, so it gets the version after that.
+    /// The resource version of the change that is being handled. A change from a relist is only known to be later than the last
+    /// watch event, so it gets that event's version plus one.
     fn revision_of(&mut self, new: Option<&Arc<Pod>>) -> u64 {
         let deletion = std::mem::take(&mut self.deletion_revision);
         let own = new.map_or(deletion, |pod| revision(&**pod));
@@ -129,7 +134,8 @@ pub(super) struct Observer {
     /// Drydock's namespace.
     pub(super) namespace: String,
     replicas: Arc<WorkloadLookup>,
-    /// The fence of the controllers' Lease. While no replica can hold that Lease, the recorder's Lease may be vacant too.
+    /// Tells for how long the controller has had no leader. While no replica can hold the leader's Lease, the recorder's Lease
+    /// may be vacant too.
     fence: Arc<LeaseFence>,
     seen: Mutex<ObserverState>,
 }
@@ -141,7 +147,7 @@ fn target_of(stores: &Stores, request: &EvictionRequest) -> Option<Arc<Pod>> {
     pod.filter(|pod| pod.metadata.uid == request.metadata.name)
 }
 
-/// The name of a hook or an interceptor in the history's inventory: `namespace/name`, or only the name without a namespace.
+/// The name under which the history lists a hook or an interceptor: `namespace/name`, or only the name if it is cluster-scoped.
 fn qualified<K: Resource>(object: &K) -> String {
     let prefix = object.namespace().map(|namespace| namespace + "/");
     prefix.unwrap_or_default() + &object.name_any()
@@ -192,7 +198,7 @@ impl Observer {
         stores.pods.unavailable().or_else(|| stores.nodes.unavailable())
     }
 
-    /// The hooks and interceptors that the server has; `None` while that is not known.
+    /// The names of all EvictionHooks and EvictionInterceptors; `None` until both caches are synced.
     pub(super) fn hook_names(&self) -> Option<BTreeSet<String>> {
         let (hooks, interceptors) = (&self.context.stores.hooks, &self.context.stores.interceptors);
         (hooks.is_synced() && interceptors.is_synced()).then(|| {
@@ -203,7 +209,8 @@ impl Observer {
         })
     }
 
-    /// Records each relist as a gap until its end, since a relist follows a watch that has lost changes.
+    /// Tracks the informer's relists. The time up to the end of each relist is a gap, since a relist follows a watch that has
+    /// lost changes.
     fn follow_lists<K: Object>(
         self: &Arc<Self>,
         informer: &mut Informer<K>,
@@ -223,7 +230,7 @@ impl Observer {
         let own = Arc::clone(self);
         informer.add_deletion_handler(move |object| {
             let mut state = own.state();
-            // Only the recorder takes these names, so the set must be bounded in the other replicas.
+            // Clear the set when it is full: only the recorder drains it, so it would grow without limit in the other replicas.
             if state.deleted_hooks.len() >= CAPACITY {
                 state.deleted_hooks.clear();
             }
@@ -357,7 +364,7 @@ impl Observer {
         let status = &last.unwrap_or(pod).status;
         let was_stopped = status.conditions.iter().any(PodCondition::is_disruption)
             || (has_ended && status.has_lost_container);
-        // A task that fails by itself on a working node has run to its end too.
+        // A task counts as finished if it has succeeded, or has failed by itself on a working node.
         let has_finished = has_ended
             && pod.spec.can_finish
             && (has_succeeded
@@ -392,7 +399,7 @@ impl Observer {
         });
     }
 
-    /// Finds out what the pods that have left until this time had to do with drains.
+    /// Turns the pods that have left by `until` into observations: departures from a drained node, or indirect losses.
     fn interpret(&self, state: &mut ObserverState, until: Timestamp, now: Timestamp) {
         let stores = &self.context.stores;
         let surroundings = ClusterSnapshot {
@@ -404,7 +411,8 @@ impl Observer {
         };
         let loss = surroundings.losses();
         let mut dismissed = Vec::new();
-        // After an outage, the watch of nodes may deliver a cordon long after a relist of pods has shown the drain's evictions.
+        // Hold back the pods from a relist until the nodes are current. After an outage, the watch of nodes may deliver a cordon
+        // long after a relist of pods has shown the drain's evictions.
         let knows_nodes = !state.is_listing_nodes
             && (stores.nodes.failure().is_none() || stores.nodes.state().is_current());
         let is_due =
@@ -430,7 +438,8 @@ impl Observer {
         state.drained_nodes.add_unattributed(dismissed);
     }
 
-    /// Turns changes of pods into observations. The last tick of a process does not wait for other watches.
+    /// Turns changes of pods into observations. With `is_last`, as when the recorder stops, it does not wait `LAG` for the other
+    /// watches.
     pub(super) fn tick(&self, is_last: bool) {
         let Context { stores, clock, .. } = &*self.context;
         let now = clock.now();

@@ -1,4 +1,5 @@
-//! Reads a workload's scale from kube-apiserver. The reads may fail: pods and nodes are enough for the history.
+//! Reads a workload's scale subresource for the history of drains. A failed read is tolerated: the history needs only pods and
+//! nodes.
 
 use drydock_drain::history::{WantsReplicas, WorkloadRef};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
@@ -8,7 +9,7 @@ use kube::{Api, Client};
 use crate::cache::stores::Stores;
 use crate::runtime::api::{Error, call};
 
-/// `None` for a kind whose scale the controller may not read.
+/// Reads the workload's scale; `None` if its name is invalid, or the controller may not read the scale of its kind.
 async fn scale(host: &Client, workload: &WorkloadRef) -> Option<Result<Scale, Error>> {
     let (
         host,
@@ -18,7 +19,7 @@ async fn scale(host: &Client, workload: &WorkloadRef) -> Option<Result<Scale, Er
             name,
         },
     ) = (host.clone(), workload);
-    // An owner reference can have any name, and this one becomes part of a path.
+    // Validate the name: an owner reference can contain any text, and the name becomes part of a URL path.
     if !drydock_machinery::names::dns_subdomain_errors(name).is_empty() {
         return None;
     }

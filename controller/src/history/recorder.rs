@@ -1,4 +1,4 @@
-//! Keeps the history while this replica holds the recorder's Lease.
+//! Maintains the history of drains and writes it to its `ConfigMap`, while this controller replica holds the recorder's Lease.
 
 use std::collections::{HashMap, HashSet};
 
@@ -24,11 +24,11 @@ const WRITE_INTERVAL: SignedDuration = SignedDuration::from_secs(2);
 const BYTES_PER_SECOND: usize = 64 * 1024;
 /// The time until a failed write is repeated.
 const RETRY_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
-/// How often it is checked that nobody else has changed the `ConfigMap`.
+/// How often the recorder checks whether another client has changed the `ConfigMap`.
 const CHECK_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 /// How often the scale of a workload without pods is read.
 const SCALE_READ_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
-/// The limit of reads of a scale in one tick, and also of Events about workloads.
+/// The most scale reads in one tick, and also the most Events about workloads.
 const CALLS_PER_TICK: usize = 10;
 const ACTION: &str = "Record";
 
@@ -44,14 +44,16 @@ pub(super) struct Recorder<'a> {
     host: &'a Client,
     config_map: HistoryConfigMap,
     history: History,
-    /// Whether the stored history has been loaded into `history`. Until then `history` only yields Events.
+    /// Whether the stored history has been loaded into `history`. Until then `history` is used only to emit Events, and is not
+    /// written.
     has_loaded_stored: bool,
     has_changed: bool,
-    /// The observations that were taken from the observer and are not written yet. They go back to the observer when the term ends.
+    /// The observations that were taken from the observer and are not written yet. They go back to the observer when this replica
+    /// gives up the Lease.
     unsaved: Vec<PodObservation>,
-    /// Since when `unsaved` is complete.
+    /// Since when `unsaved` has every observation.
     unsaved_since: Timestamp,
-    /// When the last write was tried, and how long the next must wait.
+    /// When the last write was tried, and how long after that the next may follow.
     written: (Timestamp, SignedDuration),
     /// When the `ConfigMap` was last checked for the changes of others.
     checked: Timestamp,
@@ -59,7 +61,7 @@ pub(super) struct Recorder<'a> {
     stop_detector: DrainerStopDetector,
     /// This replica's identity in the Lease, and the Lease's annotations.
     lease: (String, watch::Sender<Annotations>),
-    /// The last error, which is logged once.
+    /// The error of the last write, kept so that a repeated error is logged only once.
     failure: Option<String>,
 }
 
@@ -99,7 +101,8 @@ impl<'a> Recorder<'a> {
         self.observer.context.clock.now()
     }
 
-    /// Records until cancelled, or until the watch of pods or nodes is unavailable. Writes only while the Lease's fence is open.
+    /// Records until cancelled, or until the watch of pods or nodes is unavailable. Writes only while `fence` shows that this
+    /// replica still holds the Lease.
     pub(super) async fn run(mut self, fence: &LeaseFence, cancel: &CancellationToken) {
         let recording = async {
             self.take_over().await;
@@ -126,7 +129,7 @@ impl<'a> Recorder<'a> {
         state.record_gap(self.unsaved_since);
     }
 
-    /// Continues where the last recorder has stopped. If that fails, the first write tries again.
+    /// Loads the history that the previous recorder has stored. If that fails, the first write tries again.
     pub(super) async fn take_over(&mut self) {
         self.read().await.ok();
     }
@@ -185,8 +188,8 @@ impl<'a> Recorder<'a> {
         let nodes = self.observer.progress(now);
         let mut state = self.observer.state();
         if let Some(since) = state.complete_since {
-            // Reopen a gap that was noticed late, unless a recorder has written since then and so had its own chance to notice the
-            // gap.
+            // If a gap in the observations was noticed late, move `observed_until` back to its start. Skip that if a recorder has
+            // written since the gap was noticed, because that recorder had its own chance to notice it.
             if let Some((missed, shown)) = state.late_gap.take_if(|_| self.has_loaded_stored)
                 && self.history.observed_until <= shown
             {
@@ -199,7 +202,8 @@ impl<'a> Recorder<'a> {
             (self.unsaved, self.unsaved_since) = (Vec::new(), now);
         }
         self.has_changed |= self.history.add_all(state.observations.drain(..));
-        // Another replica's watch may have ended later, and it must not add the same departures again.
+        // Advance the stored revision to that of the last relist. Another replica, whose watch ended later, would otherwise add
+        // the same departures again.
         self.history.revision = self
             .history
             .revision
@@ -265,7 +269,8 @@ impl<'a> Recorder<'a> {
         join_all(notices.into_iter().map(publish)).await;
     }
 
-    /// Notices hooks and interceptors that have vanished while the server was unavailable.
+    /// Reports the EvictionHooks and EvictionInterceptors that have vanished while drydock-apiserver was unavailable, which
+    /// suggests that its store was lost.
     fn check_vanished_hooks(&mut self) {
         let (now, context) = (self.now(), &self.observer.context);
         let (stores, inventory) = (&context.stores, &mut self.history.inventory);
@@ -302,8 +307,8 @@ impl<'a> Recorder<'a> {
         let now = self.now();
         self.written = (now, RETRY_INTERVAL);
         let mut written = self.try_write(fence, now).await;
-        // Somebody has edited or replaced the `ConfigMap`. Retry at once: if this is the term's last write, no other replica has
-        // the history.
+        // Another client has edited or replaced the `ConfigMap`. Retry at once: this may be the last write before this replica
+        // gives up the Lease, and no other replica has the unsaved history.
         if matches!(&written, Err(Error::Api(error)) if error.is_conflict() || error.is_not_found()) {
             written = self.try_write(fence, now).await;
         }
@@ -324,7 +329,7 @@ impl<'a> Recorder<'a> {
         } else {
             self.read().await
         };
-        // Compaction also bounds the memory, so it runs even if the read has failed.
+        // Compact even if the read has failed, because compaction also bounds the history's memory.
         let data = self.history.compact(now);
         read?;
         if fence.is_open() {
