@@ -1,4 +1,5 @@
-//! Balanced scale-down: keeps deletion costs on the pods of workloads that opt in, so that a scale-down keeps their topology spread.
+//! Balanced scale-down: sets the `pod-deletion-cost` annotation on the pods of workloads that opt in, so that a scale-down keeps
+//! their topology spread.
 //!
 //! The costs are set before any scale-down, so they work whoever scales the workload. `plan` decides them, and `reconciler`
 //! writes them.

@@ -1,13 +1,13 @@
 //! Decides the deletion costs of one ReplicaSet's pods.
 //!
 //! The ready pods of each topology domain are numbered from 0, and a higher number has a lower cost. A ReplicaSet deletes the
-//! lowest costs first, so it takes from the largest domain until all are equal, and then from each in turn.
+//! lowest costs first, so it deletes from the largest domain until all are equal, and then from each in turn.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
-/// The cost of the pod with the number 0. Every numbered pod costs more than 0, which is the cost of a pod without the
-/// annotation.
+/// The cost of the pod with the number 0. It is high enough that every numbered pod costs more than a pod without the annotation,
+/// whose cost is 0.
 pub(super) const FIRST_COST: i32 = 1_000_000;
 
 /// When a scale-down should delete a pod.
@@ -17,7 +17,7 @@ pub(super) enum ScaleDownRank {
     First,
     /// In the order given by the pod's number.
     Numbered,
-    /// Last, since deleting the pod would cut an interceptor short.
+    /// Last, since deleting the pod would interrupt the work of one of its eviction interceptors.
     Last,
 }
 
@@ -39,9 +39,10 @@ impl BalancedPod<'_> {
     }
 }
 
-/// The costs to write, each with the index of its member, the most urgent first.
+/// The costs to write, each with its pod's index in `members`, the most urgent first.
 ///
-/// While the ReplicaSet `is_shrinking`, no number changes: the pods that would fill the gaps are about to be deleted too.
+/// While the ReplicaSet `is_shrinking`, no number changes: the pods that would fill the gaps in the numbering are about to be
+/// deleted too.
 pub(super) fn plan(members: &[BalancedPod<'_>], is_shrinking: bool) -> Vec<(usize, i32)> {
     let mut requested = Vec::new();
     let mut domains: BTreeMap<&str, TopologyDomain<'_>> = BTreeMap::new();
@@ -82,7 +83,7 @@ struct TopologyDomain<'a> {
 }
 
 impl TopologyDomain<'_> {
-    /// The costs of the pods that cannot keep their number, or have none.
+    /// New costs for the pods that have no number yet, or whose number is taken or out of range.
     fn renumber(self) -> Vec<(usize, i32)> {
         let numbers = (self.reserved..FIRST_COST).take(self.numbered.len());
         let mut is_free: BTreeMap<i32, bool> = numbers.map(|number| (number, true)).collect();

@@ -1,4 +1,7 @@
-//! Writes the costs of one ReplicaSet's pods, and removes those that are no longer wanted. Acts in the leader.
+//! Writes the deletion costs of one ReplicaSet's pods, and removes the costs that are no longer wanted. Runs in the leader.
+//!
+//! The costs come from numbering the pods of each topology domain (see `plan`). A *request* is an EvictionRequest. A *surged* pod
+//! has been detached from its ReplicaSet, so that its replacement starts before its eviction.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
@@ -28,13 +31,15 @@ const PATCHES_PER_SECOND: f64 = 20.0;
 const PATCH_BURST: f64 = 100.0;
 /// The time in which the rate limit allows one more patch.
 const PATCH_INTERVAL: Duration = Duration::from_millis(50);
-/// After this many patches, other workloads get a turn. The watch events of the patches queue this workload again.
+/// The most patches in one reconcile, so that other workloads are not starved. The watch events of those patches queue this
+/// workload again.
 const BATCH: usize = 50;
-/// After this many failures a workload backs off, so that one whose patches are all denied does not use up the rate limit.
+/// After this many failed patches the reconcile stops and backs off, so that a workload whose patches are all denied does not use
+/// up the rate limit.
 const MAX_FAILURES: usize = 3;
 /// The delay between two reconciles of a ReplicaSet, per pod. It batches the changes of a large one.
 const DELAY_PER_POD: Duration = Duration::from_micros(100);
-/// How long a changed label of a node may go unnoticed.
+/// How often an opted-in ReplicaSet is reconciled without an event. A changed topology label on a node is noticed only then.
 const RESYNC: Duration = Duration::from_mins(1);
 
 /// A pod with its new cost; `None` removes the cost.
@@ -46,8 +51,8 @@ pub(super) struct Reconciler {
     /// `None` when the feature is off.
     pub(super) workloads: Option<Workloads>,
     rate: TokenBucket,
-    /// By ReplicaSet, the pods' resource versions that the last patches have replaced. A plan from those stale pods would assign
-    /// numbers twice.
+    /// By ReplicaSet: the pod resource versions that the last patches have replaced. No plan is made while the cache still shows
+    /// one of them, because it could give two pods the same number.
     stale_versions: Mutex<HashMap<Key, HashSet<Option<String>>>>,
 }
 
@@ -105,7 +110,7 @@ impl Reconciler {
         Outcome::batch(resync.filter(|_| has_costs), DELAY_PER_POD, pods.len())
     }
 
-    /// Whether the cache lacks one of the last patches.
+    /// Whether the cache does not show all of this ReplicaSet's last patches yet.
     fn is_stale(&self, key: &Key, pods: &[Arc<Pod>]) -> bool {
         let mut all = lock(&self.stale_versions);
         let is_stale = all.get(key).is_some_and(|replaced| {
@@ -147,7 +152,7 @@ impl Reconciler {
         let is_surged = |pod: &Pod| surge::has_detachment_metadata(&pod.metadata);
         let running = pods.iter().filter(|pod| !pod.is_terminal());
         let is_shrinking = running.clone().filter(|pod| !is_surged(pod)).count() > facts.replicas;
-        // Skip a pod whose cost the ReplicaSet interceptor has lowered. That interceptor restores the cost itself.
+        // Skip a pod whose cost our eviction interceptor for ReplicaSets has lowered. That interceptor restores the cost itself.
         let pods: Vec<_> = running
             .filter(|pod| !deletion_cost::is_lowered(&pod.metadata))
             .map(|pod| {
@@ -158,7 +163,8 @@ impl Reconciler {
         let members = pods.iter().map(|(pod, node)| {
             let node = node.as_deref().filter(|_| !is_surged(pod));
             BalancedPod {
-                // If a surged pod returns, its ReplicaSet has one pod too many, and must not delete this one.
+                // Rank a surged pod last. If its request is canceled, it rejoins its ReplicaSet, which then has one pod too many
+                // and must not delete this one.
                 rank: if is_surged(pod) {
                     ScaleDownRank::Last
                 } else {
@@ -175,7 +181,7 @@ impl Reconciler {
             .collect()
     }
 
-    /// Sends one batch. Returns the resource versions that it has replaced, and its last error.
+    /// Sends up to `BATCH` patches. Returns the resource versions that they have replaced, and the last error.
     async fn send(&self, writes: Vec<CostPatch>) -> (HashSet<Option<String>>, Option<Error>) {
         let (mut replaced, mut errors) = (HashSet::new(), Vec::new());
         for (pod, cost) in writes.into_iter().take(BATCH) {
@@ -190,14 +196,14 @@ impl Reconciler {
             let version = &pod.metadata.resource_version;
             let result = match api::merge_patch(&pods, pod.name(), &patch).await {
                 Ok(patched) => {
-                    // A mutating webhook may have undone the patch. The cache then never gets a new version, so do not wait for
-                    // one.
+                    // Remember the old version only if the pod has changed. A mutating webhook may have undone the patch, and the
+                    // cache would then never get a newer version.
                     if patched.metadata.resource_version != *version {
                         replaced.insert(version.clone());
                     }
                     "success"
                 }
-                // The pod has changed, and its watch event queues the work again.
+                // No retry is needed: the pod has changed, and its watch event queues the work again.
                 Err(error) if error.is_conflict() || error.is_not_found() => "conflict",
                 Err(error) => {
                     let (namespace, name, cause) = (pod.namespace(), pod.name(), error.cause());
@@ -223,7 +229,8 @@ impl Reconciler {
     }
 }
 
-/// The rank of a pod with this request. Until the request lists its interceptors, the pod keeps its number.
+/// When a scale-down should delete a pod that has this request. Until the request lists its interceptors, the pod keeps its
+/// number.
 fn rank(request: Option<&EvictionRequest>) -> ScaleDownRank {
     let live = request.filter(|request| !request.is_finished() && request.aborted_at().is_none());
     let status = live.and_then(|request| request.status.as_ref());

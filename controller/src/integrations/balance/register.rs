@@ -72,7 +72,7 @@ pub(super) fn add_handlers(registry: &mut Registry, is_on: bool) -> (Arc<Reconci
         }
     });
 
-    // A workload that is listed for the first time may have opted out while no controller ran.
+    // Also queue a ReplicaSet that is seen for the first time: its workload may have opted out while no controller ran.
     let (known, changed) = shared();
     registry.watch::<Slim<ReplicaSet>>().add_handler(move |change| {
         if let (Some(workloads), Some(set)) = (&known.workloads, &change.new) {

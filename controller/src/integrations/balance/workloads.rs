@@ -1,4 +1,4 @@
-//! The watched Deployments and ReplicaSets, and which of them have opted in.
+//! The watched Deployments and ReplicaSets, and which of them have opted in to balanced scale-down.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub(super) struct BalancedReplicaSet {
 }
 
 impl Workloads {
-    /// The workload interceptors share these watches.
+    /// Sets up the stores and indexes. The underlying watches are shared with the workload interceptors.
     pub(super) fn watch(registry: &mut Registry) -> Self {
         let workloads = Self {
             deployments: registry.watch().store(),
@@ -50,7 +50,7 @@ impl Workloads {
         workloads
     }
 
-    /// `None` while the ReplicaSet or its Deployment is not known.
+    /// The ReplicaSet with its opt-in; `None` while the ReplicaSet or its Deployment is not in the cache.
     pub(super) fn get(&self, key: &Key) -> Option<BalancedReplicaSet> {
         let object = self.sets.get(&key.namespace, &key.name)?;
         // Read the Deployment's own annotation. A Deployment copies its annotations to its current ReplicaSet, but never removes
@@ -72,13 +72,14 @@ impl Workloads {
         })
     }
 
-    /// Whether the ReplicaSet's workload has the annotation with another value than false.
+    /// Whether the ReplicaSet's workload has the opt-in annotation with any value but `false`, even an invalid one.
     pub(super) fn is_annotated(&self, key: &Key) -> bool {
         self.get(key).is_some_and(|set| set.has_opted_in != Ok(false))
     }
 }
 
-/// The pod's ReplicaSet. A surged pod still belongs to it, since it returns there if its request is canceled.
+/// The pod's ReplicaSet. This includes a pod that was detached from it to start a replacement early, since that pod rejoins the
+/// ReplicaSet if its EvictionRequest is canceled.
 pub(super) fn replica_set_of(pod: &Pod) -> Option<Key> {
     let owner = controller_of(&pod.metadata)?;
     (owner.kind == "ReplicaSet").then(|| Key::new(pod.namespace(), &owner.kind, &owner.name))
