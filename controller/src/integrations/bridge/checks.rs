@@ -1,5 +1,8 @@
-//! Connects the bridge to the [last checks](crate::last_checks): gathers their facts for a review, and tells them which
-//! interceptors a pod has.
+//! Connects the bridge (our eviction webhook) to the [last checks](crate::last_checks), which run just before a pod is evicted.
+//! It gathers their facts for an admission review, and tells them which interceptors a pod has.
+//!
+//! A *request* is an EvictionRequest. A pod *leaves last* if it is its workload's last replica, and waits for the other pods on
+//! its node to leave first.
 
 use std::sync::Arc;
 
@@ -22,8 +25,8 @@ use crate::last_checks::{
 use crate::registry::Registry;
 
 impl Bridge {
-    /// Why the pod must wait until other pods have left its node, if it must. Also records the result in `drain.deadlines`, which
-    /// is stored on the request. From there the controller learns that this drain can wait.
+    /// Why the pod must wait until other pods have left its node; `None` if it need not. Also records the result in
+    /// `drain.deadlines`, which is stored on the request and tells the controller that this drain can wait.
     pub(super) async fn leaves_last(
         &self,
         eviction: &ReviewedEviction<'_>,
@@ -33,9 +36,9 @@ impl Bridge {
         let can_wait = drain.of_node.notice.is_none() && drain.unprotected_by.is_none();
         let first_attempt = drain.first_attempt.filter(|_| can_wait)?;
         let stored = eviction.request.and_then(DrainDeadlines::of).unwrap_or_default();
-        // During an outage of drydock-apiserver, the other pods' evictions are rejected without creating a request. So their time
-        // to get a request counts from the end of the outage, which another replica may have seen and stored. The fail-open
-        // timeout of an outage ends the waits of all pods at once.
+        // Start the wait no earlier than the end of drydock-apiserver's last outage, which another replica may have seen and
+        // stored. During an outage the other pods' evictions are rejected without creating a request, so those pods need time to
+        // get one afterwards. If the outage lasts until the bridge fails open, all pods stop waiting at once.
         let later = self.server.last_outage().max(stored.leaves_last_since);
         let since = later.map_or(first_attempt, |later| later.max(first_attempt));
         let current = CurrentDrain {
@@ -96,7 +99,7 @@ impl Bridge {
     }
 }
 
-/// The interceptors that the verdict waits for; `None` if they are not known.
+/// The names of the interceptors that the eviction still has to wait for; `None` if they are not known.
 fn pending_interceptors(verdict: InterceptorVerdict) -> Option<Vec<String>> {
     match verdict {
         InterceptorVerdict::Pass(_) => Some(Vec::new()),

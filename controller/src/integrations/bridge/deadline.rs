@@ -1,4 +1,9 @@
-//! How much of a drain's time the interceptors of one pod get. Pure functions.
+//! Computes the deadlines by which a pod must be evicted in another program's drain, and so how much time its interceptors get.
+//! Pure functions.
+//!
+//! The *drainer* is that program, such as `kubectl drain` or Karpenter, and its *limit* is how long it waits for the node. A
+//! *shutdown notice* says that the machine will be shut down, as for a spot instance. A *surge* starts a pod's replacement before
+//! its eviction. A *hook* is an EvictionHook.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,11 +21,12 @@ use crate::last_checks::hand_over::JOB_DELETION;
 use crate::last_checks::worth_waiting::karpenter_tier;
 use crate::runtime::conditions::whole_seconds;
 
-/// How long each round of evictions under a PDB takes, apart from the start of a replacement: the drainer has to retry, and the
-/// PDB's status has to be updated. This time is reserved only under a shutdown notice, where a pod that is late gets killed.
+/// The time that each batch of evictions under a PDB takes on top of the start of a replacement: the drainer has to retry, and
+/// the PDB's status has to be updated. It is reserved only under a shutdown notice, where a pod that is evicted too late gets
+/// killed.
 pub(super) const PDB_BATCH_OVERHEAD: SignedDuration = SignedDuration::from_secs(10);
 
-/// What has to fit between the eviction of a pod and the end of its drain.
+/// The time that must remain between a pod's eviction and the end of its node's drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ReservedTime {
     pub(super) grace: SignedDuration,
@@ -30,7 +36,7 @@ pub(super) struct ReservedTime {
     pub(super) later_tiers: SignedDuration,
     /// Whether the pod waits only for its workload's built-in interceptor, and not for a hook or an application's interceptor.
     pub(super) is_only_surged: bool,
-    /// Whether the pod's workload is down without this pod.
+    /// Whether the pod is the last replica that keeps its workload available.
     pub(super) is_last_replica: bool,
 }
 
@@ -47,8 +53,8 @@ pub(super) fn before_limit(limit: TimeSpan, reserve: SignedDuration) -> Timestam
     after_start(limit, time_limit::longest_wait(limit.length, reserve))
 }
 
-/// Until when an eviction may wait past its deadline for a hook's unstarted Job to be deleted. The result leaves the drainer time
-/// for one more attempt.
+/// Until when an eviction may be delayed past its deadline, so that a hook's Job that has not started can be deleted first. The
+/// result leaves the drainer time for one more attempt.
 pub(super) fn for_job_deletion(limit: TimeSpan, deadline: Timestamp) -> Option<Timestamp> {
     deadline
         .checked_add((margin(limit) - MIN_MARGIN).min(JOB_DELETION))
@@ -87,7 +93,8 @@ pub(super) fn drain_deadlines(drain: &NodeDrain, reserved_time: Option<&Reserved
         .map(|window| before_limit(window, SignedDuration::ZERO));
     if let Some(ShutdownNotice::Announced(window) | ShutdownNotice::Guessed(window)) = drain.notice {
         let last_moment = before_shutdown(window, reserve.saturating_add(reserved_time.later_tiers));
-        // While other replicas serve, the surge gets no time: its replacement may come too late, which is not worth the risk.
+        // Under a shutdown notice, wait for a surge only if this is the last replica. While other replicas serve, waiting for a
+        // replacement that may come too late is not worth the risk.
         let surge = if reserved_time.is_last_replica {
             last_moment
         } else {
@@ -109,8 +116,8 @@ pub(super) fn drain_deadlines(drain: &NodeDrain, reserved_time: Option<&Reserved
     }
 }
 
-/// Ends the pod's surge by `until`, when a last replica on the same node stops waiting for this pod. A longer surge would
-/// lengthen that replica's outage.
+/// Shortens the pod's surge to end by `until`. At that time another pod on the node, the last replica of its workload, stops
+/// waiting for this pod to leave. A longer surge would lengthen that replica's outage.
 pub(super) fn end_surge_by(
     mut deadlines: DrainDeadlines,
     reserved_time: &ReservedTime,
@@ -126,8 +133,8 @@ pub(super) fn end_surge_by(
     deadlines
 }
 
-/// The time that the PDB needs to let all `peers` go in batches. The peers are its pods that are being drained. See
-/// [`time_limit::wait_behind_pdb`].
+/// The time needed to evict all `peers` in the batches that their PDB allows. The peers are the PDB's pods that are being
+/// drained. See [`time_limit::wait_behind_pdb`].
 pub(super) fn pdb_batch_time(
     pod: &Pod,
     grace: SignedDuration,
@@ -146,11 +153,11 @@ pub(super) fn pdb_batch_time(
     time_limit::wait_behind_pdb(&pod.metadata, grace, overhead, budget, &starts)
 }
 
-/// The time for the pods on the same node that Karpenter evicts only after `pod` is gone: the sum of the longest grace period of
-/// each later tier.
+/// The time for the pods on the same node that Karpenter evicts only after `pod` is gone. Karpenter evicts in groups (*tiers*),
+/// so this is the sum of the longest grace period in each later tier.
 pub(super) fn later_tiers_time(pod: &Pod, neighbors: &[Arc<Pod>]) -> SignedDuration {
-    // Karpenter does not evict a pod that tolerates its taint. The cache drops a toleration that names only that taint, so time
-    // is reserved needlessly for such a pod.
+    // Leave out pods that tolerate every taint, because Karpenter does not evict a pod that tolerates its taint. The cache drops
+    // a toleration that names only that taint, so time is reserved needlessly for a pod with such a toleration.
     let tolerates_all = |toleration: &Toleration| {
         toleration.key.as_deref().is_none_or(str::is_empty)
             && toleration.effect.as_deref() != Some("NoExecute")
@@ -173,7 +180,7 @@ pub(super) fn later_tiers_time(pod: &Pod, neighbors: &[Arc<Pod>]) -> SignedDurat
         .fold(SignedDuration::ZERO, SignedDuration::saturating_add)
 }
 
-/// The grace period with which the pod is evicted.
+/// The grace period with which the pod is evicted: the one in the caller's eviction if it has one, or else the pod's own.
 pub(super) fn grace_period(pod: &Pod, of_caller: Option<i64>) -> SignedDuration {
     time_limit::grace_period(of_caller.or(pod.spec.termination_grace_period_seconds))
 }

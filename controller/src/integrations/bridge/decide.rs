@@ -1,4 +1,4 @@
-//! Whether an eviction passes or waits. Pure functions.
+//! Decides whether the bridge (our eviction webhook) allows an eviction, or rejects it so that it has to wait. Pure functions.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -7,20 +7,20 @@ use super::drains::BridgedDrain;
 use super::server::ServerOutage;
 use super::verdict::{InterceptorVerdict, InterceptorWait, PassReason};
 
-/// How long evictions in `kube-system` wait for an unreachable drydock-apiserver, which may need those pods to move before it can
-/// start. An ordinary restart of the server's pod takes less time.
+/// How long evictions in `kube-system` wait for an unreachable drydock-apiserver, because the server may need those pods to move
+/// before it can start. An ordinary restart of the server's pod takes less time.
 const KUBE_SYSTEM_FAIL_OPEN_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 
 /// What is known about an eviction.
 #[derive(Debug)]
 pub(super) struct Facts<'a> {
     pub(super) mode: Mode,
-    /// What the pod's interceptors say.
+    /// Whether the eviction has to wait for the pod's interceptors.
     pub(super) verdict: InterceptorVerdict,
     /// The drain of the pod's node; `None` if the node is not being drained.
     pub(super) drain: Option<&'a BridgedDrain>,
-    /// Set if the pod belongs to a DaemonSet, and its drainer evicts it too early: the name of another pod on the node that still
-    /// waits for its eviction.
+    /// Set if the pod belongs to a DaemonSet that another pod on the node may still need: the name of that other pod, which still
+    /// waits for its own eviction.
     pub(super) dependent: Option<String>,
     pub(super) now: Timestamp,
 }
@@ -64,7 +64,8 @@ pub(super) enum OutageDecision {
     Fail,
 }
 
-/// `is_replaced` says that the pod waits only for its surge, and that its replacement is ready.
+/// Decides an eviction during an outage of drydock-apiserver. `is_replaced` says that the pod waited only for a replacement to
+/// start first (a surge), and that the replacement is ready.
 pub(super) fn decide_in_outage(outage: &ServerOutage, namespace: &str, is_replaced: bool) -> OutageDecision {
     if is_replaced {
         OutageDecision::Pass(PassReason::Done)

@@ -1,4 +1,9 @@
-//! Finds out who drains a pod's node and until when, and computes the pod's deadlines in that drain.
+//! Finds out for the bridge (our eviction webhook) who drains a pod's node and until when, and computes the pod's deadlines in
+//! that drain.
+//!
+//! The *drainer* is the program that drains the node, and the *caller* is the user who sent this eviction. A *request* is an
+//! EvictionRequest. A *surge* starts a pod's replacement before its eviction. A *shutdown notice* says that the machine will be
+//! shut down, as for a spot instance.
 
 use std::sync::Arc;
 
@@ -30,7 +35,8 @@ pub(super) struct BridgedDrain {
     /// Whether aws-node-termination-handler drains the node, and no label says whether it is a spot instance. See
     /// [`may_be_unlabeled_spot`].
     pub(super) may_be_spot: bool,
-    /// When the caller first tried to evict a pod of this node; `None` if the node already records too many other users.
+    /// When the caller first tried to evict a pod of this node; `None` if the node's annotation already records too many other
+    /// users.
     pub(super) first_attempt: Option<Timestamp>,
     /// The field manager that cordoned the node, if it is listed as a drainer that does not retry a rejected eviction.
     pub(super) unprotected_by: Option<String>,
@@ -49,7 +55,7 @@ impl Bridge {
     ) -> Option<BridgedDrain> {
         let drainer = drainer_of(node)?;
         let mut evidence = DrainEvidence {
-            // The configured deadline is the time limit of an upgrade, so it does not apply to the descheduler.
+            // Do not apply the configured deadline to the descheduler, because it stands for the time limit of a node upgrade.
             deadline: self
                 .options
                 .deadline
@@ -91,7 +97,7 @@ impl Bridge {
         })
     }
 
-    /// Adds the pod's deadlines to the drain, unless the verdict already lets the eviction pass.
+    /// Adds the pod's deadlines to `drain`, unless the pod has no interceptors to wait for.
     pub(super) fn with_deadlines(
         &self,
         mut drain: BridgedDrain,
@@ -120,9 +126,11 @@ impl Bridge {
         drain
     }
 
-    /// The earliest time at which a pinned pod on this node stops waiting for the others, to be evicted or to start its hook. A
-    /// pinned pod is a last replica that can run on no other node. A last replica that is not pinned will probably start
-    /// elsewhere, so its deadline does not justify cutting a surge short.
+    /// The time by which this pod should have left, because a *pinned* pod on the same node then stops waiting for it and is
+    /// evicted or starts its hook.
+    ///
+    /// A pinned pod is a last replica that can run on no other node. A last replica that is not pinned will probably start
+    /// elsewhere, so its deadline does not justify cutting this pod's surge short.
     fn awaited_until(&self, eviction: &ReviewedEviction<'_>, drain: &BridgedDrain) -> Option<Timestamp> {
         let stores = &self.context.stores;
         let limit = drain
@@ -152,8 +160,8 @@ impl Bridge {
         asks_once: bool,
     ) -> ReservedTime {
         let (pod, stores) = (eviction.pod, &self.context.stores);
-        // Without client certificates a review may be forged. A long grace period in it must not bring forward a deadline at
-        // which the controller itself evicts the pod.
+        // If the controller itself will evict the pod at the deadline, use the review's grace period only if client certificates
+        // are required. Otherwise a forged review with a long grace period could bring that deadline forward.
         let controller_evicts = asks_once || HandOver::of(stores, pod).has_ended_readiness();
         let is_trusted = !controller_evicts || self.options.client_names.is_some();
         let grace = grace_period(pod, eviction.review.grace_period_seconds.filter(|_| is_trusted));

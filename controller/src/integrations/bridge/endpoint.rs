@@ -1,4 +1,4 @@
-//! The HTTP side of the bridge: who may post a review, and how many are read at a time.
+//! The HTTP side of the bridge (our eviction webhook): who may post an admission review, and how many are handled at a time.
 
 use std::time::Duration;
 
@@ -21,8 +21,7 @@ const BODY_TIMEOUT: Duration = Duration::from_millis(1800);
 const MAX_BODY_BYTES: usize = 128 * 1024;
 /// How many request bodies are received at a time. Further clients wait for a permit until `BODY_TIMEOUT` is over.
 pub(super) const MAX_BODIES: usize = 512;
-/// How many reviews may call kube-apiserver at a time. A review that gets no permit in time has only the caches: its reads count
-/// as timed out.
+/// How many reviews may call kube-apiserver at a time. If a review gets no permit in time, its reads count as timed out.
 pub(super) const MAX_READERS: usize = 512;
 
 /// What a client has done wrong.
@@ -63,7 +62,7 @@ impl ReviewError {
 }
 
 impl Bridge {
-    /// Answers a request for one of the bridge's two paths.
+    /// Answers an HTTP request to either of the bridge's webhook paths.
     pub(super) async fn respond<B>(&self, request: Request<B>, peer: &Peer) -> Response<Full<Bytes>>
     where
         B: Body<Data: Send, Error: std::error::Error + Send + Sync + 'static> + Send,
@@ -85,7 +84,7 @@ impl Bridge {
                 }
             }
             Err(error) => {
-                // Unauthenticated clients must not fill the log.
+                // Log only at debug level, so that unauthenticated clients cannot fill the log.
                 tracing::debug!(%error, "rejected an invalid admission review");
                 ("failed", error.status(), format!("{error}\n"))
             }

@@ -1,5 +1,7 @@
-//! Tracks since when a read or a write has been failing for each pod. Each pod has its own timer, so that a policy which denies
-//! the requests of one namespace does not make the bridge fail open for other pods.
+//! Tracks, for each pod, since when a read or a write of the bridge (our eviction webhook) has been failing.
+//!
+//! The bridge fails open once a failure has lasted too long. Each pod has its own timer, so that a policy which denies
+//! EvictionRequests in one namespace does not make the bridge fail open for other pods.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -11,7 +13,7 @@ use crate::runtime::sync::lock;
 
 /// How many pods are tracked at most. Further pods share the timer of the pod that has been failing longest.
 const MAX_PODS: usize = 4096;
-/// How long a failure is remembered after the last attempt. Some programs ask again after many minutes.
+/// How long a failure is remembered after the last eviction attempt. Some programs retry an eviction only after many minutes.
 const RETENTION: SignedDuration = SignedDuration::from_hours(1);
 
 #[derive(Debug, Clone)]

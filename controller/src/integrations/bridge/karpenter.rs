@@ -1,5 +1,7 @@
-//! Reads what Karpenter knows about a node that it drains: the node's `NodeClaim`, and the Event of a spot interruption. All
-//! reviews for a node share one read, which runs in the background and may outlast them. All nodes share one list of Events.
+//! Reads what Karpenter knows about a node that it drains: the node's `NodeClaim`, and the Event of a spot interruption.
+//!
+//! All eviction reviews for a node share one read, which runs in the background and may outlast them. All nodes share one list of
+//! Events.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -132,7 +134,7 @@ async fn list_notices(host: &Client) -> Vec<Event> {
     }
 }
 
-/// When the node got its spot notice.
+/// When Karpenter first reported a spot interruption for the node; `None` if it has not.
 async fn interruption(host: &Client, node: &Node, notices: &SpotInterruptionEvents) -> Option<Timestamp> {
     let capacity = node.labels().get("karpenter.sh/capacity-type");
     if capacity.is_some_and(|capacity| capacity != "spot") {

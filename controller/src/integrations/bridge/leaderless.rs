@@ -1,5 +1,5 @@
-//! Tracks how long the controller has had no leader. Without a leader no EvictionRequest makes progress, so the bridge fails open
-//! after a timeout.
+//! Tracks how long the controller has had no leader. Without a leader no EvictionRequest makes progress, so the bridge (our
+//! eviction webhook) fails open after a timeout.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,8 +10,8 @@ use super::RECOVERY_FAIL_OPEN_TIMEOUT;
 use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::sync::lock;
 
-/// A shorter gap between renewals of the Lease is normal. Without this threshold, the last review before an outage would start
-/// the fail-open timer.
+/// The controller counts as leaderless only once the Lease has not been renewed for this long. Shorter gaps are normal, and
+/// without this threshold the last review before an outage would start the fail-open timer.
 const RENEWAL_GAP: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]

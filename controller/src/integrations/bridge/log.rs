@@ -1,4 +1,5 @@
-//! Logs the bridge's answers to other programs' evictions. Each line names the evicting user as the requester.
+//! Logs how the bridge (our eviction webhook) answers other programs' evictions. Each line names the evicting user as the
+//! requester.
 
 use drydock_drain::node_drain::signaled_at;
 
@@ -32,8 +33,8 @@ impl Bridge {
             node: pod.spec.node_name.as_deref().unwrap_or_default(),
             requester: recorded_name(&review.user),
         };
-        // Each key is logged once. It contains nothing that a caller chooses, so that no caller can flood the log. It contains
-        // the time of the cordon, so that a new drain is logged again.
+        // Log once for each pod, drain and outcome. The key contains nothing that a caller chooses, so that no caller can flood
+        // the log. It contains the time of the cordon, so that a new drain is logged again.
         let drain = self
             .context
             .stores

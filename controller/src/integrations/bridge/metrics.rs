@@ -1,4 +1,4 @@
-//! The metrics of the eviction bridge.
+//! The metrics of the bridge, our admission webhook for evictions.
 
 use std::time::Duration;
 
@@ -91,12 +91,12 @@ impl BridgeMetrics {
             .observe(took.as_secs_f64());
     }
 
-    /// Shows the result of the self-test.
+    /// Sets the gauge that says whether the self-test has found kube-apiserver unable to reach the bridge.
     pub fn set_unreachable(&self, is_unreachable: bool) {
         self.unreachable.set(is_unreachable.into());
     }
 
-    /// Counts a pod that has left.
+    /// Counts an evicted pod, by its outcome and by why it got no replacement before its eviction.
     pub fn count_eviction(&self, outcome: &'static str, cause: &'static str) {
         self.evictions
             .get_or_create(&[("outcome", outcome), ("cause", cause)])
@@ -119,7 +119,7 @@ impl BridgeMetrics {
         );
     }
 
-    /// Counts a write of a request by the bridge: `created`, `renewed` or `replaced`.
+    /// Counts the bridge's write of an EvictionRequest: `created`, `renewed` or `replaced`.
     pub fn count_bridge_request(&self, write: &'static str) {
         self.bridge_requests
             .get_or_create(&[("write", write.to_owned())])

@@ -1,4 +1,4 @@
-//! The eviction bridge: evictions by programs that know nothing of EvictionRequests become requests, so that the
+//! The eviction bridge: a webhook that turns other programs' evictions into EvictionRequests ("requests"), so that the
 //! interceptors of a pod act before it is evicted. Start at [`Bridge::answer`].
 //!
 //! ```text
@@ -16,8 +16,11 @@
 //! | while drydock-apiserver is down | remove the annotations ([`do_not_disrupt`]) that keep Karpenter from evicting |
 //! | in the leader | [`upkeep`] of requests while their drain lasts, [`outcomes`], the [`self_test`] |
 //!
-//! The bridge is a validating webhook, served by every replica. If it cannot decide a review, it responds with an error, and the
-//! webhook's `failurePolicy` applies: as shipped, evictions then proceed as they would without the bridge.
+//! The bridge is a validating webhook, served by every controller replica. If it cannot decide a review, it responds with an
+//! error, and the webhook's `failurePolicy` applies: as shipped, evictions then proceed as they would without the bridge.
+//!
+//! A *review* is the `AdmissionReview` of one eviction, and its *caller* is the user who evicts. A *drainer* is a program that
+//! drains a node, such as `kubectl drain`. A *hook* is an EvictionHook.
 
 mod checks;
 mod deadline;
@@ -121,7 +124,8 @@ struct Options {
     client_names: Option<Vec<String>>,
     /// How long a request lives after the last eviction attempt.
     lifetime: Duration,
-    /// The same for the descheduler's requests. The descheduler does not retry while an eviction is in progress.
+    /// `lifetime` for the descheduler's requests, which differs because the descheduler does not retry while an eviction is in
+    /// progress.
     descheduler_lifetime: Duration,
 }
 
@@ -169,8 +173,8 @@ struct ReviewedEviction<'a> {
     review: &'a EvictionReview,
     pod: &'a Arc<Pod>,
     request: Option<&'a EvictionRequest>,
-    /// Set instead of `request` if the pod's request approved the eviction for a reason that no longer holds, and must be
-    /// replaced.
+    /// Set instead of `request` if the pod's request must be replaced, for example because it approved the eviction for a reason
+    /// that no longer holds.
     outdated: Option<&'a EvictionRequest>,
     /// When the review must be answered.
     until: Instant,
@@ -220,8 +224,8 @@ impl Bridge {
         if !review.has_valid_names() {
             return Ok(allow(PassReason::Absent));
         }
-        // Only a drainer's review starts the fail-open timer. The leader's own reviews continue while kube-apiserver is down, and
-        // would expire the timer before any drainer has waited.
+        // Only a drainer's review starts the timer after which the bridge fails open. The reviews that the leader makes up on
+        // Karpenter's behalf continue while kube-apiserver is down, and would expire the timer before any drainer has waited.
         if !review.is_by_upkeep() {
             self.server.start_fail_open_timer();
         }
@@ -307,7 +311,7 @@ impl Bridge {
             .await;
         let verdict = by_last_checks(verdict, &facts);
         let drain = drain.map(|drain| self.with_deadlines(drain, eviction, &verdict));
-        // A drainer that does not retry would fail on the rejection.
+        // After a failed read, reject the eviction only if the drainer retries. A drainer that does not would fail its drain.
         let may_retry = drain.as_ref().is_none_or(|drain| drain.unprotected_by.is_none());
         if may_retry && let Some(later) = self.reject_after_failed_read(review, &reads) {
             return Ok(later);
@@ -348,8 +352,8 @@ impl Bridge {
         let ReviewedEviction { review, pod, .. } = *eviction;
         let overdue = drain.filter(|_| pass == PassReason::Deadline);
         let unstarted_job_until = overdue.and_then(|drain| self.awaited_job_deletion(eviction, drain));
-        // Once a hook has made the pod unready, a PDB can reject the caller's eviction for ever. Only the controller can get past
-        // that PDB, so the request is marked overdue.
+        // Mark the request as overdue if only the controller can finish the eviction. Once a hook has made the pod unready, a PDB
+        // can reject the caller's eviction for ever, and only the controller can get past that PDB.
         let is_overdue = unstarted_job_until.is_some()
             || (overdue.is_some() && HandOver::of(&self.context.stores, pod).has_ended_readiness());
         let attempt = if is_overdue {
@@ -387,15 +391,16 @@ impl Bridge {
         allow(pass)
     }
 
-    /// For an eviction that has reached its deadline: until when it waits for the pod's hook to delete a Job that has not
-    /// started. The hook deletes the Job once the controller has skipped the hook.
+    /// For an eviction that has reached its deadline: until when it is still delayed, so that the pod's hook can delete its Job
+    /// that has not started. The Job is deleted once the controller has skipped the hook.
     fn awaited_job_deletion(
         &self,
         eviction: &ReviewedEviction<'_>,
         drain: &BridgedDrain,
     ) -> Option<Timestamp> {
         let ReviewedEviction { review, pod, .. } = *eviction;
-        // Without a client certificate, a long grace period may be forged to bring the deadline forward.
+        // Without client certificates, do not wait if the review has a longer grace period than the pod: it may be forged to
+        // bring the deadline forward.
         let is_trusted = self.options.client_names.is_some()
             || grace_period(pod, review.grace_period_seconds) <= grace_period(pod, None);
         let waits = is_trusted && eviction.is_requested() && has_unstarted_job(&self.context.stores, pod);
@@ -414,7 +419,8 @@ impl Bridge {
         let ReviewedEviction { review, pod, .. } = *eviction;
         let (name, now) = (name_of(pod), self.context.clock.now());
         if let Some(deleted) = eviction.request.and_then(EvictionRequest::aborted_at) {
-            // No new request can be created until the deleted request is gone, and a finalizer may block that for ever.
+            // Fail open if the deletion takes too long: no new request can be created until the deleted one is gone, and a
+            // finalizer may block that for ever.
             if now.duration_since(deleted) >= FAIL_OPEN_TIMEOUT {
                 return Err(ReviewError::StuckOnFinalizers);
             }
@@ -425,12 +431,12 @@ impl Bridge {
         let is_paced = siblings::is_paced(review, pod, drain.is_some());
         let written = self.writer.start(eviction, asked, is_paced);
         let written = written.wait_until(eviction.until).await;
-        // A request whose cancellation is forbidden proceeds even if this write fails.
+        // Ignore a failed write if the request's cancellation is forbidden, because such a request proceeds anyway.
         let needs_no_write = eviction
             .request
             .is_some_and(|request| !request.is_finished() && request.is_cancellation_forbidden());
         // Tell the descheduler that the eviction is in progress, even before the write has ended. It counts only such evictions
-        // against its limits, and would otherwise go on to request every pod.
+        // against its limits, and would otherwise go on to evict every other pod.
         let is_presumed_stored = review.is_by_descheduler && written == RequestWriteStatus::Pending;
         let Some(outage) = self.server.outage_for(pod, needs_no_write) else {
             return Ok(match written {
@@ -449,7 +455,8 @@ impl Bridge {
         match decide_in_outage(&outage, pod.namespace(), is_replaced) {
             OutageDecision::Pass(pass) => Ok(self.admit_unless_reserved(eviction, drain, pass, facts)),
             OutageDecision::Wait if is_presumed_stored => Ok(("waiting", wait.answer())),
-            // Every upgrade restarts the server, so showing the last call's error would alarm users needlessly.
+            // Leave out the last call's error: every upgrade restarts drydock-apiserver, and the error would alarm users
+            // needlessly.
             OutageDecision::Wait if outage.is_recovering => {
                 Ok(("refused", retry_later("waiting for Drydock's server to be ready")))
             }
@@ -458,8 +465,8 @@ impl Bridge {
         }
     }
 
-    /// Remembers why the eviction was admitted, so that the outcome can be counted when the pod leaves. If the bridge has
-    /// requested the pod, the outcome comes from the request instead.
+    /// Remembers why the eviction was admitted, so that the outcome can be counted when the pod leaves. If the bridge has made a
+    /// request for the pod, the outcome comes from the request instead.
     fn note_admitted_eviction(&self, eviction: &ReviewedEviction<'_>, outcome: Outcome) {
         if !eviction.is_requested() && !eviction.review.is_dry_run {
             self.context.stores.outcomes.note_admitted_eviction(

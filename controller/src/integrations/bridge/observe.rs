@@ -1,7 +1,9 @@
-//! Reads the pod, the node and the interceptors that a review concerns.
+//! Reads the pod, the node and the interceptors for an eviction that the bridge (our eviction webhook) reviews. A *request* is an
+//! EvictionRequest.
 //!
-//! A drainer cordons and evicts within milliseconds, so the bridge reads from kube-apiserver wherever a cache may lag. If such a
-//! read fails or is slow, the bridge rejects the eviction until the caches have had time to catch up, and then decides from them.
+//! A drainer such as `kubectl drain` cordons and evicts within milliseconds, so the bridge reads from kube-apiserver wherever a
+//! cache may lag. If such a read fails or is slow, the bridge rejects the eviction until the caches have had time to catch up,
+//! and then decides from them.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -29,12 +31,12 @@ use crate::runtime::informer::Watch as _;
 
 /// How many reads of a pod's owners may continue in the background after their reviews have been answered.
 pub(super) const MAX_OWNER_READS: usize = 64;
-/// How long a review may read, from its arrival.
+/// How much time a review has for its reads, counted from its arrival.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_millis(700);
 /// How far a healthy watch is assumed to lag at most.
 const WATCH_LAG: SignedDuration = SignedDuration::from_secs(4);
 
-/// The reads of one review.
+/// The deadline for the reads of one review, and whether one of them has failed.
 #[derive(Debug)]
 pub(super) struct ReviewReads {
     pub(super) until: Instant,
@@ -73,8 +75,8 @@ pub(super) async fn read_node(host: &Client, name: &str) -> Result<Option<Node>,
 }
 
 impl Bridge {
-    /// Rejects the eviction if a read from kube-apiserver has failed. After a timeout this returns `None`, and the bridge decides
-    /// from its caches instead.
+    /// Rejects the eviction if one of the review's reads from kube-apiserver has failed. Once the reads for this pod have been
+    /// failing for long enough, this returns `None`, and the bridge decides from its caches instead.
     pub(super) fn reject_after_failed_read(
         &self,
         review: &EvictionReview,
@@ -96,8 +98,8 @@ impl Bridge {
     pub(super) async fn pod(&self, review: &EvictionReview, reads: &mut ReviewReads) -> Option<Arc<Pod>> {
         let stores = &self.context.stores;
         let cached = stores.pods.get(&review.namespace, &review.pod);
-        // The controller may just have evicted a pod whose interceptors are done. A new pod of the same name must not be admitted
-        // in its place.
+        // Do not trust the cache for a pod whose interceptors are done. The controller may just have evicted it, and the eviction
+        // of a new pod of the same name must not be admitted in its place.
         let is_done = |pod: &Pod| {
             let request = stores.request_of(pod);
             matches!(
@@ -105,7 +107,8 @@ impl Bridge {
                 Some(InterceptorVerdict::Pass(_))
             )
         };
-        // An unready replica would pass without a surge, but it may have become ready a moment ago.
+        // Nor for an unready replica: its eviction would pass without waiting for a replacement, but it may have become ready a
+        // moment ago.
         let is_unready_replica = |pod: &Pod| !pod.is_ready() && pod.controller_owner().is_some();
         if let Some(pod) = &cached
             && !is_done(pod)
@@ -120,7 +123,7 @@ impl Bridge {
         read.map_or(cached, |found| found.map(Arc::new))
     }
 
-    /// The pod's node, read from kube-apiserver unless the cache shows a drain. A stale drain is harmless: it only causes a
+    /// The pod's node, read from kube-apiserver unless the cache shows a drain. If that drain has in fact ended, it only causes a
     /// request that is withdrawn again.
     pub(super) async fn node(&self, pod: &Pod, reads: &mut ReviewReads) -> Option<Arc<Node>> {
         let (name, cached) = (pod.spec.node_name.as_ref()?, self.context.stores.node_of(pod));
@@ -130,7 +133,7 @@ impl Bridge {
         let read = reads
             .of(format!("node {name}"), read_node(&self.clients.host, name))
             .await;
-        // The cordon may have reached the cache during a slow read.
+        // If the read has failed, look in the cache again: the cordon may have arrived there meanwhile.
         read.map_or_else(|| self.context.stores.node_of(pod), |found| found.map(Arc::new))
     }
 
@@ -138,7 +141,8 @@ impl Bridge {
     /// gone, or it ended as `Evicted` long ago and the pod is alive after all.
     pub(super) fn is_outdated(&self, request: &EvictionRequest, pod: &Arc<Pod>, reads: &ReviewReads) -> bool {
         let (stores, now) = (&self.context.stores, self.context.clock.now());
-        // The pod is known to be alive only if no read has failed: `Self::pod` then has read an evicted pod from kube-apiserver.
+        // Conclude that the pod is alive only if no read has failed. Then `Self::pod` has just read the supposedly evicted pod
+        // from kube-apiserver.
         let has_returned = reads.failed_read.is_none() && was_evicted_long_ago(request, now);
         request.aborted_at().is_none()
             && (has_returned
@@ -206,7 +210,8 @@ impl Bridge {
             .and_then(Result::ok)
             .unwrap_or(PredictedInterceptors::Unknown);
         let verdict = by_declaration(declared, |name| self.workloads.skip(name, pod));
-        // The pod's ReplicaSet may belong to a kind whose CRD was just installed, and whose objects are still being listed.
+        // Do not let a ReplicaSet's pod pass while a kind whose CRD was just installed is still being listed. The ReplicaSet may
+        // belong to that kind, whose pods get a replacement before their eviction.
         let may_be_surged = pod
             .controller_owner()
             .is_some_and(|(kind, _)| kind == "ReplicaSet");
@@ -252,8 +257,9 @@ impl Bridge {
         if !self.retries.is_for_predecessor(review, pod.map(Pod::uid), now) {
             return None;
         }
-        // If the new pod's node was cordoned after the pod's creation, the caller may now be draining that node, so the eviction
-        // is real. A pod that is younger than the cordon tolerates the cordon, and would come back after every eviction.
+        // Treat this as a new eviction if the new pod's node was cordoned after the pod's creation: the caller may now be
+        // draining that node. A pod that is younger than the cordon still gets the 404, because it tolerates the cordon and would
+        // come back after every eviction.
         if let Some(pod) = pod
             && let Some(node) = self.node(pod, reads).await
             && is_cordoned_or_tainted_after(&node, timestamp(pod.metadata.creation_timestamp.as_ref()))

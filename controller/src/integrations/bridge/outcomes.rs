@@ -1,8 +1,8 @@
-//! Counts the evictions that the bridge has seen by their [`Outcome`]. The bridge fails open, so the counts show whether pods
-//! were really protected.
+//! Counts the evictions that the bridge (our eviction webhook) has seen by their [`Outcome`]. The bridge fails open, so the
+//! counts show whether pods were really protected.
 //!
 //! An eviction is counted when the pod's deletion begins, since a PDB may reject many attempts before that. If the bridge has
-//! requested the pod, the leader counts it. Otherwise the replica that admitted the eviction does.
+//! made an EvictionRequest for the pod, the leader counts it. Otherwise the controller replica that admitted the eviction does.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ use super::metrics::BridgeMetrics;
 use super::verdict::PassReason;
 use crate::registry::Registry;
 
-/// The outcome to count for an admitted eviction. `None` if there is nothing to count, or if the outcome belongs to a request.
+/// The outcome to count for an admitted eviction. `None` if there is nothing to count, or if the outcome comes from the pod's
+/// EvictionRequest.
 pub(super) fn of_pass(pass: PassReason) -> Option<Outcome> {
     match pass {
         PassReason::NoInterceptors => Some(Outcome::NoInterceptors),

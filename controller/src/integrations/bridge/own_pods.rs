@@ -1,5 +1,6 @@
-//! Keeps Drydock working while another program drains its node: if drydock-apiserver has a single pod, that pod is evicted last.
-//! A separate webhook sends the bridge the evictions of that pod.
+//! Keeps Drydock working while another program (a *drainer*) drains its node: if drydock-apiserver (the *server*) has a single
+//! pod, that pod is evicted last. A separate webhook configuration sends that pod's evictions to the bridge, our eviction
+//! webhook.
 
 use std::iter::repeat;
 use std::sync::Arc;
@@ -75,7 +76,8 @@ impl Bridge {
         let stores = &self.context.stores;
         let is_controller =
             |pod: &Pod| pod.namespace() == server.namespace() && component(pod) == Some(CONTROLLER);
-        // The controllers' PDB waits for a replacement pod, which can become ready only while drydock-apiserver runs.
+        // Check whether a controller pod is being replaced. The controllers' PDB waits for that replacement, which can become
+        // ready only while drydock-apiserver runs.
         let mut replacements = stores.pods.in_namespace(server.namespace());
         replacements.retain(|pod| is_controller(pod) && !pod.is_terminal() && !pod.is_ready());
         let is_controller_moving = replacements
@@ -94,7 +96,7 @@ impl Bridge {
             let request = stores.open_request_of(&pod);
             let is_requested = if pod.namespace() == server.namespace() {
                 // A controller pod on another node counts only while that node's drainer is active. A drainer may cordon many
-                // nodes, and begin with the next only when the server's node is empty.
+                // nodes, and begin to drain the next only when the server's node is empty.
                 let is_evicted = is_server_node || self.has_recent_attempt(&node);
                 let may_move =
                     is_evicted && !is_controller_stuck && !was_scheduled_despite_cordon(&pod, &node);
@@ -134,7 +136,7 @@ impl Bridge {
 fn server_wait_window(drain: &BridgedDrain, grace: SignedDuration) -> Option<(Timestamp, Timestamp)> {
     let since = drain.first_attempt.filter(|_| drain.unprotected_by.is_none())?;
     let latest = match drain.of_node.limit {
-        // The server's deadline is one safety margin later than the last deadline of the other pods.
+        // Let the server stay one safety margin longer than the last deadline of the other pods.
         Some(limit) => before_limit(limit, grace.saturating_sub(margin(limit))),
         None => since.checked_add(LONGEST_EVICTION_DELAY).ok()?,
     };

@@ -1,5 +1,5 @@
-//! Records each user's eviction [`Attempts`] in an annotation of the node. Every replica writes the annotation, and the leader
-//! removes it when the drain is over.
+//! Records each user's eviction [`Attempts`] in an annotation of the node, so that the bridge (our eviction webhook) knows when
+//! that user's drain began. Every controller replica writes the annotation, and the leader removes it when the drain is over.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -22,13 +22,14 @@ use crate::runtime::conditions::whole_seconds;
 use crate::runtime::sync::lock;
 use crate::runtime::work_queue::Outcome;
 
-/// How many users a node records.
+/// The most users that one node's annotation records.
 const MAX_USERS: usize = 16;
-/// How many nodes are cleaned at a time.
+/// From how many nodes the annotation is removed at a time.
 const WORKERS: usize = 2;
 /// How often the leader checks whether a drain is over.
 const RECHECK: SignedDuration = SignedDuration::from_secs(10);
-/// A drain whose first eviction follows the cordon within this time is the work of the program that cordoned.
+/// If the first eviction follows the cordon within this time, the evicting user is assumed to be the program that cordoned the
+/// node.
 const SAME_PROGRAM_WINDOW: SignedDuration = SignedDuration::from_secs(10);
 
 /// The attempts that this replica last wrote, by node and user. They are kept because the cache lags, and a write may fail.
@@ -46,8 +47,8 @@ pub(super) fn is_recorded(node: &Node) -> bool {
     node.annotations().contains_key(BRIDGED_DRAIN_ANNOTATION)
 }
 
-/// Whether the user has paused, and no pod is left that the user could be waiting for. A drainer that evicts one pod at a time
-/// also pauses while that pod terminates.
+/// Whether the user's drain is over: its eviction attempts have paused, and no pod is left that it could be waiting for. A pause
+/// alone is not enough, because a drainer that evicts one pod at a time also pauses while that pod terminates.
 fn is_finished(stores: &Stores, node: &Node, attempts: &Attempts, now: Timestamp) -> bool {
     attempts.has_paused(now)
         && !stores.pods_on(&node.name_any()).iter().any(|pod| {
@@ -56,8 +57,8 @@ fn is_finished(stores: &Stores, node: &Node, attempts: &Attempts, now: Timestamp
         })
 }
 
-/// Whether the user has stopped although pods are left. A pause alone does not show that: some drainers pause for minutes, and
-/// would never reach their deadline if each attempt began a new drain.
+/// Whether the user has abandoned its drain although pods are left. A pause in its attempts does not show that: some drainers
+/// pause for minutes, and would never reach their deadline if each attempt began a new drain.
 fn has_given_up(node: &Node, attempts: &Attempts, evidence: &DrainEvidence, now: Timestamp) -> bool {
     let evidence = DrainEvidence {
         first_attempt: Some(attempts.since),
@@ -72,7 +73,8 @@ fn has_given_up(node: &Node, attempts: &Attempts, evidence: &DrainEvidence, now:
 }
 
 impl Bridge {
-    /// The attempts on a node that is being drained, by user.
+    /// The attempts on a node that is being drained, by user: those in its annotation, updated with the newer ones that this
+    /// replica has written (`known`).
     fn attempts(
         &self,
         node: &Node,
@@ -88,7 +90,7 @@ impl Bridge {
         all
     }
 
-    /// Whether somebody has tried to evict a pod of the node a moment ago.
+    /// Whether any user is still trying to evict pods of the node, that is, has not paused.
     pub(super) fn has_recent_attempt(&self, node: &Node) -> bool {
         let all = self.attempts(node, lock(&self.attempt_records.0).get(&node.name_any()));
         all.values()
@@ -146,8 +148,8 @@ impl Bridge {
     }
 }
 
-/// Starts the workers that remove the annotation after a drain. They run even while the bridge is off, since it may have been on
-/// before.
+/// Starts the workers that remove the annotation after a drain. They run even while the bridge is off, since annotations may be
+/// left from when it was on.
 pub(super) fn register(registry: &mut Registry) {
     let context = Arc::clone(&registry.context);
     let nodes = context.stores.nodes.clone();

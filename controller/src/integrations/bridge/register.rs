@@ -1,4 +1,4 @@
-//! The flags, watches and workers of the eviction bridge.
+//! The flags, watches and workers of the bridge, our admission webhook for evictions.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -230,7 +230,8 @@ impl Flags {
     }
 }
 
-/// Keeps what the bridge remembers in step with requests and nodes.
+/// Adds the watch handlers that track expected retries from EvictionRequests, and drop the bridge's state about a node when its
+/// drain ends.
 fn follow(registry: &mut Registry, bridge: &Arc<Bridge>) {
     let known = Arc::clone(bridge);
     let informers = &mut registry.informers;

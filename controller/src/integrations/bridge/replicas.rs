@@ -1,5 +1,5 @@
-//! Decides from the pods alone whether a surge is done. While drydock-apiserver is unavailable, no EvictionRequest can report
-//! that.
+//! Decides from the pods alone whether a *surge* is done, that is, whether a pod's replacement has started ahead of its eviction.
+//! While drydock-apiserver is unavailable, no EvictionRequest can report that.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! Writes the EvictionRequest for an eviction that has to wait. A write continues after its review has been answered, so a slow
-//! drydock-apiserver causes no lost writes.
+//! Writes the EvictionRequest ("request") for an eviction that the bridge (our eviction webhook) makes wait.
+//!
+//! A write continues after its admission review has been answered, so a slow drydock-apiserver causes no lost writes. The
+//! *caller* is the user who evicts, and each of its tries is an *attempt*.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -36,8 +38,8 @@ const WRITE_BURST: f64 = 1000.0;
 /// How many writes are sent at a time, and how many may be unfinished.
 const MAX_CONCURRENT_WRITES: usize = 64;
 const MAX_UNFINISHED: usize = 4096;
-/// The shortest lifetime of a request for Kubernetes' own evictor. That evictor backs off for up to ten minutes, and an attempt
-/// renews the request only once a third of its lifetime has passed.
+/// The shortest lifetime of a request whose caller is Kubernetes' own eviction controller, in kube-controller-manager. That
+/// controller backs off for up to ten minutes, and an attempt renews the request only once a third of its lifetime has passed.
 const NATIVE_LIFETIME: Duration = Duration::from_mins(30);
 
 impl Options {
@@ -64,7 +66,7 @@ pub(super) enum AttemptOutcome {
 }
 
 /// What to write to the pod's request for this attempt; `None` if the request is already up to date. A write may create, replace,
-/// join or renew the request, or add this caller to it.
+/// or renew the request, add the bridge to its requesters, or record this caller on it.
 pub(super) fn request_update(
     eviction: &ReviewedEviction<'_>,
     options: &Options,
@@ -84,8 +86,8 @@ pub(super) fn request_update(
     if review.retries_by_name() && !is_recorded(&asked.by_name, &review.user) {
         asked.by_name.push(asked.user.clone());
     }
-    // Without a client certificate the review may be forged, so a shorter grace period is not stored. A caller that wants a
-    // shorter period gets it when its own next attempt evicts the pod.
+    // Without client certificates the review may be forged, so do not store a grace period that is shorter than the pod's own. A
+    // caller that wants a shorter period gets it when its own next attempt evicts the pod.
     let own_grace = grace_period(eviction.pod, None).as_secs();
     let is_trusted = |seconds: &i64| options.client_names.is_some() || *seconds >= own_grace;
     asked.grace_period_seconds = review.grace_period_seconds.filter(is_trusted);
@@ -100,8 +102,8 @@ pub(super) fn request_update(
     let has_news = (is_rejected || deadlines.deadline.is_some())
         && !(review.is_by_descheduler && before.drainer.is_some());
     let deadlines = if has_news { deadlines } else { before.clone() };
-    // The controller enforces a requester's deadline even after the caller has stopped, so set one only where the controller must
-    // act.
+    // Put the deadline into the bridge's `spec.requesters` entry only where the controller must evict the pod itself, because the
+    // controller enforces that deadline even after the caller has stopped.
     let was_overdue = stored
         .as_ref()
         .is_some_and(|stored| stored.deadline == deadlines.deadline);
@@ -110,8 +112,8 @@ pub(super) fn request_update(
         .filter(|_| deadlines.asks_once || attempt == AttemptOutcome::Overdue || was_overdue);
     asked.deadlines = DrainDeadlines {
         asks_once: deadlines.asks_once || before.asks_once || review.is_by_descheduler,
-        // Only a rejected attempt confirms that the caller still wants the eviction after an interceptor's failure. If an
-        // admitted attempt did, the controller would proceed after the caller has stopped.
+        // Update this only for a rejected attempt, which confirms that the caller still wants the eviction after an interceptor's
+        // failure. If an admitted attempt counted too, the controller would proceed after the caller has stopped.
         asked_after: match request.filter(|_| is_rejected) {
             Some(request) => gave_up(request).map(str::to_owned),
             None => before.asked_after,
@@ -164,7 +166,7 @@ pub(super) struct BridgeRequestWriter {
     context: Arc<Context>,
     drydock: Client,
     server: Arc<ServerMonitor>,
-    /// Watched only in the mode `all`.
+    /// The ReplicaSets, for finding the pods of the same workload. They are watched only with `--eviction-bridge-mode=all`.
     pub(super) replica_sets: OnceLock<ReplicaSets>,
     pub(super) rate: TokenBucket,
     write_permits: Semaphore,

@@ -1,8 +1,9 @@
-//! Recognizes the retry of an eviction whose pod is gone already.
+//! Recognizes when a program retries the eviction of a pod that is already gone, so that the bridge (our eviction webhook) can
+//! answer 404.
 //!
 //! `kubectl drain` and Cluster Autoscaler evict by name until they get success or 404. If the controller evicts the pod between
-//! two attempts and a `StatefulSet` recreates it, the next attempt would request the new pod too, and so on for ever. The users
-//! who evict by name are stored on the request, so that every replica knows them.
+//! two attempts and a `StatefulSet` recreates it, the next attempt would create an EvictionRequest ("request") for the new pod
+//! too, and so on for ever. The users who evict by name are stored on the request, so that every controller replica knows them.
 //! <https://github.com/kubernetes/kubectl/blob/v0.34.3/pkg/drain/drain.go#L312-L320>
 
 use std::collections::HashMap;
@@ -17,7 +18,7 @@ use crate::integrations::temporary_requests::{EvictionAttempt, recorded_name};
 use crate::runtime::informer::{Change, ObjectKey, key_of};
 use crate::runtime::sync::lock;
 
-/// How long after the end of a pod a retry is expected. Callers pause for 5 to 10 s.
+/// For how long after a pod's eviction a retry is expected. Callers pause for 5 to 10 s between attempts.
 const RETRY_WINDOW: SignedDuration = SignedDuration::from_secs(60);
 /// How many users a request records. A full list matches every user.
 const MAX_USERS: usize = 8;
@@ -32,7 +33,7 @@ pub(super) fn is_recorded(users: &[String], user: &str) -> bool {
 pub(super) struct ExpectedRetries(Mutex<HashMap<ObjectKey, HashMap<String, EvictionAttempt>>>);
 
 impl ExpectedRetries {
-    /// Follows a change of a request.
+    /// Updates the expected retries from a watch event of a request.
     pub(super) fn observe(&self, change: &Change<EvictionRequest>) {
         let Some(request) = change.latest() else { return };
         let Some(pod) = &request.spec.target.pod else {

@@ -1,6 +1,6 @@
-//! `AdmissionReview`s of evictions: what is read from them, and what is answered. Pure functions.
+//! Decodes and encodes the `AdmissionReview`s of the bridge, our eviction webhook. Pure functions.
 //!
-//! The form is `admission.k8s.io/v1`, as kube-apiserver posts it to a validating webhook on `pods/eviction`.
+//! The format is `admission.k8s.io/v1`, as kube-apiserver posts it to a validating webhook on `pods/eviction`.
 
 use drydock_drain::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_REPLY};
 use drydock_machinery::excerpt::cut;
@@ -46,7 +46,8 @@ impl EvictionReview {
         dns_label_errors(&self.namespace).is_empty() && dns_subdomain_errors(&self.pod).is_empty()
     }
 
-    /// Whether the leader made up this review on Karpenter's behalf. Real reviews always have a UID from kube-apiserver.
+    /// Whether the leader made up this review to repeat an eviction on Karpenter's behalf (see `upkeep`). Such a review has no
+    /// UID, while kube-apiserver always sets one.
     pub(super) const fn is_by_upkeep(&self) -> bool {
         self.uid.is_empty()
     }
@@ -65,8 +66,8 @@ pub(super) enum Answer {
         /// A warning for the client.
         warning: Option<String>,
     },
-    /// The eviction is rejected with 429. Like a PDB's rejection it has no `Retry-After`: client-go would repeat the call ten times
-    /// before its caller sees the message or checks its own timeout.
+    /// The eviction is rejected with 429. Like a PDB's rejection it has no `Retry-After`, with which client-go would repeat the
+    /// call ten times before its caller sees the message or checks its own timeout.
     RetryLater {
         /// Why, for the client.
         message: String,
@@ -130,9 +131,10 @@ pub(super) fn decode(body: &[u8]) -> Result<EvictionReview, InvalidReview> {
         namespace: request.namespace,
         pod: name,
         precondition: options.preconditions.and_then(|preconditions| preconditions.uid),
-        // Zero would force-delete the pod, on the word of a webhook client that may not be authenticated.
+        // Raise a grace period of zero to one second. Zero would force-delete the pod, and the webhook's client may not be
+        // authenticated.
         grace_period_seconds: options.grace_period_seconds.map(|seconds| seconds.max(1)),
-        // kubectl asks for a dry run in the body of the eviction.
+        // Check the eviction's body too, which is where kubectl asks for a dry run.
         is_dry_run: request.dry_run || options.dry_run.is_some_and(|stages| !stages.is_empty()),
         is_by_descheduler: annotations.get(REQUESTED_BY).is_some_and(|by| by == DESCHEDULER),
     })

@@ -1,5 +1,5 @@
-//! The leader's test of whether kube-apiserver reaches the bridge. The webhook fails open, so without this test an unreachable
-//! bridge would be noticed only after a drain had disrupted a workload.
+//! The leader's test of whether kube-apiserver reaches the bridge, our eviction webhook. The webhook fails open, so without this
+//! test an unreachable bridge would be noticed only after a drain had disrupted a workload.
 //!
 //! The probe is a dry run of the eviction of a pod that does not exist. The result is only reported: no drain and no readiness
 //! probe depends on it.
@@ -53,7 +53,8 @@ impl SelfTestResult {
             .get_all(WARNING)
             .iter()
             .filter_map(|one| one.to_str().ok());
-        // A replica of an older release rejects this probe, as it rejects the probe of `kubectl drydock doctor`.
+        // Also accept the bridge's 404: a replica of an older release answers this probe with it, as it does the probe of
+        // `kubectl drydock doctor`.
         let mut causes = details.into_iter().flat_map(|details| &details.causes);
         if warnings.any(|warning| warning.contains(BRIDGE_PROBE_REPLY))
             || causes.any(|cause| cause.reason == BRIDGE_PROBE_CAUSE)
@@ -61,7 +62,7 @@ impl SelfTestResult {
         {
             return Self::Reached;
         }
-        // A namespace that does not exist is a 404 too, before any webhook is called.
+        // Check that the 404 is about the pod. A missing namespace gives a 404 too, before any webhook is called.
         let lacks_pod = details.is_some_and(|one| one.kind == "pods" && one.name == BRIDGE_PROBE_POD);
         if code == StatusCode::NOT_FOUND && lacks_pod {
             Self::Bypassed
@@ -71,7 +72,7 @@ impl SelfTestResult {
     }
 }
 
-/// When the leader probes, and what it concludes. Time is an argument.
+/// When the leader probes next, and how many probes have failed. The caller passes in the time.
 #[derive(Debug)]
 struct SelfTestSchedule {
     interval: Duration,
@@ -90,8 +91,10 @@ impl SelfTestSchedule {
         }
     }
 
-    /// The first probe waits for a whole interval of readiness. kube-apiserver counts each probe that it cannot deliver as a
-    /// fail-open, which raises an alert, and after a start or a change of leader the Service and its certificate may still be settling.
+    /// Whether to probe now. The first probe waits until this replica has been ready for a whole interval.
+    ///
+    /// After a start or a change of leader, the Service and its certificate may still be settling. kube-apiserver counts each
+    /// probe that it cannot deliver as a fail-open, which raises an alert.
     fn is_due(&mut self, is_ready: bool, now: Instant) -> bool {
         self.next = is_ready.then(|| self.next.unwrap_or(now + self.interval));
         self.next.is_some_and(|next| next <= now)
@@ -191,7 +194,8 @@ impl SelfTest {
             if is_new {
                 tracing::error!(cause, "the self-test of the eviction bridge has failed");
             }
-            // The event recorder repeats this Event once an hour, which is how long Kubernetes keeps an Event.
+            // Publish after every probe. The event recorder repeats the Event only once an hour, which is how long Kubernetes
+            // keeps an Event.
             let warning = EventContent::warning("BridgeUnreachable", "SelfTest", cause);
             self.context.events.publish(&self.pod.reference(), warning);
         } else if noted.take().is_some() {
@@ -213,7 +217,7 @@ async fn probe(host: &Client, namespace: &str) -> SelfTestResult {
         "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": BRIDGE_PROBE_POD},
         "deleteOptions": {"preconditions": {"uid": NO_UID}},
     });
-    // The webhook's condition sees only a dry run that the query asks for.
+    // Ask for the dry run in the query, not in the body: the webhook's `matchConditions` see only that.
     let dry_run = PostParams {
         dry_run: true,
         field_manager: None,

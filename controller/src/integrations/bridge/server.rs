@@ -1,8 +1,11 @@
-//! Tracks whether drydock-apiserver is unavailable, and since when. A slow server is not an outage: only a failed call shows one.
+//! Tracks for the bridge (our eviction webhook) whether drydock-apiserver, the *server*, is unavailable, and since when. An
+//! outage shows as a failed call, or as a relist that is catching up. A server that is merely slow has no outage.
 //!
-//! Once a pod's request is written, its reviews make no calls that could fail. So the bridge probes the server while evictions
-//! wait or a watch fails. The fail-open timer starts at the first review during an outage, because no drainer is waiting for the
-//! bridge while kube-apiserver is down too.
+//! Once a pod's EvictionRequest ("request") is written, later reviews of its eviction make no calls that could fail. So the
+//! bridge probes the server while evictions wait or a watch fails.
+//!
+//! If an outage lasts too long, the bridge fails open. That timer starts at the first review during the outage, because no
+//! drainer is waiting for the bridge while kube-apiserver is down too.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -30,7 +33,7 @@ const READY_GRACE_WITH_START: Duration = Duration::from_mins(6);
 /// A period in which EvictionRequests cannot be written, or the cached requests cannot be trusted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ServerOutage {
-    /// For how long evictions have waited.
+    /// For how long evictions have waited during this outage.
     pub(super) lasting: SignedDuration,
     /// Whether the outage is likely to end by itself: the server is starting or only throttling, or a relist is making progress.
     pub(super) is_recovering: bool,
@@ -55,11 +58,11 @@ pub(super) struct ServerMonitor {
     first_review: Mutex<Option<Timestamp>>,
     /// When a probe last began during an outage.
     last_outage: Mutex<Option<Timestamp>>,
-    /// Whether an eviction has waited since the last probe.
+    /// Whether an eviction has had to wait since the last probe, so that the next probe must call the server.
     is_awaited: AtomicBool,
     /// The pods whose requests could not be written, by UID.
     failures: PodFailures,
-    /// The pods whose writes got a 429, by UID.
+    /// The pods whose requests the server refused to write with a 429, by UID.
     throttled: PodFailures,
     /// The user name under which kube-apiserver knows this process.
     own_user: OnceLock<String>,
@@ -115,8 +118,9 @@ impl ServerMonitor {
         current.or_else(|| *lock(&self.last_outage))
     }
 
-    /// The current outage, for a drainer that waits without sending evictions, as Karpenter does for a surged pod. No review
-    /// starts the timer then, so the duration counts only the time since kube-apiserver has been up.
+    /// The current outage, for a drainer that waits without sending evictions, as Karpenter does for a pod annotated
+    /// `do-not-disrupt`. No review starts the timer then, so the duration is the part of the outage for which kube-apiserver has
+    /// been up.
     pub(super) fn outage_without_reviews(&self) -> Option<ServerOutage> {
         let mut outage = self.probe_outage()?;
         let uptime = self.context.stores.host_uptime().try_into();
@@ -254,7 +258,7 @@ impl ServerMonitor {
             error.map(|error| (since.unwrap_or(began), error.to_string())),
         );
         if was_unavailable.is_some() && unavailable_since.is_none() {
-            // The server is back. The writes that failed during the outage do not show a problem with their pods.
+            // The server is back, so forget the pods' failed writes: the outage explains them.
             self.failures.clear_all();
             self.throttled.clear_all();
             *lock(&self.first_review) = None;

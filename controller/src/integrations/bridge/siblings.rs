@@ -1,7 +1,9 @@
-//! Limits the bridge to one pod of a workload at a time, unless its caller is draining the node.
+//! Limits the bridge (our eviction webhook) to one pod of a workload at a time, for evictions that are not part of a node's
+//! drain.
 //!
-//! Some callers, such as VPA's updater, limit a disruption by counting the evictions that succeed, and try the next pod after
-//! a rejection. The bridge rejects an eviction and carries it out later, so without this limit they would lose every replica.
+//! Some callers, such as VPA's updater, limit a disruption by counting the evictions that succeed, and try the next pod after a
+//! rejection. The bridge rejects an eviction and carries it out later, so without this limit such a caller would evict every
+//! replica.
 
 use std::collections::HashSet;
 
@@ -23,8 +25,8 @@ use crate::runtime::store_index::Term;
 pub(super) type ReplicaSets = Store<Slim<ReplicaSet>>;
 
 /// Whether this eviction is limited to one pod of the workload at a time, since its caller may count only successful evictions.
-/// The descheduler is exempt, because it also counts evictions in progress. VPA's updater is recognized by the name of its
-/// service account, since it also evicts from a node that is merely cordoned.
+/// The descheduler is exempt, because it also counts evictions in progress. VPA's updater, recognized by the name of its service
+/// account, is limited even on a node that seems to be draining, since it also evicts from a node that is merely cordoned.
 pub(super) fn is_paced(review: &EvictionReview, pod: &Pod, is_drained: bool) -> bool {
     let is_vpa = review.user.ends_with("vpa-updater") || review.user.ends_with("autoscaler-updater");
     pod.spec.node_name.is_some() && !review.is_by_descheduler && (!is_drained || is_vpa)
@@ -38,12 +40,11 @@ pub(super) fn are_siblings(replica_sets: Option<&ReplicaSets>, pod: &Pod, other:
         && workload(replica_sets, other) == own
 }
 
-/// The name of another pod of the same workload whose eviction through the bridge is in progress, if this one must wait
-/// for it.
+/// The name of another pod of the same workload whose eviction through the bridge is in progress; `None` if there is none.
 ///
 /// # Errors
 ///
-/// [`Error`] of the list of requests.
+/// [`Error`] if listing the EvictionRequests fails.
 pub(super) async fn in_progress(
     context: &Context,
     drydock: &Client,
@@ -73,8 +74,8 @@ pub(super) async fn in_progress(
     if let Some(name) = cached.find_map(|request| bridged_pod(&request)) {
         return Ok(Some(name));
     }
-    // The caller may have tried to evict a sibling milliseconds ago, perhaps through another replica. The cache may lack that
-    // request, so list the requests from the server.
+    // The caller may have tried to evict a sibling milliseconds ago, perhaps through another controller replica. The cache may
+    // lack that EvictionRequest, so list the requests from the server.
     let mut shared = context.labels.of_pod(pod.labels());
     shared.retain(|key, value| {
         siblings
@@ -94,7 +95,8 @@ pub(super) async fn in_progress(
         .find_map(bridged_pod))
 }
 
-/// The UID of the pod's controller, or of the controller of its ReplicaSet: a Deployment or an Argo Rollout can have several.
+/// The UID of the pod's workload: the controller of its ReplicaSet if there is one, or else the pod's own controller. A
+/// Deployment or an Argo Rollout can have several ReplicaSets.
 fn workload(replica_sets: Option<&ReplicaSets>, pod: &Pod) -> Option<String> {
     let owner = controller_of(&pod.metadata)?;
     let set = replica_sets

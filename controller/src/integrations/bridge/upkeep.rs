@@ -1,8 +1,11 @@
-//! The leader's upkeep of the bridge's EvictionRequests, so that a request lasts as long as its drain.
+//! The leader's upkeep of the EvictionRequests ("requests") that the bridge, our eviction webhook, has written. It makes each
+//! request last as long as its drain.
 //!
-//! The leader withdraws the bridge from a request when the drain is called off, or when the drainer has stopped and the request
-//! blocks another pod's eviction. It also repeats Karpenter's eviction attempt for a pod that a surge has annotated
-//! `do-not-disrupt`. Karpenter does not retry such a pod, so the request would expire or miss a spot notice.
+//! The leader removes the bridge from a request's requesters when the drain is called off, or when the *caller* (the program that
+//! evicts) has stopped retrying and the request blocks another pod's eviction.
+//!
+//! The leader also repeats Karpenter's eviction attempt for a pod that a *surge* (starting the replacement first) has annotated
+//! `do-not-disrupt`. Karpenter does not retry such a pod, so the request would expire or miss a spot interruption.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -140,7 +143,8 @@ impl Upkeep {
         }
     }
 
-    /// The name of the drainer for whose drain the request was made. Release 0.3 did not store the name.
+    /// The name of the drainer for whose drain the request was made. Release 0.3 did not store the name, so its requests get the
+    /// unknown drainer if they evidently belong to a drain.
     fn drainer<'a>(&self, asked: &'a EvictionAttempt) -> Option<&'a str> {
         let is_only_for_drains = self
             .bridge
@@ -150,9 +154,10 @@ impl Upkeep {
         asked.deadlines.drainer.as_deref().or(of_earlier_release)
     }
 
-    /// Clears the bridge's deadlines on a request whose cancellation is forbidden, as during a hook's Job. The bridge cannot
-    /// withdraw from such a request, and its annotation has to stay until it can. Without the annotation the request would never
-    /// expire, and the pod would be evicted even after an interceptor's failure.
+    /// Clears the bridge's deadlines on a request whose cancellation is forbidden, as during the Job of an EvictionHook.
+    ///
+    /// The bridge cannot withdraw from such a request, and keeps its annotation there until it can. Without the annotation the
+    /// request would never expire, and the pod would be evicted even after an interceptor's failure.
     async fn clear_deadlines(
         &self,
         request: &EvictionRequest,
@@ -215,7 +220,7 @@ impl Upkeep {
             grace_period_seconds: asked.grace_period_seconds,
             ..EvictionReview::default()
         };
-        // The answer is ignored. Only the review's writes matter, and the next check repeats them.
+        // Ignore the answer and any error. Only the review's writes matter, and the next check repeats them.
         drop(Box::pin(bridge.answer(&review, Instant::now())).await);
     }
 }

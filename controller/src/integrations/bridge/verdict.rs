@@ -1,4 +1,8 @@
-//! Whether an eviction has to wait for the pod's interceptors, regardless of the drain of its node. Pure functions.
+//! Decides for the bridge (our eviction webhook) whether an eviction has to wait for the pod's interceptors, regardless of the
+//! drain of its node. Pure functions.
+//!
+//! A *request* is an EvictionRequest. A *surge* starts a pod's replacement before its eviction. A *drainer* is a program that
+//! drains a node. The *last checks* run just before a pod is evicted, after its interceptors.
 
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest, HPA_INTERCEPTOR};
@@ -21,21 +25,22 @@ pub(super) const RETRY: &str = "retry as for a disruption budget";
 /// Why the bridge admits an eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PassReason {
-    /// The controller itself evicts.
+    /// The eviction comes from Drydock's controller itself.
     Own,
     /// The pod does not exist, or has another UID than the eviction names.
     Absent,
-    /// The pod is being deleted, has ended, or cannot be requested: it is static, or belongs to a group of pods.
+    /// The pod is being deleted, has ended, or cannot get a request of its own: it is static, or must be evicted with its pod
+    /// group.
     NotApplicable,
     /// No interceptor acts before the pod is evicted.
     NoInterceptors,
-    /// The pod's only interceptors would surge it, but cannot for this reason.
+    /// The pod's only interceptors are those that surge pods, and they skip this pod for this reason.
     NotSurged(SurgeResult),
     /// All interceptors are done.
     Done,
     /// The bridge acts only in drains, and nobody drains the pod's node.
     NotDraining,
-    /// The drainer has no time left for interceptors.
+    /// The pod's deadline has passed: the drainer has no time left to wait for interceptors.
     Deadline,
     /// The drainer would not retry a rejected eviction.
     Unprotected,
@@ -63,9 +68,9 @@ impl PassReason {
 /// What an eviction waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum InterceptorVerdict {
-    /// Nothing.
+    /// The eviction waits for nothing.
     Pass(PassReason),
-    /// These interceptors.
+    /// The eviction waits for these interceptors.
     Wait(InterceptorWait),
     /// No EvictionRequest can be made for the pod. Holds the reason, as a clause.
     Reject(String),
@@ -78,7 +83,7 @@ pub(super) struct InterceptorWait {
     pub(super) pending: Vec<String>,
     /// Why the active interceptor makes no progress, as a phrase.
     pub(super) obstacle: Option<&'static str>,
-    /// The last check that blocks the eviction although no interceptor is pending.
+    /// Which of the last checks blocks the eviction, if one does although no interceptor is pending.
     pub(super) blocker: Option<EvictionBlocker>,
 }
 
@@ -122,7 +127,8 @@ pub(super) fn by_request(request: &EvictionRequest) -> Option<InterceptorVerdict
     }))
 }
 
-/// The verdict for a pod that has no request with a list of interceptors. `skip` says why an interceptor would complete at once.
+/// The verdict from the predicted interceptors, for a pod whose request does not exist or does not list them yet. `skip` says why
+/// an interceptor would complete at once, if it would.
 pub(super) fn by_declaration(
     declared: PredictedInterceptors,
     skip: impl Fn(&str) -> Option<SurgeResult>,
@@ -163,7 +169,7 @@ pub(super) fn by_last_checks(verdict: InterceptorVerdict, facts: &LastCheckFacts
     }
 }
 
-/// What a pod waits for at this interceptor, for somebody who knows nothing of interceptors.
+/// Describes what a pod waits for at this interceptor, in words for a user who knows nothing of interceptors.
 fn describe_awaited(interceptor: &str) -> String {
     match (interceptor, hook_name(interceptor)) {
         (_, Some(hook)) => format!("hook {hook}"),
@@ -174,7 +180,8 @@ fn describe_awaited(interceptor: &str) -> String {
 }
 
 impl InterceptorWait {
-    /// Whether the pod waits for no hook and no other interceptor of its application.
+    /// Whether the pod waits only for Drydock's built-in workload interceptors, and not for a hook or an interceptor of its
+    /// application.
     pub(super) fn is_only_for_workload(&self) -> bool {
         !self.pending.is_empty() && !self.pending.iter().any(|name| is_application_interceptor(name))
     }
@@ -192,7 +199,7 @@ impl InterceptorWait {
         format!("the pod would wait for {}", all.join(", then for "))
     }
 
-    /// The rejection, once the request is stored.
+    /// The 429 that says that the eviction is in progress. Use it once the request is stored.
     pub(super) fn answer(&self) -> Answer {
         let message = format!("{IN_PROGRESS}: {}; {RETRY}", self.clause());
         Answer::RetryLater { message }
