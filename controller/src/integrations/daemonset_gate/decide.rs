@@ -1,4 +1,5 @@
-//! Whether a pod gets the gate, and what becomes of a pod that has it. Pure functions.
+//! Decides whether a new DaemonSet pod gets our scheduling gate, which keeps it off a node that is being drained, and what
+//! becomes of a pod that has the gate. Pure functions.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ pub(super) enum GatedPodAction {
 
 /// Whether a new pod gets the gate. `rescued` tells whether one of Drydock's own pods needs the DaemonSets of a node.
 pub(super) fn needs_gate(stores: &Stores, pod: &Pod, rescued: impl Fn(&str) -> bool) -> bool {
-    // kube-apiserver rejects a pod that has both a node and a gate.
+    // Never gate a pod that already has a `nodeName`: kube-apiserver would reject it.
     // <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/apis/core/validation/validation.go#L5489>
     pod.spec.node_name.is_none()
         && !pod.spec.gates.has_ours
@@ -40,7 +41,7 @@ pub(super) fn gated_pod_action(stores: &Stores, pod: &Pod, rescued: impl Fn(&str
     if node_state::is_tainted(&node) && !pod.is_tolerant_daemon_set_pod() {
         return GatedPodAction::Delete;
     }
-    // Keep the gate if one of the node's maintenances is missing from the cache, or has vanished.
+    // Keep the gate if one of the node's maintenances is missing from the cache, or has vanished without completing.
     let is_known = node_state::record(&node).is_some_and(|record| {
         let mut drains = record.maintenances.iter().filter(|one| one.stage == Stage::Drain);
         record.vanished.is_empty() && drains.all(|one| stores.maintenances.get("", &one.name).is_some())
@@ -52,7 +53,7 @@ pub(super) fn gated_pod_action(stores: &Stores, pod: &Pod, rescued: impl Fn(&str
     }
 }
 
-/// The node of a DaemonSet pod that is not bound yet, if gates apply there.
+/// The node that an unbound DaemonSet pod is meant for, if that node is being drained and the gate applies to the pod there.
 fn drained_node(stores: &Stores, pod: &Pod, rescued: impl Fn(&str) -> bool) -> Option<Arc<Node>> {
     let name = pod.spec.affinity.pinned_node.as_deref()?;
     let node = stores.nodes.get("", name)?;

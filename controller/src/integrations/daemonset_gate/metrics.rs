@@ -1,4 +1,4 @@
-//! The metrics of the DaemonSet gate.
+//! The metrics of the scheduling gate that keeps new DaemonSet pods off nodes that are being drained.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

@@ -1,4 +1,4 @@
-//! The flag, the route and the workers of the DaemonSet gate.
+//! The flag, the webhook route and the workers of the scheduling gate for DaemonSet pods.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::runtime::events::EventContent;
 use crate::runtime::informer::{ObjectKey, key_of};
 use crate::runtime::work_queue::{self, Outcome};
 
-/// How many gated pods are written at a time.
+/// How many gated pods are released or deleted at a time.
 const RELEASE_WORKERS: usize = 8;
 
 /// The flags.

@@ -1,5 +1,5 @@
-//! Removes gates, and deletes gated pods. Every replica does this, leader or not, and needs only kube-apiserver for it: a gated
-//! pod may provide the network or the storage that drydock-apiserver depends on.
+//! Removes our scheduling gate from DaemonSet pods, or deletes the gated pods. Every controller replica does this, leader or not,
+//! and needs only kube-apiserver for it: a gated pod may provide the network or the storage that drydock-apiserver depends on.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,14 +22,14 @@ use crate::runtime::work_queue::Outcome;
 
 /// How often a gated pod is checked against its node. That reads only caches.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The same after a write for this pod has failed.
+/// The delay before the next check after a write for the pod has failed.
 const BACKOFF: Duration = Duration::from_secs(10);
 
 pub(super) struct GateRemover {
     pub(super) context: Arc<Context>,
     pub(super) host: Client,
     pub(super) rescued: Arc<RescuedNodes>,
-    /// While the gate is turned off, every gate is removed.
+    /// Whether `--daemonset-gate` is on. If not, the gate is removed from every pod.
     pub(super) is_on: bool,
 }
 
@@ -47,7 +47,7 @@ impl GateRemover {
         Outcome::Wait(self.context.clock.now().checked_add(delay).ok())
     }
 
-    /// Returns `false` if a write failed.
+    /// Keeps, releases or deletes the gated pod. Returns `false` if a write failed.
     async fn act(&self, pod: &Pod) -> bool {
         let stores = &self.context.stores;
         let decision = match (self.is_on, stores.nodes.is_synced()) {
@@ -84,7 +84,7 @@ impl GateRemover {
                     log_deletion(pod);
                 }
             }
-            // Another replica was faster.
+            // Ignore the error: the pod has changed or is gone, usually because another replica was faster.
             Err(error) if error.is_conflict() || error.is_not_found() => {}
             Err(error) => {
                 metrics.count("failed");

@@ -1,4 +1,5 @@
-//! The mutating webhook that adds the gate. It never denies: the DaemonSet controller would then skip other nodes too.
+//! The mutating webhook that adds our scheduling gate to DaemonSet pods for a node that is being drained. It never denies a pod,
+//! because the DaemonSet controller would then skip creating pods on other nodes too.
 //! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/daemon/daemon_controller.go#L1041-L1048>
 
 use std::sync::Arc;
