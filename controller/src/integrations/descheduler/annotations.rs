@@ -1,12 +1,12 @@
 //! Maintains the pod annotations that tell the Kubernetes descheduler which evictions are in progress.
 //!
-//! With its feature gate `EvictionsInBackground`, the descheduler counts a pod with [`REQUEST_EVICT_ONLY`] as requested when the
-//! eviction gets a 429 with the message of the [bridge](crate::integrations::bridge). If the pod also has
-//! [`EVICTION_IN_PROGRESS`], the descheduler does not evict it again, counts it against its limits, and finds it again after a
-//! restart.
+//! With its feature gate `EvictionsInBackground`, the descheduler counts the eviction of a pod with [`REQUEST_EVICT_ONLY`] as in
+//! progress when it gets a 429 with the message of the [bridge](crate::integrations::bridge), our eviction webhook. If the pod
+//! also has [`EVICTION_IN_PROGRESS`], the descheduler does not evict it again, counts it against its limits, and finds it again
+//! after a restart.
 //!
-//! A pod has both annotations while its request is unfinished, if the request has interceptors to wait for or is blocked.
-//! Annotations that others have set are left unchanged.
+//! A pod has both annotations while its EvictionRequest ("request") is unfinished, if the request has interceptors to wait for or
+//! is blocked. Annotations that others have set are left unchanged.
 
 use std::sync::Arc;
 
@@ -72,8 +72,7 @@ impl Controller {
         match self.annotate(&key).await {
             Ok(()) => Outcome::Wait(None),
             Err(error) if error.is_not_found() => Outcome::Wait(None),
-            // The permission to patch pods is installed with the bridge, and may have been removed with it. Retrying would not
-            // help.
+            // Do not retry: the permission to patch pods is installed with the bridge, and may have been removed with it.
             Err(error) if self.annotated == Annotated::None && error.is_forbidden() => {
                 tracing::warn!(
                     namespace = key.0, name = key.1, %error,

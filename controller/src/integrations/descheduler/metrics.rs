@@ -1,4 +1,4 @@
-//! The metrics of nominations.
+//! The metrics of nominations, with which other programs propose pods for eviction.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

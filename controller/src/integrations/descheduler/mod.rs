@@ -1,7 +1,7 @@
 //! Works with programs that move pods to better nodes.
 //!
 //! - [`annotations`]: tells the descheduler of Kubernetes which evictions are in progress.
-//! - [`nominations`]: requests pods that other programs nominate, within the limits of [`plan`].
+//! - [`nominations`]: creates EvictionRequests for pods that other programs nominate, within the limits of [`plan`].
 
 pub mod annotations;
 pub mod metrics;

@@ -1,5 +1,8 @@
-//! `POST /descheduling/nominations`: a program names pods that should leave, and Drydock requests those that fit into the limits.
-//! For programs that speak neither evictions nor EvictionRequests themselves; `docs/integrations/descheduler.md` describes the protocol.
+//! `POST /descheduling/nominations`: a program names pods that should leave their nodes, and Drydock creates EvictionRequests
+//! ("requests") for those that fit into the limits.
+//!
+//! This is for programs that use neither evictions nor EvictionRequests themselves. `docs/integrations/descheduler.md` describes
+//! the protocol.
 //!
 //! ```text
 //! program ──pods──▶ authenticate, may evict? ──▶ plan (pure) ──▶ requests ──▶ outcome of each pod
@@ -35,13 +38,13 @@ use crate::runtime::access::{AccessDenial, SecurePortAuthorizer};
 use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::sync::lock;
 
-/// The requester name, field manager and annotation with which nominated pods are requested.
+/// The requester name, field manager and annotation with which requests for nominated pods are written.
 pub const REQUESTER: ExpiringRequester = ExpiringRequester {
     name: NOMINATIONS_REQUESTER,
     manager: NOMINATIONS_MANAGER,
     annotation: NOMINATIONS_ANNOTATION,
 };
-/// The path.
+/// The HTTP path of the endpoint.
 pub const PATH: &str = "/descheduling/nominations";
 /// The largest body, in bytes.
 const MAX_BODY_BYTES: usize = 256 * 1024;
@@ -63,7 +66,7 @@ pub struct Options {
     pub lifetime: Duration,
 }
 
-/// The requester.
+/// Serves the nominations endpoint, and writes the requests.
 #[derive(Debug)]
 pub struct NominationRequester {
     context: Arc<Context>,
@@ -76,13 +79,13 @@ pub struct NominationRequester {
     memory: Mutex<RecentNominations>,
 }
 
-/// What this process has requested. It supplements the cached requests, which lack those that the watch has not delivered yet and
-/// those that were deleted meanwhile.
+/// The requests that this process has written. They supplement the cache, which lacks requests that the watch has not delivered
+/// yet and those that were deleted meanwhile.
 #[derive(Debug, Default)]
 struct RecentNominations {
     /// Requests that the watch may not have delivered yet, by the UID of their pod.
     unseen: HashMap<String, (PodLocation, Timestamp)>,
-    /// When pods were requested within the last hour, by UID.
+    /// By pod UID: when a request was written for the pod, within the last hour.
     recent: HashMap<String, Timestamp>,
 }
 
@@ -131,7 +134,7 @@ impl NominationRequester {
         }
     }
 
-    /// Answers a request for [`PATH`].
+    /// Answers an HTTP request for [`PATH`].
     pub async fn respond(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let answered = tokio::time::timeout(DEADLINE, self.read_and_answer(request)).await;
         let (status, text) = match answered {
@@ -183,7 +186,7 @@ impl NominationRequester {
         Ok(serde_json::json!({ "results": answers }).to_string())
     }
 
-    /// Requests the pods that fit into the limits. Returns the outcome of each nomination.
+    /// Writes requests for the pods that fit into the limits. Returns the outcome of each nomination.
     async fn nominate(
         &self,
         user: &UserInfo,
@@ -195,7 +198,8 @@ impl NominationRequester {
         };
         // The semaphore is never closed.
         let _permit = self.call_lock.acquire().await.map_err(|_| not_leading())?;
-        // Evictions in flight are counted from the caches, and a failing watch may have missed some.
+        // Refuse the call unless this replica leads and all its watches work. Evictions in flight are counted from the caches,
+        // and a failing watch may have missed some.
         if !self.fence.is_open() || self.context.stores.not_ready(Duration::ZERO).is_some() {
             return Err(not_leading());
         }
@@ -237,7 +241,7 @@ impl NominationRequester {
         Ok(outcomes)
     }
 
-    /// The pod of a nomination, if it is there and can be requested to leave.
+    /// The nominated pod, if it exists and is eligible for eviction.
     fn pod(&self, nomination: &Nomination) -> Option<Arc<Pod>> {
         let pod = self
             .context
@@ -296,7 +300,7 @@ impl NominationRequester {
         in_flight
     }
 
-    /// How many pods were requested within the last hour, also before this process was started.
+    /// How many nominated pods got a request within the last hour, including from earlier controller processes.
     fn recent(&self, now: Timestamp) -> usize {
         let is_recent = |at: Timestamp| now.duration_since(at).as_secs_f64() < HOUR.as_secs_f64();
         let mut memory = lock(&self.memory);

@@ -1,5 +1,5 @@
-//! Decides which nominated pods are requested. Limits cap the evictions in flight, and a pause keeps a pod from being moved back
-//! and forth. Pure functions.
+//! Decides which of the pods that a program has nominated for eviction get an EvictionRequest ("request"). Limits cap the
+//! evictions in flight, and a pause keeps a pod from being moved back and forth. Pure functions.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub struct NominationLimits {
     pub per_namespace: usize,
     /// In the whole cluster.
     pub total: usize,
-    /// How many nominated pods are requested within an hour, however fast they leave.
+    /// How many nominated pods may get a request within an hour, however fast they leave.
     pub per_hour: usize,
     /// How long a pod is left alone after its creation, and after a request for it was canceled.
     pub pause: Duration,
@@ -51,7 +51,7 @@ pub struct NominatedPod {
 /// What becomes of a nomination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub enum Outcome {
-    /// The pod is asked to leave.
+    /// A request is written for the pod.
     Requested,
     /// The pod's eviction is already in flight.
     InProgress,
@@ -61,7 +61,7 @@ pub enum Outcome {
     NamespaceLimit,
     /// Too many evictions are in flight.
     TotalLimit,
-    /// Too many nominated pods were requested within the last hour.
+    /// Too many nominated pods got a request within the last hour.
     HourlyLimit,
     /// The pod was created, or its request was canceled, a short time ago.
     Pausing,
@@ -107,7 +107,7 @@ impl Outcome {
 }
 
 /// The outcome of each candidate, in the given order. A candidate that is already in flight is not counted again. The others use
-/// up the limits, first come, first served. `recent` is how many nominated pods were requested within the last hour.
+/// up the limits, first come, first served. `recent` is how many nominated pods got a request within the last hour.
 #[must_use]
 pub fn plan(
     candidates: &[NominatedPod],
