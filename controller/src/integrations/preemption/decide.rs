@@ -1,4 +1,9 @@
-//! Decides for which preemptor the scheduler is deleting a victim, and how long that preemptor waits. Pure functions.
+//! Decides for which preemptor the scheduler is deleting a victim, and how long that preemptor waits for the victim's
+//! interceptors. Pure functions.
+//!
+//! Our webhook delays the scheduler's DELETE with a 429, and records the preemption on the victim's EvictionRequest ("request").
+//! A *nominee* is a pod of higher priority whose `nominatedNodeName` is the victim's node. Its *wait* comes from an annotation of
+//! its `PriorityClass`.
 
 use std::time::Duration;
 
@@ -9,9 +14,10 @@ use jiff::{SignedDuration, Timestamp};
 use crate::cache::pod::Pod;
 
 const LONGEST_WAIT: Duration = Duration::from_mins(10);
-/// Higher priorities are those of the system.
+/// The highest value of a user-defined `PriorityClass`. Higher values belong to the system classes.
 const HIGHEST_USER_PRIORITY: i32 = 1_000_000_000;
-/// The scheduler nominates a preemptor while it deletes the victims. An older nomination belongs to other victims.
+/// How close in time a nomination must be to a DELETE to explain it. The scheduler nominates a preemptor while it deletes the
+/// victims, so an older nomination belongs to other victims.
 const NOMINATION_WINDOW: SignedDuration = SignedDuration::from_secs(2);
 /// Into how many retries a wait is divided. client-go gives up after ten.
 const RETRIES: i64 = 8;
@@ -32,7 +38,7 @@ pub(super) enum InvalidWait {
     System,
 }
 
-/// The wait of a `PriorityClass` with this annotation and this value.
+/// Parses the wait annotation of a `PriorityClass` whose value is `priority`.
 pub(super) fn parse_wait(text: &str, priority: i32) -> Result<Duration, InvalidWait> {
     match duration::parse(text)? {
         _ if priority > HIGHEST_USER_PRIORITY => Err(InvalidWait::System),
@@ -41,8 +47,8 @@ pub(super) fn parse_wait(text: &str, priority: i32) -> Result<Duration, InvalidW
     }
 }
 
-/// The node on which the pod waits for victims to leave. A pod that is about to be bound may be nominated too, but it is
-/// not unschedulable.
+/// The node on which the pod waits for victims to leave. The pod must also be unschedulable, because a pod that is about to be
+/// bound can have a nominated node too.
 pub(super) fn nominated_node(pod: &Pod) -> Option<&str> {
     if pod.spec.node_name.is_some() || pod.is_terminating() || pod.unschedulable().is_none() {
         return None;
@@ -64,8 +70,8 @@ pub(super) struct Nominee {
     /// When this process saw the nomination appear; `None` if it was in the initial list.
     pub(super) appeared: Option<Timestamp>,
     pub(super) wait: Duration,
-    /// The deadline that the requests of this pod's victims record. It is reused for further victims, so that a preemptor waits
-    /// only once.
+    /// The deadline recorded on the requests of this pod's victims, if it has any. Further victims get the same deadline, so that
+    /// a preemptor waits only once.
     pub(super) deadline: Option<Timestamp>,
 }
 
@@ -119,18 +125,18 @@ pub(super) struct VictimDeletion<'a> {
     pub(super) arrived: Timestamp,
     /// Whether the cache shows the scheduler's `DisruptionTarget` on the victim.
     pub(super) has_disruption_target: bool,
-    /// What the victim's request records.
+    /// The preemption that is recorded on the victim's request.
     pub(super) recorded: Option<&'a Preemption>,
     pub(super) nominees: &'a [Nominee],
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum PreemptionVerdict {
-    /// The victim is deleted. The text is the outcome in metrics.
+    /// The DELETE is allowed. The text is the outcome in metrics.
     Allow(&'static str),
     /// The preemption is recorded on the victim's request, and the scheduler is told to retry.
     Wait(Preemption),
-    /// The preemptor is gone, so the victim stays.
+    /// The preemptor is gone, so the DELETE is denied and the victim stays.
     Spare,
 }
 
@@ -212,7 +218,7 @@ pub(super) fn decide(deletion: &VictimDeletion<'_>, now: Timestamp) -> Decision 
     } else if nominee.deadline() <= now {
         PreemptionVerdict::Allow("deadline")
     } else if let Some(since) = candidates.awaited_since(nominee) {
-        // What looks like a repeated DELETE may be the first DELETE for a more urgent preemptor.
+        // Keep the verdict provisional: what looks like a repeated DELETE may be the first DELETE for a more urgent preemptor.
         return Decision::provisional(PreemptionVerdict::Wait(nominee.preemption(since)));
     } else if deletion.has_disruption_target {
         PreemptionVerdict::Wait(nominee.preemption(deletion.arrived))

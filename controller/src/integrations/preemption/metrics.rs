@@ -1,4 +1,4 @@
-//! The metrics of preemption.
+//! The metrics of the webhook that reviews the scheduler's deletions of preemption victims.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

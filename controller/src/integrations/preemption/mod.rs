@@ -1,4 +1,5 @@
-//! Preemption: a victim of the scheduler gets time for its interceptors, if the preemptor's `PriorityClass` allows it.
+//! Preemption: a pod that the scheduler preempts (a *victim*) gets an EvictionRequest ("request") and time for its interceptors,
+//! if the preemptor's `PriorityClass` allows it.
 //!
 //! ```text
 //! kube-scheduler ──DELETE──▶ kube-apiserver ──review──▶ decide ──▶ allowed: no interceptors, no wait, deadline passed

@@ -1,4 +1,5 @@
-//! The flag, the watch, the route and the workers of preemption.
+//! The flag, the watch, the webhook route and the workers that give the scheduler's preemption victims time for their
+//! interceptors.
 
 use std::future::ready;
 use std::sync::Arc;

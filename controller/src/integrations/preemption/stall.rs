@@ -1,8 +1,9 @@
 //! Detects a scheduler that schedules no other pod while it deletes a victim.
 //!
 //! With `SchedulerAsyncPreemption` off, delaying a DELETE delays the scheduling of every other pod. Such a scheduler nominates
-//! the preemptor only after the DELETE, so the webhook usually finds no reason to wait. But an earlier preemptor's nomination on
-//! the same node looks like that of the current preemptor, and no API says whether the scheduler preempts asynchronously.
+//! the preemptor only after the DELETE, so our preemption webhook usually finds no reason to wait. But an earlier preemptor's
+//! nomination on the same node looks like that of the current preemptor, and no API says whether the scheduler preempts
+//! asynchronously.
 
 use std::collections::HashMap;
 
@@ -20,7 +21,7 @@ const LONGEST_QUEUE_TIME: SignedDuration = SignedDuration::from_secs(90);
 struct SchedulerQueue {
     /// When each pod appeared that the scheduler has not tried yet, by UID.
     untried: HashMap<String, Timestamp>,
-    /// When the scheduler last tried one of those pods.
+    /// When the scheduler last tried to schedule a pod from `untried`.
     progress: Option<Timestamp>,
 }
 
@@ -34,7 +35,8 @@ fn untried(pod: &Pod) -> Option<&str> {
     let is_tried = pod.is_terminating()
         || pod.status.nominated_node.is_some()
         || pod.status.conditions.iter().any(PodCondition::is_unscheduled);
-    // The scheduler does not queue such a pod until its ResourceClaims exist or its group is complete.
+    // Ignore a pod with ResourceClaims or a pod group: the scheduler does not queue it until the claims exist or the group is
+    // complete.
     let may_be_unqueued = pod.spec.resource_claims.is_some() || pod.group_name().is_some();
     pod.spec
         .scheduler_name
@@ -68,7 +70,7 @@ impl SchedulerQueues {
         }
     }
 
-    /// Whether pods were waiting for this scheduler at that time, and it has tried none since.
+    /// Whether pods were waiting for this scheduler at `since`, and it has tried none since then.
     pub(super) fn is_stalled(&self, scheduler: &str, since: Timestamp) -> bool {
         self.0.get(scheduler).is_some_and(|queue| {
             let was_waiting = |at: &Timestamp| *at <= since && since.duration_since(*at) < LONGEST_QUEUE_TIME;

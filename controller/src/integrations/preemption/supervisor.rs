@@ -1,4 +1,5 @@
-//! Follows each recorded preemption in the leader, until its victim is deleted or its preemptor no longer waits.
+//! Runs in the leader, and follows each preemption that our webhook has recorded on a victim's EvictionRequest ("request"). It
+//! stops when the victim is deleted, and withdraws from the request if the preemptor no longer waits.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use crate::runtime::conditions::whole_seconds;
 use crate::runtime::informer::ObjectKey;
 use crate::runtime::work_queue::Outcome;
 
-/// How often a waiting preemptor is looked up in the cache.
+/// How often the cache is checked for whether the preemptor still waits.
 const INTERVAL: SignedDuration = SignedDuration::from_secs(1);
 /// How often the victim's `DisruptionTarget` condition is renewed. kube-controller-manager resets the condition once it is two
 /// minutes old.
@@ -29,7 +30,7 @@ const DISRUPTION_TARGET_RENEWAL: SignedDuration = SignedDuration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Supervisor {
     pub(super) context: Arc<Context>,
-    /// `None` while the webhook is off. Requests from before are still withdrawn.
+    /// `None` while the webhook is off. Even then, the supervisor withdraws from the requests that are left from when it was on.
     pub(super) waits: Option<Arc<PreemptorWaits>>,
 }
 
@@ -66,8 +67,8 @@ impl Supervisor {
         let (drydock, now) = (&self.context.clients.drydock, self.context.clock.now());
         let target = PodToRequest::of(&victim.metadata, &self.context.labels);
         if preemption.is_withdrawn {
-            // While cancellation was forbidden, withdrawing could only clear the deadlines. The requester is removed once that is
-            // allowed.
+            // An earlier withdrawal could only clear the deadlines if the request's cancellation was forbidden. Go on to remove
+            // our requester entry only if it is still there, and cancellation is allowed now.
             if !REQUESTER.is_requester(request) || request.is_cancellation_forbidden() {
                 return Ok(());
             }
@@ -79,7 +80,7 @@ impl Supervisor {
         {
             return record(drydock, &target, &next, Some(request)).await;
         }
-        // The annotation stays, since the webhook needs it for the scheduler's next retry.
+        // Keep the annotation when withdrawing, since the webhook needs it to answer the scheduler's next retry.
         preemption.is_withdrawn = true;
         REQUESTER
             .withdraw_with_annotation(drydock, request, &target, Some(json!(preemption).to_string()))
@@ -112,8 +113,8 @@ impl Supervisor {
         let now = self.context.clock.now();
         let condition = victim.status.conditions.iter().find(|one| one.is_preempted());
         let since = condition.and_then(|condition| condition.since.as_ref());
-        // Anybody who may delete the pod can write the request's annotation, so a missing condition is never added on its
-        // evidence.
+        // Only renew an existing condition, and never add one: the request's annotation is no proof of a preemption, because
+        // anybody who may delete the pod can write it.
         if self.waits.is_none()
             || since.is_none_or(|since| now.duration_since(since.0) < DISRUPTION_TARGET_RENEWAL)
         {
