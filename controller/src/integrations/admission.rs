@@ -19,9 +19,10 @@ use crate::integrations::fair_semaphore::FairSemaphore;
 use crate::runtime::listener::Peer;
 
 const API_VERSION: &str = "admission.k8s.io/v1";
-/// A little less than the two seconds that kube-apiserver waits.
+/// The timeout for answering a review: a little less than the two seconds that kube-apiserver waits.
 const DEADLINE: Duration = Duration::from_millis(1800);
-/// A review contains a whole pod. A larger review fails, and the webhook's failure policy then admits the operation.
+/// The size limit of a review, which contains a whole pod. A larger review fails, and the webhook's failure policy then admits
+/// the operation.
 const MAX_BODY_BYTES: usize = 1024 * 1024;
 /// How many bodies are received at a time.
 const MAX_BODIES: usize = 32;
@@ -121,7 +122,7 @@ pub(super) fn write(uid: &str, mut answer: Value) -> String {
     json!({"apiVersion": API_VERSION, "kind": "AdmissionReview", "response": answer}).to_string()
 }
 
-/// JSON if the status is 200, else text.
+/// An HTTP response with this body. The content type is JSON if the status is 200, and plain text otherwise.
 pub(super) fn response(status: StatusCode, text: String) -> Response<Full<Bytes>> {
     let content_type = if status == StatusCode::OK {
         "application/json"
@@ -189,7 +190,7 @@ pub(super) fn allowed() -> Value {
     json!({"allowed": true})
 }
 
-/// The UID of the review, and what it asks.
+/// Parses a review of this operation on a pod. Returns the review's UID and its content.
 fn decode(body: &[u8], operation: &str) -> Result<(String, PodReview), InvalidReview> {
     let request = read(body, operation, "")?;
     let review = PodReview {

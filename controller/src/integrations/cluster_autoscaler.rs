@@ -1,7 +1,8 @@
 //! Keeps Cluster Autoscaler from adding nodes while it removes a node: each pod there that waits for its eviction gets the
 //! [longest scale-up delay](scale_up_delay).
 //!
-//! Pods without a surge get the delay too, since the autoscaler may fail to find capacity for any pod of the node.
+//! Even pods that get no replacement before their eviction get the delay, since the autoscaler may fail to find capacity for any
+//! pod of the node.
 
 use std::sync::Arc;
 
@@ -81,7 +82,7 @@ fn is_scaled_down(node: &Node) -> bool {
     drainer_of(node) == Some(&CLUSTER_AUTOSCALER)
 }
 
-/// The patch that raises or restores the pod's delay, if one is due.
+/// The patch that raises the pod's scale-up delay or restores the original one; `None` if the delay is already right.
 fn correction(stores: &Stores, pod: &Pod) -> Option<Value> {
     if pod.is_terminating() || pod.is_terminal() || pod.is_daemon_set_pod() || pod.spec.node_name.is_none() {
         return None;

@@ -1,8 +1,8 @@
 //! A semaphore that shares its permits fairly between client addresses. An address gets another permit as long as it holds fewer
-//! than are free.
+//! permits than are still free.
 //!
-//! So one address never holds more than half of all permits, two never more than three quarters, and each further address at most
-//! half of what is left. Taking all of `n` permits needs about `log2(n)` addresses.
+//! So one address never holds more than half of all permits (rounded up), two never more than three quarters, and each further
+//! address at most half of what is left. Taking all of `n` permits needs about `log2(n)` addresses.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -50,7 +50,7 @@ impl FairSemaphore {
         loop {
             let freed = self.freed.notified();
             tokio::pin!(freed);
-            // From here on no wake-up is missed.
+            // Register for the notification before trying, so that a permit that is freed in between is not missed.
             freed.as_mut().enable();
             if let Some(permit) = self.try_take(address) {
                 return permit;

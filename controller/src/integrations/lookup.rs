@@ -1,4 +1,5 @@
-//! Which interceptors another program's eviction of a pod has to wait for.
+//! Predicts which interceptors another program's eviction of a pod has to wait for, before an EvictionRequest ("request") lists
+//! them.
 
 use std::sync::Arc;
 
@@ -23,9 +24,10 @@ pub enum PredictedInterceptors {
     Known(Vec<String>),
     /// The pod has too many interceptors.
     TooMany(TooManyInterceptors),
-    /// A rule or an annotation cannot be read, or a cache is behind. That must not let a pod be evicted sooner.
+    /// The interceptors are unknown, because a rule or an annotation cannot be read or a cache is behind. Callers must not take
+    /// this as a reason to evict the pod sooner.
     Unknown,
-    /// The pod cannot be requested without its group.
+    /// The pod can be evicted only together with its pod group, so it gets no request of its own.
     Grouped,
 }
 
@@ -39,7 +41,7 @@ pub struct InterceptorFinder {
 }
 
 impl InterceptorFinder {
-    /// A lookup in the sources of this process.
+    /// A finder that shares the caches of this process.
     pub fn new(registry: &mut Registry) -> Self {
         Self {
             rules: registry.shared(),
@@ -60,7 +62,7 @@ impl InterceptorFinder {
     ///
     /// # Errors
     ///
-    /// [`Error`] of reading the complete pod, which only rules with conditions need.
+    /// [`Error`] if reading the complete pod fails. Only interceptor rules with conditions need that read.
     pub async fn declared(
         &self,
         stores: &Stores,
@@ -87,7 +89,7 @@ impl InterceptorFinder {
     }
 
     /// Whether the pod has an interceptor that comes with its application, such as a hook; `None` if that is unknown. The
-    /// built-in interceptors do not count, and a pod that cannot be requested without its group has none.
+    /// built-in interceptors do not count, and a pod that can be evicted only with its pod group has none.
     ///
     /// # Errors
     ///
