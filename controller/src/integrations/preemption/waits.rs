@@ -1,4 +1,7 @@
-//! Which pods wait for victims: indexes of the watched pods and requests, and the write that records a wait.
+//! Tracks which preemptors wait for which victims, and records such a wait on the victim's EvictionRequest (its *request*).
+//!
+//! A *preemptor* is a pending pod for which the scheduler deletes pods of lower priority, its *victims*. The preemption webhook
+//! delays such a deletion, so that the victim's interceptors can run first.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -36,7 +39,7 @@ impl Cached for PriorityClass {
     }
 }
 
-/// How long the pods of the class wait.
+/// How long a preemptor of this class waits for its victims' interceptors. Zero if the class has no annotation for that.
 pub(super) fn wait_of(class: &PriorityClass) -> Result<Duration, InvalidWait> {
     let text = class.annotations().get(WAIT_ANNOTATION);
     text.map_or(Ok(Duration::ZERO), |text| {
@@ -44,7 +47,8 @@ pub(super) fn wait_of(class: &PriorityClass) -> Result<Duration, InvalidWait> {
     })
 }
 
-/// Creates or joins the victim's request. Preemption does not obey PDBs, so the request does not either.
+/// Creates or joins the victim's request, and stores the preemption in its annotation. The request bypasses PDBs, as preemption
+/// does.
 pub(super) async fn record(
     drydock: &Client,
     target: &PodToRequest,
@@ -75,7 +79,7 @@ fn remove<K: Eq + Hash, V>(groups: &mut Groups<K, V>, key: &K, uid: &str) -> Opt
 
 #[derive(Debug, Default)]
 struct Indexes {
-    /// By node, the nominated pods, and when their nominations appeared.
+    /// The pods with a `nominatedNodeName`, by that node, each with the time at which this process saw the nomination appear.
     nominated: Groups<String, (Arc<Pod>, Option<Timestamp>)>,
     /// The recorded deadlines of victims, by the UID of their preemptor.
     by_preemptor: Groups<String, Timestamp>,
@@ -147,7 +151,7 @@ impl PreemptorWaits {
         }
     }
 
-    /// The pods that may be preempting this one.
+    /// The pods that may be preempting `victim`: those of higher priority that are nominated to its node.
     pub(super) fn nominees(&self, victim: &Pod) -> Vec<Nominee> {
         let indexes = lock(&self.indexes);
         let on_node = victim
@@ -183,7 +187,7 @@ impl PreemptorWaits {
         wait_of(&class).ok()
     }
 
-    /// Whether the preemptor's scheduler has left other pods waiting since that time.
+    /// Whether pods were queued for the preemptor's scheduler at `since`, and the scheduler has tried none since then.
     pub(super) fn is_stalled(&self, preemptor: &Pod, since: Timestamp) -> bool {
         let scheduler = preemptor.spec.scheduler_name.as_deref();
         scheduler.is_some_and(|name| lock(&self.indexes).queues.is_stalled(name, since))

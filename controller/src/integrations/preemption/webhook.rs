@@ -1,4 +1,8 @@
-//! The validating webhook on the scheduler's deletions of pods. If a read or a write fails, the webhook allows the deletion.
+//! The validating webhook on the scheduler's deletions of preempted pods (*victims*). It rejects a deletion with 429 while the
+//! victim's interceptors run, and the pod that needs the capacity (the *preemptor*) waits meanwhile.
+//!
+//! A *review* is one call of this webhook, and a *request* is the victim's EvictionRequest. If a read fails, or a write fails for
+//! another reason than a concurrent change, the webhook allows the deletion.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +31,8 @@ pub(super) const PATH: &str = "/admit/preemptions";
 /// How long a review waits for the preemptor's nomination. A scheduler that preempts synchronously writes the nomination only
 /// after the deletion, and so is delayed by this long.
 const NOMINATION_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a review waits for the scheduler to try one of the pods in its queue.
+/// How long a review waits for the scheduler to try another queued pod. If it tries none, the scheduler counts as stalled by this
+/// deletion, and the webhook allows the deletion.
 const STALL_TIMEOUT: Duration = Duration::from_millis(1400);
 const POLL: Duration = Duration::from_millis(20);
 /// The time limit of a review, from its arrival. It leaves time to send the response.
@@ -38,7 +43,7 @@ const FIRST_MINOR: u32 = 35;
 const VERSION_INTERVAL: Duration = Duration::from_mins(5);
 const VERSION_RETRY: Duration = Duration::from_secs(2);
 
-/// The outcome in metrics, and the `AdmissionResponse`.
+/// The outcome under which the metrics count the review, and the `AdmissionResponse`.
 type Answer = (&'static str, Value);
 
 #[derive(Debug)]
@@ -79,7 +84,8 @@ impl Webhook {
         if !stores.unsynced().is_empty() {
             return ("failed", allowed());
         }
-        // The scheduler deletes by name, so its retry would hit the next pod of a StatefulSet.
+        // Protect a new pod that has the name of an earlier victim, as in a StatefulSet. The scheduler deletes by name, so its
+        // retry would hit that new pod.
         if !has_disruption_target(sent)
             && let Some(preemption) = self.waits.of_predecessor(sent, arrived)
         {
@@ -104,8 +110,8 @@ impl Webhook {
             };
             let now = self.context.clock.now();
             let Decision { verdict, is_final } = decide(&deletion, now);
-            // Look for a stall from the first `Wait` verdict on. By then the cache shows the victim's `DisruptionTarget`
-            // condition, and so everything that the scheduler did before setting it.
+            // Measure a stall of the scheduler from the first `Wait` verdict on. By then the cache shows the victim's
+            // `DisruptionTarget` condition, and so also everything that the scheduler did before it set that condition.
             let is_stalled = matches!(&verdict, PreemptionVerdict::Wait(one) if self.is_stalled(one, *first_wait.get_or_insert(now)));
             let timeout = match (is_stalled, is_final) {
                 (true, _) => STALL_TIMEOUT,
@@ -127,8 +133,8 @@ impl Webhook {
                 if let Some(answer) = self.wait(&pod, request.as_deref(), &preemption).await {
                     return answer;
                 }
-                // The write has conflicted. By the scheduler's retry the nomination may be too old to count, so this review tries
-                // again while it has time.
+                // The write to the request has conflicted. Loop again while there is time, instead of leaving the retry to the
+                // scheduler: by then the preemptor's nomination may be too old to be matched with this victim.
                 if began.elapsed() >= STALL_TIMEOUT {
                     return ("waiting", retry("the pod's eviction request has changed", 1));
                 }
@@ -139,8 +145,9 @@ impl Webhook {
 
     /// Rejects a repeated DELETE that would hit a new pod with the victim's name.
     ///
-    /// The scheduler also looks up by name whether its victim is gone. If it has seen the new pod instead, it blocks the
-    /// preemptor for up to five minutes, unless the deletion ends with an error other than 404.
+    /// Responds with 409 instead of 404 while the preemptor is still nominated. The scheduler looks up by name whether its victim
+    /// is gone. If it has seen the new pod instead, it blocks the preemptor for up to five minutes, unless the deletion ends with
+    /// an error other than 404.
     fn spare_successor(&self, preemption: &Preemption) -> Value {
         let message = "the preempted pod of this name is gone";
         if self
@@ -178,7 +185,8 @@ impl Webhook {
         let found = self
             .lookup
             .has_application_interceptors(&self.context.stores, &self.clients.host, pod);
-        // An unreadable declaration may hide an interceptor, so it counts as one. The deadline limits the cost of a wrong guess.
+        // If the pod's interceptors are unknown (`None`), assume that it has one. A wrong guess delays the preemptor only until
+        // its deadline.
         found.await.is_ok_and(|found| found != Some(false))
     }
 
