@@ -1,4 +1,6 @@
-//! Decides when a pod on a tainted node is requested, and with which deadline.
+//! Decides when to request the eviction of a pod on a node with a `NoExecute` taint, and with which deadline. Pure functions.
+//!
+//! A *request* is a pod's EvictionRequest. A *notice* is the time for which the pod tolerates the taint.
 
 use drydock_client::evictionrequest::{EvictionRequest, TAINT_REQUESTER};
 use drydock_drain::returned_pods::was_evicted_long_ago;
@@ -16,11 +18,12 @@ pub(super) const REQUESTER: ExpiringRequester = ExpiringRequester {
     annotation: TAINT_ANNOTATION,
 };
 
-/// A pod that was bound after the taint appeared is requested only for the last quarter of its toleration, and at most for this
-/// long. Its replacement may land on the same node, so requesting such pods at once would evict one after the other.
+/// The longest notice for a pod that was bound after the taint appeared. The eviction of such a pod is requested only for the
+/// last quarter of its toleration. Its replacement may land on the same node, so immediate requests would evict one pod after the
+/// other.
 const LONGEST_LATE_NOTICE: SignedDuration = SignedDuration::from_mins(5);
 
-/// A taint of `--notice-taints` on a node.
+/// A taint on a node, whose key is listed in `--notice-taints`.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct SeenTaint {
     taint: Taint,
@@ -31,14 +34,15 @@ pub(super) struct SeenTaint {
     may_be_older: bool,
 }
 
-/// The taints of a node that have one of the keys. `before` is `None` for a node that is new to this process.
+/// The node's `NoExecute` taints that have one of `keys`. `before` is the previous result for the node, or `None` if this process
+/// sees the node for the first time.
 pub(super) fn observe_taints(
     keys: &[String],
     before: Option<&[SeenTaint]>,
     node: &Node,
     now: Timestamp,
 ) -> Vec<SeenTaint> {
-    // A deadline is stored in whole seconds.
+    // Round down to whole seconds, the precision in which a request stores its deadline.
     let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
     let taints = no_execute(node).filter(|taint| keys.contains(&taint.key));
     let seen = taints.map(|taint| {
@@ -55,17 +59,17 @@ pub(super) fn observe_taints(
     seen.collect()
 }
 
-/// The time that a taint leaves a pod.
+/// The time that a pod has left on its node because of a taint.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct TaintNotice {
     seen: SeenTaint,
-    /// When to request the pod.
+    /// When to request the pod's eviction.
     from: Timestamp,
     /// When Kubernetes deletes the pod.
     deadline: Timestamp,
 }
 
-/// `None` if no taint gives the pod a limited time.
+/// The notice that these taints give the pod. `None` if the pod tolerates none of them for a limited time.
 pub(super) fn notice(pod: &Pod, taints: &[SeenTaint]) -> Option<TaintNotice> {
     let notices = taints.iter().filter_map(|seen| {
         // As in Kubernetes, the first matching toleration counts.
@@ -82,7 +86,7 @@ pub(super) fn notice(pod: &Pod, taints: &[SeenTaint]) -> Option<TaintNotice> {
         let seen = seen.clone();
         Some((start, TaintNotice { seen, from, deadline }))
     });
-    // Once Kubernetes has started a pod's timer, a further taint does not shorten it.
+    // Use the timer that started first: once Kubernetes has started a pod's timer, a further taint does not shorten it.
     // <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/tainteviction/taint_eviction.go#L482-L487>
     let first = notices.min_by_key(|(start, notice)| (*start, notice.deadline));
     first.map(|(_, notice)| notice)
@@ -92,9 +96,9 @@ pub(super) fn notice(pod: &Pod, taints: &[SeenTaint]) -> Option<TaintNotice> {
 pub(super) enum Step {
     /// Do nothing until the next change, or until this time.
     Wait(Option<Timestamp>),
-    /// Create or join the request, if the pod has interceptors of its own.
+    /// Create or join the pod's request, if the pod has an interceptor that comes with its application, such as a hook.
     Join(EvictionAttempt),
-    /// Change the deadline.
+    /// Change or clear the deadline that this requester has set in the pod's request.
     Update(EvictionAttempt),
     Withdraw,
 }
@@ -125,7 +129,8 @@ pub(super) fn decide(
                 stored,
             )
         }
-        // The taint is gone, but the request forbids withdrawing. Clear the deadline, so that the interceptors are not cut short.
+        // The taint is gone, but the request's cancellation is forbidden, so this requester cannot withdraw. Clear its deadline
+        // instead, so that the interceptors are not cut short.
         (None, Some(stored)) if joined.is_some_and(EvictionRequest::is_cancellation_forbidden) => {
             let wanted = EvictionAttempt {
                 deadline: None,
@@ -147,9 +152,10 @@ pub(super) fn decide(
     }
 }
 
-/// Whether the taint's requester can join or replace this request. A canceled request is replaced, unless the taint was among its
-/// requesters: a new request would fail too. A request that ended as `Evicted` long ago is replaced as well, since its pod is
-/// still there.
+/// Whether [`REQUESTER`] can join this request, or replace it with a new one.
+///
+/// A canceled request is replaced, unless `REQUESTER` was among its requesters: a new request would be canceled too. A request
+/// that ended as `Evicted` long ago is replaced as well, since its pod is still there.
 fn can_join(request: &EvictionRequest, now: Timestamp) -> bool {
     let has_failed = request.is_finished() && REQUESTER.is_requester(request);
     was_evicted_long_ago(request, now)

@@ -1,4 +1,4 @@
-//! The metrics of requests for taints.
+//! Metrics about the EvictionRequests written for pods on nodes with a `NoExecute` taint.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

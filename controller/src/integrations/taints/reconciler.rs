@@ -1,5 +1,7 @@
-//! Requests the eviction of one pod on a tainted node, and withdraws when the taint is gone. Only the leader writes, but every
-//! replica records when it first sees a taint.
+//! Creates or joins the EvictionRequest (the *request*) of one pod on a node with a `NoExecute` taint, and withdraws from it when
+//! the taint is gone.
+//!
+//! Only the leader writes, but every replica of the controller records when it first sees a taint.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -22,7 +24,8 @@ use crate::runtime::informer::{Change, ObjectKey};
 use crate::runtime::sync::lock;
 use crate::runtime::work_queue::Outcome;
 
-/// How soon a pod without interceptors is checked again. A new hook or rule does not queue the pod.
+/// How soon a pod without interceptors is checked again. This needs polling, because a new EvictionHook or interceptor rule does
+/// not queue the pod.
 const RECHECK: Duration = Duration::from_mins(1);
 
 #[derive(Debug)]
@@ -45,7 +48,7 @@ impl Reconciler {
         }
     }
 
-    /// Notes the taints of a node. Returns its name if they have changed.
+    /// Records the node's taints that have one of `keys`. Returns the node's name if those taints have changed.
     pub(super) fn node_changed(&self, change: &Change<Node>) -> Option<String> {
         let (name, now) = (change.latest()?.name_any(), self.context.clock.now());
         let mut tainted = lock(&self.tainted);
@@ -63,7 +66,7 @@ impl Reconciler {
         has_changed.then_some(name)
     }
 
-    /// The taints of the pod's node.
+    /// The taints of the pod's node that have one of `keys`.
     pub(super) fn taints(&self, pod: &Pod) -> Vec<SeenTaint> {
         let node = pod.spec.node_name.as_deref().unwrap_or_default();
         lock(&self.tainted).get(node).cloned().unwrap_or_default()
@@ -71,8 +74,8 @@ impl Reconciler {
 
     pub(super) async fn reconcile(&self, key: ObjectKey) -> Outcome {
         let stores = &self.context.stores;
-        // Leave a terminating or finished pod alone, so that its request ends as `Evicted`. Skip a mirror pod, since deleting it
-        // does not stop its static pod.
+        // Leave a terminating or finished pod alone, so that its request ends as `Evicted` instead of being canceled. Skip a
+        // mirror pod, since deleting it does not stop its static pod.
         let pod = stores.pods.get(&key.0, &key.1);
         let Some(pod) = pod.filter(|pod| !(pod.is_terminating() || pod.is_terminal() || pod.is_mirror()))
         else {
@@ -112,8 +115,8 @@ impl Reconciler {
                 {
                     Some(true) => {}
                     Some(false) => return Ok(Outcome::Wait(clock.now().checked_add(RECHECK).ok())),
-                    // The pod's interceptors are unknown. If it has none, a request would evict it at once, and waste the rest of
-                    // its toleration.
+                    // The pod's interceptors are unknown, so try again later. If the pod has none, a request would evict it at
+                    // once, and waste the rest of its toleration.
                     None => return Ok(Outcome::Retry),
                 }
                 if request.is_some_and(EvictionRequest::is_evicted) && !is_alive(&clients.host, pod).await? {

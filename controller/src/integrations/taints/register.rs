@@ -1,4 +1,4 @@
-//! The flag, handlers and workers of requests for taints.
+//! The flag, event handlers and workers that create EvictionRequests for pods on nodes with a `NoExecute` taint.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::registry::{InvalidFlag, Register, Registry};
 use crate::runtime::informer::{ObjectKey, key_of};
 use crate::runtime::work_queue::WorkQueue;
 
-/// How many pods are requested at a time.
+/// How many pods are reconciled at a time.
 const WORKERS: usize = 8;
 
 /// The flags.
@@ -34,7 +34,7 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// An empty flag or variable means no key.
+    /// The keys of `--notice-taints`. An empty flag or environment variable gives no key.
     fn keys(&self) -> impl Iterator<Item = &String> {
         self.notice_taints.iter().filter(|key| !key.is_empty())
     }
@@ -70,7 +70,7 @@ impl Register for Flags {
         if self.keys().next().is_some() {
             watch_taints(registry, &reconciler, &queue);
         }
-        // This handler runs even without keys, to withdraw the requests that an earlier process has made.
+        // Add this handler even without keys, so that the EvictionRequests that an earlier process made for taints are withdrawn.
         let (known, changed) = (Arc::clone(&reconciler), Arc::clone(&queue));
         let pods = registry.context.stores.pods.clone();
         registry.informers.requests.add_handler(move |change| {
@@ -113,7 +113,7 @@ fn watch_taints(registry: &mut Registry, reconciler: &Arc<Reconciler>, queue: &A
     });
 }
 
-/// The node of a pod that tolerates a taint for a limited time.
+/// The index key of the pod's node, if the pod tolerates a taint for a limited time.
 fn node_if_limited(pod: &Pod) -> Option<Key> {
     let node = pod.spec.node_name.as_deref()?;
     pod.spec
