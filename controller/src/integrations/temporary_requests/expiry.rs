@@ -1,4 +1,5 @@
-//! Withdraws an `ExpiringRequester` from each request on which its time has run out. Acts in the leader.
+//! Withdraws an `ExpiringRequester` from each EvictionRequest (a *request*) once the expiry time in the requester's annotation
+//! has passed. Runs only in the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::runtime::work_queue::{Outcome, WorkQueue};
 pub struct Controller {
     context: Arc<Context>,
     requester: ExpiringRequester,
-    /// How long a request lives whose annotation cannot be read.
+    /// How long after a request's creation the requester is withdrawn, if the requester's annotation cannot be parsed.
     lifetime: Duration,
 }
 
@@ -33,7 +34,7 @@ impl Controller {
         }
     }
 
-    /// Withdraws from one request when its time is up.
+    /// Withdraws the requester from the request with this key, if the requester's expiry time has passed.
     pub async fn reconcile(&self, key: ObjectKey) -> Outcome {
         let Some(request) = self.context.stores.requests.get(&key.0, &key.1) else {
             return Outcome::Wait(None);
@@ -74,8 +75,10 @@ impl Controller {
     }
 }
 
-/// When to withdraw the requester; `None` if it is not among the request's requesters, or cannot withdraw. Other programs may use
-/// the same requester name, so only the annotation shows that the entry is Drydock's.
+/// When to withdraw the requester from the request. `None` if it is not among the requesters, or cannot withdraw.
+///
+/// Also `None` without the requester's annotation: other programs may use the same requester name, and only the annotation shows
+/// that Drydock added the entry.
 fn expires_at(
     request: &EvictionRequest,
     requester: ExpiringRequester,

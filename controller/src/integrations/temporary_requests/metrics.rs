@@ -1,4 +1,5 @@
-//! The metrics of the EvictionRequests that Drydock makes on behalf of other programs.
+//! Metrics about the EvictionRequests that Drydock makes on behalf of other programs: for the *bridge* (Drydock's eviction
+//! webhook), and for pods that a descheduler has nominated for eviction.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -8,7 +9,7 @@ use super::ExpiringRequester;
 use crate::cache::stores::Stores;
 use crate::runtime::metrics::{Counts, Label, MetricSet, PlainCounter, expose, registered};
 
-/// The counters. Get them with `Metrics::of`.
+/// The counters of withdrawals and of requested evictions, by requester. Get them with `Metrics::of`.
 #[derive(Debug)]
 pub struct ExpiringRequesterMetrics {
     withdrawals: Family<Label, Counter>,
@@ -48,7 +49,7 @@ impl ExpiringRequesterMetrics {
             .inc();
     }
 
-    /// Counts a pod that was requested to leave for a program that moves pods.
+    /// Counts an eviction that the bridge, or a descheduler's nomination, has requested.
     pub fn count_evacuation(&self, requester: &'static str) {
         self.evacuations
             .get_or_create(&[("requester", requester.to_owned())])
@@ -57,7 +58,7 @@ impl ExpiringRequesterMetrics {
     }
 }
 
-/// Counts the unfinished requests of each requester. Called at each scrape.
+/// Counts the unfinished EvictionRequests of each requester. Called at each scrape.
 pub(super) fn counts(stores: &Stores, requesters: &[ExpiringRequester]) -> Vec<Counts> {
     let mut evacuations = Counts::new(
         "pod_evacuations_in_progress",

@@ -1,5 +1,8 @@
-//! EvictionRequests that expire. Drydock makes them on behalf of programs that may stop without notice, such as `kubectl drain`.
-//! An annotation on the request says until when the eviction is wanted, and [`expiry`] withdraws the requester after that time.
+//! EvictionRequests (*requests*) that Drydock makes on behalf of other programs, which may stop without notice, such as
+//! `kubectl drain`.
+//!
+//! An annotation on the request says until when the eviction is wanted. For a requester that is set up through [`register`],
+//! [`expiry`] withdraws the requester after that time. The requesters for taints and preemption withdraw by their own rules.
 //!
 //! Each `ExpiringRequester` applies under its own field manager, so that its writes never touch the entries of other
 //! requesters.
@@ -26,11 +29,11 @@ pub struct ExpiringRequester {
     pub name: &'static str,
     /// The field manager for server-side apply.
     pub manager: &'static str,
-    /// The annotation of a request that says who asked last, and until when.
+    /// The key of the annotation on the request in which this requester records who last asked for the eviction, and until when.
     pub annotation: &'static str,
 }
 
-/// The pod of a request, which may be gone.
+/// The pod that the request targets. If the cache no longer has that pod, the result has no labels.
 #[must_use]
 pub fn target_of(context: &Context, request: &EvictionRequest) -> PodToRequest {
     let namespace = request.metadata.namespace.clone().unwrap_or_default();
@@ -66,7 +69,8 @@ pub(crate) async fn delete(requests: &Api<EvictionRequest>, request: &EvictionRe
 }
 
 impl ExpiringRequester {
-    /// What the request records for this requester. `None` if the requester's annotation is missing or malformed.
+    /// The eviction attempt that this requester's annotation and its entry in `spec.requesters` record. `None` if the annotation
+    /// is missing or malformed.
     #[must_use]
     pub fn asked(self, request: &EvictionRequest) -> Option<EvictionAttempt> {
         let annotations = request.metadata.annotations.as_ref()?;
@@ -97,12 +101,14 @@ impl ExpiringRequester {
         !request.is_finished() && request.is_cancellation_forbidden() && !self.is_requester(request)
     }
 
-    /// Creates or joins the pod's request, and records who asked. If `existing` has finished, it is replaced. While its
-    /// cancellation is forbidden, its requesters are frozen, so only the annotation is written.
+    /// Creates or joins the pod's request, and records `asked` in this requester's annotation.
+    ///
+    /// `existing` is the pod's current request, which is replaced if it has finished. If this requester is [locked
+    /// out](Self::is_locked_out) of it, only the annotation is written.
     ///
     /// # Errors
     ///
-    /// [`Error`]; a conflict when somebody else changed an ended request, or the object was replaced meanwhile.
+    /// The API call failed. The error is a conflict if somebody else has meanwhile changed the finished request, or replaced it.
     pub async fn request(
         self,
         drydock: &Client,
@@ -115,7 +121,8 @@ impl ExpiringRequester {
             .await
     }
 
-    /// As [`request`](Self::request), with any entry and any value of the annotation.
+    /// As [`request`](Self::request), but the caller supplies the entry for `spec.requesters`, and the annotation's value as
+    /// `note`.
     pub(crate) async fn join(
         self,
         drydock: &Client,
@@ -134,11 +141,11 @@ impl ExpiringRequester {
         self.apply(&requests, target, &manifest).await
     }
 
-    /// Withdraws from the request of a pod.
+    /// Removes this requester and its annotation from the request.
     ///
     /// # Errors
     ///
-    /// [`Error`]; not found when the request is gone.
+    /// The API call failed. The error is "not found" if the request is gone.
     pub async fn withdraw(
         self,
         drydock: &Client,
@@ -149,8 +156,8 @@ impl ExpiringRequester {
             .await
     }
 
-    /// As [`withdraw`](Self::withdraw), and leaves this value in the annotation. While cancellation is forbidden, the entry
-    /// stays and only loses its deadlines.
+    /// As [`withdraw`](Self::withdraw), but keeps the annotation, with `note` as its value. While the request's cancellation is
+    /// forbidden, this requester's entry stays in `spec.requesters`, and keeps only its name.
     pub(crate) async fn withdraw_with_annotation(
         self,
         drydock: &Client,
@@ -159,8 +166,9 @@ impl ExpiringRequester {
         note: Option<String>,
     ) -> Result<(), Error> {
         let requests: Api<EvictionRequest> = Api::namespaced(drydock.clone(), &target.namespace);
-        // A server-side apply removes the fields that this manager owned and now omits. The UID keeps the apply from creating the
-        // request, and the resource version keeps it from withdrawing from a request that was just renewed.
+        // Withdraw by a server-side apply, which removes the fields that this manager owned and now omits. The UID keeps the
+        // apply from creating the request, and the resource version keeps it from withdrawing from a request that was just
+        // renewed.
         let preconditions = json!({
             "uid": request.metadata.uid,
             "resourceVersion": request.metadata.resource_version,
@@ -173,8 +181,8 @@ impl ExpiringRequester {
         self.apply(&requests, target, &manifest).await
     }
 
-    /// Applies the request with its pod's labels, which saves a later write. If another manager has set those labels to other
-    /// values, applies the request without them.
+    /// Applies the request together with the labels that it inherits from its pod, which saves a later write. If another field
+    /// manager has set those labels to other values, applies the request without them.
     async fn apply(
         self,
         requests: &Api<EvictionRequest>,

@@ -1,4 +1,4 @@
-//! The workers and metrics that every expiring requester needs.
+//! Sets up the metrics of an `ExpiringRequester`, and the workers that withdraw it from expired EvictionRequests (*requests*).
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,9 +9,10 @@ use super::metrics::{ExpiringRequesterMetrics, counts};
 use crate::registry::{GoDuration, InvalidFlag, Registry};
 use crate::runtime::sync::lock;
 
-/// How many requests are withdrawn from at a time.
+/// How many withdrawals run at a time.
 const WORKERS: usize = 4;
-/// The shortest allowed lifetime of a request. It is longer than the pause of a client that retries.
+/// The shortest lifetime of a request that a flag may set. It must be longer than the pause between the retries of a client such
+/// as `kubectl drain`, or the request would expire between two retries.
 const SHORTEST_LIFETIME: Duration = Duration::from_mins(1);
 
 pub(crate) fn check_lifetime(flag: &'static str, lifetime: GoDuration) -> Result<(), InvalidFlag> {
@@ -21,8 +22,8 @@ pub(crate) fn check_lifetime(flag: &'static str, lifetime: GoDuration) -> Result
     Ok(())
 }
 
-/// Starts the workers that withdraw this requester from expired requests. They run even while its feature is off, since the
-/// feature may have been on before.
+/// Starts the workers that withdraw this requester from expired requests. Call this even if the requester's feature is off, since
+/// requests may remain from a time when it was on.
 pub(crate) fn register_expiring_requester(
     registry: &mut Registry,
     queue: &'static str,
