@@ -13,7 +13,8 @@ use crate::runtime::backoff::backoff;
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_mins(15);
 
-/// The last call of the eviction API for a pod. Losing it costs one more call.
+/// The last call of the eviction API for a pod. It is kept only in memory, so after a restart the next call is made without a
+/// backoff.
 #[derive(Debug, Clone)]
 pub(super) struct LastEvictionCall {
     /// The number of calls so far.
@@ -30,7 +31,8 @@ pub(super) struct LastEvictionCall {
 }
 
 impl LastEvictionCall {
-    /// When the next call is due, given the pod's PDBs now.
+    /// When the next call is due. `budgets` are the pod's current PDBs, and `ignore_budgets_after` is the time from which the
+    /// pod's EvictionRequest bypasses them.
     pub(super) fn next(&self, budgets: &[Budget], ignore_budgets_after: Option<Timestamp>) -> Timestamp {
         let least = match &self.rejection {
             Some(rejection)

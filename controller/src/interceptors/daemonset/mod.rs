@@ -1,8 +1,9 @@
-//! The built-in interceptor `daemonset.apps.k8s.io`. It evicts a DaemonSet pod once the drain plan of a maintenance has reached
-//! that pod. Only then does the drain taint or the scheduling gate keep the DaemonSet from running a new pod on the node.
+//! The built-in interceptor `daemonset.apps.k8s.io`. It evicts a DaemonSet pod once the drain plan of a NodeMaintenance has
+//! reached that pod. Only then does Drydock's drain taint or scheduling gate keep the DaemonSet from running a new pod on the
+//! node.
 //!
-//! A *turn* is the time in which this interceptor is active for one request. All turns share one work queue, so a PDB that begins
-//! to allow disruptions causes a few evictions at a time, not one on every node.
+//! A *request* is a pod's EvictionRequest. A *turn* is the time in which this interceptor is active for one request. All turns
+//! share one work queue, so a PDB that begins to allow disruptions causes a few evictions at a time, not one on every node.
 
 mod decide;
 pub mod register;
@@ -38,7 +39,8 @@ use crate::runtime::work_queue::{Outcome, WorkQueue};
 
 /// The grace period of pods that do not set one.
 const DEFAULT_GRACE_SECONDS: i64 = 30;
-/// How long a worker waits for the status write that must precede an eviction.
+/// How long a worker waits for `Turn::fence`: the conditional status write that confirms, before an eviction, that the turn has
+/// not ended.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone)]
@@ -57,7 +59,7 @@ struct ActiveTurn {
     last: Mutex<Option<LastEvictionCall>>,
 }
 
-/// Removes a turn from the active ones when it ends, unless the pod's next turn has begun.
+/// Removes a turn from `DaemonSetInterceptor::active` when the turn ends, unless a newer turn for the same pod has replaced it.
 struct ActiveTurnGuard<'a>(&'a DaemonSetInterceptor, ObjectKey, Arc<ActiveTurn>);
 
 impl Drop for ActiveTurnGuard<'_> {
@@ -83,8 +85,8 @@ impl DaemonSetInterceptor {
         }
     }
 
-    /// The turn lasts as long as the pod, since no later interceptor would evict it. The write that sets `Evicted` also
-    /// completes the turn.
+    /// Queues the turn for the workers, and never returns: no later interceptor would evict the pod, so the turn must last until
+    /// the pod is gone. The status write that sets the request's `Evicted` condition also completes the turn.
     async fn intercept(self, turn: Turn) -> Result<String, BoxError> {
         let key = key_of(&*turn.request());
         let active = Arc::new(ActiveTurn {
@@ -130,7 +132,8 @@ impl DaemonSetInterceptor {
                     "The eviction was accepted, but the pod is not being deleted.",
                 );
             }
-            // Keep the reported cause of the block, even one from before a restart, until the result of this attempt is known.
+            // Report nothing new: keep the request's reason for being blocked, even one from before a restart, until the result
+            // of this attempt is known.
             Some(_) => {}
             None if request
                 .status
@@ -181,7 +184,8 @@ impl DaemonSetInterceptor {
         budgets.iter().map(|budget| budget_of(budget, pod)).collect()
     }
 
-    /// Queues turns when something changes that they wait for. Add these after the handler that feeds the turns.
+    /// Adds the event handlers that queue a turn when its request, pod, node or PDBs change, or any NodeMaintenance. Call this
+    /// after `Turns::watch`, so that a queued turn already shows the changed request.
     fn add_handlers(&self, informers: &mut Informers) {
         let this = self.clone();
         informers.requests.add_handler(move |change| {
@@ -261,8 +265,8 @@ fn postpone(turn: &Turn, EvictionBlocked { cause, next }: &EvictionBlocked) -> O
     Outcome::Wait(Some(*next))
 }
 
-/// Reports that no maintenance has reached the pod. The request becomes `Blocked` only after a delay, since the node's annotation
-/// with the drain's progress may arrive later than the request.
+/// Reports that no NodeMaintenance has reached the pod in its drain plan. The request usually becomes `Blocked` only after a
+/// delay, since the node's annotation with the drain's progress may arrive later than the request.
 fn wait_for_maintenance(turn: &Turn, pod: &Pod) -> Outcome {
     let blocked_from = turn
         .activated_at()
