@@ -1,7 +1,7 @@
-//! A hook's side effects: API calls for its Jobs and requests, and HTTP calls to pods.
+//! The side effects of an EvictionHook (a *hook*): API calls for its Jobs and for EvictionRequests, and HTTP calls to pods.
 //!
-//! A *slot* is a pod's entry in the hook's status. The hook's *turn* is the time in which the hook is the active interceptor of
-//! the pod's request.
+//! A *request* is a pod's EvictionRequest. A *slot* is a pod's entry in the hook's status. A *turn* is the time in which the hook
+//! is the active interceptor of a request.
 
 use std::sync::{Arc, Mutex};
 
@@ -30,14 +30,14 @@ use crate::runtime::dialer::Dialer;
 use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::sync::lock;
 
-/// How long a Job may be without a pod before its Events are read.
+/// How long a Job may have no pod before its Events are read to find out why.
 const FIRST_POD_AFTER: SignedDuration = SignedDuration::from_secs(3);
 
-/// How to grant the controller what Job hooks need.
+/// The advice that ends a message about a missing permission for a hook's CronJob or Jobs.
 pub(super) const PERMISSION_HINT: &str = "If the controller lacks permission, bind the ClusterRole drydock-job-runner to its \
                                  ServiceAccount by a RoleBinding in this namespace.";
 
-/// The last state of a call that goes on in the background.
+/// The latest progress of an HTTP call to a pod, which the call's background task shares with the reconciler.
 pub(super) type SharedProgress = Arc<Mutex<Option<ActionProgress>>>;
 
 #[derive(Debug)]
@@ -48,7 +48,7 @@ pub(super) struct HookRunner {
     pub(super) dialer: Arc<Dialer>,
 }
 
-/// Whether repeating the call at once cannot help.
+/// Whether an API call has failed in a way that an immediate retry cannot fix.
 pub(super) fn is_permanent(error: &Error) -> bool {
     error
         .status()
@@ -74,8 +74,8 @@ pub(super) fn namespace(hook: &EvictionHook) -> &str {
 }
 
 impl HookRunner {
-    /// Reads the complete pod from kube-apiserver. `None` if the pod is gone, even if another pod now has its name and perhaps
-    /// its address.
+    /// Reads the complete pod from kube-apiserver, since the cache keeps only some fields. `None` if the pod is gone, even if
+    /// another pod now has its name and perhaps its IP address.
     pub(super) async fn pod(&self, namespace: &str, name: &str, uid: &str) -> Result<Option<Value>, Error> {
         let pods = complete_pods(&self.context.clients.host, Some(namespace));
         let pod = Box::pin(find(&pods, name)).await?;
@@ -96,7 +96,7 @@ impl HookRunner {
         target::of(pod, port, |ip| self.context.stores.is_node_address(ip))
     }
 
-    /// The progress of the slot's Job, which has these pods.
+    /// Reads the slot's Job, and returns its progress. `pods` are the Job's pods.
     pub(super) async fn job_progress(
         &self,
         namespace: &str,
@@ -180,7 +180,7 @@ impl HookRunner {
 
     pub(super) async fn delete_job(&self, namespace: &str, name: &str) -> Result<(), Error> {
         match jobs::delete(&self.context.clients.host, namespace, name).await {
-            // Without the permission, the Job's TTL removes it.
+            // Ignore a permanent error, such as a missing permission: the Job's TTL removes the finished Job later.
             Err(error) if !is_permanent(&error) => Err(error),
             _ => Ok(()),
         }
@@ -192,8 +192,8 @@ impl HookRunner {
             .map(drop)
     }
 
-    /// Changes the status of a pod's request by a conditional write. Returns `false` if it is not the hook's turn, or if
-    /// the request does not have the given UID.
+    /// Changes the status of the request `name` by a conditional write. Writes nothing and returns `false` if the hook is not the
+    /// request's active interceptor, or if `uid` is given and the request has another UID.
     async fn update_request(
         &self,
         hook: &EvictionHook,
@@ -280,7 +280,8 @@ impl HookRunner {
                     Some(delay),
                 ),
                 Some(Ok(Answer::Rejected(status))) => (failed(format!("status {}", status.as_u16())), None),
-                // Retry a failed DELETE here. Unlike POST, it has no later attempt that would repeat it.
+                // Retry a failed DELETE in this loop. A failed POST is repeated by the hook's next attempt, but a DELETE has no
+                // next attempt.
                 Some(Err(cause)) if turn.is_none() => (ActionProgress::Running(cause), Some(ASK_AGAIN_AFTER)),
                 Some(Err(cause)) => (failed(cause), None),
             };
@@ -293,8 +294,8 @@ impl HookRunner {
     }
 }
 
-/// The JSON body of the call. Its `deadline` is when the hook stops waiting: at the hook's timeout, or at a requester's deadline
-/// if that is earlier.
+/// The JSON body of the HTTP call to the pod. Its `deadline` is when the hook stops waiting: at the hook's timeout, or at a
+/// requester's deadline if that is earlier.
 fn body(hook: &str, namespace: &str, slot: &Slot, turn: Option<&Turn>) -> String {
     let request = turn.map(Turn::request);
     let requesters: Vec<_> = request

@@ -1,5 +1,7 @@
-//! Computes a hook's conditions: `Accepted` (its action can work), `Protected` (a PDB selects each pod of its group) and
-//! `Ordered` (no other hook contradicts its order).
+//! Computes the status conditions of an EvictionHook (a *hook*).
+//!
+//! `Accepted` says that the hook's action (a wait, an HTTP call or a Job) can work. `Protected` says that a PDB selects each pod
+//! of the hook's group. `Ordered` is false if another hook disagrees about which pods are evicted last.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +20,7 @@ use crate::controllers::jobs::{self, JobTemplateError};
 use crate::runtime::api::Error;
 use crate::runtime::conditions::whole_seconds;
 
-/// Why a hook cannot work.
+/// Why a hook cannot work: the reason and the message for its condition `Accepted`.
 pub(super) type HookFault = (AcceptedReason, String);
 
 /// Looks for a misconfiguration that would make the hook's action fail, so that it is reported before a drain.
@@ -30,7 +32,7 @@ pub(super) async fn check(
     if hook.spec.job.is_some() {
         return Box::pin(check_job(actor, hook, observed)).await;
     }
-    // The newest pod has the current template.
+    // Check the newest pod, since it has the workload's current template.
     let pods = observed.selected.iter().filter_map(|uid| observed.pods.get(uid));
     let newest = pods.max_by_key(|pod| (pod.creation_timestamp(), pod.name()));
     let (Some(http), Some(newest)) = (&hook.spec.http, newest) else {
@@ -74,7 +76,8 @@ async fn check_job(
     let mut slot = Slot::default();
     "dry-run".clone_into(&mut slot.pod);
     slot.job = job::name(hook, &slot, 0);
-    // Try to read a Job. The role that is meant for the Jobs of NodeRollouts passes all other checks here, but lacks `get`.
+    // Also try to read a Job. The RBAC role that is meant for the Jobs of NodeRollouts passes all other checks here, but lacks
+    // `get` on Jobs.
     let nodes = job::JobNodes::default();
     if let ActionProgress::Unreadable(message) =
         Box::pin(actor.job_progress(namespace(hook), &slot, &[], &nodes)).await?
@@ -94,14 +97,14 @@ async fn check_job(
         return Ok(Some((AcceptedReason::InvalidJobTemplate, message)));
     }
     match jobs::dry_run(context, &job).await {
-        // An exceeded quota is not a fault, since the hook's own Jobs may use up the quota for a while.
+        // Do not report an exceeded `ResourceQuota` as a fault, since the hook's own Jobs may use up the quota for a while.
         Err(cause) if !cause.exceeds_quota() => fault(cause),
         _ => Ok(None),
     }
 }
 
-/// Names the selector, the hook's or a PDB's, that would take a Job's pod with these labels for a pod of the application. A
-/// selector that also matches a pod without labels is ignored, since the labels are not at fault then.
+/// Names the selector, the hook's or a PDB's, that matches these labels of a Job's pod, and so would mistake that pod for a pod
+/// of the application. A selector that also matches a pod without labels is ignored, since the labels are not at fault then.
 fn mistaken_for_member(
     hook: &EvictionHook,
     observed: &ObservedHookPods,

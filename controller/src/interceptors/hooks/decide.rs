@@ -1,4 +1,6 @@
-//! The decision about one hook and all its pods: a pure function of stored objects and the time.
+//! Decides what one EvictionHook (a *hook*) does next for each of its pods. A pure function of stored objects and the time.
+//!
+//! The phases of a pod's slot:
 //!
 //! ```text
 //!                 ┌──────── retry ────────┐
@@ -9,12 +11,14 @@
 //!                            └─▶ Replacing ─▶ no slot
 //! ```
 //!
-//! A *slot* is a pod's entry in the hook's status. The slots limit how many pods of the hook's group are out of service at once.
-//! A pod's *turn* is the time in which the hook is the active interceptor of the pod's request.
+//! A *request* is a pod's EvictionRequest. A *slot* is a pod's entry in the hook's status. The slots limit how many pods of the
+//! hook's group are out of service at once. A *turn* is the time in which the hook is the active interceptor of a request. In the
+//! diagram, `Continue` is the hook's `onFailure` policy, and *escalation* means that the request's `ignoreBudgetsAfter` has
+//! passed.
 //!
 //! [`attempt`] advances the pods that have a slot, with [`actions`] for what differs between a wait, an HTTP call and a Job.
 //! [`admit`] assigns slots, and [`budgets`] delays an action until the pod's PDB allows a disruption. With a [`reservation`], a
-//! slot is Pending before it is Running.
+//! slot is Pending for a few seconds before it is Running.
 
 mod actions;
 mod admit;
@@ -40,7 +44,8 @@ const NOT_SELECTED: &str = InterceptorOutcome::NotSelected.message_prefix();
 struct HookRound<'a> {
     view: View<'a>,
     by_uid: HashMap<&'a str, &'a HookPod>,
-    /// The reserved slots whose pods have to be admitted again, by the pod's UID.
+    /// The stored slots that are only [reserved](reservation), by the pod's UID. Each of these pods must be granted its slot
+    /// again in this round.
     reserved: HashMap<String, Slot>,
     decision: Decision,
 }
@@ -63,8 +68,8 @@ pub(super) fn decide(view: View<'_>) -> Decision {
 }
 
 impl<'a> HookRound<'a> {
-    /// Allows canceling a waiting pod's request again once the pod has no running Job. A turn that ends needs no such step, since
-    /// activating the next interceptor lifts the prohibition.
+    /// Allows a request to be canceled again, if the hook had forbidden that for a Job and the waiting pod no longer has a
+    /// running Job. A turn that ends needs no such step, since activating the next interceptor lifts the prohibition.
     fn allow_cancellations(&mut self) {
         let running = self
             .decision
@@ -90,8 +95,8 @@ impl<'a> HookRound<'a> {
         }
     }
 
-    /// Whether a Job that is being deleted has left its pod unready, and the eviction is about to follow. A Job cannot be undone,
-    /// so canceling the request now would leave the pod unready.
+    /// Whether the slot's Job, which is being deleted, has made the pod unready, and the pod's eviction is about to follow. The
+    /// request's cancellation must then stay forbidden: a Job cannot be undone, so the pod would stay unready.
     fn would_leave_unready(&self, slot: &Slot) -> bool {
         slot.phase == Phase::Canceling
             && slot.hand_over_time.is_some()
@@ -105,7 +110,8 @@ impl<'a> HookRound<'a> {
         self.by_uid.get(slot.uid.as_str()).copied()
     }
 
-    /// Reports what the pod waits for. The hook is decided again at `until`.
+    /// Records the verdict that the pod must wait, with the message for its request. Schedules another decision about the hook at
+    /// `until`.
     fn wait(&mut self, member: &HookPod, reason: Option<Reason>, message: String, until: Option<Timestamp>) {
         self.wake_at(until);
         let verdict = HookVerdict::Wait {

@@ -1,4 +1,5 @@
-//! One call of a pod: no proxy, no redirect, no credentials, and the body of the response is never read.
+//! Makes one HTTP call from an EvictionHook to a pod. The call uses no proxy, follows no redirect, sends no credentials, and
+//! never reads the body of the response.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -17,7 +18,7 @@ use crate::runtime::dialer::Dialer;
 use crate::runtime::sync::lock;
 
 const CALL_DEADLINE: Duration = Duration::from_secs(10);
-/// The delay before the next call, unless `Retry-After` has a number of seconds.
+/// The delay before a pod that is not done yet is called again, unless its `Retry-After` header gives a number of seconds.
 pub(super) const ASK_AGAIN_AFTER: Duration = Duration::from_secs(2);
 const SHORTEST_DELAY: Duration = Duration::from_secs(1);
 const LONGEST_DELAY: Duration = Duration::from_mins(1);
@@ -108,7 +109,7 @@ pub(super) async fn send(
             .max_buf_size(MAX_HEADER_BYTES)
             .handshake(TokioIo::new(stream));
         let (mut sender, connection) = handshake.await.map_err(|_| Error::Protocol)?;
-        // The connection can end in the same poll that delivers the response, so its end must not win the `select!`.
+        // Poll the connection, but never let it complete the `select!`: it can end in the same poll that delivers the response.
         let driven = async {
             connection.await.ok();
             std::future::pending().await

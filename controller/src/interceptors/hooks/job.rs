@@ -1,4 +1,7 @@
-//! Builds the Job for one attempt of a hook, and interprets the Job's state. Pure functions.
+//! Builds the Job for one attempt of an EvictionHook (a *hook*), and interprets the Job's state. Pure functions.
+//!
+//! A *slot* is a pod's entry in the hook's status. The *drain taint* is the taint that Drydock puts on a node late in a drain, to
+//! keep DaemonSet pods off it.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -28,16 +31,17 @@ use crate::cache::node_state::{is_unschedulable, record};
 use crate::cache::pod::Pod;
 use crate::controllers::jobs;
 
-/// How long a finished Job is kept, unless it has succeeded and its slot is freed before.
+/// How long a finished Job is kept. A successful Job is deleted earlier, when its slot is freed.
 const TTL_SECONDS: i32 = 24 * 60 * 60;
-/// How many cordoned nodes the Job prefers to avoid at most.
+/// The maximum number of cordoned nodes that the Job's preferred node affinity avoids.
 const MAX_AVOIDED_NODES: usize = 100;
-/// How long after its grace period a pod of the Job still counts as running. Its node may never report its end.
+/// How long after its grace period a terminating pod of the Job still counts as running. The limit is needed because the pod's
+/// node may never report that the pod has ended.
 const TERMINATION_MARGIN: SignedDuration = SignedDuration::from_secs(5);
 /// How many bytes of another program's message are quoted.
 const MAX_QUOTE_BYTES: usize = 600;
 
-/// The nodes of the cluster, as the Jobs of one hook may use them.
+/// The facts about the cluster's nodes that decide where the Jobs of one hook may run.
 #[derive(Debug, Default)]
 pub(super) struct JobNodes {
     /// The nodes that are unready, cordoned or being drained. A Job may use all other nodes.
@@ -49,14 +53,18 @@ pub(super) struct JobNodes {
 }
 
 impl JobNodes {
-    /// Whether a Job must not run on the node. A drained node may be shut down at any moment. A node that is being drained can be
-    /// reported as drained just as the scheduler places the Job there, unless one of the hook's pods must still leave that node.
+    /// Whether a Job must not run on the node, because the node is drained and may be shut down at any moment.
+    ///
+    /// A node that is still being drained is ruled out too, since it can be reported as drained just as the scheduler places the
+    /// Job there. That cannot happen while one of the hook's pods must still leave the node.
     fn is_ruled_out(&self, node: &Node) -> bool {
         is_drained(node) || (is_draining(node) && !self.hosts.contains(&node.name_any()))
     }
 
-    /// Whether the Job must tolerate the drain taint, because one of the hook's pods may be evicted from a tainted node. Without
-    /// the toleration, the scheduler keeps the Job off a node that gets drained before the controller can replace the Job.
+    /// Whether the Job must tolerate the drain taint, because one of the hook's pods may be evicted from a tainted node.
+    ///
+    /// Other Jobs do not get the toleration. The taint then keeps them off a node that gets drained before the controller can
+    /// replace the Job.
     fn needs_drain_taint(&self) -> bool {
         let is_tainted = |node: &Node| {
             let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
@@ -67,15 +75,15 @@ impl JobNodes {
     }
 }
 
-/// The name of an attempt's Job. The name also depends on the request's UID, because the pod's replacement may reuse the pod's
-/// name.
+/// The name of an attempt's Job. The name also depends on the UID of the EvictionRequest, because the pod's replacement may reuse
+/// the pod's name.
 pub(super) fn name(hook: &EvictionHook, slot: &Slot, attempt: i32) -> String {
     let uid = hook.metadata.uid.as_deref().unwrap_or_default();
     let identity = format!("{uid}/{}/{attempt}", slot.request_uid);
     jobs::name(&format!("{}-{}", hook.name_any(), slot.pod), &identity)
 }
 
-/// The Job that the slot names, for a pod with this IP address.
+/// Builds the Job named `slot.job` from the template. `address` is the IP address of the pod that is to be evicted.
 pub(super) fn of(
     hook: &EvictionHook,
     (slot, address): (&Slot, &str),
@@ -142,8 +150,8 @@ fn tolerate(pod: &mut PodSpec, key: &str) {
     });
 }
 
-/// Sets the Job's tolerations and node affinity. All nodes may be cordoned, so the Job tolerates a cordon. It prefers other
-/// nodes, and never runs on a node that `JobNodes::is_ruled_out` excludes.
+/// Sets the Job's tolerations and node affinity. All nodes may be cordoned, so the Job tolerates a cordon. It prefers nodes other
+/// than the cordoned ones and `own_node`, the evicted pod's node. It must avoid the nodes that `JobNodes::is_ruled_out` excludes.
 fn set_scheduling_rules(pod: &mut PodSpec, own_node: &str, nodes: &JobNodes) {
     tolerate(pod, UNSCHEDULABLE_TAINT);
     if nodes.needs_drain_taint() {
@@ -206,7 +214,7 @@ pub(super) fn is_draining(node: &Node) -> bool {
         || (is_unschedulable(node) && record(node).is_some_and(|record| record.draining().is_some()))
 }
 
-/// The progress of a Job, if it exists, with these pods.
+/// The progress of a Job. `job` is `None` if the Job does not exist, and `pods` are the Job's pods.
 pub(super) fn progress(job: Option<&Job>, pods: &[&Pod], nodes: &JobNodes, now: Timestamp) -> ActionProgress {
     let is_overdue = |pod: &Pod| {
         let end = pod.metadata.deletion_timestamp.as_ref();
@@ -249,7 +257,7 @@ pub(super) fn progress(job: Option<&Job>, pods: &[&Pod], nodes: &JobNodes, now: 
         .iter()
         .map(Arc::as_ref)
         .filter(|node| nodes.is_ruled_out(node));
-    // A drain may remove its taint, so check that the Job avoids those nodes even without the taint.
+    // Check the Job's scheduling rules as if it tolerated the drain taint, because a drain may remove that taint from its node.
     let may_use_drained = |pod: &PodSpec| {
         let mut pod = pod.clone();
         tolerate(&mut pod, DRAIN_TAINT);
@@ -263,14 +271,14 @@ pub(super) fn progress(job: Option<&Job>, pods: &[&Pod], nodes: &JobNodes, now: 
         .map_or(ActionProgress::Starting, ActionProgress::Stuck)
 }
 
-/// Why the pod does not start.
+/// Why a pod of the Job does not start, as the end of a sentence.
 fn obstacle(pod: &Pod) -> Option<String> {
     let is_failing = pod.status.has_failing_container || pod.status.has_failing_init_container;
     let failing = || is_failing.then(|| format!("a container of {} fails to start.", pod.name()));
     pod.unschedulable().map(quote).or_else(failing)
 }
 
-/// Another program's message as the end of a sentence.
+/// Shortens another program's message, and ends it with a period, so that it can end a sentence.
 pub(super) fn quote(message: &str) -> String {
     format!("{}.", cut(message.trim_end_matches('.'), MAX_QUOTE_BYTES))
 }

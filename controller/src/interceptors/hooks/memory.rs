@@ -1,5 +1,7 @@
-//! What the leader remembers about a hook between reconciles. Losing it costs calls, and may repeat a POST or start
-//! an action whose PDB was not confirmed.
+//! What the leader remembers about an EvictionHook (a *hook*) between reconciles.
+//!
+//! Losing this state costs further API calls. It may also repeat a POST to a pod, or start an action without a second check of
+//! the pod's PDB. A *slot* is a pod's entry in the hook's status.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -26,13 +28,15 @@ pub(super) struct HookMemory {
     /// When the hook's status was last written or, before the first write, when a write was first needed.
     pub(super) written_at: Option<Timestamp>,
     pub(super) of_generation: GenerationState,
-    /// Calls of pods, and Jobs that could not be created, by the UID of the pod.
+    /// The current attempt of each pod, by the pod's UID: an HTTP call in progress, or a Job that this process has just tried to
+    /// create.
     pub(super) attempts: HashMap<String, RunningAttempt>,
-    /// The UIDs of the pods whose slot may be stored, but whose PDB was not confirmed to allow the disruption after that write.
-    /// No call or Job was started for these pods.
+    /// The UIDs of the pods whose new slot may be stored, but whose PDB was not found to still allow the disruption after that
+    /// write. No call or Job was started for these pods, and the next decision ignores their slots.
     pub(super) unconfirmed: HashSet<String>,
-    /// Since when each reserved slot is known to be stored, by the UID of its request. The slot's own timestamp is from before
-    /// its write, which may have been slow, so a new leader restarts the delay.
+    /// For each reserved slot (one that is stored a few seconds before its action starts): since when it is known to be stored,
+    /// by the UID of the pod's EvictionRequest. The slot's own timestamp is from before its write, which may have been slow, so a
+    /// new leader restarts the delay.
     pub(super) reserved_at: HashMap<String, Timestamp>,
 }
 
@@ -40,12 +44,13 @@ pub(super) struct HookMemory {
 #[derive(Debug, Default)]
 pub(super) struct GenerationState {
     pub(super) conditions: Option<Arc<Result<Conditions, InvalidHook>>>,
-    /// The results of the hook's expressions, by the pod's UID, each with the resource version of the cached pod at that time.
+    /// The results of the hook's CEL expressions, by the pod's UID, each with the resource version of the cached pod at that
+    /// time.
     pub(super) evaluations: HashMap<String, (Option<String>, HookEvaluation)>,
     pub(super) check: Option<FaultCheck>,
 }
 
-/// The last check whether the hook can work.
+/// The result of the last check for a misconfiguration of the hook, and when the next check is due.
 #[derive(Debug)]
 pub(super) struct FaultCheck {
     pub(super) fault: Option<HookFault>,
@@ -59,7 +64,7 @@ pub(super) struct FaultCheck {
 pub(super) struct RunningAttempt {
     identity: (String, Option<i32>, Phase),
     pub(super) progress: SharedProgress,
-    /// Dropping it ends the call.
+    /// The task that calls the pod. Dropping this handle aborts the call.
     pub(super) task: Option<AbortOnDropHandle<()>>,
 }
 
@@ -79,7 +84,8 @@ impl RunningAttempt {
 }
 
 impl HookMemory {
-    /// The newer of this hook and the remembered one. Drydock's resource versions are growing numbers.
+    /// Returns the newer of `hook` and the remembered hook, and remembers it. Their resource versions can be compared, because
+    /// drydock-apiserver issues them as increasing numbers.
     pub(super) fn newest(&mut self, hook: Arc<EvictionHook>) -> Arc<EvictionHook> {
         let version = |of: &EvictionHook| of.metadata.resource_version.as_ref()?.parse::<u64>().ok();
         match &self.latest {

@@ -1,4 +1,4 @@
-//! The metrics of hooks.
+//! Metrics about EvictionHooks and their attempts.
 
 use drydock_client::evictionhook::ACCEPTED;
 use prometheus_client::metrics::family::Family;
@@ -33,7 +33,7 @@ impl HookMetrics {
     }
 }
 
-/// Counts objects, at each scrape.
+/// Counts the hooks, and the slots (entries for pods) in their status. Called at each scrape.
 pub(super) fn counts(stores: &Stores) -> Vec<Counts> {
     let mut hooks = Counts::new(
         "evictionhook_controller_hooks",

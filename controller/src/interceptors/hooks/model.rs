@@ -1,7 +1,7 @@
-//! The input and output of the decision about one hook.
+//! The input and output of the decision about one EvictionHook (a *hook*).
 //!
-//! A *slot* is a pod's entry in the hook's status. The hook's *turn* is the time in which the hook is the active interceptor of
-//! the pod's request.
+//! A *request* is a pod's EvictionRequest. A *slot* is a pod's entry in the hook's status. A *turn* is the time in which the hook
+//! is the active interceptor of a request. A *surge* starts a pod's replacement before the pod is evicted.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -21,54 +21,57 @@ use crate::last_checks::EvictionBlocked;
 pub(super) struct View<'a> {
     /// The hook. Its status has the stored slots.
     pub(super) hook: &'a EvictionHook,
-    /// The UIDs of the pods whose stored slots are ignored, because their PDB was not confirmed to meet their [`RequiredDisruptions`].
+    /// The UIDs of the pods whose stored slots are ignored: after the slot's write, the pod's PDB was not found to allow the
+    /// pod's [`RequiredDisruptions`].
     pub(super) unconfirmed: &'a HashSet<String>,
-    /// Since when each reserved slot is known to be stored, by the UID of its request.
+    /// Since when each [reserved](is_reserved) slot is known to be stored, by the UID of its pod's request.
     pub(super) reserved_at: &'a HashMap<String, Timestamp>,
     pub(super) selection: &'a Selection,
     pub(super) members: &'a [HookPod],
     /// The PDB reservations of the namespace's other hooks that make a call or run a Job.
     pub(super) pdb_reservations: &'a [PdbReservation],
-    /// How many pods each owner wants without a surge, by UID, where that is known.
+    /// How many replicas each owner of the pods wants, not counting a surge's extra pods, by the owner's UID. An owner has no
+    /// entry if that number is unknown.
     pub(super) replicas: &'a HashMap<String, usize>,
-    /// The results of the hook's expressions, by the pod's UID. The decision lists the missing results that it needs in
-    /// `unevaluated`.
+    /// The results of the hook's CEL expressions, by the pod's UID. If the decision needs a result that is missing, it lists the
+    /// pod in [`Decision::unevaluated`].
     pub(super) evaluations: &'a HashMap<String, HookEvaluation>,
     /// The progress of each slot's Job or call, by the pod's UID. A slot has no entry if its progress is unknown.
     pub(super) progress: &'a HashMap<String, ActionProgress>,
     pub(super) now: Timestamp,
 }
 
-/// A pod that has not ended, and that the hook selects, intercepts, or that has the same owner as such a pod.
+/// A pod that has not finished, and that matters to the hook: one that the hook selects or intercepts, another pod of the same
+/// owner, or a pod of one of the hook's Jobs.
 #[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct HookPod {
     pub(super) name: String,
     pub(super) uid: String,
-    /// The UID of the controller that would replace it; empty if none would.
+    /// The UID of the controller that would replace the pod; empty if none would.
     pub(super) owner: String,
     pub(super) node: String,
-    /// Its node's value of the topology key; `None` without a node.
+    /// The value of the hook's `group.topologyKey` label on the pod's node; `None` if the pod has no node.
     pub(super) zone: Option<String>,
     pub(super) created: Timestamp,
     pub(super) health: MemberHealth,
-    /// Whether it cannot be scheduled, or a container cannot start.
+    /// Whether the pod cannot be scheduled, or one of its containers cannot start.
     pub(super) is_stuck: bool,
     pub(super) is_selected: bool,
     pub(super) rank: EvictionRank,
     /// Whether a surge is adding an extra pod to replace this pod.
     pub(super) is_surged: bool,
-    /// Whether that surge has succeeded.
+    /// Whether a surge has succeeded, so that the pod's replacement is ready.
     pub(super) is_replaced: bool,
     /// Whether the pod is a task, such as a Job's pod. A task counts as unavailable only while it has a slot.
     pub(super) is_task: bool,
-    /// See [`group::is_ungrouped_replica`].
+    /// Whether a ReplicaSet controls the pod, and the hook has no explicit `group`. See [`group::is_ungrouped_replica`].
     pub(super) is_ungrouped_replica: bool,
-    /// The name of this hook's Job that the pod says it belongs to.
+    /// If the pod's owner and label say that it belongs to one of this hook's Jobs: the name of that Job.
     pub(super) job: Option<String>,
-    /// The PDBs that protect it.
+    /// The PDBs that can block the pod's eviction. Empty if the pod has no request.
     pub(super) budgets: Vec<Budget>,
-    /// Whether its PDB has ready pods that the hook does not select.
+    /// Whether the pod's PDB also selects ready pods that the hook does not select.
     pub(super) shares_budget: bool,
     pub(super) request: HookRequest,
 }
@@ -91,7 +94,7 @@ impl HookPod {
     }
 }
 
-/// Whether the slot only keeps a disruption of the PDB for a call or Job that is still to start.
+/// Whether the slot is only *reserved*: it holds a disruption of the pod's PDB, and its first call or Job has not started yet.
 pub(super) fn is_reserved(slot: &Slot) -> bool {
     slot.phase == Phase::Pending && slot.attempt.is_none()
 }
@@ -105,8 +108,8 @@ pub(super) struct PdbReservation {
     pub(super) pod: String,
 }
 
-/// How many disruptions a PDB must still allow after a new slot is stored. This is checked after the write, because other
-/// evictions respect the pod's [`PdbReservation`] only from then on.
+/// How many disruptions a PDB must still allow after a pod's new slot is stored. This is checked after the write, because the
+/// evictions of other pods respect this pod's [`PdbReservation`] only from then on.
 #[derive(Debug)]
 pub(super) struct RequiredDisruptions {
     pub(super) reservation: PdbReservation,
@@ -114,47 +117,50 @@ pub(super) struct RequiredDisruptions {
     pub(super) disruptions: usize,
 }
 
-/// The unfinished request of a pod.
+/// What the hook needs to know about a pod's request. It has the default values if the pod has no request, or a canceled one.
 #[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct HookRequest {
     /// Empty without a request.
     pub(super) uid: String,
     pub(super) stage: HookStage,
-    /// During the hook's turn, the interceptors that came before it.
+    /// The interceptors that came before the hook. Set only during the hook's turn.
     pub(super) passed: Vec<String>,
     /// The active interceptor.
     pub(super) active: String,
-    /// Until when the request is expected to get past its active interceptor unaided. After that, the interceptor may be making
-    /// this pod wait for another pod.
+    /// Until this time, other pods may wait for this request, because it is expected to advance by itself. Afterwards its active
+    /// interceptor may be waiting for one of those pods, which would be a deadlock.
     pub(super) progresses_until: Timestamp,
-    /// Whether all interceptors are done.
+    /// Whether all interceptors are done, so that only the eviction itself is left.
     pub(super) is_evicting: bool,
-    /// Whether `ignoreBudgetsAfter` has passed.
+    /// Whether the request's `ignoreBudgetsAfter` has passed.
     pub(super) is_escalated: bool,
-    /// Set for a pod that is terminated whatever Drydock does, as in a node's shutdown: the time halfway to its deadline. From
-    /// then on, the pod no longer waits for other members of the group.
+    /// Set for a pod that will be killed whatever Drydock does, as in a node's shutdown: the time halfway to the request's
+    /// deadline. From then on, the pod no longer waits for other pods of the hook's group.
     pub(super) halfway_to_kill: Option<Timestamp>,
-    /// The time from which the pod's calls and Jobs need all the time that is left until the request's deadline.
+    /// The latest time at which the pod's pending hooks can start their calls and Jobs, and still get their time before the
+    /// request's deadline.
     pub(super) latest_hook_start: Option<Timestamp>,
-    /// Why a pre-eviction check keeps the pod, for example because an earlier `wait` hook is waiting again. No action starts
-    /// meanwhile.
+    /// Why a pre-eviction check blocks the pod, for example because an earlier `wait` hook applies to it again. The hook starts
+    /// no action meanwhile, unless the pod is running out of time.
     pub(super) failed_check: Option<EvictionBlocked>,
-    /// Whether the PDB will allow the disruption only after this hook, once a surge's replacement is ready.
+    /// Whether a surge will add a ready pod after this hook. The hook then does not wait for the PDB, which may allow the
+    /// disruption only once that replacement is ready.
     pub(super) will_surge: bool,
-    /// Whether the pod is a DaemonSet's, which nothing evicts until its node is drained.
+    /// Whether this is a DaemonSet pod whose request is not part of a drain. Drydock evicts such a pod only when its node is
+    /// drained.
     pub(super) awaits_drain: bool,
-    /// Whether a hook has forbidden its cancellation.
+    /// Whether a hook has forbidden canceling the request, because its Job is running.
     pub(super) is_cancellation_forbidden: bool,
 }
 
-/// Where a request is, seen from the hook.
+/// How far a request has got, relative to this hook.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum HookStage {
-    /// There is no request, or it does not have this hook.
+    /// The pod has no request, or this hook is not among the request's interceptors.
     #[default]
     Unrequested,
-    /// The hook's turn is still to come or to be resumed.
+    /// The hook's turn has not begun, or this process has not resumed it yet after a restart.
     Before,
     /// The hook has been the active interceptor since this time.
     Active(Timestamp),
@@ -162,14 +168,14 @@ pub(super) enum HookStage {
     Past,
 }
 
-/// How far the Job or call of a slot is.
+/// The progress of a slot's Job or HTTP call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ActionProgress {
-    /// There is neither a Job nor a pod of it, or this process has not been able to send the POST.
+    /// Neither the Job nor a pod of the Job exists. For an HTTP call: this process has not been able to send the POST.
     Absent,
     /// There is no Job, although this process has just tried to create it.
     StillAbsent,
-    /// The Job has no running pod yet, or none between two of them.
+    /// The Job exists, but has no running pod: its first or its next pod has yet to start.
     Starting,
     /// The Job has no running pod, for this reason, which is unlikely to change soon.
     Stuck(String),
@@ -188,7 +194,7 @@ pub(super) enum ActionProgress {
 }
 
 impl ActionProgress {
-    /// Whether the Job exists and is still to start a pod.
+    /// Whether the Job exists, but has no running pod yet.
     pub(super) const fn awaits_pod(&self) -> bool {
         matches!(self, Self::Starting | Self::Stuck(_) | Self::Misplaced)
     }
@@ -198,7 +204,7 @@ impl ActionProgress {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum HookVerdict {
     Wait {
-        /// With a reason, the request is `Blocked`.
+        /// If set, the request gets the condition `Blocked` with this reason.
         reason: Option<Reason>,
         message: String,
         /// When the wait ends at the latest.
@@ -216,9 +222,10 @@ pub(super) enum Effect {
     StopJob,
     /// Allow the cancellation of the request again.
     AllowCancellation,
-    /// Send POST until there is a result. The call is aborted by the first decision that lacks this effect.
+    /// Send POST to the pod until there is a result. The call is aborted as soon as a later decision no longer lists this effect.
     Post,
-    /// Send DELETE until there is a result. The call is aborted in the same way as a POST.
+    /// Send DELETE to the pod, to tell it that its eviction was canceled, until there is a result. Aborted in the same way as
+    /// `Post`.
     Delete,
 }
 
@@ -235,18 +242,19 @@ pub(super) enum AttemptEvent {
 /// The output of a decision. Unless a field says otherwise, its maps and lists identify pods by UID.
 #[derive(Debug, Default)]
 pub(super) struct Decision {
-    /// The pods whose [`HookEvaluation`] is missing. The decision is valid without them, and leaves these pods as they are.
+    /// The pods for which the decision needed a [`HookEvaluation`] that was missing. The decision leaves these pods unchanged,
+    /// and is valid for all others.
     pub(super) unevaluated: Vec<String>,
     /// The names of Jobs to delete before the slots are stored, since the new slots no longer name them.
     pub(super) obsolete_jobs: Vec<String>,
     pub(super) slots: Vec<Slot>,
-    /// The PDB reservations of the pods that have these slots.
+    /// The PDB reservations of the pods in `slots`.
     pub(super) pdb_reservations: Vec<PdbReservation>,
     /// What the PDBs must allow for the pods whose first call or Job is in `effects`.
     pub(super) required_disruptions: Vec<RequiredDisruptions>,
     /// How many pods wait for a slot.
     pub(super) waiting: usize,
-    /// The verdicts, like the fields below, apply only once the slots are stored.
+    /// What to report in each pod's request. The verdicts, effects and events apply only once the slots are stored.
     pub(super) verdicts: BTreeMap<String, HookVerdict>,
     pub(super) effects: Vec<(String, Effect)>,
     pub(super) events: Vec<(String, AttemptEvent, String)>,

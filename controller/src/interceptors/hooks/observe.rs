@@ -1,5 +1,7 @@
-//! Builds the input of a hook's decision from the caches. The hook's *turn* is the time in which the hook is the active
-//! interceptor of a pod's request.
+//! Builds the input of the decision about one EvictionHook (a *hook*) from the caches.
+//!
+//! A *request* is a pod's EvictionRequest. A *slot* is a pod's entry in the hook's status. A *turn* is the time in which the hook
+//! is the active interceptor of a request. A *surge* starts a pod's replacement before the pod is evicted.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -40,15 +42,15 @@ const SURGES: [&str; 2] = [DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR];
 /// What the caches have about the pods of a hook.
 #[derive(Debug)]
 pub(super) struct ObservedHookPods {
-    /// The pods that a [`HookPod`] is made of, and those of the hook's Jobs, by UID.
+    /// The pods from which the [`HookPod`]s are built, including those of the hook's Jobs, by UID.
     pub(super) pods: HashMap<String, Arc<Pod>>,
-    /// Their requests, by the same UID.
+    /// The requests of those pods and of the slots' pods, by the pod's UID.
     pub(super) requests: HashMap<String, Arc<EvictionRequest>>,
-    /// The UIDs of the pods that the hook selects and that have not ended.
+    /// The UIDs of the pods that the hook selects, except those in the phase Succeeded or Failed.
     pub(super) selected: HashSet<String>,
     /// The PDBs that select any pod in `selected`.
     pub(super) budgets: Vec<(Arc<PodDisruptionBudget>, Arc<Selector>)>,
-    /// Which pods of the namespace go last.
+    /// Which pods of the namespace are evicted last, according to the `group.last` of its hooks.
     pub(super) ranking: EvictionRanking,
 }
 
@@ -58,7 +60,7 @@ pub(super) fn owner(pod: &Pod) -> Option<Cow<'_, str>> {
 }
 
 impl ObservedHookPods {
-    /// `turns` has the open turns by the UID of their pods.
+    /// Collects the hook's pods, their requests and their PDBs. `turns` has the hook's unfinished turns, by the pod's UID.
     pub(super) fn of(
         stores: &Stores,
         hook: &EvictionHook,
@@ -135,7 +137,7 @@ impl ObservedHookPods {
         self.budgets.iter().map(|(budget, _)| budget.name_any()).collect()
     }
 
-    /// Whether the slot's eviction seems to be canceled while its pod stays.
+    /// Whether the caches show that the slot's request was canceled, deleted or replaced, although its pod is not terminating.
     pub(super) fn seems_withdrawn(&self, slot: &Slot) -> bool {
         let request = self
             .requests
@@ -147,7 +149,7 @@ impl ObservedHookPods {
             && request.is_none_or(|request| request.metadata.uid.as_ref() != Some(&slot.request_uid))
     }
 
-    /// The members, by name.
+    /// Builds the `HookPod`s for the decision, sorted by name.
     pub(super) fn members(
         &self,
         (stores, replicas): (&Stores, &WorkloadLookup),
@@ -174,8 +176,8 @@ impl ObservedHookPods {
             .pods
             .values()
             .filter(|pod| !pod.is_terminal() && !pod.spec.gates.has_ours && !is_evicted(pod.uid()));
-        // A pod behind Drydock's scheduling gate is normally left out, but it needs a verdict if the hook is active for its
-        // request.
+        // Pods behind Drydock's scheduling gate were left out above. Add those for which the hook is the active interceptor,
+        // since they need a verdict.
         let gated = turns
             .keys()
             .filter_map(|uid| self.pods.get(uid))
@@ -184,8 +186,8 @@ impl ObservedHookPods {
             .chain(gated)
             .map(|pod| observer.member(pod, turns.contains_key(pod.uid())));
         let mut members: Vec<_> = members.collect();
-        // The pod cache may lack a pod that exists, so treat a slot's uncached pod as terminating until its request finishes. A
-        // request reports its pod as gone only after a consistent read or a deletion event.
+        // If the cache lacks a slot's pod, treat the pod as terminating instead of gone until its request finishes, because the
+        // cache may be behind. A request reports its pod as gone only after a consistent read or a deletion event.
         let is_uncached = |slot: &&Slot| {
             let request = self.requests.get(&slot.uid);
             !self.pods.contains_key(&slot.uid) && request.is_some_and(|request| !request.is_finished())
@@ -217,13 +219,14 @@ struct HookPodBuilder<'a> {
     has_turns: bool,
     /// The UIDs of the pods for which a surge has raised an HPA's `minReplicas`.
     raised: HashSet<String>,
-    /// Whether an interceptor would surge a pod. It is the same for the pods of one owner on one node.
+    /// Caches whether an interceptor would surge a pod. The key is the interceptor, and the pod's owner, node and readiness,
+    /// since the answer is the same for pods that share these.
     surges: HashMap<(&'static str, String, Option<String>, bool), bool>,
     now: Timestamp,
 }
 
 impl HookPodBuilder<'_> {
-    /// `has_turn` says whether this process has taken up the hook's turn.
+    /// Builds the `HookPod` for one pod. `has_turn` says whether this process is running the hook's turn for the pod's request.
     fn member(&mut self, pod: &Arc<Pod>, has_turn: bool) -> HookPod {
         let observed = self.observed;
         let node = self.stores.node_of(pod);
@@ -284,9 +287,11 @@ impl HookPodBuilder<'_> {
             })
     }
 
-    /// The PDBs that stand between the pod and its eviction.
+    /// The PDBs that can block the pod's eviction. While the hook has turns, their allowed disruptions are capped by the healthy
+    /// pods in the cache, because a PDB's status lags.
     fn budgets(&self, pod: &Pod) -> Vec<Budget> {
-        // PDBs that cannot be watched are left to the eviction API, which ignores them for pods that have not started.
+        // Return no PDB if PDBs cannot be watched: the eviction API still enforces them later. Return none for a Pending pod
+        // either, since the eviction API ignores PDBs for such a pod.
         if self.stores.unusable_budgets().is_some() || pod.is_pending() {
             return Vec::new();
         }
@@ -312,7 +317,7 @@ impl HookPodBuilder<'_> {
         allowed.collect()
     }
 
-    /// An unfinished request as the hook sees it.
+    /// Builds the `HookRequest` for a request that has not been canceled.
     fn request(&mut self, request: &EvictionRequest, pod: &Arc<Pod>, has_turn: bool) -> HookRequest {
         let unstarted = HookRequest {
             uid: request.uid().unwrap_or_default(),
@@ -370,8 +375,8 @@ impl HookPodBuilder<'_> {
         HookRequest { active, ..seen }
     }
 
-    /// Whether a surge will add a ready pod after this hook, so that the hook need not wait for the PDB. The replacement may need
-    /// the hook's call or Job in order to become ready.
+    /// Whether a surge will add a ready pod after this hook. The hook then must not wait for the PDB, because the replacement may
+    /// need the hook's call or Job in order to become ready. `to_come` are the request's remaining interceptors.
     fn will_surge(&mut self, pod: &Arc<Pod>, to_come: &[&str]) -> bool {
         if Detachment::of(&pod.metadata).is_some_and(|detachment| detachment.lease.is_some()) {
             return true;
@@ -392,8 +397,8 @@ impl HookPodBuilder<'_> {
     }
 }
 
-/// Whether this is a DaemonSet pod that nothing evicts until its node is drained. That is not so if an application's own
-/// interceptor is still to come, which may terminate the pod without a drain.
+/// Whether this is a DaemonSet pod whose request is not part of a drain, so that nothing will evict it yet. False if an
+/// interceptor of the application is still to come, since that may terminate the pod without a drain.
 fn awaits_drain(request: &EvictionRequest, pod: &Pod, to_come: &[&str]) -> bool {
     let is_built_in = |name: &&str| {
         hook_name(name).is_some() || [DAEMON_SET_INTERCEPTOR, IMPERATIVE_EVICTION].contains(name)

@@ -1,5 +1,7 @@
-//! The pending decisions of hooks. A *turn* is the time in which a hook is a request's active interceptor. A
-//! `PendingHookDecision` keeps one turn in memory until the hook's reconciler has given its final verdict.
+//! Passes the verdicts of an EvictionHook's reconciler to the EvictionRequests (*requests*) that wait for them.
+//!
+//! A *turn* is the time in which a hook is a request's active interceptor. A `PendingHookDecision` keeps one turn in memory until
+//! the hook's reconciler has given its final verdict.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -14,7 +16,7 @@ use crate::interceptors::turns::MessageLimiter;
 use crate::runtime::informer::ObjectKey;
 use crate::runtime::sync::lock;
 
-/// Periodic work runs at its full rate while at most this many hooks have turns.
+/// Up to this many hooks with turns, `scaled_interval` does not stretch the intervals of periodic work.
 const HOOKS_AT_FULL_RATE: i32 = 100;
 
 #[derive(Debug)]
@@ -57,7 +59,7 @@ impl PendingHookDecisions {
         interval.saturating_mul(hooks.max(HOOKS_AT_FULL_RATE)) / HOOKS_AT_FULL_RATE
     }
 
-    /// The turns of a hook that still wait. Forgets the others.
+    /// The hook's turns that still wait for a final verdict, by the pod's UID. Also drops the turns that have ended.
     pub(super) fn open_turns(&self, hook: &ObjectKey) -> HashMap<String, Turn> {
         let mut all = lock(&self.0);
         let Some(pending_decisions) = all.get_mut(hook) else {
@@ -74,7 +76,8 @@ impl PendingHookDecisions {
         turns
     }
 
-    /// Reports a verdict about the request with this UID. Returns when to report again, if a message was held back.
+    /// Reports a verdict in a request's status. `pod` and `request` are UIDs. If the rate limit has held the message back,
+    /// returns when to report it again.
     pub(super) fn report(
         &self,
         hook: &ObjectKey,
@@ -84,7 +87,7 @@ impl PendingHookDecisions {
     ) -> Option<Timestamp> {
         let mut all = lock(&self.0);
         let pending_decisions = all.get_mut(hook)?;
-        // The pod may have got another request since the decision.
+        // Drop the verdict if the pod has got a new request since the decision.
         let pending = pending_decisions
             .get_mut(pod)
             .filter(|one| one.turn.request().metadata.uid.as_deref() == Some(request))?;

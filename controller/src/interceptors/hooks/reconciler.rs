@@ -1,7 +1,7 @@
-//! One reconcile of a hook: observe, decide, store the slots, act, report.
+//! Reconciles one EvictionHook (a *hook*): observes its pods, decides, stores the slots, acts, and reports in the pods' requests.
 //!
-//! A *slot* is a pod's entry in the hook's status. A *turn* is the time in which the hook is the active interceptor of one
-//! request.
+//! A *request* is a pod's EvictionRequest. A *slot* is a pod's entry in the hook's status. The slots limit how many of the hook's
+//! pods are out of service at once. A *turn* is the time in which the hook is the active interceptor of a request.
 
 mod effects;
 mod evaluations;
@@ -49,14 +49,16 @@ use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::sync::lock;
 use crate::runtime::work_queue::{Outcome, WorkQueue};
 
-/// A hook with turns or slots is reconciled at this interval for what no handler reports, such as a scale-down.
+/// How often a hook with turns or slots is reconciled, to notice changes for which no event handler queues it, such as a
+/// scale-down.
 const BUSY_POLL: SignedDuration = SignedDuration::from_secs(5);
 /// How often a Job without a running pod is read. Jobs cannot be watched, since the permission is granted per namespace.
 const JOB_POLL: SignedDuration = SignedDuration::from_secs(1);
-/// The shortest interval between writes that change only the numbers of pods.
+/// The shortest interval between status writes that change only `matchedPods` or `waitingPods`.
 const COUNT_INTERVAL: SignedDuration = SignedDuration::from_secs(5);
 const CONFLICT_DELAY: SignedDuration = SignedDuration::from_millis(100);
-/// The delay between two reconciles of a hook, per pod of its namespace. In a large one, that joins more changes into one write.
+/// The minimum delay between two reconciles of a hook, per pod in its namespace. In a large namespace, the longer delay batches
+/// more changes into one write.
 const DELAY_PER_POD: Duration = Duration::from_micros(20);
 
 #[derive(Debug)]
@@ -83,7 +85,7 @@ struct ReconcilePass<'a> {
     memory: &'a mut HookMemory,
     /// When to reconcile again.
     next: Vec<Timestamp>,
-    /// The first call that failed without stopping the reconcile.
+    /// The first API error that did not stop the reconcile.
     failure: Option<Error>,
 }
 
@@ -277,7 +279,7 @@ impl ReconcilePass<'_> {
             lock(&reconciler.pdb_reservations).remove(self.key);
         }
         for name in &decision.obsolete_jobs {
-            // Its TTL removes a Job that cannot be deleted now.
+            // If the deletion fails, go on with the reconcile: the Job's TTL removes the finished Job later.
             if let Err(error) = reconciler.runner.delete_job(namespace(&hook), name).await {
                 self.record_failure(error);
             }
@@ -310,7 +312,8 @@ impl ReconcilePass<'_> {
         Ok(())
     }
 
-    /// A hook whose selectors do not compile fails for every pod.
+    /// Handles a hook whose selectors do not compile. Every turn fails: the eviction proceeds, unless the hook has
+    /// `onFailure: Block` and the request's `ignoreBudgetsAfter` has not passed.
     async fn reject(&mut self, error: &InvalidHook) -> Result<(), Error> {
         let (message, now) = (
             format!("The hook is not valid: {error}."),
@@ -349,7 +352,7 @@ impl ReconcilePass<'_> {
         self.store(self.hook.status.clone().unwrap_or_default()).await
     }
 
-    /// Checks whether the hook can work, when that is due.
+    /// Checks the hook for a misconfiguration, if such a check is due. The result becomes the hook's condition `Accepted`.
     async fn check(&mut self, observed: &ObservedHookPods) {
         let (now, has_pods) = (
             self.reconciler.runner.context.clock.now(),
@@ -373,7 +376,7 @@ impl ReconcilePass<'_> {
             .extend(self.memory.of_generation.check.as_ref().map(|check| check.next));
     }
 
-    /// The compiled expressions; `None` if compiling them panicked.
+    /// The hook's compiled CEL expressions; `None` if compiling them panicked.
     async fn conditions(&mut self) -> Option<Arc<Result<Conditions, InvalidHook>>> {
         if self.memory.of_generation.conditions.is_none() {
             let hook = Arc::clone(&self.hook);
@@ -383,8 +386,9 @@ impl ReconcilePass<'_> {
         self.memory.of_generation.conditions.clone()
     }
 
-    /// Makes a pod a member again if it exists long after its request reported it evicted, as after a restore of the cluster. The
-    /// cache may merely lag, so a consistent read decides.
+    /// Ignores the request of a pod that still exists long after the request reported it as evicted, as after a restore of the
+    /// cluster. The pod then counts for the hook again. The cache may merely lag, so a consistent read confirms that the pod
+    /// exists.
     async fn confirm_returned_pods(&self, observed: &mut ObservedHookPods) -> Result<(), Error> {
         let context = &self.reconciler.runner.context;
         let now = context.clock.now();
@@ -430,7 +434,8 @@ impl ReconcilePass<'_> {
         let owners: HashSet<_> = owners
             .chain(members.iter().map(|one| one.owner.as_str()))
             .collect();
-        // A slot waits for a ready replacement, which may get the labels that the hook selects only once it is ready.
+        // While the hook has slots, also count unready pods that it does not select. A slot waits for a ready replacement, which
+        // may get the selected labels only once it is ready.
         let is_awaited =
             |pod: &Pod| selection.selects(pod.labels()) || (!slots(&hook).is_empty() && !pod.is_ready());
         let replicas = reconciler
@@ -441,7 +446,8 @@ impl ReconcilePass<'_> {
             .values()
             .filter_map(|turn| turn.request().spec.ignore_budgets_after());
         self.next.extend(escalations.filter(|at| *at > now));
-        // For a `wait`, keep an evaluation until its pod changes. Any other action starts only after a fresh read of the pod.
+        // For a `wait` action, keep the result of a pod's CEL expressions until the pod changes. For other actions, drop all
+        // results, so that a call or Job starts only after a fresh read of the pod.
         let version = |uid: &str| observed.pods.get(uid).and_then(|pod| pod.resource_version());
         self.memory.of_generation.evaluations.retain(|uid, (known, _)| {
             hook.spec.wait.is_some() && self.turns.contains_key(uid) && *known == version(uid)
@@ -488,7 +494,7 @@ impl ReconcilePass<'_> {
         decision
     }
 
-    /// The progress of the slots' Jobs and calls, as far as it can be read.
+    /// The progress of each slot's Job or HTTP call, by the pod's UID. A slot has no entry if its progress is unknown.
     async fn progress(&mut self, observed: &ObservedHookPods) -> HashMap<String, ActionProgress> {
         let (hook, mut all, mut nodes) = (Arc::clone(&self.hook), HashMap::new(), None);
         for slot in slots(&hook)
@@ -546,8 +552,8 @@ impl ReconcilePass<'_> {
             return Ok(());
         };
         let stored = hook.status.clone().unwrap_or_default();
-        // Delay a write that changes only counts. A new leader delays it too, because it counts no waiting pods until it has
-        // resumed the turns.
+        // Rate-limit writes that change only the counts of pods. Delay a new leader's first such write too, because that leader
+        // counts no waiting pods until it has resumed the turns.
         let written_at = *self.memory.written_at.get_or_insert(now);
         let due = written_at
             .checked_add(self.reconciler.pending_decisions.scaled_interval(COUNT_INTERVAL))
@@ -567,7 +573,8 @@ impl ReconcilePass<'_> {
         context.report_status_write(&*hook, &written);
         self.memory.newest(cached(written?));
         self.memory.written_at = Some(now);
-        // No earlier write can land after this one.
+        // Forget the unconfirmed slots. This conditional write has succeeded, so no earlier write with an unknown result can
+        // still be applied.
         self.memory.unconfirmed.clear();
         for condition in status
             .conditions

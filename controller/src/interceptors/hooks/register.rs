@@ -1,4 +1,4 @@
-//! The handlers and workers of hooks. A change in a namespace without hooks costs one lookup.
+//! The event handlers and workers that reconcile EvictionHooks (*hooks*). A change in a namespace without hooks costs one lookup.
 
 use std::sync::Arc;
 
@@ -100,7 +100,8 @@ impl Register for Flags {
                 async move { this.intercept(turn).await }
             };
             cancel.run_until_cancelled(turns.run(&context, intercept)).await;
-            // This ends the calls of pods, which the next leader repeats.
+            // This replica no longer leads. Dropping the hooks' state aborts the HTTP calls to pods, which the next leader
+            // repeats.
             lock(&reconciler.memories).clear();
             lock(&reconciler.pdb_reservations).clear();
         });
@@ -122,7 +123,8 @@ fn hook_changed(reconciler: &Reconciler, change: &Change<EvictionHook>) {
     reconciler.queue.add(key);
 }
 
-/// Queues the hooks with Jobs when a node's drain begins or finishes. A Job that has no pod yet must not get one on that node.
+/// Queues the hooks that have Jobs when a node's drain begins or finishes, so that a Job whose pod could still be scheduled to
+/// that node is replaced.
 fn node_changed(reconciler: &Reconciler, change: &Change<Node>) {
     let progress = |node: &Node| (is_drained(node), is_draining(node));
     let [before, after] =
@@ -136,8 +138,8 @@ fn node_changed(reconciler: &Reconciler, change: &Change<Node>) {
     }
 }
 
-/// Queues the hooks among the request's interceptors. The cache drops the interceptors of a finished request, so the old state is
-/// read too.
+/// Queues the hooks among the EvictionRequest's interceptors. Also reads the request's old state, because the cache drops the
+/// interceptors of a finished request.
 fn request_changed(reconciler: &Reconciler, change: &Change<EvictionRequest>) {
     for request in change.states() {
         let order = request
@@ -163,7 +165,7 @@ fn pod_changed(reconciler: &Reconciler, change: &Change<Pod>) {
         if !is_concerned {
             continue;
         }
-        // An idle hook only counts its pods, so it needs a reconcile only if that count can change.
+        // A hook that is not acting on any pod only reports how many pods it selects, so queue it only if that count can change.
         let changes_count = match (&change.old, &change.new) {
             (Some(old), Some(new)) => old.labels() != new.labels() || old.is_terminal() != new.is_terminal(),
             _ => true,

@@ -1,4 +1,7 @@
-//! Advances a hook's action, which is a wait, a Job or an HTTP call, once the action has started.
+//! Advances the action of an EvictionHook (a *hook*) once the action has started. The action is a wait, a Job or an HTTP call.
+//!
+//! A *slot* is a pod's entry in the hook's status, which records the action's phase. Functions that take a slot return the
+//! updated slot, or `None` to free it.
 
 use drydock_client::evictionhook::{Phase, Slot, SlotCause};
 use drydock_client::reason::Reason;
@@ -47,8 +50,8 @@ impl<'a> HookRound<'a> {
         Some(message)
     }
 
-    /// Sets and returns the slot's deadline. The timeout restarts if it expired while Drydock was unavailable, and the call or
-    /// Job may never have started.
+    /// Sets and returns the time at which the slot's action times out. Restarts the timeout if it has expired although the call
+    /// or Job may never have started, as when Drydock was unavailable.
     fn set_deadline(&self, slot: &mut Slot, state: EvictionState<'a>) -> Timestamp {
         let is_untried = self.view.progress.get(&slot.uid) == Some(&ActionProgress::Absent);
         if is_untried && state.needs_hook() && !self.is_future(self.deadline(since(slot))) {
@@ -62,9 +65,9 @@ impl<'a> HookRound<'a> {
 
     /// Advances a slot whose Job is running or about to be created.
     ///
-    /// Once a pod of the Job is running, only the timeout stops it, because it may hold a lock that nothing else releases. But no
-    /// pod of the Job may start on a drained node, or after the evicted pod has left, when another pod may have that pod's name
-    /// and address.
+    /// A Job with a running pod is deleted only at its timeout, because that pod may hold a lock that nothing else releases. A
+    /// Job without a running pod is deleted earlier if it could start on a drained node, or if the eviction no longer waits for
+    /// it: once the evicted pod has left, another pod may have that pod's name and address.
     pub(super) fn follow_job(&mut self, mut slot: Slot, state: EvictionState<'a>) -> Option<Slot> {
         let (deadline, job) = (self.set_deadline(&mut slot, state), slot.job.clone());
         let progress = self.view.progress.get(&slot.uid);
@@ -125,8 +128,10 @@ impl<'a> HookRound<'a> {
         Some(slot)
     }
 
-    /// Waits while the controller may not read the Job. The Job may still be running, or may have succeeded, so no further
-    /// attempt starts. The timeout ends this wait only if no retry would follow the timeout.
+    /// Keeps the slot waiting while the controller lacks the permission to read the Job.
+    ///
+    /// The Job may still be running, or may have succeeded, so no further attempt may start. The timeout therefore fails the
+    /// attempt only if the hook would not retry after that failure.
     fn await_read_permission(
         &mut self,
         mut slot: Slot,
@@ -162,8 +167,8 @@ impl<'a> HookRound<'a> {
         self.stop_job(slot, state)
     }
 
-    /// Deletes the slot's Job, and waits until the Job's pod has terminated or used up its grace period. Only then does the slot
-    /// move on.
+    /// Deletes the slot's Job. The slot stays in the phase Canceling until the Job's pod has terminated or used up its grace
+    /// period.
     pub(super) fn stop_job(&mut self, mut slot: Slot, state: EvictionState<'a>) -> Option<Slot> {
         let message = slot.message.clone();
         let has_timed_out = slot.cause != Some(SlotCause::Error);
@@ -178,7 +183,8 @@ impl<'a> HookRound<'a> {
         match state {
             _ if progress == Some(&ActionProgress::Succeeded) => return self.succeed(slot, state),
             _ if has_ended && has_timed_out => return self.fail(slot, state, SlotCause::TimedOut, &message),
-            // The Job was not at fault, so the next one starts at once.
+            // The Job did not time out, but was deleted for another reason, such as a drained node. Skip the backoff, so that a
+            // new Job can start at once.
             _ if has_ended => {
                 self.enter(&mut slot, Phase::Pending, &message);
                 return self.settle(slot, state);
@@ -228,9 +234,10 @@ impl<'a> HookRound<'a> {
         Some(slot)
     }
 
-    /// Sends DELETE until it has a result or the slot's deadline has passed, and at least once.
+    /// Tells the pod by an HTTP DELETE that its eviction was canceled. Tries at least once, and repeats the DELETE until it has a
+    /// result or the slot's deadline has passed.
     pub(super) fn cancel_call(&mut self, mut slot: Slot, state: EvictionState<'a>) -> Option<Slot> {
-        // The progress belongs to the stored slot. Unless that slot is already Canceling, the progress describes the POST, not
+        // Use the call's progress only if the stored slot is already Canceling. Until then, the progress describes the POST, not
         // the DELETE.
         let mut stored = slots(self.view.hook).iter();
         let was_sent = stored.any(|one| one.uid == slot.uid && one.phase == Phase::Canceling);

@@ -1,9 +1,11 @@
-//! Decides which pods get a slot, and in which order. A pod needs a slot, an entry in the hook's status, before the hook acts on
-//! it. [`HookGroup`] limits how many pods have one.
+//! Decides which pods of an EvictionHook (a *hook*) get a slot, and in which order.
 //!
-//! Two rules prevent deadlocks. A pod that is evicted last never waits for another pod that an earlier interceptor may be
-//! blocking because of the first pod. And two requests that have their interceptors in opposite orders do not wait for each
-//! other.
+//! A *slot* is an entry in the hook's status, which a pod needs before the hook acts on it. [`HookGroup`] limits how many pods
+//! have one. A *request* is a pod's EvictionRequest. A pod is *active* while the hook is the active interceptor of its request.
+//! The hook's `group.last` selects pods that are *evicted last*. A *surge* starts a pod's replacement before the pod is evicted.
+//!
+//! Two rules prevent deadlocks. A pod that is evicted last does not wait for a pod that an earlier interceptor may be blocking on
+//! its account. And two requests that have their interceptors in opposite orders do not wait for each other.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -22,43 +24,44 @@ use crate::interceptors::hooks::model::{HookPod, HookStage, MemberHealth};
 use crate::last_checks::{EvictionBlocked, EvictionBlocker};
 use crate::runtime::conditions::whole_seconds;
 
-/// How long a pod waits for a slot at least, however short its hook's timeout is.
+/// The minimum time limit of a pod's wait for a slot, however short the hook's timeout is.
 const MIN_SLOT_WAIT: SignedDuration = SignedDuration::from_secs(30);
 
 /// A pod that needs a slot, and the time at which the hook was activated for its request.
 type SlotCandidate<'a> = (&'a HookPod, Timestamp);
 
-/// What keeps a pod from its slot.
+/// Why a pod does not get a slot now.
 enum SlotBlocker<'a> {
     /// This other pod must be evicted first.
     Order(&'a HookPod),
     /// A pod that must be evicted first has no request yet. Wait for its request until this time.
     AwaitingRequests(Timestamp),
-    /// The group has no free slot. Has the cause, as part of a sentence, and the time at which the pod stops waiting.
+    /// The group has no free slot. The fields are the cause, as part of a sentence, and the time at which the pod stops waiting.
     Slot(String, Option<Timestamp>),
     /// A pre-eviction check has stopped the action, for example because an earlier `wait` hook is waiting for the pod again.
     LastCheck(EvictionBlocked),
     Budget(Reason, String),
 }
 
-/// What changes while the slots are handed out.
+/// The state that each decision about a queued pod updates for the next pod.
 struct SlotAdmission<'a> {
     group: HookGroup,
     pdb_reservations: PdbReservations,
     /// The selected pods, with or without a request, for which the hook has not been activated yet.
     not_yet_active: Vec<&'a HookPod>,
-    /// The pods that have got no slot in this round, and whether that is due to their PDB.
+    /// The pods that got no slot in this round so far, each with whether its PDB is the reason.
     passed_over: Vec<(&'a HookPod, bool)>,
-    /// Whether the pod of a slot is still leaving, or its replacement is starting.
+    /// Whether a pod that has a slot still exists, or a replacement for such a pod is starting.
     is_replacing: bool,
 }
 
 impl<'a> HookRound<'a> {
-    /// Frees the slots of replaced pods, and decides about the active pods that have no slot.
+    /// Frees the slots of pods whose replacement is ready, and decides about the active pods that have no slot.
     pub(super) fn admit(&mut self) {
         let (mut queue, not_yet_active) = self.without_slot();
         let (awaiting, awaited) = self.find_deadlocks(&queue);
-        // Names of a StatefulSet's pods differ only in their ordinal, and the highest goes first.
+        // Break ties as a StatefulSet does, highest ordinal first. Its pods' names differ only in the ordinal, so compare the
+        // names by length, and then as text.
         queue.sort_by_key(|&(one, since)| {
             let ordinal = Reverse((one.name.len(), &one.name));
             (
@@ -96,8 +99,8 @@ impl<'a> HookRound<'a> {
         }
     }
 
-    /// Returns the pods that need a slot now, and those that may need one later. Also decides about the active pods that need no
-    /// slot.
+    /// Returns the pods that need a slot now, and those that may need one later. Also gives a verdict to each active pod that
+    /// needs no slot.
     fn without_slot(&mut self) -> (Vec<SlotCandidate<'a>>, Vec<&'a HookPod>) {
         let with_slots: HashSet<_> = self.decision.slots.iter().map(|slot| slot.uid.clone()).collect();
         let (mut queue, mut absent) = (Vec::new(), Vec::new());
@@ -154,8 +157,10 @@ impl<'a> HookRound<'a> {
         }
     }
 
-    /// Finds deadlocks between two requests. A queued pod has passed the interceptor at which a pod with a slot is stuck, so each
-    /// pod would wait for the other. Returns the UIDs of those queued pods, and of those stuck pods.
+    /// Finds deadlocks between two requests. Returns the UIDs of the queued pods, and of the pods with a slot, that are in one.
+    ///
+    /// In a deadlock, a pod with a slot is stuck at a later interceptor, which a queued pod has already passed. That interceptor
+    /// may be waiting for the queued pod, while the queued pod waits for the slot.
     ///
     /// Two requests can have their interceptors in different orders if, between the two, a hook's action was changed or Drydock
     /// was upgraded.
@@ -168,8 +173,8 @@ impl<'a> HookRound<'a> {
         });
         let deadlocks = stuck.filter_map(|with_slot| {
             let active = &with_slot.request.active;
-            // If the other interceptor is a hook, it sees the same deadlock. Only one of the two hooks may yield, so the UIDs
-            // break the tie.
+            // If the other interceptor is also a hook, it sees the same deadlock, and only one of the two hooks may exceed its
+            // limit. Let the pods' UIDs decide which one.
             let yields = |to: &HookPod| hook_name(active).is_none() || to.uid < with_slot.uid;
             let (queued, _) = queue
                 .iter()
@@ -179,7 +184,8 @@ impl<'a> HookRound<'a> {
         deadlocks.unzip()
     }
 
-    /// Counts the group without the slots of the `excused` pods, and frees those of replaced pods.
+    /// Counts the group's unavailable pods, ignoring the slots of the `excused` pods. Also frees the slots of pods whose
+    /// replacement is ready.
     fn count_group(&mut self, excused: &HashSet<&str>) -> HookGroup {
         let members: Vec<_> = self.view.members.iter().map(HookPod::of_group).collect();
         let slots = self.decision.slots.iter();
@@ -201,7 +207,8 @@ impl<'a> HookRound<'a> {
         group
     }
 
-    /// Whether the pod no longer waits for other members: PDBs are ignored, or its node is about to go away.
+    /// Whether the pod no longer waits for other pods of the group: its request's `ignoreBudgetsAfter` has passed, or half of the
+    /// time until the pod is killed, as by a node's shutdown.
     fn skips_queue(&self, member: &HookPod) -> bool {
         let request = &member.request;
         request.is_escalated || request.halfway_to_kill.is_some_and(|at| !self.is_future(at))
@@ -228,9 +235,10 @@ impl<'a> HookRound<'a> {
         }
     }
 
-    /// When a pod that has waited from `since` on stops waiting for a slot. The wait is unlimited if the hook declares a `group`,
-    /// or blocks on failure. Otherwise it ends once no slot has progressed for the hook's timeout, or when the action needs all
-    /// the time that is left until the request's deadline.
+    /// When a pod that has been active from `since` on stops waiting for a free slot, and may get one beyond the group's limit.
+    ///
+    /// `None` if the hook declares a `group` or has `onFailure: Block`. Otherwise the wait ends once no slot has progressed for
+    /// the hook's timeout, or when the action needs all the time that is left until the request's deadline.
     fn slot_wait_deadline(
         &self,
         admission: &SlotAdmission<'a>,
@@ -242,7 +250,7 @@ impl<'a> HookRound<'a> {
         }
         let slots = &self.decision.slots;
         let last_move = slots.iter().map(attempt::since).max();
-        // A running action does not count as a stall, since it has its own timeout.
+        // While any slot's action is running, the slots do not count as stalled, since that action has its own timeout.
         let stalled = (!slots.iter().any(attempt::is_acting)).then(|| {
             let end = after(
                 last_move.map_or(since, |at| at.max(since)),
@@ -290,8 +298,8 @@ impl<'a> HookRound<'a> {
         Some(SlotBlocker::Budget(reason, message))
     }
 
-    /// What a pod that is to be evicted last must wait for. An unready pod does not wait, since it provides no service in the
-    /// meantime.
+    /// What a pod that is evicted last must wait for, if anything. An unready pod does not wait, since keeping it longer would
+    /// provide no service.
     fn order(
         &self,
         admission: &SlotAdmission<'a>,
@@ -332,15 +340,15 @@ impl<'a> HookRound<'a> {
     }
 
     fn block(&mut self, admission: &mut SlotAdmission<'a>, member: &'a HookPod, blocker: SlotBlocker<'a>) {
-        // Later pods do not wait for a pod that is itself waiting for an earlier pod. They decide for themselves whether to wait
-        // for that earlier pod.
+        // Leave out of `passed_over` a pod that only waits for its place in the order. Later pods decide for themselves whether
+        // to wait for the pod that is ahead of it.
         if !matches!(blocker, SlotBlocker::Order(_)) {
             admission
                 .passed_over
                 .push((member, matches!(blocker, SlotBlocker::Budget(..))));
         }
-        // A pod that waits for a rolling update keeps its share of the group and of the PDB, since all other pods would be
-        // stopped too.
+        // If the pod only waits for a rolling update, count it against the group and the PDB as if it had a slot. The update
+        // would stop any other pod too, so no later pod should take its place.
         if matches!(&blocker, SlotBlocker::LastCheck(stay) if stay.cause == EvictionBlocker::RollingUpdate) {
             admission.group.take(&member.of_group(), "goes next");
             admission.pdb_reservations.add(pdb_reservations_of(member));
@@ -378,8 +386,8 @@ impl<'a> HookRound<'a> {
 
     fn grant(&mut self, admission: &mut SlotAdmission<'a>, member: &'a HookPod) {
         let need = self.required_disruptions(member, &admission.pdb_reservations);
-        // Count the slot even if the hook's expressions are not yet evaluated for this pod, so that no later pod is evaluated
-        // needlessly.
+        // Count the slot even if the hook's CEL expressions are not yet evaluated for this pod. Otherwise later pods would be
+        // evaluated too, although no slot is left for them.
         admission.group.take(&member.of_group(), "has a slot");
         admission.pdb_reservations.add(pdb_reservations_of(member));
         let slot = self.new_slot(&admission.group, member);
@@ -423,9 +431,10 @@ impl<'a> HookRound<'a> {
         slot
     }
 
-    /// How many ready pods the member's ReplicaSet has, not counting pods that a surge has already replaced. Once the member's
-    /// own surge has succeeded, all surged pods count as replaced: their surges may have succeeded too, although their requests
-    /// do not show it yet.
+    /// How many ready pods the ReplicaSet of `member` has, not counting pods that a surge has already replaced.
+    ///
+    /// Once the surge of `member` has succeeded, every pod with a surge counts as replaced: its surge may have succeeded too,
+    /// although its request does not show that yet.
     fn ready_replicas(&self, member: &HookPod) -> usize {
         let is_redundant = |one: &HookPod| one.is_replaced || (member.is_replaced && one.is_surged);
         let family = self.view.members.iter().filter(|one| one.owner == member.owner);

@@ -1,4 +1,7 @@
-//! Advances a pod that has a slot in the hook's status: its action starts, ends, fails, is retried or is canceled.
+//! Advances a pod that has a slot: the action of its EvictionHook (the *hook*) starts, ends, fails, is retried or is canceled.
+//!
+//! A *slot* is a pod's entry in the hook's status. The *action* is a wait, an HTTP call to the pod, or a Job. A *request* is a
+//! pod's EvictionRequest. A pod is *active* while the hook is the active interceptor of its request.
 
 use std::time::Duration;
 
@@ -20,10 +23,10 @@ use crate::runtime::conditions::whole_seconds;
 
 const FIRST_RETRY: Duration = Duration::from_secs(5);
 const LONGEST_RETRY: Duration = Duration::from_mins(5);
-/// How long DELETE is repeated after a cancellation.
+/// How long the HTTP DELETE that tells a pod of its canceled eviction is retried.
 const CANCEL_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
-/// How long a slot waits for a replacement if the owner's desired replicas are unknown. After that, the owner is assumed to have
-/// scaled down.
+/// How long a slot waits for its pod's replacement if the desired replicas of the pod's owner are unknown. After that, the owner
+/// is assumed to have scaled down.
 const REPLACEMENT_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 
 /// The state of the eviction for which a slot was taken.
@@ -47,13 +50,13 @@ impl EvictionState<'_> {
     }
 }
 
-/// Whether a Job or a call may still be at work.
+/// Whether the slot's Job or HTTP call may still be running.
 pub(super) fn is_acting(slot: &Slot) -> bool {
     matches!(slot.phase, Phase::Running | Phase::Canceling)
 }
 
-/// Whether the slot's Job forbids canceling the request. A Job that cannot be read loses its deadline at the timeout, and no
-/// longer forbids a cancellation from then on.
+/// Whether the slot has a running Job, during which the request must not be canceled. A Job that the controller may not read
+/// counts only until its timeout, when the slot's deadline is cleared.
 pub(super) fn runs_job(slot: &Slot) -> bool {
     slot.phase == Phase::Running && !slot.job.is_empty() && slot.deadline.is_some()
 }
@@ -68,7 +71,7 @@ pub(super) fn since(slot: &Slot) -> Timestamp {
 }
 
 impl<'a> HookRound<'a> {
-    /// The slot after this round; `None` if it is freed.
+    /// Advances one stored slot. Returns the updated slot, or `None` if the slot is freed.
     pub(super) fn advance(&mut self, slot: Slot) -> Option<Slot> {
         let state = self.eviction_state(&slot);
         if !state.needs_hook() {
@@ -96,8 +99,8 @@ impl<'a> HookRound<'a> {
         }
     }
 
-    /// Gives a verdict if the hook is active for the slot's pod, but the pod is terminating or has a newer request than the slot.
-    /// If this round frees the slot, `admit` decides about the pod again.
+    /// Gives a verdict to an active pod to which the slot no longer applies: the pod is terminating, or has a newer request than
+    /// the one for which the slot was taken. If this round frees the slot, `admit` replaces that verdict.
     fn answer_other_turn(&mut self, slot: &Slot) {
         let has_turn = |member: &&HookPod| matches!(member.request.stage, HookStage::Active(_));
         let Some(member) = self.member(slot).filter(has_turn) else {
@@ -116,7 +119,7 @@ impl<'a> HookRound<'a> {
         }
     }
 
-    /// Advances a slot for which no Job and no call is at work.
+    /// Advances a slot that has no running Job or HTTP call.
     pub(super) fn settle(&mut self, mut slot: Slot, state: EvictionState<'a>) -> Option<Slot> {
         match state {
             EvictionState::Active(member) if has_passed(&slot) => self.complete(member, slot.message.clone()),
@@ -151,8 +154,8 @@ impl<'a> HookRound<'a> {
         Some(slot)
     }
 
-    /// Moves the slot to Replacing. `slot.since` stays unchanged, because that time distinguishes the replacement from pods that
-    /// were unready before.
+    /// Moves the slot to the phase Replacing. `slot.since` stays unchanged, because that time distinguishes the replacement from
+    /// pods that were already unready.
     fn await_replacement(&self, slot: &mut Slot) {
         slot.phase = Phase::Replacing;
         "Waiting for the pod's replacement to be ready.".clone_into(&mut slot.message);
@@ -206,13 +209,14 @@ impl<'a> HookRound<'a> {
         self.start(slot.clone(), member).unwrap_or(slot)
     }
 
-    /// Starts the next attempt. `None` while the pod's evaluation is missing.
+    /// Starts the next attempt. Returns `None` if the hook's CEL expressions have yet to be evaluated for the pod.
     pub(super) fn start(&mut self, mut slot: Slot, member: &'a HookPod) -> Option<Slot> {
         let hook = self.view.hook;
         if let Some(message) = hooks::without_action(&hook.spec, member.health == MemberHealth::Pending) {
             return Some(self.release(slot, member, &message));
         }
-        // An attempt that failed halfway may itself have made `when` false, and still has to be finished.
+        // Do not evaluate `spec.when` again after an earlier call or Job. An attempt that failed halfway may itself have made
+        // `when` false, and its work still has to be finished.
         let has_acted = !slot.job.is_empty() || slot.http.is_some();
         let evaluation = if has_acted && hooks::calls_or_runs_job(&hook.spec) {
             HookEvaluation::Applies
@@ -224,7 +228,7 @@ impl<'a> HookRound<'a> {
             return Some(self.release(slot, member, NOT_APPLICABLE));
         }
         let attempt = slot.attempt.unwrap_or_default().saturating_add(1);
-        // Keep the previous attempt's Job for its log, and delete the Job before that.
+        // Keep the previous attempt's Job, so that its log can be read, but delete the Job of the attempt before that one.
         if !slot.job.is_empty() && attempt > 2 {
             self.decision
                 .obsolete_jobs
@@ -313,7 +317,7 @@ impl<'a> HookRound<'a> {
         Some(slot)
     }
 
-    /// The final message, if the eviction proceeds despite this failure.
+    /// The message with which the hook completes, if the eviction proceeds despite this failure. `None` if the hook must retry.
     pub(super) fn continues_after_failure(&self, member: &HookPod, failure: &str) -> Option<String> {
         hooks::message_if_continuing(&self.view.hook.spec, member.request.is_escalated, failure)
     }
@@ -325,14 +329,14 @@ impl<'a> HookRound<'a> {
         slot
     }
 
-    /// Moves the slot to Evicting, and clears its Job's name. A failed Job is therefore not deleted with the slot, and keeps its
-    /// log.
+    /// Moves the slot to the phase Evicting, and clears `slot.job`. A failed Job is therefore not deleted with the slot, and its
+    /// log can still be read.
     fn give_up(&self, slot: &mut Slot, message: &str) {
         self.enter(slot, Phase::Evicting, message);
         slot.job.clear();
     }
 
-    /// Deletes the successful Job of a slot that is freed.
+    /// Schedules the deletion of the slot's Job, if that Job has succeeded. Call this when the slot is freed.
     pub(super) fn discard_job(&mut self, slot: &Slot) {
         if !slot.job.is_empty() && has_passed(slot) {
             self.decision.obsolete_jobs.push(slot.job.clone());
@@ -352,7 +356,7 @@ impl<'a> HookRound<'a> {
             .push((pod_uid.to_owned(), event, message.to_owned()));
     }
 
-    /// The result of the hook's expressions for the pod. If it is missing, returns `None` and asks the reconciler to evaluate
+    /// The result of the hook's CEL expressions for the pod. If it is missing, returns `None` and asks the reconciler to evaluate
     /// them.
     pub(super) fn evaluation(&mut self, member: &HookPod) -> Option<HookEvaluation> {
         let spec = &self.view.hook.spec;
@@ -370,7 +374,8 @@ impl<'a> HookRound<'a> {
         hooks::timeout(&self.view.hook.spec)
     }
 
-    /// Stored times are rounded down, so a second is added: no attempt gets less than its timeout.
+    /// When an attempt that began at `since` times out. Stored times are rounded down, so one second is added to give the attempt
+    /// its full timeout.
     pub(super) fn deadline(&self, since: Timestamp) -> Timestamp {
         after(since, self.timeout() + SignedDuration::from_secs(1))
     }

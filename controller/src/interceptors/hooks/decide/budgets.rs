@@ -1,8 +1,8 @@
-//! A hook's action starts only if the pod's PDB would allow the eviction. Otherwise the action could take the pod out of service,
-//! and the PDB would then keep the pod from being evicted.
+//! Delays the action of an EvictionHook (a *hook*) until the pod's PDB would allow the eviction. Otherwise the action could take
+//! the pod out of service, and the PDB would then keep the pod from being evicted.
 //!
-//! A PDB counts a pod as healthy until the action makes the pod unready. Meanwhile the pod has a reservation (`PdbReservation`) of one
-//! disruption, which all hooks of the namespace respect.
+//! A PDB counts a pod as healthy until the action makes the pod unready. Meanwhile the pod has a reservation (`PdbReservation`)
+//! of one disruption, which all hooks of the namespace respect. A *slot* is a pod's entry in the hook's status.
 
 use std::collections::{HashMap, HashSet};
 
@@ -41,8 +41,8 @@ impl PdbReservations {
     }
 }
 
-/// The PDB reservations of a pod that has a slot. A pod that will be surged needs none, since its replacement adds an allowed
-/// disruption.
+/// The PDB reservations that a pod holds while it has a slot. An unready pod needs none. Nor does a pod that will be surged
+/// (replaced before its eviction), since its ready replacement adds an allowed disruption.
 pub(super) fn pdb_reservations_of(member: &HookPod) -> Vec<PdbReservation> {
     if member.health != MemberHealth::Ready || member.request.will_surge {
         return Vec::new();
@@ -67,7 +67,8 @@ impl HookRound<'_> {
         self.view.hook.spec.action_name().is_some() && !request.will_surge && !goes_regardless
     }
 
-    /// How many disruptions the PDB must allow for the pod's call or Job to start, given the reservations in `reservations`.
+    /// How many disruptions the PDB must allow for the pod's HTTP call or Job to start: one for this pod, plus the `reservations`
+    /// of other pods. `None` if the start does not depend on a PDB.
     pub(super) fn required_disruptions(
         &self,
         member: &HookPod,
@@ -82,8 +83,10 @@ impl HookRound<'_> {
         })
     }
 
-    /// Why the action must not start yet. This also applies to a `wait`: if the PDB blocked the eviction after the wait, the pod
-    /// could take on new work.
+    /// Why the pod's PDB, or a drain that has not begun, keeps the action from starting.
+    ///
+    /// A `wait` action is delayed by the PDB too: if the PDB blocked the eviction after the wait had ended, the pod could take on
+    /// new work.
     pub(super) fn pdb_blocker(
         &self,
         member: &HookPod,

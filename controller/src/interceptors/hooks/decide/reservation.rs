@@ -1,11 +1,13 @@
-//! If the PDB also selects ready pods that the hook does not, a pod's slot is *reserved*: it is stored a few seconds before its
-//! call or Job starts.
+//! Delays the HTTP call or Job of an EvictionHook by a few seconds, if the pod's PDB also selects ready pods that the hook does
+//! not. Meanwhile the pod's *slot*, its entry in the hook's status, is already stored, and is called *reserved*.
 //!
-//! Evictions of those other pods respect a slot only once it is stored. An eviction that was admitted earlier may not show in the
-//! PDB yet: after a conflict, kube-apiserver retries its update of the PDB every half second, without calling the webhook again.
+//! Drydock's eviction webhook holds back the evictions of those other pods only once the slot is stored. An eviction that it
+//! allowed earlier may not show in the PDB yet: after a conflict, kube-apiserver retries its update of the PDB every half second,
+//! without calling the webhook again. The delay lets such an eviction show.
 //! See `EvictionsRetry` in <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>
 //!
-//! A reserved slot grants nothing. Its pod is admitted anew in each round, ahead of the others, and loses the slot at any obstacle.
+//! A reserved slot does not entitle its pod to start. Each decision checks the pod again, ahead of the pods without a slot, and
+//! frees the slot if anything blocks the pod.
 
 use drydock_client::evictionhook::{Phase, Slot};
 use jiff::SignedDuration;
@@ -18,7 +20,8 @@ const MESSAGE: &str =
     "The hook starts in a few seconds, if the PodDisruptionBudget then still allows a disruption.";
 
 impl<'a> HookRound<'a> {
-    /// As [`Self::start`], for the first attempt of a pod that needs a disruption of its PDB.
+    /// As [`Self::start`], for the first attempt of a pod that needs a disruption of its PDB. If that PDB is shared with pods
+    /// outside the hook, reserves the slot first, and starts `DELAY` after the slot was stored.
     pub(super) fn reserve_or_start(&mut self, mut slot: Slot, member: &'a HookPod) -> Option<Slot> {
         let (slot, stored_at) = match self.reserved.remove(&member.uid) {
             Some(reserved) => (reserved, self.view.reserved_at.get(&member.request.uid)),

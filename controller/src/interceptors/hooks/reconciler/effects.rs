@@ -1,4 +1,5 @@
-//! What a reconcile does once the slots are stored: Events, Jobs and calls.
+//! What the reconcile of an EvictionHook does once the hook's status is stored: it publishes Events, creates and deletes Jobs,
+//! and calls pods over HTTP.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ impl ReconcilePass<'_> {
             if let Some(result) = result {
                 context.metrics.of::<HookMetrics>().count_attempt(result);
             }
-            // The Events go to the hook, since the pod is about to be deleted.
+            // Publish the Event on the hook, not on the pod, since the pod is about to be deleted.
             let stored_slot = slots(&self.hook).iter().find(|slot| slot.uid == *uid);
             let known = observed.pods.get(uid);
             let pod = known
@@ -49,8 +50,8 @@ impl ReconcilePass<'_> {
                     .and_then(|pod| pod.spec.node_name.as_deref())
                     .or(stored_slot.map(|slot| slot.node.as_str()));
                 let text = format!("Hook {}: {message}", name(&self.hook));
-                // Each attempt's Job has a new name. Remove the name from the key, so that an otherwise identical line is not
-                // logged again.
+                // The action log deduplicates by this key. Each attempt's Job has a new name, so remove that name from the key,
+                // or an otherwise identical line would be logged for every attempt.
                 let decided = decision.slots.iter().find(|slot| slot.uid == *uid);
                 let key = text.replace(decided.map_or("", |slot| slot.job.as_str()), "");
                 context.log_step_on(
@@ -96,7 +97,8 @@ impl ReconcilePass<'_> {
         }
     }
 
-    /// Lets the next decision see that the Job cannot be created.
+    /// If the Job could not be created, records `failure` for the next decision, and queues the hook for that decision and for a
+    /// new check of its configuration.
     fn job_rejected(&mut self, slot: &Slot, failure: Option<String>) {
         let Some(failure) = failure else { return };
         let attempt = RunningAttempt::of(slot);

@@ -1,5 +1,7 @@
-//! The API reads that a hook's decision needs: the pods for the hook's expressions and, before an action starts, the pre-eviction
-//! checks and the PDB.
+//! The API reads that the decision about an EvictionHook (a *hook*) needs: complete pods for the hook's CEL expressions and,
+//! before an action starts, the pre-eviction checks and the pod's current PDB.
+//!
+//! A *slot* is a pod's entry in the hook's status. It is *reserved* if it is stored a few seconds before the action starts.
 
 use std::collections::{HashMap, HashSet};
 
@@ -19,17 +21,17 @@ use crate::interceptors::hooks::observe::ObservedHookPods;
 use crate::last_checks::Evictor;
 use crate::runtime::api::{Error, call};
 
-/// How many pods one reconcile evaluates, so that a large hook does not keep a worker from the others.
+/// How many pods one reconcile evaluates at most, so that a hook with many pods does not occupy a worker that other hooks need.
 const MAX_EVALUATIONS: usize = 16;
 
-/// The UIDs of the requests that have a reserved slot.
+/// The UIDs of the EvictionRequests whose pods have a reserved slot.
 fn reserved_requests(slots: &[Slot]) -> HashSet<String> {
     let reserved = slots.iter().filter(|slot| is_reserved(slot));
     reserved.map(|slot| slot.request_uid.clone()).collect()
 }
 
 impl ReconcilePass<'_> {
-    /// Evaluates the hook's expressions for the first pods with these UIDs, and remembers the results.
+    /// Evaluates the hook's expressions for up to `MAX_EVALUATIONS` of the pods with these UIDs, and remembers the results.
     pub(super) async fn evaluate(&mut self, observed: &ObservedHookPods, uids: &[String]) {
         let runner = &self.reconciler.runner;
         let pods: Vec<_> = uids
@@ -78,7 +80,7 @@ impl ReconcilePass<'_> {
     }
 
     /// Runs the pre-eviction checks and rereads the PDB for each pod in `uids` that is not yet in `checked`. Returns whether the
-    /// decision must be repeated: a check keeps a pod, or a PDB allows fewer disruptions than the cache says.
+    /// decision must be repeated: a check blocks a pod, or a PDB allows fewer disruptions than the cache says.
     pub(super) async fn recheck(
         &self,
         observed: &ObservedHookPods,
@@ -136,7 +138,8 @@ impl ReconcilePass<'_> {
         let stored = reserved_requests(slots(&self.hook));
         self.memory.reserved_at.retain(|uid, _| stored.contains(uid));
         if let Err(error) = self.store(status).await {
-            // Only a conflict proves that the write failed. After any other error, the slots may have been stored.
+            // Unless the error is a conflict, the slots may have been stored after all. Mark the new ones as unconfirmed, so that
+            // no action starts for them without the second check of the PDB.
             if !error.is_conflict() {
                 let pods = decision
                     .required_disruptions
@@ -165,8 +168,8 @@ impl ReconcilePass<'_> {
         Ok(())
     }
 
-    /// The UIDs of the pods whose PDB now allows fewer disruptions than they need. If a read fails, the check before the write
-    /// stands.
+    /// The UIDs of the pods whose PDB now allows fewer disruptions than they need. If a PDB cannot be read, its pods are not
+    /// listed: they have passed the same check before the slots were stored.
     async fn pods_lacking_disruptions(
         &self,
         needs: &[RequiredDisruptions],
