@@ -1,4 +1,4 @@
-//! Failed attempts at a surge, and the pauses after them.
+//! Failed attempts at a *surge* (starting a pod's replacement before the pod is evicted), and the backoff after them.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -15,11 +15,11 @@ pub(super) enum SurgeFailure {
     TimedOut(String),
 }
 
-/// A failed attempt at a surge. A restart forgets it, which costs one more attempt.
+/// A failed attempt at a surge. It is kept only in memory, so after a restart the next attempt is made without a backoff.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FailedSurgeAttempt {
     pub(super) failure: SurgeFailure,
-    /// When the first of a series of denials came.
+    /// When this failure occurred or, in a series of denied writes, when the first one did.
     pub(super) since: Timestamp,
     pub(super) retry_at: Timestamp,
 }

@@ -1,6 +1,8 @@
-//! What happens to a pod's *turn*, the time in which the interceptor is active for its request, when the surge cannot continue.
-//! The turn stays open while a PDB would reject the eviction anyway, and a denied write or a timeout is followed by another
-//! attempt. [`BlockingPdb`] decides whether a PDB would reject the eviction.
+//! Decides what happens when a *surge* (starting a pod's replacement before the pod is evicted) cannot continue.
+//!
+//! A pod's *turn* is the time in which the interceptor is active for the pod's EvictionRequest. The turn stays open while a PDB
+//! would reject the eviction anyway, so that a denied write or a timeout can be followed by another attempt. [`BlockingPdb`]
+//! decides whether a PDB would reject the eviction.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -21,8 +23,8 @@ use super::surge_result::SurgeResult;
 use crate::cache::pod::Pod;
 
 impl WorkloadPod {
-    /// The verdict that keeps the turn open, if a PDB rejects the eviction. `why` says why there is no surge, as part of a
-    /// sentence.
+    /// The `Wait` verdict that keeps the turn open; `None` if no PDB rejects the pod's eviction. `why` says why there is no
+    /// surge, as part of a sentence.
     pub(super) fn keep_turn(&self, why: impl Display) -> Option<WorkloadVerdict> {
         self.wait_for_pdb(&format!("No surge is possible yet: {why}."))
     }
@@ -32,7 +34,7 @@ impl WorkloadPod {
         Some(WorkloadVerdict::Wait(Some(pdb.reason), pdb.message(sentence)))
     }
 
-    /// Whether another attempt is allowed, because no backoff after a failure is running.
+    /// Whether the surge may be attempted now: no attempt has failed, or the backoff after the last failure is over.
     pub(super) fn may_try(&self, now: Timestamp) -> bool {
         self.failed_attempt
             .as_ref()
@@ -68,8 +70,11 @@ impl WorkloadPod {
         }
     }
 
-    /// Whether to forget the pod's denied write after a plan whose writes all succeeded: another pod's surge has begun, or this
-    /// pod's retry was due and the plan did not make it. Otherwise a denial that was lifted long ago would abort the surge.
+    /// Whether to forget that the write which begins this pod's surge was denied. Call this after a plan whose writes all
+    /// succeeded.
+    ///
+    /// True if another pod's surge has begun, or if this pod's retry was due and the plan did not include it. Otherwise a denial
+    /// that was lifted long ago would abort the surge.
     pub(super) fn is_denial_outdated(&self, planned_at: Timestamp, has_surged: bool) -> bool {
         self.denial().is_some() && (has_surged || self.may_try(planned_at))
     }
@@ -80,7 +85,8 @@ impl WorkloadPod {
         let (cause, since) = self.denial()?;
         Some(self.keep_turn(cause).unwrap_or_else(|| {
             if self.pdb_blocked_at > since {
-                // The pod was waiting only for its PDB, which now allows the eviction or is ignored.
+                // End the turn at once: the pod was waiting only because of its PDB, which now allows the eviction or is
+                // bypassed.
                 return WorkloadVerdict::failed(cause);
             }
             let awaited = WaitDescription(
@@ -92,7 +98,8 @@ impl WorkloadPod {
     }
 }
 
-/// The PDB that rejects the eviction of the pod now.
+/// The PDB that would reject the pod's eviction now, if any. `is_handed_over` says whether an EvictionHook has made the pod
+/// unready.
 pub(super) fn blocking_pdb(
     cluster: &WorkloadCaches,
     pod: &Pod,
@@ -111,8 +118,8 @@ pub(super) fn blocking_pdb(
     BlockingPdb::of(health, &budgets, peers)
 }
 
-/// Sets [`WorkloadPod::blocking_pdb`] for the pods whose turn it is. `adds_pod` says whether the built-in interceptor of the
-/// given name could add an extra pod.
+/// Sets [`WorkloadPod::blocking_pdb`] for the pods for which `interceptor` is active. `adds_pod` says whether the built-in
+/// interceptor of the given name could add an extra pod.
 pub(super) fn add_blocking_pdbs(
     cluster: &WorkloadCaches,
     interceptor: &str,
@@ -133,7 +140,8 @@ pub(super) fn add_blocking_pdbs(
     };
     let (stores, now) = (&cluster.context.stores, cluster.context.clock.now());
     let gains_by_going_on = |request: &EvictionRequest, pod: &Pod| {
-        // A later interceptor may make the PDB allow the eviction. A hook cannot, since hooks wait for the PDB themselves.
+        // Ending the turn helps if a later interceptor may make the PDB allow the eviction. An EvictionHook cannot do that, since
+        // hooks wait for the PDB themselves.
         let may_open = |name: &str| {
             (is_application_interceptor(name) && hook_name(name).is_none()) || adds_pod(name, pod)
         };

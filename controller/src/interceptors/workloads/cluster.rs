@@ -1,4 +1,7 @@
-//! What the workload interceptors know of the cluster.
+//! The caches and settings that the interceptors for Deployments, StatefulSets, ReplicaSets and HPAs share.
+//!
+//! A *surge* starts a pod's replacement before the pod is evicted. It *detaches* the pod from its ReplicaSet, which then creates
+//! the replacement.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -23,7 +26,7 @@ use crate::runtime::informer::Store;
 /// The longest chain of controllers above a pod: a ReplicaSet, a Deployment, a custom resource.
 const MAX_OWNERS: usize = 3;
 
-/// The cache of one kind of object. The kind is not watched with `--surge=off`.
+/// The cache of one kind of object. It stays empty if the kind is not watched, as with `--surge=off`.
 #[derive(Debug, Default)]
 pub(super) struct WatchedKind<F> {
     store: Option<Store<Slim<F>>>,
@@ -62,8 +65,8 @@ impl<F: WorkloadFacts> WatchedKind<F> {
         self.get(&Key::of_controller(pod)?)
     }
 
-    /// Why the kind has never been listed, as part of a sentence. Once it has been listed this is `None`, because a later outage
-    /// of the watch is no reason to evict without a replacement.
+    /// Why the watch of this kind has never completed its first list, as part of a sentence. After a first list this is `None`,
+    /// because a later outage of the watch is no reason to evict pods without a replacement.
     pub(super) fn unavailable(&self) -> Option<String> {
         let cause = self
             .store
@@ -94,14 +97,14 @@ pub(super) struct WorkloadCaches {
     /// `--max-surge`.
     pub(super) max_surge: Option<MaxSurge>,
     pub(super) deployments: WatchedKind<Deployment>,
-    /// Only with `--surge-argo-rollouts`.
+    /// Argo Rollouts. They are watched only with `--surge-argo-rollouts`.
     pub(super) rollouts: WatchedKind<Rollout>,
     pub(super) replica_sets: WatchedKind<ReplicaSet>,
     pub(super) stateful_sets: WatchedKind<StatefulSet>,
     /// HPAs are indexed by their scale target. The other kinds are indexed by their controller.
     pub(super) autoscalers: WatchedKind<Autoscaler>,
     pub(super) claims: Store<PersistentVolumeClaim>,
-    /// Whether every access review since the controller started has denied the permission to patch pods.
+    /// Whether RBAC has denied the permission to patch pods in every `SelfSubjectAccessReview` since the controller started.
     pub(super) never_allowed_to_patch: AtomicBool,
     timeout: Duration,
     pods: Index<Pod>,
@@ -156,8 +159,8 @@ impl WorkloadCaches {
         owners.take(MAX_OWNERS)
     }
 
-    /// The Deployment or Argo Rollout with this key, both typed as a Deployment. An Event about the result would name the wrong
-    /// kind for a Rollout, so Events need the object from its own cache.
+    /// The Deployment or Argo Rollout with this key, both typed as a Deployment. Do not publish an Event on the result: it would
+    /// name the wrong kind for a Rollout. For an Event, take the object from its own cache.
     pub(super) fn owner(&self, key: &Key) -> Option<Arc<Slim<Deployment>>> {
         self.deployments.get(key).or_else(|| {
             let rollout = self.rollouts.get(key)?;
@@ -175,7 +178,7 @@ impl WorkloadCaches {
             .get(&Key::new(pod.namespace(), &owner.kind, &owner.name))
     }
 
-    /// The pods of a workload or of an autoscaler's target, or the one pod that the key names.
+    /// The pods of the object that `key` names: of a workload, of an HPA's scale target, or just the named pod.
     pub(super) fn pods(&self, key: &Key) -> Vec<Arc<Pod>> {
         if key.kind == "Pod" {
             return Vec::from_iter(self.context.stores.pods.get(&key.namespace, &key.name));
@@ -216,7 +219,8 @@ impl WorkloadCaches {
         Some(self.context.stores.topology(constraints, pod, [pod]))
     }
 
-    /// A timer with the current time, and the surge timeout of this workload or HPA: its annotation, or else `--surge-timeout`.
+    /// A timer with the current time and the surge timeout. The timeout comes from the annotation on `object`, a workload or an
+    /// HPA, or else from `--surge-timeout`.
     pub(super) fn timer(&self, object: Option<&ObjectMeta>) -> SurgeTimer {
         let own = object.and_then(|object| surge::timeout(object).ok()?);
         SurgeTimer {

@@ -1,4 +1,8 @@
-//! `horizontalpodautoscaler.autoscaling.k8s.io`: adds a pod by raising `minReplicas`, for targets that cannot be surged.
+//! The interceptor `horizontalpodautoscaler.autoscaling.k8s.io`. Before a pod is evicted, it starts an extra pod by raising the
+//! `minReplicas` of the workload's HPA.
+//!
+//! This kind of *surge* is for workloads whose pods the Deployment interceptor cannot replace in advance. A *raise* is the change
+//! to the HPA, which is undone afterwards.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +30,8 @@ use crate::last_checks::hand_over::HandOver;
 use crate::runtime::api::{Error, call};
 
 pub(super) static INTERCEPTOR: WorkloadInterceptor = WorkloadInterceptor {
-    // Runs after the Deployment interceptor, whose surge makes this interceptor unnecessary.
+    // The priority is below that of the Deployment interceptor, so that one runs first. If that one has replaced the pod, no
+    // raise is needed.
     declaration: RuleSource {
         name: HPA_INTERCEPTOR,
         priority: 9_000,
@@ -85,7 +90,8 @@ pub(super) fn would_surge(cluster: &WorkloadCaches, pod: &Pod) -> bool {
         && can_raise(cluster, pod)
 }
 
-/// Why the interceptor would complete at once for this pod.
+/// Why the interceptor would let this pod's eviction proceed at once, without an extra pod. `None` if it would raise the HPA or
+/// wait for a PDB, or if the pod has no HPA.
 pub(super) fn skip(cluster: &WorkloadCaches, pod: &Pod) -> Option<SurgeResult> {
     autoscaler(cluster, pod)?;
     if let Some(skip) = obstacle(cluster, pod) {
@@ -150,7 +156,7 @@ async fn try_undo_all(host: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// Once the HPA has been raised for the pod, turns any completion without the extra pod into a failure instead of a skip.
+/// If the HPA was already raised for the pod, turns a verdict that ends without the extra pod from a skip into a failure.
 fn fail_if_raised(
     before: Option<&MinReplicasRaise>,
     member: &WorkloadPod,
@@ -263,8 +269,8 @@ fn decide(
     (Some(raise).filter(|raise| !raise.pods.is_empty()), verdicts)
 }
 
-/// The verdict for a pod that waits for the HPA's extra pod. `without_capacity` is the newest pending pod, if all pending pods lack
-/// capacity.
+/// The verdict for a pod that waits for the HPA's extra pod. `without_capacity` is the newest unready pod, if every unready pod
+/// is unschedulable and no node is coming for it.
 fn wait_for_extra_pod(
     member: &WorkloadPod,
     since: Timestamp,

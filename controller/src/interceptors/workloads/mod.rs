@@ -1,8 +1,8 @@
-//! The interceptors for Deployments, StatefulSets, autoscalers and ReplicaSets.
+//! The interceptors for the pods of Deployments, StatefulSets, HPAs and ReplicaSets.
 //!
-//! The requests of one workload depend on each other, so they are decided together. A *turn* is the time in which an interceptor
-//! is active for one request. `reconciler` collects a workload's turns under one queue key, passes the workload's pods to the
-//! interceptor, and carries out the plan that the interceptor returns.
+//! The EvictionRequests of one workload's pods depend on each other, so they are decided together. A *turn* is the time in which
+//! an interceptor is active for one EvictionRequest. `reconciler` collects a workload's turns under one queue key, passes the
+//! workload's pods to the interceptor, and carries out the plan that the interceptor returns.
 
 mod attempts;
 mod blocked_surges;

@@ -1,7 +1,8 @@
-//! The input and output of the decisions of all workload interceptors.
+//! The input and output of the decisions of the interceptors for Deployments, StatefulSets, HPAs and ReplicaSets.
 //!
-//! A pod's *turn* is the time in which the interceptor is active for the pod's request. A pod is *detached* while a surge has
-//! taken it from its ReplicaSet, so that the ReplicaSet creates a replacement.
+//! A *request* is a pod's EvictionRequest. A pod's *turn* is the time in which the interceptor is active for the pod's request. A
+//! *surge* starts a pod's replacement before the pod is evicted. It *detaches* the pod from its ReplicaSet, which then creates
+//! the replacement. A *hook* is an EvictionHook. A *drainer* is a program that drains a node, such as `kubectl drain`.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -22,26 +23,27 @@ use super::attempts::FailedSurgeAttempt;
 use super::surge_result::SurgeResult;
 use crate::cache::pod::Pod;
 
-/// How long a replacement may take before the request is `Blocked`.
+/// How long a wait for a replacement may last before the request gets the condition `Blocked`.
 const BLOCKED_AFTER: SignedDuration = SignedDuration::from_secs(30);
 /// How long a replacement may take before the request's message also says when the wait ends.
 pub(super) const SLOW_AFTER: SignedDuration = SignedDuration::from_secs(2);
 
-/// Where a pod's request is, seen from one interceptor.
+/// How far a pod's request has got, relative to one interceptor.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum WorkloadStage {
-    /// The pod has no request, its request has ended, or its request waits for a drainer that has stopped retrying.
+    /// The pod has no request, or its request has ended. Also used for a pod whose eviction waits for a drainer that has stopped
+    /// retrying.
     #[default]
     Unrequested,
-    /// The interceptor has not had its turn.
+    /// The interceptor's turn has not begun, or this process has not resumed it yet after a restart.
     Before,
     /// The interceptor has been active since this time.
     Active(Timestamp),
     /// The interceptor has completed, and another interceptor must run before the eviction.
     Later,
-    /// The pod can be evicted at any moment.
+    /// All interceptors have completed, so the pod can be evicted at any moment.
     Evicting,
-    /// The eviction is blocked, usually by a PDB.
+    /// All interceptors have completed, but the eviction is blocked, usually by a PDB.
     Rejected,
 }
 
@@ -92,7 +94,7 @@ impl WorkloadStage {
     }
 }
 
-/// A Lease of an old pod that its replacement may need to become ready.
+/// A Lease that a pod holds, and that the pod's replacement may need in order to become ready.
 #[derive(Debug, Clone)]
 pub(super) struct AwaitedLease {
     pub(super) name: String,
@@ -106,14 +108,14 @@ pub(super) struct AwaitedLease {
 pub(super) struct WorkloadPod {
     pub(super) name: String,
     pub(super) uid: String,
-    /// The UID of its controller.
+    /// The UID of the pod's controller. For a detached pod, that is not its ReplicaSet.
     pub(super) owner: String,
     pub(super) created: Timestamp,
     pub(super) bound_at: Option<Timestamp>,
     pub(super) ready_since: Option<Timestamp>,
-    /// Whether it has been seen ready while its workload had a turn.
+    /// Whether the pod has been seen ready since the reconciler began to track its workload.
     pub(super) was_ready: bool,
-    /// The scheduler's message, while it finds no node.
+    /// The scheduler's message, while the pod is unschedulable.
     pub(super) unschedulable: Option<String>,
     /// Whether it has no node yet.
     pub(super) is_unbound: bool,
@@ -123,41 +125,43 @@ pub(super) struct WorkloadPod {
     pub(super) is_failing: bool,
     /// Why a container cannot start, such as `ImagePullBackOff`.
     pub(super) stuck_reason: Option<String>,
-    /// Whether Drydock has set the pod's condition Ready to False ahead of its eviction. The pod then counts as terminating.
+    /// Whether Drydock has set the pod's condition Ready to False ahead of its eviction, to take the pod out of its Services.
     pub(super) has_left_services: bool,
-    /// Whether an aborted surge has left it as the last available replica.
+    /// Whether the pod keeps waiting after an aborted surge, because it is the last available replica.
     pub(super) is_deferred: bool,
     /// Whether a hook is the pod's active interceptor, or an earlier `wait` hook is waiting for the pod again. The hook may be
     /// waiting for the eviction of another pod of the workload.
     pub(super) is_at_hook: bool,
-    /// Whether it was ready until its hook acted, and is not ready now.
+    /// Whether the pod was ready until its hook's call or Job began, and is not ready now.
     pub(super) is_unready_by_hook: bool,
-    /// Whether a hook has acted on it, also if it is still ready.
+    /// Whether a hook's call or Job has taken effect on the pod while it was detached, even if the pod is still ready.
     pub(super) has_hook_acted: bool,
     /// Whether the pod had no do-not-evict annotation when its turn began.
     pub(super) had_no_do_not_evict: bool,
-    /// The PDB that would reject the pod's eviction now. `None` also if ending the turn could get the pod past the PDB, through a
-    /// later interceptor or `ignoreBudgetsAfter`.
+    /// The PDB that would reject the pod's eviction now. `None` also if ending the turn could get the pod past the PDB, because a
+    /// later interceptor may help or the request's `ignoreBudgetsAfter` has passed.
     pub(super) blocking_pdb: Option<BlockingPdb>,
-    /// When the pod's turn was last kept open only because of that PDB.
+    /// When the pod's turn was last kept open only because of `blocking_pdb`.
     pub(super) pdb_blocked_at: Timestamp,
     pub(super) failed_attempt: Option<FailedSurgeAttempt>,
-    /// The deadline at which the pod's wait ends, even before the timeout.
+    /// The time, derived from the request's deadline, at which the pod's wait ends even if its timeout has not passed.
     pub(super) deadline: Option<Timestamp>,
-    /// Whether it is the pod's turn, and a requester or drainer still wants the eviction.
+    /// Whether the interceptor is active for the pod, and somebody still waits for the eviction. False if the only requester is a
+    /// drainer that has stopped retrying.
     pub(super) is_wanted: bool,
-    /// Whether the program that is evicting the pod through the bridge may fail if the eviction takes long.
+    /// Whether the program whose eviction Drydock's webhook is delaying may give up if the delay is long.
     pub(super) caller_may_time_out: bool,
     /// Whether another workload is down for lack of capacity until a NodeRollout returns this pod's node to service.
     pub(super) prolongs_outage: bool,
     /// The pod's position in the eviction order that hooks set with `group.last`. Lower ranks are evicted first.
     pub(super) rank: EvictionRank,
-    /// Until when the pod's request is expected to get past an earlier interceptor unaided. After that, the interceptor may be
-    /// making this pod wait for another pod.
+    /// Until this time, other pods may wait for this pod, because its request is expected to get past an earlier interceptor by
+    /// itself. Afterwards that interceptor may be waiting for one of those pods, which would be a deadlock.
     pub(super) progresses_until: Timestamp,
     /// When a pod of the workload last [paused the queue](Self::pauses_queue). This pod's timeout in the queue counts from then.
     pub(super) paused_at: Timestamp,
-    /// How long the pod took to start and what its startup probes allow, if the pod has been read for that.
+    /// How long the pod took to start, and how long its startup probes allow. `None` until a slow replacement makes the
+    /// reconciler read the complete pod.
     pub(super) startup: Option<StartupTimes>,
     pub(super) lease: Option<AwaitedLease>,
     pub(super) detachment: Option<Detachment>,
@@ -195,12 +199,12 @@ impl WorkloadPod {
         }
     }
 
-    /// Whether it has a node, and has not failed there.
+    /// Whether the pod has a node, and none of its containers has failed to start.
     pub(super) const fn is_running(&self) -> bool {
         !self.is_unbound && self.unschedulable.is_none() && !self.is_failing
     }
 
-    /// Whether it finds no node, and none is being added or freed for it.
+    /// Whether the pod is unschedulable, and no node is being added or freed for it.
     pub(super) const fn lacks_capacity(&self) -> bool {
         self.unschedulable.is_some() && !self.is_capacity_coming
     }
@@ -209,19 +213,19 @@ impl WorkloadPod {
         self.ready_since.is_none() && !self.is_unbound && self.unschedulable.is_none()
     }
 
-    /// When it got its node.
+    /// When the pod was bound to its node, or its creation time if that is unknown.
     pub(super) fn started(&self) -> Timestamp {
         self.bound_at.unwrap_or(self.created)
     }
 
-    /// The UID of the controller that created it.
+    /// The UID of the controller that created the pod. For a detached pod, that is its former ReplicaSet.
     pub(super) fn source(&self) -> &str {
         self.detachment
             .as_ref()
             .map_or(&self.owner, |detachment| &detachment.replica_set_uid)
     }
 
-    /// Whether it is detached for a request that has ended.
+    /// Whether the pod was detached for a request that has since ended or been replaced.
     pub(super) fn is_canceled(&self) -> bool {
         let mut detachment = self.detachment.iter();
         detachment.any(|detachment| {
@@ -229,8 +233,8 @@ impl WorkloadPod {
         })
     }
 
-    /// Whether this pod is at a step that has its own time limit, such as a hook. The timeouts of the pods queued behind it do
-    /// not run meanwhile.
+    /// Whether this pod is at a step that has its own time limit, such as a hook or its eviction. Meanwhile the timeouts of the
+    /// workload's other waiting pods do not run.
     pub(super) const fn pauses_queue(&self) -> bool {
         match self.stage {
             WorkloadStage::Later | WorkloadStage::Rejected => self.is_at_hook,
@@ -267,24 +271,25 @@ pub(super) fn active(members: &[WorkloadPod]) -> Vec<(&WorkloadPod, Timestamp)> 
     turns
 }
 
-/// What an interceptor reports for one pod, with its message.
+/// What an interceptor decides for one pod, with the message for the pod's request. Every variant but `Wait` completes the turn.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum WorkloadVerdict {
-    /// With a reason, the request is `Blocked`.
+    /// Keeps the turn open. With a reason, the request gets the condition `Blocked`.
     Wait(Option<Reason>, String),
     /// Completes the turn. The `SurgeResult` matters only for the interceptors that surge.
     Complete(SurgeResult, String),
-    /// Completes without success: the surge had begun, and the pod goes without its replacement.
+    /// The surge had begun, but the pod is evicted without a ready replacement. This counts as a failure.
     Unreplaced(SurgeResult, String),
-    /// Completes with a Warning event.
+    /// The wait has timed out. Publishes a Warning Event.
     TimedOut(String),
-    /// Completes with a Warning event.
+    /// The interceptor cannot work, as when a write is denied. Publishes a Warning Event.
     Failed(String),
-    /// Completes with a Warning event, unless a node autoscaler is adding a node for a replacement.
+    /// No replacement can start. Publishes a Warning Event. If a node autoscaler turns out to be adding a node for a replacement,
+    /// the reconciler discards this verdict and plans again.
     Aborted(String),
 }
 
-/// By the pod's UID.
+/// The verdicts, by the pod's UID.
 pub(super) type Verdicts = BTreeMap<String, WorkloadVerdict>;
 
 impl WorkloadVerdict {
@@ -316,7 +321,8 @@ impl WorkloadVerdict {
         }
     }
 
-    /// Whether this final verdict is a failure. The pod is then evicted only if somebody still wants the eviction.
+    /// Whether this final verdict is a failure, which the request then records. If a drainer is the only requester, the pod is
+    /// then evicted only when the drainer retries.
     pub(super) const fn gives_up(&self) -> bool {
         match self {
             Self::Complete(end, _) => matches!(end, SurgeResult::TimedOut | SurgeResult::Aborted),
@@ -334,7 +340,8 @@ impl WorkloadVerdict {
     }
 }
 
-/// What a turn waits for: the reason for the condition `Blocked` if the wait gets long, and the words after "Waiting for".
+/// What a turn waits for. The fields are the reason for the condition `Blocked`, used if the wait gets long, and the words that
+/// follow "Waiting for" in the message.
 #[derive(Debug, Clone)]
 pub(super) struct WaitDescription(pub(super) Option<Reason>, pub(super) String);
 
@@ -401,7 +408,8 @@ impl SurgeTimer {
         let timeout = timeouts.max_by_key(|timeout| timeout.length);
         let detachments = members.iter().filter_map(|member| member.detachment.as_ref());
         let detached_at = detachments.map(|detachment| detachment.time.as_second()).min();
-        // A replacement that is ready may still have to stay so for minReadySeconds.
+        // A pod created since the first detach counts as a replacement even if it is ready, because it may still be within
+        // `minReadySeconds`.
         let is_replacement = |pod: &WorkloadPod| {
             !(pod.needs_replacement() || pod.was_ready)
                 || (pod.detachment.is_none()
@@ -436,7 +444,7 @@ impl SurgeTimer {
             .map_or(self.timeout, |running| running.timeout.length)
     }
 
-    /// How long a wait that began at `since` lasts, and why.
+    /// The time limit of a wait that began at `since`, and what that limit is based on.
     fn limit(self, since: Timestamp) -> (SignedDuration, SurgeTimeout) {
         let usual = signed(self.timeout);
         if let Some(StartupTimeout {
@@ -444,8 +452,8 @@ impl SurgeTimer {
             since: Some(started),
         }) = self.running
         {
-            // The time spent waiting for a node does not count against the start. That credit is capped at the usual timeout, so
-            // that a series of new replacements cannot extend the wait forever.
+            // Extend the limit by the time that the replacement spent waiting for a node. Cap that extension at the usual
+            // timeout, so that a series of new replacements cannot extend the wait forever.
             let delay = SignedDuration::from_secs(started.duration_since(since).as_secs()).min(usual);
             let extended = delay.saturating_add(signed(timeout.length));
             if timeout.is_extended() && extended > usual {
@@ -485,8 +493,8 @@ impl SurgeTimer {
         )
     }
 
-    /// Shortens the `usual` wait to [`CAPACITY_WAIT`] after `since`, if the drainer may give up or another workload is down
-    /// meanwhile. `cause` says why no capacity for the replacement is coming.
+    /// Shortens the `usual` wait to [`CAPACITY_WAIT`] after `since`, if the drainer may give up, or if the wait [prolongs another
+    /// workload's outage](WorkloadPod::prolongs_outage). `cause` says why no capacity for the replacement is coming.
     ///
     /// The wait stays unchanged if a PDB rejects the eviction or the workload sets its own timeout, since both express its
     /// owner's wish.
@@ -530,7 +538,8 @@ impl SurgeTimer {
         }
     }
 
-    /// When a pod was last detached, or a new one became ready. An old pod whose readiness flaps is no progress.
+    /// When the workload last made progress: a pod was detached, or a new pod became ready. An old pod whose readiness flaps does
+    /// not count.
     pub(super) fn last_progress(self, members: &[WorkloadPod]) -> Timestamp {
         let readied = members.iter().filter_map(|member| {
             member

@@ -1,4 +1,5 @@
-//! Finds out whether a node autoscaler is adding a node for an unschedulable pod.
+//! Finds out whether a node autoscaler is adding a node for an unschedulable pod. If so, a *surge* (a replacement that starts
+//! before a pod is evicted) keeps waiting instead of being aborted.
 //!
 //! Autoscalers report that only in Events, and not for every pod: Karpenter rate-limits its Events, and Cluster Autoscaler
 //! publishes none for a pod that fits on a node that it has already ordered. So where an autoscaler is active, a node is assumed
@@ -23,7 +24,8 @@ use crate::runtime::sync::lock;
 
 /// How long a node may take to join, as Cluster Autoscaler's `--max-node-provision-time` and Karpenter's registration allow.
 const JOIN_TIME: SignedDuration = SignedDuration::from_mins(15);
-/// How long all workloads share one list of Events. kube-apiserver scans all Events for it.
+/// How long all workloads share the result of one list of Events. The list is expensive, since kube-apiserver scans all Events
+/// for it.
 const SHARED_FOR: SignedDuration = SignedDuration::from_secs(5);
 /// How long a detected scale-up is trusted. The Events are then read again, since the autoscaler may have given up.
 const TRUSTED_FOR: SignedDuration = SignedDuration::from_secs(30);
@@ -41,8 +43,8 @@ enum AutoscalerDecision {
 
 impl AutoscalerDecision {
     fn of(event: &Event) -> Option<Self> {
-        // Schedulers use the reason `FailedScheduling` too, so check the source. Managed offerings run Karpenter under other
-        // names, but with the same message.
+        // Schedulers use the reason `FailedScheduling` too, so check that the Event's source is Karpenter. Managed offerings run
+        // Karpenter under other names, so also accept Karpenter's message.
         let is_by_karpenter = || {
             let source = event
                 .source
@@ -54,8 +56,8 @@ impl AutoscalerDecision {
                     .as_ref()
                     .is_some_and(|text| text.starts_with("Failed to schedule pod,"))
         };
-        // Karpenter also reports errors from its simulation of a disruption. This particular error means that the pod's node is
-        // starting.
+        // Count this particular `FailedScheduling` message as a scale-up. Karpenter also reports errors from its simulation of a
+        // disruption, and this one means that a node for the pod is starting.
         let has_a_node = || {
             let mut message = event.message.iter();
             message.any(|text| text.contains("would schedule against uninitialized"))
@@ -73,7 +75,7 @@ impl AutoscalerDecision {
 /// The decisions of autoscalers in the whole cluster.
 #[derive(Debug, Default)]
 struct AutoscalerDecisions {
-    /// The latest for each pod, by its UID.
+    /// The latest decision about each pod, with its time, by the pod's UID.
     latest: HashMap<String, (Timestamp, AutoscalerDecision)>,
     last_scale_up: Option<Timestamp>,
 }

@@ -1,4 +1,4 @@
-//! The parts of workloads and HPAs that the caches keep. Pod templates are dropped while an object is decoded.
+//! The parts of workloads and HPAs that the caches keep. A pod template is reduced to a few facts while its object is decoded.
 
 use std::borrow::Cow;
 use std::fmt::Debug;
@@ -26,7 +26,7 @@ use crate::runtime::store_index::{Indexed, Term};
 /// The fields of one kind that the interceptors read.
 pub(crate) trait WorkloadFacts: Clone + Debug + Default + Send + Sync + 'static {
     type Full: k8s_openapi::Resource + Resource + DeserializeOwned;
-    /// See [`Cached::IS_CUSTOM`].
+    /// Whether the kind is a custom resource, whose CRD may be missing. See [`Cached::IS_CUSTOM`].
     const IS_CUSTOM: bool = false;
 
     /// Decodes the object. An implementation may skip the fields that [`Self::of`] does not read.
@@ -151,12 +151,12 @@ pub(crate) struct ReplicaSet {
     pub(super) min_ready_seconds: i32,
     /// Its Deployment revision. The ReplicaSet with the highest revision has the Deployment's current template.
     pub(super) revision: Option<u64>,
-    /// Why it cannot create a pod.
+    /// Why the ReplicaSet cannot create a pod: the message of its condition `ReplicaFailure`.
     pub(super) failure: Option<String>,
     /// The scheduling constraints of its pods. They are not kept for the many old ReplicaSets that have no replicas.
     pub(super) constraints: Option<Box<Constraints>>,
-    /// The facts of its pod template. They are kept for each ReplicaSet, because an Argo Rollout may have no template of its own,
-    /// and has several in use during an update.
+    /// The facts about its pod template. They are kept for each ReplicaSet, because an Argo Rollout may have no template of its
+    /// own, and has several in use during an update.
     pub(super) template: TemplateFacts,
     /// The node label by which its pods are spread.
     pub(crate) topology_key: Option<Box<str>>,
@@ -230,7 +230,7 @@ pub(super) struct Autoscaler {
     pub(super) target: Option<Key>,
     pub(super) min_replicas: usize,
     pub(super) max_replicas: usize,
-    /// The replicas that its target has or is about to get.
+    /// The greater of the HPA's `currentReplicas` and `desiredReplicas`.
     pub(super) replicas: usize,
 }
 

@@ -1,14 +1,15 @@
-//! Makes the workload interceptors respect a hook's `group.last`. They may run before the hook, and would otherwise fix the order
-//! of the evictions before the hook has a say.
+//! Makes the Deployment and HPA interceptors respect an EvictionHook's `group.last`, which selects the pods to evict last. These
+//! interceptors may run before the hook, and would otherwise settle the order of the evictions before the hook can.
 
 use drydock_drain::hooks::{EvictionRank, REQUEST_ARRIVAL_WAIT};
 use jiff::Timestamp;
 
 use super::model::{WorkloadPod, WorkloadStage, WorkloadVerdict};
 
-/// A `Wait` verdict if another pod must be evicted before this one, whose request has been at the interceptor from `since` on.
-/// `is_queued` says whether an active pod has yet to get its replacement. This wait has no timeout, since the other pod has its
-/// own.
+/// A `Wait` verdict if another pod must be evicted before `member`, for which the interceptor has been active from `since` on.
+///
+/// `is_queued` says whether a pod for which the interceptor is active has yet to get its replacement. This wait has no timeout,
+/// since the other pod's wait has one.
 pub(super) fn yield_to_others(
     (member, since): (&WorkloadPod, Timestamp),
     members: &[WorkloadPod],

@@ -1,4 +1,5 @@
-//! An EvictionRequest that a workload interceptor makes itself.
+//! An EvictionRequest that a workload interceptor makes itself: for a pod that was taken from its ReplicaSet for an eviction that
+//! was then canceled, and that cannot safely be given back.
 
 use drydock_client::evictionrequest::EvictionRequest;
 use kube::api::{ObjectMeta, Preconditions};
@@ -10,7 +11,8 @@ use crate::runtime::api::{Error, apply, delete};
 #[derive(Debug)]
 pub(super) struct OwnRequest {
     pub(super) pod: ObjectMeta,
-    /// The UID of the pod's canceled request. It is deleted first, since both requests are named after the pod's UID.
+    /// The UID of the pod's canceled EvictionRequest, if there is one. It is deleted first, since the new request gets the same
+    /// name: the pod's UID.
     pub(super) replaces: Option<String>,
 }
 

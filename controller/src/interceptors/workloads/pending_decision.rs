@@ -1,5 +1,8 @@
-//! The pending decision about one pod. A *turn* is the time in which the interceptor is active for one request. A
-//! `PendingDecision` keeps one turn in memory while the workload's reconciler decides about the pod.
+//! The in-memory state of one pod that waits for a workload interceptor's verdict.
+//!
+//! A *turn* is the time in which the interceptor is active for the pod's EvictionRequest (its *request*). A `PendingDecision`
+//! keeps one turn in memory while the workload's reconciler decides about the pod. A *surge* starts a pod's replacement before
+//! the pod is evicted.
 
 use std::sync::Mutex;
 
@@ -16,7 +19,7 @@ use crate::runtime::sync::lock;
 #[derive(Debug)]
 pub(super) struct PendingDecision {
     pub(super) turn: Turn,
-    /// When the turn began, also across restarts.
+    /// When the turn began. After a restart of the controller, this comes from the request's status.
     pub(super) since: Timestamp,
     interceptor: &'static str,
     /// Whether the pod had no do-not-evict annotation when this process took up the turn.
@@ -26,7 +29,7 @@ pub(super) struct PendingDecision {
 
 #[derive(Debug, Default)]
 struct PendingDecisionState {
-    /// `None` after the final verdict.
+    /// Sends the final verdict to the turn's task. `None` once that verdict has been sent.
     done: Option<oneshot::Sender<WorkloadVerdict>>,
     messages: MessageLimiter,
     is_deferred: bool,
@@ -60,8 +63,8 @@ impl PendingDecision {
         (pending, verdict)
     }
 
-    /// Whether the cached request still shows this turn. After the final verdict, the `PendingDecision` is kept as the record of the
-    /// completion until the cache shows that completion.
+    /// Whether the cached request still shows this turn. The `PendingDecision` is kept as long as that holds, even after the
+    /// final verdict: until the cache catches up, nothing else records that the turn has completed.
     pub(super) fn is_valid(&self, stores: &Stores) -> bool {
         let cached = stores.requests.get(self.turn.namespace(), self.turn.pod_uid());
         cached.is_some_and(|cached| {
@@ -74,7 +77,7 @@ impl PendingDecision {
         lock(&self.state).done.is_some()
     }
 
-    /// Copies the turn's in-memory state to `member`. A restart loses that state, which costs one more attempt at a surge.
+    /// Copies the turn's in-memory state to `member`. A restart loses that state, so the surge is then attempted once more.
     pub(super) fn copy_state_to(&self, member: &mut WorkloadPod) {
         let state = lock(&self.state);
         (member.is_deferred, member.pdb_blocked_at) = (state.is_deferred, state.pdb_blocked_at);
@@ -109,7 +112,7 @@ impl PendingDecision {
         state.failed_attempt.insert(failed_attempt).clone()
     }
 
-    /// Forgets the last failure, as when an attempt is under way.
+    /// Forgets the last failed attempt, as when a retry of the denied write has succeeded.
     pub(super) fn clear_failure(&self) {
         lock(&self.state).failed_attempt = None;
     }

@@ -1,7 +1,10 @@
-//! Runs one workload interceptor: observes a workload, asks the interceptor for a plan, sends the plan's writes, and reports its
-//! verdicts.
+//! Runs the interceptor for one kind of workload: observes a workload, asks the interceptor for a plan, sends the plan's writes,
+//! and reports its verdicts in the pods' requests.
 //!
-//! A *turn* is the time in which the interceptor is active for one request. A `PendingDecision` is a turn's pending decision.
+//! A *request* is a pod's EvictionRequest. A pod's *turn* is the time in which the interceptor is active for the pod's request. A
+//! `PendingDecision` keeps one turn in memory until its final verdict. A *surge* starts a pod's replacement before the pod is
+//! evicted. It *detaches* the pod from its ReplicaSet, which then creates the replacement. A *hook* is an EvictionHook. A
+//! *drainer* is a program that drains a node, such as `kubectl drain`.
 
 #[cfg(test)]
 mod tests;
@@ -50,9 +53,10 @@ use crate::runtime::events::EventContent;
 use crate::runtime::sync::lock;
 use crate::runtime::work_queue::{Outcome, WorkQueue};
 
-/// A busy workload is reconciled when one of its pods changes, and at this interval for everything else. That reads only caches.
+/// How often a workload with turns, or with changes to undo, is reconciled. A change of one of its pods queues it at once, and
+/// polling notices all other changes. Such a poll normally reads only caches.
 const POLL: Duration = Duration::from_secs(1);
-/// The delay between two reconciles of a workload, per pod. It batches the changes of a large one.
+/// The minimum delay between two reconciles of a workload, per pod. In a large workload, the longer delay batches more changes.
 const DELAY_PER_POD: Duration = Duration::from_micros(100);
 /// How many writes of one workload are in flight at a time.
 const CONCURRENT_WRITES: usize = 8;
@@ -63,18 +67,18 @@ pub(super) struct WorkloadInterceptor {
     pub(super) declaration: RuleSource<'static>,
     /// The name of its queue in metrics.
     pub(super) queue: &'static str,
-    /// Why the interceptor cannot work, as part of a sentence.
+    /// Why the interceptor cannot work, such as a failing watch, as part of a sentence. `None` if it can.
     pub(super) unavailable: fn(&WorkloadCaches) -> Option<String>,
-    /// The workload of a pod. A pod without a workload is decided on its own.
+    /// The key of the pod's workload. A pod without a workload is decided on its own.
     pub(super) key: fn(&WorkloadCaches, &Pod) -> Option<Key>,
-    /// Whether the interceptor applies to a pod that does not name it.
+    /// Whether the interceptor applies to a pod that does not declare it in its spec or annotations.
     pub(super) applies: fn(&WorkloadCaches, &Pod) -> bool,
     /// Publishes an Event for each invalid annotation that the interceptor would read for a pod.
     pub(super) report_annotations: fn(&WorkloadCaches, &Pod),
-    /// Whether a pod or autoscaler has a change that may have to be undone.
+    /// Whether a pod or HPA shows a change by this interceptor that may have to be undone, such as a detach.
     pub(super) has_change_to_undo: fn(&ObjectMeta) -> bool,
-    /// Set only for an interceptor that adds pods, and so can make a PDB allow an eviction. Says whether the later built-in
-    /// interceptor of the given name could add a pod too.
+    /// `Some` only for the interceptors that surge, and so can make a PDB allow an eviction. The function says whether the later
+    /// built-in interceptor of the given name could add a pod too.
     pub(super) yields_to: Option<fn(&WorkloadCaches, &str, &Pod) -> bool>,
     pub(super) plan: fn(&WorkloadCaches, &Workload) -> WorkloadPlan,
 }
@@ -90,9 +94,10 @@ pub(super) struct Workload {
 #[derive(Debug, Default)]
 pub(super) struct WorkloadPlan {
     pub(super) writes: Vec<WorkloadWrite>,
-    /// The final verdicts apply only if all writes succeed.
+    /// The verdict for each waiting pod. Those that complete a turn are reported only if all `writes` succeed.
     pub(super) verdicts: Verdicts,
-    /// The UIDs of the pods that become [`WorkloadPod::is_deferred`].
+    /// The UIDs of the pods on which to set [`WorkloadPod::is_deferred`]: last available replicas that keep waiting after an
+    /// aborted surge.
     pub(super) deferred: Vec<String>,
     pub(super) requests: Vec<OwnRequest>,
 }
@@ -120,13 +125,13 @@ struct WorkloadState {
     startups: Startups,
     /// When a pod last [paused the queue](WorkloadPod::pauses_queue).
     paused_at: Timestamp,
-    /// The UIDs of the detached pods on which a hook has acted. They are remembered here, because a cancellation frees the hook's
-    /// slot that records the action.
+    /// The UIDs of the detached pods on which a hook has acted. They are remembered here, because the hook removes its own record
+    /// of the action when the request is canceled.
     handed_over: HashSet<String>,
-    /// The UIDs of the pods that have been seen ready. An unready pod's status does not say whether it is still starting or has
-    /// failed since.
+    /// The UIDs of the pods that have been seen ready. They are remembered, because an unready pod's status does not say whether
+    /// it is still starting, or was ready and has failed.
     once_ready: HashSet<String>,
-    /// When each denied undo is tried again, by the UID of its object.
+    /// When to retry each denied write that undoes a change, such as a reattachment, by the UID of the written object.
     denied_undos: HashMap<Option<String>, Timestamp>,
 }
 
@@ -237,8 +242,8 @@ impl Reconciler {
                 .is_some_and(|at| at <= context.clock.now())
     }
 
-    /// Logs a step of the surge. Repeats are detected by the Event's reason, not its text, because each attempt names another
-    /// replacement.
+    /// Writes a step of the surge to the action log. The log drops repeats by the Event's reason, not its text, because each
+    /// attempt names another replacement.
     fn log(&self, turn: &Turn, event: &EventContent) {
         let context = &self.cluster.context;
         if let Some(pod) = pod_of(&context.stores, turn) {
@@ -253,8 +258,8 @@ impl Reconciler {
         }
     }
 
-    /// Whether starting a surge would only delay the drain: the replacement could run only beside a pod that cannot leave the
-    /// node being drained.
+    /// Whether starting a surge would only delay the drain: pod affinity lets the replacement run only beside a pod that cannot
+    /// leave the node being drained.
     async fn is_tied_to_drained_node(&self, turn: &Turn, pod: &Pod) -> bool {
         let (checks, request) = (&self.cluster.last_checks, turn.request());
         self.interceptor.yields_to.is_some()
@@ -290,8 +295,8 @@ impl Reconciler {
                         .insert(pod.uid().to_owned(), Arc::new(pending))
                 });
                 self.queue.add(key);
-                // The reconciler drops the pending decision if the pod now has another owner. The loop then registers the turn
-                // again.
+                // If the pod has got another owner, the reconciler drops the pending decision, and this receive fails. Loop, to
+                // register the turn with the new workload.
                 if let Ok(verdict) = verdict.await {
                     return verdict;
                 }
@@ -316,7 +321,7 @@ impl Reconciler {
             .await
         {
             self.update(&key, |state| state.startups = startups);
-            // The observation is outdated after these calls.
+            // Reconcile again at once instead of planning now: the caches may have changed during these API calls.
             return Outcome::Wait(Some(context.clock.now()));
         }
         let autoscaler = self.cluster.autoscalers.get(&key);
@@ -346,7 +351,8 @@ impl Reconciler {
 
     fn observe(&self, key: &Key, state: &WorkloadState) -> Workload {
         let mut pods = self.cluster.pods(key);
-        // A pod that has found an owner is no longer decided by itself.
+        // A key of the kind Pod stands for a pod without a workload. Drop that pod here once it has a workload, under whose key
+        // it is then decided.
         pods.retain(|pod| !pod.is_terminating() && (key.kind != "Pod" || self.key(pod) == *key));
         let context = &self.cluster.context;
         let ranking = ranking(&context.stores, &key.namespace);
@@ -389,12 +395,13 @@ impl Reconciler {
         }
     }
 
-    /// Counts a pod as staying if its eviction waits for a drainer that has stopped retrying, provided that another pod's
-    /// eviction is still wanted. If none is, the drainer may merely be slow, and would return to find that all its pods may be
-    /// evicted at once.
+    /// Counts a pod as staying (`Unrequested`) if its eviction waits for a drainer that has stopped retrying.
     ///
-    /// A detached pod keeps its replacement, and counts as leaving, until its request is withdrawn. The pods of the other
-    /// workload interceptors also keep their state until then.
+    /// This applies only while another pod's eviction is still wanted. If none is, the drainer may merely be slow. Counting its
+    /// pods as staying could then release more of them, and the drainer would return to evict them all at once.
+    ///
+    /// A detached pod keeps its replacement, and counts as leaving, until its request is withdrawn. So does any pod of an
+    /// interceptor other than the one for Deployments.
     fn count_abandoned_as_staying(&self, pods: &[Arc<Pod>], members: &mut [WorkloadPod]) {
         let (stores, now) = (&self.cluster.context.stores, self.cluster.context.clock.now());
         let may_stay = |member: &WorkloadPod| member.stage.is_past() && member.detachment.is_none();
@@ -450,7 +457,8 @@ impl Reconciler {
         if member.stage == WorkloadStage::Before && !ranking.is_empty() {
             member.progresses_until = progresses_until(&context.stores, &request, pod);
         }
-        // Once `ignoreBudgetsAfter` has passed, the pod no longer waits for the order that hooks set.
+        // Once the request's `ignoreBudgetsAfter` has passed, give the pod the first rank, so that it no longer waits for the
+        // eviction order that hooks set.
         if request
             .spec
             .ignore_budgets_after()
@@ -474,7 +482,8 @@ impl Reconciler {
         has_new
     }
 
-    /// Returns `false` if a write is to be retried with backoff.
+    /// Makes the interceptor's plan, sends its writes, and reports its verdicts. Returns `false` if a write must be retried with
+    /// backoff.
     async fn act(&self, workload: &Workload, state: &WorkloadState) -> bool {
         let planned_at = self.cluster.context.clock.now();
         let WorkloadPlan {
@@ -514,7 +523,8 @@ impl Reconciler {
         {
             match verdicts.remove(uid) {
                 Some(verdict) if verdict.is_final() => completions.push((pending, verdict)),
-                // Report a wait before the writes, so that the status write of `Turn::fence` also carries the message.
+                // Report a wait before the plan's writes. Each of them is preceded by a status write (`Turn::fence`), which then
+                // also carries this message.
                 Some(verdict) => pending.report(verdict),
                 None if pod_of(&self.cluster.context.stores, &pending.turn)
                     .is_some_and(|pod| pod.is_terminating()) =>
@@ -574,8 +584,8 @@ impl Reconciler {
         }
     }
 
-    /// The rules that all workload interceptors share: a timeout does not end a turn whose PDB rejects the eviction, and a wait
-    /// leaves time for the hooks that follow.
+    /// Applies to `verdict` the rules that all workload interceptors share. A timeout does not end the turn while a PDB rejects
+    /// the pod's eviction, and a wait ends early enough to leave time for the hooks that follow.
     fn revise(&self, member: &WorkloadPod, pending: &PendingDecision, verdict: &mut WorkloadVerdict) {
         let (stores, now) = (&self.cluster.context.stores, self.cluster.context.clock.now());
         match (&*verdict, &member.blocking_pdb) {

@@ -1,4 +1,4 @@
-//! The flags, watches and workers of the workload interceptors.
+//! The flags, watches and workers of the interceptors for Deployments, StatefulSets, HPAs and ReplicaSets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,7 +84,7 @@ impl Register for Flags {
             self.surge_timeout.0,
         ));
         unreplaced::register(registry, &cluster);
-        // These two are added even with `--surge=off`, so that they can undo their earlier changes to pods.
+        // Add these two interceptors even with `--surge=off`, so that they can undo their earlier changes to pods.
         add(registry, &cluster, &deployment::INTERCEPTOR);
         add(registry, &cluster, &replicaset::INTERCEPTOR);
         if self.surge == SurgeMode::Off {
@@ -161,7 +161,7 @@ fn add(
     queue
 }
 
-/// Repeats an attempt until it returns `true`, then waits for the cancellation.
+/// Repeats `attempt` until it returns `true`, and then waits until `cancel` fires, because a registered loop must not end early.
 async fn until_done<F: Future<Output = bool>>(cancel: CancellationToken, attempt: impl Fn() -> F) {
     while cancel.run_until_cancelled(attempt()).await == Some(false) {
         cancel.run_until_cancelled(tokio::time::sleep(RETRY)).await;

@@ -1,4 +1,7 @@
-//! What the workload interceptors know about the owners of pods, for hooks and NodeRollouts.
+//! Answers the questions of other components, such as EvictionHooks (*hooks*) and NodeRollouts, about a pod's workload and what
+//! its interceptors would do.
+//!
+//! A *surge* starts a pod's replacement before the pod is evicted. A *request* is a pod's EvictionRequest.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
@@ -20,7 +23,7 @@ use crate::cache::stores::Stores;
 use crate::controllers::evictionrequest::interceptors::is_named;
 use crate::controllers::noderollout::surges::SurgingInterceptor;
 
-/// Answers other components' questions about workloads. It has no data while the workload interceptors are off.
+/// Answers other components' questions about workloads. With `--surge=off` it has no caches, and knows no workload.
 #[derive(Debug, Default)]
 pub struct WorkloadLookup(OnceLock<Arc<WorkloadCaches>>);
 
@@ -29,11 +32,12 @@ impl WorkloadLookup {
         self.0.get_or_init(|| Arc::clone(cluster));
     }
 
-    /// How many pods each of these owners of a hook's pods has without a surge, by UID.
+    /// The desired replicas of each ReplicaSet and StatefulSet in `owners`, not counting a surge's extra pods, by UID. `owners`
+    /// has the UIDs of the owners of a hook's pods.
     ///
     /// A rolling update moves replicas to a new ReplicaSet, which may have no pod yet and is then not in `owners`. If the hook
-    /// has a group, those replicas are added to the largest ReplicaSet in `owners`. That lasts until the new ReplicaSet is in
-    /// `owners` too, or has pods for which `is_awaited` is false.
+    /// has a `group`, those replicas are added to the largest ReplicaSet in `owners`, so that the hook still counts them. That
+    /// lasts until the new ReplicaSet is in `owners` too, or has pods that the hook does not wait for (`is_awaited` is false).
     pub fn of(
         &self,
         namespace: &str,
@@ -73,7 +77,7 @@ impl WorkloadLookup {
         all
     }
 
-    /// See [`history::has_operator`].
+    /// Whether an operator manages the pod. See [`history::has_operator`].
     pub(crate) fn has_operator(&self, pod: &Pod) -> bool {
         let set = self.0.get().and_then(|cluster| cluster.stateful_sets.of(pod));
         history::has_operator(&pod.metadata, set.as_ref().map(|set| &set.metadata))
@@ -92,10 +96,11 @@ impl WorkloadLookup {
         raises.flat_map(|raise| raise.pods).collect()
     }
 
-    /// Why the Deployment or HPA interceptor would complete at once if the pod were requested now.
+    /// Why the Deployment or HPA interceptor would let the pod's eviction proceed at once, if the eviction were requested now.
     ///
-    /// Returns `None` if the interceptor would surge the pod, pace it, or wait for its PDB, or if the interceptor needs a request
-    /// to know that the pod is leaving. Also returns `None` if the answer is unknown, and for any other interceptor.
+    /// Returns `None` if the interceptor would surge the pod, or make it wait for other pods or for its PDB, or if the
+    /// interceptor needs a request to know that the pod is leaving. Also returns `None` if the answer is unknown, and for any
+    /// other interceptor.
     pub(crate) fn skip(&self, interceptor: &str, pod: &Arc<Pod>) -> Option<SurgeResult> {
         let cluster = self.0.get()?;
         let end = match interceptor {
@@ -145,7 +150,8 @@ impl WorkloadLookup {
         }
     }
 
-    /// All pods of this pod's Deployment, if a surge would protect this pod when it is the last available one.
+    /// All pods of this pod's Deployment, if a surge would delay this pod's eviction when it is the last available replica.
+    /// Otherwise `None`.
     pub(crate) fn protected_replicas(&self, pod: &Arc<Pod>) -> Option<Vec<Arc<Pod>>> {
         deployment::protected_replicas(self.0.get()?, pod)
     }
@@ -159,8 +165,8 @@ impl WorkloadLookup {
     }
 }
 
-/// Whether another replica is being evicted, whose surge would count on this unready pod if the pod became ready just before its
-/// deletion. Only a request tells the leader that this pod is leaving.
+/// Whether another replica is being evicted, whose surge could wrongly count on this unready pod if the pod became ready just
+/// before its deletion. The pod then needs a request, since only that tells the leader that the pod is leaving.
 fn may_be_counted(stores: &Stores, pod: &Pod, replicas: &[Arc<Pod>]) -> bool {
     replicas.iter().any(|other| {
         let request = stores.request_of(other);
@@ -178,7 +184,7 @@ impl SurgingInterceptor for WorkloadCaches {
     }
 }
 
-/// The replicas of a ReplicaSet or StatefulSet without a surge.
+/// The desired replicas of a ReplicaSet or StatefulSet, not counting those that a surge has added through an HPA.
 fn desired<F: WorkloadFacts>(cluster: &WorkloadCaches, set: &Slim<F>, replicas: usize) -> usize {
     if set.metadata.deletion_timestamp.is_some() {
         return 0;
@@ -187,7 +193,7 @@ fn desired<F: WorkloadFacts>(cluster: &WorkloadCaches, set: &Slim<F>, replicas: 
     unraised(cluster, targets.iter().flatten(), replicas)
 }
 
-/// The replicas before a surge raised an autoscaler of these targets.
+/// `replicas`, or the lower number from before a surge raised the `minReplicas` of an HPA that scales one of `targets`.
 fn unraised<'a>(
     cluster: &WorkloadCaches,
     targets: impl IntoIterator<Item = &'a Key>,
@@ -200,7 +206,8 @@ fn unraised<'a>(
     before.fold(replicas, usize::min)
 }
 
-/// How many replicas a Deployment or Rollout wants beyond the `counted` ones and its pods outside the group.
+/// How many replicas a Deployment or Rollout wants beyond the `counted` ones and its existing pods for which `is_outside` is
+/// true.
 fn uncounted(
     cluster: &WorkloadCaches,
     key: &Key,

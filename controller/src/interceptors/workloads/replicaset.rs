@@ -1,5 +1,5 @@
-//! The interceptor `replicaset.apps.k8s.io`. It gives the pod the lowest deletion cost, so that a concurrent scale-down deletes
-//! this pod instead of a second one.
+//! The interceptor `replicaset.apps.k8s.io`. It gives a pod that is about to be evicted the lowest deletion cost, so that a
+//! concurrent scale-down deletes this pod instead of a second one.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 
 pub(super) static INTERCEPTOR: WorkloadInterceptor = WorkloadInterceptor {
-    // Runs late, because a scale-down that deletes the pod does not wait for the interceptors that follow.
+    // The low priority makes this interceptor run late. Once the cost is lowered, a scale-down may delete the pod without waiting
+    // for the interceptors that follow.
     declaration: RuleSource {
         name: REPLICA_SET_INTERCEPTOR,
         priority: 8_000,
@@ -32,7 +33,8 @@ pub(super) static INTERCEPTOR: WorkloadInterceptor = WorkloadInterceptor {
     plan,
 };
 
-/// The pod's ReplicaSet, unless it belongs to a Deployment or a surged Rollout, which copy their own annotations to it.
+/// The pod's ReplicaSet, unless it belongs to a Deployment or a watched Argo Rollout. Those copy their annotations to the
+/// ReplicaSet, so an opt-in there is not meant for this interceptor.
 fn replica_set(cluster: &WorkloadCaches, pod: &Pod) -> Option<Arc<Slim<ReplicaSet>>> {
     let is_bare = cluster
         .owners(pod)

@@ -1,4 +1,5 @@
-//! Adds a workload interceptor to the pods that it applies to, provided that the controller may run it.
+//! Adds a workload interceptor to the EvictionRequests of the pods that it applies to, provided that RBAC lets the controller act
+//! as that interceptor.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,8 +20,8 @@ use crate::runtime::api::call;
 pub(super) struct WorkloadInterceptorSource {
     interceptor: &'static WorkloadInterceptor,
     cluster: Arc<WorkloadCaches>,
-    /// Whether the controller lacks the verb `intercept` for this interceptor. The interceptor could then not even complete, and
-    /// would delay each pod by a heartbeat deadline.
+    /// Whether the controller lacks the RBAC verb `intercept` for this interceptor. The interceptor is then not added: it could
+    /// not even report its completion, and would delay each pod until its heartbeat deadline.
     is_denied: AtomicBool,
 }
 
@@ -33,7 +34,8 @@ impl WorkloadInterceptorSource {
         }
     }
 
-    /// Reviews the permission to act as the interceptor. Returns whether it is known to be granted.
+    /// Asks kube-apiserver whether the controller may act as this interceptor, and records the answer. Returns `false` if it may
+    /// not, or if the call fails.
     pub(super) async fn review(self: Arc<Self>, host: Client) -> bool {
         let attributes = ResourceAttributes {
             verb: Some("intercept".to_owned()),
@@ -59,7 +61,8 @@ impl WorkloadInterceptorSource {
     }
 }
 
-/// Reviews the permission to patch pods. Returns whether it is known to be granted.
+/// Asks kube-apiserver whether the controller may patch pods, and records the answer. Returns `false` if it may not, or if the
+/// call fails.
 pub(super) async fn review_patch(cluster: Arc<WorkloadCaches>, host: Client) -> bool {
     let attributes = ResourceAttributes {
         verb: Some("patch".to_owned()),

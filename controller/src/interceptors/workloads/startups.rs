@@ -1,5 +1,8 @@
-//! Reads why a replacement is not ready yet: a slow start, or a Lease of the old pod. The cache has neither probes nor Leases,
-//! so both are read only for a wait that needs them. [`drydock_drain::surge`] has the rules.
+//! Finds out why a pod's replacement is not ready yet: it starts slowly, or it needs a Lease that the *old pod*, the one to be
+//! evicted, still holds.
+//!
+//! The cache has neither probes nor Leases, so both are read from kube-apiserver, and only when a wait gets long. A *surge* is
+//! the wait for a replacement that starts before the old pod is evicted. [`drydock_drain::surge`] has the rules.
 
 use std::collections::HashMap;
 
@@ -14,7 +17,7 @@ use kube::{Api, Client};
 use super::model::{AwaitedLease, SLOW_AFTER, WorkloadPod, active};
 use crate::runtime::api::{Error, call};
 
-/// How long a surge may take before its pods are read for their probes, even if no replacement runs.
+/// How long a surge may take before its old pods are read for their startup probes, even if no replacement is running.
 const READ_STARTUP_AFTER: SignedDuration = SignedDuration::from_secs(30);
 /// The usual interval between lists of Leases.
 const LEASE_INTERVAL: SignedDuration = SignedDuration::from_secs(30);
@@ -26,7 +29,7 @@ const MAX_LEASES: u32 = 500;
 /// How many old pods of a workload are read at a time.
 const MAX_PODS: usize = 10;
 
-/// What has been read for one workload. The maps are by the UID of the old pod's request.
+/// What has been read for one workload. The maps are keyed by the UID of the old pod's EvictionRequest.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Startups {
     old_pods: HashMap<String, StartupTimes>,
@@ -40,7 +43,7 @@ pub(super) struct Startups {
 }
 
 impl Startups {
-    /// Adds what has been read to the members.
+    /// Copies the startup times and Leases that have been read to the workload's pods.
     pub(super) fn annotate(&self, members: &mut [WorkloadPod]) {
         let is_current = self.running.as_ref().is_some_and(|(uid, _)| {
             let mut all = members.iter();
@@ -83,7 +86,7 @@ impl Startups {
             members,
             now,
         };
-        // The intervals count from the end of the calls, so that slow calls still leave time for decisions.
+        // Count each interval from the end of the API calls, so that slow calls still leave the reconciler time for decisions.
         let after = |interval: SignedDuration| clock.now().checked_add(interval).unwrap_or(Timestamp::MAX);
         if reads && let Err(error) = Box::pin(reader.read_old_pods(&mut next)).await {
             tracing::warn!(namespace, pod = first.name, %error, "cannot read how long a pod took to start");
@@ -110,7 +113,7 @@ struct StartupReader<'a> {
 
 impl StartupReader<'_> {
     async fn read_old_pods(&self, known: &mut Startups) -> Result<(), Error> {
-        // This drops the pods that are gone.
+        // Rebuild the map from the workload's current pods, which drops the entries of pods that are gone.
         let present = self.members.iter();
         known.old_pods = present
             .filter_map(|one| Some((one.request_uid.clone(), one.startup?)))
@@ -126,7 +129,8 @@ impl StartupReader<'_> {
         Ok(())
     }
 
-    /// Returns the time until the next check.
+    /// Checks whether the replacement is waiting for a Lease that an old pod holds, and records such Leases in `known`. Returns
+    /// the time until the next check.
     async fn check_leases(
         &self,
         known: &mut Startups,
@@ -176,7 +180,8 @@ impl StartupReader<'_> {
     }
 }
 
-/// The waiting pods whose own start predicts that of their replacements: the detached pods, or else the first pod in the queue.
+/// The waiting pods whose startup times predict those of their replacements: the pods that a surge has detached from their
+/// ReplicaSet, or else the first waiting pod.
 fn old_pods(members: &[WorkloadPod]) -> Vec<(&WorkloadPod, Timestamp)> {
     let mut turns = active(members);
     turns.sort_by_key(|(member, _)| member.detachment.is_none());

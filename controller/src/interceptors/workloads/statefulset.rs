@@ -1,5 +1,5 @@
-//! The interceptor `statefulset.apps.k8s.io`. It releases requested pods for eviction as a rolling update would: highest ordinal
-//! first, and in batches.
+//! The interceptor `statefulset.apps.k8s.io`. It lets the requested evictions of a StatefulSet's pods proceed as a rolling update
+//! would: highest ordinal first, and `maxUnavailable` pods at a time.
 
 use std::cmp::Reverse;
 
@@ -63,7 +63,8 @@ fn decide(set: &StatefulSet, members: &[WorkloadPod], timer: SurgeTimer) -> Verd
     };
     let mut last_progress = timer.last_progress(members);
     let mut ordered: Vec<_> = members.iter().collect();
-    // Sort by the order that hooks set, and then highest ordinal first. The pods' names differ only in their ordinal.
+    // Sort by the order that EvictionHooks set with `group.last`, and then highest ordinal first. The pods' names differ only in
+    // their ordinal, so compare them by length, and then as text.
     ordered.sort_by_key(|member| (member.rank, Reverse((member.name.len(), &member.name))));
     let mut may_be_overtaken = false;
     let mut verdicts = Verdicts::new();

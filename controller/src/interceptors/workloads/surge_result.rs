@@ -1,4 +1,4 @@
-//! How the surge of a pod ended.
+//! How a pod's *surge* ended. A surge starts the pod's replacement before the pod is evicted.
 
 use drydock_drain::history::Outcome;
 use drydock_drain::surge::NoSurgeReason;
@@ -13,9 +13,9 @@ pub(crate) enum SurgeResult {
     Strategy,
     /// A replacement cannot share a volume.
     Volume,
-    /// A replacement has no node.
+    /// A replacement cannot be scheduled while the pod still runs.
     Placement,
-    /// The pod does not serve.
+    /// The pod is not ready, or its node is unreachable, so it needs no replacement first.
     NotReady,
     /// A surge would change what the PDB allows.
     Budget,

@@ -1,7 +1,7 @@
-//! Counts the last replicas that a surge has failed to protect.
+//! Counts, in a metric, the last ready replicas that were removed although a *surge* should have started their replacement first.
 //!
 //! A pod is counted when its deletion begins. The end of its surge would be the wrong moment: a PDB or a cancellation may still
-//! keep the pod, a deadline skips the surge without a verdict, and a replacement can be lost afterwards.
+//! prevent the eviction, a deadline skips the surge without a result, and a ready replacement can fail afterwards.
 
 use std::sync::Arc;
 
@@ -53,8 +53,8 @@ pub(super) fn register(registry: &mut Registry, cluster: &Arc<WorkloadCaches>) {
     });
 }
 
-/// Whether a surging interceptor was activated for the pod, and did not deliberately allow the eviction before a replacement was
-/// ready.
+/// Whether the Deployment or HPA interceptor was activated for the pod, and did not deliberately allow the eviction before a
+/// replacement was ready.
 fn was_owed_replacement(request: &EvictionRequest, pod: &Pod) -> bool {
     let passes_lease = Detachment::of(&pod.metadata).is_some_and(|one| one.lease.is_some());
     let is_canceled = request.is_finished() && !request.is_evicted();

@@ -1,4 +1,8 @@
-//! The writes of the workload interceptors. Each is conditional on the resource version on which the decision was based.
+//! The writes of the workload interceptors to pods and HPAs. Each is conditional on the resource version on which the decision
+//! was based.
+//!
+//! A *surge* starts a pod's replacement before the pod is evicted. It *detaches* the pod from its ReplicaSet, which then creates
+//! the replacement. To *reattach* the pod is to give it back to that ReplicaSet.
 
 use drydock_drain::karpenter::retry_without_do_not_disrupt;
 use drydock_drain::surge::{Detachment, reattach};
@@ -27,7 +31,8 @@ pub(super) enum WorkloadChange {
 pub(super) struct WorkloadWrite {
     pub(super) object: ObjectMeta,
     change: WorkloadChange,
-    /// The UIDs of the waiting pods for which the write is made. Empty for an undo, and for an optional write.
+    /// The UIDs of the waiting pods for which the write is made. Empty if the write undoes an earlier change, or [is
+    /// optional](Self::is_optional).
     pub(super) turns: Vec<String>,
 }
 
@@ -48,7 +53,8 @@ impl WorkloadWrite {
         )
     }
 
-    /// Whether the other writes of its plan wait for it.
+    /// Whether this write must be sent before the other writes of its plan. A pod's deletion cost must be lowered before a
+    /// reattachment makes the ReplicaSet delete a pod.
     pub(super) const fn goes_first(&self) -> bool {
         matches!(self.change, WorkloadChange::Surplus(_))
     }
@@ -79,8 +85,8 @@ impl WorkloadWrite {
             | WorkloadChange::RenewDoNotDisrupt(patch)
             | WorkloadChange::Surplus(patch) => patch.clone(),
             WorkloadChange::Reattach => {
-                // Read the ReplicaSet directly. There is no cache with `--surge=off`, and a stale owner reference could make the
-                // garbage collector delete the pod.
+                // Read the ReplicaSet from kube-apiserver. There is no cache with `--surge=off`, and an owner reference from a
+                // stale cache could make the garbage collector delete the pod.
                 let sets = Api::<Slim<ReplicaSet>>::namespaced(host.clone(), namespace);
                 let former = match Detachment::of(&self.object) {
                     Some(detachment) => find(&sets, &detachment.replica_set).await?,

@@ -1,5 +1,8 @@
 //! Decides the surges of all pods of one Deployment or Argo Rollout. A pure function of the stored objects and the time.
 //!
+//! A *surge* starts a pod's replacement before the pod is evicted. It *detaches* the pod from its ReplicaSet, which then creates
+//! the replacement. To *reattach* the pod is to give it back to that ReplicaSet. A *request* is a pod's EvictionRequest.
+//!
 //! ```text
 //!              ┌── reattach: canceled, updated, scaled down ──┐
 //!              ▼                                              │
@@ -10,10 +13,10 @@
 //!   └ skip ─▶└───────────────────────────────────────────────▶└─────────────────────┘
 //! ```
 //!
-//! A pod's *turn* is the time in which this interceptor is active for the pod's request. To *release* a pod is to end that turn,
-//! so that later interceptors and the eviction follow. [`SurgeRound::admit`] decides about a queued pod, and
-//! [`SurgeRound::await_replacement`] about a detached pod. The pods are decided in order, and each verdict updates the
-//! [`ReplicaCounts`] for the next pod.
+//! A pod's *turn* is the time in which this interceptor is active for the pod's request. During its turn, a pod that is not
+//! detached is *queued*. To *release* a pod is to end its turn, so that later interceptors and the eviction follow.
+//! [`SurgeRound::admit`] decides about a queued pod, and [`SurgeRound::await_replacement`] about a detached pod. The pods are
+//! decided in order, and each verdict updates the [`ReplicaCounts`] for the next pod.
 //!
 //! An interceptor runs only once for a request. So while a PDB rejects the eviction, a timeout or a temporary obstacle does not
 //! end the turn: the pod stays queued for another attempt. See
@@ -51,10 +54,13 @@ use crate::interceptors::workloads::model::{
 use crate::interceptors::workloads::order::yield_to_others;
 use crate::interceptors::workloads::surge_result::SurgeResult;
 
-/// How long a surge waits for an older, unavailable replica to recover. Also how long a queued pod waits behind a canceled surge
-/// whose pod stays detached to protect such a replica.
+/// How long a surge waits for an unavailable replica that is older than the surge to recover.
+///
+/// A pod whose eviction was canceled may stay detached to protect such a replica. This is also how long a queued pod waits behind
+/// that detached pod.
 const OLDER_REPLICA_WAIT: SignedDuration = SignedDuration::from_secs(30);
-/// Under a `ScheduleAnyway` spread, how long a pod waits for earlier replacements to be scheduled.
+/// If the pods have a `ScheduleAnyway` topology spread: how long a pod waits for the replacements of earlier pods to be
+/// scheduled.
 const PLACEMENT_WAIT: SignedDuration = SignedDuration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -63,12 +69,14 @@ pub(super) struct Decision<'a> {
     /// How many replicas are unavailable now. Each new [`Detachment`] records this number.
     pub(super) unavailable: usize,
     pub(super) reattach: Vec<&'a WorkloadPod>,
-    /// Pods that stayed detached after a cancellation, and now have a new request. Their [`Detachment`] must name that request.
+    /// Pods that stayed detached after their request was canceled, and now have a new request. Their [`Detachment`] must be
+    /// updated to name the new request.
     pub(super) resumed: Vec<&'a WorkloadPod>,
-    /// Pods that stayed detached after a cancellation, have no new request, and have stopped waiting for an older replica to
-    /// recover. The interceptor requests their eviction itself.
+    /// Pods that stayed detached after their request was canceled, have no new request, and have stopped waiting for an older
+    /// replica to recover. The interceptor creates a request for each of them itself.
     pub(super) stranded: Vec<&'a WorkloadPod>,
-    /// Pods that hold a Lease which their replacement needs. Their [`Detachment`] must name that Lease.
+    /// Pods that hold a Lease which their replacement needs in order to become ready. Their [`Detachment`] must be updated to
+    /// name that Lease.
     pub(super) lease_holders: Vec<&'a WorkloadPod>,
     /// The UIDs of pods that keep waiting after an aborted surge, because each is the last available replica.
     pub(super) deferred: Vec<String>,
@@ -82,14 +90,14 @@ pub(super) fn decide<'a>(
     let mut round = SurgeRound::new(view);
     let returning: HashSet<_> = round.decision.reattach.iter().map(|member| &member.uid).collect();
     let mut turns = active(view.members);
-    // Replacements are interchangeable. The first available one counts for the detached pod with the lowest rank, and within a
-    // rank for the pod that was detached first.
+    // Decide the detached pods first, by their rank in the eviction order and then by the time of their detach. Replacements are
+    // interchangeable, so the first available one counts for the first of these pods.
     turns.sort_by_key(|(member, _)| {
         let time = member.detachment.as_ref().map(|detachment| detachment.time);
         (time.is_none(), member.rank, time)
     });
     let mut turns: Vec<_> = turns.into_iter().map(|turn| (turn, method(turn.0))).collect();
-    // Decide the skipped pods first, so that no other pod counts on a replica that is about to be evicted.
+    // Decide the pods that get no surge first, so that no other pod counts on a replica that is about to be evicted.
     turns.sort_by_key(|(_, method)| method.is_ok());
     for ((member, since), method) in turns {
         let detachment = member
@@ -97,8 +105,9 @@ pub(super) fn decide<'a>(
             .as_ref()
             .filter(|_| !returning.contains(&member.uid));
         let verdict = match (method, detachment) {
-            // These conditions arose after the detach, so undo it. Otherwise the extra pod would defeat a PDB that forbids all
-            // evictions, make a PDB count the replicas twice and block, or shift a canary's traffic.
+            // These reasons against a surge arose after the detach, so reattach the pod. Otherwise the extra pod would defeat a
+            // PDB that forbids all evictions, or make a PDB count a Rollout's replicas twice and block, or shift a canary's
+            // traffic.
             (
                 Err(
                     skip @ (NoSurgeReason::BudgetNeverAllows(_)
@@ -136,7 +145,8 @@ fn undo<'a>(view: &View<'a>) -> Decision<'a> {
         .filter(|pod| pod.is_canceled());
     let (mut stranded, resumed): (Vec<_>, Vec<_>) =
         canceled.partition(|pod| pod.stage == WorkloadStage::Unrequested);
-    // A stranded pod counts against maxSurge, so evict it early if another pod is waiting for a surge.
+    // A stranded pod (one that stays detached without a request) counts against `maxSurge`. So request its eviction before the
+    // surge's timeout if another pod is waiting for a surge.
     let blocks_another_surge = view.owned().any(|pod| {
         let has_waited = |since| view.timer.now.duration_since(since) >= OLDER_REPLICA_WAIT;
         pod.needs_replacement() && matches!(pod.stage, WorkloadStage::Active(since) if has_waited(since))
@@ -159,13 +169,13 @@ enum SurgeState {
     TimedOut(WorkloadVerdict),
 }
 
-/// Whether any pod has been released, but is not terminating yet.
+/// Whether any pod of the Deployment has been released for eviction, but is not terminating yet.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReleasedPods {
     None,
-    /// Every such pod is waiting for a later interceptor or for its PDB.
+    /// Every released pod is waiting for a later interceptor or for its PDB.
     Waiting,
-    /// At least one such pod is about to be evicted, after which the next pod can proceed.
+    /// At least one released pod is about to be evicted, after which the next pod can proceed.
     Imminent,
 }
 
@@ -176,7 +186,7 @@ struct SurgeRound<'v, 'a> {
     /// The replica counts, without the pods that have been released.
     counts: ReplicaCounts,
     detached: usize,
-    /// How many detached pods count against `maxSurge`. A pod that was released and marked unready is about to terminate, and
+    /// How many detached pods count against `maxSurge`. A released pod that Drydock has marked unready is about to terminate, and
     /// does not count.
     surging: usize,
     released: ReleasedPods,
@@ -243,9 +253,10 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         kept.unwrap_or_else(|| self.release(member, WorkloadVerdict::not_surged(skip)))
     }
 
-    /// Ends a surge in which two pods could write to one volume, by removing one of the two pods now.
+    /// Ends a surge in which the pod and its replacement could both write to one volume, by removing one of the two pods now.
     ///
-    /// The pod was detached before its workload's opt-in was removed, or by a release that lacked this rule.
+    /// Such a surge exists if the pod was detached before its workload's opt-in annotation was removed, or by an older version of
+    /// Drydock that lacked this rule.
     fn stop_second_writer(
         &mut self,
         member: &'a WorkloadPod,
@@ -270,8 +281,9 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         if let Some(verdict) = member.after_timeout(self.view.timer.now) {
             return self.apply(member, verdict);
         }
-        // A deferred pod waits for another replica to become available. After a scale-down to one replica, only a new surge can
-        // provide that other replica.
+        // A deferred pod (the last available replica after an aborted surge) normally just waits for another replica. If the
+        // Deployment has since been scaled down to one replica, let the pod surge again, since nothing else can provide that
+        // other replica.
         let is_alone = method == SurgeMethod::Surge && self.counts.wanted == 1;
         match &self.state {
             SurgeState::TimedOut(verdict) => return verdict.clone(),
@@ -301,7 +313,8 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         if let Some(wait) = yield_to_others((member, since), view.members, view.timer.now, is_queued) {
             return wait;
         }
-        // The PDB's status does not yet include the evictions of pods that were just released.
+        // Treat the PDB as allowing no disruption while a released pod has yet to be evicted: the PDB's status does not include
+        // that eviction yet.
         let budget_allows = view.budget_allows && self.released == ReleasedPods::None;
         let resolved = others.resolve(method, budget_allows, view.deployment);
         if resolved == SurgeMethod::Surge && !others.is_last() && self.awaits_soft_spread(method, since) {
@@ -309,7 +322,8 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
             return self.apply(member, verdict);
         }
         let method = match resolved {
-            // The other replicas cannot start, so only a surge keeps the application up.
+            // Surge after all: this is the last serving replica and the other replicas cannot start, so evicting it first would
+            // take the application down.
             SurgeMethod::EvictFirst(_)
                 if others.is_last() && self.is_scheduled && self.stuck(since).is_some() =>
             {
@@ -317,7 +331,8 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
             }
             method => method,
         };
-        // The prediction of the spread is valid only while no other pod is being replaced, scheduled or evicted.
+        // With a `DoNotSchedule` topology spread, detach the pod only while no other pod is being replaced, scheduled or evicted.
+        // Otherwise the prediction of where its replacement can run would not hold.
         let keeps_spread = !view.has_spread
             || (self.detached == 0 && self.is_scheduled && self.released == ReleasedPods::None);
         let may_detach = method == SurgeMethod::Surge && keeps_spread && self.surging < max_surge;
@@ -368,8 +383,8 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
                 || (is_refilling && method == SurgeMethod::EvictFirst(SchedulingObstacle::SoftSpread)))
     }
 
-    /// The verdict for a pod whose detach was denied, as by an admission policy. Until a retry succeeds, the denial counts as a
-    /// replacement that cannot start.
+    /// The verdict for a pod whose detach was denied, as by an admission policy; `None` if it was not. Retries the detach when
+    /// that is due. Until a retry succeeds, the denial counts as a replacement that cannot start.
     fn retry_detach(&mut self, member: &'a WorkloadPod, may_detach: bool) -> Option<WorkloadVerdict> {
         let (view, (cause, since)) = (self.view, member.denial()?);
         let verdict = member.while_denied(view.timer)?;
@@ -408,9 +423,10 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
             return verdict.clone();
         }
         let (view, others) = (self.view, self.without(member));
-        // An older, unavailable replica may never recover, so stop waiting for it after a short time. While the PDB blocks, keep
-        // waiting instead, since a timeout reattaches the pod and retries the surge. No such retry is possible if the
-        // reattachment would make the ReplicaSet delete an older, unready replica.
+        // An unavailable replica that is older than the surge may never recover, so after a short time release the pod without
+        // waiting for that replica. While the PDB blocks the eviction, keep waiting instead, since a timeout reattaches the pod
+        // and retries the surge. But do not count on that retry if the reattachment would make the ReplicaSet delete an older,
+        // unready replica.
         let is_last_attempt =
             view.budget_allows || self.older_unavailable.iter().any(|pod| pod.is_unready_on_node());
         let has_waited =
@@ -442,7 +458,7 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
             self.state = SurgeState::Aborted(verdict);
         }
         if matches!(self.state, SurgeState::Aborted(_)) {
-            // The reattachment also ends the backoff of a ReplicaSet whose new pods were rejected.
+            // Reattach the pod. If the ReplicaSet's new pods were rejected, this also ends the ReplicaSet's backoff.
             self.decision.reattach.push(member);
             return self.release_unless_last(member, since);
         }
@@ -521,8 +537,8 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         self.release(member, verdict)
     }
 
-    /// Returns the `usual` verdict, except that a last replica may get a shorter wait if its replacement lacks only a node or
-    /// quota.
+    /// Returns the `usual` verdict, except that the last serving replica may get a shorter wait if its replacement lacks only a
+    /// node or quota. See `SurgeTimer::for_lack_of_capacity`.
     fn shorten_without_capacity(
         &mut self,
         member: &WorkloadPod,
@@ -551,8 +567,8 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
 
     /// The Lease that the old pod holds, and that the replacement needs to become ready.
     fn awaited_lease<'m>(&self, member: &'m WorkloadPod, detachment: &'m Detachment) -> Option<&'m String> {
-        // At the timeout, a suspicion is enough. The old pod is evicted either way, and a timeout would also delete a replacement
-        // that is likely to take over at once.
+        // Once the surge has timed out, also accept a Lease that is only suspected to block the replacement. The old pod is
+        // evicted either way, and ending the surge as a timeout would delete a replacement that is likely to take over at once.
         let suspected = member
             .lease
             .as_ref()
@@ -567,7 +583,8 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         (self.view.timer.now.duration_since(since) >= ABORT_AFTER).then_some(&stuck.cause)
     }
 
-    /// The verdict that aborts the surge, if no replacement can start and the pod is not entitled to the full timeout.
+    /// The verdict that aborts the surge, if no replacement can start. `None` also if the pod must wait for the full timeout
+    /// anyway: see `ReplicaCounts::full_wait`.
     fn abort_verdict(&self, member: &WorkloadPod, since: Timestamp) -> Option<WorkloadVerdict> {
         let full_wait = self
             .without(member)
@@ -598,8 +615,8 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         }
     }
 
-    /// Keeps a queued pod waiting until its timeout, which counts from the Deployment's last progress. An earlier pod that is
-    /// waiting for a hook counts as progress, however long the hook takes.
+    /// Keeps a queued pod waiting until its timeout, which counts from the Deployment's last progress. The timeout does not run
+    /// while an earlier pod is about to be evicted or waits for an EvictionHook, however long that takes.
     fn wait(&self, member: &WorkloadPod, since: Timestamp, awaited: &WaitDescription) -> WorkloadVerdict {
         let timer = self.view.timer.for_pod(member);
         if self.released == ReleasedPods::Imminent && self.is_steady {

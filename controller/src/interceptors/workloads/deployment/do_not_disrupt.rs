@@ -1,5 +1,7 @@
-//! Renews the annotation `karpenter.sh/do-not-disrupt` on detached pods. The annotation expires by itself, and keeps Karpenter
-//! from evicting such a pod or adding a node for it.
+//! Renews the annotation `karpenter.sh/do-not-disrupt` on *detached* pods: pods that Drydock has taken from their ReplicaSet, so
+//! that a replacement starts before the eviction.
+//!
+//! The annotation keeps Karpenter from evicting such a pod or adding a node for it. It expires unless it is renewed.
 
 use std::collections::HashSet;
 

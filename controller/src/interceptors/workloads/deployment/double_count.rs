@@ -1,5 +1,8 @@
-//! Predicts how Kubernetes counts the pods of an Argo Rollout's PDBs during a surge. The Rollout owns its detached pods, so a PDB
-//! expects the Rollout's replicas in addition to those of its ReplicaSets.
+//! Predicts how Kubernetes counts the pods of an Argo Rollout's PDBs during a *surge*, in which a replacement starts before a pod
+//! is evicted.
+//!
+//! A surge *detaches* the pod: its owner becomes the Rollout instead of the ReplicaSet. A PDB then expects the Rollout's replicas
+//! in addition to those of its ReplicaSets, and so counts them twice.
 //! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/disruption/disruption.go#L850-L856>
 //!
 //! The PDB's status cannot be used for this: it lags, and does not say whether it already includes the double count.
@@ -18,7 +21,7 @@ use crate::last_checks::hand_over::HandOver;
 
 type Budget = Arc<PodDisruptionBudget>;
 
-/// The counts by the name of the PDB. Empty for a Deployment, whose pods are not counted twice.
+/// The predicted pod counts of each PDB, by the PDB's name. Empty for a Deployment, whose replicas are not counted twice.
 #[derive(Debug, Default)]
 pub(super) struct DoubleCounts(HashMap<String, DoubleCount>);
 
@@ -41,7 +44,7 @@ impl DoubleCounts {
         Self(counts)
     }
 
-    /// The name of the first of these PDBs for which the rule holds.
+    /// The name of the first of `budgets` for which `rule` returns true, given that PDB's predicted counts.
     pub(super) fn find<'a>(
         &self,
         budgets: &'a [Budget],

@@ -1,5 +1,7 @@
-//! Raises `maxSurge` if replacing the pods at the usual pace would miss a deadline. At the deadline, the remaining pods would be
-//! evicted without a replacement, or their drainer would give up.
+//! Raises a Deployment's effective `maxSurge` if replacing its pods at the usual pace would miss a deadline. At the deadline, the
+//! remaining pods would be evicted without a replacement, or the program that drains their node would give up.
+//!
+//! A *surge* starts a pod's replacement before the pod is evicted.
 
 use drydock_drain::node_drain::deadlines;
 use drydock_drain::surge::{self, Deployment, MaxSurge};
@@ -14,8 +16,8 @@ use crate::interceptors::workloads::objects::Slim;
 use crate::interceptors::workloads::reconciler::Workload;
 use crate::last_checks::hand_over::surge_end;
 
-/// The time that one pod's surge takes in addition to the start of its replacement: the writes, the unready delay and the
-/// eviction.
+/// The time that one pod's surge takes in addition to the start of its replacement: the API writes, the delay between marking the
+/// pod unready and evicting it, and the eviction.
 const OVERHEAD: SignedDuration = SignedDuration::from_secs(5);
 
 /// The Deployment, with the `max_surge` that applies now.
@@ -37,7 +39,7 @@ pub(super) fn with_current_max_surge(
     deployment
 }
 
-/// When the most urgent surge should be done.
+/// The earliest time by which the surge of one of the workload's waiting pods should be done.
 pub(super) fn deadline(cluster: &WorkloadCaches, workload: &Workload) -> Option<Timestamp> {
     let pods = active(&workload.members)
         .into_iter()
@@ -55,8 +57,11 @@ fn deadline_of(stores: &Stores, pod: &Pod) -> Option<Timestamp> {
         .min()
 }
 
-/// Whether `maxSurge` may be raised. The strategy's value may be, since it was chosen for rolling updates. A `max-surge` setting
-/// may not, since it was chosen for drains. Neither may a limit of 0, which can mean that an extra pod does harm.
+/// Whether `maxSurge` may be raised to meet a deadline.
+///
+/// The value in the Deployment's strategy may be raised, since it was chosen for rolling updates. A value from Drydock's
+/// `max-surge` annotation or flag may not, since it was chosen for drains. Neither may a limit of 0, which can mean that an extra
+/// pod does harm.
 fn may_raise_max_surge(
     deployment: &Deployment,
     namespace: Option<&ObjectMeta>,
@@ -74,7 +79,7 @@ fn needed_max_surge(
     deadline: Timestamp,
     timer: SurgeTimer,
 ) -> usize {
-    // A replacement may start more slowly than the others did, as when its node lacks the image.
+    // Add a quarter, since a replacement may start more slowly than the existing pods did, as when its node lacks the image.
     let batch_time = slowest_start(members, timer).saturating_mul(5) / 4;
     let batch_time =
         batch_time.saturating_add(SignedDuration::from_secs(deployment.min_ready_seconds.into()) + OVERHEAD);

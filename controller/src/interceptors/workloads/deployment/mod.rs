@@ -1,6 +1,9 @@
-//! The interceptor `deployment.apps.k8s.io`. It detaches a pod from its ReplicaSet, which then creates a replacement, and lets
-//! the eviction proceed once the replacement is available. It also handles Argo Rollouts, which these modules call Deployments
-//! where the two do not differ.
+//! The interceptor `deployment.apps.k8s.io`, which *surges* a pod: it starts the pod's replacement before the pod is evicted.
+//!
+//! The interceptor *detaches* the pod from its ReplicaSet, which then creates the replacement. The eviction proceeds once the
+//! replacement is available. To undo a surge, the interceptor *reattaches* the pod, and the ReplicaSet deletes a surplus pod.
+//!
+//! It also handles Argo Rollouts, which these modules call Deployments where the two do not differ.
 
 mod decide;
 mod do_not_disrupt;
@@ -71,7 +74,7 @@ pub(super) static INTERCEPTOR: WorkloadInterceptor = WorkloadInterceptor {
     plan: |cluster, workload| {
         let (context, plan) = (&cluster.context, plan(cluster, workload));
         // Do not renew Karpenter's `do-not-disrupt` annotations while drydock-apiserver is down. No surge can finish then, so the
-        // bridge removes the annotations, which would only block Karpenter.
+        // bridge (Drydock's eviction webhook) removes the annotations, which would only block Karpenter.
         if context.stores.requests.failure().is_some() {
             return plan;
         }
@@ -104,8 +107,8 @@ fn applies(cluster: &WorkloadCaches, pod: &Pod) -> bool {
     has_replica_set(pod)
         && match deployment_of(cluster, pod) {
             Some(deployment) => consent(cluster, identity(&deployment), pod).is_ok(),
-            // If workloads cannot be watched, assume a Deployment without annotations. The missing permission is then reported
-            // for the pods that it probably affects.
+            // If Deployments cannot be watched, decide as for a Deployment without annotations. The missing permission is then
+            // reported on the pods that would probably have been surged.
             None => {
                 unavailable(cluster).is_some() && consent(cluster, identity(&Slim::default()), pod).is_ok()
             }
@@ -172,8 +175,8 @@ fn consent(
 ) -> Result<SurgeOptIn, NoSurgeReason> {
     let namespace = cluster.context.stores.namespaces.get("", pod.namespace());
     let namespace = namespace.as_ref().map(|namespace| &namespace.metadata);
-    // Assume that no other interceptor has the role controller. If one does, it displaces this interceptor when the order is
-    // merged.
+    // Pass `false` for "another interceptor has the role `controller`". If one has, it displaces this interceptor later, when the
+    // pod's interceptors are put in order.
     surge::select(
         cluster.mode,
         is_named(pod, DEPLOYMENT_INTERCEPTOR),
@@ -285,7 +288,7 @@ fn allows_eviction(cluster: &WorkloadCaches, pod: &Pod) -> bool {
     rejection(EvictionHealth::Ready, &budgets).is_none()
 }
 
-/// Names a failing watch without which the controller cannot tell whether a surge is safe.
+/// Describes a failing watch without which the controller cannot tell whether a surge is safe. `None` if those watches work.
 fn failing_watch(cluster: &WorkloadCaches, deployment: &Deployment) -> Option<String> {
     let budgets = cluster.context.stores.unusable_budgets();
     let claims = cluster
@@ -308,8 +311,8 @@ fn plan(cluster: &WorkloadCaches, workload: &Workload) -> WorkloadPlan {
         WorkloadPlan::new(reattach(cluster, workload, obsolete), verdicts)
     };
     let without_surge = |verdict: WorkloadVerdict| reattach_all(verdict.for_all(&workload.members));
-    // A pod that does not name this interceptor had a Deployment when it was requested. If the pod has no owner now, wait for a
-    // ReplicaSet to adopt it.
+    // If a pod has no owner now, wait for a ReplicaSet to adopt it. Unless the pod declares this interceptor itself, it must have
+    // had a Deployment when its eviction was requested.
     let is_orphan = |pod: &Pod| controller(&pod.metadata).is_none() && !is_named(pod, DEPLOYMENT_INTERCEPTOR);
     if workload.pods.values().any(|pod| is_orphan(pod)) {
         let timer = SurgeTimer {
@@ -416,7 +419,8 @@ fn plan_surge(
     let double_counts = DoubleCounts::new(cluster, deployment, requested);
     let decision = decide(&view, |member| {
         let pod = workload.pods.get(&member.uid).ok_or(NoSurgeReason::Terminating)?;
-        // Another ReplicaSet has another template, with other scheduling rules.
+        // `set_facts` describes only the ReplicaSet that creates the replacements now. For a pod of another ReplicaSet, whose
+        // template has other scheduling rules, use `unknown`.
         let is_of_source = member.source() == source.uid;
         method(
             cluster,
@@ -451,8 +455,8 @@ fn plan_of<'a>(
     let mut reattached = decision.reattach;
     if reattached.is_empty() {
         reattached.extend(blocked_by_double_count(cluster, workload, double_counts));
-        // Only a reattachment makes the PDB allow these pods' evictions. So after the surge's timeout, reattach them even if that
-        // puts an older, unready replica at risk.
+        // Only a reattachment ends the double count, so that the PDB allows these pods' evictions. So after the surge's timeout,
+        // reattach them even if the ReplicaSet may then delete an older, unready replica.
         let withheld = view.exclude_unsafe_reattachments(&mut reattached);
         reattached.extend(withheld.into_iter().filter(|member| view.is_overdue(member)));
     }
@@ -497,7 +501,7 @@ fn plan_of<'a>(
 }
 
 /// The detached pods whose eviction a PDB rejects only because it counts a Rollout's replicas twice. That happens if the PDB
-/// changes, or a pod fails, after this interceptor has completed for them.
+/// changes, or another pod fails, after this interceptor has let the evictions proceed.
 fn blocked_by_double_count<'a>(
     cluster: &WorkloadCaches,
     workload: &'a Workload,
@@ -516,8 +520,8 @@ fn blocked_by_double_count<'a>(
     workload.members.iter().filter(is_blocked).collect()
 }
 
-/// Records in the pod's detachment which Lease the replacement needs. That tells the pod's hooks to run without waiting for the
-/// PDB, since the replacement may need their call or Job to become ready.
+/// Records in the pod's detachment annotation which of its Leases the replacement needs. That tells the pod's EvictionHooks to
+/// run without waiting for the PDB, since the replacement may need their call or Job to become ready.
 fn record_lease(
     workload: &Workload,
     member: &WorkloadPod,
@@ -550,8 +554,11 @@ fn replicas_of(cluster: &WorkloadCaches, workload: &Workload, member: &WorkloadP
     )
 }
 
-/// The writes that reattach these pods, any detached pod that has finished, and any pod whose detachment annotation or owner
-/// somebody else has changed. They also lower the deletion cost of the pods that the ReplicaSet should then delete.
+/// The writes that reattach `members`, and that first lower the deletion cost of the pods which the ReplicaSet should then
+/// delete.
+///
+/// They also reattach any detached pod that has finished, and any pod whose detachment annotation or owner somebody else has
+/// changed.
 fn reattach<'a>(
     cluster: &WorkloadCaches,
     workload: &'a Workload,

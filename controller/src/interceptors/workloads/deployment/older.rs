@@ -1,5 +1,8 @@
-//! Protects the replicas that existed before a surge began. None of them is a replacement, and none may be deleted because a
-//! detached pod is reattached.
+//! Protects the *older* replicas: those that existed before a surge began. None of them counts as a replacement, and none may be
+//! deleted because a detached pod is reattached.
+//!
+//! A *surge* starts a pod's replacement before the pod is evicted. It *detaches* the pod from its ReplicaSet, which then creates
+//! the replacement. To *reattach* the pod is to give it back to that ReplicaSet.
 //!
 //! A reattachment leaves the ReplicaSet with one pod too many. The ReplicaSet then deletes an unready pod first, regardless of
 //! that pod's deletion cost and PDB.
@@ -11,7 +14,7 @@ use drydock_drain::surge::Detachment;
 
 use crate::interceptors::workloads::model::WorkloadPod;
 
-/// The pods that the ReplicaSet has had since before the detachment, the oldest first.
+/// The pods that the ReplicaSet still owns and has had since before the detachment, the oldest first.
 pub(super) fn older<'a>(members: &'a [WorkloadPod], detachment: &Detachment) -> Vec<&'a WorkloadPod> {
     let set = &detachment.replica_set_uid;
     let is_older =
@@ -32,8 +35,8 @@ pub(super) fn older<'a>(members: &'a [WorkloadPod], detachment: &Detachment) -> 
     owned
 }
 
-/// The UIDs of the older, unready replicas, which the ReplicaSet would delete first. Unscheduled pods are left out, since
-/// deleting them loses nothing.
+/// The UIDs of the older, unready replicas of the ReplicaSet with the UID `set`, which it would delete first after a
+/// reattachment. Unscheduled pods are left out, since deleting them loses nothing.
 pub(super) fn at_risk<'a>(members: &'a [WorkloadPod], set: &str) -> HashSet<&'a str> {
     let of_set = members.iter().filter(|pod| pod.source() == set);
     let first = of_set
@@ -45,9 +48,10 @@ pub(super) fn at_risk<'a>(members: &'a [WorkloadPod], set: &str) -> HashSet<&'a 
         .collect()
 }
 
-/// Removes from `returning`, and returns, the pods whose reattachment would make the ReplicaSet delete a replica [at
-/// risk](at_risk). `replicas` gives the desired size of a detached pod's ReplicaSet, or `None` if that ReplicaSet is being scaled
-/// to zero.
+/// Removes from `returning` (the pods to reattach) those whose reattachment would make the ReplicaSet delete a replica [at
+/// risk](at_risk), and returns them.
+///
+/// `replicas` gives the desired size of a detached pod's ReplicaSet, or `None` if that ReplicaSet is being scaled to zero.
 pub(super) fn exclude_unsafe_reattachments<'a>(
     members: &[WorkloadPod],
     returning: &mut Vec<&'a WorkloadPod>,
@@ -63,7 +67,8 @@ pub(super) fn exclude_unsafe_reattachments<'a>(
     let mut capacities = BTreeMap::new();
     let withheld = returning.extract_if(.., |&mut pod| {
         match capacities.entry(pod.source()).or_insert_with(|| capacity_in(pod)) {
-            // Exclude only ready pods. If the returning pod is unready, the ReplicaSet can delete that pod itself.
+            // Exclude only ready pods. If the reattached pod is unready, the ReplicaSet can delete that pod instead of an older
+            // replica.
             Some(capacity) if pod.ready_since.is_some() => {
                 let is_full = *capacity == 0;
                 *capacity = capacity.saturating_sub(1);

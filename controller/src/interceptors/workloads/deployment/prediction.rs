@@ -1,4 +1,5 @@
-//! Predicts what the Deployment interceptor would do with a pod whose eviction is requested now.
+//! Predicts what the Deployment interceptor would do with a pod whose eviction is requested now. That interceptor *surges* pods:
+//! it starts a pod's replacement before the pod is evicted.
 
 use std::sync::Arc;
 
@@ -23,7 +24,8 @@ pub(in crate::interceptors::workloads) fn would_surge(cluster: &WorkloadCaches, 
         }
 }
 
-/// All pods of this pod's Deployment, if the interceptor would protect this pod when it is the last available one.
+/// All pods of this pod's Deployment, if the interceptor would delay this pod's eviction when it is the last available replica.
+/// Otherwise `None`.
 pub(in crate::interceptors::workloads) fn protected_replicas(
     cluster: &WorkloadCaches,
     pod: &Arc<Pod>,
@@ -35,7 +37,7 @@ pub(in crate::interceptors::workloads) fn protected_replicas(
         .then(|| cluster.pods(&key))
 }
 
-/// Whether the interceptor may keep the pod until a new pod is ready.
+/// Whether the interceptor may delay the pod's eviction until a new pod is ready.
 pub(in crate::interceptors::workloads) fn awaits_replacement(
     cluster: &WorkloadCaches,
     pod: &Arc<Pod>,
@@ -46,14 +48,15 @@ pub(in crate::interceptors::workloads) fn awaits_replacement(
     }
 }
 
-/// Why the interceptor would complete at once for this pod.
+/// Why the interceptor would let this pod's eviction proceed at once, without a surge. `None` if it would surge or wait, or if
+/// that is unknown.
 pub(in crate::interceptors::workloads) fn skip(
     cluster: &WorkloadCaches,
     pod: &Arc<Pod>,
 ) -> Option<SurgeResult> {
     let skip = method_now(cluster, pod, Topology::default())?.err()?;
-    // Only a person can remove these two obstacles, so the interceptor need not wait. Until then the PDB itself rejects the
-    // drainer's evictions, and the bridge evaluates each retry afresh.
+    // Only a person can remove these two obstacles, so do not predict a wait for them. Meanwhile the PDB itself rejects the
+    // evictions, and Drydock's eviction webhook asks this function again at each retry.
     let is_lasting = matches!(
         skip,
         NoSurgeReason::BudgetNeverAllows(_) | NoSurgeReason::SecondWriter(..)
@@ -64,7 +67,8 @@ pub(in crate::interceptors::workloads) fn skip(
     (!is_kept).then(|| SurgeResult::from(&skip))
 }
 
-/// What the interceptor would do if only this pod were requested; `None` if it is detached, or its owners are not known.
+/// What the interceptor would do if only this pod's eviction were requested. `None` if the pod is already detached from its
+/// ReplicaSet, or its owners are not known.
 /// `topology` only decides between `Surge` and `EvictFirst`, so a caller that treats both alike need not compute it.
 fn method_now(
     cluster: &WorkloadCaches,

@@ -1,5 +1,8 @@
-//! The writes for a pod that stays detached after its eviction was canceled, because reattaching it would make the ReplicaSet
-//! delete an [older](super::older) replica.
+//! The writes for a *stranded* pod: one that stays detached from its ReplicaSet although its EvictionRequest (its *request*) was
+//! canceled.
+//!
+//! The pod was detached for a *surge*, so that its replacement would start before its eviction. It is not reattached, because
+//! that would make the ReplicaSet delete an [older](super::older) replica.
 
 use drydock_client::evictionrequest::CANCELED;
 use drydock_drain::surge::{Detachment, ReplicaSetOwner};
@@ -15,7 +18,7 @@ use crate::interceptors::workloads::write::{WorkloadChange, WorkloadWrite};
 /// How long after a cancellation the interceptor waits before it requests the pod's eviction itself.
 const PAUSE_AFTER_CANCELLATION: SignedDuration = SignedDuration::from_secs(30);
 
-/// Passes the pod's surge on to its new request.
+/// The write that records the pod's new request in its detachment annotation, so that the surge continues for that request.
 pub(super) fn resume(
     member: &WorkloadPod,
     pod: &Pod,
@@ -33,8 +36,10 @@ pub(super) fn resume(
     ))
 }
 
-/// Requests the pod's eviction instead of deleting the pod, so that its hooks and its PDB apply. Returns `None` while the pod has
-/// a do-not-evict annotation, and just after a cancellation, because the cancellation of a drain reaches its pods one by one.
+/// A request for the stranded pod's eviction. The pod is not simply deleted, so that its hooks and its PDB apply.
+///
+/// `None` while the pod has a do-not-evict annotation. Also `None` just after a cancellation, because the cancellation of a drain
+/// reaches its pods one by one.
 pub(super) fn request(stores: &Stores, pod: &Pod, now: Timestamp) -> Option<OwnRequest> {
     let ended = stores.request_of(pod);
     let is_due = ended.as_ref().is_none_or(|request| {

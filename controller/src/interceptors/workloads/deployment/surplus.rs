@@ -1,4 +1,5 @@
-//! Which pod a ReplicaSet is to delete after a reattachment.
+//! Chooses which pod a ReplicaSet should delete after a *reattachment*: when a pod is given back that Drydock had detached from
+//! the ReplicaSet, so that a replacement would start before the pod's eviction.
 //!
 //! A ReplicaSet that gets a pod back has one too many. Among ready pods, it prefers to delete those that share a node
 //! (`ActivePodsWithRanks` in Kubernetes 1.34). That choice may hit an original pod whose hooks have not run. A lower deletion
@@ -13,8 +14,9 @@ use crate::interceptors::workloads::model::WorkloadPod;
 
 /// The pods that get the lowest deletion cost before the `returning` pods are reattached.
 ///
-/// For each canceled eviction, that is the original pod if a hook has already acted on it, and otherwise the newest replacement.
-/// If an older replica is [at risk](at_risk), the other unready pods are chosen instead, however the surge has ended.
+/// For each canceled eviction, that is the original pod if an EvictionHook has already acted on it, and otherwise the newest
+/// replacement. If an older replica is [at risk](at_risk) of being deleted, the other unready pods are chosen instead, whether or
+/// not the eviction was canceled.
 ///
 /// `replicas` gives the current desired size of a detached pod's ReplicaSet, if that is known.
 pub(super) fn surplus<'a>(
@@ -32,7 +34,8 @@ pub(super) fn surplus<'a>(
         let spares_replica = !at_risk.is_empty();
         returning.retain(|member| spares_replica || member.is_canceled());
         let mut owned: Vec<_> = members.iter().filter(|member| member.owner == set).collect();
-        // Pods that were reattached a moment ago add to the excess too, until the ReplicaSet has deleted one for each.
+        // Compute the excess from the desired size, not from `returning` alone: pods that were reattached a moment ago add to it
+        // too, until the ReplicaSet has deleted one pod for each.
         let wanted = returning
             .iter()
             .filter_map(|member| replicas(member).or(member.detachment.as_ref()?.replicas))
@@ -48,11 +51,11 @@ pub(super) fn surplus<'a>(
         if spares_replica {
             owned.retain(|pod| pod.ready_since.is_none() && !at_risk.contains(pod.uid.as_str()));
         }
-        // Creation times have whole seconds. To break a tie, prefer a pod without a request, since only an original pod has had
-        // one.
+        // Creation times have only whole seconds. In a tie, choose a pod without an EvictionRequest, since a pod that has one is
+        // an original pod and not a replacement.
         owned.sort_by_key(|pod| Reverse((pod.has_hook_acted, pod.created, pod.request_uid.is_empty())));
-        // Unscheduled pods need no lower cost, since the ReplicaSet deletes them first anyway. It also prefers unready pods, but
-        // those may become ready before it chooses.
+        // Skip unscheduled pods, since the ReplicaSet deletes them first anyway. Do not skip unready pods: the ReplicaSet prefers
+        // them too, but they may become ready before it chooses.
         surplus.extend(owned.into_iter().take(excess).filter(|pod| !pod.is_unbound));
     }
     surplus

@@ -1,4 +1,7 @@
-//! Which ReplicaSet of a Deployment or an Argo Rollout creates the replacements.
+//! Chooses which ReplicaSet of a Deployment or an Argo Rollout creates the replacements in a *surge*, which matters during a
+//! rolling update.
+//!
+//! A surge starts a pod's replacement before the pod is evicted, by *detaching* the pod from its ReplicaSet.
 
 use drydock_drain::surge::{Deployment, ReplicaSetOwner};
 use jiff::{SignedDuration, Timestamp};
@@ -14,7 +17,7 @@ const UPDATE_STALL: SignedDuration = SignedDuration::from_secs(30);
 pub(super) struct Revision<'a> {
     pub(super) uid: &'a str,
     pub(super) replicas: usize,
-    /// Why it cannot create a pod.
+    /// Why the ReplicaSet cannot create a pod: the message of its condition `ReplicaFailure`.
     pub(super) failure: Option<&'a str>,
 }
 
@@ -39,7 +42,7 @@ pub(super) enum UpdateState {
     Stalled,
 }
 
-/// The ReplicaSet whose pods are replaced now. `revisions` has the newest last.
+/// The ReplicaSet whose pods are replaced now, and the state of the rolling update. `revisions` has the newest ReplicaSet last.
 pub(super) fn source_replica_set<'a>(
     deployment: &Deployment,
     revisions: &[Revision<'a>],
@@ -67,7 +70,8 @@ pub(super) fn source_replica_set<'a>(
             now.duration_since(time).as_secs()
                 >= UPDATE_STALL.as_secs() + i64::from(deployment.min_ready_seconds)
         });
-    // A surge that has begun keeps its ReplicaSet, also while its replacement looks like progress of the rollout.
+    // Stay with the ReplicaSet of a surge that has begun, even though the surge's replacement can look like progress of the
+    // rolling update.
     let mut detached = members.iter().filter_map(|member| member.detachment.as_ref());
     let scaled = |uid: &str| revisions.iter().find(|set| set.uid == uid && set.replicas > 0);
     let begun = detached

@@ -1,5 +1,8 @@
-//! The input of [`mod@super::decide`], and the facts that follow from that input before any pod is decided. The *source* is the
-//! ReplicaSet whose pods are being replaced.
+//! The input of [`mod@super::decide`], and the facts that follow from that input before any pod is decided.
+//!
+//! A *surge* starts a pod's replacement before the pod is evicted. It *detaches* the pod from its ReplicaSet, which then creates
+//! the replacement. To *reattach* the pod is to give it back to that ReplicaSet. The *source* is the ReplicaSet whose pods are
+//! being replaced.
 
 use std::collections::{HashMap, HashSet};
 
@@ -18,12 +21,12 @@ pub(super) struct View<'a> {
     /// The ReplicaSet whose pods are replaced.
     pub(super) source: Revision<'a>,
     pub(super) update: UpdateState,
-    /// The sizes of the ReplicaSets that want a pod, by UID.
+    /// The desired replicas of each ReplicaSet that is not scaled to zero, by its UID.
     pub(super) scaled_up: HashMap<String, usize>,
     /// Whether the source's pods have a `DoNotSchedule` topology spread constraint.
     pub(super) has_spread: bool,
-    /// Whether the pods have a `ScheduleAnyway` spread that is worth waiting for: it affects the choice of a topology domain, and
-    /// there is no deadline.
+    /// Whether the pods have a `ScheduleAnyway` topology spread that is worth waiting for: it affects where a replacement is
+    /// scheduled, and no eviction has a deadline.
     pub(super) awaits_soft_spread: bool,
     /// Whether the PDB allows a disruption now.
     pub(super) budget_allows: bool,
@@ -42,8 +45,10 @@ pub(super) struct StuckReplacement {
     pub(super) lacks_only_capacity: bool,
 }
 
-/// Whether to reattach a pod when the state of its ReplicaSet is unknown. A reattachment makes the ReplicaSet delete a pod, and
-/// that deletion must neither bypass a later interceptor nor come on top of an eviction.
+/// Whether to reattach a pod when the state of its ReplicaSet is unknown.
+///
+/// A pod that waits for a later interceptor, or is about to be evicted, stays detached. A reattachment makes the ReplicaSet
+/// delete a pod, and that deletion must neither bypass a later interceptor nor come on top of an eviction.
 pub(super) fn is_obsolete(member: &WorkloadPod) -> bool {
     member.is_canceled()
         || (member.detachment.is_some()
@@ -72,21 +77,21 @@ impl<'a> View<'a> {
         !self.is_available(member) && !member.is_unready_by_hook
     }
 
-    /// Whether the pod serves, and can be expected to stay.
+    /// Whether the pod is available, can take the source's traffic, and has not been released for eviction by this interceptor.
     pub(super) fn serves(&self, member: &WorkloadPod) -> bool {
         let stands_in = member.source() == self.source.uid || !self.deployment.splits_traffic;
         stands_in && !member.stage.is_past() && self.is_available(member)
     }
 
-    /// Whether the pod serves, and also counts towards the source's replicas.
+    /// Whether the pod [serves](Self::serves), and was created by the source.
     pub(super) fn is_replica(&self, member: &WorkloadPod) -> bool {
         member.source() == self.source.uid && self.serves(member)
     }
 
-    /// The detached pods that must return to their ReplicaSet.
+    /// The detached pods that must be reattached, as after a cancellation, a rolling update or a scale-down.
     pub(super) fn obsolete(&self) -> Vec<&'a WorkloadPod> {
-        // After a scale-down, a detached pod returns only if the ReplicaSet is short of available pods. Otherwise the detached
-        // pod is the surplus one, and is evicted.
+        // After a scale-down, reattach a pod only if the ReplicaSet is short of available pods. Otherwise the detached pod is the
+        // surplus one, and is evicted.
         let is_short = self.owned().filter(|member| self.serves(member)).count() < self.source.replicas;
         let must_return = |member: &&WorkloadPod| {
             let Some(detachment) = &member.detachment else {
@@ -95,8 +100,9 @@ impl<'a> View<'a> {
             let is_wanted = self.deployment.replicas > 0 && self.scaled_up.contains_key(member.source());
             let is_of_source = member.source() == self.source.uid;
             let has_shrunk = is_of_source && is_short && detachment.replicas > Some(self.source.replicas);
-            // Once its surge is over, a pod normally returns only if the ReplicaSet is deleting all its pods. Otherwise the
-            // ReplicaSet would delete a pod without running its hooks, or in addition to the eviction.
+            // Once the interceptor has completed for a pod, an update is no reason to reattach it, unless its ReplicaSet is
+            // scaled to zero (`is_wanted`). The ReplicaSet would delete a pod without running its hooks, or in addition to the
+            // eviction.
             let is_outdated = match member.stage {
                 WorkloadStage::Later | WorkloadStage::Evicting => false,
                 WorkloadStage::Rejected => has_shrunk,
@@ -139,8 +145,8 @@ impl<'a> View<'a> {
         self.source.failure.is_none() && judged.count() < self.source.replicas
     }
 
-    /// The creation time of the newest pod that is about to make up for an eviction. That includes a pod that has just become
-    /// ready, since the PDB counts it only a moment later.
+    /// The creation time of the source's newest pod that is still starting, and so is about to make up for an eviction. That
+    /// includes a pod that has just become ready, since the PDB counts it only a moment later.
     pub(super) fn last_refill(&self) -> Option<Timestamp> {
         let is_uncounted = |since| !self.budget_allows && self.timer.now.duration_since(since) < BUDGET_LAG;
         let coming = self.owned().filter(|pod| {
@@ -186,9 +192,10 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The older, unavailable pods that are not replacements: those that have failed since the detachment, that a hook has made
-    /// unready, or that were already unavailable before. Any other older, unavailable pod is still starting in place of a pod
-    /// that has left.
+    /// The unavailable pods that were created before the detachment, and are not replacements.
+    ///
+    /// These have failed since the detachment, were made unready by a hook, or were already unavailable before. Any other such
+    /// pod is still starting in place of a pod that has left, and counts as a replacement.
     pub(super) fn older_unavailable(&self, detachment: &Detachment) -> Vec<&'a WorkloadPod> {
         let was_ready = |pod: &WorkloadPod| pod.was_ready || pod.is_unready_by_hook;
         let has_failed =
@@ -245,7 +252,8 @@ impl<'a> View<'a> {
             },
             (None, None) => return None,
         };
-        // Only these words in the ReplicaSet's condition distinguish an exhausted quota from a policy's denial.
+        // Match the text of the ReplicaSet's `ReplicaFailure` condition, since nothing else distinguishes an exhausted quota from
+        // a policy's denial.
         let can_be_created = self
             .source
             .failure

@@ -1,5 +1,7 @@
-//! Sends the writes of a plan, and decides what a failed write means for the pods that it was made for. A *turn* is the time in
-//! which the interceptor is active for one pod's request.
+//! Sends the writes of a workload interceptor's plan, and decides what a failed write means for the pods that it was made for.
+//!
+//! A *turn* is the time in which the interceptor is active for one pod's EvictionRequest. An *undo* is a write that reverts an
+//! earlier change, such as giving a pod back to its ReplicaSet.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -106,7 +108,8 @@ impl Reconciler {
             self.warn(&pending.turn, "SurgeFailed", format!("Retrying: {cause}."));
         };
         if write.turns.is_empty() {
-            // A failed undo blocks every turn of the workload. If it keeps failing, the verdicts apply without it.
+            // This write is an undo. While it fails, no turn of the workload can complete. So once the failure looks lasting,
+            // report the write as done, which lets the verdicts apply, and retry it later.
             state
                 .pending_decisions
                 .values()
@@ -133,8 +136,8 @@ impl Reconciler {
             let Some(pending) = state.pending_decisions.get(&member.uid) else {
                 continue;
             };
-            // A lost permission may be granted again, just as a policy may be lifted. But a permission that the controller never
-            // had is withheld on purpose, and waiting for it would only delay every drain.
+            // Retry after a lost permission, which may be granted again, just as a policy may be lifted. But do not wait for a
+            // permission that the controller never had: it is withheld on purpose, and waiting would only delay every drain.
             let was_never_allowed = rejection == WriteFailure::Permission
                 && self.cluster.never_allowed_to_patch.load(Ordering::Relaxed)
                 && !pending.turn.is_resumed();
@@ -155,7 +158,7 @@ impl Reconciler {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WriteFailure {
-    /// Admission or validation.
+    /// Admission or validation has rejected or reverted the write.
     Policy,
     Permission,
     Transient,
@@ -165,7 +168,7 @@ enum WriteFailure {
 pub(super) enum PlanWriteResult {
     /// The write succeeded, or the plan can proceed without it.
     Done,
-    /// The object or the turn has changed since the plan.
+    /// The plan is outdated, because the object or the turn has changed, or the failure has been recorded for the next plan.
     Outdated,
     Failed,
 }
