@@ -1,4 +1,4 @@
-//! The built-in interceptors.
+//! The built-in interceptors. An *interceptor* is a step in a pod's EvictionRequest that runs before the pod is evicted.
 
 pub mod daemonset;
 pub mod hooks;

@@ -1,5 +1,5 @@
-//! Adds the interceptor `kubelet.k8s.io` to the static pods that a node agent stops. The agent, not the controller, runs that
-//! interceptor.
+//! Adds the interceptor `kubelet.k8s.io` to the EvictionRequests of static pods that Drydock's node agent can stop. The agent,
+//! not the controller, runs that interceptor.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! Runs a built-in interceptor on the client's interceptor SDK, with the controller's watch of requests, its clock, and its
-//! client that writes only while this replica leads. A *turn* is the time in which one interceptor is active for one request.
+//! Runs a built-in interceptor on the interceptor SDK of `drydock_client`. The SDK gets the controller's watch of
+//! EvictionRequests, its clock, and its API client that writes only while this replica leads.
+//!
+//! A *request* is a pod's EvictionRequest. A *turn* is the time in which one interceptor is active for one request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +22,7 @@ use crate::runtime::informer::Informer;
 
 const FIRST_MESSAGE_INTERVAL: SignedDuration = SignedDuration::from_millis(500);
 const MAX_MESSAGE_INTERVAL: SignedDuration = SignedDuration::from_secs(30);
-/// The pauses between the attempts to record that an interceptor has given up.
+/// The pauses between the retries of a rejected write in `record_give_up`.
 const GIVE_UP_PAUSES: [Duration; 3] = [
     Duration::from_millis(200),
     Duration::from_secs(1),
@@ -28,8 +30,10 @@ const GIVE_UP_PAUSES: [Duration; 3] = [
 ];
 const OUTAGE_RETRY_PAUSE: Duration = Duration::from_secs(3);
 
-/// Rate-limits the status messages of one turn. In a large workload, the pod that a message names changes all the time. So the
-/// interval between messages doubles, and the writes per pod do not grow with the workload.
+/// Rate-limits the status messages of one turn.
+///
+/// In a large workload, a message names the pod that is being waited for, and that pod changes all the time. So the interval
+/// between messages doubles, which keeps the writes per pod from growing with the size of the workload.
 #[derive(Debug, Default)]
 pub struct MessageLimiter {
     reason: Option<Reason>,
@@ -39,8 +43,8 @@ pub struct MessageLimiter {
 }
 
 impl MessageLimiter {
-    /// Reports what the turn waits for. With a reason, the request is `Blocked`. Returns when to call again, if the
-    /// message was held back.
+    /// Reports in the request's status what the turn waits for. With a `reason`, the request gets the condition `Blocked`. If the
+    /// rate limit has held the message back, returns when to call again.
     pub fn report(&mut self, turn: &Turn, reason: Option<Reason>, message: String) -> Option<Timestamp> {
         if reason == self.reason && message == self.message {
             return None;
@@ -64,12 +68,12 @@ impl MessageLimiter {
 pub struct Turns(Feed);
 
 impl Turns {
-    /// Follows the requests in which the interceptor is active.
+    /// Follows the requests in which the interceptor `name` is active.
     pub fn watch(requests: &mut Informer<EvictionRequest>, name: &str) -> Self {
         Self::of(requests, Feed::new(name))
     }
 
-    /// Feeds the requests to these interceptors.
+    /// Passes every change of a request to `feed`, which selects the interceptors whose turns are followed.
     pub fn of(requests: &mut Informer<EvictionRequest>, feed: Feed) -> Self {
         let turns = Self(feed.clone());
         requests.add_handler(move |change| match (&change.new, &change.old) {
@@ -80,8 +84,8 @@ impl Turns {
         turns
     }
 
-    /// Calls `intercept` for each turn, until this future is dropped. `intercept` must call [`Turn::fence`] before it changes
-    /// anything.
+    /// Calls `intercept` for each turn, until this future is dropped. Before it changes anything, `intercept` must call
+    /// [`Turn::fence`], which confirms by a conditional write that the turn has not ended.
     pub async fn run<F, Fut>(&self, context: &Context, intercept: F)
     where
         F: Fn(Turn) -> Fut + Send + Sync + 'static,
@@ -104,8 +108,8 @@ pub fn pod_of(stores: &Stores, turn: &Turn) -> Option<Arc<Pod>> {
 
 /// Adds the interceptor to the request's annotation `gave-up`. Call this before completing a turn that has failed.
 ///
-/// The pod's outcome then reports the failure. If only the eviction bridge has requested the pod, the pod is evicted only when
-/// the bridge's caller retries.
+/// The pod's entry in the drain history then reports the failure. If the bridge (Drydock's eviction webhook) is the only
+/// requester, the pod is then evicted only when the program that called the eviction API retries.
 pub async fn record_give_up(context: &Context, turn: &Turn) {
     let request = turn.request();
     let names = deadlines::with_give_up(deadlines::gave_up(&request), &turn.interceptor());
@@ -118,8 +122,8 @@ pub async fn record_give_up(context: &Context, turn: &Turn) {
     }
 }
 
-/// Retries a write. Rejections are retried a few times, but outages and throttling without a limit: the turn survives an outage,
-/// and would otherwise complete without this write.
+/// Retries a write: a few times if the server rejects it, but without a limit during an outage or throttling. The turn survives
+/// an outage, and would otherwise complete without this write.
 async fn retry_write<T, F: Future<Output = Result<T, Error>>>(write: impl Fn() -> F) -> Result<(), Error> {
     let mut pauses = GIVE_UP_PAUSES.into_iter();
     loop {
