@@ -1,4 +1,5 @@
-//! The evictions that this replica has just admitted, both its own and those of other programs.
+//! Remembers the evictions that this replica of the controller has just *admitted*, that is, allowed in its pre-eviction checks.
+//! Those are its own evictions, and those of other programs that pass its webhook.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard};
@@ -11,8 +12,10 @@ use crate::runtime::sync::lock;
 /// How long a pod counts as gone after its eviction was admitted, although the cache may still show it.
 const WATCH_LAG: SignedDuration = SignedDuration::from_secs(4);
 
-/// When each recent eviction was admitted, by the pod's UID. Only evictions that may compete with a hook for a PDB are recorded.
-/// An eviction in flight has `Timestamp::MAX`, so that its entry does not expire.
+/// When each recent eviction was admitted, by the pod's UID.
+///
+/// An eviction is recorded only if it may compete with an EvictionHook for a PDB's allowed disruption. An eviction in flight has
+/// `Timestamp::MAX`, so that its entry does not expire.
 #[derive(Debug, Default)]
 pub(super) struct AdmittedEvictions(Mutex<HashMap<String, Timestamp>>);
 
@@ -40,7 +43,8 @@ impl AdmittedEvictions {
     }
 }
 
-/// Guards an admitted eviction that has no response yet. Its pod counts as gone until shortly after the guard is dropped.
+/// Guards an admitted eviction whose API call has not returned yet. Its pod counts as gone until shortly after the guard is
+/// dropped.
 #[derive(Debug)]
 #[must_use]
 pub struct InFlightEviction<'a> {

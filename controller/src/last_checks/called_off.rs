@@ -1,4 +1,8 @@
-//! Whether the drain for which the eviction bridge has requested a pod is over.
+//! Decides whether to cancel a pod's request because the drain that caused it was called off.
+//!
+//! A *request* is a pod's EvictionRequest. A *drainer* is a program that drains a node, such as `kubectl drain`. Drydock's
+//! eviction webhook makes the request when the drainer tries to evict the pod. A *surge* starts a pod's replacement before the
+//! pod is evicted.
 
 use drydock_client::evictionhook::{Phase, hook_name};
 use drydock_client::evictionrequest::{EvictionRequest, HPA_INTERCEPTOR};
@@ -51,7 +55,8 @@ fn has_begun(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
         .filter(|hook| calls_or_runs_job(&hook.spec))
         .flat_map(|hook| slots(hook));
     let mut reports = request.status.iter().flat_map(|status| &status.interceptors);
-    // For these interceptors, only a heartbeat shows that they have begun.
+    // The HPA interceptor and an application's own interceptors leave no record on the pod or in a hook's status, so count them
+    // as begun once they have sent a heartbeat.
     let is_opaque = |name: &str| {
         name == HPA_INTERCEPTOR || (is_application_interceptor(name) && hook_name(name).is_none())
     };

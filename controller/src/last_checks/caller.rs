@@ -1,11 +1,15 @@
 //! Decides when the controller leaves a pod's eviction to the bridge's *caller*: the program, such as `kubectl drain`, whose
 //! eviction the bridge has rejected.
 //!
-//! A pod is *left to its caller* if the bridge is its only requester, and an interceptor has failed or no interceptor has
-//! prepared the pod. The caller may have stopped, so only its next attempt evicts the pod.
+//! The *bridge* is Drydock's eviction webhook. It rejects an eviction, and makes an EvictionRequest (a *request*) for the pod
+//! instead. A *hook* is an EvictionHook.
+//!
+//! A pod is *left to its caller* if the bridge is its only requester, and an interceptor has failed, the request has a deadline,
+//! or no interceptor has prepared the pod. The caller may have stopped, so only its next attempt evicts the pod.
 //!
 //! Such a pod counts as leaving while its caller keeps retrying. Once the caller has stopped, the pod is *abandoned*, and counts
-//! as staying. If a caller later tries to evict it again, other replicas may have left in reliance on it.
+//! as staying. If a caller later tries to evict it again, other replicas may have been evicted meanwhile because they counted on
+//! it.
 
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{BLOCKED, DEPLOYMENT_INTERCEPTOR, EvictionRequest, InterceptorStatus};
@@ -33,9 +37,10 @@ pub fn awaits_caller(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> b
     deadlines::awaits_caller(request) && !is_out_of_service(stores, request, pod)
 }
 
-/// Whether a hook may have made the pod unready, so that its eviction must not wait for the caller. The pod would stay down, and
-/// its PDB may reject the caller's eviction of an unready pod for ever. If the drain was called off, an HTTP hook tells the pod
-/// to resume instead.
+/// Whether a hook may have made the pod unready, so that the controller must evict the pod without waiting for the caller.
+///
+/// The pod would otherwise stay down, and its PDB may reject the caller's eviction of an unready pod for ever. False if the drain
+/// was called off and the hook's action can be undone: an HTTP hook then tells the pod to resume.
 fn is_out_of_service(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> bool {
     let is_called_off = || {
         let drainer = DrainDeadlines::of(request)?.drainer?;
@@ -59,8 +64,8 @@ pub fn idle_since(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Opti
     }
 }
 
-/// Whether the pod waits for a caller that has stopped retrying. The node's record of attempts can be missing, so the pod must
-/// also have been waiting for some time.
+/// Whether the pod waits for a caller that has stopped retrying. The node's annotation that records recent eviction attempts can
+/// be missing, so the pod must also have been waiting for [`PAUSE`].
 #[must_use]
 pub fn is_abandoned(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
     let request = stores.request_of(pod);
@@ -73,7 +78,8 @@ fn has_recent_attempt(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
     node.is_some_and(|node| Attempts::all(&node, now).values().any(|one| !one.has_paused(now)))
 }
 
-/// Whether somebody still waits for the pod's eviction. False if the only requester is a drainer that has paused or stopped.
+/// Whether somebody still waits for the pod's eviction. False if the bridge is the only requester, and its caller is draining the
+/// node but has paused or stopped.
 #[must_use]
 pub fn is_wanted(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> bool {
     !deadlines::has_retrying_caller(request)
@@ -81,9 +87,10 @@ pub fn is_wanted(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Tim
         || has_recent_attempt(stores, pod, now)
 }
 
-/// Whether the drainer has stopped retrying this pod's eviction, while the pod's request still blocks another pod's. Until it is
-/// canceled, such a request keeps what it has taken: a surge pod, its turn among the pods of a StatefulSet, or its slot or
-/// position in a hook's order.
+/// Whether the caller has stopped retrying this pod's eviction, while the pod's request still blocks another pod's.
+///
+/// Until it is canceled, such a request keeps what it has taken: an extra replacement pod, its place in the eviction order of a
+/// StatefulSet or a hook, or a slot among the pods that a hook may disrupt at once.
 #[must_use]
 pub fn blocks_another_eviction(
     stores: &Stores,
@@ -98,7 +105,8 @@ pub fn blocks_another_eviction(
         .status
         .iter()
         .flat_map(|status| &status.target_interceptors);
-    // The Deployment interceptor counts a pod that it has not detached as staying, so that pod blocks no other.
+    // Ignore the Deployment interceptor unless it has detached the pod from its ReplicaSet. It counts any other abandoned pod as
+    // staying, so that pod blocks no other.
     let is_freed = |name: &str| name == DEPLOYMENT_INTERCEPTOR && Detachment::of(&pod.metadata).is_none();
     let order: Vec<_> = order
         .map(|one| one.name.as_str())
@@ -111,8 +119,8 @@ pub fn blocks_another_eviction(
     members.chain(stores.siblings(pod)).any(|other| {
         let theirs = stores.request_of(&other);
         theirs.is_some_and(|theirs| {
-            // The other pod must have been queued for `PAUSE`. By then, `is_wanted` is false for a caller that retries only every
-            // few minutes. Two such callers would otherwise cancel each other's requests for ever.
+            // Count the other pod only once it has been queued for `PAUSE`. By then, `is_wanted` is false for a caller that
+            // retries only every few minutes. Two such callers would otherwise cancel each other's requests for ever.
             let is_blocked = queued_at(&theirs)
                 .is_some_and(|(name, since)| order.contains(&name) && now.duration_since(since) >= PAUSE);
             is_blocked && !other.is_terminating() && is_wanted(stores, &theirs, &other, now)

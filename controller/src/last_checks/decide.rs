@@ -1,6 +1,10 @@
 //! Decides whether a pod may be evicted, or its hook started, right now. A pure function of who acts and of the observed
 //! [`LastCheckFacts`].
 //!
+//! A *request* is a pod's EvictionRequest. A *hook* is an EvictionHook, and a *slot* is a pod's entry in its status. A
+//! *hand-over* is a hook's HTTP call or Job, which may take the pod out of service for good. The *bridge* is Drydock's eviction
+//! webhook, and its *caller* is the program whose eviction it reviews.
+//!
 //! Two of the checks close gaps in how Kubernetes enforces a PDB:
 //!
 //! - The eviction API [trusts the PDB's status][eviction], which [counts a pod as healthy while it is ready][healthy]. The status
@@ -25,7 +29,8 @@ use drydock_drain::busy::DoNotEvict;
 use drydock_drain::leaves_last::LeavesLast;
 use jiff::{SignedDuration, Timestamp};
 
-/// How often to recheck a waiting pod. A change of a hook or of another pod does not trigger this pod's reconcile.
+/// How often to recheck a blocked pod. Polling is needed because a change of a hook or of another pod does not trigger this pod's
+/// reconcile.
 const POLL: SignedDuration = SignedDuration::from_secs(2);
 const BRIEF_POLL: SignedDuration = SignedDuration::from_millis(200);
 
@@ -36,14 +41,14 @@ pub enum Evictor {
     Controller,
     /// The DaemonSet interceptor evicts the pod.
     DaemonSet,
-    /// The bridge admits another program's eviction.
+    /// The bridge allows another program's eviction.
     Bridge,
     /// A hook starts a hand-over: an HTTP call or a Job, which may make the pod unready.
     HandOver,
 }
 
 impl Evictor {
-    /// Whether this action uses one of the PDB's allowed disruptions, which another pod's hand-over may have reserved.
+    /// Whether this evictor needs one of the PDB's allowed disruptions, which another pod's hand-over may have reserved.
     pub(super) const fn takes_disruption(self) -> bool {
         match self {
             Self::Controller | Self::DaemonSet | Self::Bridge => true,
@@ -53,7 +58,8 @@ impl Evictor {
     }
 }
 
-/// What is known about the pod. Only tests get a `Default`, because a forgotten fact would allow the eviction.
+/// What is known about the pod. The struct implements `Default` only in tests, because a fact that was left at its default by
+/// mistake would allow the eviction.
 #[derive(Debug, Clone)]
 #[cfg_attr(test, derive(Default))]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
@@ -62,9 +68,10 @@ pub struct LastCheckFacts {
     pub now: Timestamp,
     /// Whether the eviction is only a dry run.
     pub is_dry_run: bool,
-    /// Whether an informer cache may still contain objects from before a restore of the store.
+    /// Whether an informer cache may still contain objects from before drydock-apiserver's storage was restored from a backup.
     pub is_catching_up: bool,
-    /// Whether the maintenance that requested the eviction was completed or deleted, and has yet to withdraw its request.
+    /// Whether the NodeMaintenance that requested the eviction was completed or deleted, and has yet to withdraw from the
+    /// request.
     pub is_maintenance_over: bool,
     /// Whether the pod's deadline has passed, or the pod is already terminating.
     pub is_out_of_time: bool,
@@ -80,14 +87,16 @@ pub struct LastCheckFacts {
     pub resumed_wait: Option<ResumedWait>,
     /// A do-not-evict annotation or label that was added while the pod was waiting.
     pub new_do_not_evict: Option<DoNotEvict>,
-    /// If the pod was surged but is now the last ready replica again: until when it waits for another replacement.
+    /// If the pod had got a replacement before its eviction, but is now the last ready replica again: until when it waits for
+    /// another replacement.
     pub unreplaced_until: Option<Timestamp>,
-    /// The interceptor whose resumed wait has timed out. Set only if the bridge's caller must confirm a failure by retrying its
-    /// eviction.
+    /// The interceptor whose wait began again after it had completed, and has now timed out. Set only if the bridge's caller must
+    /// retry its eviction after such a failure, to confirm that it still wants the eviction.
     pub unconfirmed_failure: Option<String>,
     /// Why other pods on the node must be evicted before this pod.
     pub leaves_last: Option<LeavesLast>,
-    /// Whether a rolling update is under way, and the pod's PDB has only just begun to allow a disruption.
+    /// Whether a rolling update is under way, and the pod's PDB has only just begun to allow a disruption, which the update may
+    /// be about to use.
     pub races_update: bool,
     /// The pod's PDB, if a hand-over is under way in the pod's namespace.
     pub budget: Option<SharedBudget>,
@@ -96,8 +105,9 @@ pub struct LastCheckFacts {
 impl LastCheckFacts {
     /// The facts to check once the bridge has stopped waiting for the pod's own interceptors.
     ///
-    /// The bridge stops at a deadline, in an outage, or for a drainer that does not retry. Two things can still delay the
-    /// eviction: the deletion of an unstarted Job, and another pod's hand-over that needs the PDB's disruption.
+    /// The bridge stops waiting at a deadline, in an outage of drydock-apiserver, or for a caller that does not retry. Two things
+    /// can still delay the eviction: the deletion of an unstarted Job, and another pod's hand-over that needs the PDB's
+    /// disruption.
     #[must_use]
     pub fn ignoring_interceptors(self, unstarted_job_until: Option<Timestamp>) -> Self {
         Self {
@@ -132,14 +142,14 @@ pub struct ResumedWait {
     pub has_failed: bool,
 }
 
-/// A PDB and the pods that it covers, without the pod that is being checked.
+/// A PDB and the pods that it selects, except the pod that is being checked.
 #[derive(Debug, Clone)]
 pub struct SharedBudget {
     pub(super) name: String,
     pub(super) desired_healthy: usize,
     /// How many healthy pods have no slot of an `http` or `job` hook.
     pub(super) healthy: usize,
-    /// The pods that have such a slot.
+    /// The pods that have a slot of an `http` or `job` hook, and so have reserved a disruption.
     pub(super) reserving_pods: Vec<ReservingPod>,
 }
 
@@ -154,7 +164,8 @@ pub(super) struct ReservingPod {
 /// Why a pod must keep running for now. Displays as whole sentences.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EvictionBlocker {
-    /// After a restore, the cache may show an approval that no longer exists.
+    /// The cache is being reloaded, as after a restore of drydock-apiserver. It may show interceptors as completed that no longer
+    /// are.
     CatchingUp,
     /// The maintenance that requested the eviction has ended.
     MaintenanceOver,
@@ -167,8 +178,8 @@ pub enum EvictionBlocker {
     NewDoNotEvict(DoNotEvict),
     /// The pod is the last ready replica again, and waits for another replacement until this time.
     LostReplacement(Timestamp),
-    /// The resumed wait of this interceptor has timed out. Once the request records that failure, only the next attempt of the
-    /// bridge's caller evicts the pod.
+    /// The wait of this interceptor began again, and has timed out. Once the request records that failure, only the next attempt
+    /// of the bridge's caller evicts the pod.
     UnconfirmedFailure(String),
     /// The eviction will take the pod's workload down, and another pod on the node is still waiting to be evicted.
     LeavesLast(LeavesLast),
@@ -263,7 +274,8 @@ pub struct EvictionBlocked {
 ///
 /// The first cause for which the pod must keep running.
 pub fn decide(evictor: Evictor, facts: &LastCheckFacts) -> Result<(), EvictionBlocked> {
-    // Everyone waits for the caches to catch up. The bridge limits that wait, as it does in any outage of the server.
+    // No evictor is exempt from waiting for the caches to catch up. The bridge limits that wait itself, as it does in any outage
+    // of drydock-apiserver.
     let cause = facts
         .is_catching_up
         .then_some(EvictionBlocker::CatchingUp)
@@ -275,7 +287,8 @@ pub fn decide(evictor: Evictor, facts: &LastCheckFacts) -> Result<(), EvictionBl
         .or_else(|| pdb_reservation(evictor, facts))
         .or_else(|| rolling_update(evictor, facts));
     let Some(cause) = cause else { return Ok(()) };
-    // An ended maintenance needs no fast polling: its withdrawal triggers a reconcile, and thousands of requests may be waiting.
+    // Do not poll fast for an ended maintenance: its withdrawal from the request triggers a reconcile anyway, and thousands of
+    // requests may be waiting.
     let pause = if cause.is_brief() && cause != EvictionBlocker::MaintenanceOver {
         BRIEF_POLL
     } else {
@@ -297,7 +310,7 @@ fn maintenance_over(evictor: Evictor, facts: &LastCheckFacts) -> Option<Eviction
 fn unstarted_job(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlocker> {
     let is_exempt = match evictor {
         Evictor::Controller | Evictor::DaemonSet => false,
-        // The machine may be shut down before the bridge's caller retries.
+        // Exempt if the pod will be killed anyway: the machine may be shut down before the bridge's caller retries.
         Evictor::Bridge => facts.is_killed_anyway,
         // A hand-over leaves the pod running, and so frees no capacity for the Job.
         Evictor::HandOver => true,
@@ -306,7 +319,8 @@ fn unstarted_job(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlo
     (waits && !is_exempt).then_some(EvictionBlocker::UnstartedJob)
 }
 
-/// The causes that arise while a pod waits. They apply to every [`Evictor`], but only until the pod's deadline.
+/// The blockers that arise after the pod has passed an interceptor: a `wait` hook that applies again, a new do-not-evict
+/// annotation, or a lost replacement. They apply to every [`Evictor`], but only until the pod's deadline.
 fn new_work(facts: &LastCheckFacts) -> Option<EvictionBlocker> {
     if facts.is_out_of_time {
         return None;
@@ -337,7 +351,8 @@ fn leaves_last(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlock
         // The node is about to shut down, so waiting would only cost the pod its grace period.
         _ if facts.is_killed_anyway => true,
         Evictor::Controller | Evictor::HandOver => facts.is_out_of_time,
-        // The bridge applies the current drain's deadline itself. The request's deadline may be from an earlier drain.
+        // Not exempt at the request's deadline, which may be from an earlier drain. The bridge applies the current drain's
+        // deadline itself.
         Evictor::Bridge => false,
         // DaemonSet pods are evicted after the other pods anyway.
         Evictor::DaemonSet => true,
@@ -354,10 +369,11 @@ fn pdb_reservation(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionB
     let blocks = |reserver: &&ReservingPod| match evictor {
         // The pod will be killed anyway, so waiting would only cost it its grace period.
         _ if facts.is_killed_anyway => false,
-        // Stale slots would block other programs for the server's whole outage. `ignores_budgets` does not count here, because
-        // another program's eviction cannot bypass a PDB.
+        // Ignore stale slots, which would block other programs for the whole outage of drydock-apiserver. `ignores_budgets` does
+        // not count here, because another program's eviction cannot bypass a PDB.
         Evictor::Bridge => !facts.are_slots_stale,
-        // Waiting for a stalled pod could deadlock: that pod's interceptor may be waiting for this eviction.
+        // Wait only for a pod whose eviction is progressing. Waiting for a stalled pod could deadlock: that pod's interceptor may
+        // be waiting for this eviction.
         _ => !facts.ignores_budgets && reserver.is_progressing,
     };
     let (blocking, free): (Vec<_>, Vec<_>) = budget.reserving_pods.iter().partition(blocks);
@@ -371,11 +387,12 @@ fn pdb_reservation(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionB
 
 fn rolling_update(evictor: Evictor, facts: &LastCheckFacts) -> Option<EvictionBlocker> {
     let is_exempt = match evictor {
-        // A deadline is no exemption: it never overrides a PDB, and its margin is longer than this wait.
+        // A passed deadline does not exempt the pod: a deadline never overrides a PDB, and its safety margin is longer than this
+        // wait of a few seconds.
         Evictor::Controller | Evictor::DaemonSet => facts.ignores_budgets,
         // If the pod will be killed anyway, its hook does not wait for the PDB.
         Evictor::HandOver => facts.ignores_budgets || facts.is_killed_anyway,
-        // The bridge's caller decides when to evict, and runs the same risk as without Drydock.
+        // Always exempt: the bridge's caller decides when to evict, and runs the same risk as without Drydock.
         Evictor::Bridge => true,
     };
     (facts.races_update && !is_exempt).then_some(EvictionBlocker::RollingUpdate)

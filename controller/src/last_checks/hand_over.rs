@@ -1,6 +1,8 @@
-//! The progress of a pod's hooks, and the time that they still need. Hooks, workload interceptors and evictions all read it here.
+//! The progress of a pod's EvictionHooks (*hooks*), and the time that they still need. The hooks' reconciler, the workload
+//! interceptors and the code that evicts all read it here.
 //!
-//! A *hand-over* is a hook's HTTP call or Job, which may take the pod out of service for good.
+//! A *hand-over* is a hook's HTTP call or Job, which may take the pod out of service for good. A *slot* is a pod's entry in a
+//! hook's status. A *request* is a pod's EvictionRequest. A *surge* starts a pod's replacement before the pod is evicted.
 
 use std::sync::Arc;
 
@@ -23,8 +25,8 @@ use crate::cache::stores::Stores;
 /// How long an eviction waits for the deletion of a Job that has not begun.
 pub const JOB_DELETION: SignedDuration = SignedDuration::from_secs(10);
 
-/// Whether a hook has a Job for this pod that has yet to start. The Job's pod could start in the capacity that the eviction
-/// frees.
+/// Whether a hook has a Job for this pod that has yet to start. The eviction could free the capacity that the Job needs, so that
+/// the Job would start after the pod is gone.
 #[must_use]
 pub fn has_unstarted_job(stores: &Stores, pod: &Pod) -> bool {
     let may_start = |slot: &Slot| {
@@ -42,7 +44,8 @@ pub fn has_unstarted_job(stores: &Stores, pod: &Pod) -> bool {
                 let mut live = own.filter(|one| !one.is_terminal() && !one.is_terminating());
                 let has_timed_out = slot.phase == Phase::Canceling && slot.cause != Some(SlotCause::Error);
                 if has_timed_out {
-                    // The Job is deleted, but its pod can be scheduled until the garbage collector has removed it.
+                    // The timed-out Job is being deleted. Count its unscheduled pod, which can still be scheduled until the
+                    // garbage collector has removed it.
                     live.any(|one| one.spec.node_name.is_none())
                 } else {
                     !live.any(|one| one.status.work == ContainerActivity::Running)
@@ -73,7 +76,7 @@ pub(super) fn unstarted_job_until(
     due.checked_add(JOB_DELETION).ok()
 }
 
-/// How far the calls and Jobs of its hooks have got with a pod.
+/// How far the HTTP calls and Jobs of a pod's hooks have got.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum HandOverProgress {
     NotBegun,
@@ -169,8 +172,8 @@ pub fn ranking(stores: &Stores, namespace: &str) -> EvictionRanking {
     })
 }
 
-/// Until when this request can be expected to make progress by itself, so that another pod may wait for it. After that time, the
-/// request's active interceptor may in turn be waiting for that other pod.
+/// Until this time, other pods may wait for this request, because it is expected to advance by itself. Afterwards its active
+/// interceptor may be waiting for one of those pods, which would be a deadlock.
 #[must_use]
 pub fn progresses_until(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Timestamp {
     let Some(status) = &request.status else {
@@ -199,8 +202,11 @@ pub fn progresses_until(stores: &Stores, request: &EvictionRequest, pod: &Pod) -
     since.checked_add(IDLE_INTERCEPTOR_TIME).unwrap_or(since)
 }
 
-/// For a pod that will be killed whatever Drydock does, because its node has a shutdown notice or is shutting down: when half of
-/// the time until the request's deadline has passed. The second half is reserved for the pod's hooks.
+/// For a pod that will be killed whatever Drydock does: when half of the time until the request's deadline has passed. The second
+/// half is reserved for the pod's hooks.
+///
+/// A pod will be killed if its node is shutting down, or has a shutdown notice or a taint of `--notice-taints`. `None` for any
+/// other pod.
 #[must_use]
 pub fn halfway_to_kill(stores: &Stores, request: &EvictionRequest, pod: &Pod) -> Option<Timestamp> {
     let deadline = deadlines::deadline(request)?;
@@ -216,7 +222,8 @@ pub fn halfway_to_kill(stores: &Stores, request: &EvictionRequest, pod: &Pod) ->
     start.checked_add(deadline.duration_since(start) / 2).ok()
 }
 
-/// When the request's pending HTTP and Job hooks must start in order to get their time before `deadline`.
+/// The latest time at which the request's pending HTTP and Job hooks can start, and still get the time that they need before
+/// `deadline`.
 #[must_use]
 pub fn latest_hook_start(
     stores: &Stores,

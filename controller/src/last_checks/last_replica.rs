@@ -1,7 +1,10 @@
-//! Whether a pod is the last replica of its workload, that is, whether no other pod can stand in for it.
+//! Decides whether a pod is the last replica of its workload, that is, whether no other pod can stand in for it.
 //!
-//! Which other pods count depends on the decision, so each caller names its [`ReplicaScope`]. Only the surge does not use this
-//! module. It decides for all pods of a Deployment in one round, and lowers its
+//! A *request* is a pod's EvictionRequest. A *surge* starts a pod's replacement before the pod is evicted. A pod is *replaced*
+//! once its surge has succeeded. A *drainer* is a program that drains a node, such as `kubectl drain`.
+//!
+//! Which other pods count depends on the decision, so each user of this module names its [`ReplicaScope`]. The surge itself does
+//! not use this module. It decides for all pods of a Deployment in one round, and lowers its
 //! [`ReplicaCounts`](drydock_drain::surge::ReplicaCounts) for each pod that it releases for eviction.
 
 use std::sync::Arc;
@@ -25,23 +28,26 @@ pub enum ReplicaScope {
     Scheduled,
     /// Ready replicas. This tells whether the workload is down now, since traffic does not wait for `minReadySeconds`.
     Ready,
-    /// Available replicas on another node that has no cordon or other sign of a drain. Cordoned nodes do not count,
-    /// since a pod that is pinned to its node cannot be back before those are drained too.
+    /// Available replicas on another node that has no cordon or other sign of a drain. Replicas on cordoned nodes do not count: a
+    /// pod that can run only on its own node cannot be back before those nodes are drained too.
     NodesInService,
-    /// Available replicas on another node whose drain has not begun. An upgrade may cordon a whole pool first, and that must not
-    /// delay one pod of every workload.
+    /// Available replicas on another node whose drain has not begun, even if that node is cordoned. An upgrade may cordon a whole
+    /// pool first, and that must not delay the eviction of one pod of every workload.
     UndrainedNodes,
-    /// As `NodesInService`, but without such a replica, only the available pod with the lowest UID counts as last. A spot notice
-    /// leaves time for one surge, and concurrent reviews must agree on the pod, whichever replica of the controller answers them.
+    /// For a node with a shutdown notice, as on a spot instance. As `NodesInService`, but if there is no such replica, only the
+    /// available pod with the lowest UID counts as last.
+    ///
+    /// The notice leaves time for only one surge, and concurrent webhook calls must agree on its pod, whichever replica of the
+    /// controller answers them.
     UnderNotice,
     /// Available replicas that have not been replaced. Two replaced pods are both leaving, and must not count on each other.
     Unreplaced,
-    /// Available replicas that no drainer's next attempt will evict.
+    /// Available replicas, except those whose surge has ended and that a drainer's next attempt will evict.
     Staying,
 }
 
 impl ReplicaScope {
-    /// Whether no other pod of its controller stands in for the pod.
+    /// Whether no other pod with the same controller can stand in for `pod`.
     #[must_use]
     pub fn is_last(self, stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
         self.is_last_among(stores, pod, &stores.siblings(pod), now)
@@ -56,7 +62,7 @@ impl ReplicaScope {
     }
 
     fn stands_in(self, stores: &Stores, other: &Pod, pod: &Pod, now: Timestamp) -> bool {
-        // The cache may not show the drain of the pod's own node yet.
+        // Rule out replicas on the pod's own node by the node's name, since the cache may not show that node's drain yet.
         let is_elsewhere = other.spec.node_name != pod.spec.node_name;
         let is_in_service =
             || is_elsewhere && stores.node_of(other).is_some_and(|node| !is_being_drained(&node));
@@ -74,14 +80,14 @@ impl ReplicaScope {
                 .is_none_or(|theirs| replaced_by(&theirs, other).is_none()),
             Self::Staying if !has_surge_ended(stores, other) => true,
             Self::Staying if is_elsewhere => is_abandoned(stores, other, now),
-            // A drainer evicts all pods of a node at once, perhaps through different replicas of the bridge. So that all replicas
-            // agree, the pod with the lowest UID counts as staying.
+            // Of the pods on one node, count the one with the lowest UID as staying. A drainer evicts them all at once, perhaps
+            // through different replicas of Drydock's eviction webhook, and those replicas must agree.
             Self::Staying => other.uid() < pod.uid(),
         }
     }
 }
 
-/// Whether the pod's surge has ended.
+/// Whether the Deployment interceptor has completed for the pod's unfinished request, with any result.
 fn has_surge_ended(stores: &Stores, pod: &Pod) -> bool {
     stores
         .open_request_of(pod)
@@ -99,7 +105,8 @@ pub(crate) fn replaced_by(request: &EvictionRequest, pod: &Pod) -> Option<&'stat
     (ending(HPA_INTERCEPTOR) == Some(InterceptorOutcome::ExtraPodIsReady)).then_some(HPA_INTERCEPTOR)
 }
 
-/// Whether the pod was replaced, but at the time `at` its owner has no other available pod that has not been replaced too.
+/// Whether the pod was replaced, but at the time `at` no other pod of its owner can stand in for it: each is unavailable, or was
+/// replaced too.
 pub(super) fn has_lost_replacement(
     stores: &Stores,
     request: &EvictionRequest,
@@ -110,8 +117,9 @@ pub(super) fn has_lost_replacement(
 }
 
 /// Whether the pod has become the last available replica since its surge ended, while it waits for the drainer's next attempt.
-/// The pod then needs a new request, which protects it as a last replica. `replicas` returns the pods of its workload, if a surge
-/// would protect the last of them.
+///
+/// The pod then needs a new request, so that a new surge protects it. `replicas` returns the pods of its workload, or `None` if
+/// no surge would protect the last of them.
 #[must_use]
 pub fn has_become_last(
     stores: &Stores,
@@ -132,16 +140,17 @@ pub fn has_become_last(
         return false;
     };
     others.retain(|other| other.uid() != pod.uid());
-    // Something must have changed since the surge ended. Otherwise each request would be replaced in turn, and the pod would
-    // never leave.
+    // Require that something has changed since the surge ended. Otherwise every new request would be replaced by yet another, and
+    // the pod would never be evicted.
     let has_changed = match ending {
-        // A surge never ends this way for the last replica, so the pod was not the last replica then.
+        // A surge never ends this way for the last replica, so if the pod is the last replica now, that is a change.
         InterceptorOutcome::NotReplaced => true,
         // The surge may have been skipped because the pod was unready. It counts as a change if the pod has become ready since.
         InterceptorOutcome::Skipped => {
             pod.ready_since() >= Some(ended) && !deadlines::has_given_up(request, DEPLOYMENT_INTERCEPTOR)
         }
-        // A timeout releases all pods. The pause keeps pods that the drainer evicts together from waiting for each other.
+        // A timeout releases all waiting pods, so require that a replica was lost afterwards. Also wait for `PAUSE`, so that pods
+        // which the drainer evicts together do not wait for each other.
         InterceptorOutcome::TimedOut | InterceptorOutcome::Stopped => {
             now.duration_since(ended) >= PAUSE && others.iter().any(|other| is_lost_since(other, ended))
         }

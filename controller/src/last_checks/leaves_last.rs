@@ -1,5 +1,8 @@
 //! Delays the eviction of a workload's last serving replica while other pods on its node wait for their surges or hooks. The
-//! [rules](drydock_drain::leaves_last) call that *leaving last*. A replica that can run on no other node is *pinned*.
+//! [rules](drydock_drain::leaves_last) call that *leaving last*.
+//!
+//! A *surge* starts a pod's replacement before the pod is evicted. A *hook* is an EvictionHook. A *request* is a pod's
+//! EvictionRequest. A replica that can run on no other node is *pinned*.
 //!
 //! This module gathers the facts about each of the other pods, and two pure functions decide:
 //! [`NeighborProgress::is_worth_waiting`] and [`stays_for`]. A fact that needs an API call is read only if the answer can depend
@@ -36,16 +39,17 @@ use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 use crate::runtime::informer::Watch as _;
 
-/// How long the controller may read for one decision.
+/// The time limit for all API reads of one decision.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether the pod may be ready by now, and so get a surge, although the cache shows it unready.
+/// Whether the pod may be ready by now, and so get a surge, although the cache shows it unready. This is possible while the watch
+/// of pods is behind.
 fn may_have_recovered(stores: &Stores, lookup: &dyn InterceptorLookup, other: &Pod) -> bool {
     !other.is_ready() && !stores.pods.state().is_current() && !lookup.workload_interceptors(other).is_empty()
 }
 
-/// Whether `other` has or may get a surge that needs no other pod to move first. A last replica that is not pinned waits only for
-/// such pods. Makes no API call.
+/// Whether `other` has or may get a surge, and has no required pod affinity that could make the surge wait for another pod to
+/// move. A last replica that is not pinned waits only for such pods. Makes no API call.
 fn is_independent_surge(stores: &Stores, lookup: &dyn InterceptorLookup, other: &Arc<Pod>) -> bool {
     (has_surge(lookup, other, stores.open_request_of(other).as_deref())
         || may_have_recovered(stores, lookup, other))
@@ -78,7 +82,7 @@ fn is_application_pod(pod: &Pod) -> bool {
     !(pod.is_terminating() || pod.is_terminal() || pod.is_mirror() || pod.is_daemon_set_pod() || is_own)
 }
 
-/// The pods of other applications on the pod's node.
+/// The application pods on the pod's node that belong to other workloads.
 fn neighbors(stores: &Stores, pod: &Pod) -> Vec<Arc<Pod>> {
     let mut others = stores.pods_on(pod.spec.node_name.as_deref().unwrap_or_default());
     others.retain(|other| {
@@ -96,7 +100,7 @@ fn is_serving(pod: &Pod) -> bool {
         && is_replica(&pod.metadata, pod.spec.can_finish, pod.spec.is_probed)
 }
 
-/// Whether the pod serves, and no other replica does on a node that stays in service.
+/// Whether the pod is a ready replica, and its workload has no other available replica on a node that stays in service.
 fn is_last_serving(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
     is_serving(pod) && ReplicaScope::NodesInService.is_last(stores, pod, now)
 }
@@ -119,7 +123,8 @@ impl LastChecks {
         may_stay && !HandOver::of(stores, pod).has_begun()
     }
 
-    /// Whether the pod's affinity lets a replacement run only beside a pod that cannot leave this node, which is being drained.
+    /// Whether the pod's affinity lets a replacement run only beside a pod that is pinned to the same node, and the request is
+    /// part of a drain of that node.
     pub async fn is_tied_to_drained_node(
         &self,
         context: &Context,
@@ -161,8 +166,8 @@ impl LastChecks {
         .await
     }
 
-    /// Why a pod that [may have to leave last](Self::may_leave_last) must wait now, if it must. A fact that cannot be read by
-    /// `until` counts in favor of waiting.
+    /// Why a pod that [may have to leave last](Self::may_leave_last) must wait now; `None` if it need not wait. If a fact cannot
+    /// be read by `until`, the answer that makes the pod wait is assumed.
     pub async fn leaves_last(
         &self,
         context: &Context,
@@ -185,14 +190,15 @@ impl LastChecks {
         let mut pin = self.pins.known(stores, pod, node);
         let mut others = neighbors(stores, pod);
         others.retain(|other| drain.can_evict_before(other, pod));
-        // A stable order keeps the message naming the same pod. Each change of the message costs a write.
+        // Sort, so that the status message keeps naming the same pod. Each change of the message costs a write.
         others.sort_by(|a, b| a.uid().cmp(b.uid()));
         for other in others {
             let is_awaited_surge = stays_for_surges && is_independent_surge(stores, lookup, &other);
             if pin.is_none() && !is_awaited_surge {
                 continue;
             }
-            // A request whose cancellation is forbidden counts even if it is not for a drain, since the drain cannot join it.
+            // Consider only a request that is part of a drain, or whose cancellation is forbidden. The drain cannot join a
+            // request of the second kind, so that request stands in for the drain's own.
             let theirs = stores
                 .open_request_of(&other)
                 .filter(|one| deadlines::is_for_drain(one) || one.is_cancellation_forbidden());

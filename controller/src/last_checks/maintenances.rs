@@ -1,4 +1,5 @@
-//! What the last checks need to know about the NodeMaintenances that drain a pod's node.
+//! What the pre-eviction checks need to know about the NodeMaintenances (*maintenances*) that drain a pod's node. A *request* is
+//! a pod's EvictionRequest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,7 +33,8 @@ fn is_draining(maintenance: &NodeMaintenance) -> bool {
     maintenance.spec.stage == Stage::Drain && maintenance.metadata.deletion_timestamp.is_none()
 }
 
-/// Whether the maintenance was completed or deleted, and still has its finalizer, which stays until its requests are withdrawn.
+/// Whether the maintenance was completed or deleted, but still has its finalizer, which stays until it has withdrawn from its
+/// requests.
 fn is_ending(maintenance: &NodeMaintenance) -> bool {
     (maintenance.spec.stage == Stage::Complete || maintenance.metadata.deletion_timestamp.is_some())
         && maintenance
@@ -41,8 +43,10 @@ fn is_ending(maintenance: &NodeMaintenance) -> bool {
             .any(|one| one == COMPLETION_FINALIZER)
 }
 
-/// Whether the request's only requester is a maintenance that has ended. After an outage of the controller, whatever blocked the
-/// pod may be over, and the pod would be evicted before the request is withdrawn.
+/// Whether the request's only requester is a maintenance that has ended, but has not withdrawn yet.
+///
+/// Such a pod must not be evicted. After an outage of the controller, whatever blocked the pod may be over, and the eviction
+/// could come before the withdrawal.
 pub(super) fn is_for_ended_maintenance(
     stores: &Stores,
     request: &EvictionRequest,
@@ -57,18 +61,19 @@ pub(super) fn is_for_ended_maintenance(
     }
     let all = stores.maintenances.all();
     let mut ending = all.iter().filter(|one| is_ending(one));
-    // A member of a pod group also leaves for the drain of another node.
+    // A member of a pod group can also be evicted for the drain of another node, so consider all maintenances, not only those of
+    // its own node.
     if pod.group_name().is_some() {
         return ending.next().is_some() && !all.iter().any(|one| is_draining(one));
     }
-    // The node's annotation stops listing the maintenance before the requests are withdrawn, so only the maintenance's node
-    // selector still links the two.
+    // Match by the maintenance's node selector. The node's annotation stops listing the maintenance before the maintenance
+    // withdraws from its requests.
     stores.node_of(pod).is_some_and(|node| {
         ending.any(|one| NodeSelection::of(one.spec.node_selector.as_ref()).contains(&node))
     })
 }
 
-/// The maintenances that drain the pod's node, each with its start.
+/// The maintenances that drain the pod's node, each with the start of its stage Drain.
 fn drains(stores: &Stores, pod: &Pod, now: Timestamp) -> Vec<(Arc<NodeMaintenance>, Timestamp)> {
     let node = stores.node_of(pod);
     let record = node.as_deref().and_then(node_state::record).unwrap_or_default();
@@ -86,7 +91,7 @@ fn drains(stores: &Stores, pod: &Pod, now: Timestamp) -> Vec<(Arc<NodeMaintenanc
         .collect()
 }
 
-/// The drain plans of one node.
+/// The drain plans of the maintenances that drain one node, each with the start of its drain.
 #[derive(Debug)]
 pub struct NodeDrainPlans(Vec<(DrainRules, Timestamp)>);
 
@@ -138,9 +143,10 @@ fn profile(pod: &Pod) -> PodProfile<'_> {
     }
 }
 
-/// Whether waiting for this pod's replacement prolongs another workload's outage. That is so if the pod is a last replica whose
-/// replacement has no node yet, and it keeps a rollout from returning its node to service, while a workload that the drain has
-/// already evicted is down for lack of capacity.
+/// Whether waiting for this pod's replacement prolongs another workload's outage.
+///
+/// That is so if this pod is a last replica whose replacement has no node yet, so that it keeps a NodeRollout from returning its
+/// node to service, while a workload that the drain has already evicted is down for lack of capacity.
 ///
 /// A request does not name its pod's node, so a workload that was evicted from another node meanwhile counts too. That workload
 /// needs the capacity just as much.
@@ -150,7 +156,8 @@ pub fn prolongs_outage(stores: &Stores, request: &EvictionRequest, pod: &Pod, no
         return false;
     }
     let drains = drains(stores, pod, now);
-    // Only a rollout is sure to return the node. Any other maintenance may keep it out of service for good.
+    // Require that each maintenance belongs to a NodeRollout, which is sure to return the node to service. Any other maintenance
+    // may keep the node out of service for good.
     let returns = drains.iter().all(|(one, _)| one.labels().contains_key(UID_LABEL));
     let Some(start) = drains
         .iter()

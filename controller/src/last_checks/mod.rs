@@ -1,6 +1,8 @@
-//! The last checks before a pod is evicted, or its hook is started. The pod's earlier interceptors are done, but the conditions
-//! under which they released it may no longer hold. Every [`Evictor`] runs these checks just before it takes a pod out of
-//! service. Start at [`decide()`], which has every rule and every exemption.
+//! The last checks before a pod is evicted, or its EvictionHook (*hook*) is started. Start at [`decide()`], which has every rule
+//! and every exemption.
+//!
+//! The earlier interceptors of the pod's EvictionRequest (its *request*) are done, but the conditions under which they completed
+//! may no longer hold. Every [`Evictor`] runs these checks just before it takes a pod out of service.
 //!
 //! ```text
 //! evictor ──▶ observe (reads a pod that has passed a wait hook) ──▶ lock ──▶ count its PDB ──▶ decide ──▶ record ──▶ unlock
@@ -17,7 +19,8 @@
 //! | [`caller`] | whether only the program whose eviction the bridge has rejected may evict the pod |
 //! | [`called_off`] | whether the drain for which the pod was requested is over |
 //!
-//! A *hand-over* is the call or the Job of a hook. It may take the pod out of service for good.
+//! A *hand-over* is a hook's HTTP call or Job, which may take the pod out of service for good. The *bridge* is Drydock's eviction
+//! webhook. To *admit* a pod is to let it pass these checks.
 
 mod admitted;
 pub mod called_off;
@@ -61,18 +64,18 @@ use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::runtime::informer::Store;
 
-/// The facts that the caller of the checks has to supply.
+/// The facts that the [`Evictor`] has to supply, because the checks cannot observe them.
 #[derive(Debug)]
 pub struct EvictorFacts<'a> {
-    /// The pod's request, if its interceptors have released the pod.
+    /// The pod's request, if the pod has passed its interceptors.
     pub request: Option<&'a EvictionRequest>,
-    /// See [`LastCheckFacts::is_dry_run`].
+    /// Whether the eviction is only a dry run.
     pub is_dry_run: bool,
     /// Whether the node has a shutdown notice that the request may not show yet.
     pub is_under_notice: bool,
-    /// See [`LastCheckFacts::are_slots_stale`].
+    /// Whether drydock-apiserver has been unavailable for so long that the cached status of hooks cannot be trusted.
     pub are_slots_stale: bool,
-    /// See [`LastCheckFacts::leaves_last`].
+    /// Why other pods on the node must be evicted before this pod, if they must.
     pub leaves_last: Option<LeavesLast>,
 }
 
@@ -89,7 +92,8 @@ pub struct LastChecks {
 }
 
 impl LastChecks {
-    /// Gives the checks what they need to tell which pods leave last.
+    /// Supplies the cache of PVCs and the lookup of interceptors, which the checks need to tell whether a last replica must wait
+    /// for other pods on its node.
     pub fn connect(&self, claims: Store<PersistentVolumeClaim>, lookup: &Arc<dyn InterceptorLookup>) {
         self.pins.claims.get_or_init(|| claims);
         self.lookup.get_or_init(|| Arc::downgrade(lookup));
@@ -111,8 +115,8 @@ impl LastChecks {
             request: Some(request),
             is_dry_run: false,
             is_under_notice: false,
-            // Stale slots are no concern here: the controller evicts and starts hooks only after a successful write to
-            // drydock-apiserver.
+            // The cached status of hooks is current enough here: the controller evicts pods and starts hooks only after a
+            // successful write to drydock-apiserver.
             are_slots_stale: false,
             leaves_last: self.requested_leaves_last(context, request, pod).await,
         };
@@ -120,9 +124,10 @@ impl LastChecks {
         self.admit(context, evictor, pod, facts)
     }
 
-    /// Gathers the facts about a pod, except the reservations of its PDB. Only a pod that has passed a `wait` hook by an
-    /// expression costs an API call. While that hook blocks the pod again, the call is repeated only when the pod or the hook
-    /// changes.
+    /// Gathers the facts about a pod, except the reservations of its PDB, which [`Self::admit`] adds.
+    ///
+    /// This makes an API call only for a pod that has passed a `wait` hook, to evaluate the hook's expressions again. While that
+    /// hook blocks the pod, the call is repeated only when the pod or the hook changes.
     pub async fn observe(
         &self,
         context: &Context,
@@ -160,8 +165,8 @@ impl LastChecks {
         facts
     }
 
-    /// Decides whether the pod may go, and if so counts it as gone. This holds a lock, so that two pods cannot both take a PDB's
-    /// last allowed disruption.
+    /// Decides whether the pod may be taken out of service now, and if so counts it as gone for its PDB. This holds a lock, so
+    /// that two pods cannot both take the PDB's last allowed disruption.
     ///
     /// # Errors
     ///
@@ -179,8 +184,8 @@ impl LastChecks {
             facts.budget = pdb_reservations::shared_budget(stores, pod, &admitted, now);
         }
         decide(evictor, &facts)?;
-        // An eviction that is exempt from reservations is recorded too, since it uses a disruption that other pods then cannot
-        // have.
+        // Record the eviction even if it was exempt from the PDB's reservations, since it uses a disruption that other pods then
+        // cannot have.
         if facts.budget.is_some() && !facts.is_dry_run {
             let at = admitted.entry(pod.uid().to_owned()).or_insert(now);
             *at = now.max(*at);
@@ -188,7 +193,7 @@ impl LastChecks {
         Ok(())
     }
 
-    /// Keeps counting an admitted pod as gone, however long its eviction takes.
+    /// Keeps counting an admitted pod as gone until the returned guard is dropped, however long the eviction's API call takes.
     pub fn in_flight<'a>(&'a self, context: &'a Context, pod: &'a Pod) -> InFlightEviction<'a> {
         self.admitted.in_flight(pod.uid(), &*context.clock)
     }

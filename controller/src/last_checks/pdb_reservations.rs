@@ -1,8 +1,11 @@
-//! Reserves a PDB's allowed disruption for a pod whose hook has started.
+//! Reserves a PDB's allowed disruption for a pod whose EvictionHook (*hook*) has started.
 //!
 //! A hook starts its HTTP call or Job (a *hand-over*) only if the pod's PDB allows a disruption. But the PDB counts the pod as
 //! healthy until the hand-over makes it unready, and would meanwhile give the same disruption to another eviction. The two
-//! disruptions together can cost a quorum. So the controller's evictions wait, as do those that the bridge reviews.
+//! disruptions together can cost a quorum. So the controller's evictions of other pods wait, as do those that pass Drydock's
+//! eviction webhook.
+//!
+//! The reservation is the pod's *slot*: its entry in the hook's status.
 
 use std::collections::{HashMap, HashSet};
 

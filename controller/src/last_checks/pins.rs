@@ -1,4 +1,4 @@
-//! Finds out whether a pod can run on another node.
+//! Finds out whether a pod is *pinned*: whether it can run on no node but its current one, as with a local volume.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -16,11 +16,11 @@ use crate::runtime::api::find;
 use crate::runtime::informer::Store;
 use crate::runtime::sync::lock;
 
-/// How many volumes are cached. Dropping an entry only costs another read.
+/// How many volumes are cached at most. The cache is cleared when it is full, which only costs further reads.
 const MAX_VOLUMES: usize = 10_000;
 
 /// A cache of each `PersistentVolume`'s node affinity. The volumes are not watched, but read one by one when a decision needs
-/// them, which the RBAC roles of every release allow.
+/// them, because the RBAC roles of every Drydock release allow such reads.
 #[derive(Debug, Default)]
 pub(super) struct NodePins {
     pub(super) claims: OnceLock<Store<PersistentVolumeClaim>>,
@@ -98,8 +98,8 @@ impl NodePins {
         self.known(&context.stores, pod, node)
     }
 
-    /// Whether the pod's affinity lets a replacement run only beside other pods that are pinned to its node. `counts` selects the
-    /// kinds of pin that qualify.
+    /// Whether the pod's affinity lets a replacement run only beside other pods that are pinned to the pod's node. `counts` says
+    /// which reasons for being pinned qualify.
     pub(super) async fn is_tied(
         &self,
         context: &Context,
@@ -122,7 +122,8 @@ impl NodePins {
             needed.retain(|other| {
                 !other.is_terminal() && is_met_by(term, &pod.metadata, &other.metadata, &node)
             });
-            // A pod without a node counts too: it may be the pending successor of a pod that has already left this node.
+            // A needed pod that has no node yet does not undo the tie: it may be the pending successor of a pod that has already
+            // left this node.
             let mut is_tied = needed
                 .iter()
                 .flat_map(|other| &other.spec.node_name)

@@ -1,9 +1,12 @@
-//! Checks that the conditions under which interceptors released a pod still hold when the pod is taken out of service.
+//! Checks that the conditions under which a pod passed its interceptors still hold when the pod is taken out of service.
 //!
-//! A worker that was idle at its `wait` hook can take a task while it is surged, or while it waits for a slot or its PDB. The
-//! hook cannot become active again, so it is evaluated once more before an `http` or `job` hook starts, and before the eviction
-//! unless such a hook has acted. A new do-not-evict annotation or label is rechecked in the same way, and so is the loss of the
-//! pod's replacement.
+//! A worker that was idle at its `wait` hook can take a task while it waits for its replacement, another hook or its PDB. The
+//! `wait` hook cannot become active again, so it is evaluated once more before an `http` or `job` hook starts, and before the
+//! eviction unless such a hook has acted. A new do-not-evict annotation or label is rechecked in the same way, and so is the loss
+//! of the pod's replacement.
+//!
+//! A *hook* is an EvictionHook. A *request* is a pod's EvictionRequest. A *surge* starts a pod's replacement before the pod is
+//! evicted. A *drainer* is a program that drains a node, such as `kubectl drain`.
 
 use std::sync::Arc;
 
@@ -69,7 +72,8 @@ impl Rechecks {
     }
 }
 
-/// Records a timeout during a recheck as a failure of that interceptor, like a timeout while the interceptor is active.
+/// Records in `facts` that a wait which began again has timed out. That counts as a failure of `interceptor`, like a timeout
+/// while it is active, so a drainer must retry before the pod is evicted.
 fn note_expiry(request: &EvictionRequest, interceptor: String, facts: &mut LastCheckFacts) {
     if deadlines::has_retrying_caller(request) && !deadlines::has_given_up(request, &interceptor) {
         facts.unconfirmed_failure = Some(interceptor);
@@ -84,8 +88,8 @@ enum WaitRecheck {
 
 /// What has to be rechecked, given the interceptors that have been active for the request.
 struct PassedInterceptors {
-    /// The `wait` hooks that released the pod because of an expression or their selector, unless a later interceptor has acted on
-    /// the pod.
+    /// The `wait` hooks that let the pod pass because of their expressions or their selector, and so may apply again. A hook is
+    /// left out if a later interceptor has acted on the pod.
     waits: Vec<Arc<EvictionHook>>,
     /// Whether do-not-evict annotations and labels count. False if a `wait` hook has applied to the pod, since the hook knows
     /// better whether the pod is busy.
@@ -193,7 +197,8 @@ async fn recheck(
     })
 }
 
-/// Evaluates the hook on a consistent read of the pod. An error is a clause that says why that is not possible at the moment.
+/// Evaluates the hook's CEL expressions on a consistent read of the pod. An error says, as part of a sentence, why that is not
+/// possible at the moment.
 async fn evaluate(context: &Context, pod: &Pod, hook: &Arc<EvictionHook>) -> Result<HookEvaluation, String> {
     let (stores, pods) = (
         &context.stores,
@@ -215,7 +220,7 @@ async fn evaluate(context: &Context, pod: &Pod, hook: &Arc<EvictionHook>) -> Res
 }
 
 /// A do-not-evict annotation or label that the pod has got since its surge began, or since Karpenter tried to evict it. The
-/// result says until when the eviction waits for it.
+/// result's `until` says until when the eviction waits for its removal.
 fn new_do_not_evict(
     memory: &Rechecks,
     stores: &Stores,
@@ -229,11 +234,11 @@ fn new_do_not_evict(
     let node = stores.node_of(pod)?;
     let mut requesters = request.spec.requesters.iter();
     if !requesters.any(|requester| requester.name == NODE_MAINTENANCE_REQUESTER) {
-        // Karpenter would not evict the pod now, so Drydock does not evict it on Karpenter's behalf. Other drainers ignore these
-        // annotations.
+        // Without a NodeMaintenance, honor the annotation only if the drainer is Karpenter, which would not evict the pod now
+        // either. Other drainers ignore these annotations.
         let is_karpenters = node_drain::drainer_of(&node) == Some(&node_drain::drainers::KARPENTER);
-        // Karpenter never tries to evict an annotated pod, so any annotation is new. But Karpenter does not cordon. A cordon
-        // shows a second drainer, which would wait for ever.
+        // If Karpenter drains alone, count any annotation as new, since Karpenter never tries to evict an annotated pod.
+        // Karpenter does not cordon, so a cordon shows a second drainer, which the annotation would block for ever.
         let drains_alone = request.spec.requesters.len() == 1 && !node_state::is_unschedulable(&node);
         let counts = is_karpenters && (is_since_surge || drains_alone) && deadlines::is_for_drain(request);
         return pod
@@ -259,7 +264,8 @@ fn new_do_not_evict(
     })
 }
 
-/// If a replaced pod is the only available pod of its ReplicaSet again: until when it waits for another replacement.
+/// If a pod whose surge had succeeded is the only available pod of its ReplicaSet again: until when its eviction waits for
+/// another replacement.
 fn unreplaced_until(
     memory: &Rechecks,
     stores: &Stores,

@@ -1,4 +1,7 @@
 //! The in-memory state of pods that have taken on new work since they passed their interceptors, or have lost their replacement.
+//!
+//! A *request* is a pod's EvictionRequest. A *hook* is an EvictionHook. A *surge* starts a pod's replacement before the pod is
+//! evicted.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -11,8 +14,8 @@ use kube::ResourceExt;
 use crate::runtime::informer::Store;
 use crate::runtime::sync::lock;
 
-/// The waits that have begun again, by the UID of the request. No API object stores them, so their timeouts start anew after a
-/// restart.
+/// The state of the waits that have begun again after their interceptor had completed, by the request's UID. No API object stores
+/// this state, so the timeouts of these waits start anew after a restart.
 #[derive(Debug, Default)]
 pub struct Rechecks(Mutex<HashMap<String, RecheckState>>);
 
@@ -30,13 +33,14 @@ struct RecheckState {
 #[derive(Debug, Clone)]
 pub(super) struct WaitEvaluation {
     pub(super) since: Timestamp,
-    /// The cached pod's resource version and the hook's generation, for which the evaluation is valid.
+    /// The cached pod's resource version and the hook's generation, for which the evaluation is valid. `None` if the hook could
+    /// not be evaluated, so that the next recheck tries again.
     pub(super) versions: Option<(Option<String>, Option<i64>)>,
     pub(super) evaluation: HookEvaluation,
 }
 
 impl Rechecks {
-    /// Whether a `wait` hook blocked the request's pod at the last recheck.
+    /// Whether a `wait` hook applied to the request's pod again at the last recheck, even if that wait has timed out.
     #[must_use]
     pub fn is_waiting(&self, request_uid: &str) -> bool {
         lock(&self.0)

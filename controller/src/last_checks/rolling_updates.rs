@@ -1,8 +1,8 @@
 //! Detects when an eviction would race with a rolling update for a PDB's allowed disruption.
 //!
 //! A rolling update deletes an old pod as soon as a new pod is ready, without checking any PDB. The new pod also makes the PDB
-//! allow a disruption, until the PDB's status shows the deletion. A drainer that polls rarely hits this window, but a controller
-//! that watches the PDB always does.
+//! allow a disruption, until the PDB's status shows the deletion. A program that retries its evictions every few seconds seldom
+//! hits this window, but a controller that watches the PDB hits it every time.
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -20,11 +20,12 @@ use crate::runtime::sync::lock;
 /// How long evictions wait for the update to delete its old pod. The update's own timers, such as `minReadySeconds`, count whole
 /// seconds.
 const HEAD_START: SignedDuration = SignedDuration::from_millis(3500);
-/// A PDB has only just begun to allow disruptions if the time in its condition is this close to now. Clocks may differ by 10 s.
+/// A PDB counts as having just begun to allow disruptions if its condition's `lastTransitionTime` is this close to now. The value
+/// leaves room for clocks that differ by 10 s.
 const RECENT: SignedDuration = SignedDuration::from_secs(15);
 
-/// Keyed by a PDB and the time at which it began to allow disruptions: when this process first saw that. The value is `None` if
-/// the PDB's pods were all of one revision then.
+/// When this process first saw that a PDB had begun to allow disruptions. The key is the PDB and the time in its condition. The
+/// value is `None` if the PDB's pods were all of one revision then, so that no update was under way.
 #[derive(Debug, Default)]
 pub(super) struct RollingUpdates(Mutex<HashMap<(ObjectKey, Timestamp), Option<Timestamp>>>);
 

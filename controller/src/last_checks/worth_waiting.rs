@@ -1,5 +1,7 @@
-//! Whether delaying one pod's eviction can help another pod. Both a single drydock-apiserver pod and a workload's last replica
-//! are evicted after the other pods of their node, and use these functions to decide which pods are worth waiting for.
+//! Decides whether delaying one pod's eviction can help another pod.
+//!
+//! Two kinds of pod are evicted after the other pods of their node: a single drydock-apiserver pod, and a workload's last
+//! replica. These functions decide which of the other pods are worth waiting for.
 
 use std::sync::Arc;
 
@@ -15,10 +17,11 @@ use crate::cache::node_state::is_unschedulable;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
-/// How long the server's eviction is delayed if the drainer has no known time limit. Also how long a new replacement counts as
-/// starting.
+/// How long the eviction of the drydock-apiserver pod is delayed, if the program that drains its node has no known time limit.
+/// Also how long a new replacement counts as starting.
 pub(crate) const LONGEST_EVICTION_DELAY: SignedDuration = SignedDuration::from_mins(10);
-/// How long an eviction waits for pods that nobody has tried to evict yet. Their drainer may be about to try, or may skip them.
+/// How long an eviction waits for pods that nobody has tried to evict yet. The program that drains their node may be about to
+/// try, or may skip them.
 pub(crate) const WAIT_FOR_UNREQUESTED: SignedDuration = SignedDuration::from_secs(30);
 /// The uncertainty of a cordon's timestamp: a pod that was created up to this long before it may still be younger than the
 /// cordon.
@@ -58,8 +61,11 @@ pub(crate) fn can_start(pod: &Pod) -> bool {
     !has_failed && (pod.unschedulable().is_none() || pod.status.nominated_node.is_some())
 }
 
-/// Whether the pod's surge or hook is blocked, and no replacement is starting that would unblock it. The block is either its PDB,
-/// or a hook whose slots all wait for replacements. Waiting for such a pod cannot help it.
+/// Whether the pod's EvictionRequest is blocked, and no replacement is starting that would unblock it. Waiting for such a pod
+/// cannot help it.
+///
+/// Two blocks count: the pod's PDB, and an EvictionHook whose slots (its entries for pods that are out of service) all wait for
+/// replacements.
 pub(crate) fn is_stuck(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> bool {
     let Some((status, reason)) = request.status.as_ref().zip(blocked_reason(request)) else {
         return false;
@@ -110,15 +116,16 @@ pub(super) fn is_replacing(peers: &[Arc<Pod>], pod: &Pod, now: Timestamp) -> boo
         .any(|peer| peer.uid() != pod.uid() && !peer.is_terminal() && is_in_transition(peer))
 }
 
-/// Whether the pod was scheduled to the node in spite of the cordon. A drainer that has already listed the node's pods never
-/// evicts it.
+/// Whether the pod was scheduled to the node in spite of the cordon. A program that listed the node's pods at the start of its
+/// drain will not evict this pod.
 pub(crate) fn was_scheduled_despite_cordon(pod: &Pod, node: &Node) -> bool {
     let created = pod.metadata.creation_timestamp.as_ref();
     let created = created.and_then(|time| time.0.checked_add(CORDON_TIME_SLACK).ok());
     pod.comes_back().is_some() && is_unschedulable(node) && !is_cordoned_or_tainted_after(node, created)
 }
 
-/// Whether somebody is emptying the pod's node. A cordon alone does not say so: an upgrade may cordon a whole pool first.
+/// Whether somebody has begun to evict the pods of this pod's node. A cordon alone does not show that: an upgrade may cordon a
+/// whole pool first.
 pub(crate) fn is_drain_under_way(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
     stores.node_of(pod).is_some_and(|node| {
         is_being_drained(&node)

@@ -1,4 +1,7 @@
-//! Which other pods a drain can evict while one pod's eviction is delayed.
+//! Finds out which other pods a drain can evict while it delays the eviction of one pod, a workload's last replica.
+//!
+//! A *request* is a pod's EvictionRequest. The *bridge* is Drydock's eviction webhook, which turns the evictions of other
+//! programs into requests.
 
 use drydock_client::evictionrequest::{
     EVICTION_BRIDGE_REQUESTER, EvictionRequest, NODE_MAINTENANCE_REQUESTER,
@@ -19,25 +22,25 @@ use crate::last_checks::worth_waiting::karpenter_tier;
 pub enum EvictionOrder {
     /// The order of another program that drains the node.
     Drainer(DaemonSetOrder),
-    /// The order of the maintenances' drain plans, which evict the pods of one entry together.
+    /// The order in the drain plans of the node's NodeMaintenances. The pods of one entry of a plan are evicted together.
     Plans(NodeDrainPlans),
 }
 
 /// The drain in which a pod may have to wait for other pods.
 #[derive(Debug)]
 pub struct CurrentDrain {
-    /// Since when the drain can be expected to request the other pods.
+    /// Since when the drain can be expected to request the evictions of the other pods.
     pub since: Timestamp,
     /// The order in which the drain evicts pods.
     pub order: EvictionOrder,
-    /// Whether the machine [may be a spot instance](may_be_unlabeled_spot), and so be gone before a surge ends. In that case, a
-    /// pod waits only if it can run on no other node.
+    /// Whether the machine [may be a spot instance](may_be_unlabeled_spot), and so be gone before the other pods' replacements
+    /// are ready. In that case, a last replica waits only if it can run on no other node.
     pub may_be_spot: bool,
 }
 
 impl CurrentDrain {
     /// The drain that has made the request. `None` if the request also has a requester that is not a drain, or if the bridge has
-    /// found no reason for the pod to wait.
+    /// made it and has not recorded that the pod must wait for other pods.
     pub(super) fn of(stores: &Stores, request: &EvictionRequest, pod: &Pod, now: Timestamp) -> Option<Self> {
         let drains = [NODE_MAINTENANCE_REQUESTER, EVICTION_BRIDGE_REQUESTER];
         if !request
@@ -68,8 +71,8 @@ impl CurrentDrain {
                     .node_of(pod)
                     .is_some_and(|node| may_be_unlabeled_spot(&node, None)),
             },
-            // The drain was called off. The pod keeps waiting, so that it is not evicted just because the other pods' requests
-            // are withdrawn before its own.
+            // The drain was called off. Return a drain that starts now, so that the pod keeps waiting. Otherwise it could be
+            // evicted just because the other pods' requests are withdrawn before its own.
             None => Self {
                 since: now,
                 order: EvictionOrder::Drainer(DaemonSetOrder::AllAtOnce),

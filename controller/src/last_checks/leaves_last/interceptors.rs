@@ -1,4 +1,7 @@
 //! Finds out what a pod's interceptors make its eviction wait for: a surge, a hook, or nothing.
+//!
+//! A *surge* starts a pod's replacement before the pod is evicted. Here a *hook* is an EvictionHook or any other interceptor of
+//! the application. A *request* is a pod's EvictionRequest.
 
 use std::sync::Arc;
 
@@ -24,8 +27,8 @@ pub trait InterceptorLookup: Send + Sync {
     fn awaits_replacement(&self, interceptor: &str, pod: &Arc<Pod>) -> bool;
 }
 
-/// The fallback once the real lookup has been dropped at shutdown. It reports all interceptors as unknown, so that the shutdown
-/// lets no pod be evicted sooner.
+/// The fallback once the real lookup has been dropped at the controller's shutdown. It reports every pod's interceptors as
+/// unknown, so that no pod is evicted sooner because of the shutdown.
 pub(super) struct UnknownInterceptors;
 
 impl InterceptorLookup for UnknownInterceptors {
@@ -42,7 +45,8 @@ impl InterceptorLookup for UnknownInterceptors {
     }
 }
 
-/// Whether the pod has a surge, or will get one. A queued surge counts, and a skipped surge does not. Makes no API call.
+/// Whether the pod has a surge, or will get one. A surge that waits for other pods counts, and a skipped surge does not. Makes no
+/// API call.
 pub(super) fn has_surge(
     lookup: &dyn InterceptorLookup,
     pod: &Arc<Pod>,
@@ -58,8 +62,10 @@ pub(super) fn has_surge(
     }
 }
 
-/// What the pod's eviction would wait for; `None` if the pod has no surge and no hook, and so would leave at once. No other pod
-/// waits for such a pod, so it can wait for others without forming a cycle, even if it is not pinned to its node.
+/// What the pod's eviction would wait for; `None` if the pod has no surge and no hook, and so would be evicted at once.
+///
+/// No other pod waits for such a pod. It can therefore wait for others without forming a cycle, even if it could run on another
+/// node.
 pub(super) async fn predicted_delay(
     lookup: &dyn InterceptorLookup,
     pod: &Arc<Pod>,

@@ -1,4 +1,7 @@
-//! How far the eviction of another pod on the node has got, and for how long that is worth waiting for.
+//! Finds out how far the eviction of a *neighbor* has got, and for how long that is worth waiting for. A neighbor is another pod
+//! on the node of a workload's last replica, whose own eviction is delayed meanwhile.
+//!
+//! A *request* is a pod's EvictionRequest. A *drainer* is a program that drains a node, such as `kubectl drain`.
 
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::EvictionRequest;
@@ -24,20 +27,20 @@ use crate::last_checks::worth_waiting::{
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NeighborProgress {
-    /// A maintenance lets the pod finish its work before requesting its eviction.
+    /// A NodeMaintenance lets the pod finish its work before it requests the pod's eviction.
     Busy,
     /// The pod has no request. Its drainer may be about to evict it, or may skip it.
     NotRequested,
     /// The pod's interceptors are not done.
     Requested,
-    /// Since this time, only the eviction itself has been missing. If a peer is starting, the PDB may be about to allow the
-    /// eviction.
+    /// Since the time `since`, no interceptor delays the pod, and only the eviction itself is missing. If another pod of its PDB
+    /// is starting (`has_starting_peer`), the PDB may be about to allow that eviction.
     Due {
         since: Timestamp,
         has_starting_peer: bool,
     },
-    /// Waiting cannot help: the pod ignores the cordon, nothing will unblock it, or it may itself be waiting for the last
-    /// replica.
+    /// Waiting cannot help: the pod was scheduled in spite of the cordon, or nothing will unblock its eviction, or it may itself
+    /// be waiting for the last replica.
     Stuck,
 }
 
@@ -105,7 +108,7 @@ impl NeighborProgress {
     }
 }
 
-/// From when Drydock no longer delays the pod's eviction.
+/// From when Drydock no longer delays the pod's eviction. The time may be in the future, if it is the request's deadline.
 fn due_since(
     stores: &Stores,
     rechecks: &Rechecks,
@@ -139,7 +142,8 @@ fn may_await(stores: &Stores, theirs: &EvictionRequest, pod: &Pod) -> bool {
         return !stores.hooks_with_slot_for(pod).is_empty()
             || hooks.any(|hook| EvictionRanking::includes(&hook));
     }
-    // Both pods may share an operator's interceptor, and the operator may move its pods one at a time.
+    // Also assume a wait if the active interceptor of `theirs` belongs to an operator, and `pod` has that interceptor too. The
+    // operator may move its pods one at a time.
     let mut foreign =
         interceptor_names(&own).filter(|name| is_application_interceptor(name) && hook_name(name).is_none());
     foreign.any(|name| status.active_interceptors.iter().any(|active| active == name))
