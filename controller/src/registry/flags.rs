@@ -1,4 +1,4 @@
-//! What the flags of all controllers use.
+//! Types that the flags of all controllers share.
 
 pub use drydock_machinery::duration::GoDuration;
 
@@ -11,7 +11,7 @@ pub struct InvalidFlag {
 }
 
 impl InvalidFlag {
-    /// `flag` is without its dashes.
+    /// Creates the error. `flag` is the flag's name without the leading dashes.
     pub fn new(flag: &'static str, message: impl Into<String>) -> Self {
         let message = message.into();
         Self { flag, message }

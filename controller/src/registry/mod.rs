@@ -30,13 +30,13 @@ use crate::runtime::recovery::WatchImportance;
 use crate::runtime::sync::lock;
 use crate::runtime::work_queue::{self, Outcome, WorkQueue};
 
-/// The flags of a controller.
+/// The flags of one controller. Through this trait they add the controller to the process.
 pub trait Register: clap::Args {
     /// Checks the flags, before anything starts.
     ///
     /// # Errors
     ///
-    /// [`InvalidFlag`].
+    /// A flag has an invalid value.
     fn validate(&self) -> Result<(), InvalidFlag> {
         Ok(())
     }
@@ -45,31 +45,31 @@ pub trait Register: clap::Args {
     fn register(self, registry: &mut Registry);
 }
 
-/// A loop that runs until it is cancelled, not yet started.
+/// A loop that has not been started yet, and that runs until its token is cancelled.
 pub type Task = Box<dyn FnOnce(CancellationToken) -> BoxFuture<'static, ()> + Send>;
 
 /// What the process offers to controllers, and what they have added to it.
 #[derive(Debug)]
 pub struct Registry {
-    /// What all controllers share.
+    /// The caches, clients, clock and metrics that all controllers share.
     pub context: Arc<Context>,
-    /// The kinds that are always watched.
+    /// The informers of the kinds that are always watched.
     pub informers: Informers,
-    /// The reserved names that interceptors may have.
+    /// The names in reserved domains that interceptors may nevertheless have.
     pub allowed_names: AllowedNames,
     /// The namespace of the service account, when the process runs under one.
     pub own_namespace: Option<String>,
-    /// Clients that write without the Lease.
+    /// Clients whose writes are sent even while this replica does not hold the leader election Lease.
     pub unfenced: Clients,
-    /// Open while this replica leads.
+    /// Open while this replica holds the leader election Lease, and so may write.
     pub fence: Arc<LeaseFence>,
-    /// What is served over HTTPS.
+    /// The routes and settings of the HTTPS port.
     pub secure_port: SecurePort,
     pub(crate) pod: OwnPod,
     pub(crate) registrations: Registrations,
 }
 
-/// What was registered.
+/// The watches, loops and shared values that controllers have registered.
 #[derive(Default)]
 pub(crate) struct Registrations {
     /// The optional informers. The key begins with the type's name, so that watches start in the same order in every build.
@@ -106,8 +106,10 @@ impl<K: Cached> AnyInformer for Informer<K> {
 }
 
 impl Registry {
-    /// The watch of a further kind, shared by all that ask for this type. It is optional, since an upgraded controller may
-    /// run under older roles: the process works without it, and `Store::unavailable` says why it is missing.
+    /// The informer of a kind that is not always watched, shared by all controllers that ask for this type.
+    ///
+    /// The watch is optional, since an upgraded controller may run under older RBAC roles. The process works without it, and
+    /// `Store::unavailable` says why it is missing.
     pub fn watch<K: Cached>(&mut self) -> &mut Informer<K> {
         let key = (type_name::<K>(), TypeId::of::<K>());
         let informer = self.registrations.watches.entry(key).or_insert_with(|| {
@@ -137,8 +139,8 @@ impl Registry {
         self.registrations.shared.insert(Arc::new(value));
     }
 
-    /// Publishes a setting of the leader as an annotation of the Lease, for other programs. An empty value means that the setting
-    /// is off.
+    /// Publishes a setting of the leader as an annotation on the leader election Lease, where other programs can read it. An
+    /// empty value means that the setting is off.
     pub fn lease_annotation(&mut self, key: impl Into<String>, value: impl Into<String>) {
         self.registrations
             .lease_annotations
@@ -170,7 +172,7 @@ impl Registry {
         queue
     }
 
-    /// A queue of eviction requests.
+    /// Creates a work queue whose keys are EvictionRequests.
     #[must_use]
     pub fn request_queue(&self, name: &'static str) -> Arc<WorkQueue<ObjectKey>> {
         let requests = self.context.stores.requests.clone();
@@ -179,7 +181,7 @@ impl Registry {
         })
     }
 
-    /// Reconciles `count` keys of a queue at a time, in the leader.
+    /// Runs `count` workers that reconcile the keys of `queue`, while this replica is the leader.
     pub fn workers<C, K, R>(
         &mut self,
         count: usize,
@@ -220,8 +222,10 @@ impl Registry {
         });
     }
 
-    /// Wraps `reconcile` so that it waits while the leader is paused or its caches catch up. After a restore of drydock-apiserver,
-    /// a reconcile that compared a relisted kind with a stale kind would cancel what is still wanted.
+    /// Wraps `reconcile` so that it waits while the leader cannot renew its Lease, or while its caches catch up.
+    ///
+    /// After a restore of drydock-apiserver, the kinds are relisted one by one. A reconcile that compared a relisted kind with a
+    /// stale kind would cancel evictions that are still wanted.
     fn on_current_caches<C, K, R>(
         &self,
         controller: C,
@@ -253,7 +257,7 @@ impl Registry {
         }
     }
 
-    /// Runs a loop in the leader, after the initial lists.
+    /// Runs a loop while this replica is the leader, once the informers have their initial lists.
     pub fn while_leading<R>(&mut self, run: impl FnOnce(CancellationToken) -> R + Send + 'static)
     where
         R: Future<Output = ()> + Send + 'static,
@@ -273,7 +277,7 @@ impl Registry {
             .push(Box::new(|cancel| run(cancel).boxed()));
     }
 
-    /// Starts the watches and background loops. Returns what is to be served, and what the leader is to run.
+    /// Starts the watches and background loops. Returns the routes for the HTTPS port, and the loops that the leader runs.
     pub(crate) fn start(
         self,
         watches: &Clients,

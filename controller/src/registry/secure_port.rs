@@ -1,4 +1,5 @@
-//! What controllers serve on the secure port.
+//! The routes and settings of the controller's HTTPS port (the *secure port*), to which controllers add their webhooks and other
+//! handlers.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,7 +23,7 @@ use crate::runtime::watch_health::READY_GRACE;
 type Handler =
     Box<dyn Fn(Request<Incoming>, Peer) -> BoxFuture<'static, Response<Full<Bytes>>> + Send + Sync>;
 
-/// How long a watch may fail before the process is not ready. Clones share it.
+/// How long a watch may fail before the process reports that it is not ready. Clones share the setting.
 #[derive(Debug, Clone)]
 pub struct ReadyGrace {
     length: Arc<Mutex<Duration>>,
@@ -50,8 +51,10 @@ impl ReadyGrace {
         *lock(&self.length) = grace;
     }
 
-    /// Whether drydock-apiserver is down for all replicas, so that failing watches of its kinds do not make this replica unready.
-    /// No other replica could serve better, and a drain that follows the server's return must find a replica in the Service.
+    /// Whether drydock-apiserver is down for all replicas of the controller.
+    ///
+    /// Failing watches of Drydock's kinds then do not make this replica unready. No other replica could serve better, and a drain
+    /// that begins when drydock-apiserver returns must find a replica behind the webhook's Service.
     #[must_use]
     pub fn is_server_down(&self) -> bool {
         self.is_server_down.load(Ordering::Relaxed)
@@ -65,11 +68,11 @@ impl ReadyGrace {
 
 /// The routes and settings of the secure port.
 pub struct SecurePort {
-    /// Clients for handlers. They need no Lease.
+    /// The API clients for handlers. They also write in a replica that is not the leader.
     pub clients: Clients,
     /// Checks bearer tokens. Each handler authenticates its own callers.
     pub access: Arc<SecurePortAuthorizer>,
-    /// The CA of client certificates; `None` asks clients for none.
+    /// The CA file that verifies client certificates. With `None`, clients are not asked for a certificate.
     pub client_authority: Option<PathBuf>,
     /// How long a watch may fail before the process is not ready, and its Service leaves it out.
     pub ready_grace: ReadyGrace,
@@ -110,13 +113,13 @@ impl SecurePort {
         self.routes.insert(path, Box::new(handler));
     }
 
-    /// Whether kube-apiserver calls this port.
+    /// Whether any route is an admission webhook, which kube-apiserver calls.
     #[must_use]
     pub fn has_webhook(&self) -> bool {
         self.routes.keys().any(|path| path.starts_with("/admit/"))
     }
 
-    /// What serves a path.
+    /// The handler for this path, if there is one.
     #[must_use]
     pub fn route(&self, path: &str) -> Option<&Handler> {
         self.routes.get(path)
