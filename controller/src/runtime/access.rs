@@ -1,8 +1,9 @@
-//! Authorizes requests to the secure port, as Kubernetes' own controllers do. Health is open. Metrics need a token that
-//! kube-apiserver authenticates, of a user who may `get` the path.
+//! Authorizes HTTP requests to the controller's HTTPS port, as Kubernetes' own controllers do. The health endpoints are open to
+//! all. Metrics need a token that kube-apiserver authenticates, of a user who may `get` the path.
 //!
-//! Each such request causes a `TokenReview` and a `SubjectAccessReview`. Scrapers ask a few times a minute, so nothing is cached. A
-//! rate limit keeps unauthenticated clients from making this process flood kube-apiserver with reviews.
+//! Each request with a token causes a `TokenReview` and then a `SubjectAccessReview`. Scrapers ask only a few times a minute, so
+//! the results are not cached. A rate limit keeps unauthenticated clients from making this process flood kube-apiserver with
+//! reviews.
 
 use std::fmt::{self, Debug};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use kube::{Api, Client};
 use crate::runtime::api::call;
 use crate::runtime::token_bucket::TokenBucket;
 
-/// The paths that need no review by default.
+/// The paths that by default need no authentication.
 pub const DEFAULT_OPEN_PATHS: &str = "/healthz,/readyz,/livez";
 /// The rate limit of reviewed requests: `RATE` a second, with bursts of `BURST`.
 const RATE: f64 = 5.0;
@@ -28,7 +29,7 @@ const BURST: f64 = 20.0;
 /// The longest token that is reviewed, in bytes.
 const MAX_TOKEN_BYTES: usize = 16 * 1024;
 
-/// Reviews requests.
+/// Authenticates and authorizes HTTP requests by asking kube-apiserver.
 pub struct SecurePortAuthorizer {
     host: Client,
     open_paths: Vec<String>,
@@ -44,11 +45,11 @@ impl Debug for SecurePortAuthorizer {
     }
 }
 
-/// Why a request is not answered: the status and the text of the response.
+/// Why a request is denied: the HTTP status and the body of the response.
 pub type AccessDenial = (StatusCode, String);
 
 impl SecurePortAuthorizer {
-    /// Has `host` review the requests for all paths except `open_paths`.
+    /// Creates an authorizer that asks `host`, the client of kube-apiserver, about requests for all paths except `open_paths`.
     #[must_use]
     pub fn new(host: Client, open_paths: Vec<String>, clock: Arc<dyn Clock>) -> Self {
         let reviews = TokenBucket::new(RATE, BURST, clock.now());
@@ -63,7 +64,8 @@ impl SecurePortAuthorizer {
     /// Allows a GET of the path, or says why not. `authorization` is the value of the `Authorization` header.
     ///
     /// # Errors
-    /// 401 without a valid token, 403 for a user who may not, 429 above the limit, 500 if the host cannot be asked.
+    /// 401 without a valid token, 403 if the user may not get the path, 429 above the rate limit, 500 if the call to
+    /// kube-apiserver fails.
     pub async fn check(&self, path: &str, authorization: Option<&str>) -> Result<(), AccessDenial> {
         if self.open_paths.iter().any(|open| open == path) {
             return Ok(());
@@ -96,7 +98,7 @@ impl SecurePortAuthorizer {
     /// The user of the bearer token in `authorization`, the value of the `Authorization` header. `path` is only used in the log.
     ///
     /// # Errors
-    /// 401 without a valid token, 429 above the limit, 500 if the host cannot be asked.
+    /// 401 without a valid token, 429 above the rate limit, 500 if the call to kube-apiserver fails.
     pub async fn authenticate(
         &self,
         path: &str,
@@ -118,7 +120,7 @@ impl SecurePortAuthorizer {
     /// Whether a user may evict the pods of a namespace.
     ///
     /// # Errors
-    /// 500 if the host cannot be asked.
+    /// 500 if the call to kube-apiserver fails.
     pub async fn may_evict(&self, user: &UserInfo, namespace: &str) -> Result<bool, AccessDenial> {
         let eviction = ResourceAttributes {
             namespace: Some(namespace.to_owned()),
@@ -137,7 +139,7 @@ impl SecurePortAuthorizer {
             .map_err(|error| failed("pods/eviction", &error))
     }
 
-    /// The user of a token; `None` if the host does not authenticate it.
+    /// The user of a token; `None` if kube-apiserver does not authenticate the token.
     async fn user(&self, token: &str) -> Result<Option<UserInfo>, crate::runtime::api::Error> {
         let review = TokenReview {
             spec: TokenReviewSpec {
@@ -155,7 +157,7 @@ impl SecurePortAuthorizer {
             .and_then(|status| status.user))
     }
 
-    /// The host's answer to a review of what `spec` names, for this user.
+    /// Whether kube-apiserver allows this user the access that `spec` describes.
     async fn allows(
         &self,
         user: &UserInfo,
@@ -180,7 +182,7 @@ impl SecurePortAuthorizer {
     }
 }
 
-/// The refusal of a request that the host could not review.
+/// Logs that a call to kube-apiserver for a review has failed, and returns the response 500.
 fn failed(what: &str, error: &crate::runtime::api::Error) -> AccessDenial {
     tracing::warn!(%error, what, "a request cannot be reviewed");
     let text = "the request cannot be reviewed\n";

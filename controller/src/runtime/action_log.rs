@@ -1,4 +1,5 @@
-//! The log of what the controller does to pods and nodes. Unlike Events, its lines are neither rate limited nor repeated.
+//! The log of what the controller does to pods and nodes. Unlike Events, its lines are not rate limited, and a step that is
+//! retried is logged only once.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -9,7 +10,7 @@ use crate::runtime::sync::lock;
 
 /// The name by which `--log-level` selects these lines.
 const TARGET: &str = "drydock_controller::actions";
-/// A line is forgotten only after this many others have been written since its last retry.
+/// A written line is forgotten, and so could be logged again, only after this many other lines since its step was last retried.
 const REMEMBERED: usize = 100_000;
 
 /// What a line is about. Fields that do not apply are empty.
@@ -25,7 +26,8 @@ pub struct LogSubject<'a> {
     pub requester: &'a str,
 }
 
-/// Writes one line. Only fields are quoted in the text format, so whatever a user can influence is a field.
+/// Writes one log line. The text format quotes fields but not the message, so everything that a user can influence goes into a
+/// field.
 pub fn write(subject: LogSubject<'_>, content: &EventContent) {
     let LogSubject {
         namespace,
@@ -45,14 +47,15 @@ pub fn write(subject: LogSubject<'_>, content: &EventContent) {
     }
 }
 
-/// Leaves out the lines of retries.
+/// Deduplicates log lines, so that a step which is retried is logged only once.
 #[derive(Debug, Default)]
 pub struct ActionLog {
     hasher: RandomState,
     written: Mutex<WrittenLines>,
 }
 
-/// The hashes of written lines. Dropping only the older half keeps those that are still being retried.
+/// The hashes of written lines, in two generations. When `recent` is full, only `older` is dropped, so the lines of steps that
+/// are still being retried stay known.
 #[derive(Debug, Default)]
 struct WrittenLines {
     recent: HashSet<u64>,

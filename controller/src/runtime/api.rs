@@ -20,18 +20,20 @@ use crate::runtime::transport::SERVED_BY_DRYDOCK;
 /// The deadline of one call. Watches have none.
 pub const CALL_DEADLINE: Duration = Duration::from_secs(15);
 
-/// The deadline of a write to kube-apiserver, which by default gives up first: after 15 s in its queue and 34 s of work.
+/// The deadline of a write to kube-apiserver. It is long enough that kube-apiserver, with its default settings, gives up first:
+/// after 15 s in its queue and 34 s of work.
 const HOST_WRITE_DEADLINE: Duration = Duration::from_mins(1);
 
 /// How many objects a page of a list has.
 const PAGE: u32 = 500;
 
-/// The clients of the two APIs. They are the same where Drydock's kinds are aggregated into the cluster.
+/// The clients of kube-apiserver and of drydock-apiserver. They are the same client unless the controller has a direct route to
+/// drydock-apiserver.
 #[derive(Clone)]
 pub struct Clients {
-    /// The host cluster's API.
+    /// The client for Kubernetes' own kinds, served by kube-apiserver.
     pub host: Client,
-    /// The API that serves Drydock's kinds.
+    /// The client for Drydock's kinds.
     pub drydock: Client,
 }
 
@@ -65,7 +67,7 @@ impl Error {
         }
     }
 
-    /// Whether a write lost against a concurrent one, or the object to create exists already.
+    /// Whether the response is 409: a concurrent write came first, or the object to create exists already.
     #[must_use]
     pub fn is_conflict(&self) -> bool {
         self.status().is_some_and(|status| status.code == 409)
@@ -82,7 +84,7 @@ impl Error {
             })
     }
 
-    /// Whether the controller lacks a permission.
+    /// Whether the response is 403: the controller lacks a permission, or admission has denied the call.
     #[must_use]
     pub fn is_forbidden(&self) -> bool {
         self.status().is_some_and(|status| status.code == 403)
@@ -111,28 +113,30 @@ impl Error {
     }
 }
 
-/// Waits for the response to one call. Dropping the future cancels the request; the server may have executed it.
+/// Waits for the response to one call, for at most [`CALL_DEADLINE`]. Dropping the future cancels the call, which the server may
+/// nevertheless have executed.
 ///
 /// # Errors
 ///
-/// [`Error`].
+/// The call failed or timed out.
 pub fn call<T>(call: impl Future<Output = kube::Result<T>>) -> impl Future<Output = Result<T, Error>> {
     within(CALL_DEADLINE, call)
 }
 
-/// As [`call`], for a write through `api`. Like kubectl, it waits for kube-apiserver to finish. A write that is canceled earlier
-/// never passes a slow admission webhook, and a canceled eviction can use up a PDB's allowed disruption for two minutes without
-/// deleting the pod.
+/// As [`call`], for a write through `api`. A write to kube-apiserver gets a longer deadline.
+///
+/// Like kubectl, this waits for kube-apiserver to finish. A write that is canceled earlier never passes a slow admission webhook,
+/// and a canceled eviction can use up a PDB's allowed disruption for two minutes without deleting the pod.
 ///
 /// # Errors
 ///
-/// [`Error`].
+/// The call failed or timed out.
 pub fn write<K: kube::Resource, T>(
     api: &Api<K>,
     call: impl Future<Output = kube::Result<T>>,
 ) -> impl Future<Output = Result<T, Error>> {
-    // Calls to drydock-apiserver keep the short deadline. Behind the aggregator, nothing else ends a call to a server that has lost
-    // power.
+    // Keep the short deadline for writes to drydock-apiserver. If that server has lost power, nothing else ends a call that goes
+    // through the aggregator.
     let is_drydock = api.resource_url().starts_with(SERVED_BY_DRYDOCK);
     within(
         if is_drydock {
@@ -153,11 +157,12 @@ async fn within<T>(deadline: Duration, call: impl Future<Output = kube::Result<T
     }
 }
 
-/// Reads an object that may not exist. Unlike `Api::get_opt`, it believes only a 404 that [names the object](Error::is_not_found).
+/// Reads an object that may not exist. Unlike `Api::get_opt`, this returns `None` only for a 404 that [names the
+/// object](Error::is_not_found).
 ///
 /// # Errors
 ///
-/// [`Error`].
+/// The call failed in any other way, or timed out.
 pub async fn find<K: Clone + DeserializeOwned + Debug>(api: &Api<K>, name: &str) -> Result<Option<K>, Error> {
     match call(api.get(name)).await {
         Err(error) if error.is_not_found() => Ok(None),
@@ -169,7 +174,7 @@ pub async fn find<K: Clone + DeserializeOwned + Debug>(api: &Api<K>, name: &str)
 ///
 /// # Errors
 ///
-/// [`Error`].
+/// The call for a page failed or timed out.
 pub async fn for_each_listed<K>(
     api: &Api<K>,
     params: ListParams,
@@ -193,7 +198,7 @@ where
 ///
 /// # Errors
 ///
-/// [`Error`].
+/// The call failed or timed out.
 pub async fn merge_patch<K>(api: &Api<K>, name: &str, patch: &Value) -> Result<K, Error>
 where
     K: kube::Resource + Clone + DeserializeOwned + Debug,
@@ -205,12 +210,12 @@ where
     .await
 }
 
-/// Sends a server-side apply of an object, which takes over no field of others.
+/// Sends a server-side apply of an object, without `force`, so that it takes over no field from another field manager.
 ///
 /// # Errors
 ///
-/// [`Error`]; a conflict when others own fields with another value, or the object has another UID than the
-/// configuration.
+/// The call failed or timed out. The error is a conflict if another manager owns a field with another value, or if the object's
+/// UID differs from the one in `config`.
 pub async fn apply<K>(api: &Api<K>, name: &str, manager: &str, config: &Value) -> Result<K, Error>
 where
     K: kube::Resource + Clone + DeserializeOwned + Debug,
@@ -226,7 +231,7 @@ where
 ///
 /// # Errors
 ///
-/// [`Error`].
+/// The call failed or timed out.
 pub async fn merge_patch_status<K>(api: &Api<K>, name: &str, patch: &StatusPatch) -> Result<K, Error>
 where
     K: kube::Resource + Clone + DeserializeOwned + Debug,
@@ -238,12 +243,12 @@ where
     .await
 }
 
-/// Creates a subresource of an object, such as an eviction. Where the API names a delay in the header `Retry-After`
-/// alone, the details of the error contain it.
+/// Creates a subresource of an object, such as an eviction. If an error response has a `Retry-After` header, its delay is copied
+/// into the error's `details`.
 ///
 /// # Errors
 ///
-/// [`Error`].
+/// The call failed or timed out.
 pub async fn create_subresource<K: kube::Resource + Clone>(
     api: &Api<K>,
     subresource: &str,
@@ -272,7 +277,7 @@ pub async fn create_subresource<K: kube::Resource + Clone>(
     .await
 }
 
-/// The error in a response. Proxies, and API servers under load, respond with plain text.
+/// Parses the `Status` of an error response. Also accepts plain text, which proxies and overloaded API servers send.
 pub(crate) fn error_status(code: u16, body: &[u8], retry_after: Option<u32>) -> Status {
     let mut status = serde_json::from_slice(body).unwrap_or_else(|_| {
         let text = String::from_utf8_lossy(body);
@@ -297,7 +302,7 @@ pub(crate) fn error_status(code: u16, body: &[u8], retry_after: Option<u32>) -> 
 ///
 /// # Errors
 ///
-/// [`Error`]; a conflict when a precondition does not hold.
+/// The call failed or timed out. The error is a conflict if a precondition does not hold.
 pub async fn delete<K>(api: &Api<K>, name: &str, preconditions: Preconditions) -> Result<(), Error>
 where
     K: kube::Resource + Clone + DeserializeOwned + Debug,
@@ -314,7 +319,7 @@ where
 #[derive(Debug, Serialize)]
 pub struct StatusPatch {
     metadata: Precondition,
-    /// Members of the status as JSON; `None` removes one.
+    /// The top-level fields (*members*) of the status to write, as JSON. `None` removes a field.
     status: BTreeMap<String, Option<Box<RawValue>>>,
 }
 
@@ -333,7 +338,7 @@ impl StatusPatch {
         }
     }
 
-    /// The patch that writes one member of the status.
+    /// The patch that writes one top-level field of the status.
     #[must_use]
     pub fn of_member(resource_version: Option<&str>, name: &str, value: &impl Serialize) -> Self {
         let value = to_raw_value(value).ok();
@@ -341,8 +346,8 @@ impl StatusPatch {
     }
 }
 
-/// The merge patch that turns the status `before` into `after`. It replaces whole members of the status; `None` when nothing
-/// changes.
+/// The merge patch that turns the status `before` into `after`; `None` if nothing changes. Each top-level field that has changed
+/// is sent in full.
 #[must_use]
 pub fn status_patch<S: Serialize>(
     resource_version: Option<&str>,
@@ -363,7 +368,8 @@ pub fn status_patch<S: Serialize>(
     (!changes.is_empty()).then(|| StatusPatch::new(resource_version, changes))
 }
 
-/// A merge patch merges objects, so it must name the fields that the new object no longer has.
+/// Returns `new`, with `null` for each field that only `old` has. A merge patch merges objects, and would otherwise keep those
+/// fields.
 fn with_removed_fields(old: &RawValue, new: &RawValue) -> Box<RawValue> {
     if !new.get().starts_with('{') {
         return new.to_owned();
@@ -377,7 +383,8 @@ fn with_removed_fields(old: &RawValue, new: &RawValue) -> Box<RawValue> {
     to_raw_value(&fields).unwrap_or_else(|_| new.to_owned())
 }
 
-/// The text of a status. Equal members have equal texts: structs and maps are written in a fixed order.
+/// Serializes a status. Equal fields give equal JSON, because structs and maps are written in a fixed order, so fields can be
+/// compared as text.
 fn json_of(status: &impl Serialize) -> String {
     serde_json::to_string(status).unwrap_or_default()
 }

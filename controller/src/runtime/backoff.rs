@@ -4,14 +4,16 @@ use std::time::Duration;
 
 /// The delay after a first failure.
 const FIRST_RETRY: Duration = Duration::from_millis(500);
-/// The longest delay during the first [`EARLY_FAILURES`], which take over ten minutes. It is short because a server can refuse
-/// writes while its watches stay open, and then nothing announces that the server is back.
+/// The longest delay during the first [`EARLY_FAILURES`] failures, which take over ten minutes.
+///
+/// It is short because a server can refuse writes while its watches stay open. No reconnecting watch then shows that the server
+/// is back, and only a retry finds out.
 const LONGEST_EARLY_RETRY: Duration = Duration::from_secs(25);
 const EARLY_FAILURES: u32 = 40;
 /// The longest delay after many failures.
 const LONGEST_RETRY: Duration = Duration::from_mins(2);
 
-/// The delay before work is tried again that has failed so often in a row. `jitter` is as for [`backoff`].
+/// The delay before the next try of work that has failed `failures` times in a row. `jitter` is as for [`backoff`].
 #[must_use]
 pub fn retry_delay(failures: u32, jitter: f64) -> Duration {
     let longest = if failures <= EARLY_FAILURES {

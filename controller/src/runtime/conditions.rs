@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-/// Sets a condition, replacing the one of the same type. While its status stays the same it keeps its
-/// `lastTransitionTime`. Returns whether the status changed.
+/// Sets a condition, replacing the one of the same type. The `lastTransitionTime` is kept if the condition's `status` stays the
+/// same. Returns whether the condition is new, or its `status` has changed.
 pub fn set_condition(conditions: &mut Vec<Condition>, mut condition: Condition) -> bool {
     let Some(known) = conditions.iter_mut().find(|known| known.type_ == condition.type_) else {
         conditions.push(condition);

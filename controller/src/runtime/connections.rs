@@ -1,4 +1,4 @@
-//! The clients of both servers.
+//! Creates the controller's clients of kube-apiserver and drydock-apiserver. Each purpose has its own connections.
 //!
 //! | clients | for | connections |
 //! | --- | --- | --- |
@@ -8,8 +8,8 @@
 //! | lease | the Lease itself | HTTP/1.1, kept up by the thread of the election, so that renewals wait behind nothing |
 //! | served | what requests to the secure port need: reviews, and the bridge's calls | HTTP/1.1, kept up by the threads of that port |
 //!
-//! HTTP/2 pings and TCP keepalives detect a peer that lost power. While the direct route to drydock-apiserver fails, all
-//! clients use the aggregator: see `fallback`.
+//! HTTP/2 pings and TCP keepalives detect a peer that has lost power. The *direct route* reaches drydock-apiserver without going
+//! through kube-apiserver's aggregator. While that route fails, all clients use the aggregator: see `fallback`.
 
 mod fallback;
 
@@ -24,15 +24,15 @@ use self::fallback::Route;
 use crate::runtime::api::Clients;
 use crate::runtime::transport::TransportLayer;
 
-/// How long a shared connection with calls in flight may be silent before a ping is sent, and how long the reply may take. The sum
-/// is less than a call's deadline, so that the next call does not wait on a dead connection.
+/// How long an HTTP/2 connection with calls in flight may be silent before a ping is sent, and also how long the reply may take.
+/// The sum is less than a call's deadline, so that the next call does not wait on a dead connection.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// The deadline of DNS, TCP and TLS together on the direct route. It is short, so that a call has time to fall back to the
 /// aggregator.
 const DIRECT_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// As `DIRECT_CONNECT_TIMEOUT`, for the bridge, whose calls have a deadline of one second.
+/// As `DIRECT_CONNECT_TIMEOUT`, for the clients of the eviction webhook, whose calls have a deadline of one second.
 const SERVED_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// The user agent names this program as the manager of the fields it writes.
+/// The options of every client. Servers take the user agent as the field manager of the controller's writes.
 const CLIENT: Options = Options::new(concat!("drydock-controller/", env!("CARGO_PKG_VERSION")));
 
 /// Why the clients cannot be created.
@@ -41,9 +41,9 @@ pub enum Error {
     /// A kubeconfig cannot be used.
     #[error("cannot use the kubeconfig {path}")]
     Kubeconfig {
-        /// The file.
+        /// The path of the kubeconfig.
         path: String,
-        /// Why.
+        /// Why the kubeconfig cannot be used.
         source: drydock_connect::Error,
     },
     /// There is no kubeconfig and no usable service account.
@@ -51,26 +51,28 @@ pub enum Error {
     InCluster(drydock_connect::Error),
 }
 
-/// The clients.
+/// The controller's API clients, by purpose.
 #[derive(Debug)]
 pub struct Connections {
-    /// For the calls of controllers. Writes pass the fence of the Lease.
+    /// For the calls of controllers. Their writes are sent only while this replica holds the leader election Lease.
     pub calls: Clients,
     /// For watches.
     pub watches: Clients,
-    /// For what needs no Lease.
+    /// For writes that any replica may send, such as Events.
     pub unfenced: Clients,
-    /// For what answers requests to the secure port.
+    /// For the handlers of the HTTPS port, such as the webhooks.
     pub served: Clients,
 }
 
 impl Connections {
-    /// Clients from the kubeconfigs of the cluster (`None`: the pod's service account) and of the direct route, and a client
-    /// for the Lease whose tasks run on `election`.
+    /// Creates the clients, and a separate client for the leader election Lease whose tasks run on the runtime `election`.
+    ///
+    /// `host` is the cluster's kubeconfig, or `None` for the pod's service account. `direct` is the kubeconfig of the direct
+    /// route, if there is one.
     ///
     /// # Errors
     ///
-    /// [`Error`].
+    /// A kubeconfig, or the pod's service account, cannot be used.
     pub async fn new(
         host: Option<&Path>,
         direct: Option<&Path>,

@@ -1,4 +1,4 @@
-//! All deadlines of a controller in one ordered set, so that 150,000 requests need only one timer.
+//! All deadlines of a controller in one ordered set, so that even 150,000 EvictionRequests need only one timer.
 //!
 //! The queue has no clock: its owner passes the time and sleeps until [`DeadlineQueue::next`].
 

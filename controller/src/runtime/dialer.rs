@@ -1,4 +1,4 @@
-//! Opens connections to pods.
+//! Opens the connections on which EvictionHooks call pods.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-/// A connection.
+/// A connection to a pod.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}

@@ -1,10 +1,11 @@
-//! Kubernetes Events about requests, maintenances, pods and nodes. They are written in the background; an Event that
-//! equals an earlier one is published once an hour at most, so that heartbeats and retries do not flood the API. An
+//! Publishes Kubernetes Events about EvictionRequests, NodeMaintenances, pods and nodes, in the background.
+//!
+//! An Event that equals an earlier one is published at most once an hour, so that heartbeats and retries do not flood the API. An
 //! Event that could not be written does not count as published.
 //!
-//! The status of requests and maintenances shows the progress of a drain. Normal Events about namespaced objects, such as pods and
-//! requests, are rate limited, so that a large drain does not cost kube-apiserver more Events than evictions. Warnings, and Events
-//! about nodes and maintenances, are not limited.
+//! Normal Events about namespaced objects, such as pods and EvictionRequests, are rate limited, so that a large drain does not
+//! cost kube-apiserver more Events than evictions. The status of EvictionRequests and NodeMaintenances still shows the drain's
+//! progress. Warnings, and Events about nodes and NodeMaintenances, are not limited.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -27,21 +28,22 @@ use crate::runtime::sync::lock;
 
 /// `reportingController` of every Event.
 const REPORTER: &str = "drydock-controller";
-/// How long an equal Event about the same object is not published again.
+/// For how long after an Event an equal Event about the same object is dropped.
 const DEDUPLICATION_PERIOD: Duration = Duration::from_hours(1);
 /// How many Events may wait to be written. More are dropped: Events are best effort.
 const QUEUE_CAPACITY: usize = 1024;
 /// How many published Events are remembered for deduplication.
 const MAX_REMEMBERED: usize = 50_000;
-/// How many bytes of the object's name begin the name of its Events. The limit of a name is 253.
+/// How many bytes of an object's name are used as the prefix of its Events' names. A name may have at most 253 bytes.
 const MAX_NAME_PREFIX: usize = 200;
 /// The longest note that the API accepts, in bytes.
 pub(super) const MAX_NOTE: usize = 1024;
 /// The burst of the rate limit for Normal Events about namespaced objects.
 const NORMAL_EVENT_BURST: f64 = 100.0;
-/// How many such Events are published a second after the burst.
+/// How many Normal Events about namespaced objects are published per second once the burst is used up.
 const NORMAL_EVENT_RATE: f64 = 2.0;
-/// How many Events are written concurrently. Each write lasts at least until the writer's task is next polled.
+/// How many Events are written concurrently. One at a time would be too slow on a busy runtime, where each write lasts at least
+/// until the writer's task is next polled.
 const CONCURRENT_WRITES: usize = 8;
 /// The deadline of one write.
 const WRITE_DEADLINE: Duration = Duration::from_secs(10);
@@ -120,7 +122,7 @@ pub fn node_reference(name: &str) -> ObjectReference {
 /// Event.
 type EventKey = u64;
 
-/// When Events were last published.
+/// When each Event was last published, for deduplication.
 type Published = Arc<Mutex<HashMap<EventKey, Timestamp>>>;
 
 /// The token bucket that limits Normal Events about namespaced objects.
@@ -156,7 +158,7 @@ pub struct QueuedEvent {
 }
 
 impl QueuedEvent {
-    /// Lets an equal Event be published again.
+    /// Removes this unwritten Event from the deduplication map, so that an equal Event can be published again.
     fn forget(self) {
         lock(&self.published).remove(&self.key);
     }
@@ -175,7 +177,7 @@ pub struct EventRecorder {
 }
 
 impl EventRecorder {
-    /// A recorder of this controller instance, and the queue for [`write_queued`].
+    /// Creates a recorder, and the queue to pass to [`write_queued`]. `instance` becomes the `reportingInstance` of the Events.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>, instance: &str) -> (Self, mpsc::Receiver<QueuedEvent>) {
         let (queue, queued) = mpsc::channel(QUEUE_CAPACITY);
@@ -255,7 +257,7 @@ impl EventRecorder {
         Event {
             metadata: ObjectMeta {
                 name: Some(format!("{prefix}.{:x}{serial:x}", now.as_microsecond())),
-                // The API requires Events about cluster-scoped objects in this namespace.
+                // The API requires that Events about cluster-scoped objects are in the namespace `default`.
                 namespace: Some(
                     regarding
                         .namespace
@@ -285,8 +287,8 @@ fn deduplication_start(now: Timestamp) -> Timestamp {
     now.checked_sub(DEDUPLICATION_PERIOD).unwrap_or(Timestamp::MIN)
 }
 
-/// Writes queued Events to the host cluster. After cancellation it writes what is still queued; the caller bounds how
-/// long that may take.
+/// Writes queued Events to kube-apiserver. After `cancel` fires, it still writes the Events that are queued, so the caller must
+/// limit how long it waits for that.
 pub async fn write_queued(client: Client, queued: mpsc::Receiver<QueuedEvent>, cancel: CancellationToken) {
     let events = stream::unfold((queued, cancel), |(mut queued, cancel)| async {
         let next = tokio::select! {

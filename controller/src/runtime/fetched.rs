@@ -1,4 +1,4 @@
-//! Single objects that were read because their store lacks them while its watch is behind.
+//! A short-lived cache of objects that were read one by one, because an informer's store lacked them while its watch was behind.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -12,15 +12,15 @@ use tokio::time::Instant;
 use crate::runtime::api::{Error, call};
 use crate::runtime::sync::lock;
 
-/// How long an object is not read again.
+/// For how long a fetched object counts as current, and is not read again.
 const FRESH: Duration = Duration::from_secs(30);
 /// How long a fetched object is kept. It exceeds `FRESH`, so that the object stays available during the caller's further reads.
 const KEPT: Duration = Duration::from_secs(90);
 
-/// When an object was read, and what was found.
+/// When an object was read, and the object; `None` if it did not exist.
 type FetchResult<K> = (Instant, Option<Arc<K>>);
 
-/// By namespace and name.
+/// The results of recent reads, by the object's namespace and name.
 #[derive(Debug)]
 pub(super) struct FetchedObjects<K>(Mutex<HashMap<(String, String), FetchResult<K>>>);
 
@@ -69,7 +69,7 @@ impl<K: Resource<DynamicType = ()> + Clone + DeserializeOwned> FetchedObjects<K>
 
     async fn read(client: &Client, namespace: &str, name: &str) -> kube::Result<Option<K>> {
         let kind = kube::core::Request::new(K::url_path(&(), Some(namespace)));
-        // The controller's roles allow `get` only on ReplicaSets, so other workloads are listed by name.
+        // Among the workload kinds, the controller's RBAC roles allow `get` only on ReplicaSets. So list the other kinds by name.
         if K::kind(&()) == "ReplicaSet" {
             let get = kind.get(name, &GetParams::default());
             return client.request(get.map_err(kube::Error::BuildRequest)?).await;

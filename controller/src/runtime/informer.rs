@@ -1,6 +1,6 @@
-//! One watch per kind fills a shared store. Change handlers run after the store contains the change.
+//! Informers: one watch per kind fills a shared store. Change handlers run after the store contains the change.
 //!
-//! [`Informer::run`] is the only writer. A new list replaces the store in one step, so readers never see part of it.
+//! The [`Informer`] is the store's only writer. A new list replaces the store in one step, so readers never see part of a list.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -23,11 +23,11 @@ use crate::runtime::store_index::LazyIndex;
 use crate::runtime::watch_backoff::WatchBackoff;
 use crate::runtime::watch_health::{WatchHealth, observed_client};
 
-/// The longest pause between two events of a streamed list. A server without streaming lists may respond with a plain
-/// watch, which never marks the end of the list.
+/// The longest pause between two events of a streamed list, after which the informer lists in pages instead. A server without
+/// streaming lists may respond with a plain watch, which never marks the end of the list.
 const STREAMED_LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often discovery is asked for a custom resource that is not watched.
+/// How often the discovery API is asked whether a custom resource is served, while its CRD is missing or its watch fails.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A type that can be watched.
@@ -54,7 +54,7 @@ impl<K> Change<K> {
         self.new.as_ref().or(self.old.as_ref())
     }
 
-    /// The object before and now, as far as it existed.
+    /// The old and the new state of the object, leaving out one that does not exist.
     pub fn states(&self) -> impl Iterator<Item = &Arc<K>> {
         [&self.old, &self.new].into_iter().flatten()
     }
@@ -64,7 +64,7 @@ type ChangeHandler<K> = Box<dyn Fn(&Change<K>) + Send + Sync>;
 type DeletionHandler<K> = Box<dyn Fn(&K) + Send + Sync>;
 type ListHandler = Box<dyn Fn(bool) + Send + Sync>;
 
-/// The writer of a store.
+/// Watches one kind, keeps its [`Store`] up to date, and calls the handlers for each change.
 pub struct Informer<K> {
     objects: Arc<RwLock<Objects<K>>>,
     index: Arc<LazyIndex<K>>,
@@ -77,7 +77,7 @@ pub struct Informer<K> {
     list_handlers: Vec<ListHandler>,
     /// Drops fields that no controller reads.
     trim: fn(&mut K),
-    /// Whether a listed object may share the memory of the stored one.
+    /// Whether an object in a new list equals the stored one, so that the stored one can be reused instead of a second copy.
     is_same: fn(&K, &K) -> bool,
     /// The list being received, until it is complete.
     list: Objects<K>,
@@ -94,7 +94,7 @@ impl<K: Debug> Debug for Informer<K> {
 /// Why a watch ended.
 enum WatchEnd {
     Cancelled,
-    /// A streaming list failed. Servers that cannot stream say so in many ways, 500 among them.
+    /// A streaming list failed. Any error counts, since servers that cannot stream report that in many ways, including 500.
     StreamingFailed,
 }
 
@@ -123,7 +123,7 @@ where
         (informer, store)
     }
 
-    /// Makes a new list share the objects that have not changed, so that it does not double the memory of the store.
+    /// Makes a relist reuse the stored objects that have not changed, so that the relist does not double the store's memory.
     #[must_use]
     pub fn sharing_unchanged(mut self) -> Self
     where
@@ -141,7 +141,7 @@ where
         self
     }
 
-    /// The store that it fills.
+    /// A handle for reading the store that this informer fills.
     #[must_use]
     pub fn store(&self) -> Store<K> {
         Store {
@@ -153,7 +153,8 @@ where
         }
     }
 
-    /// Adds a handler that is called for every change. It must not block: handlers only queue keys.
+    /// Adds a handler that is called for every change. It runs in the watch's task and must not block, so it should only do quick
+    /// work, such as queueing keys or updating an index.
     pub fn add_handler(&mut self, handler: impl Fn(&Change<K>) + Send + Sync + 'static) {
         self.handlers.push(Box::new(handler));
     }
@@ -175,7 +176,7 @@ where
         self.run_as(std::convert::identity, client, cancel).await;
     }
 
-    /// As [`run`](Self::run), but decodes objects as another type, which skips fields.
+    /// As [`run`](Self::run), but decodes each object as `W` and then converts it. `W` can skip fields that are not needed.
     pub async fn run_as<W>(mut self, convert: fn(W) -> K, client: Client, cancel: CancellationToken)
     where
         W: Object,
@@ -243,7 +244,7 @@ where
         let mut events = watcher(api.clone(), config).boxed();
         let mut backoff = WatchBackoff::default();
         let mut is_listed = !is_streaming;
-        // Whether the list has begun and is not complete.
+        // Whether a streaming list has begun and is not complete.
         let mut is_listing = false;
         loop {
             let event = tokio::select! {
@@ -272,7 +273,8 @@ where
                         tracing::debug!(kind = %K::kind(&()), error = summary(&error), "streaming list failed");
                         return WatchEnd::StreamingFailed;
                     }
-                    // After 410 the watcher lists again, perhaps at another replica of the server.
+                    // After 410 the watcher lists again, perhaps at another replica of the server, which may not support
+                    // streaming. So treat a streaming list as not yet done, which allows the fallback to pages.
                     let is_expired =
                         matches!(&error, watcher::Error::WatchError(status) if status.code == 410);
                     is_listed = !(is_streaming && is_expired);
@@ -299,7 +301,7 @@ where
         }
     }
 
-    /// What happens when the watch delivers this event.
+    /// Applies an event as if the watch had delivered it.
     #[cfg(test)]
     pub(crate) fn deliver(&mut self, event: Event<K>) {
         self.apply(event.modify(self.trim));
@@ -398,7 +400,7 @@ where
     }
 }
 
-/// Whether discovery lists the kind. Its group may be served for other kinds.
+/// Whether discovery lists this kind. The API group alone does not tell, since it may be served for other kinds.
 async fn is_served<K: Object>(client: &Client) -> Result<bool, Error> {
     let version = K::api_version(&());
     match call(client.list_api_group_resources(&version)).await {
@@ -425,7 +427,7 @@ fn converted<W, K>(event: Event<W>, convert: fn(W) -> K) -> Event<K> {
     }
 }
 
-/// The server's message and code, where it sent them.
+/// The server's message and status code, if the error has them; otherwise the error's own text.
 fn summary(error: &watcher::Error) -> String {
     match status(error) {
         Some(status) => format!("{} ({})", status.message, status.code),

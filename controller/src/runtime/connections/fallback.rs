@@ -1,7 +1,8 @@
-//! Uses the aggregator while the direct route to drydock-apiserver fails: that route needs cluster DNS, which a drain moves.
+//! Sends calls to drydock-apiserver through kube-apiserver's aggregator while the direct route to drydock-apiserver fails. The
+//! direct route needs cluster DNS, whose pods a drain may evict.
 //!
-//! A request that gets no response switches all clients over, and a background probe switches them back. Watches change
-//! their route when they are renewed.
+//! An HTTP request that gets no response switches all clients to the aggregator, and a background probe switches them back. A
+//! watch changes its route when it reconnects.
 
 use std::error::Error;
 use std::sync::{Arc, Mutex, Weak};
@@ -19,7 +20,7 @@ use crate::runtime::sync::lock;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Which route is in use.
+/// Whether calls take the direct route or the aggregator. All clients share it.
 pub(super) struct Route {
     is_fallback: Mutex<bool>,
     metrics: Metrics,
@@ -33,7 +34,7 @@ impl Route {
         })
     }
 
-    /// A client that takes the route in use.
+    /// A client that sends each call through `direct` or `aggregator`, whichever is in use at that time.
     pub(super) fn client(self: &Arc<Self>, direct: Client, aggregator: Client) -> Client {
         let (route, namespace) = (Arc::clone(self), direct.default_namespace().to_owned());
         let send = move |request| Arc::clone(&route).send(direct.clone(), aggregator.clone(), request);
@@ -56,7 +57,8 @@ impl Route {
             Err(kube::Error::Service(error)) => error,
             result => return result,
         };
-        // Other errors, such as that of the Lease's fence, say nothing about the route.
+        // Switch routes only after an error of the HTTP client. Other errors, such as a write that is refused because this
+        // replica does not lead, say nothing about the route.
         let Some(failure) = error.downcast_ref::<legacy::Error>() else {
             return Err(kube::Error::Service(error));
         };
@@ -73,7 +75,7 @@ impl Route {
         }
     }
 
-    /// Returns whether the route changed.
+    /// Switches to the aggregator or back to the direct route. Returns whether the route changed.
     fn switch(&self, to_fallback: bool) -> bool {
         let mut is_fallback = lock(&self.is_fallback);
         self.metrics.set_aggregator_fallback(to_fallback);
@@ -81,7 +83,8 @@ impl Route {
     }
 }
 
-/// Returns to the direct route once it responds, with any status. Ends with the clients.
+/// Probes the direct route, and switches back to it once it responds with any HTTP status. Also ends when all clients have been
+/// dropped.
 async fn probe(route: Weak<Route>, direct: Client) {
     while let Some(route) = route.upgrade() {
         tokio::time::sleep(PROBE_INTERVAL).await;
