@@ -7,7 +7,7 @@
 //! Start at [`app::server::run`] for the process, and at [`app::controllers`] for the list of controllers. Each has a pure
 //! core, which takes a snapshot and the time and returns what to do.
 //!
-//! A folder imports only from those below it.
+//! A folder imports only from the folders that follow it in this table.
 //!
 //! | folder | contains |
 //! | --- | --- |
@@ -25,10 +25,13 @@
 //!
 //! - Pure code has no clock.
 //! - Nothing is decided before every initial list is complete, except those of optional kinds that cannot be listed.
-//! - Every decision is made from stored objects, so a crash between any two steps only restarts some timers.
-//! - Nothing is written without the Lease, except by webhooks, by the history's recorder under a separate Lease, for Drydock's own
-//!   pods, and to remove scheduling gates. A process whose watches fail gives up the Lease.
-//! - No pod is evicted before the intent is written to its request, under the version that was decided on.
+//! - Every decision is made from stored objects, so a crash between any two steps loses little more than some timers and the
+//!   backoff after failed attempts.
+//! - Only the holder of the leader election Lease writes. The exceptions are Events, webhooks, the recorder of the drain history
+//!   (which has a separate Lease), writes for Drydock's own pods, and the removal of scheduling gates. A process whose watches
+//!   fail gives up the Lease.
+//! - The controller evicts a pod only after it has written that intent to the pod's EvictionRequest. That write is conditional on
+//!   the resource version on which the decision was based.
 
 pub mod app;
 pub mod cache;

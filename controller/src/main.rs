@@ -40,7 +40,7 @@ fn start(config: Config) -> anyhow::Result<()> {
     };
     let (secure_port, election) = (thread("secure-port")?, thread("election")?);
     let ended = controllers.block_on(server::run(config, secure_port.handle(), election.handle()));
-    // Dropping a runtime would wait for DNS lookups that hang.
+    // Shut the runtimes down in the background, since dropping one would wait for DNS lookups that hang.
     controllers.shutdown_background();
     secure_port.shutdown_background();
     election.shutdown_background();
