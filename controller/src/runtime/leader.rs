@@ -7,12 +7,13 @@
 //!                                       └──same term, and current caches──┘
 //! ```
 //!
-//! A term is the Lease's UID, holder and count of transitions. While it is unchanged no other replica has acted, so what a
-//! paused leader remembers is still true. A process that cannot act neither acquires the Lease nor resumes it.
+//! A term is one unbroken tenure of a leader, identified by the Lease's UID, holder and `leaseTransitions`. While the term is
+//! unchanged no other replica has acted, so a paused leader's in-memory state is still valid. A process that could not act, for
+//! example because its caches are stale, neither acquires the Lease nor resumes leading.
 //!
-//! A follower measures the expiry of the Lease from when it observed the last change: clocks of different machines are
-//! never compared. All durations are monotonic, so setting a clock changes nothing. Each renewal opens the
-//! [`LeaseFence`] for the renew deadline, counted from before the renewal was sent.
+//! A follower measures the expiry of the Lease from when it observed the last change: clocks of different machines are never
+//! compared. All durations are monotonic, so setting a clock changes nothing. Each renewal opens the [`LeaseFence`], which lets
+//! this process send writes, for the renew deadline, counted from before the renewal was sent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +34,8 @@ use crate::runtime::lease_fence::LeaseFence;
 const LEASE: &str = "drydock-controller";
 /// How long an attempt to acquire the Lease may go on after shutdown was requested.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// The leader gives up after this many renewals in a row were stored without a timely response. Such renewals keep the followers
-/// out, while this leader cannot act.
+/// The leader gives up after this many renewals in a row that kube-apiserver stored but did not confirm in time. Such renewals
+/// keep the followers from acquiring the Lease, although this leader cannot act either.
 const MAX_UNCONFIRMED: u8 = 5;
 
 /// The durations of leader election, named as in client-go.
@@ -73,7 +74,8 @@ pub enum LeadershipEnd {
 
 /// The annotations that the leader keeps on its Lease. Clones share them.
 ///
-/// The next renewal writes a change. A separate write would conflict with the renewals, and could cost the Lease.
+/// A changed annotation is written with the next renewal. A separate write would conflict with the renewals, and the leader could
+/// lose the Lease.
 #[derive(Debug, Clone, Default)]
 pub struct LeaseAnnotations(watch::Sender<Vec<(String, String)>>);
 
@@ -86,7 +88,7 @@ impl LeaseAnnotations {
         });
     }
 
-    /// For [`Election::with_annotations`].
+    /// A receiver of the current annotations, to pass to [`Election::with_annotations`].
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<Vec<(String, String)>> {
         self.0.subscribe()
@@ -96,7 +98,7 @@ impl LeaseAnnotations {
 /// The last known Lease.
 struct ObservedLease {
     lease: Lease,
-    /// From when another candidate may acquire it.
+    /// When the Lease expires, so that another candidate may acquire it.
     expires_at: Instant,
     /// Whether `expires_at` was extended after an outage, which happens at most once for each version of the Lease.
     is_extended: bool,
@@ -108,7 +110,7 @@ pub struct Election {
     name: &'static str,
     identity: String,
     timing: ElectionTiming,
-    /// For the times in the Lease, which are only shown.
+    /// Supplies the timestamps written into the Lease. They are informational: the election does not read them.
     clock: Arc<dyn Clock>,
     fence: Arc<LeaseFence>,
     observed: Option<ObservedLease>,
@@ -121,8 +123,10 @@ pub struct Election {
 }
 
 impl Election {
-    /// A candidate for the Lease in this namespace of the host cluster. Its identity must be unique among the
-    /// replicas. `fence` is open while it holds the Lease; the client must not be subject to it.
+    /// A candidate for the Lease in this namespace of the host cluster. `identity` must be unique among the replicas.
+    ///
+    /// `fence` is open while the candidate holds the Lease. The client `host` must bypass the fence, or it could not acquire the
+    /// Lease.
     #[must_use]
     pub fn new(
         host: Client,
@@ -153,8 +157,8 @@ impl Election {
         Self { name, ..self }
     }
 
-    /// Waits one renew deadline before it acts on a Lease that it had to create. A new process cannot tell a new installation
-    /// from a Lease that was just deleted, whose holder has not noticed.
+    /// Makes this candidate wait one renew deadline before it acts on a Lease that it had to create. A new process cannot tell a
+    /// new installation from a Lease that was just deleted, whose holder may still be acting.
     pub fn mistrust_missing_lease(&mut self) {
         self.first_wait = self.timing.renew_deadline;
     }
@@ -221,8 +225,9 @@ impl Election {
         let had_succeeded = std::mem::take(&mut self.last_call_succeeded);
         let stored = self.within_renew_deadline(find(&self.leases, self.name)).await?;
         self.last_call_succeeded = true;
-        // The holder of a deleted Lease may not have noticed, so the deletion counts as a last renewal. That renewal lasts only the
-        // configured duration, because the Lease that an uninstall writes never expires, and a reinstall deletes it.
+        // Treat the deletion of the Lease as a last renewal, because its holder may not have noticed and may still act. That
+        // renewal lasts the configured duration, not the Lease's own: an uninstall writes a Lease that never expires, and a
+        // reinstall deletes that Lease.
         let deleted = || {
             Some(Lease {
                 metadata: ObjectMeta::default(),
@@ -361,9 +366,11 @@ impl Election {
             .map(|_| true)
     }
 
-    /// Tries until this candidate holds the Lease; `false` when cancelled before. While `why_not` names a reason why this process
-    /// could not act, the Lease is only read. An attempt in flight gets time to finish after cancellation: if it has written the
-    /// Lease and nobody releases it, the other replicas must wait for its expiry.
+    /// Tries until this candidate holds the Lease, and returns `false` if `cancel` fires first. While `why_not` returns a reason
+    /// why this process could not act as leader, the Lease is only read.
+    ///
+    /// An attempt in flight gets time to finish after `cancel` fires: if the attempt has written the Lease and nobody releases
+    /// it, the other replicas must wait for its expiry.
     pub async fn acquire(
         &mut self,
         why_not: impl Fn() -> Option<String>,
@@ -449,7 +456,8 @@ impl Election {
         LeadershipEnd::Lost
     }
 
-    /// One renewal, which is a single call while all is well. Returns whether the term goes on.
+    /// Renews the Lease once, normally with a single API call. Returns whether this candidate is still the leader, even if
+    /// paused.
     async fn renew(&mut self, is_current: impl Fn() -> bool, unconfirmed: &mut u8) -> Result<bool, Error> {
         let Some(mut lease) = self.last_known_lease().cloned() else {
             return Ok(false);
@@ -471,7 +479,8 @@ impl Election {
             match self.write(Some(&lease)).await {
                 Err(error) if !must_read && (error.is_conflict() || error.is_not_found()) => must_read = true,
                 Err(error) => return Err(error),
-                // An update recreates a Lease that was deleted. The new UID then ends the term.
+                // An update recreates a deleted Lease with a new UID. Stop leading then, because another replica may have led
+                // meanwhile.
                 Ok(_) if self.last_known_lease().map(term) != Some(term(&lease)) => return Ok(false),
                 Ok(until) => {
                     *unconfirmed = 0;
@@ -484,7 +493,7 @@ impl Election {
         }
     }
 
-    /// As [`keep_leading`](Self::keep_leading), for work that does not pause: a missed renew deadline is a loss.
+    /// Like [`keep_leading`](Self::keep_leading), for work that cannot pause: a missed renew deadline ends the leadership.
     pub async fn renew_until_lost(&mut self, cancel: &CancellationToken) -> LeadershipEnd {
         let fence = Arc::clone(&self.fence);
         tokio::select! {
@@ -497,7 +506,8 @@ impl Election {
         }
     }
 
-    /// Waits until kube-apiserver answers. A refusal is an answer, while a server error may be that of a load balancer.
+    /// Waits until kube-apiserver responds to a read of the Lease. A 4xx error other than 429 counts as a response. A 5xx error
+    /// does not, because it may come from a load balancer.
     pub async fn until_answered(&mut self) {
         while let Err(error) = self.read().await
             && error

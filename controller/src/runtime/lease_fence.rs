@@ -1,7 +1,8 @@
-//! The fence of the Lease: no write is sent by a process whose last renewal is older than the renew deadline.
+//! Blocks a process's API writes once its last renewal of the leader Lease is older than the renew deadline. The fence is *open*
+//! while writes are allowed.
 //!
-//! Time is monotonic and passes while the process is stopped. So a process that continues after SIGSTOP, or whose
-//! renewals hang, writes nothing, also before its election notices the loss.
+//! The clock is monotonic and keeps running while the process is stopped. So a process that continues after SIGSTOP, or whose
+//! renewals hang, writes nothing, even before its leader election notices that the Lease is lost.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -74,13 +75,13 @@ impl LeaseFence {
         }
     }
 
-    /// Another replica has renewed the Lease.
+    /// Records that another replica has just renewed the Lease.
     pub fn saw_leader(&self) {
         *lock(&self.other_leader) = Some(Instant::now());
     }
 
-    /// For how long no replica is known to have led, at most since the start. A healthy follower hears of its leader
-    /// once in a retry period.
+    /// How long no replica is known to have been the leader, at most the time since this process started. A healthy follower sees
+    /// its leader's renewal once per retry period.
     #[must_use]
     pub fn leaderless_for(&self) -> Duration {
         let (own, other) = (*self.until.borrow(), *lock(&self.other_leader));

@@ -1,4 +1,5 @@
-//! The secure port: TLS, connections and their limits.
+//! The controller's HTTPS server: TLS, connections and their limits. It serves probes, metrics and admission webhooks, such as
+//! the one for evictions.
 
 mod files;
 mod http1;
@@ -44,7 +45,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CONNECTION_AGE: Duration = Duration::from_mins(5);
 /// How long the requests in flight on an HTTP/2 connection may take after its GOAWAY.
 const GOAWAY_GRACE: Duration = Duration::from_secs(10);
-/// How long open connections are served at shutdown. Autoscalers retry their evictions every 10 s, and a review takes up to 2 s.
+/// How long open connections are served at shutdown. Autoscalers retry their evictions every 10 s, and the admission review of an
+/// eviction takes up to 2 s.
 pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Why the secure port cannot be served.
@@ -59,7 +61,7 @@ pub enum ListenerError {
     /// The certificate and key cannot be read, or were rejected.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The authority of client certificates was rejected.
+    /// The CA bundle for client certificates is invalid.
     #[error("cannot use {path} as the CA of client certificates")]
     ClientAuthority {
         /// The file.
@@ -84,11 +86,11 @@ pub enum ListenerError {
 pub struct Peer {
     /// Its address.
     pub address: IpAddr,
-    /// The common name of its certificate, if it has one that the client authority has signed.
+    /// The common name of the client's certificate, if it presented one that the client CA has signed.
     pub certificate_name: Option<String>,
 }
 
-/// What answers requests.
+/// The handler of HTTP requests.
 pub trait Respond: Send + Sync + 'static {
     /// The response to one request.
     fn respond(
@@ -97,7 +99,8 @@ pub trait Respond: Send + Sync + 'static {
         peer: &Peer,
     ) -> impl Future<Output = Response<Full<Bytes>>> + Send;
 
-    /// Whether clients should keep their connections. When a replica leaves its Service, only new connections go elsewhere.
+    /// Whether this replica is an endpoint of its Service. If not, clients are asked to reconnect, because a Service routes only
+    /// new connections to another replica.
     fn is_in_service(&self) -> bool {
         true
     }
@@ -126,7 +129,8 @@ impl Listener {
         Ok(Self { listener, tls })
     }
 
-    /// Serves until cancelled, and then the open connections until they end. An eviction whose review is cut off passes unprotected.
+    /// Accepts connections until `cancel` fires, and then serves the open ones for up to [`SHUTDOWN_TIMEOUT`]. If an eviction's
+    /// admission review were cut off, the webhook would fail open and the pod would be evicted unprotected.
     pub async fn serve(mut self, responder: Arc<impl Respond>, cancel: CancellationToken) {
         let mut connections = JoinSet::new();
         let mut open = VecDeque::new();
@@ -143,7 +147,7 @@ impl Listener {
             };
             while connections.try_join_next().is_some() {}
             let Ok((stream, remote)) = accepted else {
-                // Most likely the process is out of file descriptors, which connections release as they end.
+                // Pause and try again: most likely the process is out of file descriptors, which connections release as they end.
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             };
@@ -237,7 +241,7 @@ async fn serve_connection(
         .keep_alive_interval(Duration::from_secs(30))
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
-    // GOAWAY tells the client which requests to repeat, so none is lost.
+    // At shutdown or at the maximum age, close with a GOAWAY. It tells the client which requests to repeat, so none is lost.
     tokio::select! {
         served = connection.as_mut() => return Ok(served?),
         _ = tokio::time::timeout_at(old_at, cancel.cancelled()) => connection.as_mut().graceful_shutdown(),
@@ -304,7 +308,7 @@ fn server_config(certificates: &Certificates) -> Result<ServerConfig, ListenerEr
     Ok(certificates.complete(builder)?)
 }
 
-/// Verifies client certificates against these authorities. Probes and scrapers have none.
+/// A verifier of client certificates against this CA bundle. A certificate is optional, because probes and scrapers have none.
 fn client_verifier(
     authority: &[u8],
 ) -> Result<Arc<dyn ClientCertVerifier>, Box<dyn std::error::Error + Send + Sync>> {

@@ -45,7 +45,7 @@ impl EncodeMetric for PlainCounter {
 
 /// The metrics of one controller.
 pub trait MetricSet: Send + Sync + 'static {
-    /// Registers them.
+    /// Creates the metrics and registers them in `to`.
     fn new(to: &mut Registry) -> Self;
 }
 
@@ -55,7 +55,7 @@ pub struct Counts {
     name: &'static str,
     help: &'static str,
     label: &'static str,
-    /// By the value of the label.
+    /// The number of objects for each value of the label.
     pub samples: BTreeMap<String, i64>,
 }
 
@@ -71,7 +71,7 @@ impl Counts {
         }
     }
 
-    /// Counts one object.
+    /// Counts one object under this label value.
     pub fn count(&mut self, value: &str) {
         if let Some(count) = self.samples.get_mut(value) {
             *count += 1;
@@ -133,14 +133,16 @@ pub fn registered<M: Metric + Clone>(registry: &mut Registry, name: &str, help: 
     metric
 }
 
-/// Creates the series of these label values. Prometheus sees the first increase of a series only if it was 0 before.
+/// Creates the series of these label values at 0, because Prometheus misses the first increase of a series that did not exist
+/// before.
 pub fn expose<M>(family: &Family<Label, M>, label: &'static str, values: &[&str]) {
     for &value in values {
         drop(family.get_or_create(&[(label, value.to_owned())]));
     }
 }
 
-/// Histograms with the buckets of Kubernetes' work queues, which fit reviews too: powers of ten from a microsecond to ten seconds.
+/// Histograms with the buckets of Kubernetes' work queues: powers of ten from a microsecond to ten seconds. They also suit the
+/// durations of admission reviews.
 #[must_use]
 pub fn durations() -> Family<Label, Histogram, fn() -> Histogram> {
     Family::new_with_constructor(|| Histogram::new((-6..=1).map(|exponent| 10_f64.powi(exponent))))
@@ -293,7 +295,7 @@ impl Metrics {
             .inc();
     }
 
-    /// Sets whether the aggregator stands in for the direct route.
+    /// Sets whether calls to drydock-apiserver go through kube-apiserver's aggregator because the direct connection fails.
     pub fn set_aggregator_fallback(&self, is_active: bool) {
         self.aggregator_fallback.set(is_active.into());
     }
@@ -322,7 +324,7 @@ impl Metrics {
         lock(&self.registry).register_collector(Box::new(collector));
     }
 
-    /// Everything, as `OpenMetrics` text.
+    /// All metrics, as `OpenMetrics` text.
     #[must_use]
     pub fn render(&self) -> String {
         let mut text = String::new();
@@ -369,7 +371,7 @@ impl QueueMetrics {
         }
     }
 
-    /// The reconciliation of a key took that long.
+    /// Records how long the reconciliation of a key took.
     pub fn worked(&self, took: SignedDuration) {
         self.work_duration.observe(took.as_secs_f64());
     }

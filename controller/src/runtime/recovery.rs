@@ -1,8 +1,9 @@
-//! What all watches of one server know together: that it is back after an outage, and whether the caches have caught up with it.
+//! State shared by all watches of one API server: whether the server is back after an outage, and whether the caches have caught
+//! up with it.
 //!
 //! Each watch and each failed reconcile has its own backoff. Without this shared state they would resume one by one after an
-//! outage, over a minute or more. After a restore, controllers would then compare relisted kinds with kinds that are still cached
-//! from before the restore.
+//! outage, over a minute or more. After the server is restored from a backup, controllers would then compare relisted kinds with
+//! kinds that are still cached from before the restore.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -44,7 +45,7 @@ impl std::fmt::Debug for ServerRecovery {
 struct State {
     is_unavailable: bool,
     returned_at: Option<Instant>,
-    /// When a watch got 410, until all kinds are current again.
+    /// When a watch first got `410 Gone`. Cleared once the caches have caught up.
     expired_at: Option<Instant>,
     watches: Vec<(Arc<WatchHealth>, WatchImportance)>,
 }
@@ -54,7 +55,7 @@ impl ServerRecovery {
         lock(&self.state).watches.push((health, need));
     }
 
-    /// Calls the handler whenever the server is back. It must not block.
+    /// Calls `handler` whenever the server is back after an outage. The handler must not block.
     pub fn on_return(&self, handler: impl Fn() + Send + Sync + 'static) {
         lock(&self.handlers).push(Box::new(handler));
     }
@@ -65,12 +66,13 @@ impl ServerRecovery {
         self.returns.subscribe().changed().await.ok();
     }
 
-    /// A watch has found the server unavailable.
+    /// Records that a watch has found the server unavailable.
     pub(super) fn unavailable(&self) {
         lock(&self.state).is_unavailable = true;
     }
 
-    /// The server has accepted a watch. The first time after an outage, that ends every backoff.
+    /// Records that the server has accepted a watch. The first such call after an outage wakes the watches that are backing off,
+    /// and calls the handlers.
     pub(super) fn succeeded(&self) {
         if std::mem::take(&mut lock(&self.state).is_unavailable) {
             lock(&self.state).returned_at = Some(Instant::now());
@@ -79,7 +81,7 @@ impl ServerRecovery {
         }
     }
 
-    /// A watch has got 410. The server may have been restored, so that every cached kind is wrong.
+    /// Records that a watch got `410 Gone`. The server may have been restored from a backup, which would make every cache wrong.
     pub(crate) fn expired(&self) {
         lock(&self.state).expired_at.get_or_insert_with(Instant::now);
     }
@@ -109,7 +111,8 @@ impl ServerRecovery {
             .max()
     }
 
-    /// Waits until nothing is [catching up](Self::catching_up), nor about to.
+    /// Waits until the caches are no longer [catching up](Self::catching_up). Just after an outage, first gives every watch time
+    /// to resume, because one of them may still get `410 Gone`.
     pub async fn until_current(&self) {
         let resumed = lock(&self.state).returned_at.map(|at| at + RESUME_TIME);
         if let Some(resumed) = resumed.filter(|at| Instant::now() < *at) {

@@ -1,5 +1,5 @@
-//! The time of drydock-apiserver, learned from the `Date` header of its responses. It accepts only times close to its
-//! own, so all times in objects are taken from here.
+//! The time of drydock-apiserver, learned from the `Date` header of its responses. That server accepts only timestamps close to
+//! its own time, so the controller takes the timestamps that it writes from this clock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -8,7 +8,7 @@ use std::time::Duration;
 use drydock_machinery::clock::Clock;
 use jiff::{SignedDuration, Timestamp};
 
-/// A difference between the two clocks that is reported.
+/// A larger difference between the server's clock and the local one is logged.
 const REPORTED_SKEW: SignedDuration = SignedDuration::from_secs(10);
 /// The precision of the `Date` header.
 const DATE_PRECISION: SignedDuration = SignedDuration::from_secs(1);
@@ -53,7 +53,7 @@ impl ServerClock {
         let least = date.duration_since(received);
         let most = date.duration_since(sent).saturating_add(DATE_PRECISION);
         let before = self.offset();
-        // A local clock that was set back meanwhile makes the bounds contradict each other.
+        // Keep the offset if it fits this response, or if the bounds contradict each other because the local clock was set back.
         if least > most || (least..=most).contains(&before) {
             return;
         }

@@ -61,8 +61,8 @@ pub(super) fn insert<K: Resource>(objects: &mut Objects<K>, object: Arc<K>) -> O
 }
 
 impl<K> Store<K> {
-    /// The object, if it exists. The namespace of cluster-scoped objects is empty. While the watch is behind, it may be one that
-    /// was [fetched](Watch::fetch).
+    /// The object, if it exists. The namespace of cluster-scoped objects is empty. While the watch is not current, the object may
+    /// come from a direct read by [`Watch::fetch`].
     #[must_use]
     pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
         let fetched = || {
@@ -94,7 +94,8 @@ impl<K> Store<K> {
         self.read(|objects| objects.keys().cloned().collect())
     }
 
-    /// Reads a view together with the objects of a namespace, by name. The informer waits meanwhile, so `read` must not use the store.
+    /// Calls `read` with the cached [`View`] of type `V`, and with the objects of a namespace by name. The store is locked
+    /// meanwhile, so `read` must not use the store.
     pub fn view<V: View<K> + Default, T>(
         &self,
         namespace: &str,
@@ -141,8 +142,8 @@ impl<K> Store<K> {
         self.health.failure()
     }
 
-    /// Why the objects are not known: their first list is not complete, or their watch has failed for some time, and what is
-    /// stored may be long past.
+    /// Why the store cannot be trusted, or `None` if it can: the initial list is not complete, or the watch has been failing for
+    /// so long that the objects may be stale.
     #[must_use]
     pub fn unavailable(&self) -> Option<String> {
         let failure = self.failure();
@@ -166,7 +167,7 @@ impl<K: Indexed> Store<K> {
         self.search(|index| index.find(namespace, terms))
     }
 
-    /// How many [`Self::find`] returns at most.
+    /// An upper bound on the number of objects that [`Self::find`] returns.
     #[must_use]
     pub fn count(&self, namespace: &str, terms: &[Term<'_>]) -> usize {
         self.search(|index| index.count(namespace, terms))
@@ -263,7 +264,7 @@ impl<K: Resource + 'static> Store<K> {
         &self.health
     }
 
-    /// Puts an object into the store, and returns the one before.
+    /// Puts an object into the store, and returns the object that it replaces.
     pub(crate) fn put(&self, object: K) -> Option<Arc<K>> {
         let mut objects = self.objects.write().unwrap_or_else(PoisonError::into_inner);
         self.index.clear();

@@ -1,7 +1,7 @@
-//! An index of a store by labels, owners and other keys ([`Term`]), so that the cost of a lookup does not grow with the
-//! namespace.
+//! An index of an informer's store by labels, owners and other keys ([`Term`]), so that the cost of a lookup does not grow with
+//! the namespace.
 //!
-//! The index is built at the first lookup. A controller that never looks pays nothing.
+//! The index is built at the first lookup, so a store that is never searched has no index to maintain.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -13,7 +13,7 @@ use kube::Resource;
 use crate::runtime::store_view::Views;
 use crate::runtime::sync::lock;
 
-/// Something that objects have in common.
+/// An index key: something that objects have in common, and can be looked up by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Term<'a> {
     /// A label and its value.
@@ -24,9 +24,9 @@ pub enum Term<'a> {
     Pod(&'a str),
     /// The name of a node. It finds objects of every namespace.
     Node(&'a str),
-    /// A property that the kind defines.
+    /// A property that the kind's implementation of [`Indexed`] defines. It finds objects of one namespace.
     Class(&'static str),
-    /// A property that the kind defines. Unlike `Class`, it finds objects of every namespace.
+    /// Like `Class`, but it finds objects of every namespace.
     Everywhere(&'static str),
     /// An IP address.
     Address(IpAddr),
@@ -34,7 +34,7 @@ pub enum Term<'a> {
 
 /// A kind whose store can be searched.
 pub trait Indexed: Resource + 'static {
-    /// Names each term under which the object is found.
+    /// Calls `add` with each index key of the object.
     fn terms(&self, add: &mut dyn FnMut(Term<'_>));
 }
 
@@ -62,12 +62,12 @@ impl<K> Default for LazyIndex<K> {
 pub(super) struct Index<K> {
     terms: IndexFn<K>,
     hasher: RandomState,
-    /// By term, then by object.
+    /// The objects by the hash of a term, then by the hash of their namespace and name.
     entries: HashMap<u64, HashMap<u64, Arc<K>>>,
 }
 
 impl<K: Resource + 'static> LazyIndex<K> {
-    /// Follows a change of the store, whose write lock is held.
+    /// Applies the change of one object to the index and the views. The caller holds the store's write lock.
     pub(super) fn update(&self, old: Option<&Arc<K>>, new: Option<&Arc<K>>) {
         self.views.update(old, new);
         if let Some(index) = &mut *lock(&self.built) {
@@ -80,18 +80,18 @@ impl<K: Resource + 'static> LazyIndex<K> {
         }
     }
 
-    /// The store's objects were replaced.
+    /// Drops the index and the views, because the store's objects were replaced. The next lookup rebuilds them.
     pub(super) fn clear(&self) {
         self.views.clear();
         *lock(&self.built) = None;
     }
 
-    /// `None` if the index is not built.
+    /// Calls `read` with the index; `None` if the index is not built yet.
     pub(super) fn read<T>(&self, read: impl FnOnce(&Index<K>) -> T) -> Option<T> {
         lock(&self.built).as_ref().map(read)
     }
 
-    /// Builds the index if that is still to do, from the objects of a store whose read lock is held, and reads it.
+    /// Builds the index from `all` unless it is already built, and calls `read` with it. The caller holds the store's read lock.
     pub(super) fn build<'a, T>(
         &self,
         all: impl Iterator<Item = &'a Arc<K>>,
@@ -123,7 +123,7 @@ impl<K: Resource> Index<K> {
         found.into_iter().map(|(_, object)| Arc::clone(object)).collect()
     }
 
-    /// How many [`Self::find`] returns at most.
+    /// An upper bound on the number of objects that [`Self::find`] returns.
     pub(super) fn count(&self, namespace: &str, terms: &[Term<'_>]) -> usize {
         self.entries(namespace, terms).map(HashMap::len).sum()
     }

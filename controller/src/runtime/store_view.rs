@@ -1,4 +1,4 @@
-//! Results that are computed from many objects of a store once, and then adjusted with each change.
+//! Views: results that are computed once from many objects of an informer's store, and then updated with each change.
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -9,7 +9,7 @@ use crate::runtime::sync::lock;
 /// A cached result that starts empty, and is filled by its readers. It is updated under the store's lock, so unlike a change
 /// handler's state it never lags behind the store.
 pub trait View<K>: Any + Debug + Send {
-    /// Follows the change of one object.
+    /// Updates the result after one object was added, changed or deleted.
     fn update(&mut self, old: Option<&Arc<K>>, new: Option<&Arc<K>>);
 }
 

@@ -23,18 +23,18 @@ pub(super) const SERVED_BY_DRYDOCK: &str = "/apis/coordination.k8s.io/v1alpha";
 #[error("not sent: this process may no longer hold the lease")]
 pub struct NotLeading;
 
-/// Wraps the service of a client.
+/// A tower layer that adds this middleware to an API client.
 #[derive(Debug, Clone)]
 pub struct TransportLayer {
-    /// The fence of the Lease.
+    /// Says whether this process may write, which it may while it holds the leader Lease.
     pub fence: Arc<LeaseFence>,
     /// The clock that learns the server's time.
     pub clock: Arc<ServerClock>,
-    /// The metrics that show the skew.
+    /// Where the skew between the server's clock and the local one is exported.
     pub metrics: Metrics,
 }
 
-/// A wrapped service.
+/// An API client's service, wrapped by [`TransportLayer`].
 #[derive(Debug)]
 pub struct Transport<S> {
     inner: S,
@@ -78,7 +78,7 @@ where
         let layer = self.layer.clone();
         async move {
             let response = response.await.map_err(Into::into)?;
-            // Errors may be those of a proxy in between, which has a clock of its own.
+            // Learn the time only from a success: an error may come from a proxy in between, which has a clock of its own.
             if is_drydock && response.status().is_success() {
                 layer.learn(&response, sent);
             }

@@ -13,7 +13,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// After this time without an error, the backoff starts over.
 const RESET_AFTER: Duration = Duration::from_mins(2);
 
-/// The errors of one watch.
+/// The backoff state of one watch.
 #[derive(Debug, Default)]
 pub(super) struct WatchBackoff {
     errors: u32,
@@ -21,8 +21,8 @@ pub(super) struct WatchBackoff {
     last: Option<(Instant, Option<u16>)>,
     /// Whether the kind was ever listed.
     pub(super) was_listed: bool,
-    /// Whether the server's return has ended a pause since the watch last worked. Two watches that keep failing just after they
-    /// are accepted would otherwise wake each other for ever.
+    /// Whether a pause was cut short by the server's recovery since this watch last worked. That is allowed once: otherwise two
+    /// watches that keep failing just after the server accepts them would wake each other for ever.
     was_woken: bool,
 }
 
@@ -30,7 +30,8 @@ impl WatchBackoff {
     /// Pauses after an error with this status code, or without a response. `had_worked` says whether the watch worked until then.
     pub(super) async fn pause(&mut self, code: Option<u16>, had_worked: bool, server: &ServerRecovery) {
         let is_unavailable = is_unavailable(code);
-        // An answer of another kind, such as the 410 after a restore, does not inherit the backoff of the outage before it.
+        // Restart the backoff if the server responds with a different error, such as the 410 after a restore from a backup. That
+        // error must not inherit the long pause of the outage before it.
         let is_first = self
             .last
             .is_none_or(|(at, last)| at.elapsed() >= RESET_AFTER || (last != code && !is_unavailable));
@@ -42,7 +43,8 @@ impl WatchBackoff {
         self.was_woken &= !had_worked;
         self.last = Some((Instant::now(), code));
         if !is_unavailable {
-            // A kube-apiserver that is starting may deny what it has allowed before.
+            // Keep the pause short if the kind was listed before: a kube-apiserver that is starting may briefly deny what it used
+            // to allow.
             let may_be_starting = self.was_listed && matches!(code, Some(401 | 403 | 404));
             let longest = if may_be_starting {
                 LONGEST_PAUSE_IN_OUTAGE

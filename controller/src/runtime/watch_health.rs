@@ -1,8 +1,8 @@
 //! Tracks whether the watch of a kind works. A watch that cannot be opened is retried for ever, and its cache goes stale meanwhile.
 //! Without this tracking, such a leader would look healthy and do nothing.
 //!
-//! A server whose store was emptied, or restored from a backup, accepts a watch from a revision that it has not reached,
-//! and delivers nothing. So before a watch is resumed the server is asked how far it is; see [`observed_client`].
+//! A server whose store was emptied, or restored from a backup, accepts a watch from a resource version that it has not reached,
+//! and delivers nothing. So before a watch is resumed, [`observed_client`] asks the server for its current resource version.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use crate::runtime::api::CALL_DEADLINE;
 use crate::runtime::sync::lock;
 
-/// How long a watch may fail before the process counts as not ready, and is no candidate for the Lease. A restart of a server is
-/// over sooner.
+/// How long a watch may fail before the process counts as not ready, and stops competing for the leader Lease. A restart of an
+/// API server takes less time.
 pub const READY_GRACE: Duration = Duration::from_secs(10);
 /// How long a watch must be open without an error to count as working although nothing was delivered.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
@@ -30,9 +30,9 @@ pub(super) const LONGEST_PAUSE_IN_OUTAGE: Duration = Duration::from_secs(10);
 /// succeeded.
 pub(crate) const RETRY_WINDOW: Duration =
     Duration::from_secs(LONGEST_PAUSE_IN_OUTAGE.as_secs() + STABLE_AFTER.as_secs() + 1);
-/// How long a server may take to begin the response to a list. A watch that is resumed has the deadline of a call.
+/// How long a server may take to send the response headers of a list or a new watch. A resumed watch gets [`CALL_DEADLINE`].
 const OPEN_DEADLINE: Duration = Duration::from_mins(1);
-/// How long the rest of a page may take. kube-apiserver gives up sooner, but a proxy may not.
+/// How long the body of one page of a list may take. kube-apiserver times out sooner, but a proxy may not.
 const PAGE_DEADLINE: Duration = Duration::from_secs(90);
 /// How long the process waits for a kind's first list while an overloaded server or its load balancer rejects the requests.
 const OVERLOAD_GRACE: Duration = Duration::from_mins(2);
@@ -45,7 +45,7 @@ struct NoResponse(Duration);
 /// A watch that fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WatchFailure {
-    /// For how long.
+    /// How long the watch has been failing.
     pub lasting: Duration,
     /// The last error.
     pub cause: String,
@@ -66,17 +66,17 @@ struct State {
     failing: Option<(Instant, String)>,
     /// Since when a watch is open without an error.
     open_since: Option<Instant>,
-    /// Whether a request waits for its response.
+    /// Whether a list or watch request is waiting for its response.
     is_opening: bool,
     was_delivered: bool,
     /// When the first list was complete, if errors came before it.
     listed_late_at: Option<Instant>,
-    /// When the last error came that waiting is not likely to cure.
+    /// The time of the last error that further retries are unlikely to cure. See [`WatchHealth::is_overdue`].
     given_up_at: Option<Instant>,
     list: Option<ListProgress>,
     last_error: Option<Instant>,
     server: ServerContact,
-    /// The first admission review during a failure.
+    /// When kube-apiserver first called one of our admission webhooks during the watch's failure.
     reviewed_at: Option<Instant>,
 }
 
@@ -85,7 +85,7 @@ struct State {
 struct ListProgress {
     /// How many objects this attempt has received; `None` after it has failed.
     received: Option<usize>,
-    /// The most that any attempt has received, and when. An attempt that only repeats an earlier one makes no progress.
+    /// The most objects that any attempt has received, and when. An attempt that gets no further does not count as progress.
     best_progress: (usize, Instant),
     has_failed: bool,
 }
@@ -116,7 +116,8 @@ impl State {
         }
     }
 
-    /// A streamed list is an open watch too, but the store is as old as before until it ends.
+    /// Whether the watch has been open without an error for `STABLE_AFTER`. False during a list: a streamed list is an open watch
+    /// too, but the cache stays stale until that list ends.
     fn is_stable(&self, now: Instant) -> bool {
         self.list.is_none()
             && self
@@ -126,12 +127,12 @@ impl State {
 }
 
 impl WatchHealth {
-    /// The server accepted the watch. It may still end it at once.
+    /// Records that the server accepted the watch. The server may still end the watch at once.
     pub fn opened(&self) {
         let now = Instant::now();
         let mut state = lock(&self.0);
-        // Watches are renewed every few minutes. A renewal must not revive an old failure of a watch that has since been stable
-        // without delivering any event.
+        // Clear the old failure of a watch that has since been stable without delivering any event. Watches are reopened every
+        // few minutes, and resetting `open_since` below would otherwise revive that failure.
         if state.is_stable(now) {
             state.failing = None;
         }
@@ -139,7 +140,7 @@ impl WatchHealth {
         state.answered();
     }
 
-    /// A change, or a complete list, was delivered.
+    /// Records that the watch has delivered a change or a complete list.
     pub fn delivered(&self) {
         let mut state = lock(&self.0);
         if !state.was_delivered && state.last_error.is_some() {
@@ -149,7 +150,7 @@ impl WatchHealth {
         state.answered();
     }
 
-    /// A list has begun, or is about to.
+    /// Records that a list has begun, or is about to.
     pub fn listing(&self) {
         let (now, mut state) = (Instant::now(), lock(&self.0));
         let best_progress = (0, state.stalled_since(now).unwrap_or(now));
@@ -193,7 +194,7 @@ impl WatchHealth {
         lock(&self.0).list.as_ref().is_some_and(|list| !list.has_failed)
     }
 
-    /// Whether the store lacks no more than the usual lag of a watch.
+    /// Whether the cache is up to date, apart from the usual lag of a watch.
     #[must_use]
     pub fn is_current(&self) -> bool {
         let state = lock(&self.0);
@@ -201,7 +202,7 @@ impl WatchHealth {
         state.list.is_none() && !state.is_opening && has_resumed.unwrap_or(state.failing.is_none())
     }
 
-    /// For how long the server has answered; `None` if the last attempt has found it unavailable.
+    /// How long the server has been responding since its last outage; `None` if the last attempt found it unavailable.
     #[must_use]
     pub fn answered_for(&self) -> Option<Duration> {
         match lock(&self.0).server {
@@ -211,7 +212,8 @@ impl WatchHealth {
         }
     }
 
-    /// The server has sent an admission review, so it runs, whether or not this process can reach it.
+    /// Records that kube-apiserver has called one of our admission webhooks. That proves that kube-apiserver is running, even if
+    /// this process cannot reach it.
     pub fn reviewed(&self) {
         let (now, mut state) = (Instant::now(), lock(&self.0));
         if state.reviewed_at < state.stalled_since(now) {
@@ -227,8 +229,8 @@ impl WatchHealth {
         state.reviewed_at.filter(|at| *at >= since).map(|at| at.elapsed())
     }
 
-    /// Whether the watch has failed for this long, and an attempt since then shows that it still does. An attempt that hangs is
-    /// not awaited for long.
+    /// Whether the watch has been stalled for `bound`, and an attempt after that time has failed too. If the attempt hangs, it
+    /// counts as failed `RETRY_WINDOW` later.
     #[must_use]
     pub fn still_fails_after(&self, bound: Duration) -> bool {
         let Some(WatchFailure { lasting, .. }) = self.stall() else {
@@ -249,7 +251,7 @@ impl WatchHealth {
         self.fail(cause, READY_GRACE);
     }
 
-    /// After `grace` of such errors, a first list is no longer waited for.
+    /// Records an error. Once errors have lasted for `grace`, the first list is [overdue](Self::is_overdue).
     fn fail(&self, cause: String, grace: Duration) {
         let now = Instant::now();
         let mut state = lock(&self.0);
@@ -286,14 +288,15 @@ impl WatchHealth {
         lock(&self.0).listed_late_at
     }
 
-    /// Whether the first list is not worth waiting for: the kind is forbidden or not served, or has failed for some time. Errors
-    /// before `outage_end` say nothing about the kind.
+    /// Whether the first list is no longer worth waiting for: the kind is forbidden or not served, or has failed for some time.
+    /// Errors before `outage_end` are ignored, because a server outage caused them.
     #[must_use]
     pub fn is_overdue(&self, outage_end: Option<Instant>) -> bool {
         lock(&self.0).given_up_at > outage_end
     }
 
-    /// As [`failure`](Self::failure), but counted from the last progress of a list.
+    /// Like [`failure`](Self::failure), but during a list the time counts from the list's last progress. A list that makes no
+    /// progress is reported even without an error.
     #[must_use]
     pub fn stall(&self) -> Option<WatchFailure> {
         let (now, state) = (Instant::now(), lock(&self.0));
@@ -306,7 +309,7 @@ impl WatchHealth {
         Some(WatchFailure { lasting, cause })
     }
 
-    /// The failure, unless the watch works.
+    /// The current failure; `None` while the watch works.
     #[must_use]
     pub fn failure(&self) -> Option<WatchFailure> {
         let now = Instant::now();
@@ -341,7 +344,8 @@ pub fn observed_client(
                     gone("the server has gone back to an earlier state")
                 }
                 Some(_) => match within(CALL_DEADLINE, client.send(request)).await? {
-                    // The watcher lists again only for a 410 within the stream, and would ask for this version for ever.
+                    // Turn an HTTP 410 into an error event. kube's watcher relists only for a 410 within the stream, and would
+                    // otherwise ask for this resource version for ever.
                     response if response.status() == StatusCode::GONE => gone("too old resource version"),
                     response => response,
                 },
@@ -402,7 +406,7 @@ async fn is_behind(client: &Client, path: &str, version: u64) -> bool {
     is_behind
 }
 
-/// A watch that ends at once because its version is not known.
+/// A watch response whose only event is a 410 error, which makes the watcher relist.
 fn gone(message: &str) -> Response<Body> {
     let event = json!({"type": "ERROR", "object": {
         "kind": "Status", "apiVersion": "v1", "status": "Failure", "code": 410, "reason": "Expired",

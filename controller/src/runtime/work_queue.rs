@@ -7,7 +7,7 @@
 //!                   └──────────── deadline ───────────────┘
 //! ```
 //!
-//! A reconciler that visits many objects can [delay](Outcome::Batch) its key, so that one reconcile takes up a burst of changes.
+//! A reconciler that visits many objects can [delay](Outcome::Batch) its key, so that one reconcile handles a burst of changes.
 //!
 //! The queue is bounded by the number of objects, as it contains only their keys. While no worker runs, as in a replica that does
 //! not lead, it forgets the keys of objects that are gone. Start at [`run`].
@@ -29,7 +29,7 @@ use crate::runtime::deadline_queue::DeadlineQueue;
 use crate::runtime::metrics::QueueMetrics;
 use crate::runtime::sync::lock;
 
-/// The longest sleep of the timer. It bounds the delay after a jump of the clock.
+/// The longest sleep of the timer. It limits how late a deadline is noticed after a jump of the clock.
 const LONGEST_SLEEP: Duration = Duration::from_secs(30);
 /// The longest delay of [`Outcome::Batch`].
 const LONGEST_DELAY: Duration = Duration::from_secs(15);
@@ -41,7 +41,7 @@ const FORGET_FROM: usize = 1024;
 pub enum Outcome {
     /// At the next change, or at this time.
     Wait(Option<Timestamp>),
-    /// As `Wait`, but not within this delay. The worker is free meanwhile.
+    /// Like `Wait`, but no sooner than after this delay. The worker handles other keys meanwhile.
     Batch(Option<Timestamp>, Duration),
     /// After a delay that grows with each consecutive failure.
     Retry,
@@ -150,12 +150,12 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
         self.enqueue(&mut state, key, now);
     }
 
-    /// Queues the keys that wait for a retry, since what made them fail may be over.
+    /// Queues at once the keys that are backing off after a failure. Called when the cause, such as an outage, may be over.
     pub fn end_backoffs(&self) {
         let now = self.clock.now();
         let mut state = lock(&self.state);
-        // Also reset the failures of a key that is being processed. If the outage still fails it, it is retried after the shortest
-        // delay.
+        // Also reset the failure count of a key that is being processed. If that reconcile still fails because of the outage, it
+        // is retried after the shortest delay.
         let failed = state
             .keys
             .iter_mut()
@@ -203,13 +203,14 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
         state.forget_at = FORGET_FROM.max(2 * state.ready.len());
     }
 
-    /// Workers take keys from now on.
+    /// Records that workers take keys from now on, and drops the keys of deleted objects.
     fn begin(&self) {
         let now = self.clock.now();
         let mut state = lock(&self.state);
         state.has_workers = true;
         self.forget_gone(&mut state);
-        // The time as a standby is no wait for a worker, and would raise `DrydockControllerLags` at each change of leader.
+        // Restart the wait of each ready key. Time spent as a standby replica would otherwise count as queue latency, and fire
+        // the alert `DrydockControllerLags` at each change of leader.
         for known in state.keys.values_mut() {
             known.ready_since = known.ready_since.and(Some(now));
         }
@@ -297,7 +298,8 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
         let is_earliest = state
             .next_wakeup()
             .is_some_and(|next| earliest.is_none_or(|earliest| next < earliest));
-        // A change during processing does not shorten the backoff, since the change may have caused the failure, and may recur.
+        // Requeue a key that changed during its reconcile, unless the reconcile failed. The change must not shorten the backoff,
+        // since it may have caused the failure, and may recur.
         if known.is_dirty && outcome != Outcome::Retry {
             self.enqueue(&mut state, key.clone(), now);
         }
@@ -323,7 +325,7 @@ impl<K: Ord + Hash + Clone + Send + Sync + 'static> WorkQueue<K> {
     pub(crate) fn enqueue_due(&self) -> Duration {
         let now = self.clock.now();
         let mut state = lock(&self.state);
-        // After the clock was set back, a delay would hold its key for as long as the jump.
+        // End all delays if the clock was set back. Otherwise each delay would grow by the size of the jump.
         let has_jumped = state.delays.next() > now.checked_add(LONGEST_DELAY).ok();
         while let Some(key) = state
             .delays
