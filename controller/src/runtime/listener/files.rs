@@ -1,13 +1,13 @@
-//! The certificates of the secure port.
+//! The paths of the certificates for the controller's HTTPS port.
 
 use std::path::PathBuf;
 
-/// The certificates of the secure port.
+/// The certificate files of the HTTPS port.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsFiles {
     /// The serving certificate; `None` creates a self-signed one.
     pub serving: Option<CertificateFiles>,
-    /// The authorities that sign certificates of clients, PEM; `None` asks clients for none.
+    /// The PEM bundle of the CAs that sign client certificates. With `None`, clients are not asked for a certificate.
     pub client_authority: Option<PathBuf>,
 }
 

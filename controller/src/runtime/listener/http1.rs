@@ -1,4 +1,5 @@
-//! One HTTP/1.1 connection, as kube-apiserver opens them to a webhook behind a Service. The client closes first.
+//! Serves one HTTP/1.1 connection, the kind that kube-apiserver opens to a webhook behind a Service. The server leaves it to the
+//! client to close the connection.
 //!
 //! Go's HTTP client does not retry a POST that it has sent on a connection that the server was closing, and the webhook then fails
 //! open. So the server ends a connection only by `Connection: close` on a response, or long after Go's own idle timeout.
@@ -26,12 +27,14 @@ use tokio_util::sync::CancellationToken;
 const MAX_HEAD_BYTES: usize = 32 * 1024;
 /// How long the head of a request may take, from its first byte.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The limit of every other stage. Go keeps an idle connection for 90 s, even one that it dialed in a burst and has not used.
+/// The timeout while a connection is idle or being answered. It exceeds the 90 s for which Go keeps an idle connection, even one
+/// that Go dialed in a burst and has not used.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// Probes and scrapers only read, and repeat a request that is lost. A shutdown does not wait for them.
+    /// Between requests. `is_reader`: the last request was a read, such as a GET. A shutdown closes such a connection at once,
+    /// because probes and scrapers repeat a lost request.
     Idle {
         is_reader: bool,
     },
@@ -67,7 +70,7 @@ pub(super) async fn serve<R: Future<Output = Response<Full<Bytes>>>>(
             Ok::<_, Infallible>(response)
         }
     });
-    // hyper's own timeout would count idle time.
+    // Disable hyper's header timeout, which would count idle time too. The loop below enforces the timeouts.
     let connection = Builder::new()
         .header_read_timeout(None)
         .max_buf_size(MAX_HEAD_BYTES)
@@ -92,7 +95,7 @@ pub(super) async fn serve<R: Future<Output = Response<Full<Bytes>>>>(
     connection.await
 }
 
-/// Notes the first byte of each request.
+/// A reader that moves the connection from `Stage::Idle` to `Stage::Head` at the first byte of each request.
 struct FirstByteReader<R>(R, watch::Sender<Stage>);
 
 impl<R: AsyncRead + Unpin> AsyncRead for FirstByteReader<R> {
