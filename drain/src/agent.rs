@@ -1,4 +1,5 @@
-//! What the node agent does in a drain, as the annotations of its Node say.
+//! Which static pods the node agent stops in a drain, read from the annotations of its Node. The node agent is Drydock's per-node
+//! daemon, which stops a static pod by moving its manifest.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 
 use crate::{pod_fields, pods};
 
-/// The interceptor of the static pods that an agent stops.
+/// The interceptor through which the node agent takes part in the EvictionRequests of the static pods that it stops.
 pub const INTERCEPTOR: RuleSource<'static> = RuleSource {
     name: STATIC_POD_INTERCEPTOR,
     priority: CONTROLLER_PRIORITY,
@@ -27,8 +28,8 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// The node's agent, if `is_ready(namespace, name)` holds for its pod. The annotations alone prove nothing: they outlive an
-    /// agent.
+    /// The node's agent, if `is_ready(namespace, name)` is true for the agent's pod. Readiness is checked because the annotations
+    /// stay on the Node after the agent is gone.
     pub fn of(node: &Node, is_ready: impl FnOnce(&str, &str) -> bool) -> Option<Self> {
         let annotations = node.metadata.annotations.as_ref()?;
         let pod = annotations.get(POD_ANNOTATION)?;
@@ -56,8 +57,8 @@ impl Agent {
     }
 }
 
-/// Whether the agent will never become the active interceptor of this request: the request began without the agent's interceptor,
-/// or has already moved on to the eviction.
+/// Whether the agent will never become the active interceptor of this EvictionRequest: the request began without the agent's
+/// interceptor, or has already moved on to the eviction.
 #[must_use]
 pub fn has_missed_request(request: &EvictionRequest) -> bool {
     let status = request.status.as_ref();
@@ -75,7 +76,7 @@ pub fn has_missed_request(request: &EvictionRequest) -> bool {
         })
 }
 
-/// Whether this is a static pod that the agent of its node stops. `others` include the pods of that node.
+/// Whether this is a static pod that the agent of its node stops. The agent's own pod is looked up in `others`.
 pub fn stops<'a>(pod: &Pod, node: Option<&Node>, others: impl IntoIterator<Item = &'a Pod>) -> bool {
     let is_ready = |namespace: &str, name: &str| {
         let is_named = |one: &Pod| pod_fields::namespace(one) == namespace && pod_fields::name(one) == name;

@@ -1,4 +1,5 @@
-//! Balanced scale-down: the annotation that opts a workload in, and the deletion costs that Drydock keeps on its pods.
+//! Balanced scale-down: Drydock sets deletion costs on a workload's pods, so that a scale-down keeps the pods spread out. This
+//! module has the annotation that opts a workload in, and the patches for `controller.kubernetes.io/pod-deletion-cost`.
 
 use k8s_openapi::api::core::v1::PodSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -7,9 +8,10 @@ use serde_json::{Map, Value, json};
 use crate::surge::deletion_cost::{self, COST, FORMER_COST};
 use crate::surge::{InvalidAnnotation, annotation, boolean_annotation};
 
-/// `"true"` or `"false"`, on a Deployment, or on a ReplicaSet that has no Deployment.
+/// The annotation that opts a workload in: `"true"` or `"false"`, on a Deployment, or on a ReplicaSet that has no Deployment.
 pub const BALANCE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/balance";
-/// On a pod, a copy of the deletion cost that Drydock has set. A cost that differs from it is somebody else's.
+/// The pod annotation that holds a copy of the deletion cost that Drydock has set. A cost that differs from the copy was set by
+/// somebody else.
 pub const OWN_COST: &str = "evictionrequest.coordination.k8s.io/balance-cost";
 /// The node label to balance by when a template has no spread constraint. The scheduler spreads by it by default. See
 /// `systemDefaultConstraints` in
@@ -67,7 +69,8 @@ pub fn remove_cost(pod: &ObjectMeta) -> Value {
     let is_own = |key| has_cost_record(pod) && annotation(pod, key) == annotation(pod, OWN_COST);
     let mut annotations = Map::from_iter([(OWN_COST.to_owned(), Value::Null)]);
     if is_own(FORMER_COST) {
-        // The ReplicaSet interceptor has lowered the cost, and would restore ours after a cancellation.
+        // The ReplicaSet interceptor has lowered the cost and saved ours. Clear the saved value, or that interceptor would
+        // restore our cost if the eviction is canceled.
         annotations.insert(FORMER_COST.to_owned(), json!(""));
     } else if is_own(COST) {
         annotations.insert(COST.to_owned(), Value::Null);

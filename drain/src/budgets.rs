@@ -1,5 +1,5 @@
-//! Reads a PDB's status, and predicts whether the eviction API would admit the eviction of a pod. The rules mirror
-//! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>.
+//! Reads the status of a PDB (a *budget* here), and predicts whether the eviction API would allow the eviction of a pod. The
+//! rules mirror <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go>.
 
 use std::collections::BTreeMap;
 
@@ -16,17 +16,18 @@ use crate::names::truncated;
 /// How to repair a PDB that Kubernetes cannot compute, unless it is [an operator's](crate::operators::of_budget).
 pub(crate) const NOT_COMPUTABLE_REMEDY: &str = "Give it an integer minAvailable, or a selector that matches only pods whose controller has a scale subresource.";
 
-/// How a [`shortfall_message`] starts and ends. Released plugins look for these words, so they must not change.
+/// How a [`shortfall_message`] starts and ends. Released versions of the kubectl plugin match these words, so they must not
+/// change.
 const SHORTFALL_START: &str = "PodDisruptionBudget ";
 const SHORTFALL_END: &str = " required.";
 
-/// The message of a request whose PDB has no healthy pod to spare.
+/// The message for an EvictionRequest whose pod's PDB has no healthy pod to spare.
 #[must_use]
 pub fn shortfall_message(budget: &str, healthy: i32, required: i32) -> String {
     format!("{SHORTFALL_START}{budget} allows no disruption: {healthy} healthy, {required}{SHORTFALL_END}")
 }
 
-/// Whether a request's message is a [`shortfall_message`], and so says nothing but the PDB's numbers.
+/// Whether an EvictionRequest's message is a [`shortfall_message`], and so says nothing but the PDB's numbers.
 #[must_use]
 pub fn is_shortfall_message(message: &str) -> bool {
     message.starts_with(SHORTFALL_START) && message.ends_with(SHORTFALL_END)
@@ -44,14 +45,14 @@ pub enum PdbVerdict {
         /// How many must stay healthy.
         wanted: i32,
     },
-    /// It can never allow one: all of its pods must be healthy, or it counts none of those that it selects.
+    /// The PDB can never allow a disruption: all of its pods must be healthy, or it counts none of the pods that it selects.
     Never {
         /// How many pods it counts, all of which must stay healthy. Pods without a controller may not count.
         expected: i32,
     },
-    /// The disruption controller has not looked at its current version.
+    /// The disruption controller has not yet observed the PDB's current generation.
     NotObserved,
-    /// The disruption controller cannot compute it.
+    /// The disruption controller cannot compute the PDB's status. Holds that controller's error message.
     NotComputable(String),
 }
 
@@ -187,7 +188,7 @@ pub fn verdict(budget: &PodDisruptionBudget) -> PdbVerdict {
     let Some(status) = &budget.status else {
         return PdbVerdict::NotObserved;
     };
-    // A failed sync does not advance observedGeneration, so it is checked first.
+    // Check for a failed sync first: it does not advance `observedGeneration`, so it would be mistaken for `NotObserved`.
     let failed = status
         .conditions
         .iter()

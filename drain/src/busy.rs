@@ -1,4 +1,5 @@
-//! Busy pods: those that can finish, and that ask node autoscalers not to disrupt them until then.
+//! Busy pods: run-to-completion pods, such as those of Jobs, that ask not to be evicted before they finish. They ask through an
+//! annotation or label of Karpenter, Cluster Autoscaler or Cluster API.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -10,7 +11,7 @@ pub use crate::karpenter::DO_NOT_DISRUPT;
 pub const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
 /// The label by which Cluster API treats a pod differently when it drains a machine.
 pub const DRAIN_LABEL: &str = "cluster.x-k8s.io/drain";
-/// The value of that label for a pod that is to finish.
+/// The value of [`DRAIN_LABEL`] that asks a drain to wait until the pod has completed.
 pub const WAIT_COMPLETED: &str = "wait-completed";
 
 /// What the plugin says when a drain does not wait for a busy pod.
@@ -63,7 +64,8 @@ impl DoNotEvict {
         let until = if is_never_disrupted(pod) {
             None
         } else {
-            // Karpenter ignores any other value, and protects a pod that has not started yet.
+            // Karpenter ignores a value that is neither `true` nor a duration. It counts the duration from the pod's start, so a
+            // pod that has not started yet gets no expiry.
             let length = karpenter::duration(&karpenter::owners_value(pod)?)?;
             started.and_then(|started| started.checked_add(length).ok())
         };

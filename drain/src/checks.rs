@@ -1,4 +1,5 @@
-//! The kinds of findings of `check` and `preflight`. Their names are a stable API: they appear in JSON, flags and annotations.
+//! The kinds of findings that `kubectl drydock check` and `preflight` report. Their names are a stable API: they appear in JSON,
+//! flags and annotations.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,7 +15,7 @@ macro_rules! checks {
         pub enum Check { $($name,)* }
 
         impl Check {
-            /// All of them.
+            /// All checks.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
             /// Its name.
@@ -44,7 +45,7 @@ checks! {
 }
 
 impl Check {
-    /// Whether it is about the PDBs of a pod.
+    /// Whether the finding is about the PDBs of a pod.
     #[must_use]
     pub const fn is_about_budgets(self) -> bool {
         matches!(
@@ -59,7 +60,7 @@ impl Check {
         )
     }
 
-    /// Whether it is about a wait for a hook or for another interceptor, which a deadline ends.
+    /// Whether the finding is about a wait for an EvictionHook or another interceptor. A requester's deadline ends such a wait.
     #[must_use]
     pub const fn is_about_interceptors(self) -> bool {
         matches!(
@@ -73,7 +74,7 @@ impl Check {
         )
     }
 
-    /// Whether it is about a PDB that allows no disruption before the drain begins.
+    /// Whether the finding is about a PDB that allows no disruption before the drain begins.
     #[must_use]
     pub const fn is_blocking_budget(self) -> bool {
         matches!(self, Self::BudgetNever | Self::BudgetExhausted)

@@ -1,7 +1,7 @@
 //! The node label that keeps Drydock's controller pods off a node that another program drains.
 //!
-//! Those pods tolerate a cordon, since they must run even when maintenances have cordoned every node. Without the label, an
-//! evicted controller would return to its node, and a drainer that waits for an empty node would never finish.
+//! Those pods tolerate a cordon, since they must run even when NodeMaintenances have cordoned every node. Without the label, an
+//! evicted controller would return to its node, and a program that waits for the node to be empty would never finish.
 
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
@@ -10,7 +10,8 @@ use crate::node_drain::is_being_drained;
 use crate::node_record::is_under_maintenance;
 use crate::nodes::CORDONED_LABEL;
 
-/// The merge patch that corrects the label, with the node's resource version as a precondition; `None` if it is correct.
+/// The merge patch that adds or removes the label, with the node's resource version as a precondition; `None` if the label is
+/// correct.
 ///
 /// A node under maintenance is left as it is: the controllers may run there either way.
 #[must_use]

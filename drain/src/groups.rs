@@ -1,11 +1,12 @@
-//! Pods of a `PodGroup` (`spec.schedulingGroup`). The older `spec.workloadRef` has no disruption mode: its pods go one by one.
+//! Whether the pods of a `PodGroup` (`spec.schedulingGroup`) must be evicted together. The older `spec.workloadRef` has no
+//! disruption mode, so its pods are evicted one by one.
 
 use serde_json::Value;
 
 /// The versions of `scheduling.k8s.io` that have `podgroups`, in order of preference.
 pub const VERSIONS: [&str; 4] = ["v1", "v1beta1", "v1alpha3", "v1alpha2"];
 
-/// Whether the pods of a `PodGroup` with this spec may only be disrupted together. An unknown mode counts as that.
+/// Whether the pods of a `PodGroup` with this spec may only be disrupted together. True for an unknown `disruptionMode`.
 #[must_use]
 pub fn is_disrupted_together(spec: &Value) -> bool {
     match spec.get("disruptionMode") {

@@ -1,25 +1,27 @@
-//! What to do about blockers that concern Drydock itself. Every command gives the same hints.
+//! Advice for blockers that concern Drydock itself, shared by all commands of the kubectl plugin. Also the constants of the probe
+//! that tests whether kube-apiserver reaches the *bridge*, our eviction webhook.
 
 use drydock_client::nodemaintenance::{OWN_POD, OWN_POD_WAITING, RELEASED, RESTORED, RESTORED_ANNOTATION};
 
-/// The reason that the plugin reports while no controller acts.
+/// The blocking reason that the plugin reports while no Drydock controller is active.
 pub const CONTROLLER_DOWN: &str = "ControllerDown";
 /// The command that finds out why the controller is down.
 pub const DOCTOR: &str = "kubectl drydock doctor";
-/// The name of the pod whose eviction `doctor` and the leader ask for in a dry run, to find out whether kube-apiserver reaches the bridge.
+/// The pod name in the probe: a dry-run eviction that `kubectl drydock doctor` and the leading controller send.
 pub const BRIDGE_PROBE_POD: &str = "drydock-doctor-probe";
-/// The reason in `details.causes` of the bridge's response. Kubernetes itself would only say that there is no such pod.
+/// The reason in `details.causes` of the bridge's response to the probe. It distinguishes that 404 from kube-apiserver's own.
 pub const BRIDGE_PROBE_CAUSE: &str = "DrydockEvictionBridge";
-/// The message of that response. It is all that the bridge of release 0.2 can be recognized by. The leader gets it as a warning.
+/// The message of the bridge's response to the probe. The bridge of release 0.2 sends only this message, without the cause. The
+/// leading controller's probe gets the message as a warning.
 pub const BRIDGE_PROBE_REPLY: &str = "the eviction bridge has received the probe";
 /// Advice for a node that still runs one of Drydock's own pods.
 pub const REBOOT: &str = "Once all other workloads have left the node, you can reboot the node, but Drydock may be \
     unavailable while the node is down. Do not delete the node.";
-/// What to know before `release`, since the plugin cannot tell whether the work on a node is done.
+/// A warning to show before `kubectl drydock release`, since the plugin cannot tell whether the work on a node is done.
 pub const BEFORE_RELEASE: &str = "Make sure that nobody works on the machine: once the node is released, pods can start on it until you run \
      kubectl cordon.";
 
-/// A sentence and a command for a blocker of a maintenance.
+/// A sentence and an optional command for a NodeMaintenance's blocker; `None` for a reason that does not concern Drydock itself.
 #[must_use]
 pub fn hint(reason: &str, maintenance: &str) -> Option<(String, Option<String>)> {
     let (text, command) = match reason {

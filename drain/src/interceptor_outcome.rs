@@ -2,6 +2,8 @@
 //!
 //! A request has no field for that, so the first words of the interceptor's last message encode it. Only this module knows those
 //! words. They are a stored format: requests outlive an upgrade.
+//!
+//! A *surge* starts a pod's replacement before the eviction, and a *hook* is an EvictionHook.
 
 use std::fmt::Display;
 
@@ -14,11 +16,11 @@ pub enum InterceptorOutcome {
     Replaced,
     /// The HPA whose `minReplicas` was raised for the pod has a ready extra pod.
     ExtraPodIsReady,
-    /// The surge has released the pod for eviction without a replacement, before its timeout.
+    /// The surge has let the eviction proceed without a replacement, before its timeout.
     NotReplaced,
     /// The surge has timed out.
     TimedOut,
-    /// The surge has stopped waiting, since something else needs the time.
+    /// The surge has stopped waiting early, because the pod's hook or the rest of the drain needs the remaining time.
     Stopped,
     /// The hook's `wait.until` was true.
     WaitIsOver,
@@ -28,7 +30,8 @@ pub enum InterceptorOutcome {
     NotSelected,
     /// The hook has failed, and the eviction continues anyway.
     Continuing,
-    /// The controller has skipped an interceptor that sent no heartbeat. The entry may have a completion time too.
+    /// The controller has skipped an interceptor that sent no heartbeat. Its status entry may have a completion time
+    /// nevertheless.
     NoHeartbeat,
     /// The interceptor had nothing to do for another reason.
     Skipped,
@@ -51,7 +54,7 @@ impl InterceptorOutcome {
         Self::Skipped,
     ];
 
-    /// How its message begins. For an outcome without a cause, that is the whole message.
+    /// How the message for this outcome begins. A prefix that ends with a period is the whole message.
     #[must_use]
     pub const fn message_prefix(self) -> &'static str {
         match self {
@@ -75,7 +78,7 @@ impl InterceptorOutcome {
         format!("{} {rest}.", self.message_prefix())
     }
 
-    /// The outcome that a last message stores; `None` for any other text.
+    /// The outcome that an interceptor's last message encodes; `None` for any other text.
     #[must_use]
     pub fn of_message(message: &str) -> Option<Self> {
         Self::ALL

@@ -1,4 +1,5 @@
-//! The interceptors that a pod's request will have. [`drydock_machinery::interceptors`] merges their sources.
+//! Predicts the interceptors that a pod's EvictionRequest (its *request*) will have. [`drydock_machinery::interceptors`] merges
+//! their sources: the pod itself, EvictionInterceptor rules, EvictionHooks and the built-in interceptors.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use serde_json::Value;
 /// The interceptors of a pod that has no request yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeclaredInterceptors {
-    /// In the order of their activation.
+    /// The interceptors, in the order of their activation.
     pub interceptors: Vec<Interceptor>,
     /// Problems that do not block the request.
     pub warnings: Vec<String>,
@@ -80,7 +81,7 @@ pub fn of_pod(
             }
         }
     }
-    // The server has accepted these names.
+    // Allow the names of the matching rules and hooks: drydock-apiserver validated them when it stored those objects.
     let mut allowed = allowed.clone();
     allowed.extend(declarations.rules.iter().map(|rule| rule.name.to_owned()));
     let resolved = resolve_with_hooks(&declarations, &acting, &allowed);

@@ -1,7 +1,10 @@
-//! Karpenter's node pools, and the `do-not-disrupt` annotation that Drydock sets on a detached pod during a surge. Without that
-//! annotation, Karpenter adds a node for the old pod as well as for its replacement, or evicts the old pod.
+//! Karpenter's node pools, and the `do-not-disrupt` annotation that Drydock sets on the old pod during a *surge*. A surge
+//! detaches a pod from its ReplicaSet, so that the replacement starts before the eviction.
 //!
-//! The value is a duration that the controller renews, so that Karpenter waits only minutes for a controller that is down.
+//! Without the annotation, Karpenter adds a node for the old pod as well as for its replacement, or evicts the old pod.
+//!
+//! The annotation's value is a duration that the controller keeps extending, so that it blocks Karpenter for only minutes if the
+//! controller is down.
 
 use drydock_machinery::duration::parse_go_duration;
 use jiff::{SignedDuration, Timestamp};
@@ -48,14 +51,14 @@ pub fn node_pool(node: &Node) -> Option<&str> {
     Some(node.metadata.labels.as_ref()?.get("karpenter.sh/nodepool")?)
 }
 
-/// The length of a value of [`DO_NOT_DISRUPT`] that is a duration. Karpenter ignores one that is not positive.
+/// Parses a value of [`DO_NOT_DISRUPT`] as a duration. `None` unless it is positive, since Karpenter ignores other durations.
 #[must_use]
 pub fn duration(value: &str) -> Option<SignedDuration> {
     let nanoseconds = parse_go_duration(value).ok()?;
     (nanoseconds > 0).then(|| SignedDuration::from_nanos(nanoseconds))
 }
 
-/// Whether the pod's [`DO_NOT_DISRUPT`] is Drydock's.
+/// Whether Drydock set the pod's current [`DO_NOT_DISRUPT`] value.
 #[must_use]
 pub fn has_own_do_not_disrupt(pod: &ObjectMeta) -> bool {
     DoNotDisruptRecord::in_effect(pod).is_some()
@@ -78,15 +81,15 @@ pub fn set_do_not_disrupt(
     started: Option<Timestamp>,
     now: Timestamp,
 ) -> Map<String, Value> {
-    // Without a start time, a duration would never end.
+    // Set nothing on a pod that has not started: the duration counts from the start, so it would never expire.
     let Some(age) = started.map(|started| now.duration_since(started)) else {
         return Map::new();
     };
     let lasts =
         |value: &str| value == "true" || duration(value).is_some_and(|length| length > age + RENEW_AT);
     let former = owners_value(pod);
-    // Check the record and not the annotation. Otherwise an admission webhook that removes the annotation would cause a write in
-    // every reconcile.
+    // Check Drydock's record of the value, not `do-not-disrupt` itself. Otherwise an admission webhook that removes
+    // `do-not-disrupt` would cause a write in every reconcile.
     let is_fresh = DoNotDisruptRecord::of(pod).is_some_and(|record| lasts(&record.value));
     if is_fresh || former.as_deref().is_some_and(lasts) {
         return Map::new();
@@ -101,7 +104,8 @@ pub fn set_do_not_disrupt(
     ])
 }
 
-/// The annotations for a merge patch that restores the owner's `do-not-disrupt`. A value that somebody has set since stays.
+/// The annotations for a merge patch that restores the `do-not-disrupt` value from before the surge. A value that somebody else
+/// has set since is kept.
 #[must_use]
 pub fn restore_do_not_disrupt(pod: &ObjectMeta) -> Map<String, Value> {
     if annotation(pod, RECORD_ANNOTATION).is_none() {

@@ -1,9 +1,12 @@
-//! Decides which pods are evicted after the others on their node. A workload's last replica may be down from its eviction until
-//! its node returns. Any surge or hook that runs after that eviction lengthens the outage, and may even need that workload in
-//! order to finish.
+//! Decides which pods are evicted after the others on their node. A workload's *last replica*, a pod for which no replica on
+//! another node can serve, may be down from its eviction until its node returns.
 //!
-//! A last replica with a [`NodePin`] cannot run on another node, so it waits for the surges and hooks of other pods. A last replica
-//! without a pin may still find no capacity, no quota or no node that it tolerates, so it waits for their surges only.
+//! Other pods may still need a *surge* (their replacement starts before the eviction) or a *hook* (an EvictionHook). Running
+//! those after the last replica's eviction lengthens its outage, and they may even need that workload in order to finish.
+//!
+//! A last replica is *pinned* if it cannot run on another node ([`NodePin`]). It then waits for the surges and hooks of other
+//! pods. A last replica without a pin may still find no capacity, no quota or no node that it tolerates, so it waits for their
+//! surges only.
 
 use std::{fmt, slice};
 
@@ -21,14 +24,14 @@ use crate::node_criteria::NodeCriteria;
 use crate::node_drain::deadlines::DrainDeadlines;
 use crate::surge::selects_one_node;
 
-/// The start of the message of a pod that waits to leave last. Stored requests contain these words.
+/// How the status message begins for a pod that waits to leave last. It must not change: stored EvictionRequests contain it.
 pub const MESSAGE_PREFIX: &str = "The pod leaves last";
-/// Why an unpinned pod leaves last, as a clause. Stored requests contain these words.
+/// Why an unpinned pod leaves last, as a clause. It must not change: stored EvictionRequests contain it.
 const MAY_BE_NEEDED: &str = "it is a last replica, and other pods may need it in order to start";
 /// Why a pod is not surged if its pod affinity ties it to a pinned pod, as a clause.
 pub const TIED: &str = "pod affinity ties the replacement to a pod that cannot move to another node";
 
-/// Why a pod's successor can run on no other node. Displays as a clause.
+/// Why a pod's replacement cannot run on any other node. Displays as a clause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "each variant's message describes it")]
 pub enum NodePin {
@@ -65,8 +68,8 @@ impl NodePin {
         let required = affinity.flat_map(|one| &one.required_during_scheduling_ignored_during_execution);
         filters.extend(required.map(filter));
         let labels = || template.node_selector.iter().flatten();
-        // Cordoned and unready nodes count as fitting unless a volume limits the pod. Otherwise, draining a whole pool would
-        // delay a pod of every workload that selects the pool.
+        // Cordoned and unready nodes count as fitting unless a volume limits the pod. Otherwise, draining a whole node pool would
+        // make every last replica that selects the pool look pinned, and delay it.
         let is_schedulable = |node: &Node| {
             is_node_ready(node) && node.spec.iter().all(|spec| spec.unschedulable != Some(true))
         };
@@ -86,8 +89,8 @@ impl NodePin {
         !matches!(self, Self::Unread(_))
     }
 
-    /// Whether the pin can be expected to last for the whole drain of this node. A pin by labels does not on Karpenter's nodes,
-    /// since Karpenter adds a node with the labels that a pod needs.
+    /// Whether the pin can be expected to last for the whole drain of this node. A pin by labels does not last on Karpenter's
+    /// nodes, since Karpenter adds a node with the labels that a pod needs.
     #[must_use]
     pub fn lasts_for_drain(&self, node: &Node) -> bool {
         match self {
@@ -112,7 +115,7 @@ pub enum DelayReason {
     Surge,
     /// The pod waits for a hook, for another interceptor of its application, or to finish its work.
     HookOrWork,
-    /// Its interceptors or its readiness cannot be read.
+    /// The pod's interceptors or its readiness cannot be read.
     Unknown,
 }
 
@@ -123,20 +126,22 @@ pub struct DelayedNeighbor {
     pub delay: DelayReason,
     /// Its pin, if it is a last replica too.
     pub pin: Option<NodePin>,
-    /// Whether it has a surge, and no [required affinity](has_required_affinity).
+    /// Whether the neighbor has a surge that does not depend on where other pods run: it has no [required
+    /// affinity](has_required_affinity).
     pub has_independent_surge: bool,
     /// Whether its replacement can run only beside a pinned pod of this node.
     pub is_tied: bool,
 }
 
-/// Whether a last replica with this pin waits for the pod `other`. `is_delayed` says whether the last replica may have a surge or a
-/// hook of its own. Without a pin, call this only for a pod that would otherwise be evicted at once.
+/// Whether a last replica with this pin waits for the pod `other`. `is_delayed` says whether the last replica may have a surge or
+/// a hook of its own. With `pin` set to `None`, call this only for a pod that would otherwise be evicted at once.
 #[must_use]
 pub fn stays_for(pin: Option<&NodePin>, is_delayed: bool, other: &DelayedNeighbor) -> bool {
     match pin {
-        // The other pod's surge cannot finish while this pinned pod is on the node, so waiting would deadlock.
+        // Do not wait: the other pod's surge cannot finish while this pinned pod is on the node, so waiting would deadlock.
         Some(_) if other.delay == DelayReason::Surge && other.is_tied => false,
-        // No pod waits for a pod without a surge or hook, so only pods that have one need an order to avoid a cycle.
+        // A pod without a surge or hook can always wait, because no pod waits for it. For other pods the pins decide, so that two
+        // pods do not wait for each other.
         Some(pin) => !is_delayed || pin.stays_for(other.pin.as_ref()),
         // An unpinned pod waits only for surges. A hook can take hours, and so can a pinned pod, which waits for hooks.
         None => {
@@ -152,7 +157,7 @@ fn label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
 }
 
 fn filter(selector: &NodeSelector) -> impl Fn(&Node) -> bool + use<> {
-    // Both types have the same JSON.
+    // Convert through JSON: the Kubernetes selector and Drydock's have the same fields.
     let selector =
         serde_json::to_value(selector).and_then(serde_json::from_value::<nodemaintenance::NodeSelector>);
     let matcher = selector.ok().and_then(|one| NodeMatcher::try_from(&one).ok());
@@ -164,13 +169,13 @@ fn filter(selector: &NodeSelector) -> impl Fn(&Node) -> bool + use<> {
     }
 }
 
-/// The nodes that can use the volume, unless all can.
+/// The volume's required node affinity; `None` if every node can use the volume.
 #[must_use]
 pub fn nodes_of(volume: &PersistentVolume) -> Option<&NodeSelector> {
     volume.spec.as_ref()?.node_affinity.as_ref()?.required.as_ref()
 }
 
-/// What [`NodePin::of`] and [`confining_terms`] read of the other nodes.
+/// The node properties that [`NodePin::of`] and [`confining_terms`] depend on. Nodes that agree in them are equivalent.
 #[must_use]
 pub fn node_criteria<'a>(template: &'a PodSpec, volumes: &[(&str, &'a NodeSelector)]) -> NodeCriteria<'a> {
     let affinity = template
@@ -215,7 +220,7 @@ pub fn confining_terms<'a, 'n>(
 /// Whether this term of `pod` is met on a node that runs `other`.
 #[must_use]
 pub fn is_met_by(term: &PodAffinityTerm, pod: &ObjectMeta, other: &ObjectMeta, node: &Node) -> bool {
-    // An affinity selects pods as an anti-affinity does.
+    // Reuse the anti-affinity matcher: an affinity term selects pods and domains in the same way.
     let term = AntiAffinity::new(slice::from_ref(term), pod);
     term.taken_domains([(other, node)], |_| None).contains(node)
 }
@@ -225,13 +230,13 @@ pub fn is_met_by(term: &PodAffinityTerm, pod: &ObjectMeta, other: &ObjectMeta, n
 pub struct LeavesLast {
     /// Why the pod cannot move. Without a pin, it waits only for surges.
     pub pin: Option<NodePin>,
-    /// The name of a pod that is evicted first. `None` if that pod is in another namespace, whose names the message must not
-    /// reveal.
+    /// The name of a pod that is evicted first. `None` if that pod is in another namespace, because the message must not reveal
+    /// names from other namespaces.
     pub after: Option<String>,
 }
 
 impl LeavesLast {
-    /// Why it does not go first, as a clause.
+    /// Why the pod leaves last, as a clause.
     #[must_use]
     pub fn cause(&self) -> String {
         self.pin
@@ -251,7 +256,7 @@ impl fmt::Display for LeavesLast {
     }
 }
 
-/// A sentence for the report, if the request shows that its pod waited to leave last.
+/// A sentence for the drain history, if the EvictionRequest shows that its pod waited to leave last.
 pub(crate) fn describe_past_wait(request: &EvictionRequest) -> Option<&'static str> {
     let mut entries = request.status.iter().flat_map(|status| &status.interceptors);
     let is_unpinned = match entries.find(|entry| entry.message.starts_with(MESSAGE_PREFIX)) {

@@ -1,9 +1,10 @@
-//! The rules of a drain as pure functions. The controller and the plugin share them, so the plugin predicts what the controller does.
+//! The rules of a drain as pure functions. The controller and the kubectl plugin share them, so the plugin predicts what the
+//! controller does.
 //!
 //! # Pods and workloads
 //!
-//! - [`pods`], [`pod_fields`], `role`: the classes of pods that a drain treats differently, their fields, and replicas versus
-//!   tasks.
+//! - [`pods`], [`pod_fields`], `role`: the classes of pods that a drain treats differently, their fields, and whether a pod is a
+//!   replica of a service or runs to completion.
 //! - [`workloads`], `owner`, `operators`: a pod's workload, the kinds that own ReplicaSets, and operators that manage a pod.
 //! - [`budgets`]: what a PDB allows, and whether the eviction API would reject a pod.
 //! - `readiness`: whether an unready pod will recover by itself.
@@ -14,9 +15,10 @@
 //! # EvictionRequests
 //!
 //! - [`interceptors`], [`interceptor_outcome`]: the order of a pod's interceptors, and how each one ended.
-//! - [`hooks`]: the rules of EvictionHooks, such as their slots and the addresses that they may call.
-//! - [`leaves_last`]: last replicas that are evicted after the other pods on their node.
-//! - [`temporary_requests`], [`request_labels`]: the requests that Drydock writes for other programs, and a request's labels.
+//! - [`hooks`]: the rules of EvictionHooks, such as their concurrency limits and the addresses that they may call.
+//! - [`leaves_last`]: when a workload's last ready pod is evicted after the other pods on its node.
+//! - [`temporary_requests`], [`request_labels`]: the EvictionRequests that Drydock writes on behalf of other programs, and the
+//!   labels of an EvictionRequest.
 //! - [`preemption`], [`taints`]: requests for preempted pods, and for pods on a node with a `NoExecute` taint.
 //! - [`returned_pods`]: evicted pods that a restore of etcd brings back.
 //!
@@ -31,15 +33,15 @@
 //!
 //! - [`node_drain`]: who drains a node, and the deadlines that follow.
 //! - [`time_limit`]: how a drain's time limit is divided among surges, hooks and grace periods.
-//! - [`cordoned_label`]: the label that keeps Drydock's controllers off such a node.
+//! - [`cordoned_label`]: the label that keeps Drydock's controllers off a node that another program drains.
 //!
 //! # NodeMaintenances and NodeRollouts
 //!
 //! - [`plan`]: what a maintenance does with each pod, and in which order.
 //! - [`node_record`], [`nodes`], [`scale_down`]: Drydock's annotations and labels on a Node, including those that prevent its
 //!   removal.
-//! - [`scheduling_gate`]: the gate that keeps DaemonSet pods off a drained node.
-//! - [`rollout`]: a rollout's nodes, their order, and its gates.
+//! - [`scheduling_gate`]: the scheduling gate that keeps DaemonSet pods off a drained node.
+//! - [`rollout`]: a NodeRollout's nodes, their order, and the checks that must pass before the next node starts.
 //! - [`agent`], [`reboots`]: the static pods that the node agent stops, and what it reports about reboots.
 //!
 //! # Predictions, diagnoses and reports
@@ -48,12 +50,13 @@
 //! - [`explain`]: why a pod has not been evicted yet.
 //! - [`history`]: the record of what drains did to workloads, for the command `report`.
 //! - [`long_waits`], [`missing_nodes`], [`hints`]: warnings and advice about maintenances and rollouts.
-//! - [`rehearsal`], [`self_test`], [`stand_in`]: a surge as dry runs, the bridge's self-test, and recognizing the API's stand-in.
+//! - [`rehearsal`], [`self_test`], [`stand_in`]: testing a surge with dry runs, the self-test of our eviction webhook, and
+//!   recognizing the stand-in that answers for drydock-apiserver while it is down.
 //!
 //! # Helpers
 //!
 //! - [`names`], [`plain_names`], [`times`], [`shell`]: names, times and shell commands in messages.
-//! - [`trim`], [`packed`]: less memory for the objects that the plugin lists.
+//! - [`trim`], [`packed`]: reducing the memory of the objects that the plugin lists.
 
 pub mod agent;
 pub mod balance;

@@ -14,9 +14,9 @@ const DISPOSABLE_WORDS: [&str; 14] = [
 ];
 /// The standard directories for runtime files and diagnostic logs.
 const DISPOSABLE_DIRECTORIES: [&str; 3] = ["/run", "/var/log", "/var/run"];
-/// How the names of the volumes of service meshes begin. The proxy fills them at each start.
+/// The name prefixes of the volumes that service meshes inject. They hold no data, since the proxy fills them at each start.
 const MESH_VOLUME_PREFIXES: [&str; 3] = ["envoy-", "istio-", "linkerd-"];
-/// Words in the name or path of a volume with data.
+/// Words in a volume's name or path that suggest user data.
 const DATA_WORDS: [&str; 26] = [
     "appdata",
     "backup",
@@ -117,7 +117,8 @@ fn content(volume: &Volume, path: &str) -> Option<VolumeContent> {
 
 fn is_disposable(path: &str) -> bool {
     let path = path.trim_end_matches('/');
-    // Being under `/tmp` does not make a directory disposable: Kafka's default for its data is `/tmp/kafka-logs`.
+    // Ignore a leading `/tmp`, which alone does not make a directory disposable: Kafka keeps its data in `/tmp/kafka-logs` by
+    // default.
     let below_tmp = path
         .strip_prefix("/tmp/")
         .or_else(|| path.strip_prefix("/var/tmp/"));
@@ -127,7 +128,7 @@ fn is_disposable(path: &str) -> bool {
             .any(|directory| Path::new(path).starts_with(directory))
 }
 
-/// Whether the path is neither a socket, a device, nor a directory of the node itself.
+/// Whether a hostPath can hold a pod's data: it is not a socket, a device, the root, or one of the node's system directories.
 pub(crate) fn can_have_data(source: &HostPathVolumeSource) -> bool {
     let path = Path::new(&source.path);
     let is_socket = path
@@ -143,7 +144,7 @@ pub(crate) fn can_have_data(source: &HostPathVolumeSource) -> bool {
         || NODE_DIRECTORIES.iter().any(|own| path.starts_with(own)))
 }
 
-/// A directory or file of its node in which the pod can keep data.
+/// The first hostPath that the pod mounts writable and that can hold its data.
 pub(crate) fn written_host_path(pod: &Pod) -> Option<&str> {
     let mut sources = writable_mounts(pod).filter_map(|(volume, _)| volume.host_path.as_ref());
     sources

@@ -1,4 +1,6 @@
 //! Warns of surges and hooks that can wait longer than a NodeRollout's drain timeout, after which the rollout fails the node.
+//!
+//! A *surge* starts a pod's replacement before the eviction, and a *hook* is an EvictionHook.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,10 +16,10 @@ use crate::surge::{
 };
 use crate::{budgets, hooks, pod_fields, times};
 
-/// How many workloads are named.
+/// At most this many workloads get a warning of their own.
 const MAX_WARNINGS: usize = 5;
 
-/// What one pod can wait for.
+/// The timeouts of one pod's surge and hooks.
 struct PodWaits<'a> {
     surge: Option<SurgeTimeout>,
     /// How many pods of its workload are replaced at a time.
@@ -137,8 +139,8 @@ fn awaits_replacement(facts: &ClusterFacts, found: &ParsedPod, budgets: &[&PodDi
     surge::method(consent, &deployment, &lasting).is_ok()
 }
 
-/// The longest wait of a workload's pods on one node, and its causes. Only timeouts that were extended for a slow start add up
-/// over several pods, since pods rarely use up other timeouts one after another.
+/// The longest total wait of a workload's pods on one node, and its causes. Timeouts are summed over several pods only if they
+/// were extended for a slow start, since it is rare that several pods in a row use up any other timeout.
 fn longest(waits: &[PodWaits<'_>]) -> Option<(Duration, String)> {
     let slowest = waits.iter().max_by_key(|wait| wait.total())?;
     let surges = waits.iter().filter_map(|wait| wait.surge);

@@ -1,5 +1,5 @@
-//! Warns that a maintenance names nodes that do not exist. The maintenance stays active, so that a reinstalled machine returns
-//! cordoned, and its user may not expect that.
+//! Warns that a NodeMaintenance's selector names nodes that do not exist. Its user may not expect that the maintenance stays
+//! active, so that a reinstalled machine is cordoned again when it rejoins.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::names::truncated;
 
 /// How many nodes a warning names.
 const MAX_NAMED: usize = 5;
-/// Its value is often the node's name, but need not be.
+/// The hostname label. Its value is often the node's name, but need not be.
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// The warning about a maintenance that names nodes that do not exist.
@@ -31,8 +31,8 @@ impl MissingNodes {
         Self::among(maintenance, &[])
     }
 
-    /// Like `of`, but also reports a node among `nodes` whose name the selector uses as a hostname label, although its label
-    /// differs.
+    /// Like `of`, but the warning also points out a likely mistake: the selector uses the name of one of `nodes` as a hostname
+    /// label value, while that node's label differs.
     #[must_use]
     pub fn among(maintenance: &NodeMaintenance, nodes: &[Node]) -> Option<Self> {
         let (name, missing) = (
@@ -46,7 +46,8 @@ impl MissingNodes {
             ..
         } = missing;
         let names: Vec<_> = missing.candidates.keys().copied().collect();
-        // The status of a large maintenance does not list all its nodes.
+        // Name the missing nodes only if they are few and known exactly: the status of a large maintenance does not list all its
+        // nodes.
         let which = if names.len() == count && count <= MAX_NAMED {
             names.join(", ")
         } else {
@@ -83,7 +84,7 @@ impl MissingNodes {
         })
     }
 
-    /// The names of the few nodes that are worth reading for [`Self::among`].
+    /// The names of the few nodes that the caller should read and pass to [`Self::among`].
     #[must_use]
     pub fn nodes_to_read(maintenance: &NodeMaintenance) -> Vec<&str> {
         UnmatchedEntries::of(maintenance)
@@ -106,11 +107,11 @@ impl MissingNodes {
 
 /// The entries of an active maintenance's selector that match no node.
 struct UnmatchedEntries<'a> {
-    /// The entries that are not the name of a node in the status, as [`named_nodes`] returns them.
+    /// The entries that are not the name of a node in the maintenance's status, in the form that [`named_nodes`] returns.
     candidates: BTreeMap<&'a str, &'static str>,
     count: usize,
     selected: usize,
-    /// What the maintenance does to a node.
+    /// What the maintenance does to a node: "cordon" or "drain".
     verb: &'static str,
 }
 
@@ -146,7 +147,7 @@ impl<'a> UnmatchedEntries<'a> {
     }
 }
 
-/// A sentence, after a space, if the node of this name has another value in its hostname label, or none.
+/// A sentence with a leading space, if the node of this name has a different value in its hostname label, or lacks the label.
 fn other_hostname(name: &str, nodes: &[Node]) -> Option<String> {
     let node = nodes
         .iter()
@@ -163,7 +164,8 @@ fn other_hostname(name: &str, nodes: &[Node]) -> Option<String> {
     }
 }
 
-/// `None` unless the selector only lists nodes, by name or by hostname. Returns each value with its key.
+/// The node names or hostnames that the selector lists, each with the field or label key that it is matched against. `None` if
+/// the selector has any other kind of term.
 fn named_nodes(selector: &NodeSelector) -> Option<BTreeMap<&str, &'static str>> {
     let mut names = BTreeMap::new();
     for term in &selector.node_selector_terms {

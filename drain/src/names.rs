@@ -5,10 +5,10 @@ use std::borrow::Cow;
 
 use drydock_machinery::excerpt::cut;
 
-/// No name of an ordinary object is longer.
+/// The maximum length of an ordinary object's name, a DNS subdomain.
 pub const MAX_NAME_BYTES: usize = 253;
 
-/// The name, cut to a length that a report can repeat.
+/// The name, cut to [`MAX_NAME_BYTES`] so that it can be printed in a report.
 #[must_use]
 pub fn truncated(name: &str) -> Cow<'_, str> {
     cut(name, MAX_NAME_BYTES)

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{NodeAffinity, NodeSelector};
 
-/// What some rules read of a node, apart from its taints and whether it is schedulable or cordoned.
+/// The node labels and names that a pod's scheduling rules read. Taints and whether a node is schedulable are not included.
 #[derive(Debug, Default)]
 pub struct NodeCriteria<'a> {
     /// The keys of the labels, each with the values that a rule names.
     pub labels: BTreeMap<&'a str, Vec<&'a str>>,
     /// The nodes that a rule names, which no other node can represent.
     pub names: BTreeSet<&'a str>,
-    /// The most topology domains that a rule asks for.
+    /// The largest `minDomains` among the topology spread constraints.
     pub min_domains: usize,
 }
 
@@ -37,7 +37,7 @@ impl<'a> NodeCriteria<'a> {
         criteria
     }
 
-    /// The keys of the labels. Rules that read the same ones group nodes in the same way.
+    /// The label keys that the rules read. Two pods whose rules read the same keys divide the nodes into the same groups.
     pub(crate) fn keys(&self) -> Vec<String> {
         self.labels.keys().map(|key| (*key).to_owned()).collect()
     }

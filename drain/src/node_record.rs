@@ -1,8 +1,8 @@
-//! The annotation in which the controller records the state of a node's maintenances. It is stored data: what a release has
-//! written must stay readable.
+//! The Node annotation in which the controller records the state of the node's NodeMaintenances (*maintenances*). It is stored
+//! data: what a release has written must stay readable.
 //!
-//! [`drydock_machinery::node_release`] reads three of its fields by itself, since it must release a node whose record is
-//! incomplete, and cannot depend on this crate.
+//! [`drydock_machinery::node_release`] parses three of the record's fields on its own, because it must be able to return a node
+//! to service even if the record is incomplete, and it cannot depend on this crate.
 
 use std::collections::BTreeMap;
 
@@ -24,15 +24,15 @@ pub struct NodeRecord {
     /// The drain plan entries that select the pods to evict. The set of targeted pods only grows.
     #[serde(default)]
     pub targets: Vec<DrainPlanEntry>,
-    /// The state of the drain, for people.
+    /// The state of the drain, as a message for users.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// Whether the node was unschedulable before its first maintenance. This is only a copy: the controller decides by
+    /// Whether the node was unschedulable before its first maintenance. This is only a copy: the controller itself reads
     /// `status.cordonedBefore` of the maintenances.
     #[serde(default)]
     pub was_unschedulable: bool,
-    /// The names of those `maintenances` that vanished without having been completed. The node stays as it is until
-    /// its annotation is removed.
+    /// The names of those `maintenances` that no longer exist, but were never completed. The node stays as it is until this
+    /// annotation is removed from it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub vanished: Vec<String>,
     /// The last plan entry that the drain has reached. It never moves back.
@@ -44,32 +44,36 @@ pub struct NodeRecord {
     /// The UIDs of Drydock's own pods that tolerate the cordon, but were on the node before it was cordoned.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own_pods_before: Vec<String>,
-    /// Whether an uncordon completes all of its maintenances. The admission policy that warns about uncordoning reads it.
+    /// Whether uncordoning the node completes all of its maintenances. The admission policy that warns about uncordoning reads
+    /// this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub complete_on_uncordon: bool,
     /// Whether `targets` and `reached` apply only to the pods of a `podSelector`. The next drain then resets both.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_selective: bool,
-    /// Whether the drain taint is left off on purpose, although the drain has reached its DaemonSet step.
+    /// Whether the drain taint, which keeps DaemonSet pods off the node, is left off on purpose, although the drain has reached
+    /// its DaemonSet step.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub omits_taint: bool,
-    /// Whether the scheduling gate keeps the targeted DaemonSet pods away, so that they can be evicted without the taint.
+    /// Whether Drydock's scheduling gate keeps evicted DaemonSet pods from returning, so that the drain taint is not needed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub uses_gate: bool,
-    /// Set once a drain with a `podSelector` needs the taint: the UIDs of the DaemonSets that are not drained, each with the time
-    /// since which its pod has been missing.
+    /// Set once a drain with a `podSelector` needs the drain taint. Holds the UIDs of the DaemonSets that the drain leaves out,
+    /// each with the time since which its pod has been missing. The taint stays off while any is listed, so that those pods can
+    /// be recreated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spared_daemon_sets: Option<BTreeMap<String, Option<Time>>>,
     /// Since when nothing but PDBs has blocked the targeted pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stalled_since: Option<Time>,
-    /// Whether a pod with a persistent volume had to leave.
+    /// Whether the drain had to remove a pod with a PVC.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_claims: bool,
     /// Since when the drain waits for volumes to detach.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detaching_since: Option<Time>,
-    /// The pod groups that leave together, each with the creation of its youngest member. Younger pods are replacements.
+    /// The `PodGroup`s whose pods are evicted together, each with the creation time of its youngest member. Pods created later
+    /// are replacements.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub groups: BTreeMap<String, Time>,
     /// When the node's pods were gone, if a maintenance excludes the node from load balancers. The delay for the load balancers
@@ -83,7 +87,7 @@ pub struct NodeRecord {
 }
 
 impl NodeRecord {
-    /// The names of its maintenances, for people.
+    /// The names of the node's maintenances, separated by commas.
     #[must_use]
     pub fn names(&self) -> String {
         let names: Vec<_> = self.maintenances.iter().map(|one| one.name.as_str()).collect();
@@ -142,7 +146,7 @@ pub fn record(node: &Node) -> Option<NodeRecord> {
     serde_json::from_str(text).ok()
 }
 
-/// Whether the node has a record, without parsing it.
+/// Whether the node has a record. This is cheap, because it does not parse the annotation.
 #[must_use]
 pub fn is_under_maintenance(node: &Node) -> bool {
     node.metadata

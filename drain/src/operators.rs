@@ -13,12 +13,12 @@ use crate::owner::ReplicaSetOwner;
 use crate::pods;
 use crate::workloads::Workloads;
 
-/// Who may relax a PDB. Displays as the subject of a sentence.
+/// An operator that may relax a PDB. Displays as the subject of a sentence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Operator<'a> {
     /// The operator of this custom kind, which owns the PDB or controls its pods.
     OfKind(&'a str),
-    /// Whoever sets the label that the PDB selects, such as the role of a leader.
+    /// An unidentified program that adds the label that the PDB selects to running pods, such as a label that marks the leader.
     Labeller,
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn custom_ancestor<'a>(
     of_pod(pod).or_else(|| custom_owner(&workloads.of_metadata(pod)?.metadata))
 }
 
-/// The custom resource that owns this PDB of the pod, itself or through the pod's workload.
+/// The custom resource that owns the pod's PDB, either directly or through the pod's workload.
 pub(crate) fn owner_of_budget<'a>(
     budget: &'a PodDisruptionBudget,
     pod: &Pod,
@@ -74,7 +74,7 @@ pub(crate) fn owner_of_budget<'a>(
     })
 }
 
-/// Who may relax this PDB of the pod.
+/// The operator that may relax this PDB of the pod; `None` if there is no sign of one.
 pub(crate) fn of_budget<'a>(
     budget: &'a PodDisruptionBudget,
     pod: &'a Pod,

@@ -1,10 +1,11 @@
-//! The kinds that own ReplicaSets, and whose pods are surged.
+//! The kinds that own ReplicaSets. Drydock can *surge* their pods: it detaches a pod from its ReplicaSet, so that the replacement
+//! starts before the eviction.
 
 use std::fmt;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
-/// The kind of a ReplicaSet's controller, which also owns a detached pod. Displays as in an owner reference.
+/// The kind of a ReplicaSet's controller, which also owns a pod while the pod is detached. Displays as the kind's name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ReplicaSetOwner {
     /// A Deployment.
@@ -29,7 +30,7 @@ impl ReplicaSetOwner {
         Self::named(&reference.kind).filter(|owner| owner.api_version() == reference.api_version)
     }
 
-    /// The kind whose hash label a pod has, and the hash. The name of the pod's ReplicaSet ends in it.
+    /// Each kind whose template hash label a pod has, with the hash. The name of the pod's ReplicaSet ends in that hash.
     pub(crate) fn by_hash<'a>(
         label: impl Fn(&str) -> Option<&'a str>,
     ) -> impl Iterator<Item = (Self, &'a str)> {

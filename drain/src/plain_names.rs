@@ -1,4 +1,5 @@
-//! Words for the built-in interceptors and requesters. JSON and the command `interceptors` keep the API's names.
+//! Plain words that replace the API names of built-in interceptors and requesters in messages. JSON output and
+//! `kubectl drydock interceptors` keep the API names.
 
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{
@@ -29,7 +30,7 @@ pub fn interceptor(name: &str) -> String {
     }
 }
 
-/// Who has asked for an eviction, if that requester is built in. Any other keeps its name.
+/// A readable name for a built-in requester. Any other requester keeps its name.
 #[must_use]
 pub fn requester(name: &str) -> &str {
     match name {

@@ -1,4 +1,4 @@
-//! Reads fields of pods, for reports to people.
+//! Accessors for the fields of a pod, with defaults for missing values.
 
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -96,7 +96,8 @@ pub(crate) fn unschedulable(pod: &Pod) -> Option<&str> {
     Some(condition.message.as_deref().unwrap_or_default())
 }
 
-/// Its workload as `kubectl` names it: `deployment/web`. Whoever creates a pod chooses this text.
+/// The pod's workload as `kubectl` names it: `deployment/web`. The text is untrusted, since whoever creates a pod chooses its
+/// owner.
 #[must_use]
 pub fn workload(pod: &Pod) -> Option<String> {
     workload_of(&pod.metadata)
@@ -108,8 +109,8 @@ pub(crate) fn workload_of(pod: &ObjectMeta) -> Option<String> {
 
 /// Why the pod's replacement can land on a cordoned node, if it can.
 pub(crate) fn cordon_bypass(pod: &Pod) -> Option<CordonBypass> {
-    // The scheduler's binding records no field manager for `nodeName`. So if kube-controller-manager owns the field, it came from
-    // the pod template.
+    // Tell from `managedFields` whether the pod template sets `nodeName`. The scheduler's binding records no field manager for
+    // that field, so if kube-controller-manager owns it, it came from the template.
     let names_node = pod.metadata.managed_fields.iter().flatten().any(|entry| {
         entry.manager.as_deref() == Some("kube-controller-manager")
             && entry

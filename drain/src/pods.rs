@@ -1,4 +1,6 @@
 //! The classes of pods that a drain treats differently.
+//!
+//! The *drain taint* is the taint by which a NodeMaintenance keeps DaemonSet pods off a node. A *hook* is an EvictionHook.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -30,7 +32,7 @@ pub const REVISION_LABELS: [&str; 3] = [
 pub const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
 /// The taint of nodes with `spec.unschedulable`.
 pub const UNSCHEDULABLE_TAINT: &str = "node.kubernetes.io/unschedulable";
-/// How long a ready node may take to end a pod after its grace period.
+/// How long after the end of its grace period a pod counts as stuck terminating.
 pub const STUCK_TERMINATING_AFTER: Duration = Duration::from_secs(30);
 
 /// Whether a deleted pod should be gone by now.
@@ -42,11 +44,11 @@ pub(crate) fn is_stuck_terminating(pod: &Pod, now: Timestamp) -> bool {
 
 pub(crate) static NO_LABELS: BTreeMap<String, String> = BTreeMap::new();
 
-/// What the [rules](crate::plan::DrainRules) of a maintenance read of a pod.
+/// The properties of a pod that a NodeMaintenance's [drain rules](crate::plan::DrainRules) read.
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct PodProfile<'a> {
-    /// The rank of its type.
+    /// The position of the pod's [`PodType`] in the order in which types are drained.
     pub pod_type: usize,
     /// Its priority.
     pub priority: i32,
@@ -58,7 +60,7 @@ pub struct PodProfile<'a> {
     pub is_terminal: bool,
     /// See [`is_tolerant_daemon_set_pod`].
     pub is_tolerant_daemon_set_pod: bool,
-    /// See [`has_opted_in`].
+    /// Whether the pod has opted in to Drydock's scheduling gate for DaemonSet pods; see [`has_opted_in`].
     pub has_opted_in: bool,
     /// Whether a controller owns it.
     pub has_controller: bool,
@@ -68,7 +70,8 @@ pub struct PodProfile<'a> {
     pub has_application_interceptor: bool,
     /// Whether a Job controls it.
     pub is_of_job: bool,
-    /// The pod's do-not-evict annotation or label, if the pod can finish and is [at work](ContainerActivity).
+    /// The pod's do-not-evict annotation or label, if the pod runs to completion and its containers are [not
+    /// stuck](ContainerActivity).
     pub busy: Option<DoNotEvict>,
 }
 
@@ -143,7 +146,8 @@ fn busy(pod: &Pod) -> Option<DoNotEvict> {
     )
 }
 
-/// Whether an interceptor comes with the application. The built-in ones save no data.
+/// Whether an interceptor belongs to the application, as hooks do, and is not built in. Only such an interceptor can save the
+/// pod's data.
 #[must_use]
 pub fn is_application_interceptor(name: &str) -> bool {
     ![
@@ -187,9 +191,9 @@ pub fn workload(pod: &ObjectMeta) -> Option<(&str, &str)> {
 
 /// Whether it is a mirror pod. Only the node's kubelet can end the static pod behind it.
 ///
-/// Its owner does not matter: whoever creates a pod chooses its owners. The annotation can be set only together with a node
-/// and never changed, and a kubelet deletes mirror pods that mirror nothing. See
-/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/apis/core/validation/validation.go> and
+/// Only the mirror annotation is checked, not the owner, since whoever creates a pod chooses its owners. The annotation is safe
+/// to trust: it can be set only together with a node and never changed, and a kubelet deletes mirror pods that mirror nothing.
+/// See <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/apis/core/validation/validation.go> and
 /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/kubelet/kubelet_pods.go>.
 #[must_use]
 pub fn is_static(pod: &ObjectMeta) -> bool {
@@ -216,14 +220,14 @@ pub fn pod_type(pod: &ObjectMeta) -> PodType {
     }
 }
 
-/// Whether a DaemonSet controls it and creates it again although the node has the drain taint. Such pods are left
-/// alone by maintenances, unless they opt in to the [gate](crate::scheduling_gate).
+/// Whether a DaemonSet controls the pod and would recreate it despite the drain taint. NodeMaintenances do not evict such pods,
+/// unless they opt in to the [scheduling gate](crate::scheduling_gate).
 #[must_use]
 pub fn is_tolerant_daemon_set_pod(pod: &ObjectMeta, tolerations: &[Toleration]) -> bool {
     pod_type(pod) == PodType::DaemonSet && tolerations.iter().any(tolerates_drain_taint)
 }
 
-/// Why a cordon does not keep the pods of a controller away.
+/// Why a cordon does not keep a workload's new pods off the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CordonBypass {
     /// The pods set `spec.nodeName`, and so bypass the scheduler.

@@ -1,4 +1,4 @@
-//! What an eviction request records about the pod that preempts its target.
+//! What the EvictionRequest of a preemption victim records about the pending pod that preempts it.
 
 use drydock_client::evictionrequest::EvictionRequest;
 use jiff::Timestamp;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::pod_fields;
 
-/// The annotation of a request that holds a [`Preemption`] as JSON.
+/// The annotation on a victim's EvictionRequest that holds a [`Preemption`] as JSON.
 pub const PREEMPTION_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/preemption";
 /// The annotation of a `PriorityClass` that says how long its pods wait for the interceptors of their victims.
 pub const WAIT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/preemption-wait";
@@ -19,7 +19,7 @@ pub fn nominated_node(pod: &Pod) -> Option<&str> {
     (!node.is_empty() && pod_fields::node(pod).is_empty()).then_some(node)
 }
 
-/// A pending pod that waits for the target of a request.
+/// The preemptor: a pending pod that waits for the victim to leave.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Preemption {
@@ -29,7 +29,7 @@ pub struct Preemption {
     pub name: String,
     /// Its UID.
     pub uid: String,
-    /// When it began to wait for this victim.
+    /// When the preemptor began to wait for this victim.
     pub since: Timestamp,
     /// When the victim is deleted at the latest.
     pub deadline: Timestamp,
