@@ -1,7 +1,10 @@
-//! What a person can do about a pod that does not leave, as sentences and commands. One arm per reason.
+//! The advice of `kubectl drydock explain` for a pod that has not left its node: sentences and commands for each blocking reason.
 //!
-//! Commands run as printed, and change no object that somebody else would change back. Sentences repeat no free text
-//! of users. A step that removes a protection or data is [risky](Advice::risky).
+//! Commands run as printed, and do not change objects that a tool, such as Helm, would change back. Sentences quote no free text
+//! that users wrote. A step that removes a protection or data is [risky](Advice::risky).
+//!
+//! A *request* is an EvictionRequest. A *surge* starts a pod's replacement before the eviction. A *hook* is an EvictionHook, and
+//! its *slots* limit for how many pods it runs at a time. The *bridge* is our eviction webhook.
 
 use drydock_client::evictionhook::NAME_LABEL;
 use drydock_client::evictionrequest::RESTORED_ANNOTATION;
@@ -89,7 +92,7 @@ impl PodAdviser<'_> {
         )
     }
 
-    /// Returns `first`, followed by a patch with `spec` for each maintenance that drains the node, which ends the wait.
+    /// Returns `first`, followed by the advice to end the wait by patching each maintenance that drains the node with `spec`.
     fn or_option(&self, first: Advice, text: &str, spec: &Value) -> Vec<Advice> {
         std::iter::once(first)
             .chain(self.facts.draining().flat_map(|one| set_option(one, text, spec)))
@@ -209,8 +212,8 @@ impl PodAdviser<'_> {
     fn left_to_caller(&self) -> Option<Vec<Advice>> {
         self.explanation.awaits_caller.then(|| {
             if self.explanation.stays_because.is_some() {
-                // Do not offer an eviction: the pod has to leave last, and another requester would end that wait and take the
-                // workload down early.
+                // Do not offer an eviction: this pod is meant to be the last to leave its node. Requesting its eviction would end
+                // that wait and take the workload down early.
                 return vec![
                     text_only(text::AWAIT_OTHER_PODS),
                     see_node(&self.explanation.node),
@@ -268,7 +271,8 @@ impl PodAdviser<'_> {
             "See the EvictionRequest that is in the way:",
             format!("kubectl get {} -o yaml", self.request()),
         );
-        // A drain that skips interceptors replaces a canceled request, such as that of a pod with too many of them.
+        // Offer to skip interceptors for a canceled request, such as that of a pod with too many interceptors: a drain that skips
+        // them replaces the request.
         let is_replaceable = self.explanation.state == PodEvictionState::Canceled
             && request.metadata.deletion_timestamp.is_none()
             && !request.is_cancellation_forbidden();
@@ -494,7 +498,7 @@ impl PodAdviser<'_> {
         advice
     }
 
-    /// The advice for a pod whose surge is still active while a PDB blocks the eviction.
+    /// The advice for a pod that a PDB blocks while the pod's surge is still in progress.
     fn awaited_surge(&self) -> Vec<Advice> {
         if self.explanation.state != PodEvictionState::Intercepted || !budget::has_tried_surge(self.facts) {
             return Vec::new();

@@ -1,5 +1,6 @@
-//! What blocks a pod. The request's condition `Blocked` decides; without it, the maintenance's blockers, then what the
-//! objects themselves show.
+//! Finds what blocks a pod's eviction. The main source is the `Blocked` condition of the pod's EvictionRequest (the *request*).
+//! Without that condition, the NodeMaintenance's `status.blockers` are used, and then the state of the pod, its node and its
+//! PDBs.
 
 use drydock_client::evictionrequest::{
     BLOCKED, EvictionRequestStatus, IMPERATIVE_EVICTION, RESTORED_ANNOTATION,
@@ -23,23 +24,23 @@ use crate::times::timestamp;
 pub struct Blocked {
     /// One word, such as `Budget`.
     pub reason: String,
-    /// Since when, as far as known.
+    /// Since when the pod has been blocked, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
-    /// A sentence with names and numbers.
+    /// The cause as a sentence, with names and numbers.
     pub message: String,
 }
 
-/// What blocks the pod; `None` when nothing is known to.
+/// What blocks the pod; `None` if no blocker is known.
 pub(super) fn blocked(facts: &Facts<'_>, state: PodEvictionState) -> Option<Blocked> {
     let reported = reported_by_maintenance(facts);
     if matches!(state, PodEvictionState::Evicted | PodEvictionState::Canceled) {
-        // If the request has finished and the pod still runs, the pod can block a drain.
+        // Keep the maintenance's blocker if the pod still runs: such a pod can block a drain although its request has finished.
         return reported.filter(|_| facts.pod.is_some_and(|pod| !pod_fields::is_terminal(pod)));
     }
     let status = facts.request.and_then(|request| request.status.as_ref());
     let is_wanted = facts.request.is_some() || facts.draining().next().is_some();
-    // What the controller reported last may no longer be true.
+    // If no controller is running, report that first: the statuses that it wrote last may no longer be true.
     if is_wanted
         && !matches!(state, PodEvictionState::Terminating | PodEvictionState::LeftAlone)
         && let Some(why) = facts.controller_down
@@ -93,7 +94,7 @@ fn is_restored(facts: &Facts<'_>) -> bool {
         })
 }
 
-/// What a maintenance says about the pod.
+/// The blocker that a NodeMaintenance reports for the pod.
 fn reported_by_maintenance(facts: &Facts<'_>) -> Option<Blocked> {
     let (_, blocker) = blocker(facts)?;
     if !blocker.pod.is_empty() && blocker.pod != pod_fields::name(facts.pod?) {
@@ -118,10 +119,10 @@ fn found(reason: &str, since: Option<Timestamp>, message: &str) -> Blocked {
     }
 }
 
-/// What keeps a pod that is being deleted, once its grace period is over.
+/// Why a terminating pod still exists after its grace period.
 fn terminating(facts: &Facts<'_>) -> Option<Blocked> {
     let pod = facts.pod?;
-    // The time until which the pod may take to stop.
+    // The deletion timestamp is the end of the grace period.
     let deadline = timestamp(pod.metadata.deletion_timestamp.as_ref())?;
     if deadline > facts.now {
         return None;

@@ -1,4 +1,4 @@
-//! Advice for a pod whose eviction a PDB blocks.
+//! Advice for a pod whose eviction a PDB blocks. A *surge* is Drydock starting the pod's replacement before the eviction.
 
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR};
 use drydock_client::reason::Reason;
@@ -81,7 +81,7 @@ fn overlapping(facts: &Facts<'_>, pod: &Pod, all: &mut [&PodDisruptionBudget]) -
             "{text} Leave an operator's PDB as it is, and change your own PDB so that it does not select these pods."
         ))],
         (Some(owner), name) => vec![text_only(format!("{text} {owner} manages the PDB {name}: narrow the PDB's selector there."))],
-        // A PDB without a selector selects no pod. Unlike a deletion, that can be undone.
+        // Advise removing the selector: the PDB then selects no pod, and unlike deleting the PDB, that can be undone.
         (None, name) => patch_pdb(
             one,
             &format!(
@@ -94,7 +94,7 @@ fn overlapping(facts: &Facts<'_>, pod: &Pod, all: &mut [&PodDisruptionBudget]) -
     each.collect()
 }
 
-/// The pods of the PDB that have not ended, as far as they could be read.
+/// The pods that the PDB selects and that have not ended, among those that the user may read.
 fn selected_pods<'a>(facts: &Facts<'a>, budget: &PodDisruptionBudget) -> Vec<&'a Pod> {
     let selector = budgets::selector_of(budget);
     let selected = facts.surroundings.neighbours.iter().filter(|one| {
@@ -139,7 +139,7 @@ fn recovery(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget) -> Optio
             "{name} {state}, and the PDB counts that pod once it is ready"
         ));
     }
-    // A DaemonSet's pods are not replaced during a drain.
+    // The remaining cases expect a replacement pod, so skip DaemonSet pods: they are not replaced during a drain.
     if !matches!(budgets::verdict(budget), PdbVerdict::Exhausted { .. })
         || pods::is_daemon_set_pod(&pod.metadata)
     {
@@ -153,7 +153,8 @@ fn recovery(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget) -> Optio
             "{name} is terminating, and the PDB waits for a ready replacement"
         ));
     }
-    // No pod shows why: the replacement is yet to be created, the status lags, or the user may not list pods.
+    // No pod explains the shortfall. Still advise waiting if it is recent: the replacement may not exist yet, the PDB's status
+    // may lag, or the user may not be allowed to list pods.
     let mut conditions = budget.status.as_ref()?.conditions.iter().flatten();
     let is_new = conditions.any(|one| {
         one.type_ == "DisruptionAllowed" && now.duration_since(one.last_transition_time.0) < LONG_WAIT
@@ -274,7 +275,8 @@ pub(super) fn has_tried_surge(facts: &Facts<'_>) -> bool {
     })
 }
 
-/// Lowers the PDB so that one of its `healthy` pods can be evicted, and says what is left. `seen` includes the unready pods.
+/// The advice to lower the PDB so that one of its `healthy` pods can be evicted. The text says how many pods then stay ready.
+/// `seen` is the number of healthy and unready pods together.
 fn advice_to_lower_pdb(pod: &Pod, budget: &PodDisruptionBudget, healthy: usize, seen: usize) -> Vec<Advice> {
     let expected = budget
         .status
@@ -321,7 +323,8 @@ pub(super) fn interrupted_eviction(facts: &Facts<'_>, budget: &PodDisruptionBudg
     ))])
 }
 
-/// The PDBs of Drydock's own pods keep its API available and its store's quorum, so no advice changes them.
+/// The advice to wait or repair, if a PDB blocks one of Drydock's own pods. Such a PDB keeps Drydock's API available and protects
+/// its store's quorum, so it must not be lowered.
 fn for_own_pod(pod: &Pod, budget: &PodDisruptionBudget, unready: &[&Pod]) -> Option<Vec<Advice>> {
     let is_closed = matches!(
         budgets::verdict(budget),
@@ -336,7 +339,7 @@ fn for_own_pod(pod: &Pod, budget: &PodDisruptionBudget, unready: &[&Pod]) -> Opt
     })
 }
 
-/// Names a pod that the PDB does not count as healthy.
+/// The advice to describe one of the `unready` pods, which the PDB does not count as healthy.
 fn unhealthy_pod_advice(unready: &[&Pod]) -> Option<Advice> {
     let pod = unready.iter().min_by_key(|one| {
         (
@@ -358,7 +361,7 @@ fn unhealthy_pod_advice(unready: &[&Pod]) -> Option<Advice> {
     ))
 }
 
-/// Why the PDB has, or will get, no healthy pod to spare.
+/// Advice that explains why the PDB has no healthy pod to spare, or will not get one.
 fn shortfall_advice(facts: &Facts<'_>, pod: &Pod, unready: &[&Pod]) -> Vec<Advice> {
     if pods::is_daemon_set_pod(&pod.metadata) {
         return vec![text_only(

@@ -1,9 +1,9 @@
-//! The cancellation policy `Forbid`, in words.
+//! Explains to a user why an EvictionRequest with the cancellation policy `Forbid` cannot be canceled.
 
 use drydock_client::evictionhook::JOB_RUNNING;
 use drydock_client::evictionrequest::EvictionRequestStatus;
 
-/// Why the eviction cannot be canceled, and what follows, as a sentence. `None` if it can be, or is over.
+/// Why the eviction cannot be canceled, and what happens next, as a sentence. `None` if it can be canceled, or has finished.
 #[must_use]
 pub fn why_not_cancelable(status: &EvictionRequestStatus) -> Option<&'static str> {
     (status.is_cancellation_forbidden() && !status.is_finished()).then(|| {

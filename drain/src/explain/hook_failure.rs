@@ -1,4 +1,5 @@
-//! A hook that keeps failing for a pod. Each retry clears the request's condition `Blocked`, which therefore shows only one attempt.
+//! Describes an EvictionHook that keeps failing for a pod, across all its attempts. The `Blocked` condition of the pod's
+//! EvictionRequest shows only one attempt, because each retry clears it.
 
 use drydock_client::evictionhook::{EvictionHook, hook_name};
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest, EvictionRequestStatus, InterceptorStatus};
@@ -15,7 +16,8 @@ use crate::times::{ago, timestamp};
 pub struct HookFailure {
     /// The namespace of the hook and the pod.
     pub namespace: String,
-    /// The hook's name; `None` if no hook is the active interceptor, as when a hook's wait has resumed after the hook completed.
+    /// The hook's name. `None` if no hook is the active interceptor, as when a hook has completed, but the pod has become busy
+    /// again and the eviction waits for it.
     pub hook: Option<String>,
     /// The pod.
     pub pod: String,
@@ -32,7 +34,7 @@ fn active_hook(status: &EvictionRequestStatus) -> Option<&InterceptorStatus> {
     reports.find(|one| status.active_interceptors.contains(&one.name) && hook_name(&one.name).is_some())
 }
 
-/// Since when the pod waits for what its condition `Blocked` names, over all attempts of a hook.
+/// Since when the pod has been waiting for the cause that `blocked` names. For a failing hook, the time covers all its attempts.
 #[must_use]
 pub fn blocked_since(status: &EvictionRequestStatus, blocked: &Condition) -> Timestamp {
     let is_of_attempt = matches!(
@@ -46,7 +48,7 @@ pub fn blocked_since(status: &EvictionRequestStatus, blocked: &Condition) -> Tim
 }
 
 impl HookFailure {
-    /// `None` unless the last attempt has failed, or the current one is a retry.
+    /// The failure of the request's hook; `None` unless the hook's last attempt has failed, or the current one is a retry.
     #[must_use]
     pub fn of(request: &EvictionRequest, all: &[EvictionHook]) -> Option<Self> {
         let status = request.status.as_ref().filter(|status| !status.is_finished())?;
@@ -82,7 +84,8 @@ impl HookFailure {
         })
     }
 
-    /// The hook, the whole wait and its limit. Without `now`, the text does not change while the pod waits.
+    /// Sentences that name the hook, how long the pod has waited, and when the wait ends. Without `now` they give the start time
+    /// instead of a duration, so that the text does not change while the pod waits.
     #[must_use]
     pub fn describe(&self, now: Option<Timestamp>) -> String {
         let Self {

@@ -1,4 +1,5 @@
-//! Advice for a pod that waits for an EvictionHook.
+//! Advice for a pod that waits for an EvictionHook. A hook has *slots*: each pod that the hook is handling occupies one, and
+//! other pods of the same group wait for a free one.
 
 use std::collections::HashSet;
 
@@ -21,7 +22,7 @@ pub(super) fn active<'a>(facts: &Facts<'a>) -> Option<&'a EvictionHook> {
     hooks::find(&facts.surroundings.hooks, namespace, interceptor(facts)?)
 }
 
-/// Whether the active hook fails, what it does, and who holds its slots.
+/// Sentences that say whether the active hook is failing, what it does, and which pods occupy its slots.
 pub(super) fn sentences(facts: &Facts<'_>) -> Vec<String> {
     let all = active(facts).map(|hook| {
         [
@@ -40,7 +41,8 @@ pub(super) fn sentences(facts: &Facts<'_>) -> Vec<String> {
         .collect()
 }
 
-/// Whether the hook that the pod's label names runs the pod's Job. Anybody can set that label.
+/// Whether the pod belongs to a Job that a hook runs. The hook's status must list the Job, since anybody can put a hook's label
+/// on a pod.
 pub(super) fn runs_job_of_pod(facts: &Facts<'_>) -> bool {
     let Some(pod) = facts.pod else { return false };
     let job = pods::controller(&pod.metadata).map(|owner| &owner.name);
@@ -79,7 +81,8 @@ pub(super) fn broken_pod(facts: &Facts<'_>) -> Option<Vec<Advice>> {
             "Repair {name}, or roll back the deploy that broke it. The hook is retried until it succeeds or that pod is gone."
         )),
     ];
-    // Nothing would recreate a pod without a controller, and a container that runs again may be recovering.
+    // Offer a deletion only if a controller would recreate the pod, and the failed container is not running again, which could
+    // mean that it is recovering.
     if pods::workload(&pod.metadata).is_some() && !failure.is_running {
         let text = format!(
             "Or delete {name} without running the hook. The pod's emptyDir data and any work that the pod has not \

@@ -1,4 +1,5 @@
-//! What each interceptor of a request has done.
+//! What each interceptor of an EvictionRequest (a *request*) has done so far. A *hook* is an interceptor defined by an
+//! EvictionHook.
 
 use std::cmp::Ordering;
 
@@ -24,7 +25,7 @@ pub enum InterceptorPhase {
     Done,
     /// It has ended without success, and the eviction went on.
     Failed,
-    /// It was skipped: it had not reported in time, or a requester's deadline had passed.
+    /// The interceptor was skipped: it missed its heartbeat deadline, or a requester's deadline had passed.
     PassedOver,
     /// The request was canceled while it was active.
     Canceled,
@@ -36,12 +37,12 @@ pub enum InterceptorPhase {
 pub struct InterceptorProgress {
     /// The name of the interceptor.
     pub name: String,
-    /// Whether it is a hook, whose `expected_finish` is its timeout or its next attempt.
+    /// Whether the interceptor is a hook. For a hook, `expected_finish` is the time of its timeout or of its next attempt.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_hook: bool,
     /// The interceptor's state.
     pub state: InterceptorPhase,
-    /// When it began.
+    /// When the interceptor was activated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
     /// When it ended.
@@ -61,8 +62,8 @@ pub struct InterceptorProgress {
     pub message: String,
 }
 
-/// Whether the controller has postponed the eviction, as for a pod that has become busy again. The controller's message remains
-/// after the wait, so the result is meaningless for a terminating pod.
+/// Whether the controller has postponed the eviction, as for a pod that has taken on new work since its hook completed. The
+/// result is meaningless for a terminating pod, because it is read from a status message that remains after the wait.
 #[must_use]
 pub fn is_postponed(status: &EvictionRequestStatus) -> bool {
     let mut reports = status.interceptors.iter();
@@ -119,7 +120,7 @@ pub(super) fn interceptor_progress(
                         .ok()
                 });
             let is_hook = hook_name(&target.name).is_some();
-            // Missed heartbeats do not end a hook.
+            // For a hook, only a requester's deadline counts: missed heartbeats do not end a hook.
             let deadline = deadline.and_then(|own| {
                 deadlines::deadline(request)
                     .into_iter()

@@ -1,4 +1,5 @@
-//! What ends the wait for the active interceptor first: its own timeout, a requester's deadline, or a missed heartbeat.
+//! Tells the user when the wait for an EvictionRequest's active interceptor ends: at the interceptor's own timeout, at a
+//! requester's deadline, or after a missed heartbeat, whichever comes first.
 
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR};
 use drydock_client::reason::Reason;
@@ -19,7 +20,7 @@ pub(super) fn end(facts: &Facts<'_>, explanation: &Explanation) -> Option<Timest
     limit(facts, explanation)?.0
 }
 
-/// When the step ends, if that is certain, and a sentence.
+/// When the wait for the active interceptor ends, if that is certain, and a sentence that says so.
 fn limit(facts: &Facts<'_>, explanation: &Explanation) -> Option<(Option<Timestamp>, String)> {
     let request = facts.request?;
     let turn = explanation
@@ -31,7 +32,8 @@ fn limit(facts: &Facts<'_>, explanation: &Explanation) -> Option<(Option<Timesta
         .as_ref()
         .and_then(|one| Reason::parse(&one.reason));
     let (deadline, left) = (deadlines::deadline(request), |at| until(at, facts.now));
-    // A built-in interceptor that is not reported as silent sends heartbeats until its own timeout.
+    // Ignore the heartbeat deadline of a built-in interceptor, unless it is reported as silent: it sends heartbeats until its own
+    // timeout.
     let is_built_in =
         plain_names::built_in(&turn.name).is_some() && reason != Some(Reason::InterceptorSilent);
     if !is_built_in && !turn.is_hook {
@@ -58,8 +60,9 @@ fn limit(facts: &Facts<'_>, explanation: &Explanation) -> Option<(Option<Timesta
         deadline
     };
     let own = if turn.is_hook {
-        // The expected finish is not the step's end in two cases: under `onFailure: Block` the pod stays after the timeout, and
-        // after the wait for a slot the hook's action may still run.
+        // Use the hook's expected finish as the end of the wait, except in two cases: under `onFailure: Block` the pod stays
+        // after the timeout, and a pod that is queued for the hook (`HookSlot`) may still have to run the hook's action
+        // afterwards.
         let continues = hooks::active(facts).is_some_and(|hook| !hook.spec.blocks_on_failure());
         turn.expected_finish
             .filter(|_| continues && reason != Some(Reason::HookSlot))

@@ -1,5 +1,9 @@
 //! Explains why a pod has not left its node: which interceptor is active and since when, what blocks the eviction, who requested
 //! it, and what a person can do.
+//!
+//! A *request* is an EvictionRequest, and a *maintenance* a NodeMaintenance. A *drainer* is a program that calls the eviction
+//! API, such as `kubectl drain`. The *bridge* is our eviction webhook, which rejects a drainer's attempts until the interceptors
+//! are done. A *surge* starts a pod's replacement before the eviction.
 
 mod advice;
 mod blocked;
@@ -51,7 +55,7 @@ use crate::times::timestamp;
 use crate::workloads::Workloads;
 use crate::{pod_fields, pods, taints};
 
-/// What is known about a pod. At least one of pod and request is there.
+/// What is known about a pod. At least one of `pod` and `request` is set.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts<'a> {
     /// The pod; `None` when it is gone.
@@ -60,7 +64,7 @@ pub struct Facts<'a> {
     pub request: Option<&'a EvictionRequest>,
     /// The node that it runs on.
     pub node: Option<&'a Node>,
-    /// The budgets of its namespace.
+    /// The PDBs of the pod's namespace.
     pub budgets: &'a [PodDisruptionBudget],
     /// The maintenances that select its node.
     pub maintenances: &'a [&'a NodeMaintenance],
@@ -88,7 +92,7 @@ impl Facts<'_> {
             .filter(|one| one.spec.stage == Stage::Drain)
     }
 
-    /// Whether a drain of its node would wait for the pod, or names it.
+    /// Whether a drain of the pod's node would wait for the pod, or lists it in `status.blockers`.
     #[must_use]
     pub fn concerns_drain(&self) -> bool {
         order::stays(self).is_none()
@@ -96,10 +100,10 @@ impl Facts<'_> {
     }
 }
 
-/// The objects around a pod, as far as they could be read.
+/// The other objects that a pod's explanation uses, as far as the user may read them.
 #[derive(Debug, Clone, Default)]
 pub struct RelatedObjects {
-    /// The pods of its namespace, or at least those that pass [`neighbour_filter`].
+    /// The pods of the pod's namespace, or at least those that pass [`neighbour_filter`].
     pub neighbours: Vec<Pod>,
     /// The pods on its node, or on all nodes of the drain.
     pub on_nodes: Vec<Pod>,
@@ -107,15 +111,15 @@ pub struct RelatedObjects {
     pub nodes: Vec<Node>,
     /// The workloads of its namespace.
     pub workloads: Workloads,
-    /// The claims of its namespace, if it writes to a shared volume.
+    /// The PVCs of the pod's namespace. Read only if the pod writes to a volume that a replacement would share.
     pub claims: Vec<PersistentVolumeClaim>,
-    /// Whether the controller is known to run with `--surge=off`, if the pod writes to such a volume.
+    /// Whether the controller is known to run with `--surge=off`. Looked up only if the pod writes to a shared volume.
     pub is_surge_off: bool,
-    /// The Events of the [`awaited_pod`].
+    /// The Events of the unready pod that this pod waits for; see [`awaited_pod`].
     pub events: Vec<Event>,
-    /// The hooks of its namespace.
+    /// The EvictionHooks of the pod's namespace.
     pub hooks: Vec<EvictionHook>,
-    /// The requests of other pods, for a pod that is nominated to a node or that leaves last.
+    /// The requests of other pods. Needed for a pod that preempts others, or that must be the last to leave its node.
     pub requests: Vec<EvictionRequest>,
     /// Whether `requests` covers all namespaces.
     pub has_all_requests: bool,
@@ -130,7 +134,7 @@ pub enum PodEvictionState {
     Pending,
     /// An interceptor is active.
     Intercepted,
-    /// The eviction API is called.
+    /// The interceptors are done, and the eviction itself is due.
     Evicting,
     /// It is being deleted.
     Terminating,
@@ -138,7 +142,7 @@ pub enum PodEvictionState {
     Evicted,
     /// Its request was canceled.
     Canceled,
-    /// Drains leave it alone.
+    /// Drains neither evict the pod nor wait for it.
     LeftAlone,
 }
 
@@ -151,18 +155,18 @@ pub struct RequesterSummary {
     /// For node maintenances: their names and reasons.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub maintenances: Vec<String>,
-    /// For the eviction bridge: the user who asked last.
+    /// For the bridge: the user who last tried to evict the pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// For a taint or a preemption: which taint, or which pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
-    /// When that cause deletes the pod, whatever its interceptors and PDBs say.
+    /// When the taint or the preemption deletes the pod, regardless of its interceptors and PDBs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Timestamp>,
 }
 
-/// Why a pod is still there.
+/// Why a pod is still on its node.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Explanation {
@@ -184,14 +188,14 @@ pub struct Explanation {
     /// Since when its eviction is requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requested_at: Option<Timestamp>,
-    /// Who asked.
+    /// The requesters of the eviction.
     pub asked_by: Vec<RequesterSummary>,
     /// The progress of each of the pod's interceptors, in order.
     pub turns: Vec<InterceptorProgress>,
     /// What blocks it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked: Option<Blocked>,
-    /// Whether nothing happens until the program that tried to evict it tries again.
+    /// Whether Drydock is waiting for the drainer to retry the eviction.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub awaits_caller: bool,
     /// Why the pod must be the last to leave its node, as a clause. Set if the bridge rejected the drainer's last attempt for that
@@ -204,24 +208,24 @@ pub struct Explanation {
     /// Why the request cannot be canceled, and what follows, as a sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cancellation_note: Option<&'static str>,
-    /// From when the pod is deleted instead of evicted.
+    /// From when the pod is deleted instead of evicted, which bypasses its PDBs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ignore_budgets_after: Option<Timestamp>,
-    /// How often the eviction API has refused.
+    /// How often the eviction API has rejected the eviction.
     pub failed_attempts: i32,
     /// When the eviction API is called again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_attempt: Option<Timestamp>,
-    /// The outcome of a request that is final.
+    /// The outcome of a request that has finished.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<String>,
-    /// What its budgets say, as sentences.
+    /// What the pod's PDBs allow, as sentences.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub budgets: Vec<String>,
-    /// What the active hook does and who holds its slots, as sentences.
+    /// What the active EvictionHook does and which pods occupy its concurrency slots, as sentences.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hook: Vec<String>,
-    /// Annotations by which other programs are told to leave it alone.
+    /// The pod's do-not-evict annotations for other programs, such as node autoscalers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub habits: Vec<String>,
     /// What a person can do.
@@ -230,7 +234,7 @@ pub struct Explanation {
 }
 
 impl Explanation {
-    /// Drops the advice to explain the pod's node, for a reader who is doing that.
+    /// Drops the advice to run `explain` on the pod's node, for a user who is already doing that.
     pub fn omit_node_advice(&mut self) {
         let see_node = advice::see_node(&self.node);
         self.advice.retain(|one| one.text != see_node.text);
@@ -321,7 +325,7 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
     harmless_first(facts, explanation)
 }
 
-/// Puts the steps that can do harm last, or drops them if the wait is about to end.
+/// Puts the risky advice last, or drops it if the wait is about to end.
 fn harmless_first(facts: &Facts<'_>, mut explanation: Explanation) -> Explanation {
     if transient::is_about_to_end(facts, &explanation) {
         explanation.advice.retain(|one| !one.is_risky);
@@ -330,7 +334,7 @@ fn harmless_first(facts: &Facts<'_>, mut explanation: Explanation) -> Explanatio
     explanation
 }
 
-/// Explains a blocker that is about no pod.
+/// Explains a maintenance's blocker that concerns a node or the maintenance itself, not a pod.
 #[must_use]
 pub fn explain_blocker(
     maintenance: &NodeMaintenance,
@@ -358,8 +362,8 @@ pub fn explain_blocker(
     harmless_first(&facts, explanation)
 }
 
-/// The blocker that a maintenance reports for the pod, and the name of that maintenance. Without a request, a blocker
-/// of the whole node counts too.
+/// The blocker that a maintenance reports for the pod, and the name of that maintenance. If the pod has no request, some blockers
+/// of its whole node count too.
 fn blocker<'a>(facts: &Facts<'a>) -> Option<(&'a str, &'a Blocker)> {
     let pod = facts.pod?;
     let mut all = facts.maintenances.iter().flat_map(|maintenance| {
@@ -417,8 +421,8 @@ fn awaits_caller(facts: &Facts<'_>, state: PodEvictionState) -> bool {
             PodEvictionState::Evicting => {
                 deadlines::is_left_to_caller(request, Detachment::of(&pod.metadata).is_some())
             }
-            // An interceptor that is still working does not wait for the drainer's retry, as when an earlier hook has made the pod
-            // unready.
+            // While an interceptor is still working, the pod waits for that interceptor and not for the drainer's retry. That
+            // happens, for example, when an earlier hook has made the pod unready.
             PodEvictionState::Pending | PodEvictionState::Intercepted => {
                 deadlines::awaits_caller(request) && !is_interceptor_running(request)
             }
@@ -432,7 +436,7 @@ fn last_reason_to_leave_last(facts: &Facts<'_>) -> Option<String> {
     deadlines::DrainDeadlines::of(request)?.stays_because
 }
 
-/// Whether Drydock may still be moving a pod of another application off the node. True if the pods or requests could not be read.
+/// Whether Drydock may still be moving a pod of another workload off the node. True if the pods or requests could not be read.
 fn has_pod_ahead(facts: &Facts<'_>) -> bool {
     let Some(pod) = facts.pod else { return false };
     let around = facts.surroundings;
@@ -480,7 +484,8 @@ fn is_interceptor_running(request: &EvictionRequest) -> bool {
 }
 
 fn requester_summaries(request: &EvictionRequest, facts: &Facts<'_>) -> Vec<RequesterSummary> {
-    // The cancellation policy `Forbid` can keep the preemptor out of `spec.requesters`, but the preemptor's deadline still applies.
+    // Read the preemptor from the request's preemption record, not from `spec.requesters`: the cancellation policy `Forbid` can
+    // keep the preemptor out of that list, but its deadline still applies.
     let preemption = crate::preemption::Preemption::of(request).filter(|one| !one.is_withdrawn);
     let preemptor = preemption.map(|one| RequesterSummary {
         name: PREEMPTION_REQUESTER.to_owned(),
@@ -521,7 +526,7 @@ fn requester_summaries(request: &EvictionRequest, facts: &Facts<'_>) -> Vec<Requ
         .collect()
 }
 
-/// The user who asked the eviction bridge last.
+/// The user whose eviction attempt the bridge saw last.
 fn asked_by_user(request: &EvictionRequest) -> Option<String> {
     let annotations = request.metadata.annotations.as_ref()?;
     let asked: Value = serde_json::from_str(annotations.get(EVICTION_BRIDGE_ANNOTATION)?).ok()?;

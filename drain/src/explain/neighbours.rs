@@ -1,4 +1,4 @@
-//! Which other pods an explanation reads.
+//! Selects the other pods that `kubectl drydock explain` needs in order to explain a pod.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,7 @@
-//! Explains why a pod gets no surge. The bridge starts no surge for such a pod, so no interceptor's message gives the reason.
+//! Explains why a pod gets no surge, that is, why Drydock does not start its replacement before the eviction.
+//!
+//! The bridge (our eviction webhook) does not activate the surge's interceptor for such a pod, so no interceptor's message gives
+//! the reason.
 
 use drydock_client::reason::Reason;
 use drydock_machinery::interceptors::Declarations;
@@ -10,7 +13,8 @@ use crate::surge::{self, DEPLOYMENT_INTERCEPTOR, NoSurgeReason, SURGE_ANNOTATION
 use crate::workloads::owner;
 use crate::{budgets, pod_fields, shell};
 
-/// What the pod's Deployment or Rollout allows. `None` if it has none, or if no surge is wanted.
+/// The surge method that the pod's Deployment or Argo Rollout allows, or why it allows none. `None` if the pod has no such
+/// workload, a surge is already under way, or surges are turned off.
 fn method(facts: &Facts<'_>) -> Option<Result<SurgeMethod, NoSurgeReason>> {
     if facts.surroundings.is_surge_off {
         return None;
@@ -49,10 +53,10 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
     let is_unexplained = !has_message && blocked.any(|one| one.reason == Reason::Budget.as_str());
     match skip {
         NoSurgeReason::SecondWriter(..) => opt_in(facts, &skip).unwrap_or_default(),
-        // The blocker's message already explains the PDB.
+        // Add nothing: the blocker's message already explains the PDB.
         NoSurgeReason::BudgetNeverAllows(_) => Vec::new(),
         _ if !is_unexplained => Vec::new(),
-        // With a volume, another strategy would not suffice.
+        // Suggest `RollingUpdate` only without a shared volume, which would prevent the surge anyway.
         NoSurgeReason::Recreate if pod.spec.as_ref().and_then(surge::shared_volume).is_none() => {
             vec![text_only(format!(
                 "Drydock does not start a replacement before the eviction: {skip}. If two instances may run at once, \

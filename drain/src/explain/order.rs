@@ -13,7 +13,8 @@ use crate::plan::{self, CompletionWait, DrainRules, Exemption, PodTreatment, Pro
 use crate::pods::{self, PodProfile};
 use crate::{agent, pod_fields, wait_hooks};
 
-/// The check and a sentence for a pod that a drain does not wait for. `has_agent` tells whether the node agent stops it.
+/// The finding and its sentence for a pod that a drain does not wait for; `None` if the drain does wait. `has_agent` says whether
+/// this is a static pod that Drydock's node agent stops.
 pub(crate) fn why_it_stays(
     pod: &Pod,
     treatment: PodTreatment,
@@ -66,7 +67,8 @@ pub(super) fn stays(facts: &Facts<'_>) -> Option<(&'static str, &'static str)> {
         .unwrap_or_else(|| under(&NodeMaintenanceSpec::default()))
 }
 
-/// The drains that do not evict the pod without consent, unless it has an interceptor of its own.
+/// The NodeMaintenances that refuse to evict the pod because data would be lost, each with the option that protects the pod. The
+/// protection does not apply to a pod with an interceptor of its own, which is not checked here.
 pub(super) fn protections<'a>(
     facts: &'a Facts<'_>,
 ) -> impl Iterator<Item = (&'a NodeMaintenance, Protection)> {
@@ -123,7 +125,8 @@ pub(super) fn waits_behind_budgets<'a>(facts: &Facts<'a>, maintenance: &NodeMain
         .request
         .is_none_or(drydock_client::evictionrequest::EvictionRequest::is_finished)
     {
-        // The pods of the blocking PDBs were not read for this pod. They may only be starting, so ignore recent blockers.
+        // This pod has no active EvictionRequest, so it may be the one that waits in a later entry. Report it only if no blocker
+        // is recent: the pods of the blocking PDBs were not read, and may just be starting.
         let mut blockers = maintenance.status.iter().flat_map(|status| &status.blockers);
         let is_new = blockers.any(|one| {
             one.since

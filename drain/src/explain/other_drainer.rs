@@ -1,5 +1,7 @@
-//! A PDB that rejects the evictions of another program, such as `kubectl drain`. No request records that: the bridge lets an
-//! eviction pass when it has nothing to wait for.
+//! Explains a PDB that rejects the evictions of a *drainer*: another program that drains the node, such as `kubectl drain`.
+//!
+//! No EvictionRequest records that rejection, because the bridge (our eviction webhook) allows an eviction when it has nothing to
+//! wait for. A *surge* starts a pod's replacement before the eviction.
 
 use drydock_client::reason::Reason;
 
@@ -25,8 +27,8 @@ fn rejection(facts: &Facts<'_>, explanation: &Explanation) -> Option<Reason> {
         .then(|| budgets::rejection(EvictionHealth::of(pod), &budgets::of_pod(pod, facts.budgets)))?
 }
 
-/// Whether a surge may still make the PDB allow the eviction. The node may only be cordoned so far, and such a PDB will then block
-/// nothing.
+/// Whether a surge may still make the PDB allow the eviction. Such a PDB is not reported as a blocker: the drainer may only have
+/// cordoned the node so far, and its first eviction attempt would start the surge.
 fn surge_may_satisfy_pdb(facts: &Facts<'_>, explanation: &Explanation, reason: Reason) -> bool {
     reason == Reason::Budget
         && explanation.state != PodEvictionState::Evicting

@@ -1,4 +1,5 @@
-//! What is known about a replacement that does not become ready, and about a pod that stays detached without a request.
+//! Explains problems of a surge, in which Drydock detaches a pod from its ReplicaSet so that a replacement starts before the
+//! eviction: the replacement does not become ready, or the pod stays detached although its eviction is no longer requested.
 
 use drydock_client::reason::Reason;
 use drydock_machinery::excerpt::cut;
@@ -12,7 +13,7 @@ use crate::{pod_fields, shell};
 
 const MAX_QUOTE_BYTES: usize = 1024;
 
-/// The unready pod that a blocked one waits for: the one that the message names, or else one of its replacements.
+/// The unready pod that the blocked `pod` waits for: the one that the blocker's message names, or else a replacement of `pod`.
 #[must_use]
 pub fn awaited_pod<'a>(pod: &Pod, blocked: &Blocked, neighbours: &'a [Pod]) -> Option<&'a Pod> {
     if !matches!(
@@ -36,7 +37,8 @@ pub fn awaited_pod<'a>(pod: &Pod, blocked: &Blocked, neighbours: &'a [Pod]) -> O
     })
 }
 
-/// Adds the latest Warning Event of the awaited pod. Its status does not show that it lacks an IP address or a volume.
+/// Appends the awaited pod's latest Warning Event to the message, because that pod's status does not show that it lacks an IP
+/// address or a volume.
 pub(super) fn with_warning(facts: &Facts<'_>, mut blocked: Blocked) -> Blocked {
     let around = facts.surroundings;
     let Some(awaited) = facts
@@ -90,7 +92,7 @@ pub(super) fn retry_now(facts: &Facts<'_>) -> Option<Advice> {
     ))
 }
 
-/// What the owner of a detached pod should know.
+/// Advice for a detached pod: why it has not been reattached, or what to do if it is the last ready replica.
 pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Option<Advice> {
     let (pod, neighbours) = (facts.pod?, &facts.surroundings.neighbours);
     let detachment = Detachment::of(&pod.metadata)?;

@@ -1,4 +1,4 @@
-//! One step of advice.
+//! One step of the advice that `kubectl drydock explain` prints: a sentence, and often a command.
 
 use jiff::SignedDuration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::shell::quoted;
 use crate::workloads::owner;
 
-/// After this time, a wait without a known fault is worth the risk of skipping it.
+/// Once a wait without a known fault has lasted this long, the advice offers risky ways to end it.
 pub const LONG_WAIT: SignedDuration = SignedDuration::from_mins(5);
 
 /// Something that a person can do.

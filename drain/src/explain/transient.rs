@@ -1,4 +1,4 @@
-//! Waits that are about to end by themselves, and so are not worth the loss of a protection.
+//! Detects waits that are about to end by themselves. For those, `explain` omits the advice that would remove a protection.
 
 use drydock_client::reason::Reason;
 use jiff::{SignedDuration, Timestamp};
@@ -8,7 +8,7 @@ use super::{Explanation, Facts, PodEvictionState, budget, limit, order};
 use crate::plan::CompletionWait;
 use crate::readiness;
 
-/// A limit that is this close is worth waiting for.
+/// A wait whose deadline is at most this far away counts as about to end.
 const SOON: SignedDuration = SignedDuration::from_mins(1);
 /// How long it can take, without any fault, to detach a volume or to start a Job.
 const USUAL_DELAY: SignedDuration = SignedDuration::from_mins(2);
@@ -38,7 +38,8 @@ pub(super) fn is_about_to_end(facts: &Facts<'_>, explanation: &Explanation) -> b
             .and_then(CompletionWait::until)
             .is_some_and(is_soon),
         Some(Reason::VolumeAttached | Reason::HookJobPending) if is_new => true,
-        // The replacement is yet to be created, or waits for `minReadySeconds`.
+        // Count a recent wait without an unready pod as about to end: the replacement is yet to be created, or waits for
+        // `minReadySeconds`.
         Some(Reason::ReplacementNotReady) if is_new && awaited.is_none() => true,
         _ => awaited.is_some_and(|pod| readiness::is_starting(pod, facts.now)) || step_ends(),
     }

@@ -1,4 +1,4 @@
-//! What a pending pod that preempts others waits for.
+//! Advice for a pending pod that preempts other pods: the victims that it is waiting for.
 
 use drydock_client::evictionrequest::EvictionRequest;
 
@@ -7,7 +7,7 @@ use super::steps::{Advice, text_only, with_command};
 use crate::preemption::{Preemption, nominated_node};
 use crate::{pod_fields, shell};
 
-/// How many victims are named.
+/// How many victims the advice names at most.
 const MAX_VICTIMS: usize = 5;
 
 /// A step for each victim; `None` unless the pod is nominated to a node.
