@@ -1,4 +1,5 @@
-//! How many pods of each workload are ready. It takes constant time for a change of a pod, and keeps no names.
+//! Tracks how many pods of each workload are ready, so that the drain history can tell when a workload was *down*: without a
+//! ready pod. Each pod change takes constant time, and only hashes of names are kept.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -16,13 +17,13 @@ pub(super) const STABLE_AFTER: SignedDuration = SignedDuration::from_mins(1);
 pub struct LivePod<'a> {
     /// Its metadata.
     pub metadata: &'a ObjectMeta,
-    /// See [`is_replica`](super::is_replica).
+    /// Whether the pod counts towards its workload's availability; see [`is_replica`](super::is_replica).
     pub is_replica: bool,
     /// Since when it has been ready.
     pub ready_since: Option<Timestamp>,
 }
 
-/// The pods of one workload.
+/// The pod counts of one workload, and when they changed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WorkloadAvailability {
     /// How many are neither terminating nor finished.
@@ -36,9 +37,9 @@ pub struct WorkloadAvailability {
     lost: Option<(Timestamp, u64)>,
     /// Whether a drain was known to be the cause when `lost` was set.
     was_disrupted: bool,
-    /// When a pod last came, went, or changed its readiness.
+    /// When a pod was last added or removed, or changed its readiness.
     changed: Timestamp,
-    /// When it last stopped being [stable](STABLE_AFTER).
+    /// When the workload last stopped being [stable](STABLE_AFTER).
     pub unstable_since: Timestamp,
 }
 
@@ -73,7 +74,7 @@ pub struct AvailabilityTracker {
 }
 
 impl AvailabilityTracker {
-    /// The pods of a workload.
+    /// The current availability of a workload; all zero if it has no pods.
     #[must_use]
     pub fn of(&self, workload: &WorkloadRef) -> WorkloadAvailability {
         let names = (&*workload.namespace, &*workload.kind, &*workload.name);
@@ -88,8 +89,8 @@ impl AvailabilityTracker {
     /// Counts the change of a pod from `old` to `new`, which share a name. Returns the impact if `old` has left, or was the last
     /// ready pod and has become unready.
     ///
-    /// `is_disrupted` says whether a drain is to blame, as after a hook's call or Job. It is called again when that pod leaves,
-    /// since the cause may be observed later than its effect.
+    /// `is_disrupted` says whether a drain has made the pod unready, as an EvictionHook's HTTP call or Job can. It is asked again
+    /// when the pod leaves, since the cause may be observed later than its effect.
     pub fn observe(
         &mut self,
         (old, new): (Option<LivePod<'_>>, Option<LivePod<'_>>),

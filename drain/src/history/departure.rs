@@ -1,4 +1,7 @@
-//! Updates the history when a pod leaves a drained node, when a workload recovers, and when its owner removes it.
+//! Updates the drain history when a pod leaves a drained node, when a workload recovers, and when its owner removes it.
+//!
+//! A *harm* is the history's entry for a workload that suffered in a drain. A *task* is a pod that runs to completion, unlike a
+//! replica of a service. The *drainer* is the program that drains the node, and a *hook* is an EvictionHook.
 
 use std::collections::HashMap;
 
@@ -21,22 +24,22 @@ const MAX_LAST_WORKLOAD_BYTES: usize = 80;
 const UNCONFIRMED_FOR: SignedDuration = SignedDuration::from_mins(10);
 /// How long a workload that is deleted in the foreground may outlast the deletion of its pods.
 const FOREGROUND_DELETION: SignedDuration = SignedDuration::from_mins(1);
-/// How many gaps are kept. Beyond that, the oldest are merged.
+/// How many gaps in the recording are kept. Beyond that, the oldest are merged.
 const MAX_GAPS: usize = 50;
-/// How soon after its cordon `kubectl drain` removes the first pod.
+/// How soon after cordoning a node `kubectl drain` is expected to remove the first pod.
 const FIRST_REMOVAL_DELAY: SignedDuration = SignedDuration::from_secs(5);
 
 /// A pod that has left a node that is being drained.
 #[derive(Debug, Clone, Default, PartialEq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct PodDeparture {
-    /// When its deletion began, or it finished.
+    /// When the pod's deletion began, or the pod finished.
     pub at: Timestamp,
     /// The resource version of that change.
     pub revision: u64,
     /// Its node.
     pub drained_node: DrainedNode,
-    /// When the pod's request was created.
+    /// When the pod's EvictionRequest was created.
     pub requested: Option<Timestamp>,
     /// The pod.
     pub pod: String,
@@ -46,22 +49,22 @@ pub struct PodDeparture {
     pub regarding: ObjectReference,
     /// Whether the pod is a task, and not a replica of a service.
     pub is_task: bool,
-    /// See [`has_operator`](super::has_operator).
+    /// Whether an operator manages the pod; see [`has_operator`](super::has_operator).
     pub has_operator: bool,
     /// Whether it has ended by itself while the drain waited.
     pub has_finished: bool,
-    /// Whether a hook with the action `wait` selects it.
+    /// Whether the pod is a task that a hook with the action `wait` selects.
     pub has_wait: bool,
     /// Whether it left through the eviction API.
     pub is_evicted: bool,
-    /// Whether Kubernetes has stopped it, as in a preemption, and not its owner.
+    /// Whether Kubernetes stopped the pod, as in a preemption, as opposed to the pod's owner deleting it.
     pub was_stopped: bool,
-    /// Whether the node is merely cordoned, and no other pod left it at that moment. A drainer would remove several pods
-    /// together.
+    /// Whether the node is merely cordoned, and no other pod left it at the same moment. That suggests that no drain is going on,
+    /// since a drainer would remove several pods together.
     pub is_isolated: bool,
     /// Whether it had started.
     pub was_running: bool,
-    /// What its workload has lost.
+    /// What the departure means for the workload's availability.
     pub impact: WorkloadImpact,
     /// How it left.
     pub outcome: PodOutcome,
@@ -86,12 +89,12 @@ impl PodDeparture {
         }
         if self.is_task {
             let may_be_done = self.may_be_done();
-            // The drainer was still waiting, so the owner has deleted the pod.
+            // Count the task as finished: the drain was still waiting for the hook, so the pod's owner must have deleted the pod.
             if may_be_done && self.has_wait && hook == HookResult::Unfinished {
                 return Some(WorkloadEffect::Finished);
             }
-            // In a drain by kubectl, the deletion may be the drainer's (--disable-eviction) and not the owner's.
-            // then.
+            // Do not attribute the deletion to the owner in a drain by kubectl, which deletes pods itself with
+            // `--disable-eviction`.
             let is_by_owner = may_be_done && self.drained_node.drainer != "kubectl";
             let effect = if hook == HookResult::Completed {
                 WorkloadEffect::HandedOver
@@ -117,7 +120,7 @@ impl PodDeparture {
 pub enum PodObservation {
     /// It has left a drained node.
     Departure(PodDeparture),
-    /// It has stopped serving in another way.
+    /// The pod was preempted, or has stopped serving without leaving a drained node.
     Loss(IndirectLoss),
 }
 
@@ -157,11 +160,11 @@ impl PodObservation {
 /// Whether a workload that has no pods should have some, according to its spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WantsReplicas {
-    /// It has replicas.
+    /// The spec asks for at least one replica.
     Yes,
     /// It was deleted, or scaled to zero.
     No,
-    /// It cannot be read.
+    /// The workload's object cannot be read.
     Unknown,
 }
 
@@ -176,8 +179,8 @@ impl History {
         }
     }
 
-    /// Whether this history already includes an observation of another replica, because the replica that wrote it saw the same
-    /// change.
+    /// Whether the history already includes this observation, because the controller replica that wrote the history saw the same
+    /// pod change.
     #[must_use]
     pub fn contains(&self, observation: &PodObservation) -> bool {
         // The time is compared too, because resource versions go back when a cluster is restored.
@@ -185,8 +188,8 @@ impl History {
             && observation.at().duration_since(self.observed_until) <= MAX_REPLICA_SKEW
     }
 
-    /// Records that a controller watched from `from` to `until`. Returns whether that leaves a gap after the previous
-    /// observation.
+    /// Records that a controller watched the cluster from `from` to `until`. Returns whether that leaves a gap after the period
+    /// that was recorded before.
     pub fn observe(&mut self, from: Timestamp, until: Timestamp) -> bool {
         let has_gap = from > self.observed_until;
         if has_gap {
@@ -230,10 +233,11 @@ impl History {
                 outages.entry(workload).or_default().push(impact);
             }
         }
-        // A workload that went down again was up in between, however briefly.
+        // End the ongoing outage of a workload that went down again: it must have been up in between, however briefly.
         for harm in self.ongoing() {
             let mut own = outages.get(&harm.workload).into_iter().flatten();
-            // A later `down_since` alone proves nothing: each replica of the controller has its own time for the same outage.
+            // Require a later `up_since` too. A later `down_since` alone could be the same outage, as timed by another controller
+            // replica.
             let is_next =
                 |next: &&WorkloadImpact| next.down_since > Some(harm.since) && next.up_since >= harm.since;
             if let Some(next) = own.find(is_next) {
@@ -243,8 +247,9 @@ impl History {
         has_changed
     }
 
-    /// Whether the pod's owner deleted it on a node that is only cordoned. The node looks the same after `kubectl cordon` as
-    /// during `kubectl drain --disable-eviction`, so any other sign of a drain makes this false.
+    /// Whether the departure is no part of a drain: the pod's owner deleted it on a node that is only cordoned. The node looks
+    /// the same after `kubectl cordon` as during `kubectl drain --disable-eviction`, so any other sign of a drain makes this
+    /// false.
     fn is_without_drain(&self, departure: &PodDeparture) -> bool {
         let drained_node = &departure.drained_node;
         let Some(signaled_at) = drained_node.signaled_at else {
@@ -252,7 +257,8 @@ impl History {
         };
         let follows_cordon = |at: Timestamp| at.duration_since(signaled_at).abs() <= FIRST_REMOVAL_DELAY;
         let is_sign = |drain: &DrainRecord| {
-            // kubectl cordons all its nodes, and then drains one after another.
+            // A drain of another node that began right at this cordon counts too: kubectl cordons all its nodes first, and then
+            // drains one after another.
             let is_same_command = drain.drainer == drained_node.drainer && follows_cordon(drain.started);
             is_same_command || (drain.node == drained_node.node && drained_node.continues(drain))
         };
@@ -286,7 +292,8 @@ impl History {
             return;
         }
         let is_down = effect == WorkloadEffect::Down;
-        // The outage was recorded when the pod stopped being ready. Its departure tells the cause.
+        // If the outage was already recorded when the pod became unready, update that harm with the cause instead of adding
+        // another.
         let is_same = |harm: &Harm| {
             harm.is_indirect()
                 && harm.workload == departure.workload
@@ -348,7 +355,8 @@ impl History {
         (has_changed, empty)
     }
 
-    /// Notes whether a workload that is down, and has no pod, is still wanted. Returns whether anything has changed.
+    /// Confirms or ends the outage of a workload that has no pods, depending on whether its spec still wants replicas. An
+    /// unconfirmed outage of a removed workload is dropped. Returns whether anything has changed.
     pub fn record_wants_replicas(
         &mut self,
         workload: &WorkloadRef,
@@ -372,8 +380,8 @@ impl History {
                     {
                         false
                     }
-                    // The outage is confirmed. For an evicted pod that needs no wait, since an owner would have deleted it
-                    // instead.
+                    // Confirm the outage. An evicted or preempted pod gets here without the waits above, because an owner that
+                    // removes a workload deletes its pods instead.
                     WantsReplicas::Yes | WantsReplicas::Unknown => {
                         has_changed |= std::mem::take(&mut harm.is_unconfirmed);
                         false

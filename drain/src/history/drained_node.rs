@@ -1,4 +1,4 @@
-//! A node that is being drained, and its entry in the history.
+//! A node that is being drained, and its entry in the drain history. A *maintenance* is a NodeMaintenance.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::record::{DrainRecord, History};
 use crate::node_drain::{drainer_name, signaled_at};
 use crate::node_record::record;
 
-/// How many maintenances of a node are recorded.
+/// At most this many of a node's maintenances are recorded.
 const MAX_MAINTENANCES: usize = 4;
 
 /// A node that is being drained.
@@ -17,7 +17,7 @@ const MAX_MAINTENANCES: usize = 4;
 pub struct DrainedNode {
     /// Its name.
     pub node: String,
-    /// Who drains it.
+    /// The name of the program that drains the node.
     pub drainer: String,
     /// When the node was cordoned, tainted or deleted for this drain, if that is known.
     pub signaled_at: Option<Timestamp>,
@@ -28,7 +28,7 @@ pub struct DrainedNode {
 }
 
 impl DrainedNode {
-    /// `None` for a node in service. `rollout_of` looks up the rollout of a maintenance.
+    /// The drain of this node; `None` for a node in service. `rollout_of` looks up the NodeRollout that created a maintenance.
     #[must_use]
     pub fn of(node: &Node, rollout_of: impl Fn(&str) -> Option<String>) -> Option<Self> {
         let drainer = drainer_name(node)?.to_owned();
@@ -52,8 +52,8 @@ impl DrainedNode {
             && self.signaled_at.is_none_or(|signaled| signaled <= drain.ended)
     }
 
-    /// The start of the drain, given the creation time of one of its requests. A request can be older than the drain, so the
-    /// result is never before `signaled_at`.
+    /// The start of the drain, given the creation time of one of its EvictionRequests. A request can be older than the drain, so
+    /// the result is never before `signaled_at`.
     pub(super) fn drain_start(&self, requested: Timestamp) -> Timestamp {
         self.signaled_at
             .map_or(requested, |signaled| requested.max(signaled))
@@ -61,7 +61,7 @@ impl DrainedNode {
 }
 
 impl History {
-    /// The entry of this drain. If there is none, one begins `now`.
+    /// The history's entry for the node's current drain. If there is none, adds one that starts at `now`.
     pub(super) fn drain_entry(
         &mut self,
         drained_node: &DrainedNode,
@@ -82,7 +82,8 @@ impl History {
                 node: drained_node.node.clone(),
                 drainer: drained_node.drainer.clone(),
                 started: now,
-                // `drained_node.signaled_at` comes from another machine's clock, which may be ahead of ours.
+                // Do not set `ended` before `signaled_at`, or `continues` would reject this entry. `signaled_at` comes from
+                // another machine's clock, which may be ahead of ours.
                 ended: drained_node.drain_start(now),
                 is_unfinished: true,
                 ..DrainRecord::default()

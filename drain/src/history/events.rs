@@ -1,4 +1,4 @@
-//! The Events that tell owners of a harm.
+//! The Warning Events that tell a workload's owners that a drain has harmed it, for example by leaving it without a ready pod.
 
 use k8s_openapi::api::core::v1::ObjectReference;
 
@@ -7,7 +7,8 @@ use super::record::{DrainRecord, Harm, History, WorkloadEffect};
 use super::workload::WorkloadRef;
 
 impl History {
-    /// Takes up to `limit` Events that are due. Of a workload's harms in one drain, the worst gets one.
+    /// Returns up to `limit` Events that have not been published yet, and marks them as published. A harm gets no Event if the
+    /// same drain did something worse to the workload.
     pub fn take_due_events(&mut self, limit: usize) -> Vec<HarmEvent> {
         let mut notices = Vec::new();
         for drain in &mut self.drains {

@@ -1,8 +1,9 @@
-//! Keeps the history within its limits of age and size.
+//! Keeps the drain history within its limits of age and size. A *harm* is the entry for a workload that suffered in a drain.
 //!
-//! A tenant decides how many workloads it has, so the size limit first cuts what grows with them: the IDs of unharmed workloads,
-//! the names of operators' workloads, the harms that ended over a day ago, and then the other harms. The namespace with the most
-//! harms loses them first. The number of drains has a limit of its own, which no tenant affects.
+//! A tenant decides how many workloads it has, so the size limit first removes the data that grows with them, in this order: the
+//! IDs of unharmed workloads, the names of workloads that operators manage, the harms that ended over a day ago, and then the
+//! other harms. The namespace with the most harms loses them first. The number of drains has a limit of its own, which no tenant
+//! affects.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashSet, VecDeque};
@@ -12,19 +13,20 @@ use serde::Serialize;
 
 use super::record::{Harm, History};
 
-/// The size limit of the stored text. A `ConfigMap` can have twice as much.
+/// The size limit of the stored JSON: half of what a `ConfigMap` can hold.
 pub const MAX_BYTES: usize = 512 * 1024;
-/// How long drains and gaps are kept.
+/// How long drains and gaps in the recording are kept.
 pub const RETENTION: SignedDuration = SignedDuration::from_hours(7 * 24);
-/// What a report covers by default. The harms of this period are cut last.
+/// The period that `kubectl drydock report` covers by default. The harms of this period are removed last.
 pub const DEFAULT_PERIOD: SignedDuration = SignedDuration::from_hours(24);
 /// How many drains are kept. Without their harms, they take half to three quarters of [`MAX_BYTES`].
 pub(super) const MAX_DRAINS: usize = 1000;
-/// The size of a harm is rounded up to a multiple of this. So harms of a usual size weigh the same, and the oldest is cut first.
+/// When namespaces are compared by size, each harm is rounded up to a multiple of this. So harms of a usual size count the same,
+/// and among namespaces with equally many, the oldest harm is removed first.
 const HARM_BYTES: usize = 1024;
-/// How many namespaces are named as cut.
+/// At most this many namespaces are listed as having lost harms to the size limit.
 const MAX_CUT_NAMESPACES: usize = 20;
-/// Room for the counts that replace what is cut.
+/// Bytes kept free for the counts that replace the removed entries.
 const RESERVED_BYTES: usize = 8 * 1024;
 
 fn json(value: &impl Serialize) -> String {
@@ -32,7 +34,7 @@ fn json(value: &impl Serialize) -> String {
 }
 
 impl History {
-    /// Removes what is too old or too much, and returns the text of the rest.
+    /// Removes the entries that are too old or exceed `limit` bytes, and returns the rest as JSON.
     pub(super) fn trim_to_limits(&mut self, limit: usize, now: Timestamp) -> String {
         let is_recent = |at: Timestamp| now.duration_since(at) < RETENTION;
         self.drains.retain(|drain| is_recent(drain.ended_at()));
@@ -48,7 +50,7 @@ impl History {
                 return text;
             }
             let excess = text.len() - limit + RESERVED_BYTES.min(limit / 16);
-            // Only very long names of nodes and maintenances lead to the last step.
+            // Whole drains are removed only as a last resort, which takes very long names of nodes and NodeMaintenances.
             let has_cut = self.cut_ids(excess)
                 || self.cut_operated(excess)
                 || self.cut_harms(excess, is_old)

@@ -1,7 +1,7 @@
 //! Records the indirect harm of a drain: what happens to a workload other than its pods leaving the drained node.
 //!
-//! A drain affects the workloads that have a pod on its node, and those whose pods a replacement preempts. Their outages are
-//! recorded, whatever the cause, until the drain is over and they have been [stable](STABLE_AFTER).
+//! A drain affects the workloads that have a pod on its node, and those whose pods are preempted by an evicted pod's replacement.
+//! Their outages are recorded, whatever the cause, until the drain is over and they have been [stable](STABLE_AFTER).
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -15,14 +15,14 @@ use super::workload::WorkloadRef;
 /// How many indirect outages of one workload a drain records separately. In a crash loop, the oldest are merged.
 const MAX_INDIRECT_OUTAGES: usize = 3;
 
-/// A workload that a drain may have touched.
+/// A workload that a drain may have affected.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AffectedWorkload {
     /// The workload.
     pub workload: WorkloadRef,
-    /// A node that is being drained, on which it has a pod.
+    /// A node that is being drained and has a pod of the workload.
     pub drained_node: Option<DrainedNode>,
-    /// Since when it has not been stable.
+    /// When the workload last stopped being stable.
     pub unstable_since: Timestamp,
 }
 
@@ -41,13 +41,13 @@ pub struct IndirectLoss {
     pub victim: AffectedWorkload,
     /// A reference to the workload, for an Event.
     pub regarding: ObjectReference,
-    /// Whether the pod is a task, and not a replica of a service.
+    /// Whether the pod is a task, which runs to completion, and not a replica of a service.
     pub is_task: bool,
-    /// What its workload has lost.
+    /// What the loss means for the workload's availability.
     pub impact: WorkloadImpact,
     /// Why the pod was lost.
     pub outcome: Outcome,
-    /// The workloads for whose pods it may have been preempted.
+    /// The workloads whose pods may have preempted this pod.
     pub preemptors: Vec<AffectedWorkload>,
 }
 

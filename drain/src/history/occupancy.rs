@@ -1,4 +1,5 @@
-//! How many pods each node has left. It takes constant time for a change of a pod.
+//! Counts the pods on each node, so that the drain history can tell when a drain has emptied a node. Each pod change takes
+//! constant time.
 
 use std::collections::HashMap;
 
@@ -24,7 +25,7 @@ struct NodePodCount {
     emptied: Timestamp,
 }
 
-/// The pods of all nodes.
+/// The pod counts, by node name.
 #[derive(Debug, Default)]
 pub struct NodeOccupancy(HashMap<String, NodePodCount>);
 
@@ -50,14 +51,14 @@ impl NodeOccupancy {
         }
     }
 
-    /// Forgets the nodes that have been empty for long.
+    /// Forgets the nodes that have been empty for `EMPTY_NODE_RETENTION`.
     pub fn expire(&mut self, now: Timestamp) {
         self.0
             .retain(|_, load| load.pods > 0 || now.duration_since(load.emptied) < EMPTY_NODE_RETENTION);
     }
 
-    /// Whether the node is empty, or was empty at any time after `since`. Pods may be back already, since an uncordon can follow
-    /// a drain at once.
+    /// Whether the node is empty, or became empty at or after `since`. The current count is not enough: an uncordon can follow a
+    /// drain at once, so pods may be back already.
     pub(super) fn was_empty(&self, node: &str, since: Timestamp) -> bool {
         let load = self.0.get(node);
         load.is_none_or(|load| load.pods == 0 || load.emptied >= since)

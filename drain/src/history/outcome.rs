@@ -1,4 +1,7 @@
-//! How a pod left. The bridge's counter, Events, the message of a finished request and the report all use these terms.
+//! Classifies how a pod left its node. The bridge's metric, Events, the message of a finished EvictionRequest (a *request*) and
+//! `kubectl drydock report` all use these outcomes.
+//!
+//! The *bridge* is our eviction webhook. A *surge* starts a pod's replacement before the eviction. A *hook* is an EvictionHook.
 
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{DEPLOYMENT_INTERCEPTOR, EvictionRequest, EvictionRequestStatus};
@@ -14,7 +17,7 @@ use crate::pods::is_application_interceptor;
 /// How much of an interceptor's message is kept.
 const MAX_MESSAGE_BYTES: usize = 200;
 
-/// Declares [`Outcome`]: `Name: labels of the counter, phrase`.
+/// Declares [`Outcome`] from rows of the form `Variant: metric labels, phrase;`.
 macro_rules! outcomes {
     ($($(#[$attribute:meta])* $name:ident: $labels:expr, $phrase:literal;)*) => {
         /// How a pod left.
@@ -27,13 +30,13 @@ macro_rules! outcomes {
             /// Every outcome.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// The labels `outcome` and `cause` of the bridge's counter. Outcomes may share them.
+            /// The labels `outcome` and `cause` in the bridge's metric. Several outcomes may have the same labels.
             #[must_use]
             pub const fn labels(self) -> (&'static str, &'static str) {
                 match self { $(Self::$name => $labels,)* }
             }
 
-            /// What happened, for people.
+            /// What happened, as a phrase for users.
             #[must_use]
             pub const fn phrase(self) -> &'static str {
                 match self { $(Self::$name => $phrase,)* }
@@ -101,7 +104,7 @@ impl Outcome {
     }
 }
 
-/// What became of a pod's hooks, and of the interceptors of its application. The worst comes last.
+/// The result of a pod's hooks, and of the interceptors that its application runs. The variants are ordered from best to worst.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum HookResult {
     /// The pod has no hooks, or its hooks had nothing to do.
@@ -149,7 +152,7 @@ impl HookResult {
             Some(_) => Self::Completed,
             None if is_late => Self::Unfinished,
             None if !is_active => Self::Failed,
-            // An application's own interceptor may end the pod itself.
+            // Do not count this as unfinished: an application's own interceptor that has started may end the pod itself.
             None if hook_name(name).is_none() && report.start_time.is_some() => Self::None,
             None => Self::Unfinished,
         };
@@ -184,8 +187,9 @@ impl From<Outcome> for PodOutcome {
 }
 
 impl PodOutcome {
-    /// The outcome of a pod that leaves now under this request. `surge` is how its surge ended, which only the controller that
-    /// ended the surge knows exactly.
+    /// The outcome of a pod that leaves now under this request. `surge` is how the pod's surge ended, if the caller knows: only
+    /// the controller process that ended the surge does. `is_detached` says whether a surge has taken the pod out of its
+    /// ReplicaSet.
     #[must_use]
     pub fn of(request: &EvictionRequest, surge: Option<Outcome>, is_detached: bool, now: Timestamp) -> Self {
         let is_late = deadlines::deadline(request).is_some_and(|deadline| deadline <= now);
@@ -217,7 +221,7 @@ impl PodOutcome {
         });
         let ((hook, failure), is_interceptor) = hooks.max().unwrap_or_default();
         let is_cut_short = if is_late {
-            // A request that begins after its deadline lists no interceptors.
+            // An empty list counts as cut short too, because a request that begins after its deadline lists no interceptors.
             names.is_empty() || names.iter().any(|name| completed(name).is_none())
         } else {
             let mut pending = status.pending_interceptors();
@@ -225,7 +229,7 @@ impl PodOutcome {
         };
         let surged = completed(DEPLOYMENT_INTERCEPTOR);
         let surge = surged.map(|report| match surge {
-            // The surge ended because the replacement waits for the old pod's Lease, which does not count as a failure.
+            // Do not count it as a failure if the surge ended because the replacement waits for a Lease that the old pod holds.
             Some(Outcome::NotSurged)
                 if InterceptorOutcome::of(report) == Some(InterceptorOutcome::NotReplaced) =>
             {
@@ -258,13 +262,14 @@ impl PodOutcome {
         }
     }
 
-    /// What happened, as a phrase. For a workload that no surge can protect, its `limitation` is the cause.
+    /// What happened, as a phrase. `limitation` says why no surge can protect the workload, and usually replaces the outcome's
+    /// phrase.
     pub(super) fn cause(&self, limitation: Option<&'static str>) -> String {
         use Outcome::{HookFailed, NodeLost, NotSurged, Unknown};
         let limitation = limitation.filter(|_| !matches!(self.outcome, HookFailed | NodeLost));
         let main = match (limitation, self.outcome) {
             (Some(limitation), _) => limitation,
-            // The surge's own message says why.
+            // An unknown outcome with a message means that the surge did not replace the pod. The message gives the reason.
             (None, Unknown) if !self.message.is_empty() => NotSurged.phrase(),
             (None, outcome) => outcome.phrase(),
         };
@@ -277,7 +282,7 @@ impl PodOutcome {
         self.reworded(&format!("{main}; {hook}"))
     }
 
-    /// Hooks and the interceptors of programs share their outcomes, whose phrases speak of hooks.
+    /// Says "interceptor" instead of "hook" if the result is that of another program's interceptor. Both share the same outcomes.
     fn reworded(&self, phrase: &str) -> String {
         if self.is_interceptor {
             phrase.replace("its hook", "its interceptor")
@@ -286,7 +291,7 @@ impl PodOutcome {
         }
     }
 
-    /// The outcome's name and its cause, for a request.
+    /// The outcome's name and its cause, as the message of a finished request.
     #[must_use]
     pub fn sentence(&self) -> String {
         if (self.outcome, self.hook) == (Outcome::Bypassed, HookResult::Unfinished) {

@@ -1,4 +1,7 @@
-//! Whether a drain is under way, and whether it has emptied its node.
+//! Tracks for the drain history whether a drain is under way, and whether it has emptied its node.
+//!
+//! A *drainer* is the program that drains a node, such as `kubectl drain`. The *bridge* is our eviction webhook, which rejects a
+//! drainer's evictions until the interceptors of the pod's EvictionRequest (its *request*) are done.
 
 use std::collections::HashMap;
 
@@ -25,9 +28,9 @@ pub struct NodeDrainProgress {
     pub(super) drainer: &'static Drainer,
     /// The eviction attempts of the user who tried most recently.
     pub(super) attempts: Option<Attempts>,
-    /// When the oldest of its unfinished requests was created.
+    /// When the oldest unfinished request for a pod on the node was created.
     requested: Option<Timestamp>,
-    /// When the oldest request was created for whose interceptors the bridge rejects the drainer's evictions.
+    /// The creation time of the oldest request that makes the bridge reject the drainer's evictions.
     pub(super) delayed_since: Option<Timestamp>,
     /// Whether any request that counts for `delayed_since` has a deadline.
     pub(super) has_deadline: bool,
@@ -47,14 +50,14 @@ impl NodeDrainProgress {
         }
     }
 
-    /// Whether only EvictionRequests can show that the node is being drained. They are not needed if a maintenance has annotated
-    /// the node.
+    /// Whether the caller must [`add`](Self::add) the node's requests. They are not needed if a NodeMaintenance has annotated the
+    /// node, which already shows that it is being drained.
     #[must_use]
     pub fn needs_requests(&self) -> bool {
         self.drained_node.maintenances.is_empty()
     }
 
-    /// Counts the unfinished request of a pod on the node that is not terminating.
+    /// Takes into account the unfinished request of a pod that is on this node and not terminating.
     pub fn add(&mut self, request: &EvictionRequest) {
         if !self.needs_requests() || !deadlines::is_for_drain(request) {
             return;
@@ -65,7 +68,8 @@ impl NodeDrainProgress {
             status.target_interceptors.is_empty()
                 || status.pending_interceptors().any(deadlines::delays_eviction)
         });
-        // A surge or a hook can wait for a PDB, which would reject the eviction without the bridge too.
+        // Do not blame the bridge for an interceptor that waits for a PDB: the PDB would reject the eviction without the bridge
+        // too.
         let mut conditions = request.status.iter().flat_map(|status| &status.conditions);
         let is_behind_budget = conditions
             .any(|one| one.type_ == BLOCKED && one.status == "True" && Reason::is_by_budget(&one.reason));
@@ -79,7 +83,7 @@ impl NodeDrainProgress {
         }
     }
 
-    /// Whether somebody waits for a pod. A cordon alone is no drain.
+    /// Whether a request or a NodeMaintenance is waiting for pods to leave. A cordon alone does not count as a drain.
     fn is_waiting(&self) -> bool {
         self.requested.is_some() || !self.needs_requests()
     }
@@ -92,7 +96,8 @@ impl NodeDrainProgress {
 }
 
 impl History {
-    /// Notes which drains have begun, go on, or are done. Returns whether that has to be written before the next heartbeat.
+    /// Records which drains have begun, continue, or are done. Returns whether the history must be written now, without waiting
+    /// for the next periodic write.
     pub fn update_drains(
         &mut self,
         nodes: &[NodeDrainProgress],
@@ -130,7 +135,8 @@ impl History {
             }
         }
         for drain in self.drains.iter_mut().filter(|drain| drain.is_unfinished) {
-            // A drain that was given up stays unfinished when a later one empties the node.
+            // Mark a drain as finished only if it was active recently. An abandoned drain stays unfinished when a later one
+            // empties the node.
             if now.duration_since(drain.ended_at()) <= STABLE_AFTER
                 && occupancy.was_empty(&drain.node, drain.ended)
             {

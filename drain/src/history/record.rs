@@ -1,4 +1,7 @@
-//! The content of the history. Fields may be added; any other change needs a new version of the format.
+//! The stored format of the drain history. Fields may be added; any other change needs a new version of the format.
+//!
+//! A *hook* is an EvictionHook. A *surge* starts a pod's replacement before the eviction. A *task* is a pod that runs to
+//! completion.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,15 +25,16 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 pub struct History {
     /// When recording began.
     pub since: Timestamp,
-    /// Whether it began anew then, in place of a corrupted history.
+    /// Whether this history replaced a corrupted one at `since`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub replaces_corrupted: bool,
-    /// Everything before this time is recorded, or in a gap.
+    /// Everything before this time is either recorded, or falls into one of the `gaps`.
     pub observed_until: Timestamp,
-    /// The resource version of the last departure, so that the next recorder does not count it again.
+    /// The resource version of the last pod change that was processed, so that the next controller replica does not count it
+    /// again.
     #[serde(default, skip_serializing_if = "is_default")]
     pub revision: u64,
-    /// When no controller watched, in order.
+    /// The periods in which no controller was recording, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gaps: Vec<RecordingGap>,
     /// The drains, in the order in which they began.
@@ -39,12 +43,12 @@ pub struct History {
     /// What was removed for the size limit.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cuts: SizeLimitCuts,
-    /// The hooks and interceptors that the server should have.
+    /// The EvictionHooks and EvictionInterceptors that drydock-apiserver should have, to detect that it has lost its data.
     #[serde(default, skip_serializing_if = "is_default")]
     pub inventory: HookInventory,
 }
 
-/// A time in which no controller watched.
+/// A period in which no controller was recording.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordingGap {
     /// Its start.
@@ -57,7 +61,7 @@ pub struct RecordingGap {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SizeLimitCuts {
-    /// The last namespaces whose harms were removed, each with the time of the latest.
+    /// The namespaces that most recently had harms removed, each with the end of the latest drain that lost one.
     pub namespaces: BTreeMap<String, Timestamp>,
     /// The end of the latest drain that was removed.
     pub drains_until: Option<Timestamp>,
@@ -77,11 +81,11 @@ pub struct DrainRecord {
     /// The rollout that created one of those maintenances.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<String>,
-    /// When the first pod was requested, or left.
+    /// When the first pod's eviction was requested, or the first pod left.
     pub started: Timestamp,
-    /// When the last pod left. Until one has, when the drain was first seen.
+    /// When the last pod left. Until a pod has left, when the drain was first seen.
     pub ended: Timestamp,
-    /// The workload of that pod, as `NAMESPACE/NAME`.
+    /// The workload of the last pod that left, as `NAMESPACE/NAME`.
     #[serde(default)]
     pub last: String,
     /// How many pods left.
@@ -92,22 +96,23 @@ pub struct DrainRecord {
     /// The workloads that suffered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub harms: Vec<Harm>,
-    /// The workloads with [`WorkloadEffect::Finished`]. Release 0.4 could not read that as a key of `tallies`.
+    /// The workloads with [`WorkloadEffect::Finished`]. They are kept out of `tallies`, because release 0.4 cannot parse that
+    /// key.
     #[serde(default, skip_serializing_if = "is_default")]
     pub finished: WorkloadTally,
-    /// The workloads of operators that lost a pod and kept a ready one, as `NAMESPACE/NAME`. Their leader may have changed.
+    /// The operator-managed workloads that lost a pod and kept a ready one, as `NAMESPACE/NAME`. Their leader may have changed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub operated: BTreeSet<String>,
-    /// Whether there are more such workloads, whose names were cut.
+    /// Whether names were removed from `operated` for the size limit.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_more_operated: bool,
     /// Whether pods are left on the node, or were when the drain was given up.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_unfinished: bool,
-    /// When it was last seen to be under way.
+    /// When the drain was last seen to be under way.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub under_way: Option<Timestamp>,
-    /// The last time that the drainer stopped, or may have, because the bridge delayed its evictions.
+    /// The last time that the draining program gave up, or may have, because our eviction webhook delayed its evictions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<DrainerStop>,
 }
@@ -116,19 +121,19 @@ pub struct DrainRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum WorkloadEffect {
-    /// It had no ready pod.
+    /// The workload had no ready pod.
     Down,
     /// The pod's hook did not complete, or the pod was a task or had no controller.
     Interrupted,
     /// The pod's surge failed or the pod was preempted, but other replicas kept serving.
     Degraded,
-    /// A replacement was ready first.
+    /// A replacement was ready before the pod left.
     Replaced,
-    /// The pod's hook completed first.
+    /// The pod's hook completed before the pod left.
     HandedOver,
     /// The pod ran to its end while the drain waited.
     Finished,
-    /// Other replicas served.
+    /// Other replicas kept serving.
     Served,
 }
 
@@ -140,14 +145,14 @@ impl WorkloadEffect {
     }
 }
 
-/// Workloads without their names.
+/// A count of workloads that stores IDs instead of names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WorkloadTally {
-    /// Each [`WorkloadRef::id`].
+    /// The [`WorkloadRef::id`] of each workload.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub ids: BTreeSet<u32>,
-    /// How many more there are, whose IDs were cut.
+    /// How many further workloads there are, whose IDs or names were removed for the size limit.
     #[serde(skip_serializing_if = "is_default")]
     pub others: usize,
 }
@@ -177,8 +182,8 @@ pub struct Harm {
     /// Whether the pod left through the eviction API.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_evicted: bool,
-    /// Whether it is still unknown if the owner has removed the workload on purpose. Until that is ruled out, the workload does
-    /// not count as down.
+    /// Whether the outage is still unconfirmed, because the owner may have removed the workload on purpose. Until that is ruled
+    /// out, the workload does not count as down.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_unconfirmed: bool,
     /// The object for the Event about this harm. Cleared when the Event is published.
@@ -193,13 +198,13 @@ impl Harm {
         self.effect == WorkloadEffect::Down && self.until.is_none()
     }
 
-    /// When it ended, or `now` while the workload is still down.
+    /// When the harm ended, or `now` while the workload is still down.
     pub(super) fn active_until(&self, now: Timestamp) -> Timestamp {
         self.until
             .unwrap_or(if self.is_ongoing() { now } else { self.since })
     }
 
-    /// Why, as a phrase.
+    /// The cause of the harm, as a phrase.
     #[must_use]
     pub fn cause(&self) -> String {
         let limitation = self
@@ -225,7 +230,7 @@ impl Harm {
 }
 
 impl DrainRecord {
-    /// The workloads without names, by effect.
+    /// The counted workloads by effect: `tallies` and `finished` together.
     pub fn all_tallies(&self) -> impl Iterator<Item = (WorkloadEffect, &WorkloadTally)> {
         let tallies = self.tallies.iter().map(|(effect, tally)| (*effect, tally));
         tallies.chain((!is_default(&self.finished)).then_some((WorkloadEffect::Finished, &self.finished)))
@@ -243,7 +248,7 @@ impl DrainRecord {
         self.under_way.map_or(self.ended, |at| at.max(self.ended))
     }
 
-    /// The last time at which anything happened. A workload that is still down keeps that at `now`.
+    /// When the drain or the last of its harms ended; `now` while a workload is still down.
     #[must_use]
     pub fn active_until(&self, now: Timestamp) -> Timestamp {
         let harms = self.harms.iter().filter(|harm| !harm.is_unconfirmed);

@@ -1,4 +1,5 @@
-//! A drain that the eviction bridge has delayed for too long.
+//! The record of a *drainer*, such as `kubectl drain`, that gave up because the *bridge*, our eviction webhook, delayed its
+//! evictions for too long.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -9,18 +10,18 @@ use crate::times;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainerStop {
-    /// Its first attempt.
+    /// When the drainer made its first eviction attempt.
     pub since: Timestamp,
     /// How many seconds after its first attempt the drainer stopped.
     pub seconds: u64,
-    /// Set if the stop is only presumed, because pods were still terminating after `seconds`: how long the bridge delayed their
-    /// evictions.
+    /// For how many seconds the bridge delayed the evictions. Set only if the stop is presumed, not observed: pods were still
+    /// terminating after `seconds`, so the drainer has probably timed out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_seconds: Option<u64>,
 }
 
 impl DrainerStop {
-    /// The reason of its Event.
+    /// The reason of the Event that reports the stop.
     #[must_use]
     pub const fn reason(&self) -> &'static str {
         match self.held_seconds {
@@ -29,7 +30,7 @@ impl DrainerStop {
         }
     }
 
-    /// What has happened, and what helps. `is_drained` says that the node has been emptied since.
+    /// What has happened, and what the user can do. `is_drained` says that the node has been emptied since.
     #[must_use]
     pub fn message(&self, node: &str, drainer: &str, is_drained: bool) -> String {
         let after = times::seconds(self.seconds);

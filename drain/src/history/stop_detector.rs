@@ -1,4 +1,5 @@
-//! Detects a drainer that gave up while the eviction bridge was delaying its evictions.
+//! Detects a *drainer*, such as `kubectl drain`, that gave up while the *bridge*, our eviction webhook, was delaying its
+//! evictions.
 //!
 //! No drainer announces that it gives up. It uncordons the node, or stops retrying while the bridge still blocks pods. Once all
 //! pods are terminating, a drainer makes no attempts anyway, so then only the elapsed time suggests a failure.
@@ -21,17 +22,18 @@ const STOPPED_AFTER: SignedDuration = SignedDuration::from_secs(25);
 const COMMON_DRAINER_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 /// How many short pauses show that an unknown drainer retries promptly.
 const MIN_SHORT_PAUSES: u32 = 2;
-/// An uncordon causes the withdrawal of the requests, but may be seen up to this much later than the withdrawal.
+/// An uncordon makes Drydock withdraw the node's EvictionRequests, but the watch may show the uncordon up to this much later than
+/// the withdrawal.
 const MAX_UNCORDON_LAG: SignedDuration = SignedDuration::from_secs(3);
 
 /// One run of a drainer whose evictions the bridge delays, or has delayed.
 #[derive(Debug)]
 struct DelayedDrainerRun {
     drained_node: DrainedNode,
-    /// The first attempt, and the last that was recorded.
+    /// The time of the first eviction attempt. `last` is the time of the last attempt that was recorded.
     since: Timestamp,
     last: Option<Timestamp>,
-    /// When this replica first saw the record of the last attempt.
+    /// When this controller replica first saw the record of the last attempt.
     last_seen_at: Timestamp,
     /// How many pauses the drainer has made between attempts; `None` once a pause was long.
     short_pauses: Option<u32>,
@@ -144,7 +146,8 @@ impl DrainerStopDetector {
             }
             self.0.insert(node.clone(), run);
         }
-        // These nodes are back in service, or deleted.
+        // The remaining nodes are back in service, or deleted. Report a stop if the bridge was still delaying evictions just
+        // before, and the node was not emptied.
         for (node, mut run) in before {
             if now.duration_since(run.delayed_until) <= MAX_UNCORDON_LAG
                 && !occupancy.was_empty(&node, run.delayed_until)
@@ -158,7 +161,7 @@ impl DrainerStopDetector {
 }
 
 impl History {
-    /// Records that a drainer has stopped. Returns whether that is new, since the previous recorder may have seen it too.
+    /// Records that a drainer has stopped. Returns `false` if the stop is already recorded, as by another controller replica.
     pub fn add_stop(&mut self, site: &DrainedNode, stop: &DrainerStop, now: Timestamp) -> bool {
         let drain = self.drain_entry(site, now);
         drain.is_some_and(|drain| drain.stop.replace(stop.clone()).as_ref() != Some(stop))

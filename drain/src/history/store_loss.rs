@@ -1,4 +1,5 @@
-//! Notices a server that has lost its data. It then starts empty and healthy, and pods leave without their hooks.
+//! Detects that drydock-apiserver has lost its data, by comparing its EvictionHooks and EvictionInterceptors before and after an
+//! outage. Such a server starts empty and looks healthy, but pods are then evicted without their hooks.
 //!
 //! A hook is named `NAMESPACE/NAME` here, and an EvictionInterceptor `NAME`.
 
@@ -78,7 +79,7 @@ fn sample<'a>(names: impl Iterator<Item = &'a String>) -> BTreeSet<String> {
 }
 
 impl HookInventory {
-    /// Notes that the server is unavailable. Returns whether that is news.
+    /// Records that the server is unavailable. Returns `false` if that was already recorded.
     pub const fn record_outage(&mut self) -> bool {
         !std::mem::replace(&mut self.was_unavailable, true)
     }
@@ -89,8 +90,8 @@ impl HookInventory {
         self.was_unavailable
     }
 
-    /// Compares with what the server has now, and returns whether there is a new loss. `is_deleted` says of a name whether
-    /// somebody is known to have deleted it.
+    /// Compares the remembered names with those that are `present` now, and returns whether there is a new loss. `is_deleted`
+    /// says whether somebody is known to have deleted the object of that name.
     pub fn compare(
         &mut self,
         present: &BTreeSet<String>,

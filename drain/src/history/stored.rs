@@ -1,4 +1,4 @@
-//! The history as the data of its `ConfigMap`.
+//! Reads and writes the drain history as the data of a `ConfigMap`.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use super::record::History;
 
 /// The name of the `ConfigMap`, in Drydock's namespace.
 pub const CONFIG_MAP: &str = "drydock-history";
-/// The name of the Lease of the replica that writes it.
+/// The name of the Lease that elects the controller replica that writes the history.
 pub const LEASE: &str = "drydock-recorder";
-/// How often it is written while nothing happens.
+/// How often the history is written while nothing happens.
 pub const HEARTBEAT: SignedDuration = SignedDuration::from_mins(1);
 
 /// The annotation of the [`LEASE`] with a [`Watermark`] as JSON.
@@ -23,7 +23,8 @@ pub const WATERMARK_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/reco
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Watermark {
-    /// The holder of the Lease that has set it. A later holder of release 0.4 leaves the annotation as it is.
+    /// The Lease holder that set this watermark. It can differ from the current holder, since release 0.4 leaves the annotation
+    /// as it is.
     pub holder: String,
     /// The resource version of the `ConfigMap`.
     pub resource_version: String,
@@ -76,7 +77,7 @@ impl History {
         }
     }
 
-    /// Removes what is too old or too much, and returns the data of the `ConfigMap`.
+    /// Removes the entries that exceed the limits of age and size, and returns the data of the `ConfigMap`.
     pub fn compact(&mut self, now: Timestamp) -> BTreeMap<String, String> {
         let text = self.trim_to_limits(MAX_BYTES - HISTORY_KEY.len() - VERSION_KEY.len() - 1, now);
         [(VERSION_KEY, VERSION.to_string()), (HISTORY_KEY, text)]

@@ -1,4 +1,4 @@
-//! What a pod belongs to.
+//! The workload that a pod belongs to, as the drain history records it.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use crate::{operators, pods, role};
 const POD: &str = "Pod";
 pub(super) const JOB: &str = "Job";
 
-/// The object that a person would edit. A pod without a controller is its own workload.
+/// A pod's workload: the object that a person would edit, such as a Deployment. A pod without a controller is its own workload.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WorkloadRef {
     /// Its namespace.
@@ -31,14 +31,15 @@ fn is_name(text: &str) -> bool {
 /// Namespace, kind and name of a pod's workload.
 pub(super) fn names(pod: &ObjectMeta) -> (&str, &str, &str) {
     let own = (POD, pod.name.as_deref().unwrap_or_default());
-    // An owner reference can hold any text. One that no object can match must not fill the history.
+    // Ignore an owner whose kind or name no object can have. An owner reference can hold any text, which must not fill the
+    // history.
     let owner = pods::workload(pod).filter(|(kind, name)| is_name(kind) && is_name(name));
     let (kind, name) = owner.unwrap_or(own);
     (pod.namespace.as_deref().unwrap_or_default(), kind, name)
 }
 
 /// Whether the pod counts towards the availability of its workload. The loss of any other pod is recorded as an interruption,
-/// never as an outage. `can_finish` and `serves` are as for `role::is_task`.
+/// never as an outage. `can_finish` and `serves` are passed to `role::is_task`, which recognizes run-to-completion pods.
 #[must_use]
 pub fn is_replica(pod: &ObjectMeta, can_finish: bool, serves: bool) -> bool {
     names(pod).1 != POD && !role::is_task(pod, can_finish, || serves)
@@ -47,8 +48,8 @@ pub fn is_replica(pod: &ObjectMeta, can_finish: bool, serves: bool) -> bool {
 /// Whether an operator runs the pod for one node, as a DaemonSet would, so that nobody misses it while that node is drained.
 /// `chosen_node` is the `nodeName` that its creator has set.
 ///
-/// CI runners also choose the nodes of their tasks. So a pod that is no [replica](is_replica) must have its node in a label too,
-/// as Longhorn's instance managers do.
+/// CI runners also set `nodeName` on their job pods. So a pod that is not a [replica](is_replica) counts only if one of its
+/// labels names the node too, as on Longhorn's instance managers.
 #[must_use]
 pub fn serves_only_its_node(pod: &ObjectMeta, chosen_node: Option<&str>, is_replica: bool) -> bool {
     let Some(node) = chosen_node else { return false };
@@ -105,7 +106,7 @@ impl WorkloadRef {
         })
     }
 
-    /// Why no surge could protect this workload's pod, if that explains the harm.
+    /// Why Drydock could not start a replacement before this workload's pod left, if that explains the harm.
     pub(super) fn limitation(&self, is_task: bool, is_down: bool) -> Option<&'static str> {
         match self.kind.as_str() {
             "StatefulSet" if is_down => Some("a StatefulSet's pod cannot be replaced before it stops"),
