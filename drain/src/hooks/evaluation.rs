@@ -1,9 +1,9 @@
-//! What the expressions of a hook say about a pod.
+//! Evaluates the CEL expressions of an EvictionHook for a pod.
 
 use drydock_machinery::interceptors::hook::{Conditions, InvalidHook};
 use serde_json::Value;
 
-/// The outcome of `when` and `wait.until`.
+/// The result of the hook's `spec.when` and `spec.wait.until`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HookEvaluation {
     /// `when` is true, and `until` is not.

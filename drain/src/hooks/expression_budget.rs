@@ -1,5 +1,5 @@
-//! Limits the time that the plugin spends on the CEL expressions of one namespace's hooks, so that a tenant cannot stall a
-//! report.
+//! Limits the time that the kubectl plugin spends on the CEL expressions of one namespace's EvictionHooks, so that a tenant
+//! cannot stall a command.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,8 +11,8 @@ use drydock_machinery::interceptors::hook::{Conditions, InvalidHook};
 /// The time allowed for each namespace. It suffices for tens of thousands of typical evaluations.
 const LIMIT: Duration = Duration::from_millis(250);
 
-/// An upper estimate of the compile time for each byte of an expression. The time is not measured, so that a report is the same
-/// on a busy machine.
+/// An upper estimate of the compile time for each byte of an expression. The time is estimated, not measured, so that the
+/// plugin's output is the same on a busy machine.
 const COMPILE_PER_BYTE: Duration = Duration::from_micros(10);
 
 /// The time spent so far and the compiled expressions, by namespace.
@@ -22,7 +22,7 @@ pub struct ExpressionBudget(RefCell<BTreeMap<String, NamespaceUsage>>);
 #[derive(Debug, Default)]
 struct NamespaceUsage {
     spent: Duration,
-    /// By the name of the hook.
+    /// The compiled expressions, by the name of the hook.
     compiled: BTreeMap<String, Result<Conditions, InvalidHook>>,
 }
 

@@ -1,8 +1,12 @@
-//! Limits how many of a hook's pods are unavailable at once. A pod takes a slot of the hook's group before it is disrupted. This
-//! module counts the unavailable members, and finds the slots that can be freed because a replacement is ready.
+//! Limits how many of an EvictionHook's pods, its *group*, are unavailable at once. Before a pod is disrupted it takes a *slot*,
+//! an entry in the hook's `status.slots`. This module counts the unavailable members, and finds the slots that can be freed
+//! because a replacement is ready.
 //!
 //! A deleted pod and its unready replacement count as one unavailable member. Nothing links a replacement to the pod that it
 //! replaces, so each owner's replacements are matched with its slots by count.
+//!
+//! A *surge* starts a pod's replacement before the eviction. An *ungrouped replica* is a ReplicaSet's pod whose hook has no
+//! explicit `spec.group`. A *clause* is a part of a message, such as "db-1 is not ready".
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -16,7 +20,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::surge::controller_of;
 
-/// Follows the name of an unready member in a message. `explain` looks for these words, also in released plugins.
+/// The words after the name of an unready member in a message. They must not change: `kubectl drydock explain` matches them, also
+/// in released versions.
 pub(crate) const NOT_READY: &str = "is not ready";
 /// How many unavailable members a message names.
 const MAX_NAMED_MEMBERS: usize = 3;
@@ -65,7 +70,7 @@ pub struct HookGroupMember<'a> {
     pub uid: &'a str,
     /// The UID of its [`owner`]; empty if no controller replaces the pod.
     pub owner: Cow<'a, str>,
-    /// Its [`zone`]; `None` without a node.
+    /// The member's [`zone`]; `None` if the pod is not scheduled yet.
     pub zone: Option<&'a str>,
     /// When it was created.
     pub created: Timestamp,
@@ -73,9 +78,9 @@ pub struct HookGroupMember<'a> {
     pub health: MemberHealth,
     /// Whether the hook selects it.
     pub is_selected: bool,
-    /// Whether all its interceptors are done.
+    /// Whether all the pod's interceptors are done, so that it is about to be evicted.
     pub is_evicting: bool,
-    /// Whether a surge adds a pod for it.
+    /// Whether a surge has added an extra pod to replace this one.
     pub is_surged: bool,
     /// Whether it [is a task](is_task).
     pub is_task: bool,
@@ -84,24 +89,26 @@ pub struct HookGroupMember<'a> {
 }
 
 impl HookGroupMember<'_> {
-    /// Whether the group waits for this pod's replacement. It does not for an unready ungrouped replica: if a stuck deployment
-    /// made the pod unready, its replacement would be stuck too.
+    /// Whether the group waits for this pod's replacement. It does not wait for that of an unready ungrouped replica: if a stuck
+    /// rollout made the pod unready, its replacement would be stuck too.
     #[must_use]
     pub fn needs_replacement(&self) -> bool {
         !self.is_ungrouped_replica || self.health == MemberHealth::Ready
     }
 }
 
-/// Whether a ReplicaSet controls the pod, and the hook has no explicit `group`. Like a task, such a pod counts as unavailable
-/// only while it has a slot. Otherwise a deployment that is stuck for days would block every drain.
+/// Whether a ReplicaSet controls the pod, and the hook has no explicit `group`. Such a pod counts as unavailable only while it
+/// has a slot. Otherwise a rollout that is stuck for days would block every drain.
 #[must_use]
 pub fn is_ungrouped_replica(spec: &EvictionHookSpec, pod: &ObjectMeta) -> bool {
     spec.group.is_none() && controller_of(pod).is_some_and(|owner| owner.kind == "ReplicaSet")
 }
 
-/// Whether the pod is a task, which counts as unavailable only while it has a slot: a task may be queued for hours, or for the
-/// very node that is being drained. A Job's pod is always a task. Any other pod that can finish and has no probe may be a server,
-/// so it is a task only if the hook has no explicit `group`.
+/// Whether the pod is a task: it runs to completion, and counts as unavailable only while it has a slot. A task may be Pending
+/// for hours, or wait for the very node that is being drained.
+///
+/// A Job's pod is always a task. Any other pod that can finish and has no probe may still be a server, so it is a task only if
+/// the hook has no explicit `group`.
 #[must_use]
 pub fn is_task(spec: &EvictionHookSpec, pod: &ObjectMeta, can_finish: bool, is_probed: bool) -> bool {
     controller_of(pod).is_some_and(|owner| owner.kind == "Job")
@@ -117,7 +124,7 @@ pub fn owner(pod: &ObjectMeta) -> Option<Cow<'_, str>> {
     }
 }
 
-/// The node's value of the group's topology key.
+/// The node's zone: its value of the label `group.topologyKey`, or empty if there is none.
 #[must_use]
 pub fn zone<'a>(spec: &EvictionHookSpec, node: &'a Node) -> &'a str {
     let value = || {
@@ -140,20 +147,20 @@ pub struct GroupInput<'a> {
     pub slots: &'a [&'a Slot],
     /// How many pods each owner wants without a surge, by UID, where that is known.
     pub replicas: &'a HashMap<String, usize>,
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
 }
 
 /// The unavailable members of a group.
 #[derive(Debug, Default)]
 pub struct HookGroup {
-    /// A clause for each unavailable member, by zone. The zone of a member without a node is unknown.
+    /// A clause for each unavailable member, by zone. The key is `None` if the zone is unknown, or the group has no topology key.
     unavailable: BTreeMap<Option<String>, Vec<String>>,
     /// The UIDs of the pods that are counted as unavailable.
     counted: HashSet<String>,
     /// How many members each zone has, unavailable ones included.
     sizes: HashMap<Option<String>, usize>,
-    /// How many pods each owner has when none is missing.
+    /// How many pods each owner has when none is missing, by the owner's UID.
     owner_pods: HashMap<String, usize>,
     /// The pod UIDs of the slots that can be freed.
     replaced: HashSet<String>,
@@ -170,11 +177,11 @@ struct OwnerPods<'a> {
 
 /// The unready and missing pods of an owner that are not yet matched with a slot.
 struct Shortfall<'a> {
-    /// Its pods that are not ready and have no slot, the newest last.
+    /// The owner's pods that are not ready and have no slot, the newest last.
     unready: Vec<&'a HookGroupMember<'a>>,
-    /// How many pods do not exist.
+    /// How many of the expected pods do not exist.
     missing: usize,
-    /// For ungrouped replicas, unready pods count as `missing`. This lists those that no message has named yet.
+    /// For ungrouped replicas, unready pods count as `missing`. These are the unready pods that no clause has named yet.
     unnamed: Vec<&'a HookGroupMember<'a>>,
     /// How many pods the owner has yet to create.
     uncreated: usize,
@@ -218,7 +225,7 @@ impl<'a> OwnerPods<'a> {
         let mut unready = self.live.clone();
         unready.retain(|one| one.health != MemberHealth::Ready && !holders.contains(one.uid));
         unready.sort_by_key(|one| one.created);
-        // A surge's extra pod is beyond the owner's replicas, so it does not count as unavailable while it is unready.
+        // Do not count the extra pods of surges while they are unready: they are in addition to the owner's replicas.
         let surged = self.live.iter().filter(|one| one.is_surged).count();
         let spare = surged.min(self.live.len().saturating_sub(wanted));
         unready.truncate(unready.len().saturating_sub(spare));
@@ -325,8 +332,8 @@ impl HookGroup {
         };
         self.owner_pods.insert(owner.to_owned(), pods);
         if is_ungrouped {
-            // Only ready pods are counted, because age cannot tell a replacement from a stuck pod: the replacement from a failed
-            // surge is older than the slot.
+            // For ungrouped replicas, compare only the number of ready pods. A pod's age cannot tell a replacement from a stuck
+            // pod: the replacement that a failed surge left behind is older than the slot.
             let ready = siblings
                 .live
                 .iter()
@@ -380,7 +387,8 @@ impl HookGroup {
                 self.add_member(one, "is terminating");
             }
         }
-        // `missing` comes from a user's spec and can be huge, so cap the clauses. This many already reach any limit.
+        // `missing` comes from a user's spec and can be huge, so cap the number of clauses. The cap is more than the group has
+        // members, which is enough to block further slots.
         for _ in 0..shortfall.missing.min(input.members.len() + 1) {
             self.add(None, "a pod is missing".to_owned());
         }

@@ -1,4 +1,7 @@
 //! The rules of EvictionHooks that the controller and the plugin share, and the sentences that describe a hook in reports.
+//!
+//! A *hook* is an EvictionHook: before a pod is evicted, it waits, calls the pod or runs a Job. Each pod that a hook is handling
+//! occupies a *slot* in the hook's status, which limits how many pods are disrupted at once.
 
 mod evaluation;
 mod expression_budget;
@@ -20,7 +23,7 @@ pub use self::wait::{WaitState, message_if_continuing, timeout, waits_for_slot_w
 use crate::interceptor_outcome::InterceptorOutcome;
 use crate::{shell, times};
 
-/// How many holders of slots a sentence names.
+/// At most this many pods with a slot are named in a sentence.
 const MAX_HOLDERS: usize = 5;
 
 /// The name of a hook.
@@ -48,7 +51,7 @@ pub fn find<'a>(
         .find(|hook| name(hook) == wanted && namespace(hook) == in_namespace)
 }
 
-/// Whether the hook calls the pod or runs a Job. That may take the pod out of service for good, while a wait is harmless.
+/// Whether the hook calls the pod or runs a Job. Either may take the pod out of service for good, whereas a wait is harmless.
 #[must_use]
 pub const fn calls_or_runs_job(spec: &EvictionHookSpec) -> bool {
     spec.http.is_some() || spec.job.is_some()
@@ -148,8 +151,8 @@ pub fn describe_slot_holders(hook: &EvictionHook) -> Option<String> {
     (!names.is_empty()).then(|| format!("Slots of {} are held by {}.", title(hook), names.join(", ")))
 }
 
-/// The hook's message if it runs no action for a pod, whatever `spec.when` says: either the hook has no action, or the pod is
-/// Pending, so it gets no call or Job.
+/// The hook's status message for a pod for which it runs no action, whatever `spec.when` says; otherwise `None`. Either the hook
+/// has no action, or the pod is Pending and so gets no HTTP call or Job.
 #[must_use]
 pub fn without_action(spec: &EvictionHookSpec, is_pending: bool) -> Option<String> {
     if spec.action_name().is_none() {
@@ -176,7 +179,7 @@ pub fn job_failure(namespace: &str, job: &str, cause: &str) -> String {
 pub fn log_command(hook: &EvictionHook, slot: &Slot) -> Option<String> {
     let exists = match (&slot.phase, &slot.cause) {
         (Phase::Failed, Some(cause)) => *cause == SlotCause::JobFailed,
-        // Earlier releases store no cause.
+        // Earlier releases store no cause, so recognize a failed Job by the message.
         (Phase::Failed, None) => slot.message.starts_with(&job_failure_prefix(&slot.job)),
         _ => !slot.job.is_empty(),
     };

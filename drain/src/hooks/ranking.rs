@@ -1,5 +1,7 @@
-//! Which pods are evicted last. The first interceptor that releases only some of the pods fixes their order for good, so every
-//! hook and every workload interceptor follows the `group.last` of all hooks.
+//! Ranks pods by the `group.last` selectors of EvictionHooks, which name the pods to evict last, such as a database's leader.
+//!
+//! The first interceptor that lets only some of the pods proceed fixes their order for good. So every hook and every built-in
+//! workload interceptor follows the `group.last` of all hooks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,13 +11,14 @@ use drydock_client::evictionhook::EvictionHook;
 use drydock_machinery::interceptors::hook::Selection;
 use jiff::SignedDuration;
 
-/// How long a pod waits for the requests of pods that must be evicted before it. The requests of one drain arrive in any order.
+/// How long a pod waits for EvictionRequests to appear for the pods that must be evicted before it. The requests of one drain
+/// arrive in any order.
 pub const REQUEST_ARRIVAL_WAIT: SignedDuration = SignedDuration::from_secs(2);
 
 type Labels = BTreeMap<String, String>;
 
-/// A pod is evicted after the requested pods of a lower rank. The rank has one bit for each hook whose `group.last` selects the
-/// pod.
+/// A pod is evicted after the lower-ranked pods whose eviction is requested too. The rank has one bit for each hook whose
+/// `group.last` selects the pod.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EvictionRank(pub u128);
 

@@ -1,15 +1,15 @@
-//! Which address an HTTP hook may call. The controller can reach hosts that a tenant cannot, so it calls only the pod's own
-//! address.
+//! Which address an EvictionHook's HTTP action may call. The controller can reach hosts that a tenant cannot, so it calls only
+//! the pod's own address.
 
 use std::net::{IpAddr, SocketAddr};
 
 use drydock_client::evictionhook::AcceptedReason;
 use serde_json::Value;
 
-/// Why a pod is not called.
+/// Why the hook cannot call a pod.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TargetError {
-    /// Its address is that of its node.
+    /// The pod uses the host's network, so its address is that of its node.
     #[error("it uses the host's network")]
     HostNetwork,
     /// No container has a TCP port of this name.
@@ -44,7 +44,7 @@ pub fn address(pod: &Value) -> Option<&str> {
 /// The address and port number at which to call the named port of a pod, given as its full JSON.
 ///
 /// # Errors
-/// Why the pod is not called.
+/// [`TargetError`] if the pod has no such port, or no address that may be called.
 pub fn of(pod: &Value, port: &str, is_node: impl Fn(IpAddr) -> bool) -> Result<SocketAddr, TargetError> {
     if pod.pointer("/spec/hostNetwork") == Some(&Value::Bool(true)) {
         return Err(TargetError::HostNetwork);

@@ -1,4 +1,4 @@
-//! The state of a hook's `wait` action for a pod, and what happens after any action fails.
+//! The state of an EvictionHook's `wait` action for a pod, and whether the eviction continues after any action of a hook fails.
 
 use drydock_client::evictionhook::EvictionHookSpec;
 use drydock_machinery::excerpt::cut;
@@ -16,17 +16,17 @@ pub enum WaitState {
     Over,
     /// The pod waits.
     Waiting(String),
-    /// The pod waits, and an expression fails.
+    /// The pod waits, although the evaluation of an expression has failed.
     Faulty(String),
-    /// The wait has failed or timed out, and `onFailure: Block` keeps the pod.
+    /// The wait has failed or timed out, and `onFailure: Block` blocks the eviction.
     Blocked(String),
-    /// The wait has failed or timed out, and the pod may go.
+    /// The wait has failed or timed out, and the eviction continues.
     GivenUp(String),
 }
 
 impl WaitState {
     /// The state after this evaluation. `is_overdue` says whether the hook's timeout has passed, and `is_escalated` whether the
-    /// request bypasses PDBs by now.
+    /// pod's EvictionRequest may bypass PDBs by now.
     #[must_use]
     pub fn of(
         spec: &EvictionHookSpec,
@@ -47,7 +47,8 @@ impl WaitState {
             HookEvaluation::Applies => format!("Timed out after {:#} waiting for {awaited}.", timeout(spec)),
             HookEvaluation::Error(cause) => format!("The hook cannot be evaluated: {cause}."),
         };
-        // A typo or a label that is not set yet must not end the wait, since the eviction cannot be undone.
+        // After an evaluation error, keep waiting until the timeout. A typo or a label that is not set yet must not trigger an
+        // eviction, which cannot be undone.
         if !is_overdue && !is_escalated {
             return Self::Faulty(failure);
         }
@@ -71,8 +72,10 @@ pub fn message_if_continuing(spec: &EvictionHookSpec, is_escalated: bool, failur
     is_escalated.then(|| format!("{words} after an escalation. {failure}"))
 }
 
-/// Whether a pod waits for a slot without a time limit. A hook with a call or a Job gets a group by default. That implicit group
-/// must not block a pod forever, unless the owner has set `onFailure: Block`.
+/// Whether a pod waits without a time limit for a slot, that is, for `group.maxUnavailable` to allow its disruption.
+///
+/// A hook with an HTTP call or a Job gets a group by default. That implicit group must not block a pod forever, unless the owner
+/// has set `onFailure: Block`.
 #[must_use]
 pub fn waits_for_slot_without_limit(spec: &EvictionHookSpec) -> bool {
     spec.group.is_some() || spec.blocks_on_failure()
