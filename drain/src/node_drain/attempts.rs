@@ -1,5 +1,5 @@
-//! The annotation of a node that records which users try to evict its pods, and since when. It is stored on the node so that
-//! every replica of the controller sees it, even after a restart or while drydock-apiserver is down.
+//! The Node annotation in which our eviction webhook records which users try to evict the node's pods, and since when. It is
+//! stored on the Node so that every controller replica sees it, even after a restart or while drydock-apiserver is down.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,13 @@ use super::drainers::AWS_NOTICE;
 use super::signs::cordon_time;
 use crate::nodes::BRIDGED_DRAIN_ANNOTATION;
 
-/// How much later than the actual cordon its recorded time may be.
+/// The recorded time of a cordon may be up to this much later than the actual cordon.
 const CORDON_DELAY: SignedDuration = SignedDuration::from_secs(30);
-/// A drainer that has made no attempt for this long has paused or stopped.
+/// A user who has made no eviction attempt for this long has paused or stopped the drain.
 pub const PAUSE: SignedDuration = SignedDuration::from_secs(30);
 
 /// One user's eviction attempts on a node. Each user has a separate record, so that a user who keeps retrying one pod does not
-/// use up the time of another user's drain.
+/// make the time limit of another user's drain start early.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempts {
     /// The time of the first attempt.
@@ -30,8 +30,8 @@ pub struct Attempts {
     /// The UID of the pod that the last recorded attempt was for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<String>,
-    /// The first attempt after a pause, if the machine had by then outlived the length of a spot notice. A new notice may have
-    /// caused that attempt.
+    /// The first attempt after a pause, if more than AWS's spot interruption notice period had passed since the attempts began or
+    /// last resumed. The machine has then survived any earlier notice, so a new notice may have caused this attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resumed: Option<Timestamp>,
 }
@@ -57,7 +57,7 @@ impl Attempts {
         now < self.until && !is_cordoned_again
     }
 
-    /// Whether the user has not tried for some time.
+    /// Whether the user has made no attempt for [`PAUSE`].
     #[must_use]
     pub fn has_paused(&self, now: Timestamp) -> bool {
         self.last.is_some_and(|last| now.duration_since(last) >= PAUSE)
@@ -72,7 +72,7 @@ impl Attempts {
             .or(self.resumed)
     }
 
-    /// Whether an attempt has to be recorded, so that the user does not seem to have paused.
+    /// Whether the record is so old that a new attempt must be written, or the user would soon seem to have paused.
     #[must_use]
     pub fn is_stale(&self, now: Timestamp) -> bool {
         self.last.is_none_or(|last| now.duration_since(last) >= PAUSE / 3)

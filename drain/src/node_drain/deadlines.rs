@@ -1,7 +1,11 @@
-//! The deadlines and retry behavior of another program's drain, as they apply to one EvictionRequest. The eviction bridge stores
-//! them in its annotation on the request, and interceptors read their deadlines from there.
+//! The deadlines and retry behavior of another program's drain, as they apply to one EvictionRequest (a *request*).
 //!
-//! The *caller* is the program whose eviction the bridge has rejected, such as `kubectl drain`.
+//! The *bridge*, our eviction webhook, rejects that program's evictions until the request's interceptors are done. It stores the
+//! deadlines in its annotation on the request, and interceptors read them from there.
+//!
+//! The *caller* is the program whose eviction the bridge has rejected, such as `kubectl drain`. The *drainer* is the program that
+//! drains the node, usually the same one. A *surge* starts a pod's replacement before the eviction, and meanwhile *detaches* the
+//! pod from its ReplicaSet.
 
 use drydock_client::evictionrequest::{
     DAEMON_SET_INTERCEPTOR, DEPLOYMENT_INTERCEPTOR, EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER,
@@ -15,7 +19,7 @@ use super::drainers::KARPENTER;
 /// The timeout that many drainers have for a node. Drydock assumes it for a drainer whose limit it does not know.
 pub const USUAL_DRAINER_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 
-/// The annotation of a request with the names of the interceptors that ended without success, separated by commas.
+/// The annotation on a request that lists the interceptors that ended without success, separated by commas.
 pub const GAVE_UP_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/gave-up";
 
 /// The deadlines and retry behavior of the program whose eviction the bridge has rejected. Release 0.3 stored none of these
@@ -26,13 +30,13 @@ pub struct DrainDeadlines {
     /// The name of the node's drainer. `None` for a single eviction from a node that is not being drained.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drainer: Option<String>,
-    /// From when the bridge admits the caller's evictions without waiting for interceptors.
+    /// From when the bridge allows the caller's evictions without waiting for interceptors.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Timestamp>,
     /// When a surge must end, if that is earlier than `deadline`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub surge_deadline: Option<Timestamp>,
-    /// A soft deadline for a surge, shortly before the drainer postpones the node. The surge may take longer.
+    /// A soft deadline for a surge, shortly before the drainer would give up on the node for now. The surge may take longer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hurry_until: Option<Timestamp>,
     /// When it was announced that the machine will be shut down.
@@ -44,11 +48,12 @@ pub struct DrainDeadlines {
     /// Whether the caller may never retry its eviction, so that the controller has to evict the pod itself.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub asks_once: bool,
-    /// The value of [`GAVE_UP_ANNOTATION`] at the caller's last eviction attempt.
+    /// The value of [`GAVE_UP_ANNOTATION`] at the caller's last eviction attempt. If the annotation differs now, an interceptor
+    /// has failed since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asked_after: Option<String>,
-    /// Set if the pod has had to [leave last](crate::leaves_last) in this drain: the start of the drain, or the end of the last
-    /// outage of drydock-apiserver, whichever is later.
+    /// Set if the pod has had to [leave its node last](crate::leaves_last) in this drain. Holds the start of the drain, or the
+    /// end of the last outage of drydock-apiserver, whichever is later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leaves_last_since: Option<Timestamp>,
     /// Whether the pod had to leave last without being [pinned](crate::leaves_last::NodePin) to its node. In release 0.6, only
@@ -58,7 +63,8 @@ pub struct DrainDeadlines {
     /// Why the pod leaves last, as a clause, if it was still waiting for other pods at the caller's last attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stays_because: Option<String>,
-    /// When a pinned pod on the same node stops waiting for this pod. This pod's surge ends then, even if the pinned pod is gone.
+    /// When another pod, which cannot move off this node and so leaves last, stops waiting for this pod. This pod's surge ends
+    /// then, even if that other pod is already gone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaited_until: Option<Timestamp>,
 }
@@ -71,8 +77,8 @@ impl DrainDeadlines {
         has_requester(request, EVICTION_BRIDGE_REQUESTER).then(|| serde_json::from_str(text).ok())?
     }
 
-    /// As [`Self::of`], but only what is in force. If a maintenance also requests the pod, the caller's deadlines are ignored,
-    /// since that drainer may have stopped long ago. They do apply if the machine has a shutdown notice.
+    /// Like [`Self::of`], but empty if the caller's deadlines do not apply. They are ignored if a NodeMaintenance also requests
+    /// the eviction, since the caller may have stopped long ago. They still apply if the machine has a shutdown notice.
     fn in_force(request: &EvictionRequest) -> Self {
         let deadlines = Self::of(request).unwrap_or_default();
         if deadlines.notice.is_none() && has_requester(request, NODE_MAINTENANCE_REQUESTER) {
@@ -120,8 +126,8 @@ pub fn hurry_until(request: &EvictionRequest) -> Option<Timestamp> {
     DrainDeadlines::in_force(request).hurry_until
 }
 
-/// Whether the bridge is the only requester, and its caller may time out if the eviction takes long. That caller has not asked
-/// for a surge, so a surge without a prospect of success must not use up the caller's time.
+/// Whether the bridge is the only requester, and its caller may time out if the eviction takes long. That caller did not ask for
+/// a surge, so a surge that is unlikely to succeed must not use up the caller's time.
 #[must_use]
 pub fn caller_may_time_out(request: &EvictionRequest) -> bool {
     let waits_long = |deadlines: &DrainDeadlines| {
@@ -157,10 +163,11 @@ pub fn awaits_caller(request: &EvictionRequest) -> bool {
     of_retrying_caller(request).is_some_and(|deadlines| deadlines.asked_after.as_deref() != gave_up(request))
 }
 
-/// Whether the controller must not evict the pod itself, and leaves that to the caller's next attempt.
+/// Whether the controller must not evict the pod itself, and leaves the eviction to the caller's next attempt.
 ///
-/// This holds for a retrying caller if an interceptor has failed since its last attempt, if a requester has set a deadline (which
-/// skips interceptors), or if no interceptor has prepared the pod. A surge counts as preparation only while the pod is detached.
+/// This is true for a retrying caller in three cases: an interceptor has failed since the caller's last attempt, a requester has
+/// set a deadline (which skips interceptors), or no interceptor has prepared the pod for its eviction. A surge counts as
+/// preparation only while the pod is detached.
 #[must_use]
 pub fn is_left_to_caller(request: &EvictionRequest, is_detached: bool) -> bool {
     let mut order = request

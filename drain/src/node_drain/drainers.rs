@@ -1,4 +1,5 @@
-//! What is known about the programs that drain nodes, and about the notices before a machine is shut down.
+//! What is known about *drainers*, the programs that drain nodes, and about the notices that cloud providers give before they
+//! shut down a machine. A *surge* is Drydock starting a pod's replacement before the eviction.
 
 use jiff::SignedDuration;
 
@@ -9,7 +10,7 @@ pub struct Drainer {
     pub name: &'static str,
     /// The taints, cordons or other signs by which this drainer is recognized on a node. Any one of them is enough.
     pub(super) signs: &'static [DrainSign],
-    /// How long it waits for a node.
+    /// How long the drainer waits for a node to be drained.
     pub(super) timeout: DrainerTimeout,
     /// Whether this drainer's drains are always planned, which rules out that a spot instance is being reclaimed.
     pub(super) is_voluntary: bool,
@@ -27,11 +28,11 @@ pub struct Drainer {
 /// drainer attempts the eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnBlockingPdb {
-    /// It evicts, and retries.
+    /// The drainer starts the drain, and retries the rejected evictions.
     Begins,
-    /// It validates PDBs first. It refuses `maxUnavailable: 0`; what else it refuses is not documented.
+    /// The drainer validates PDBs first. It refuses to drain with `maxUnavailable: 0`; what else it refuses is not documented.
     MayRefuse,
-    /// It leaves the node alone.
+    /// The drainer does not start to drain the node.
     NeverBegins,
 }
 
@@ -55,33 +56,35 @@ pub(super) enum DrainSign {
 /// How long a drainer waits for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DrainerTimeout {
-    /// As long as the chart value `bridge.deadline` says. With `auto`, the duration given here applies, if there is one.
+    /// The chart value `bridge.deadline` sets the timeout. If that value is `auto`, the duration given here applies, if there is
+    /// one.
     Configured(Option<SignedDuration>),
-    /// As long as the node's `NodeClaim` says.
+    /// The node's Karpenter `NodeClaim` sets the timeout.
     NodeClaim,
-    /// After this time it keeps the node and tries again later, which does no harm.
+    /// After this time the drainer keeps the node and tries again later, which does no harm.
     Postpones(SignedDuration),
 }
 
 /// How a drainer repeats an eviction that was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RetryBehavior {
-    /// Every few seconds, so a pause means that it has stopped.
+    /// Every few seconds, so a pause means that the drainer has stopped.
     Promptly,
     /// After a pause that may last minutes.
     Eventually,
-    /// It retries, except for a pod that a surge has annotated with `do-not-disrupt`.
+    /// The drainer retries, except for a pod with Karpenter's `do-not-disrupt` annotation, which Drydock sets during a surge.
     UnlessDoNotDisrupt,
 }
 
-/// The order in which a drainer evicts.
+/// When a drainer evicts DaemonSet pods, relative to the other pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DaemonSetOrder {
     /// It leaves the pods of DaemonSets alone.
     SkipsDaemonSets,
     /// It evicts them together with all others.
     AllAtOnce,
-    /// Ordinary pods, DaemonSets, critical pods, critical DaemonSets. Each tier begins when the one before is gone.
+    /// In four tiers: ordinary pods, DaemonSet pods, critical pods, critical DaemonSet pods. Each tier begins when the one before
+    /// is gone.
     Tiers,
 }
 
@@ -159,7 +162,7 @@ pub(super) const TERMINATION_HANDLER: Drainer =
 /// The field manager of aws-node-termination-handler, which is also part of the name of its service account.
 const HANDLER_NAME: &str = "node-termination-handler";
 
-/// An operator that upgrades drivers with NVIDIA's `k8s-operator-libs`, and its default of `timeoutSeconds`.
+/// An operator that upgrades drivers with NVIDIA's `k8s-operator-libs`. The timeout is that library's default `timeoutSeconds`.
 const fn driver_upgrade(name: &'static str, signs: &'static [DrainSign]) -> Drainer {
     Drainer {
         is_voluntary: true,
@@ -168,7 +171,8 @@ const fn driver_upgrade(name: &'static str, signs: &'static [DrainSign]) -> Drai
     }
 }
 
-/// The states of such an upgrade in progress. The label stays on the node for good, with other values.
+/// The values of an NVIDIA operator's state label while a driver upgrade is in progress. At other times the label stays on the
+/// node, with other values.
 const DRIVER_UPGRADE_STATES: &[&str] = &[
     "cordon-required",
     "wait-for-jobs-required",
@@ -183,7 +187,7 @@ const DRIVER_UPGRADE_STATES: &[&str] = &[
 pub static DRAINERS: [Drainer; 12] = [
     KARPENTER,
     CLUSTER_AUTOSCALER,
-    // EKS can taint the old nodes of a group, and cordon each only once it is empty.
+    // Recognize EKS by its taint too: it can taint the old nodes of a node group, and cordon each only once it is empty.
     Drainer {
         is_voluntary: true,
         ..upgrade(
@@ -241,7 +245,8 @@ pub static DRAINERS: [Drainer; 12] = [
     UNKNOWN,
 ];
 
-/// The drainer that evicts under this user name. The node does not show this drainer if somebody else cordoned it first.
+/// The drainer that evicts pods under this user name. The Node alone does not reveal this drainer if somebody else cordoned the
+/// node first.
 #[must_use]
 pub fn of_user(user: &str) -> Option<&'static Drainer> {
     let service_account = user.strip_prefix("system:serviceaccount:")?.split_once(':')?.1;
@@ -257,11 +262,11 @@ pub(super) const PLANNING_MANAGERS: [&str; 5] = ["eksctl", "k9s", "kops", "kured
 const AKS_LABEL: &str = "kubernetes.azure.com/cluster";
 const GKE_LABEL: &str = "cloud.google.com/gke-nodepool";
 
-/// The time between the notice for a spot instance and its end.
+/// The time between AWS's interruption notice for a spot instance and its shutdown.
 pub(super) const AWS_NOTICE: SignedDuration = SignedDuration::from_secs(120);
 pub(super) const AZURE_NOTICE: SignedDuration = SignedDuration::from_secs(30);
 
-/// The taint of aws-node-termination-handler. By default it only cordons.
+/// The taint that aws-node-termination-handler adds at a spot interruption notice, if configured to. By default it only cordons.
 pub(super) const AWS_NOTICE_TAINT: &str = "aws-node-termination-handler/spot-itn";
 /// The reason of the Event that Karpenter's AWS provider publishes on the node.
 pub const SPOT_INTERRUPTED: &str = "SpotInterrupted";
@@ -278,7 +283,7 @@ pub(super) const AZURE_OTHER_EVENTS: [&str; 6] = [
     "Advisory",
 ];
 
-/// The labels of a spot instance: by EKS, Karpenter, kOps, and three conventions of self-managed groups.
+/// The labels that mark a spot instance: those of EKS, Karpenter and kOps, and three conventions of self-managed node groups.
 pub(super) const SPOT_LABELS: [(&str, &str); 6] = [
     ("eks.amazonaws.com/capacityType", "SPOT"),
     ("karpenter.sh/capacity-type", "spot"),

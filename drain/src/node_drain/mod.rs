@@ -1,7 +1,10 @@
-//! One model of a drain: whether a node is being drained, by whom, since when, until when, and whether its machine then vanishes.
+//! Describes the drain of a node: whether there is one, who runs it (the *drainer*), since when, until when, and whether the
+//! machine is about to be shut down.
 //!
 //! [`NodeDrain::of`] derives this from the Node, and from [`DrainEvidence`] that is found elsewhere. The table in [`drainers`] has all
 //! that Drydock knows about other programs. [`deadlines`] has the resulting deadlines for one pod's EvictionRequest.
+//!
+//! A *notice* is a cloud provider's warning before it reclaims a spot instance. The *bridge* is our eviction webhook.
 
 mod attempts;
 pub mod deadlines;
@@ -30,19 +33,19 @@ pub use self::signs::{
 };
 use crate::times::timestamp;
 
-/// The annotation of the controller's Lease with the bridge's [`DeadlineSetting`], if it has one.
+/// The annotation on the controller's Lease that publishes the bridge's [`DeadlineSetting`], if one is configured.
 pub const DEADLINE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/bridge-deadline";
 
 /// The chart value `bridge.deadline`: how long a drainer other than a node autoscaler waits for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeadlineSetting {
-    /// As long as the table of drainers says.
+    /// Use the timeout that the table in [`drainers`] has for the drainer.
     Auto,
-    /// This long, whoever drains.
+    /// Use this timeout for every such drainer.
     Fixed(SignedDuration),
 }
 
-/// A text that is no [`DeadlineSetting`].
+/// The error for a text that is not a valid [`DeadlineSetting`].
 #[derive(Debug, thiserror::Error)]
 #[error("must be auto or a duration, such as 15m")]
 pub struct InvalidDeadline;
@@ -78,14 +81,14 @@ impl DeadlineSetting {
         }
     }
 
-    /// The time limit that would apply if the node's provider upgraded this node, which is still in service.
+    /// The time limit that would apply if the cloud provider drained this node for an upgrade. The node is still in service.
     #[must_use]
     pub fn for_upgrade_of(self, node: &Node) -> Option<SignedDuration> {
         self.for_drainer(upgrader_of(node).unwrap_or(&UNKNOWN))
     }
 }
 
-/// Facts about a drain that do not come from the Node's own state. The default has none.
+/// Facts about a drain that do not come from the Node's own state. By default none is known.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DrainEvidence {
     /// The configured `bridge.deadline`.
@@ -122,9 +125,9 @@ impl TimeSpan {
 /// The time until a machine is shut down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShutdownNotice {
-    /// The provider has announced it.
+    /// The cloud provider has announced the shutdown.
     Announced(TimeSpan),
-    /// A spot instance is being drained, and nothing says why.
+    /// A shutdown is assumed, because a spot instance is being drained for no known reason.
     Guessed(TimeSpan),
 }
 
@@ -135,11 +138,11 @@ pub struct NodeDrain {
     pub drainer: &'static Drainer,
     /// When the drainer cordoned, tainted or deleted the node; else when it first attempted an eviction; else now.
     pub since: Timestamp,
-    /// After this, the drain fails or the remaining pods are deleted.
+    /// When this span ends, the drain fails or the remaining pods are deleted.
     pub limit: Option<TimeSpan>,
-    /// After this, the drainer keeps the node and tries again later.
+    /// When this span ends, the drainer keeps the node and tries again later.
     pub postponement: Option<TimeSpan>,
-    /// After this, the machine is gone.
+    /// When this span ends, the machine is shut down.
     pub notice: Option<ShutdownNotice>,
 }
 
@@ -187,11 +190,13 @@ fn notice(
     since: Timestamp,
     now: Timestamp,
 ) -> Option<ShutdownNotice> {
-    // Evictions begin with the notice, so they date it. A cordon may be much older, as after a rebalance recommendation.
+    // If the notice has no time of its own, use the start of the evictions, which the notice triggers. The cordon may be much
+    // older, as after a rebalance recommendation.
     let evicting = evidence.resumed.or(evidence.first_attempt).unwrap_or(now);
     if let Some((at, length)) = announcement(node, evidence.interrupted) {
         let at = at.unwrap_or(evicting);
-        // Count from the start of the drain if that came first, unless it is a whole notice period earlier and so unrelated.
+        // Count the notice period from the start of the drain if that came first, unless the drain began a whole period earlier
+        // and so had another cause.
         let since = if at.duration_since(since) < length {
             at.min(since)
         } else {
@@ -201,7 +206,7 @@ fn notice(
     }
     let (is_voluntary, since) = match (evidence.caller, drainer.timeout) {
         (Some(caller), _) => (caller.is_voluntary, evicting),
-        // Karpenter deletes the `NodeClaim` when it learns of the notice, so the start of its drain dates the notice.
+        // Karpenter deletes the `NodeClaim` as soon as it learns of a notice, so use the start of its drain as the notice's time.
         (None, DrainerTimeout::NodeClaim) => (
             evidence.node_claim.is_some_and(|claim| claim.is_voluntary(since)),
             since,
@@ -216,7 +221,8 @@ fn notice(
 }
 
 /// Whether aws-node-termination-handler drains a node whose labels do not say if it is spot or on-demand. That is too little
-/// evidence for a [`ShutdownNotice`], which would cut surges short on an on-demand node. `caller` is [`DrainEvidence::caller`].
+/// evidence for a [`ShutdownNotice`], which would needlessly shorten the wait for replacement pods on an on-demand node. `caller`
+/// is [`DrainEvidence::caller`].
 #[must_use]
 pub fn may_be_unlabeled_spot(node: &Node, caller: Option<&Drainer>) -> bool {
     [caller, drainer_of(node)].contains(&Some(&drainers::TERMINATION_HANDLER))
@@ -229,7 +235,8 @@ pub fn may_be_unlabeled_spot(node: &Node, caller: Option<&Drainer>) -> bool {
 fn signal_time(node: &Node, drainer: &Drainer, claim: Option<NodeClaim>) -> Option<Timestamp> {
     let deleted = timestamp(node.metadata.deletion_timestamp.as_ref());
     match drainer.timeout {
-        // If the Node is deleted first, its drain can begin before the `NodeClaim` shows anything.
+        // Fall back to the Node's deletion time: if the Node is deleted first, its drain can begin before the `NodeClaim` shows
+        // anything.
         DrainerTimeout::NodeClaim => claim.and_then(|claim| claim.drained_since).or(deleted),
         DrainerTimeout::Postpones(_) => signs::scale_down_time(node),
         DrainerTimeout::Configured(_) => cordon_time(node).into_iter().chain(deleted).min(),
@@ -279,7 +286,7 @@ pub fn listed_manager<'a>(node: &'a Node, listed: &[String]) -> Option<&'a str> 
     (!drainer_of(node)?.is_autoscaler()).then_some(manager)
 }
 
-/// Whether somebody wants all pods of the node gone.
+/// Whether any drainer, including Drydock, has cordoned, tainted or deleted the node, or its shutdown was announced.
 #[must_use]
 pub fn is_being_drained(node: &Node) -> bool {
     drainer_of(node).is_some()

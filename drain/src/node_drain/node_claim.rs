@@ -7,9 +7,10 @@ use serde_json::Value;
 
 use crate::karpenter::duration;
 
-/// When Karpenter ends the drain. The repair of a node sets it regardless of the grace period.
+/// The JSON pointer to the annotation with the time at which Karpenter ends the drain. A node repair sets it regardless of the
+/// grace period.
 const END_ANNOTATION: &str = "/metadata/annotations/karpenter.sh~1nodeclaim-termination-timestamp";
-/// The annotation that limits the drain before a reboot. Without it, that drain has no limit.
+/// The JSON pointer to the annotation that limits the drain before a reboot. Without the annotation, that drain has no limit.
 const REBOOT_ANNOTATION: &str = "/metadata/annotations/karpenter.sh~1reboot-termination-grace-period";
 
 /// The fields of a `NodeClaim` that concern a drain.
@@ -20,7 +21,7 @@ pub struct NodeClaim {
     end: Option<Timestamp>,
     grace_period: Option<SignedDuration>,
     expiry: Option<Timestamp>,
-    /// Whether Karpenter has chosen to disrupt it, for drift, consolidation or a repair.
+    /// Whether Karpenter has chosen to disrupt the node, for drift, consolidation or a repair.
     has_reason: bool,
 }
 
@@ -31,7 +32,7 @@ impl NodeClaim {
         let mut owners = node.metadata.owner_references.iter().flatten();
         let owner = owners
             .find(|owner| owner.kind == "NodeClaim" && owner.api_version.starts_with("karpenter.sh/"))?;
-        // The name becomes part of a URL.
+        // Accept only a valid object name, because the name becomes part of a URL.
         dns_subdomain_errors(&owner.name)
             .is_empty()
             .then_some(owner.name.as_str())

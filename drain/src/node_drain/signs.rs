@@ -1,4 +1,4 @@
-//! Reads what drainers and cloud providers leave on a Node.
+//! Reads the cordons, taints, labels and conditions by which a Node shows that it is being drained, and by which program.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Taint};
@@ -77,7 +77,7 @@ pub fn cordon_manager(node: &Node) -> Option<&str> {
     cordon_entry(node)?.manager.as_deref()
 }
 
-/// All that a cache must keep of the node's managed fields: who has cordoned it, and when.
+/// The part of the node's `managedFields` that a cache must keep: who cordoned the node, and when.
 #[must_use]
 pub fn cordon_fields(node: &Node) -> Option<Vec<ManagedFieldsEntry>> {
     let entry = cordon_entry(node)?;
@@ -89,7 +89,7 @@ pub fn cordon_fields(node: &Node) -> Option<Vec<ManagedFieldsEntry>> {
     }])
 }
 
-/// The latest time at which the node can have been cordoned: the earlier of the taint's time and the managed fields' time. Either
+/// An upper bound on when the node was cordoned: the earlier of the cordon taint's time and the time in `managedFields`. Either
 /// can be late, since the taint follows with a delay, and the field manager may have written again.
 #[must_use]
 pub fn cordon_time(node: &Node) -> Option<Timestamp> {
