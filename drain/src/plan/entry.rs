@@ -1,4 +1,5 @@
-//! The entries of drain plans, which pods they match, and their order across all plans.
+//! The entries of a NodeMaintenance's `spec.drainPlan`: which pods they match, and their order across the plans of all
+//! maintenances.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -10,11 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::busy::{DRAIN_LABEL, WAIT_COMPLETED};
 
-/// The value of [`DRAIN_LABEL`] by which Cluster API does not evict a pod. If an entry's selector excludes this value, the
-/// labeled pods that it would otherwise select are excluded from the whole plan, except from entries that select them by this
-/// label.
+/// The value of [`DRAIN_LABEL`] that tells Cluster API not to evict a pod.
+///
+/// If an entry's selector excludes this value, the labeled pods that the entry would otherwise select are skipped by the whole
+/// plan. Only an entry that selects them by this label still matches them.
 pub const SKIP: &str = "skip";
-/// The values under which Cluster API does not evict a pod.
+/// The values of [`DRAIN_LABEL`] with which Cluster API does not evict a pod.
 const NOT_EVICTED: [&str; 2] = [SKIP, WAIT_COMPLETED];
 
 /// The position of an entry in the common order of all plans: by pod type, then priority, then entries with a selector
@@ -22,10 +24,10 @@ const NOT_EVICTED: [&str; 2] = [SKIP, WAIT_COMPLETED];
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PlanPosition {
-    /// The rank of the pod type.
+    /// The position of the entry's pod type in the order in which types are drained.
     #[serde(default)]
     pub pod_type: usize,
-    /// The priority.
+    /// The highest pod priority that the entry matches.
     #[serde(default)]
     pub priority: i32,
     /// Whether the entry has no selector.
@@ -42,7 +44,7 @@ pub struct PlanPosition {
 /// From which step of its node's drain a pod is to be evicted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TargetedFrom {
-    /// It matches recorded targets of its node, and stays a target.
+    /// The pod matches a target that the node's annotation already records, so it is to be evicted at any step.
     Always,
     /// From when the node's drain reaches this position in the plan.
     Level(PlanPosition),
@@ -64,11 +66,11 @@ impl TargetedFrom {
 pub struct PlanEntry {
     /// Its position.
     pub position: PlanPosition,
-    /// Its form in the API.
+    /// The entry as it appears in the API.
     pub wire: DrainPlanEntry,
     /// `None` when the selector is invalid. It then matches no pod.
     selector: Option<Selector>,
-    /// The pods that this entry skips because of Cluster API's drain label, collected from all entries of the plan.
+    /// Which pods this entry skips because of Cluster API's drain label. The exclusions come from all entries of the plan.
     exclusions: Vec<Arc<Exclusion>>,
 }
 

@@ -1,4 +1,8 @@
-//! What a maintenance, with its plan and its options, does with a pod. Start at [`DrainRules::treat`].
+//! What a NodeMaintenance (a *maintenance*) does with a pod, according to its drain plan and options. Start at
+//! [`DrainRules::treat`].
+//!
+//! A *blocker* is an entry in the maintenance's `status.blockers`. A *busy* pod runs to completion, and has a do-not-evict
+//! annotation or label. A *hook* is an EvictionHook.
 
 mod entry;
 
@@ -16,22 +20,22 @@ pub use entry::{PlanEntry, PlanPosition, SKIP, TargetedFrom, entries};
 
 /// The message of a drained node, and of a maintenance whose nodes are all drained. Node agents read it.
 pub const DRAINED_MESSAGE: &str = "Drained";
-/// Starts the drain message of a node that waits for something other than its pods. Released plugins look for this word,
-/// so it must not change.
+/// How the drain message begins for a node that waits for something other than its pods. Released versions of the kubectl plugin
+/// match this word, so it must not change.
 pub const WAITING_PREFIX: &str = "Waiting";
 
 /// What a maintenance does with a pod. Numbers are indexes into [`DrainRules::entries`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PodTreatment {
-    /// It is requested to leave when this entry is reached.
+    /// The pod's eviction is requested when the drain reaches this entry.
     Evict(usize),
-    /// It stays, and blocks the drain at this entry.
+    /// The pod is not evicted, and blocks the drain at this entry.
     Block(usize, Protection),
-    /// It stays, and does not count against `Drained`.
+    /// The pod is not evicted, and does not keep the node from being `Drained`.
     Stay(Exemption),
 }
 
-/// Why a pod is not evicted without consent.
+/// Why a pod is not evicted unless the maintenance's spec allows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protection {
     /// No controller would recreate it.
@@ -41,7 +45,7 @@ pub enum Protection {
 }
 
 impl Protection {
-    /// The reason of its blocker.
+    /// The reason in the blocker for such a pod.
     #[must_use]
     pub const fn reason(self) -> Reason {
         match self {
@@ -50,7 +54,7 @@ impl Protection {
         }
     }
 
-    /// The field of the spec that gives consent.
+    /// The field of the maintenance's spec that allows the eviction.
     #[must_use]
     pub const fn field(self) -> &'static str {
         match self {
@@ -65,14 +69,14 @@ impl Protection {
 pub enum CompletionWait {
     /// The pod is busy.
     Busy {
-        /// The key of its annotation or label.
+        /// The key of the pod's do-not-evict annotation or label.
         key: &'static str,
         /// When the wait ends.
         until: Timestamp,
     },
     /// The pod belongs to the Job of a hook, which has a timeout of its own.
     HookJob {
-        /// When the drain escalates.
+        /// When the first step of `spec.escalation` ends the wait.
         until: Option<Timestamp>,
     },
 }
@@ -87,7 +91,7 @@ impl CompletionWait {
         }
     }
 
-    /// The reason of its blocker.
+    /// The reason in the blocker for this wait.
     #[must_use]
     pub const fn reason(self) -> Reason {
         match self {
@@ -96,7 +100,7 @@ impl CompletionWait {
         }
     }
 
-    /// The message of its blocker. The time comes first, since narrow screens cut the end.
+    /// The message in the blocker for this wait. The time comes first, since narrow screens cut off the end.
     #[must_use]
     pub fn describe(self) -> String {
         match self {
@@ -129,20 +133,21 @@ pub enum Exemption {
     Ignored,
     /// It is a DaemonSet pod that tolerates the drain taint.
     Tolerant,
-    /// The plan leaves it out by [`DRAIN_LABEL`].
+    /// The plan leaves the pod out because of Cluster API's [`DRAIN_LABEL`].
     Skipped,
-    /// No entry matches it, which needs a plan without the default entries.
+    /// No plan entry matches the pod. That can happen only if the plan lacks the default entries.
     NoEntry,
 }
 
-/// The spec of a maintenance, compiled. If an option has a value that this version does not know, its pods are not evicted.
+/// The spec of a maintenance, compiled. If an option has a value that this version does not know, the pods that the option
+/// governs are not evicted.
 #[derive(Debug, Clone)]
 pub struct DrainRules {
-    /// The entries that the drain walks, in order.
+    /// The entries of the drain plan, in the order in which they are drained.
     pub entries: Vec<PlanEntry>,
     /// The spec.
     pub spec: NodeMaintenanceSpec,
-    /// Whether the controller keeps DaemonSet pods away with the [gate](crate::scheduling_gate).
+    /// Whether the controller keeps evicted DaemonSet pods off the node with a [scheduling gate](crate::scheduling_gate).
     pub has_gate: bool,
     /// `None` when the selector is invalid. It then matches no pod.
     selector: Option<Selector>,
@@ -155,7 +160,7 @@ impl Default for DrainRules {
 }
 
 impl DrainRules {
-    /// The rules of any spec: missing default entries are added, as the server would.
+    /// The rules of a spec that may not have been stored yet. Adds the missing default plan entries, as drydock-apiserver would.
     #[must_use]
     pub fn of(spec: &NodeMaintenanceSpec) -> Self {
         let mut spec = spec.clone();
@@ -174,7 +179,7 @@ impl DrainRules {
         Self::of_stored(spec)
     }
 
-    /// The rules of a spec whose plan the server has completed.
+    /// The rules of a stored spec, to whose plan drydock-apiserver has already added the default entries.
     #[must_use]
     pub fn of_stored(spec: NodeMaintenanceSpec) -> Self {
         let mut rules = Self {
@@ -194,7 +199,7 @@ impl DrainRules {
         rules
     }
 
-    /// The same rules under a controller that uses the gate, or does not.
+    /// The same rules, with `has_gate` set.
     #[must_use]
     pub fn with_gate(self, has_gate: bool) -> Self {
         Self { has_gate, ..self }
@@ -229,7 +234,8 @@ impl DrainRules {
         }
     }
 
-    /// Whether the pod counts against `Drained`. Static pods do only with a node agent, or under `--static-pods=required`.
+    /// Whether the pod keeps its node from being `Drained`. Always false for a static pod: those count only with a node agent or
+    /// under `--static-pods=required`, which this function does not know.
     #[must_use]
     pub fn has_to_leave(&self, pod: &PodProfile<'_>, now: Timestamp) -> bool {
         self.must_remove(pod)
@@ -255,7 +261,8 @@ impl DrainRules {
     /// How this drain waits for a busy pod or a hook's Job to finish. The wait may already be over. `start` is when the drain
     /// began.
     ///
-    /// Either step of the escalation ends the wait, so a pod that only poses as a hook's Job blocks no longer than a PDB could.
+    /// Either step of `spec.escalation` ends the wait, so a pod that only poses as a hook's Job blocks no longer than a PDB
+    /// could.
     fn wait(&self, pod: &PodProfile<'_>, start: Timestamp) -> Option<CompletionWait> {
         if pod.deleted.is_some() || !pod.is(&PodType::Default) {
             return None;
@@ -272,7 +279,7 @@ impl DrainRules {
         })
     }
 
-    /// What exempts the pod whatever the entries are.
+    /// Why the pod is exempt from the drain regardless of the plan's entries.
     fn exemption(&self, pod: &PodProfile<'_>) -> Option<Exemption> {
         let label = |key: &str| pod.labels.get(key).map(String::as_str);
         if pod.is_terminal {
@@ -309,8 +316,8 @@ impl DrainRules {
     }
 }
 
-/// How long a pod may keep running under the drains that have to remove it, each given with its start. The wait may already be
-/// over. The shortest wait wins, since that drain may be for a shutdown.
+/// How long a busy pod or a hook's Job may keep running, given the drains of its node, each with its start time. The wait may
+/// already be over. The shortest wait wins, since that drain may be for a shutdown.
 pub fn wait<'a>(
     pod: &PodProfile<'_>,
     drains: impl Iterator<Item = (&'a DrainRules, Timestamp)>,
@@ -355,11 +362,11 @@ pub fn after(since: Timestamp, seconds: Option<i32>) -> Option<Timestamp> {
     since.checked_add(SignedDuration::from_secs(seconds?.into())).ok()
 }
 
-/// From which step of its node's drain the pod is to be evicted; `None` if never. `recorded` are the targets in the node's
-/// annotation, and `plans` the maintenances that drain the node.
+/// From which step of its node's drain the pod is to be evicted; `None` if never. `recorded` holds the plan entries that the
+/// node's annotation records as reached, and `plans` the rules of the maintenances that drain the node.
 ///
-/// Only the plans can say which pods are skipped: the annotation omits the entries that are not reached yet, and stores the
-/// reached ones with raised priorities.
+/// Whether a pod is skipped by Cluster API's drain label is decided from `plans`, not `recorded`: the annotation omits the
+/// entries that are not reached yet, and stores the reached ones with raised priorities.
 #[must_use]
 pub fn targeted_from<'a>(
     pod: &PodProfile<'_>,
