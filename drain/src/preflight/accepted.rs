@@ -1,4 +1,5 @@
-//! Findings that a user has accepted, by an annotation or by `--ignore`. They do not affect a workload's outcome.
+//! Findings of `kubectl drydock check` that a user has accepted, by an annotation or by `--ignore`. They do not affect a
+//! workload's predicted outcome.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +11,8 @@ use crate::checks::{Check, UnknownCheck};
 use crate::pod_fields;
 use crate::surge::annotation;
 
-/// On a workload, on its pods or on its namespace: the names of checks with commas between them, or `*`.
+/// The annotation that accepts findings, on a workload, its pods or its namespace. Its value is `*`, or names of checks separated
+/// by commas.
 pub const IGNORE_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/check-ignore";
 
 const ANY: &str = "*";
@@ -23,7 +25,7 @@ pub struct Ignore {
     check: Option<Check>,
 }
 
-/// A text that is no [`Ignore`].
+/// The error for a text that is not a valid [`Ignore`].
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidIgnore {
     /// The text has no `/`, or ends in `:CHECK`, but names no known check.
@@ -69,7 +71,8 @@ impl fmt::Display for Ignore {
 }
 
 impl Ignore {
-    /// `workload` is as kubectl names it.
+    /// Whether this `--ignore` value accepts a finding of `check` for the workload, which is named as in kubectl:
+    /// `deployment/web`.
     pub(super) fn covers(&self, namespace: &str, workload: &str, check: Check) -> bool {
         let bare = workload.split_once('/').map_or(workload, |(_, name)| name);
         self.check.is_none_or(|own| own == check)
@@ -80,7 +83,7 @@ impl Ignore {
     }
 }
 
-/// What the annotations about the pod accept: a check, or all of them for `None`.
+/// The checks that the annotations on the pod, its workload and its namespace accept. An item of `None` accepts all checks.
 pub(super) fn annotated<'a>(
     facts: &'a ClusterFacts,
     pod: &'a Pod,
@@ -93,7 +96,8 @@ pub(super) fn annotated<'a>(
         .into_iter()
         .flatten()
         .filter_map(|object| annotation(object, IGNORE_ANNOTATION));
-    // The bound keeps a long value from costing time for every finding.
+    // Read at most `Check::ALL.len()` entries per annotation, so that a very long annotation is not parsed in full for every
+    // finding.
     let words = values
         .chain(pod_fields::annotation(pod, IGNORE_ANNOTATION))
         .flat_map(|value| value.split(',').take(Check::ALL.len()));

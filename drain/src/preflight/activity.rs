@@ -1,4 +1,4 @@
-//! Whether the program of an interceptor seems to run.
+//! Guesses from existing EvictionRequests whether the program behind an interceptor is running.
 
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::EvictionRequest;
@@ -7,20 +7,20 @@ use jiff::Timestamp;
 use crate::pods::is_application_interceptor;
 use crate::times::timestamp;
 
-/// Whether an interceptor has reported in any EvictionRequest. Nothing else tells whether its program runs.
+/// Whether an interceptor has written its status to any EvictionRequest. There is no other evidence that its program runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum InterceptorActivity {
-    /// It has reported, last at this time.
+    /// The interceptor last reported at this time.
     LastReported(Timestamp),
     /// The interceptor was activated and never reported: since when, and in how many requests.
     Silent(Timestamp, usize),
     /// No request has activated the interceptor, or only too recently to tell.
     NeverActivated,
-    /// The controller or the eviction API: part of Drydock.
+    /// Drydock itself runs the interceptor: it is built in, or an EvictionHook.
     BuiltIn,
 }
 
-/// How long an interceptor may be silent after its activation before it counts as silent.
+/// How long after its activation an interceptor that has not reported counts as silent.
 const SILENT_AFTER_SECONDS: i64 = 120;
 
 /// What the requests of the cluster say about an interceptor.

@@ -1,4 +1,4 @@
-//! Whether a `ResourceQuota` or a `LimitRange` rejects a replacement.
+//! Predicts whether a `ResourceQuota` or a `LimitRange` rejects the replacement of an evicted pod.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::index::{ByNamespace, by_namespace};
 use super::resources::{Amounts, amounts, limits, merge, requests, total};
 use crate::pod_fields;
 
-/// What some pods request, and their limits.
+/// The summed requests and limits of some pods.
 #[derive(Default)]
 struct QuotaUsage {
     requests: Amounts,
@@ -53,7 +53,7 @@ impl<'a> NamespaceLimits<'a> {
 
 pub(super) struct QuotaAdmission<'a> {
     limits: &'a NamespaceLimits<'a>,
-    /// By namespace, the quota of the evicted pods whose replacements were rejected.
+    /// By namespace, the quota that is freed by evicted pods whose replacements were rejected.
     freed: BTreeMap<&'a str, QuotaUsage>,
 }
 
@@ -65,7 +65,8 @@ impl<'a> QuotaAdmission<'a> {
         }
     }
 
-    /// Why the replacement is rejected, as a clause. In a surge the pod itself still uses its quota.
+    /// Why the pod's replacement would be rejected, as a clause. `is_surge` says that the replacement starts before the eviction,
+    /// so that the pod itself still uses its quota.
     pub(super) fn rejection(&self, pod: &Pod, is_surge: bool) -> Option<String> {
         let namespace = pod_fields::namespace(pod);
         let mut ranges = self.limits.ranges.get(namespace).into_iter().flatten();
@@ -95,7 +96,7 @@ impl<'a> QuotaAdmission<'a> {
         }
     }
 
-    /// Quotas with scopes are not evaluated.
+    /// Whether the pod's replacement would exceed the quota. Always false for a quota with scopes, which are not evaluated.
     fn exceeds(&self, quota: &ResourceQuota, pod: &Pod, is_surge: bool) -> bool {
         let mut specs = quota.spec.iter();
         let is_scoped = specs.any(|spec| spec.scopes.is_some() || spec.scope_selector.is_some());
@@ -112,7 +113,8 @@ impl<'a> QuotaAdmission<'a> {
     }
 }
 
-/// Whether the pod is outside a minimum or maximum. It was admitted once, but the `LimitRange` may be newer.
+/// Whether the pod violates a minimum or maximum of the `LimitRange`. A running pod can, if the `LimitRange` is newer than the
+/// pod.
 fn violates(range: &LimitRange, pod: &Pod) -> bool {
     let is_outside = |item: &LimitRangeItem, values: &Amounts| {
         let (min, max) = (amounts(item.min.as_ref()), amounts(item.max.as_ref()));

@@ -1,4 +1,4 @@
-//! Workloads that an operator runs as one application, such as a Deployment for each member of a quorum.
+//! Recognizes several workloads that an operator runs as one *application*, such as a Deployment for each member of a quorum.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -20,7 +20,8 @@ fn owner<'a>(pod: &'a ObjectMeta, reference: &'a OwnerReference) -> Owner<'a> {
     (namespace(pod), &reference.kind, &reference.name)
 }
 
-/// The PDB and the custom owner that the pod shares with the others of its application.
+/// The key of the pod's application: the name of its PDB, and the custom resource that owns all its members. `None` without an
+/// operator.
 fn application<'a>(
     facts: &'a ClusterFacts,
     pod: &'a ObjectMeta,
@@ -28,11 +29,11 @@ fn application<'a>(
 ) -> Option<(&'a str, Owner<'a>)> {
     let of_budget = operators::custom_owner(&budget.metadata);
     let shared = if let Some(workload) = facts.workloads.of_metadata(pod) {
-        // An operator may put a resource of its own between the application and each member.
+        // Prefer the PDB's owner to the workload's: an operator may give each member a custom resource of its own.
         let own = operators::custom_owner(&workload.metadata)?;
         owner(pod, of_budget.unwrap_or(own))
     } else if let Some(reference) = of_budget {
-        // The pod's controller is not read, so its owner is taken to be that of the PDB.
+        // The pod's controller is of a kind that is not read, so assume that it has the same owner as the PDB.
         owner(pod, reference)
     } else {
         (namespace(pod), operators::of_pod(pod)?.kind.as_str(), "")
@@ -40,7 +41,8 @@ fn application<'a>(
     Some((budgets::name(budget), shared))
 }
 
-/// Whatever may own further instances of the pod's application.
+/// The objects that may own other instances of the pod's application: its workload, and the custom resources above it or its
+/// PDBs.
 fn owners<'a>(
     facts: &'a ClusterFacts,
     pod: &'a ObjectMeta,
@@ -61,7 +63,7 @@ pub(super) struct Applications<'a> {
     facts: &'a ClusterFacts,
     /// How many pods of each application are ready.
     ready: HashMap<(&'a str, Owner<'a>), usize>,
-    /// How many unfinished pods with a claim each owner has.
+    /// How many unfinished pods with a PVC each owner has.
     instances: HashMap<Owner<'a>, usize>,
 }
 
@@ -97,7 +99,7 @@ impl<'a> Applications<'a> {
             .unwrap_or_default()
     }
 
-    /// Whether the pod has a claim, and there is no other instance to which an operator could hand its work.
+    /// Whether the pod has a PVC, and there is no other instance to which an operator could fail over.
     pub(super) fn is_sole_instance(&self, pod: &Pod, budget: &PodDisruptionBudget) -> bool {
         let expected = budget.status.as_ref().and_then(|status| status.expected_pods);
         let has_one = |owner| self.instances.get(owner).is_none_or(|count| *count == 1);

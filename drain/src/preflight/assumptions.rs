@@ -1,4 +1,5 @@
-//! What the prediction of an upgrade assumes, or cannot see. An assumption is printed only if a finding depends on it.
+//! What `kubectl drydock check` assumes, or cannot see, when it predicts an upgrade. Most assumptions are printed only if a
+//! finding depends on them.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,16 +13,19 @@ use crate::{time_limit, times};
 /// How many workloads a line names.
 const MAX_NAMED_WORKLOADS: usize = 3;
 
-/// Displays and serializes as a line of text.
+/// One assumption of the prediction. Displays and serializes as a line of text.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Assumption {
-    /// Some replacements fit on no node, and no spare node was asked for.
+    /// Some replacements fit on no node, and `--spare-nodes` was not given.
     NoSpareNode,
-    /// Some pods have volumes on their nodes, and no spare node was asked for.
+    /// Some pods have volumes on their nodes, and `--spare-nodes` was not given, so the nodes are assumed to return with their
+    /// disks.
     NodesReturn,
-    /// Some pods are surged, which assumes that a replacement can become ready while the old pod runs.
+    /// Some pods get their replacement before the eviction, which assumes that the replacement can become ready while the old pod
+    /// runs.
     ReadyBesideOldPod,
-    /// These workloads stay up, and have neither a Service nor a readiness probe.
+    /// These workloads are predicted to stay up, but have neither a Service nor a readiness probe to show that a started pod
+    /// works.
     OnlyStarted(Vec<String>),
     /// A rollout drains several nodes at once, and each drain was simulated alone.
     CapacityForSeveralDrains,
@@ -29,16 +33,18 @@ pub enum Assumption {
     OtherScheduler,
     /// Some replacements that a drain waits for have `ResourceClaims`.
     Devices,
-    /// Drydock's own drains wait for some pods because of a do-not-evict annotation, but other programs drain too.
+    /// Some pods have a do-not-evict annotation. Drydock's own drains wait for such pods, but the drains of other programs do
+    /// not.
     DoNotEvictNeedsOwnDrain,
-    /// Hooks wait, and the upgrade has this time limit.
+    /// Some pods wait for EvictionHooks, and the upgrade has this time limit.
     Deadline(SignedDuration),
-    /// A webhook of this name sees evictions.
+    /// An admission webhook of this name intercepts evictions, with unknown effect.
     Webhook(String),
 }
 
 impl Assumption {
-    /// The assumptions behind the findings of these checks. `has_bridge` says whether other programs drain through Drydock.
+    /// The assumptions behind the findings of these checks. `has_bridge` says whether other programs drain the nodes, and Drydock
+    /// takes part through its eviction webhook.
     pub(super) fn behind(checks: &BTreeSet<Check>, lacks_spares: bool, has_bridge: bool) -> BTreeSet<Self> {
         let all = [
             (Check::NoRoom, lacks_spares, Self::NoSpareNode),

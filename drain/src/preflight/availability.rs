@@ -1,4 +1,5 @@
-//! Whether each workload keeps serving: surged, protected by a PDB, or down.
+//! Predicts whether each workload keeps serving during a drain: it gets a *surge* (each replacement starts before the eviction),
+//! a PDB or an EvictionHook (a *hook*) limits its evictions, or it goes down.
 
 use std::collections::BTreeMap;
 
@@ -28,16 +29,17 @@ pub(super) struct SimulatedEviction<'a> {
     pub(super) budget: Option<&'a PodDisruptionBudget>,
     /// Whether a PDB blocks the drain at this pod.
     pub(super) is_blocked_by_budget: bool,
-    /// Whether a hook limits how many pods like it are evicted at a time.
+    /// Whether a hook limits how many of the pods that it selects, this one included, are evicted at a time.
     pub(super) has_group: bool,
-    /// The hook's limit and its name, if the limit holds for the whole drain.
+    /// That limit and the hook's name, if the limit holds for the whole drain.
     pub(super) group_limit: Option<(usize, &'a str)>,
     /// Whether a hook blocks the eviction for as long as its expression fails or the pod is broken.
     pub(super) may_stay_for_hook: bool,
     pub(super) work: WorkOutcome,
     /// Whether the pod's PDB blocks the eviction until an operator relaxes the PDB.
     pub(super) is_up_to_operator: bool,
-    /// Whether the predicted surge, or its absence, rests on an assumption about the controller's `--surge`.
+    /// Whether the predicted surge, or its absence, depends on a guess at the controller's `--surge` flag, which could not be
+    /// read.
     pub(super) is_assumed: bool,
 }
 
@@ -108,7 +110,7 @@ pub(super) fn with_opt_in(
     )
 }
 
-/// `state`, and why no replacement starts first, without the names of objects.
+/// The cause of a finding: `state`, followed by why no replacement starts before the eviction. It names no objects.
 fn cause(state: &str, last: &SimulatedEviction<'_>) -> String {
     let kind = pods::workload(&last.pod.metadata).map(|(kind, _)| kind);
     let why = match (&last.surge_outcome, kind) {
@@ -139,7 +141,7 @@ fn cause(state: &str, last: &SimulatedEviction<'_>) -> String {
     format!("{state}, and {why}")
 }
 
-/// What would keep the workload of this pod up. `is_alone` says whether it is the only ready replica.
+/// The advice that would keep this pod's workload up. `is_alone` says whether the pod is the only ready replica.
 fn remedy(
     cluster: &IndexedCluster<'_>,
     last: &SimulatedEviction<'_>,
@@ -207,9 +209,9 @@ fn pacing<'a>(evictions: &[&SimulatedEviction<'a>], ready: usize) -> Option<(usi
     (are_all_paced && limit < ready).then_some((limit, hook))
 }
 
-/// The sentence that says why these pods of a workload are not surged, after a space. It may be empty.
+/// The sentence, with a leading space, that says why these pods of a workload get no surge. It may be empty.
 fn why_not_surged(exposed: &[&&SimulatedEviction<'_>], are_all: bool) -> String {
-    // A pod that waits for a replacement has a finding of its own, which says why none starts.
+    // Say nothing if a pod waits in vain for its replacement: that pod has a finding of its own, which gives the reason.
     let waits = exposed.iter().any(|one| {
         matches!(
             one.surge_outcome,
@@ -312,7 +314,7 @@ fn workload_finding<'a>(
             .finding(Check::AllReplicas, message)
             .because(cause("all replicas are evicted together", last))
     } else {
-        // After an abort, the last replica waits until another one is available.
+        // Count at least one replica as kept: after an aborted surge, the last replica waits until another one is available.
         let kept = (ready - exposed.len()).max(1);
         let message = format!("{name} keeps {kept} of {ready} ready replicas.{why}");
         Notes

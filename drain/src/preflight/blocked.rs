@@ -1,4 +1,4 @@
-//! Predicts which nodes a rollout postpones because PDBs block them, by the same rules as the rollout's controller.
+//! Predicts which nodes a NodeRollout postpones because PDBs block them, by the same rules as the rollout's controller.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -14,7 +14,8 @@ use crate::plan::DrainRules;
 use crate::pod_fields;
 use crate::rollout::{BlockedNodes, PdbPod};
 
-/// The nodes with a pod whose PDB allows no disruption, unless a surge would make the PDB allow that pod's eviction.
+/// The nodes with a pod whose PDB allows no disruption. A pod does not count if starting its replacement first (a surge) would
+/// make the PDB allow the eviction.
 #[must_use]
 pub fn blocked_nodes(facts: &ClusterFacts, now: Timestamp) -> BTreeSet<String> {
     let (cluster, rules) = (IndexedCluster::new(facts, now), DrainRules::of(&facts.spec));

@@ -1,4 +1,4 @@
-//! What a PDB's rejection means once operators are taken into account, and what helps against it.
+//! Adjusts the finding for a pod that a PDB blocks, and its advice, if an operator or an HPA manages the workload.
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -22,13 +22,14 @@ const MAY_BE_INTENDED: &str =
 const REMOVE_OWN: &str =
     "Leave the operator's PDBs as they are, and change your own PDBs so that they do not select these pods.";
 
-/// The operator that may relax the pod's only PDB, and so decides whether that blocks.
+/// The operator that may relax the pod's only PDB during a drain, so that the PDB need not block.
 pub(super) fn operator_that_may_relax<'a>(
     cluster: &'a IndexedCluster<'_>,
     pod: &'a Pod,
     budget: &'a PodDisruptionBudget,
 ) -> Option<Operator<'a>> {
-    // A workflow's step needs no other instance to fail over to: its PDB is deleted when the step ends.
+    // An operator can relax the PDB if it has another instance to fail over to, or a webhook that decides about evictions. A pod
+    // that runs to completion, such as a workflow's step, needs neither: its PDB is deleted when the pod ends.
     let can_be_evicted = || {
         !cluster.applications.is_sole_instance(pod, budget)
             || cluster.webhooks.deciding(pod).is_some()
@@ -59,7 +60,8 @@ pub(super) fn finding(
     };
     let operator = operators::of_budget(budget, pod, workloads);
     if cause == PdbBlockCause::NotComputable {
-        // The PDB of a pod that a custom resource controls may have come with the operator, or be a person's.
+        // The advice depends on whether the operator owns the PDB. If it only controls the pod, a person may have written the
+        // PDB.
         return match (operator, operators::owner_of_budget(budget, pod, workloads)) {
             (Some(_), Some(_)) => finding.with_remedy(REPORT_TO_OPERATOR),
             (Some(_), None) => finding.with_remedy(MAY_BE_INTENDED),
@@ -95,7 +97,7 @@ pub(super) fn finding(
         );
         return finding.because(cause).with_remedy(ADD_INSTANCE);
     }
-    // The text names no PDB, so that the findings for all PDBs of this operator merge.
+    // Name no PDB in the text, so that the findings for all PDBs of this operator merge into one.
     let state = match cause {
         PdbBlockCause::Unready | PdbBlockCause::OthersFail => {
             "the PDB allows no eviction while other pods are missing or failing"

@@ -1,4 +1,4 @@
-//! The nodes and what runs on them, before any drain.
+//! The cluster's nodes and their free resources before any drain, for predicting where replacement pods fit.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +63,7 @@ impl<'a> SchedulableNode<'a> {
         let all = match self.allocatable.get(resource) {
             Some(all) => *all,
             None if resource.starts_with(HOST_PORT) => ONE,
-            // Nodes of standalone mode report no capacity.
+            // Treat a node that reports no capacity at all, like the simulated nodes of standalone mode, as unlimited.
             None if self.allocatable.is_empty() => return i128::MAX,
             None => 0,
         };
@@ -76,12 +76,12 @@ impl<'a> SchedulableNode<'a> {
 }
 
 pub(super) struct ClusterCapacity<'a> {
-    /// Empty if the nodes cannot be listed.
+    /// All nodes by name; empty if the nodes cannot be listed.
     pub(super) nodes: BTreeMap<&'a str, &'a Node>,
     pub(super) schedulable: BTreeMap<&'a str, SchedulableNode<'a>>,
     pub(super) equivalence: NodeEquivalence<'a>,
     pub(super) pods: RunningPods<'a>,
-    /// By priority and resource, what each open node has free, in ascending order.
+    /// By priority and resource, the free amount on each schedulable node, in ascending order.
     free: LruMemo<(i32, String), Vec<i128>>,
     pub(super) namespaces: &'a BTreeMap<String, Namespace>,
     pub(super) volumes: Volumes,
@@ -119,8 +119,9 @@ impl<'a> ClusterCapacity<'a> {
         self.schedulable.get(name(self.equivalence.at(position)?))
     }
 
-    /// Reduces a pod's requests to a cache key for the search for capacity. The key ends at a resource that every node lacks, since
-    /// [`SchedulableNode::lacks`] names only the first resource that is short.
+    /// Reduces a pod's requests to a cache key for the search for a node: for each resource, the number of nodes that have too
+    /// little. The key ends at a resource that every node lacks, since [`SchedulableNode::lacks`] names only the first resource
+    /// that is short.
     pub(super) fn demand(&self, needed: &Amounts, priority: i32) -> RequestsKey {
         let mut shortages = Vec::new();
         for (resource, amount) in needed {

@@ -1,7 +1,8 @@
-//! Predicts an upgrade: a drain of each node in turn, each from the cluster's present state.
+//! Predicts an upgrade for `kubectl drydock check`: a drain of each node in turn, each starting from the cluster's present state.
 //!
-//! Each drain is simulated twice, with plain evictions and with Drydock. These are the two *columns* of the summary. The rules of
-//! the program that upgrades the node then correct both, and the findings are merged by workload.
+//! Each drain is simulated twice, with plain evictions and with Drydock. These are the two *columns* of the summary. Both results
+//! are then adjusted for the behavior of the program that upgrades the node, such as Karpenter, and the findings are merged by
+//! workload.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -30,7 +31,7 @@ use super::{nodes, pools};
 use crate::checks::Check;
 use crate::plan::DrainRules;
 
-/// The pods of each node to drain, also of an empty one.
+/// The pods of each node to drain. A node without pods has an empty list.
 fn by_node(facts: &ClusterFacts) -> BTreeMap<&str, Vec<&PackedPod>> {
     let mut by_node: BTreeMap<_, _> = facts
         .nodes
@@ -69,7 +70,7 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
             }
         }
         let node = cluster.capacity.nodes.get(name).copied();
-        // The rules of other drainers do not apply to a rollout.
+        // Apply the behavior of other upgrade programs only if the upgrade is not a NodeRollout, which Drydock drains itself.
         let of_others = node.filter(|_| !scenario.is_rollout);
         for finding in nodes::state(facts, name, node)
             .into_iter()
@@ -94,7 +95,8 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
             without_drydock: outcomes(&cluster, &judge, &plain, &plain_walk),
             with_drydock: outcomes(&cluster, &judge, &ours, &our_walk),
         };
-        // Pods that keep Karpenter from beginning the drain. Drydock's own drains do not depend on that.
+        // Collect the pods that keep Karpenter from beginning the drain. They affect the Drydock column only if Karpenter does
+        // the draining, through our eviction webhook.
         let mut kept = Vec::new();
         if let Some(node) = of_others {
             kept.extend(upgrader::never_disrupted(node, pods));
@@ -144,7 +146,8 @@ fn outcomes<'d>(
         .iter()
         .map(|found| (std::ptr::from_ref(&found.pod), &found.pod))
         .collect();
-    // Findings must outlive the simulation that they borrow their pod from, so each pod is looked up again in `drain`.
+    // Look up each finding's pod again in `drain`, because the findings must outlive the simulation that they borrow their pod
+    // from.
     let judged = |drain: &SimulatedDrain<'_>, walk: &PlanWalk<'_>| -> Vec<FindingOutcome<'d>> {
         let all = judge.outcomes(walk, drain.is_plain).into_iter();
         all.filter_map(|one| {
@@ -159,8 +162,8 @@ fn outcomes<'d>(
     if in_turn.scarce.is_empty() {
         return judged(drain, in_turn);
     }
-    // Workloads compete for capacity, and the scheduler's order is unknown. A finding is certain if it occurs even when the
-    // workload is placed first, and only possible if it occurs only when the workload is placed last.
+    // Workloads compete for capacity, and the scheduler's order is unknown, so simulate both extremes. A finding is certain if it
+    // occurs even when the workload is placed first, and merely possible if it occurs only when the workload is placed last.
     let [mut first, last] = [SchedulingOrder::First, SchedulingOrder::Last(&in_turn.scarce)].map(|order| {
         let drain = SimulatedDrain {
             order,

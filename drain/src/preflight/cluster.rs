@@ -28,9 +28,9 @@ pub(super) struct IndexedCluster<'a> {
     pub(super) hooks: HookIndex<'a>,
     pub(super) requests: RequestIndex<'a>,
     pub(super) ready: ReadyCounts<'a>,
-    /// Namespace and name of the claims that only one node can mount.
+    /// Namespace and name of the PVCs that only one node can mount.
     pub(super) exclusive_claims: BTreeSet<(&'a str, &'a str)>,
-    /// Namespace and name of the `ReadWriteMany` claims.
+    /// Namespace and name of the `ReadWriteMany` PVCs.
     pub(super) shared_claims: BTreeSet<(&'a str, &'a str)>,
     services: SelectorIndex<'a>,
     pub(super) now: Timestamp,
@@ -99,7 +99,7 @@ impl<'a> IndexedCluster<'a> {
         surge::lacks_readiness_probe(pod) && deployment.is_none_or(|one| one.min_ready_seconds == 0)
     }
 
-    /// Whether the pod can finish, and no Service says that it serves.
+    /// Whether the pod seems to run to completion: its restart policy lets it finish, and it is not behind a Service.
     pub(super) fn may_run_to_an_end(&self, pod: &Pod) -> bool {
         can_finish(pod) && !self.is_behind_service(pod)
     }

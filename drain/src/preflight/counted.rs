@@ -1,8 +1,9 @@
-//! The pods that a pod's spreads, anti-affinity and host ports count, by node.
+//! Finds the *counted* pods for a pod that has to be scheduled: the other pods that its topology spread constraints,
+//! anti-affinity and host ports depend on, by node.
 //!
-//! If there are few such pods, each of their nodes is evaluated individually, as a [special](super::node_groups) node. If there are
-//! many, the node groups are also split by these pods, once for all replicas: otherwise each replica of a large workload would
-//! count all the others.
+//! Equivalent nodes are normally evaluated once, as a [group](super::node_groups). If there are few counted pods, each of their
+//! nodes is evaluated individually instead, as a *special* node. If there are many, the groups are split by the counted pods on
+//! each node, once for all replicas: otherwise each replica of a large workload would count all the others.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -23,14 +24,14 @@ const FEW_PODS: usize = 32;
 
 /// The pods that one pod's scheduling constraints count, before any drain.
 pub(super) struct CountedPods {
-    /// The positions of the pods in the index, keyed by their node's position. The key is `None` for unknown nodes.
+    /// The positions of the pods in the [`PodLabelIndex`], keyed by their node's position. The key is `None` for unknown nodes.
     by_node: BTreeMap<Option<usize>, Vec<usize>>,
     pub(super) groups: Rc<NodeGroups>,
     /// The nodes that are evaluated individually, because counted pods run on them. Empty if the groups were split instead.
     pub(super) special: Vec<usize>,
 }
 
-/// All that a [`CountedPods`] depends on.
+/// The cache key of a [`CountedPods`]: everything that it depends on.
 #[derive(PartialEq)]
 struct CountedPodsKey {
     workload: Option<String>,
@@ -101,7 +102,7 @@ impl<'a> RunningPods<'a> {
             .collect()
     }
 
-    /// The pod's replicas and the pods that its rules may select, by position.
+    /// The pods of the same workload, and those that the pod's scheduling rules may select, by their position in the index.
     fn candidates(&self, pod: &Pod, constraints: &Constraints) -> BTreeMap<usize, &'a PodSummary> {
         let within = constraints
             .anti_affinity(&pod.metadata)
@@ -115,7 +116,7 @@ impl<'a> RunningPods<'a> {
             .collect()
     }
 
-    /// Splits the groups by what the rules read of the pods on each node.
+    /// Splits the node groups, so that the nodes of a group run counted pods with the same namespaces and relevant labels.
     fn split(&self, counted: &CountedPods, constraints: &Constraints) -> NodeGroups {
         let mut keys = constraints.pod_label_keys();
         keys.insert(TEMPLATE_LABEL);

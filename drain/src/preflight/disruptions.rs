@@ -1,4 +1,5 @@
-//! PDBs as the drain uses them up: an evicted pod gives its disruption back only if its replacement can run.
+//! Simulates how a drain uses up the allowed disruptions of PDBs. A PDB regains a disruption only if the evicted pod's
+//! replacement can run.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ use crate::names::truncated;
 use crate::readiness::stuck_after;
 use crate::{pod_fields, pods, shell};
 
-/// Why a PDB keeps a pod.
+/// Why a PDB blocks a pod's eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PdbBlockCause {
     OnlyReplica,
@@ -100,13 +101,13 @@ impl PdbBlockCause {
     }
 }
 
-/// What its PDBs do to a pod's eviction, if Kubernetes alone decides.
+/// How a pod's PDBs block or delay its eviction, before operators that may relax a PDB are taken into account.
 pub(super) struct PdbRejection {
     pub(super) finding: Finding,
     pub(super) cause: PdbBlockCause,
 }
 
-/// The command that shows a PDB, or all of its namespace if its name cannot be printed.
+/// The command that shows a PDB, or all PDBs of the namespace if there is no single PDB with a printable name.
 pub(super) fn show_command(budget: Option<&PodDisruptionBudget>, namespace: &str) -> String {
     match budget.map(budgets::name).filter(|name| shell::can_print(name)) {
         Some(name) => format!("kubectl describe {}", shell::object("pdb", name, namespace)),
@@ -147,7 +148,7 @@ fn lacks_scale(pod: &Pod) -> bool {
 struct PdbState<'a> {
     budget: &'a PodDisruptionBudget,
     selector: Selector,
-    /// Unready pods that may still become ready.
+    /// How many of the PDB's pods are unready, but may still become ready.
     starting: i32,
 }
 
@@ -164,7 +165,7 @@ impl PdbState<'_> {
                 generation: self.budget.metadata.generation,
                 ..ObjectMeta::default()
             },
-            // Without the selector, which a tenant can make large.
+            // Do not copy the selector, which is not needed here and which a tenant can make large.
             spec: self.budget.spec.as_ref().map(|spec| PodDisruptionBudgetSpec {
                 unhealthy_pod_eviction_policy: spec.unhealthy_pod_eviction_policy.clone(),
                 ..PodDisruptionBudgetSpec::default()
@@ -209,8 +210,8 @@ impl<'a> PdbIndex<'a> {
         }
         let index = SelectorIndex::new(&required);
         for pod in all_pods {
-            // A StatefulSet replaces a terminating pod only once it is gone. Other controllers have already created the
-            // replacement.
+            // Count a StatefulSet's terminating pod as starting, since its replacement is created only once it is gone. Other
+            // controllers have already created the replacement, which is counted instead.
             let is_replaced = pod.metadata.deletion_timestamp.is_some()
                 && pods::controller(&pod.metadata).is_none_or(|owner| owner.kind != "StatefulSet");
             if !(pod.is_ready || pod.is_terminal || is_replaced || pod.is_stuck(now)) {
@@ -248,11 +249,11 @@ impl<'a> PdbIndex<'a> {
     }
 }
 
-/// What the drain changes of the [`PdbIndex`].
+/// The disruptions that one simulated drain has used, on top of the [`PdbIndex`].
 pub(super) struct SimulatedDisruptions<'a> {
     budgets: &'a PdbIndex<'a>,
-    /// By the position of the PDB, how many healthy pods were evicted without a replacement, and whether another node would
-    /// have helped one of them.
+    /// By the position of the PDB: how many healthy pods were evicted without a replacement, and whether an additional node would
+    /// have let one of the replacements run.
     lost: BTreeMap<usize, (i32, bool)>,
 }
 

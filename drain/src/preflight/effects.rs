@@ -1,4 +1,5 @@
-//! Collects what the drains of single nodes do to pods, and merges it into one entry for each workload.
+//! Collects the findings from the simulated drains of all nodes, and merges them into one prediction for each workload. An
+//! *effect* is a finding together with its outcome for the workload.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,11 +30,13 @@ pub(super) fn key(pod: &Pod) -> Key {
 pub(super) struct EffectCollector<'a> {
     cluster: &'a IndexedCluster<'a>,
     scenario: &'a UpgradeScenario,
-    /// By workload, each effect with its nodes. Effects are boxed, since a `BTreeMap` allocates eleven keys at a time.
+    /// By workload, each effect with the nodes on which it occurs. Effects are boxed to save memory, since a `BTreeMap` allocates
+    /// room for eleven keys at a time.
     all: BTreeMap<Key, BTreeMap<Box<UpgradeEffect>, BTreeSet<String>>>,
-    /// By workload, how many of its pods a hook lets be unavailable.
+    /// By workload, how many of its pods an EvictionHook allows to be unavailable at once.
     group_limits: BTreeMap<Key, usize>,
-    /// The workloads without a Service whose evictions rely on a readiness that no probe checks.
+    /// The workloads that are predicted to stay up, but have neither a Service nor a readiness probe to show that a started pod
+    /// works.
     unprobed: BTreeSet<Key>,
     pub(super) assumptions: BTreeSet<Assumption>,
 }
@@ -76,7 +79,7 @@ impl<'a> EffectCollector<'a> {
         }
     }
 
-    /// Adds the findings of one drain, and a warning for each annotation that accepts an unknown finding.
+    /// Adds the findings of one drain, and a warning for each pod whose `check-ignore` annotations name an unknown check.
     pub(super) fn add(&mut self, columns: FindingComparison<'_>) {
         let faults = columns.with_drydock.iter().filter_map(|judged| {
             let fault = accepted::annotated(self.cluster.facts, judged.pod).find_map(Result::err)?;
@@ -100,7 +103,7 @@ impl<'a> EffectCollector<'a> {
 
     fn add_one(&mut self, with: DrainerKind, judged: FindingOutcome<'_>) {
         let (pod, finding, key) = (judged.pod, judged.finding, key(judged.pod));
-        // DaemonSet pods and static pods that stay are not listed, unless they keep Karpenter from replacing their node.
+        // Skip DaemonSet pods and static pods that are not evicted, unless they keep Karpenter from replacing their node.
         let is_of_node = pods::is_static(&pod.metadata) || pods::is_daemon_set_pod(&pod.metadata);
         if is_of_node && !self.all.contains_key(&key) && finding.check != Check::DoNotDisrupt {
             return;
@@ -154,7 +157,8 @@ impl<'a> EffectCollector<'a> {
         nodes.insert(pod_fields::node(pod).to_owned());
     }
 
-    /// A workload's outcome is that of its worst effect that is not accepted.
+    /// Returns the prediction for each workload, and the assumptions. A workload's outcome is that of its worst effect that the
+    /// user has not accepted.
     pub(super) fn finish(mut self) -> (Vec<WorkloadPrediction>, BTreeSet<Assumption>) {
         let effects = self.all.values().flat_map(BTreeMap::keys);
         let checks = effects

@@ -1,4 +1,5 @@
-//! The objects that a prediction rests on.
+//! The cluster objects and controller settings from which `kubectl drydock check` and `preflight` predict a drain. A *surge*
+//! starts a pod's replacement before the eviction.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -33,7 +34,7 @@ pub struct Webhook {
     pub(super) namespace_selector: Option<LabelSelector>,
 }
 
-/// What the checks look at.
+/// The input of a prediction.
 #[derive(Debug, Default)]
 pub struct ClusterFacts {
     /// The plan and the options of the drain.
@@ -46,25 +47,25 @@ pub struct ClusterFacts {
     pub all_pods: Vec<PodSummary>,
     /// All nodes; empty if they cannot be listed.
     pub all_nodes: Vec<Node>,
-    /// The budgets of these namespaces.
+    /// The PDBs in the namespaces of `pods`.
     pub budgets: Vec<PodDisruptionBudget>,
-    /// The claims of these namespaces.
+    /// The PVCs in the namespaces of `pods`.
     pub claims: Vec<PersistentVolumeClaim>,
-    /// The quotas of these namespaces.
+    /// The quotas in the namespaces of `pods`.
     pub quotas: Vec<ResourceQuota>,
-    /// The `LimitRanges` of these namespaces.
+    /// The `LimitRanges` in the namespaces of `pods`.
     pub limit_ranges: Vec<LimitRange>,
-    /// The Services of these namespaces.
+    /// The Services in the namespaces of `pods`.
     pub services: Vec<Service>,
-    /// The workloads of these namespaces.
+    /// The workloads in the namespaces of `pods`.
     pub workloads: Workloads,
-    /// The volumes of these claims.
+    /// The persistent volumes of `claims`.
     pub volumes: Vec<PersistentVolume>,
     /// The namespaces, by name.
     pub namespaces: BTreeMap<String, Namespace>,
-    /// All rules that register interceptors.
+    /// All EvictionInterceptors, the rules that register interceptors.
     pub rules: Vec<EvictionInterceptor>,
-    /// The hooks of these namespaces.
+    /// The EvictionHooks in the namespaces of `pods`.
     pub hooks: Vec<EvictionHook>,
     /// All eviction requests.
     pub requests: Vec<EvictionRequest>,
@@ -89,7 +90,7 @@ pub struct ClusterFacts {
 }
 
 impl ClusterFacts {
-    /// The interceptors that the pod's request will have.
+    /// The interceptors that the pod's EvictionRequest will have.
     #[must_use]
     pub fn interceptors(&self, found: &ParsedPod) -> DeclaredInterceptors {
         let is_paced = self.workloads.of(&found.pod).is_some_and(|workload| {
@@ -126,7 +127,8 @@ impl ClusterFacts {
         )
     }
 
-    /// Whether the pod's Deployment or Rollout takes part in surge; `None` if none is known.
+    /// Whether surges are enabled for the pod's Deployment or Argo Rollout, or why not. `None` if the pod has no known workload
+    /// of those kinds.
     pub(super) fn surge_opt_in(&self, found: &ParsedPod) -> Option<Result<SurgeOptIn, NoSurgeReason>> {
         let workload = self.workloads.of(&found.pod)?;
         let kind = workload.deployment.as_ref()?.kind;
@@ -143,7 +145,7 @@ impl ClusterFacts {
         ))
     }
 
-    /// The pod's Deployment or Rollout with the defaults of its namespace, if it takes part in surge.
+    /// The pod's Deployment or Argo Rollout with the defaults of its namespace applied, if surges are enabled for it.
     pub(crate) fn surging_deployment(&self, found: &ParsedPod) -> Option<(Deployment, SurgeOptIn)> {
         let deployment = self.workloads.of(&found.pod)?.deployment.as_ref()?;
         let namespace = self.namespace(&found.pod).map(|namespace| &namespace.metadata);
@@ -158,7 +160,7 @@ impl ClusterFacts {
         self.surge != SurgeMode::Off && kind == ReplicaSetOwner::Rollout && !self.surges_rollouts
     }
 
-    /// Whether it is a static pod that the agent of its node stops.
+    /// Whether this is a static pod that Drydock's node agent will stop.
     pub(super) fn agent_stops(&self, pod: &Pod) -> bool {
         if !pods::is_static(&pod.metadata) {
             return false;
@@ -192,7 +194,8 @@ impl ClusterFacts {
         )
     }
 
-    /// Whether a custom resource has created one of the pods to drain. A webhook may decide about such a pod.
+    /// Whether a custom resource owns one of the pods to drain. Its operator may have a webhook that decides about the pod's
+    /// eviction.
     #[must_use]
     pub fn has_operated_pods(&self) -> bool {
         self.pods
@@ -204,7 +207,7 @@ impl ClusterFacts {
         self.namespaces.get(pod_fields::namespace(pod))
     }
 
-    /// Whether the pod's surge, or the lack of it, follows from an assumption about the controller's flag.
+    /// Whether the pod's surge, or the lack of it, depends on a guess at the controller's `--surge` flag.
     pub(super) fn assumes_surge_mode(&self, found: &ParsedPod) -> bool {
         self.is_surge_assumed
             && matches!(

@@ -1,5 +1,8 @@
-//! Simulates the slots of a hook's group during a drain: an evicted pod frees its slot only if its replacement can run. [`HookGroup`]
-//! decides who gets a slot, as it does in the controller.
+//! Simulates an EvictionHook's limit on unavailable pods during a drain.
+//!
+//! The hook's pods are the *members* of its *group*. Each takes a *slot* before it is evicted, and frees the slot only if its
+//! replacement can run. [`HookGroup`] decides who gets a slot, as it does in the controller. A *surge* starts a pod's replacement
+//! before the eviction.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -23,9 +26,9 @@ const FAILING: &str = "is broken, and keeps its slot while its hook fails";
 /// Why a pod gets no slot, as a clause.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum NoSlot {
-    /// Until other members are ready.
+    /// The pod waits until other members are ready.
     Temporarily(String),
-    /// As long as the drain lasts.
+    /// The pod waits for as long as the drain lasts.
     Permanently(String),
 }
 
@@ -38,7 +41,7 @@ pub(super) struct Owners<'a> {
 }
 
 impl<'a> Owners<'a> {
-    /// `pods` must be all those of the namespace, or the others would count as missing.
+    /// Indexes the owners of `pods`, which must be all pods of the namespace. Any pod left out would count as missing.
     pub(super) fn new(facts: &ClusterFacts, pods: &[&'a PodSummary]) -> Self {
         let mut owners = Self::default();
         let mut workloads: HashMap<_, BTreeSet<String>> = HashMap::new();
@@ -52,7 +55,8 @@ impl<'a> Owners<'a> {
             }
             owners.pods.entry(owner.into_owned()).or_default().push(pod);
         }
-        // Without surge the controller watches no workloads. In a rolling update, the share of each ReplicaSet is unknown here.
+        // Use a workload's replica count only where the controller would know it too: with `--surge=off` it watches no workloads.
+        // Also skip a workload with several ReplicaSets, as in a rolling update, since each one's share is unknown here.
         workloads.retain(|_, uids| facts.surge != SurgeMode::Off && uids.len() == 1);
         for ((_, replicas), mut uids) in workloads {
             owners
@@ -105,7 +109,7 @@ struct GroupScenario<'a> {
     members: Vec<HookGroupMember<'a>>,
     /// The group's current slots and replica counts. With `None`, no slot counts as taken and no pod as missing.
     current: Option<&'a HookGroupPods<'a>>,
-    /// The members that were evicted, and whose replacement cannot run.
+    /// The *lost* members: those that were evicted, and whose replacement cannot run.
     lost: Vec<HookGroupMember<'a>>,
     /// The members that are broken, and whose hook is retried without end.
     failing: Vec<HookGroupMember<'a>>,
@@ -118,9 +122,9 @@ pub(super) struct SimulatedGroup<'a> {
     now: Timestamp,
     /// The UIDs of the pods that have a slot already.
     admitted: HashSet<&'a str>,
-    /// No member recovers, no missing one is created, and no slot is freed.
+    /// The worst case: no member recovers, no missing one is created, and no slot is freed.
     worst: GroupScenario<'a>,
-    /// Each member recovers that still can.
+    /// The best case: every member that still can recover does so.
     best: GroupScenario<'a>,
 }
 
@@ -143,7 +147,7 @@ impl<'a> SimulatedGroup<'a> {
             if member.health == MemberHealth::Unready && pod.is_stuck(now) && retried.contains(member.uid) {
                 failing.push(member.clone());
             }
-            // A pod that is evicted starts anew elsewhere.
+            // In the best case a stuck pod on a drained node recovers too, because it is evicted and starts anew elsewhere.
             let stays_down = pod.is_stuck(now) && !drained.contains(&*pod.node);
             match member.health {
                 MemberHealth::Terminating => {}
@@ -186,7 +190,8 @@ impl<'a> SimulatedGroup<'a> {
     /// Records that the pod is evicted, and that no replacement runs.
     pub(super) fn record_unreplaced(&mut self, pod: &'a Pod) {
         let member = member(self.spec, self.capacity, pod);
-        // A Job's pod is lost only in the worst case: the Job may be done, or else it creates a pod that counts as a member.
+        // Count a Job's pod as lost only in the worst case, in which the Job creates a new pod that stays unready. In the best
+        // case the Job is done.
         let is_task = crate::pods::controller(&pod.metadata).is_some_and(|owner| owner.kind == "Job");
         let is_replacement_due = group::owner(&pod.metadata).is_some() && member.needs_replacement();
         for (scenario, is_lost) in [
@@ -200,7 +205,8 @@ impl<'a> SimulatedGroup<'a> {
         }
     }
 
-    /// How many members can be unavailable at once, if that holds until the pod has gone.
+    /// How many members can be unavailable at once. `None` if there is no limit, or the pod would stop waiting for a slot and be
+    /// evicted anyway.
     pub(super) fn limit(&self, selection: &Selection, pod: &Pod) -> Option<usize> {
         let has_lost_another = self
             .best
@@ -247,8 +253,8 @@ impl<'a> SimulatedGroup<'a> {
         for member in &scenario.failing {
             group.take(member, FAILING);
         }
-        // A lost member with `is_ungrouped_replica` counts only through its slot. The surge's extra pod frees one such slot, so
-        // skip the first.
+        // A lost member with `is_ungrouped_replica` is unavailable only while it has a slot. The surge's extra pod frees one such
+        // slot, so skip the first of these members.
         for member in scenario
             .lost
             .iter()

@@ -1,4 +1,7 @@
-//! What its hooks do to the eviction of a pod.
+//! Predicts what EvictionHooks (*hooks*) do to the eviction of a pod in a simulated drain.
+//!
+//! A hook's *group* limits how many of its pods are unavailable at once: each pod needs a *slot* before it is evicted. An
+//! *escalation* is a step of the NodeMaintenance's `spec.escalation`, which skips interceptors or ignores PDBs after some time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -98,7 +101,7 @@ impl<'a> IndexedHook<'a> {
     }
 }
 
-/// How long its hooks let a pod run to its end.
+/// How long a pod's hooks wait for the pod to finish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HookWaitLimit {
     No,
@@ -108,9 +111,9 @@ pub(super) enum HookWaitLimit {
 
 /// The hooks before any drain.
 pub(super) struct HookIndex<'a> {
-    /// By namespace.
+    /// The hooks, by namespace.
     by_namespace: BTreeMap<&'a str, Vec<IndexedHook<'a>>>,
-    /// The order of the pods in each namespace that has hooks.
+    /// The eviction order of the pods in each namespace that has hooks.
     pub(super) rankings: BTreeMap<&'a str, EvictionRanking>,
     pub(super) expression_budget: ExpressionBudget,
 }
@@ -161,11 +164,11 @@ pub(super) struct SimulatedHooks<'a> {
     is_skipped: bool,
     /// By the namespace and name of the hook, the groups that have a pod in the drain.
     groups: BTreeMap<(&'a str, &'a str), SimulatedGroup<'a>>,
-    /// Warns if an escalation will end the block; otherwise Blocks.
+    /// The severity of a finding that blocks an eviction: `Warns` if an escalation will end the block, otherwise `Blocks`.
     blocking: Severity,
     /// After how many seconds the drain skips interceptors. That ends every wait of a hook.
     skip_after: Option<i32>,
-    /// After how many seconds it ignores PDBs. That ends the wait for a slot or a retry, but not an action.
+    /// After how many seconds the drain ignores PDBs. That ends the wait for a slot or a retry, but not a hook's running action.
     ignore_budgets_after: Option<i32>,
     now: Timestamp,
 }
@@ -224,7 +227,8 @@ impl<'a> SimulatedHooks<'a> {
             .any(|one| self.groups.contains_key(&one.key()))
     }
 
-    /// The hook that lets the fewest pods like this one be unavailable, with that number. An escalation ends every limit.
+    /// The lowest limit on unavailable pods among this pod's hooks, and that hook's name. `None` if the drain has an escalation,
+    /// which ends every limit.
     pub(super) fn limit(&self, pod: &Pod) -> Option<(usize, &'a str)> {
         if self.skip_after.is_some() || self.ignore_budgets_after.is_some() {
             return None;
@@ -236,7 +240,8 @@ impl<'a> SimulatedHooks<'a> {
         limits.min()
     }
 
-    /// Whether a hook keeps the pod for good if the pod stays broken, or if the expression of a wait goes on failing.
+    /// Whether a hook blocks the eviction indefinitely if the pod stays broken, or if the expression of a `wait` action keeps
+    /// failing.
     pub(super) fn may_stay_for_hook(&self, found: &ParsedPod) -> bool {
         let is_escalated = self.skip_after.is_some() || self.ignore_budgets_after.is_some();
         self.of(&found.pod).into_iter().any(|indexed| {
@@ -258,8 +263,8 @@ impl<'a> SimulatedHooks<'a> {
         })
     }
 
-    /// The finding for a broken pod under a hook with `onFailure: Block`. Only a call to a container that does not run is certain
-    /// to fail.
+    /// The finding for a broken pod under a hook with `onFailure: Block`. The hook is certain to fail only if it makes an HTTP
+    /// call to a container that is not running. Otherwise the finding is a warning.
     fn broken_pod(&self, indexed: &IndexedHook<'_>, pod: &Pod) -> Option<Finding> {
         let (spec, name) = (&indexed.hook.spec, hooks::name(indexed.hook));
         if !spec.blocks_on_failure() {
@@ -272,7 +277,8 @@ impl<'a> SimulatedHooks<'a> {
         let failure = server.or_else(|| readiness::failures(pod).next());
         let state = match failure {
             Some(failure) => failure.to_string(),
-            // A pod that a hook waits for may be unready because it is busy.
+            // Treat a long-unready pod as broken only for a call or a Job. Under a `wait` hook, the pod may be unready because it
+            // is busy.
             None if hooks::calls_or_runs_job(spec) && self.now > readiness::stuck_after(pod) => {
                 "the pod has not been ready for a long time".to_owned()
             }
@@ -334,7 +340,7 @@ impl<'a> SimulatedHooks<'a> {
         findings
     }
 
-    /// Whether a hook waits for the pod, calls it, or runs a Job for it.
+    /// Whether a hook calls the pod or runs a Job for it. A hook that only waits does not count.
     pub(super) fn prepares(&self, found: &ParsedPod) -> bool {
         self.of(&found.pod).into_iter().any(|indexed| {
             hooks::calls_or_runs_job(&indexed.hook.spec)
@@ -343,7 +349,7 @@ impl<'a> SimulatedHooks<'a> {
     }
 
     /// How long the hooks wait for the pod to finish. Hooks run one after another, so their timeouts add up. The escalation that
-    /// ignores PDBs ends only the block that follows a timeout.
+    /// ignores PDBs does not shorten a timeout: it ends only the block that `onFailure: Block` imposes afterwards.
     pub(super) fn wait_limit(&self, found: &ParsedPod) -> HookWaitLimit {
         let policy = found
             .pod
@@ -394,7 +400,8 @@ impl<'a> SimulatedHooks<'a> {
             .filter(|_| evaluation == HookEvaluation::Applies);
         if let Some(failure) = indexed.failure(found, evaluation) {
             let message = format!("EvictionHook {} {failure}.", hooks::name(hook));
-            // For a wait, the failure is not final: the wait continues, and the pod may yet get the key that the expression reads.
+            // Only warn for a `wait` hook: its wait continues after a failure, and the pod may yet get the key that the
+            // expression reads.
             return Some(severity(spec.wait.is_none()).finding(Check::HookWouldFail, message));
         }
         let Some(unmet) = hooks::false_condition(hook, ACCEPTED) else {
@@ -411,7 +418,7 @@ impl<'a> SimulatedHooks<'a> {
         Some(severity(!is_of_another_pod).finding(Check::HookNotAccepted, hooks::fault(hook)?))
     }
 
-    /// Why the group has no slot for the pod.
+    /// The finding for a pod that gets no slot in the hook's group.
     fn without_slot(&self, indexed: &IndexedHook<'a>, pod: &'a Pod, is_surged: bool) -> Option<Finding> {
         if self.ignore_budgets_after == Some(0) {
             return None;

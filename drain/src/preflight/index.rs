@@ -53,7 +53,7 @@ impl<'a> SelectorIndex<'a> {
         Self(all)
     }
 
-    /// The positions of the objects that may select the pod, in order.
+    /// The positions, in the list given to [`Self::new`], of the objects that may select the pod, in ascending order.
     #[must_use]
     pub fn candidates(&self, pod: &ObjectMeta) -> Vec<usize> {
         let labels = pairs(pod.labels.as_ref()).map(Some).chain([None]);
@@ -68,7 +68,7 @@ impl<'a> SelectorIndex<'a> {
 #[derive(Default)]
 pub(super) struct PodLabelIndex<'a> {
     pub(super) all: Vec<&'a PodSummary>,
-    /// By label and namespace. Every pod is also under `None`.
+    /// By label and namespace. Every pod is also listed under the label `None`.
     by_label: BTreeMap<(Option<Label<'a>>, &'a str), Vec<usize>>,
     /// By namespace, and the kind and name of the workload.
     by_workload: HashMap<(&'a str, &'a str, &'a str), Vec<usize>>,
@@ -99,7 +99,7 @@ impl<'a> PodLabelIndex<'a> {
         found.map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// At least the pods that the selector matches, in one namespace or in all.
+    /// The positions of a superset of the pods that the selector matches, in one namespace or in all.
     pub(super) fn candidates<'s>(
         &'s self,
         selector: &'s LabelSelector,

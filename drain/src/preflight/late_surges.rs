@@ -1,4 +1,7 @@
-//! The surges that the eviction bridge ends before their replacement is available, to keep a drain within its time limit.
+//! Predicts which surges are cut short by the time limit of another program's drain.
+//!
+//! A *surge* starts a pod's replacement before the eviction. The *bridge*, our eviction webhook, delays the other program's
+//! eviction meanwhile, but allows it before the replacement is available if the drain would otherwise exceed its limit.
 
 use std::collections::HashMap;
 
@@ -15,14 +18,14 @@ use crate::{pod_fields, times};
 /// A surge that gets less time than it needs.
 pub(super) struct LateSurge {
     gets: SignedDuration,
-    /// `None` if the pod does not show how long it took to start.
+    /// How long the replacement needs to become available; `None` if the old pod does not show how long it took to start.
     pub(super) needs: Option<SignedDuration>,
-    /// The pinned pod that leaves last, if its earlier deadline is what ends the surge.
+    /// The name of a pod that cannot move off the node and so leaves last, if that pod's earlier deadline is what ends the surge.
     pub(super) ended_by: Option<String>,
 }
 
 impl LateSurge {
-    /// A sentence with both times.
+    /// A sentence that says how much time the surge gets, and how much it needs.
     pub(super) fn describe(&self) -> String {
         let text = |time: SignedDuration| times::seconds(time.as_secs().unsigned_abs());
         let when = self
@@ -41,7 +44,7 @@ impl LateSurge {
     }
 }
 
-/// The pods of one node whose surge would be late. `steps` are those that go through the bridge.
+/// The pods of one node whose surge would be cut short. `steps` are the evictions that go through the bridge.
 pub(super) fn late_surges(
     cluster: &IndexedCluster<'_>,
     drain: &SimulatedDrain<'_>,
@@ -53,7 +56,7 @@ pub(super) fn late_surges(
         .map(|step| step.pod)
         .zip(surge_ends(cluster, steps, limit))
         .collect();
-    // Another drainer follows no plan, and evicts all pods together.
+    // Treat all pods as being in the same plan entry: another program follows no drain plan, and evicts all pods together.
     let staying = leaving_last(cluster, drain, steps, |_, _| true);
     // Only the deadline of a pod that is pinned to the node ends the surges of other pods. Any other pod's deadline ends only its
     // own wait.
@@ -87,7 +90,7 @@ pub(super) fn late_surges(
     late.collect()
 }
 
-/// For each step, how long after the drain's start its pod has to go, or to begin its hooks.
+/// For each step, how long after the drain's start its pod must be evicted, or must begin its EvictionHooks.
 fn surge_ends(
     cluster: &IndexedCluster<'_>,
     steps: &[&EvictionStep<'_>],
