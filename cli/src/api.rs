@@ -66,7 +66,7 @@ impl DryRun {
     }
 }
 
-/// A cluster, the user, and the namespace of pods that are named without one.
+/// The plugin's connection to a cluster: the user's client, the default namespace, and the settings that apply to every call.
 pub struct Session {
     client: Client,
     /// An HTTP/1 client, for headers that HTTP/2 forbids. Its calls have no deadline.
@@ -123,17 +123,18 @@ impl Session {
         self.transport.received().date.unwrap_or_else(|| clock.now())
     }
 
-    /// The layer that all calls pass.
+    /// The HTTP layer that all calls go through.
     pub(crate) fn transport(&self) -> &Transport {
         &self.transport
     }
 
-    /// Repeats reads that fail with a server's error, a few times.
+    /// Makes this session retry, a few times, each read that fails with a 5xx.
     pub(crate) fn retry_reads(&self) {
         self.transport.retry_reads();
     }
 
-    /// Suppresses the server's warning that the server's own node is selected. For a command that prints a fuller warning itself.
+    /// Suppresses drydock-apiserver's warning that a drain selects the node that the server runs on. For a command that prints a
+    /// fuller warning itself.
     pub(crate) fn omit_own_node_warning(&self) {
         self.transport.received().has_named_own_pods = true;
     }
@@ -143,7 +144,7 @@ impl Session {
         self.transport.received().warnings.len()
     }
 
-    /// Untyped, because output and interceptors need fields that this version does not know.
+    /// The API of kind `K`. It is untyped, because output and interceptors need fields that this version's types do not have.
     fn api<K: ApiKind>(&self, namespace: Option<&str>) -> Api<DynamicObject> {
         let resource = ApiResource::erase::<K>(&());
         match namespace {
@@ -180,7 +181,8 @@ impl Session {
         response.map_err(|error| Error::of_call(&error, path == DRYDOCK))
     }
 
-    /// The discovery document at [`DRYDOCK`]. Fails if the installer's stand-in has responded in place of Drydock's server.
+    /// The discovery document at [`DRYDOCK`]. Fails if it comes from the stand-in, a minimal server that answers while
+    /// drydock-apiserver is down.
     pub(crate) async fn discovery(&self) -> Result<Value, Error> {
         let document = self.get_path(DRYDOCK).await?;
         if drydock_drain::stand_in::has_answered(&document) {
@@ -194,7 +196,7 @@ impl Session {
         self.get_as::<K, K>(namespace, name).await
     }
 
-    /// Reads an object into another type.
+    /// Reads an object of kind `K`, and parses it as `T`.
     pub(crate) async fn get_as<K: ApiKind, T: DeserializeOwned>(
         &self,
         namespace: Option<&str>,
@@ -203,7 +205,7 @@ impl Session {
         if name.is_empty() {
             return Err(Error::Usage("a name is empty".to_owned()));
         }
-        // No object has such a name. kube would reject it as a fault of the request.
+        // Report "not found" here: no object has such a name, and kube would reject it as a malformed HTTP request.
         if name.contains(['/', '%']) {
             return Err(Error::NotFound(format!("{} {name:?} not found", K::plural(&()))));
         }
@@ -233,7 +235,7 @@ impl Session {
         self.list_as::<K, K>(namespace, selectors).await
     }
 
-    /// Reads the objects that match selectors into another type, page by page.
+    /// Lists the objects of kind `K` that match the selectors, page by page, and parses each as `T`.
     pub(crate) async fn list_as<K: ApiKind, T: DeserializeOwned>(
         &self,
         namespace: Option<&str>,
@@ -254,7 +256,8 @@ impl Session {
             .await
     }
 
-    /// Counts the objects of all namespaces with a list of one item. `None` if the server does not report how many remain.
+    /// Counts the objects of all namespaces by listing one item and reading `remainingItemCount`. `None` if the server does not
+    /// report that count.
     pub(crate) async fn count<K: ApiKind>(&self) -> Result<Option<usize>, Error> {
         let text = self.page::<K>(None, &ListParams::default().limit(1)).await?;
         let page: Page<'_> = decoded(serde_json::from_str(&text))?;
@@ -289,7 +292,7 @@ impl Session {
         while let Some(text) = next {
             let page: Page<'_> = decoded(serde_json::from_str(&text))?;
             params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
-            // The server encodes and compresses the next page while this one is parsed.
+            // Fetch the next page while this one is parsed, so that the server encodes and compresses it meanwhile.
             let fetch = async {
                 match params.continue_token {
                     Some(_) => Box::pin(self.page::<K>(namespace, &params)).await.map(Some),
@@ -373,7 +376,7 @@ impl Session {
         )?)
     }
 
-    /// Deletes this object, and no other of the same name.
+    /// Deletes this object. A UID precondition protects a newer object of the same name.
     pub(crate) async fn delete<K: ApiKind>(&self, object: &K) -> Result<(), Error> {
         if self.dry_run == DryRun::Client {
             return Ok(());
@@ -405,7 +408,7 @@ pub(crate) fn is_served<K: ApiKind>(discovery: &Value) -> bool {
     names.any(|name| name == K::plural(&()))
 }
 
-/// `None` when the object does not exist.
+/// Turns a "not found" error into `None`.
 pub(crate) fn optional<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(error) if error.is_not_found() => Ok(None),
@@ -413,13 +416,13 @@ pub(crate) fn optional<T>(result: Result<T, Error>) -> Result<Option<T>, Error> 
     }
 }
 
-/// The result of a merge patch.
+/// Applies a merge patch locally, and returns the patched object.
 pub(crate) fn merged(object: &Value, changes: &Value) -> Result<Value, Error> {
     let patched = merge::apply(object, changes.to_string().as_bytes(), FieldValidation::Ignore);
     Ok(patched.map_err(|error| Error::Decode(error.to_string()))?.value)
 }
 
-/// The same JSON in another type.
+/// Converts a value to another type by way of JSON.
 pub(crate) fn typed<T: DeserializeOwned>(object: impl Serialize) -> Result<T, Error> {
     decoded(serde_json::to_value(object).and_then(serde_json::from_value))
 }

@@ -71,7 +71,7 @@ impl ParsedArgs {
     }
 }
 
-/// Whether a command line that does not parse was written for kubectl.
+/// Whether a command line that does not parse was written for `kubectl drain`, `cordon` or `uncordon`.
 pub(crate) fn resembles_kubectl(arguments: &[OsString]) -> bool {
     let words = arguments
         .iter()

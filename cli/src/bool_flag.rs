@@ -3,11 +3,11 @@
 use clap::builder::BoolishValueParser;
 use clap::{Arg, ArgAction};
 
-/// For `#[arg(...)]`.
+/// Extends clap's `Arg` with methods to use in `#[arg(...)]`.
 pub(crate) trait BoolFlag {
-    /// A `bool`.
+    /// Makes this a flag for a `bool` field, false by default.
     fn switch(self) -> Self;
-    /// An `Option<bool>`, where it matters whether the flag was given.
+    /// Makes this a flag for an `Option<bool>` field, where it matters whether the flag was given.
     fn optional_switch(self) -> Self;
 }
 

@@ -1,4 +1,7 @@
-//! The prediction of an upgrade, and its summary for the terminal and the web page.
+//! The result of `check`, which predicts a node upgrade, and its summary for the terminal and the web page.
+//!
+//! Each workload has two outcomes: without Drydock (*plain* evictions) and with it. The *bridge* is our eviction webhook, through
+//! which other programs' evictions wait for Drydock. A finding is *accepted* if an annotation or `--ignore` says to disregard it.
 
 mod bridge;
 
@@ -18,9 +21,9 @@ use crate::table::table;
 use crate::terminal::{Colour, TextStyle, printable, wrap, wrap_with};
 use crate::unread::{UnreadResource, UnreadResources};
 
-/// How many causes a section names.
+/// The most causes that a section lists, and the most assumptions that the notes list.
 const MOST_CAUSES: usize = 8;
-/// How many workloads whose PDBs may block are named.
+/// If more workloads than this may block by their PDBs for one cause, only their namespaces are named.
 const MAX_MAY_BLOCK_NAMES: usize = 3;
 /// The prefix of a wrapped line that contains text from tenants, which could otherwise pass for a remedy or a command.
 const CONTINUATION_PREFIX: &str = "... ";
@@ -56,7 +59,7 @@ const ONLY_WITH: OutcomeCase = (false, true);
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Forecast {
     pub(crate) installation: InstallationState,
-    /// The namespaces of workloads that the bridge leaves out.
+    /// The namespaces of workloads that the bridge excludes.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) unbridged_namespaces: BTreeSet<String>,
     /// The failure of the controller's self-test, if kube-apiserver does not reach the bridge.
@@ -66,7 +69,7 @@ pub(crate) struct Forecast {
     pub(crate) upgrade: UpgradePrediction,
     /// What could not be read.
     pub(crate) not_checked: UnreadResources,
-    /// For a dump, the kinds of which it has no object.
+    /// If the input is a dump, the kinds of which the dump has no object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) absent_kinds: Option<Vec<&'static str>>,
 }
@@ -85,7 +88,7 @@ pub(crate) enum Detail {
 #[derive(Debug, Serialize)]
 pub(crate) struct Summary {
     heading: String,
-    /// A label, and the counts for plain evictions and for Drydock.
+    /// The table of counts. Each row has a label, and the numbers of workloads without Drydock and with it.
     rows: Vec<Vec<String>>,
     sections: Vec<Section>,
     notes: Vec<String>,
@@ -105,7 +108,7 @@ struct CauseGroup {
     cause: String,
     names: String,
     remedy: Option<&'static str>,
-    /// Messages, each with its command.
+    /// The messages for `-o wide`, each with its suggested command.
     #[serde(skip)]
     details: Vec<(String, Option<String>)>,
 }
@@ -124,7 +127,7 @@ impl Forecast {
         };
         let mut effects = self.upgrade.workloads.iter().flat_map(|one| &one.findings);
         effects.any(|effect| {
-            // The summary's warnings are those of Drydock's column.
+            // Take warnings from the prediction with Drydock in any case, since those are the warnings that the summary prints.
             let column = if effect.is_warning {
                 DrainerKind::Drydock
             } else {
@@ -276,7 +279,8 @@ impl Forecast {
             .nodes_at_once
             .map_or("one node".to_owned(), |nodes| format!("up to {nodes} nodes"));
         if self.lacks_nodes() {
-            // Only the nodes that pods name are known, and none can be copied as a spare.
+            // Don't mention spare nodes: without the Node objects, only the names in the pods are known, and no node can be
+            // copied as a spare.
             return format!(
                 "Simulated an upgrade for {workloads} on {nodes}, {at_once} at a time.{installation}"
             );
@@ -423,7 +427,8 @@ fn advice(members: &[WorkloadFinding<'_>], detail: Detail) -> Vec<&'static str> 
         .collect()
 }
 
-/// The finding's remedy, unless it advises a hook that the workload already has. The prediction without Drydock ignores hooks.
+/// The finding's remedy, unless it advises an EvictionHook that the workload already has. That happens because the prediction
+/// without Drydock ignores hooks.
 fn remedy((workload, effect): WorkloadFinding<'_>) -> Option<&'static str> {
     let has_advised_hook = effect.with == DrainerKind::KubectlDrain
         && matches!(effect.check, Check::Job | Check::RunningWork | Check::Unmanaged)
@@ -451,7 +456,7 @@ fn section(
         .collect();
     groups.sort_by_key(|(count, _)| Reverse(*count));
     let mut groups: Vec<CauseGroup> = groups.into_iter().map(|(_, group)| group).collect();
-    // No cause of a blocked upgrade is left out.
+    // Shorten a long list of causes, but never leave out one that blocks the upgrade.
     if detail != Detail::Wide && outcome != UpgradeOutcome::Blocks && groups.len() > MOST_CAUSES {
         let rest = groups.split_off(MOST_CAUSES).len();
         groups.push(CauseGroup {
@@ -469,7 +474,7 @@ fn section(
     }
 }
 
-/// The group, and how many workloads it has.
+/// Builds the group for one cause. Also returns how many workloads it has.
 fn group(cause: &str, members: &[WorkloadFinding<'_>], detail: Detail) -> (usize, CauseGroup) {
     let mut workloads: BTreeMap<(&str, &str), BTreeSet<&str>> = BTreeMap::new();
     for (workload, effect) in members {
@@ -495,7 +500,8 @@ fn group(cause: &str, members: &[WorkloadFinding<'_>], detail: Detail) -> (usize
         })
         .collect();
     let has_pdbs = workloads.values().any(|pdbs| !pdbs.is_empty());
-    // An operator can have a PDB for each node, and there is nothing to do about any of them.
+    // Name only the namespaces if many workloads merely may block by their PDBs: an operator can have a PDB for each node, and
+    // the user need not act on any of them.
     let is_routine = has_pdbs
         && names.len() > MAX_MAY_BLOCK_NAMES
         && members
