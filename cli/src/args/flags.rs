@@ -62,7 +62,7 @@ impl NodesFlags {
             .collect()
     }
 
-    /// The selector of a maintenance of these nodes.
+    /// The `nodeSelector` for a NodeMaintenance or NodeRollout of these nodes.
     pub(crate) fn node_selector(&self) -> Result<NodeSelector, Error> {
         match &self.selector {
             Some(text) => selectors::nodes_by_labels(text),

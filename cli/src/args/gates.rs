@@ -1,4 +1,4 @@
-//! The flags of `rollout start` for gates.
+//! The flags of `rollout start` for gates: checks that must pass before a node's drain starts, or before the node counts as done.
 
 use clap::Args;
 use drydock_client::noderollout::{Gate, GateObjects, GatePrometheus, GateTime};
@@ -7,7 +7,8 @@ use serde_json::json;
 
 use crate::selectors;
 
-/// The freeze gate's expression. Any value of `frozen` but `false` freezes, so that a typo does not let a node's drain start.
+/// The CEL expression of `--freeze-configmap`. Any value of `frozen` but `false` freezes the rollout, so that a typo does not let
+/// a node's drain start.
 const NOT_FROZEN: &str = "!has(object.data) || !('frozen' in object.data) || object.data.frozen == 'false'";
 
 #[derive(Debug, Clone, Args)]
@@ -61,7 +62,7 @@ impl GateFlags {
 
 fn on_node(text: &str, when: GateTime) -> Result<Gate, &'static str> {
     match text.split_once('=') {
-        // An expression without a name would be split at its own operator.
+        // Reject an expression without `NAME=`, which would otherwise be split at its own `==`, `!=`, `<=` or `>=`.
         Some((name, expression)) if !expression.starts_with('=') && !name.contains(['!', '<', '>']) => {
             Ok(Gate {
                 name: name.to_owned(),
@@ -117,7 +118,8 @@ fn freeze(text: &str) -> Result<Gate, String> {
     }
 }
 
-/// The query for the alerts that match. Values need no quotes, which a shell would often have removed.
+/// Builds the Prometheus query for `--block-on-alerts` from its label matchers. Values need no quotes, which a shell would often
+/// have removed.
 fn alerts_query(text: &str) -> Result<String, &'static str> {
     const EXPECTED: &str =
         r#"expected label matchers with =, !=, =~ or !~, such as severity=critical,team=~"db|web""#;
@@ -148,7 +150,7 @@ fn alerts_query(text: &str) -> Result<String, &'static str> {
     }
 }
 
-/// The value at the start of the text, and what follows it.
+/// Parses the label value at the start of `text`, quoted or not. Also returns the rest of the text.
 fn label_value(text: &str) -> Option<(String, &str)> {
     if text.starts_with('"') {
         let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
@@ -161,7 +163,7 @@ fn label_value(text: &str) -> Option<(String, &str)> {
             .map(|(value, tail)| (value.to_owned(), tail));
     }
     let (value, tail) = text.split_at(text.find(',').unwrap_or(text.len()));
-    // A matcher that is mistyped would match nothing, and so never block.
+    // Reject an unquoted value that looks mistyped: its matcher would match no alert, and so never block the rollout.
     let is_plain = !value.trim().is_empty() && !value.trim().contains(['=', '"', '{', '}', ' ']);
     is_plain.then(|| (value.trim().to_owned(), tail))
 }

@@ -1,4 +1,7 @@
 //! The options of a drain, which `drain`, `preflight` and `rollout start` share.
+//!
+//! A *maintenance* is the NodeMaintenance object of a drain. A *compatible* drain (`--kubectl-compatible`) behaves like
+//! `kubectl drain`.
 
 use std::path::PathBuf;
 
@@ -16,8 +19,8 @@ use crate::selectors;
 
 const VOLUME_DETACH_TIMEOUT_SECONDS: i32 = 300;
 const BUSY_POD_TIMEOUT_SECONDS: i32 = 45 * 60;
-/// kubectl evicts all pods at once, so a storage pod that waits for its clients to leave never blocks `kubectl drain`. A drain plan
-/// evicts in steps, so it needs this timeout to start the next step.
+/// The default `--entry-timeout` of a compatible drain. kubectl evicts all pods at once, so a storage pod that waits for its
+/// clients to leave never blocks `kubectl drain`. A drain plan evicts in steps, so it needs this timeout to start the next step.
 const COMPATIBLE_ENTRY_TIMEOUT_SECONDS: i32 = 30;
 /// Completed maintenances are deleted after this time, because scripts that were written for kubectl never delete them.
 pub(crate) const COMPATIBLE_TTL_SECONDS: i32 = 600;
@@ -223,8 +226,8 @@ impl DrainOptions {
         Ok(Some(options))
     }
 
-    /// The default of `--busy-pod-timeout`. There is none with `--timeout` or in a kubectl-compatible drain, because the wait must
-    /// not fail a script that limits its time.
+    /// The default of `--busy-pod-timeout`. There is none with `--timeout` or in a compatible drain, because waiting for busy
+    /// pods must not fail a script that limits its time.
     pub(crate) fn default_busy_pod_timeout(&self) -> Option<i32> {
         let is_free = self.busy_pod_timeout.is_none() && !self.has_timeout && !self.is_compatible();
         is_free.then_some(BUSY_POD_TIMEOUT_SECONDS)

@@ -1,4 +1,4 @@
-//! The command line of `rollout`, and the spec that it stands for.
+//! The command line of `rollout`, and the NodeRollout spec that the flags of `rollout start` produce.
 
 use std::time::Duration;
 
@@ -228,19 +228,20 @@ fn for_rollouts(flag: Arg) -> Arg {
 }
 
 impl StartFlags {
-    /// Whether the command follows the rollout.
+    /// Whether the command waits for the rollout to end.
     pub(crate) fn waits(&self) -> bool {
         self.wait || self.exec.is_some()
     }
 
-    /// The wait for busy pods of a new rollout, if no flag has asked for one.
+    /// The default of `--busy-pod-timeout` for a new rollout. `None` if that flag or `--timeout` is given.
     pub(crate) fn default_busy_pod_timeout(&self) -> Option<i32> {
         self.options
             .default_busy_pod_timeout()
             .filter(|_| self.timeout.is_zero())
     }
 
-    /// The circuit breaker, with the plugin's defaults, for a rollout that has had no trigger so far.
+    /// The circuit breaker (`spec.breaker`) with the plugin's default limits, for a rollout that gets its first trigger
+    /// (`--when`).
     pub(crate) fn first_breaker(&self) -> Option<Breaker> {
         self.trigger.breaker_with_defaults()
     }
@@ -250,7 +251,7 @@ impl StartFlags {
         self.trigger.removes_breaker()
     }
 
-    /// What the flags say, without the server's defaults. It may read standard input: call it once.
+    /// The spec with only what the flags set, without defaults. It may read standard input: call it once.
     pub(crate) fn given(&self) -> Result<NodeRolloutSpec, Error> {
         let mut skipped_nodes: Vec<String> = self
             .skip_node

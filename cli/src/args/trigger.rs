@@ -1,4 +1,7 @@
-//! The flags of `rollout start` for a trigger and its breaker.
+//! The flags of `rollout start` for a trigger and its circuit breaker.
+//!
+//! The *trigger* (`--when`) is a condition that says when a node needs the rollout's action. The *breaker* stops the rollout if
+//! too many nodes are triggered or started.
 
 use clap::Args;
 use drydock_client::noderollout::{Breaker, Trigger};
@@ -46,7 +49,7 @@ impl TriggerFlags {
         Some(trigger)
     }
 
-    /// What the flags say, without defaults.
+    /// The breaker with only the limits that the flags set; `None` if they set none.
     pub(super) fn breaker(&self) -> Option<Breaker> {
         let mut breaker = Breaker::default();
         breaker.max_triggered.clone_from(&self.max_triggered);
@@ -55,8 +58,8 @@ impl TriggerFlags {
         (breaker != Breaker::default()).then_some(breaker)
     }
 
-    /// Adds default limits if the trigger is a condition or a taint, since those report faults that a whole fleet can have.
-    /// `reboot-required` gets no defaults, since an update is expected to trigger every node.
+    /// The breaker with default limits added if the trigger is a condition or a taint, since those report faults that a whole
+    /// fleet can have at once. `reboot-required` gets no defaults, since an update is expected to trigger every node.
     pub(super) fn breaker_with_defaults(&self) -> Option<Breaker> {
         let short = short_form(&self.when.as_ref()?.expression);
         if self.removes_breaker() || short.is_none_or(|short| short == REBOOT_REQUIRED) {

@@ -1,4 +1,5 @@
-//! `--window` as people type it. The result is the one form that the API accepts.
+//! Parses `--window`, a weekly maintenance window, from the many ways that people write it into the one form that the API
+//! accepts.
 
 use drydock_client::noderollout::Window;
 use drydock_machinery::rollout::Windows;
@@ -52,7 +53,7 @@ pub(super) fn window(text: &str) -> Result<Window, String> {
     Ok(window)
 }
 
-/// Whether the last word is neither days nor the end of a time.
+/// Whether the last word of a window is a time zone: it starts with a letter, and is neither a day nor am or pm.
 fn is_zone(word: &str) -> bool {
     let first = word.split('-').next().unwrap_or_default().to_lowercase();
     word.starts_with(char::is_alphabetic)
@@ -60,7 +61,7 @@ fn is_zone(word: &str) -> bool {
         && weekdays(word).is_err()
 }
 
-/// Days and ranges of days. A range may cross the end of the week.
+/// Parses a list of days and ranges of days. A range may cross the end of the week.
 fn weekdays(text: &str) -> Result<Vec<String>, String> {
     let number = |day: &str| {
         let lower = day.to_lowercase();
@@ -86,14 +87,14 @@ fn weekdays(text: &str) -> Result<Vec<String>, String> {
     Ok(in_order.map(|(short, _)| short.to_owned()).collect())
 }
 
-/// The start and the end, in minutes after midnight.
+/// Parses `START-END` into minutes after midnight.
 fn period(text: &str) -> Result<(u32, u32), String> {
     let (start, end) = text.split_once('-').ok_or(EXPECTED)?;
     let (start, end) = (TimeOfDay::parse(start.trim())?, TimeOfDay::parse(end.trim())?);
     if start.minutes == MINUTES_PER_DAY {
         return Err("a window cannot start at 24:00: use 00:00 of the next day".to_owned());
     }
-    // `9-5pm` and `9-5` could both mean office hours.
+    // Reject `9-5pm` and `9-5`: both could mean office hours, or something else.
     let is_ambiguous = match (start.clock, end.clock) {
         (ClockFormat::Twelve, ClockFormat::Either) | (ClockFormat::Either, ClockFormat::Twelve) => true,
         (ClockFormat::Either, ClockFormat::Either) => !text.contains(':') && end.minutes <= start.minutes,
@@ -142,7 +143,7 @@ impl TimeOfDay {
         {
             [hour] => (*hour, 0),
             [hour, minute @ 0..60] | [hour, minute @ 0..60, 0] => (*hour, *minute),
-            // kured ends a day with 23:59:59.
+            // Round `:59` seconds up to the next minute, because users of kured end a day with 23:59:59.
             [hour, minute @ 0..60, 59] => (*hour, minute + 1),
             _ => return Err(invalid()),
         };
