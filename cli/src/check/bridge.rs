@@ -1,4 +1,5 @@
-//! What the summary says about the installation and its eviction bridge.
+//! What the summary of `check` says about Drydock's installation and its eviction bridge: the webhook that makes other programs'
+//! evictions wait for Drydock.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use serde::Serialize;
 
 use crate::output::abridged;
 
-/// Whether the cluster has Drydock, and whether plain evictions wait for it.
+/// Whether Drydock is installed, and whether the evictions of other programs wait for it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub(crate) enum InstallationState {
     #[default]
@@ -17,7 +18,7 @@ pub(crate) enum InstallationState {
     /// Drydock is installed, but has no working eviction bridge.
     Installed,
     Bridged,
-    /// It is installed, and the user may not read whether it has the bridge.
+    /// Drydock is installed, but the user may not read whether it has the bridge.
     Unknown,
 }
 
@@ -54,7 +55,7 @@ pub(super) fn exclusion(
     excluded: &BTreeSet<String>,
     members: &[(&WorkloadPrediction, &UpgradeEffect)],
 ) -> Option<String> {
-    // The bridge must exclude Drydock's own namespace.
+    // Skip Drydock's own workloads: the bridge must exclude their namespace, so that is nothing to report.
     let of_others = members.iter().filter(|(_, effect)| !effect.is_of_drydock);
     let namespaces: BTreeSet<String> = of_others.map(|(one, _)| one.namespace.clone()).collect();
     let excluded: Vec<_> = namespaces.intersection(excluded).cloned().collect();
