@@ -1,4 +1,6 @@
 //! `check`: reads a cluster or its dump once, and predicts a drain of each node in turn.
+//!
+//! The *bridge* is our eviction webhook, through which other programs' drains wait for Drydock. A *rollout* is a NodeRollout.
 
 use std::collections::BTreeSet;
 
@@ -31,17 +33,17 @@ use crate::terminal::{Colour, Terminal, note, printable};
 use crate::unread::{UnreadReason, UnreadResource};
 
 /// What `deploy/chart/recommended.yaml` installs: the chart's `surge.mode`, `surge.argoRollouts` and `bridge.deadline`. Its
-/// bridge leaves out no namespace.
+/// bridge excludes no namespace.
 const RECOMMENDED: (SurgeMode, bool, DeadlineSetting) = (SurgeMode::All, true, DeadlineSetting::Auto);
 
 /// What is checked.
 struct CheckScope<'a> {
-    /// The names of the nodes; none for all.
+    /// The names of the nodes to check; empty for all nodes.
     nodes: Vec<String>,
     namespace: Option<&'a str>,
     spec: NodeMaintenanceSpec,
     scenario: UpgradeScenario,
-    /// All pods, if they are not to be listed.
+    /// The pods from a dump. If this is `None`, they are listed from the cluster.
     pods: Option<Vec<PackedPod>>,
 }
 
@@ -121,7 +123,7 @@ fn verdict(forecast: &Forecast, fail_on: &[FailOn]) -> Result<(), Error> {
     Ok(())
 }
 
-/// The drains of a rollout with the plugin's defaults.
+/// The NodeMaintenance spec with which a rollout drains each node, with the plugin's defaults.
 fn default_drain() -> NodeMaintenanceSpec {
     DrainOptions::default().with_defaults(child_spec(&MaintenanceTemplate::default(), ""))
 }
@@ -213,7 +215,8 @@ pub(super) async fn facts_of_cluster(session: &Session, clock: &dyn Clock) -> Re
     .0)
 }
 
-/// Prints the summary for the nodes of a rollout on standard error, and returns what it has read. A failure only warns.
+/// Prints the prediction for a rollout's nodes on standard error, and returns the facts that it read. If that fails, prints only
+/// a warning, so that the rollout can still start.
 pub(super) async fn before_rollout(
     session: &Session,
     nodes: &[Node],
@@ -287,7 +290,7 @@ async fn read_facts(
     clock: &dyn Clock,
 ) -> Result<(ClusterFacts, InstallationState, Option<BridgeSettings>), Error> {
     read.default_surge = RECOMMENDED.0;
-    // A dump has no round trips to save.
+    // Prefer cluster-wide lists if the whole cluster is checked. That is pointless for a dump, which has no round trips to save.
     read.covers_cluster = scope.nodes.is_empty() && scope.namespace.is_none() && scope.pods.is_none();
     let everything = ListParams::default();
     let (mut facts, all, discovery) = tokio::try_join!(
@@ -339,7 +342,7 @@ fn require_namespace(facts: &ClusterFacts, name: &str) -> Result<(), Error> {
     Err(Error::NotFound(format!("{what} namespace {}", printable(name))))
 }
 
-/// Reads Drydock's objects and settings. Where it is not installed, the recommended ones are assumed.
+/// Reads Drydock's objects and settings. If Drydock is not installed, assumes the [`RECOMMENDED`] settings.
 async fn read_installation(
     session: &Session,
     read: &TolerantReader<'_>,

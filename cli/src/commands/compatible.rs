@@ -1,8 +1,8 @@
 //! `drain --kubectl-compatible`: the steps and the output of `kubectl drain`.
 //!
-//! Each node gets two maintenances: its cordon, and its drain. When kubectl fails or is interrupted, its evictions stop
-//! and the node stays cordoned; here the drain is deleted and the cordon stays. An uncordon completes both, and so does the
-//! deletion of the Node.
+//! Each node gets two NodeMaintenances ("maintenances"): one cordons it, and one drains it. When kubectl fails or is interrupted,
+//! its evictions stop and the node stays cordoned. To match that, this command then deletes only the draining maintenance. An
+//! uncordon completes both, and so does the deletion of the Node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,7 +32,7 @@ use crate::progress::{DrainSnapshot, is_routine};
 use crate::selectors;
 use crate::terminal::{note, printable};
 
-/// The poll interval, as kubectl's.
+/// The poll interval, the same as kubectl's.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock) -> Result<(), Error> {
@@ -80,7 +80,7 @@ struct CompatibleDrain<'a> {
     /// The spec of each node's drain, without a node selector.
     spec: NodeMaintenanceSpec,
     selector: Selector,
-    /// The maintenance that must not outlive the command.
+    /// The name of the draining maintenance to delete if the command fails or is interrupted.
     unfinished: Option<String>,
 }
 
@@ -260,11 +260,12 @@ impl CompatibleDrain<'_> {
             let (object, snapshot) = observed.ok_or_else(|| Error::Ended(format!("{name} was deleted")))?;
             self.report_gone(pending, &found)?;
             note_changes(&mut printed, blocker_lines(&snapshot));
-            // A maintenance counts a pod as gone once its containers have ended; kubectl waits for the object.
+            // Keep waiting while a pod is terminating: a maintenance counts it as gone once its containers have ended, but
+            // kubectl waits until the Pod object is deleted.
             let is_leaving = |pod: &Pod| {
                 pod.metadata.deletion_timestamp.is_some() && pending.contains_key(pod_fields::uid(pod))
             };
-            // The deletion of the node completes the maintenance, which is no failure of the drain.
+            // Don't check the goal if the node is deleted: that completes the maintenance early, but is no failure of the drain.
             let is_deleted = snapshot.nodes.is_empty();
             if !is_deleted
                 && DrainGoal::Drained.is_reached(&object, &snapshot)?
@@ -274,7 +275,8 @@ impl CompatibleDrain<'_> {
                 return Ok(());
             }
             fail_with(&permanent_failures(pending, &snapshot))?;
-            // kubectl waits only for the pods that it found, so neither a pod that comes back nor a deleted node blocks it.
+            // Stop waiting once the original pods are gone, even if new pods have arrived or the node is deleted: kubectl waits
+            // only for the pods that it found at the start.
             found.retain(|pod| !known.contains(pod_fields::uid(pod)) && !pod_fields::is_terminal(pod));
             let new = self.filter(&found);
             if pending.is_empty() && !(new.evicted.is_empty() && new.errors.is_empty()) {
@@ -360,7 +362,8 @@ impl CompatibleDrain<'_> {
     }
 }
 
-/// An error for each pending pod if all of them have several PDBs, an error that kubectl does not retry. Otherwise empty.
+/// An error for each pending pod if every one of them is blocked by having several PDBs, which kubectl does not retry. Otherwise
+/// empty.
 fn permanent_failures(pending: &PendingPods<'_>, snapshot: &DrainSnapshot) -> Vec<String> {
     let failure = |pod: &&Pod| {
         let name = pod_fields::full_name(pod);

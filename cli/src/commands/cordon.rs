@@ -1,4 +1,5 @@
-//! `cordon` and `uncordon`, as kubectl's. A cordon is a maintenance, so it needs no permission to patch nodes.
+//! `cordon` and `uncordon`, which behave like kubectl's. `cordon` creates a NodeMaintenance ("maintenance") and lets Drydock's
+//! controller cordon the node, so the user needs no permission to patch nodes.
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, Stage};
 use drydock_drain::hints::BEFORE_RELEASE;
@@ -47,9 +48,9 @@ pub(super) async fn print_nodes(session: &Session, flags: &NodesFlags) -> Result
     Ok(())
 }
 
-/// The nodes that match now. As in kubectl, an empty match is not an error.
+/// The nodes that the flags select now. As in kubectl, an empty match is not an error.
 async fn targets(session: &Session, flags: &NodesFlags) -> Result<Vec<Node>, Error> {
-    // Rejects an empty selector.
+    // Called only to reject an empty selector.
     flags.node_selector()?;
     let nodes = read::nodes(session, flags).await?;
     if nodes.is_empty() {
@@ -63,7 +64,7 @@ pub(super) async fn cordon(session: &Session, flags: &CordonFlags, reason: &str)
     print_nodes(session, &flags.nodes).await
 }
 
-/// Returns the nodes once all are cordoned.
+/// Cordons the selected nodes, and returns them once all are cordoned.
 pub(super) async fn cordon_all(
     session: &Session,
     flags: &NodesFlags,

@@ -1,4 +1,6 @@
 //! `doctor`: gathers the facts about an installation, and prints their diagnosis. It changes nothing.
+//!
+//! The *bridge* is our eviction webhook. In *standalone mode*, drydock-apiserver runs without a real cluster or an `APIService`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -51,7 +53,8 @@ const PROBE_DEADLINE: Duration = Duration::from_secs(10);
 /// The pauses before the three probes of the bridge. A new endpoint or caBundle takes a moment to reach kube-apiserver.
 const BRIDGE_PROBE_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(2), Duration::from_secs(4)];
 
-/// Reads the history of drains. Standalone mode stores the history outside Drydock's default namespace.
+/// Reads the history of drains. If `namespace` is Drydock's default one, looks up where the history is, because standalone mode
+/// stores it in `default`.
 async fn history(session: &Session, namespace: &str) -> Result<History, Error> {
     let home = match namespace {
         DEFAULT_NAMESPACE => report::history_namespace(session).await.ok(),
@@ -100,15 +103,15 @@ pub(super) async fn run(
     }
 }
 
-/// Reads what does not depend on other facts. It stops with [`Error::Unauthorized`] if the cluster rejects the login.
+/// Reads the facts that do not depend on other facts. Fails with [`Error::Unauthorized`] if the cluster rejects the login.
 async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Result<Facts, Error> {
     let host_version = host_version(session).await?;
     let found = namespace(session, given).await?;
     let namespace = found.as_deref().unwrap_or(DEFAULT_NAMESPACE);
     let (all, nobody) = (ListParams::default(), json!({}));
     let with_label = all.clone().labels(DETACHED_KEY);
-    // The calls of each group run concurrently. Calls to Drydock's API share a group, since each runs into its deadline while the
-    // node of Drydock's server is off.
+    // The calls in each `join!` run concurrently. All calls to Drydock's API are in the first, so that they time out together if
+    // the node of drydock-apiserver is off.
     let ((api, hooks, hook_failures), maintenances, rollouts, api_services, workloads, controller, history) = tokio::join!(
         Box::pin(api_and_hooks(session)),
         session.all(None),
@@ -140,7 +143,7 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
     );
     Ok(Facts {
         user: match user {
-            // The login has expired meanwhile.
+            // The login has expired since the first call, so stop instead of reporting every read as failed.
             Err(error @ Error::Unauthorized(_)) => return Err(error),
             review => review
                 .ok()
@@ -148,7 +151,7 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         },
         now: session.cluster_time(clock),
         namespace: namespace.to_owned(),
-        // `deploy/release/compile.sh` sets it.
+        // `deploy/release/compile.sh` sets this variable for release builds.
         release_url: option_env!("DRYDOCK_RELEASE_URL").filter(|url| !url.is_empty()),
         host_version,
         api_services,
@@ -189,7 +192,8 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
 async fn host_version(session: &Session) -> Result<Read<String>, Error> {
     match session.get_path("/version").await {
         Err(error @ (Error::Unreachable(_) | Error::Unauthorized(_) | Error::LoginFailed(_))) => Err(error),
-        // kube-apiserver itself is silent, so the advice on an outage of Drydock does not apply.
+        // kube-apiserver itself does not respond. Report the cluster as unreachable, since the advice on an outage of Drydock
+        // does not apply.
         Err(error @ Error::NoResponse(_)) => Err(Error::Unreachable(error.to_string())),
         read => Ok(read.map(|version| text_at(&version, "/gitVersion").unwrap_or_default())),
     }
@@ -212,7 +216,7 @@ async fn api_and_hooks(session: &Session) -> (Read<()>, Read<Vec<EvictionHook>>,
     (api.map(drop), hooks, failures)
 }
 
-/// Adds the facts whose calls depend on the others.
+/// Adds the facts that can be read only once [`gather`] has read the others.
 async fn probe(session: &Session, mut facts: Facts, flags: &DoctorFlags) -> Facts {
     if facts.is_absent() {
         let (denial, found) = tokio::join!(
@@ -293,7 +297,8 @@ async fn probe_network(session: &Session, facts: &Facts) -> Read<Option<NetworkF
     }))
 }
 
-/// Calls a pod's proxy over a new connection, as [`network`] explains.
+/// Calls a pod through kube-apiserver's proxy, and forces a new connection, since an open one survives a wrong firewall rule. See
+/// [`network`].
 async fn probe_over_new_connection(session: &Session, path: &str) -> Read<()> {
     let request = http::Request::get(path).header(http::header::CONNECTION, "Upgrade");
     let request = request
@@ -405,7 +410,7 @@ async fn controller_endpoints(session: &Session, namespace: &str) -> Read<Vec<En
         .await
 }
 
-/// Events about a cluster-scoped object are in the namespace `default`.
+/// The Events about Drydock's `APIService`. Like all Events about a cluster-scoped object, they are in the namespace `default`.
 async fn server_events(session: &Session) -> Read<Vec<Event>> {
     let selector = format!("involvedObject.kind=APIService,involvedObject.name={API_SERVICE}");
     session
@@ -413,7 +418,8 @@ async fn server_events(session: &Session) -> Read<Vec<Event>> {
         .await
 }
 
-/// Whether a dry run of the eviction of a pod that does not exist reaches the bridge, in one of three attempts.
+/// Whether kube-apiserver calls the bridge. Evicts a nonexistent pod as a dry run, up to three times, and looks for the bridge's
+/// reply. `None` if there is no webhook or no namespace to probe.
 async fn probe_bridge(session: &Session, facts: &Facts) -> Read<Option<bool>> {
     let (Ok(Some(_)), Some(namespace)) = (&facts.webhook, bridge::probe_namespace(facts)) else {
         return Ok(None);
@@ -432,7 +438,7 @@ async fn probe_bridge(session: &Session, facts: &Facts) -> Read<Option<bool>> {
             Err(error) => return Err(Error::of_call(&error, false)),
             Ok(_) => {}
         }
-        // Without a ready controller, the report does not depend on further probes.
+        // Don't retry without a ready controller: further probes would not change the report.
         if !facts.has_ready_controller() {
             break;
         }
@@ -453,7 +459,8 @@ async fn probe_cordon(session: &Session, facts: &Facts) -> Option<String> {
     }
 }
 
-/// Drydock's namespace, from objects that no tenant can write.
+/// Finds Drydock's namespace from the `APIService`, or else `given`, or else the server's `ClusterRoleBinding`. No tenant can
+/// write those objects.
 async fn namespace(session: &Session, given: Option<&str>) -> Read<Option<String>> {
     match (installation::service(session).await, given) {
         (Ok(Some((namespace, _))), _) => Ok(Some(namespace)),
@@ -487,7 +494,7 @@ async fn labeled<K: ApiKind, T: DeserializeOwned>(session: &Session, namespace: 
         .list_as::<K, T>(Some(namespace), &ListParams::default().labels(&selector))
         .await
     {
-        // Standalone mode does not serve everything.
+        // Treat a kind that is not served as an empty list: standalone mode does not serve every kind.
         Err(error) if error.is_not_found() => Ok(Vec::new()),
         read => read,
     }

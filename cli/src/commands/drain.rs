@@ -1,4 +1,4 @@
-//! `drain`: creates a NodeMaintenance, or goes on with the one that is there.
+//! `drain`: creates a NodeMaintenance ("maintenance"), or updates the one that an earlier `drain` of the same nodes created.
 
 use drydock_client::nodemaintenance::{
     DEFAULT_PLAN_PRIORITIES, DrainPlanEntry, HELD_LABEL, NodeMaintenance, NodeMaintenanceSpec, Stage,
@@ -69,7 +69,7 @@ pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock
     result
 }
 
-/// Returns the name of the maintenance, the object, and what was done to it.
+/// Creates or updates the maintenance. Returns its name, the object, and words for the user on what was done.
 async fn start(
     session: &Session,
     flags: &DrainFlags,
@@ -132,7 +132,7 @@ async fn start(
         let spec = flags.options.with_defaults(spec);
         summarize(session, nodes, &name, &spec, &told_later, clock).await;
         losses::pause(session, &node_names, &spec, given).await?;
-        // Patch each of these fields separately, since an older server rejects them.
+        // Patch each of these fields separately and ignore a rejection, since an older server does not know them.
         for (field, seconds) in [
             ("volumeDetachTimeoutSeconds", spec.volume_detach_timeout_seconds),
             ("busyPodTimeoutSeconds", spec.busy_pod_timeout_seconds),
@@ -159,8 +159,8 @@ fn changes(
     if !given.drain_plan.is_empty() && own_entries(found) != own_entries(given) {
         return Err("has a different drain plan, which cannot change");
     }
-    // A maintenance that drains only some pods must not pass for a drain of the whole node, unless the user has named it with
-    // `--name`.
+    // Refuse a maintenance that selects other pods, so that a drain of only some pods does not pass for a drain of the whole
+    // node. If the user names the maintenance with `--name`, only a flag that contradicts it is refused.
     let daemon_sets = |spec: &NodeMaintenanceSpec| spec.daemon_set_pods.clone().unwrap_or_default();
     if (found.pod_selector != given.pod_selector && (given.pod_selector.is_some() || !is_named))
         || (daemon_sets(found) != daemon_sets(given) && (given.daemon_set_pods.is_some() || !is_named))
@@ -175,7 +175,7 @@ fn changes(
     }))
 }
 
-/// The plan in the server's order, without the entries that the server adds.
+/// The entries of the drain plan in the server's order, without the default entries that the server adds.
 pub(super) fn own_entries(spec: &NodeMaintenanceSpec) -> Vec<&DrainPlanEntry> {
     let mut entries: Vec<_> = spec.drain_plan.iter().collect();
     entries.retain(|one| one.pod_selector.is_some() || !DEFAULT_PLAN_PRIORITIES.contains(&one.pod_priority));

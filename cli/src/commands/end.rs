@@ -1,4 +1,4 @@
-//! `complete` and `cancel`: end maintenances.
+//! `complete` and `cancel`: end NodeMaintenances ("maintenances"), which returns their nodes to service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,7 +69,7 @@ pub(super) async fn run(
             .await?;
         }
     }
-    // Ending a maintenance needs no permission to read nodes.
+    // Ignore a failed read here: ending a maintenance must work without permission to read nodes.
     for (why, nodes) in still_cordoned(session, &found).await.unwrap_or_default() {
         note(&printable(&format!(
             "Not uncordoned: {} ({why})",
@@ -79,7 +79,8 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// The maintenances that the words name, directly or by their nodes, up to the first error.
+/// The maintenances that the arguments name, directly or by their nodes. Stops at the first error, and returns it with those
+/// found so far.
 async fn named(session: &Session, words: &[String]) -> (Vec<NodeMaintenance>, Option<Error>) {
     let (mut found, mut nodes) = (Vec::<NodeMaintenance>::new(), Vec::<Node>::new());
     let all = async {
@@ -99,7 +100,7 @@ async fn named(session: &Session, words: &[String]) -> (Vec<NodeMaintenance>, Op
     (found, error)
 }
 
-/// The maintenance that a word names, or else the node.
+/// Looks up an argument as the name of a maintenance, or else of a node.
 async fn look_up(session: &Session, word: &str) -> Result<(Option<NodeMaintenance>, Option<Node>), Error> {
     let name = node_name(word);
     let mut missing = None;
@@ -133,7 +134,8 @@ pub(super) async fn explain_deleted_node(session: &Session, node: &str, error: E
         })
 }
 
-/// The active maintenances with this very selector, even if it matches no node; else those of the matching nodes.
+/// The active maintenances that have exactly this selector, even if it matches no node. If there are none, the maintenances of
+/// the matching nodes.
 async fn selected(session: &Session, text: &str) -> Result<Vec<NodeMaintenance>, Error> {
     let selector = Some(selectors::nodes_by_labels(text)?);
     let mut same = session.all::<NodeMaintenance>(None).await?;
@@ -148,7 +150,7 @@ async fn selected(session: &Session, text: &str) -> Result<Vec<NodeMaintenance>,
     .await
 }
 
-/// The active maintenances of the nodes or, so that the command can be repeated, those that have ended.
+/// The active maintenances of the nodes. If there are none, those that have ended, so that repeating the command succeeds.
 async fn of_nodes(session: &Session, nodes: &[Node]) -> Result<Vec<NodeMaintenance>, Error> {
     let mut found = confined_to(session, nodes).await?;
     if found.iter().any(is_active) {
@@ -184,7 +186,7 @@ pub(super) async fn confined_to(session: &Session, nodes: &[Node]) -> Result<Vec
     Ok(found)
 }
 
-/// The nodes that do not return to service, by cause.
+/// The nodes that stay cordoned although the `ended` maintenances are over, by the reason.
 async fn still_cordoned(
     session: &Session,
     ended: &[NodeMaintenance],

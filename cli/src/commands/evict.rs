@@ -1,4 +1,4 @@
-//! `evict`: asks that pods be evicted, or withdraws.
+//! `evict`: adds the plugin as a requester to each pod's EvictionRequest ("request"), or withdraws it.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(crate) const REQUESTER: &str = "kubectl.drydock";
 /// The poll interval of `--wait`.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// A pod that was asked to leave.
+/// A pod whose eviction was requested.
 struct PodToEvict {
     name: String,
     uid: String,
@@ -42,7 +42,7 @@ pub(super) async fn run(session: &Session, flags: &EvictFlags, clock: &dyn Clock
     let mut objects = Vec::new();
     let names = || flags.pods.iter().map(|name| strip_kind_prefix(name));
     let pods = each(names(), |name| session.get::<Pod>(Some(namespace), name)).await;
-    // The writes stay in sequence, so that no pod is evicted after the first failure.
+    // Write one request at a time, so that no further pod is evicted after the first failure.
     for (name, pod) in names().zip(pods) {
         let pod = pod?;
         let uid = pod_fields::uid(&pod).to_owned();
@@ -80,7 +80,8 @@ pub(super) async fn run(session: &Session, flags: &EvictFlags, clock: &dyn Clock
     }
 }
 
-/// Joins the pod's request or withdraws from it, and returns the request.
+/// Adds the plugin as a requester to the pod's request, which is created if necessary, or withdraws the plugin. Returns the
+/// request.
 async fn change_request(session: &Session, pod: &Pod, withdraws: bool) -> Result<Value, Error> {
     let (namespace, uid) = (Some(session.namespace()), pod_fields::uid(pod));
     let requester = Requester::new(session.client(), REQUESTER);

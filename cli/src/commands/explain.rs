@@ -1,4 +1,6 @@
-//! `explain`: finds the pods that a name stands for, and explains them.
+//! `explain`: finds the pods that a name stands for, and explains why they have not been evicted yet.
+//!
+//! A *request* is an EvictionRequest, and a *maintenance* is a NodeMaintenance.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +38,7 @@ use crate::output::{counted, print, print_as};
 use crate::progress::DrainSnapshot;
 use crate::terminal::{Terminal, cut, note, wrap};
 
-/// Up to this many pods, their requests are read one by one; above it, all requests of their namespaces.
+/// For up to this many pods, each request is read separately. For more, all requests of their namespaces are listed.
 const FEW_PODS: usize = 50;
 
 /// What a name stands for.
@@ -50,15 +52,15 @@ pub(super) enum ExplainTarget {
     Workload(WorkloadRef),
 }
 
-/// What is explained.
+/// Everything that `explain` prints.
 #[derive(Default, Serialize)]
 pub(super) struct ExplainOutput {
     pub(super) explanations: Vec<Explanation>,
-    /// The pods that are left out.
+    /// How many pods `--limit` has left out.
     hidden: usize,
     /// The blockers of the drain that are not pods.
     pub(super) others: Vec<Explanation>,
-    /// Printable lines about nodes whose maintenance has vanished.
+    /// Printable lines about nodes that are still under a maintenance that no longer exists.
     vanished: Vec<String>,
     /// Printable lines about the nodes that other programs drain.
     #[serde(skip)]
@@ -188,7 +190,8 @@ async fn resolve(session: &Session, what: &str, clock: &dyn Clock) -> Result<Exp
         match read {
             Ok(()) => found.push(subject),
             Err(error) if error.is_forbidden() && subject == pod => forbidden = Some(error),
-            // A user who may not read nodes can still get a pod explained.
+            // Skip a kind that is forbidden or has no such object, so that a user who may not read nodes can still get a pod
+            // explained.
             Err(error) if error.is_forbidden() || error.is_not_found() => {}
             Err(error) => return Err(error),
         }
@@ -212,7 +215,8 @@ async fn resolve(session: &Session, what: &str, clock: &dyn Clock) -> Result<Exp
     }
 }
 
-/// `cached_nodes` are all nodes of the cluster. Without any, they are listed if the advice needs them.
+/// Explains the pods that `subject` stands for. `cached_nodes` are all nodes of the cluster. If it is empty, the nodes are listed
+/// when the advice needs them.
 pub(super) async fn explain_subject(
     session: &Session,
     subject: &ExplainTarget,
@@ -294,7 +298,7 @@ pub(super) async fn explain_subject(
         }
         _ => {}
     }
-    // Without the nodes, it is not certain that no pod is left.
+    // If the nodes could not be read, say that instead of "no pod has to be evicted", which is then not certain.
     explained.nothing = explained.caveat.clone().unwrap_or(explained.nothing);
     Ok(explained)
 }
@@ -322,7 +326,7 @@ fn describe_empty_node(node: &Node, all: &[NodeMaintenance]) -> String {
     sentences.join(" ")
 }
 
-/// What to do about a node that carries the record of maintenances that no longer exist.
+/// Advice for a node whose annotation names only maintenances that no longer exist.
 fn vanished_maintenance_advice(session: &Session, node: &Node, all: &[NodeMaintenance]) -> Option<String> {
     let (name, recorded) = (node.name_any(), release(node, Mark::Keep)?.maintenances);
     let is_under_maintenance = all

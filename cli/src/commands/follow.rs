@@ -1,4 +1,5 @@
-//! Follows a drain until its goal: a live screen on a terminal, plain lines elsewhere.
+//! Polls a drain's NodeMaintenance ("maintenance") until it reaches a [`DrainGoal`]. Shows the progress as a live screen on a
+//! terminal, and as plain lines elsewhere.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -39,7 +40,7 @@ pub(super) enum DrainGoal {
     Drained,
     /// The nodes have returned to service.
     Completed,
-    /// The maintenance is gone, and with it everything that it did.
+    /// The maintenance has been deleted, and its changes to the nodes are undone.
     Gone,
 }
 
@@ -52,7 +53,7 @@ impl DrainGoal {
         }
     }
 
-    /// What continues without the plugin, and the command that waits for it again.
+    /// The message for a wait that breaks off: what continues without the plugin, and the command that resumes the wait.
     fn resume(self, session: &Session, name: &str) -> String {
         let (what, command) = match self {
             Self::Drained => ("drain", format!("status {name} --watch")),
@@ -108,7 +109,7 @@ impl Frame {
     pub(super) fn draw(&mut self, lines: &[String]) -> Result<(), Error> {
         let mut text = String::new();
         if self.lines > 0 {
-            // Up to the first line, and clear from there.
+            // Move the cursor up to the frame's first line, and clear the screen from there.
             text.push_str("\u{1b}[");
             text.push_str(&self.lines.to_string());
             text.push_str("A\r\u{1b}[J");
@@ -117,14 +118,14 @@ impl Frame {
             text.push_str(line);
             text.push('\n');
         }
-        // A command may be longer than the terminal is wide, and is then shown on more than one line.
+        // Count the lines as the terminal shows them: a suggested command may be wider than the terminal, and then wraps.
         let (columns, _) = Terminal::size();
         self.lines = lines.iter().map(|line| shown_lines(line, columns)).sum();
         print(&text)
     }
 }
 
-/// Waits until the goal is reached, and shows how it goes. `timeout` zero waits for ever.
+/// Waits until the goal is reached, and shows the progress. A `timeout` of zero waits forever.
 pub(super) async fn follow(
     session: &Session,
     name: &str,
@@ -175,8 +176,10 @@ struct DrainFollower<'a> {
 }
 
 impl DrainFollower<'_> {
-    /// Reads the drain. For a user who may not read nodes or pods, the stored status is enough to show progress. But that status
-    /// alone must not end the wait, after which a script may reboot the nodes.
+    /// Reads the drain. For a user who may not read nodes or pods, the maintenance's stored status is enough to show progress.
+    ///
+    /// Once that status says drained, fails with [`ObservedDrain::denied`] if it is set: the status may be stale, and after the
+    /// wait a script may reboot the nodes. A large drain whose controller is not down is exempt, and ends on the status alone.
     async fn observe(&self, is_first: bool) -> Result<Option<(NodeMaintenance, DrainSnapshot)>, Error> {
         let Some(mut observed) = observe_permitted(self.session, self.name, self.clock).await? else {
             return Ok(None);
@@ -205,7 +208,7 @@ impl DrainFollower<'_> {
             };
             let (maintenance, mut snapshot) = match observed {
                 Some((maintenance, snapshot)) => (maintenance, snapshot.without_ended_drain()),
-                // A completed maintenance may be deleted by its TTL.
+                // The goal `Gone` is reached, and so is `Completed`: a completed maintenance may be deleted by its TTL.
                 None if self.goal != DrainGoal::Drained => return Ok(()),
                 None if before.is_some() => {
                     return Err(Error::Ended(format!("{} was deleted", self.name)));
@@ -306,7 +309,7 @@ pub(super) async fn observe_permitted(
     correct_restored_status(session, &mut maintenance).await;
     let reported = DrainSnapshot::from_status(&maintenance);
     let is_large = DrainSnapshot::selected(&maintenance) > FEW_NODES;
-    // All pods of a large drain are read only to verify its end.
+    // For a large drain, read the nodes and pods only once the status says drained, to verify that.
     let is_at_end = reported.is_drained && reported.stage == Stage::Drain;
     let reads_nodes = !is_large || is_at_end;
     let (controller, read, intercepted, hints) = tokio::join!(

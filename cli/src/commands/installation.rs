@@ -1,4 +1,5 @@
-//! Finds Drydock in the cluster. It uses only built-in Kubernetes APIs, so it works while Drydock's server is down.
+//! Finds Drydock in the cluster, and reads the state of its controller and of the bridge (our eviction webhook). It uses only
+//! built-in Kubernetes APIs, so it works while drydock-apiserver is down.
 
 use drydock_drain::node_drain::{self, DEADLINE_ANNOTATION, DeadlineSetting};
 use drydock_drain::self_test::BridgeFailure;
@@ -22,7 +23,7 @@ use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::error::Error;
 use crate::{components, other_drains};
 
-/// The namespace and name of the servers' Service, by the `APIService`.
+/// The namespace and name of drydock-apiserver's Service, from the `APIService`.
 pub(super) async fn service(session: &Session) -> Result<Option<(String, String)>, Error> {
     let found: Option<APIService> = session.find(None, API_SERVICE).await?;
     let service = found.and_then(|found| found.spec?.service);
@@ -49,11 +50,11 @@ pub(super) fn account_review(namespace: &str, name: &str, attributes: &Value) ->
 pub(super) async fn controller(session: &Session, clock: &dyn Clock) -> ControllerLiveness {
     let guesses: &[&str] = match service(session).await {
         Ok(Some((namespace, _))) => return controller_in(session, &namespace, clock).await,
-        // Standalone mode.
+        // There is no `APIService`, as in standalone mode (without a real cluster), where the Lease may be in `default`.
         Ok(None) => &["default", DEFAULT_NAMESPACE],
         Err(_) => &[DEFAULT_NAMESPACE],
     };
-    // A Lease that is missing in a guessed namespace proves nothing.
+    // Judge the controller only by a Lease that exists: one that is missing in a guessed namespace proves nothing.
     for namespace in guesses {
         if let Ok(Some(_)) = lease(session, namespace).await {
             return controller_in(session, namespace, clock).await;
@@ -62,7 +63,7 @@ pub(super) async fn controller(session: &Session, clock: &dyn Clock) -> Controll
     ControllerLiveness::Unknown("its Lease cannot be read".to_owned())
 }
 
-/// Whether the controller that is installed in this namespace acts.
+/// Whether the controller that is installed in this namespace is running, judged by its Lease.
 pub(super) async fn controller_in(
     session: &Session,
     namespace: &str,
@@ -79,7 +80,7 @@ pub(super) async fn controller_in(
     ) {
         return liveness;
     }
-    // The controller's flags may move the Lease to another namespace, or turn leader election off.
+    // Judge again with the controller's pods, whose flags may move the Lease to another namespace, or turn leader election off.
     let pods = controller_pods(session, namespace).await.unwrap_or_default();
     judge(lease_namespace(&pods, namespace), &pods).await
 }
@@ -102,7 +103,7 @@ pub(super) enum BridgeStatus {
     Off,
     /// Evictions wait for Drydock in the namespaces that this selector matches.
     On(Selector),
-    /// Evictions bypass Drydock, according to the controller's self-test.
+    /// Evictions bypass Drydock: the controller's self-test has found that kube-apiserver does not reach the bridge.
     Unreachable(BridgeFailure),
     Unknown,
 }
@@ -144,7 +145,8 @@ pub(super) async fn bridge(session: &Session) -> BridgeStatus {
     Selector::try_from(&namespaces).map_or(BridgeStatus::Unknown, BridgeStatus::On)
 }
 
-/// The failure of the leader's self-test, if its Lease in this namespace can be read and has that note.
+/// The failure of the bridge's self-test, if the leader has recorded one on its Lease in this namespace, and the Lease can be
+/// read.
 pub(super) async fn bridge_failure(session: &Session, namespace: &str) -> Option<BridgeFailure> {
     BridgeFailure::of(&lease(session, namespace).await.ok()??)
 }
@@ -171,7 +173,7 @@ pub(super) async fn bridge_deadline(session: &Session) -> Option<DeadlineSetting
 
 /// The Lease of the controller that is installed in this namespace, wherever its flags put it. `None` if it cannot be read.
 pub(super) async fn controller_lease(session: &Session, own: &str) -> Option<Lease> {
-    // Few installations move the Lease, so read the usual one without waiting for the pods.
+    // Few installations move the Lease, so read it from the usual namespace while the pods are being listed.
     let (pods, usual) = tokio::join!(
         Box::pin(controller_pods(session, own)),
         Box::pin(lease(session, own))
@@ -188,7 +190,7 @@ async fn lease(session: &Session, namespace: &str) -> Result<Option<Lease>, Erro
     session.find(Some(namespace), CONTROLLER).await
 }
 
-/// The unfinished pods that Drydock needs.
+/// The pods that Drydock needs in order to run, including the cluster's DNS if one of them uses it. Finished pods are left out.
 pub(super) async fn own_pods(session: &Session) -> Result<Vec<Pod>, Error> {
     let Some((namespace, name)) = service(session).await? else {
         return Ok(Vec::new());

@@ -1,4 +1,5 @@
-//! Reads which interceptors a drain waits for. It is polled, so it reads a sample of a large drain.
+//! Reads which interceptors and EvictionHooks ("hooks") a drain waits for, to show them in its progress. This is polled, so only
+//! a sample of a large drain is read.
 
 use std::collections::BTreeSet;
 
@@ -21,8 +22,8 @@ const MOST_NODES: usize = 3;
 const MOST_PODS: usize = 10;
 const MOST_HOOKS: usize = 3;
 
-/// The active interceptors of a sample of the drain's pods. Omits pods that are already blockers, and ignores failed reads, since
-/// the list is only displayed.
+/// The active interceptors of a sample of the drain's pods. Omits the pods in the NodeMaintenance's `status.blockers`, and
+/// ignores failed reads, since the list is only displayed.
 pub(super) async fn intercepted(session: &Session, maintenance: &NodeMaintenance) -> Vec<ActiveInterceptor> {
     let Some(status) = &maintenance.status else {
         return Vec::new();
@@ -57,8 +58,11 @@ pub(super) async fn intercepted(session: &Session, maintenance: &NodeMaintenance
     found.await.into_iter().flatten().collect()
 }
 
-/// Hints on which pods hold the hook slots that the drain waits for, which hooks fail, and how to see the logs of failed Jobs. The
-/// blockers' messages end with the same hints, but the screen truncates those messages.
+/// Hints on the hooks that block the drain: which pods hold their slots, which hooks fail, and how to see the logs of failed
+/// Jobs.
+///
+/// A hook handles a limited number of pods at a time, and each holds a *slot*. The messages in `status.blockers` end with the
+/// same hints, but the screen truncates those messages.
 pub(super) async fn hook_hints(
     session: &Session,
     maintenance: &NodeMaintenance,

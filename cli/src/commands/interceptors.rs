@@ -1,4 +1,4 @@
-//! `interceptors`: who acts before a pod is evicted.
+//! `interceptors`: lists a pod's interceptors, the steps that run on its EvictionRequest ("request") before the pod is evicted.
 
 use std::collections::BTreeMap;
 
@@ -24,10 +24,10 @@ use crate::output::{counted, print, print_as};
 use crate::table::table;
 use crate::terminal::{note, printable};
 
-/// What is found about a pod.
+/// A pod's interceptors in order, with details for the output.
 struct InterceptorListing {
     rows: Vec<(Interceptor, InterceptorActivity)>,
-    /// What each hook does and waits for, by the name of its interceptor.
+    /// Lines on what each EvictionHook does and waits for, by the name of its interceptor.
     hooks: BTreeMap<String, Vec<String>>,
     /// Faulty declarations, and what could not be read.
     notes: Vec<String>,

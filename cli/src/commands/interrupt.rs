@@ -16,7 +16,7 @@ pub(super) async fn interruptible(work: impl Future<Output = Result<(), Error>>)
     }
 }
 
-/// `None` when the timeout passes first; zero waits for ever.
+/// Runs `work`, and returns `None` if the timeout passes first. A timeout of zero waits forever.
 pub(super) async fn within<T>(timeout: Duration, work: impl Future<Output = T>) -> Option<T> {
     if timeout.is_zero() {
         return Some(work.await);

@@ -1,6 +1,7 @@
-//! On a terminal, names what a drain would destroy for good, and leaves time for Ctrl-C before anything changes.
+//! On a terminal, lists what a drain would destroy for good, and pauses for Ctrl-C before anything changes.
 //!
-//! `kubectl drain` refuses such pods. Drydock evicts them by default, and scripts rely on that.
+//! That concerns pods without a controller, and pods with emptyDir data. `kubectl drain` refuses such pods. Drydock evicts them
+//! by default, and scripts rely on that, so this only warns.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -85,7 +86,7 @@ impl PodAtRisk {
     }
 }
 
-/// A paragraph for each kind of loss that no flag has chosen.
+/// A warning paragraph for each kind of loss that the user has not decided on with `--unmanaged-pods` or `--emptydir-pods`.
 fn losses(pods: &[PodAtRisk], given: &NodeMaintenanceSpec) -> Vec<String> {
     let (mut unmanaged, mut with_data) = (Vec::new(), Vec::new());
     for pod in pods {

@@ -1,4 +1,4 @@
-//! Writes of maintenances that several commands need.
+//! Creates, changes and deletes NodeMaintenances ("maintenances") for several commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,10 +24,10 @@ use crate::terminal::{note, printable};
 
 /// How long the controller may take to cordon or release a node.
 const CONTROLLER_DEADLINE: Duration = Duration::from_mins(1);
-/// The poll interval meanwhile.
+/// The poll interval while waiting for the controller.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// `PREFIX-NODE`, unless that is too long for the name of an object.
+/// `PREFIX-NODE`, or `PREFIX-HASH` if that would be too long for the name of an object.
 pub(super) fn name_for(prefix: &str, node: &str) -> String {
     if prefix.len() + node.len() <= 245 {
         format!("{prefix}-{node}")
@@ -36,7 +36,7 @@ pub(super) fn name_for(prefix: &str, node: &str) -> String {
     }
 }
 
-/// FNV-1a: short, and the same on every machine.
+/// `PREFIX-HASH`, with the FNV-1a hash of `text`, which is short and the same on every machine.
 pub(super) fn hashed_name(prefix: &str, text: &str) -> String {
     let hash = text.bytes().fold(0x811c_9dc5, |hash, byte| {
         (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
@@ -44,18 +44,18 @@ pub(super) fn hashed_name(prefix: &str, text: &str) -> String {
     format!("{prefix}-{hash:08x}")
 }
 
-/// Whether it is completed or being deleted.
+/// Whether the maintenance is completed or being deleted.
 pub(super) fn has_ended(maintenance: &NodeMaintenance) -> bool {
     maintenance.spec.stage == Stage::Complete || maintenance.metadata.deletion_timestamp.is_some()
 }
 
-/// Whether it keeps its nodes cordoned.
+/// Whether the maintenance keeps its nodes cordoned.
 pub(super) fn is_active(maintenance: &NodeMaintenance) -> bool {
     maintenance.spec.stage != Stage::Idle && !has_ended(maintenance)
 }
 
-/// Creates a maintenance. With `node_uid`, the maintenance ends when that Node is deleted. The binding also lets anyone who may
-/// patch the node complete the maintenance, so it is set only together with `completeOnUncordon`.
+/// Creates a maintenance. With `node_uid`, an annotation makes the maintenance end when that Node is deleted. That annotation
+/// also lets anyone who may patch the node complete the maintenance, so it is set only together with `completeOnUncordon`.
 pub(super) async fn create(
     session: &Session,
     name: &str,
@@ -88,7 +88,7 @@ pub(super) async fn create(
         session.create_strictly::<NodeMaintenance>(&object).await
     };
     match created {
-        // In a dry run, the maintenance that is being replaced still exists.
+        // Ignore the conflict in a dry run: the maintenance that is being replaced was not really deleted.
         Err(Error::Conflict(_)) if session.dry_run != DryRun::None => Ok(object),
         created => created,
     }
@@ -110,7 +110,7 @@ pub(super) async fn with_busy_pod_default<F: Future<Output = Result<Value, Error
     }
 }
 
-/// Changes these fields of the spec and no others. The uid protects another maintenance of the same name.
+/// Patches these fields of the spec and no others. The UID in the patch protects a newer maintenance of the same name.
 pub(super) async fn change(
     session: &Session,
     maintenance: &NodeMaintenance,
@@ -140,7 +140,8 @@ pub(super) async fn remove(session: &Session, old: &NodeMaintenance) -> Result<(
     .await
 }
 
-/// Waits for the controller to carry out a write. A dry run has nothing to wait for.
+/// Polls `is_done` until the controller has carried out a write. `problem` begins the timeout's message. A dry run returns at
+/// once.
 pub(super) async fn until(
     session: &Session,
     problem: &str,
@@ -163,14 +164,15 @@ pub(super) async fn until(
                 )));
             }
             Some(false) => tokio::time::sleep(INTERVAL).await,
-            // Extend the deadline by the outage, since the controller cannot act during it either.
+            // The poll failed because the API is down. Extend the deadline by that time, since the controller cannot act during
+            // the outage either.
             None => deadline += began.elapsed(),
         }
     }
 }
 
 /// Prints the evictions that cannot be canceled, and so delay the maintenance's end. Failed reads are ignored, since ending a
-/// maintenance needs no permission to read requests.
+/// maintenance needs no permission to read EvictionRequests.
 pub(super) async fn note_forbidden_cancellations(session: &Session, maintenance: &NodeMaintenance) {
     if maintenance.finalizers().is_empty() || maintenance.spec.stage == Stage::Cordon {
         return;

@@ -1,4 +1,4 @@
-//! The commands, one file each.
+//! Runs the plugin's commands. The submodules are the commands and the helpers that they share.
 
 mod check;
 mod compatible;
@@ -119,7 +119,7 @@ async fn dispatch(session: &Session, program: &ParsedArgs) -> Result<(), Error> 
     }
 }
 
-/// Whether exit code 0 promises that pods are gone.
+/// Whether the command waits for a result, so that exit code 0 promises that the pods are gone or the rollout is complete.
 fn waits(command: &Command) -> bool {
     match command {
         Command::Drain(flags) => flags.wait == Some(true),

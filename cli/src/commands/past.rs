@@ -1,4 +1,5 @@
-//! What `explain` reads about workloads, and about pods that are gone. The history is omitted for a user who may not read it.
+//! What `explain` reads about workloads, and about pods that are gone. It draws on EvictionRequests ("requests") and on the
+//! history of drains that the controller records. The history is omitted for a user who may not read it.
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::explain::{Explanation, Facts, PodEvictionState, RelatedObjects, explain};

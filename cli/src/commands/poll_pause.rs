@@ -1,4 +1,5 @@
-//! The pause between two polls of a wait. A watch cuts it short when the wait is over.
+//! The pause between two polls of a command that waits for an object. A watch on the object ends the pause early when the awaited
+//! state arrives.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -10,13 +11,15 @@ use kube::api::{WatchEvent, WatchParams};
 
 use crate::api::ApiKind;
 
-/// The watch is only a hint: the poll decides, and suffices for a user who may not watch.
+/// Sleeps between polls. The watch only saves time: the poll decides whether the wait is over, and suffices for a user who may
+/// not watch.
 pub(super) struct PollPause<K> {
     api: Api<K>,
     /// The name of the watched object, and its events.
     watch: Option<(String, LocalBoxStream<'static, kube::Result<WatchEvent<K>>>)>,
     is_forbidden: bool,
-    /// After one watch has opened, a 403 more likely comes from a kube-apiserver that is starting.
+    /// Whether a watch has ever opened. If so, a 403 does not stop further watches, since it more likely comes from a
+    /// kube-apiserver that is starting.
     has_watched: bool,
 }
 
@@ -42,20 +45,21 @@ impl<K: ApiKind + Clone + Debug + 'static> PollPause<K> {
                     }
                 }
             }
-            // Only the next pause opens another watch, so one that keeps failing causes no busy loop.
+            // Drop the watch and sleep out the interval. Only the next pause opens another, so a watch that keeps failing causes
+            // no busy loop.
             self.watch = None;
             std::future::pending::<()>().await;
         };
         tokio::time::timeout(interval, Box::pin(end)).await.ok();
     }
 
-    /// False if the watch ends first.
+    /// Watches the object until it is deleted or `is_end` accepts it. Returns false if the watch closes first.
     async fn sees_end(&mut self, name: &str, is_end: impl Fn(&K) -> bool) -> kube::Result<bool> {
         let events = match &mut self.watch {
             Some((watched, events)) if watched == name => events,
             other => {
                 let params = WatchParams::default().fields(&format!("metadata.name={name}"));
-                // Version 0 begins with the present state, so an end since the last poll is seen too.
+                // Resource version 0 begins with the object's present state, so a change since the last poll is seen too.
                 let events = self.api.watch(&params, "0").await?.boxed_local();
                 self.has_watched = true;
                 &mut other.insert((name.to_owned(), events)).1

@@ -1,4 +1,4 @@
-//! `preflight`: reads what a drain would meet, and prints what blocks or hurts it.
+//! `preflight`: reads the cluster, predicts a drain of the given nodes, and prints what would block the drain or harm workloads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +27,7 @@ use crate::restored;
 use crate::terminal::{Terminal, note};
 use crate::unread::UnreadResource;
 
-/// In a cluster of more nodes, `drain` does not list all pods and requests before it starts.
+/// In a cluster with more nodes than this, the check before a `drain` does not list all pods and EvictionRequests.
 const SMALL_CLUSTER: usize = 200;
 
 pub(super) async fn run(session: &Session, flags: &PreflightFlags, clock: &dyn Clock) -> Result<(), Error> {
@@ -101,7 +101,8 @@ pub(super) async fn losses(
     Ok(checked.warnings())
 }
 
-/// A kubectl-compatible drain rejects some nodes at once, and does not wait for pods that come back.
+/// Adjusts the findings for a `--kubectl-compatible` drain, which rejects some nodes at once, and does not wait for pods that are
+/// recreated on the node.
 fn as_kubectl(facts: &ClusterFacts, allows_daemon_sets: bool, now: Timestamp, findings: &mut Vec<Finding>) {
     for finding in findings.iter_mut().filter(|one| one.check == Check::ComesBack) {
         finding.severity = Severity::Warns;
@@ -194,8 +195,8 @@ pub(super) fn namespaces_of(facts: &ClusterFacts) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Reads the workloads of these namespaces, and what limits or serves them. It returns a function that adds them to the facts, so
-/// that a concurrent read can borrow the facts meanwhile.
+/// Reads the workloads of these namespaces, with their PDBs, quotas, Services, volumes and eviction webhooks. Returns a function
+/// that adds them to the facts, so that a concurrent read can borrow the facts meanwhile.
 pub(super) async fn read_workloads(
     read: &TolerantReader<'_>,
     has_operated_pods: bool,

@@ -1,4 +1,4 @@
-//! Reads that several commands need.
+//! Reads of nodes, pods, PDBs and NodeMaintenances ("maintenances") that several commands need.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -24,22 +24,22 @@ use crate::other_drains::PodsLeft;
 use crate::restored;
 use crate::terminal::note;
 
-/// Up to this many nodes, their pods are read node by node; above it, all pods at once.
+/// For up to this many nodes, pods are listed node by node. For more, all pods of the cluster are listed at once.
 pub(super) const FEW_NODES: usize = 20;
 
-/// A node.
+/// Reads a node.
 pub(super) async fn node(session: &Session, name: &str) -> Result<Node, Error> {
     session.get(None, name).await
 }
 
-/// The nodes that match selectors, trimmed.
+/// Lists the nodes that match the selectors, without their large fields.
 pub(super) async fn list_nodes(session: &Session, selectors: &ListParams) -> Result<Vec<Node>, Error> {
     session
         .list_trimmed(None, selectors, |node| Some(trim::node(node)))
         .await
 }
 
-/// The nodes of a command line, each once, in its order. Named nodes must exist.
+/// Reads the nodes that a command line names or selects, each once, and named ones in the order given. Named nodes must exist.
 pub(super) async fn nodes(session: &Session, flags: &NodesFlags) -> Result<Vec<Node>, Error> {
     if let Some(selector) = &flags.selector {
         return list_nodes(session, &ListParams::default().labels(selector)).await;
@@ -52,7 +52,7 @@ pub(super) async fn selected_nodes(session: &Session, selector: &NodeSelector) -
     if let Some(names) = names_only(selector)
         && names.len() <= FEW_NODES
     {
-        // A node that is gone is no longer selected.
+        // Skip a named node that does not exist: a deleted node is no longer selected.
         return try_flat(names, |name| session.find::<Node>(None, name)).await;
     }
     let matcher = NodeMatcher::try_from(selector).map_err(|errors| Error::Decode(errors.to_string()))?;
@@ -60,7 +60,8 @@ pub(super) async fn selected_nodes(session: &Session, selector: &NodeSelector) -
     session.list_trimmed(None, &ListParams::default(), keep).await
 }
 
-/// Corrects the status of a maintenance that was restored from a backup. Changes nothing if the nodes cannot be read.
+/// Corrects the status of a maintenance that was restored from a backup, by adding the `Restored` blockers that the controller
+/// will add. Changes nothing if the nodes cannot be read.
 pub(super) async fn correct_restored_status(session: &Session, maintenance: &mut NodeMaintenance) {
     if restored::is_restored(maintenance)
         && let Some(selector) = &maintenance.spec.node_selector
@@ -70,7 +71,7 @@ pub(super) async fn correct_restored_status(session: &Session, maintenance: &mut
     }
 }
 
-/// The names in a selector that names nodes and nothing else.
+/// The node names in a selector that selects by name alone; `None` for any other selector.
 fn names_only(selector: &NodeSelector) -> Option<BTreeSet<&str>> {
     let mut names = BTreeSet::new();
     for term in &selector.node_selector_terms {
@@ -84,7 +85,7 @@ fn names_only(selector: &NodeSelector) -> Option<BTreeSet<&str>> {
     Some(names)
 }
 
-/// The pods on nodes.
+/// Lists the pods on these nodes.
 pub(super) async fn pods_on(session: &Session, nodes: &[String]) -> Result<Vec<Pod>, Error> {
     pods_on_as(session, nodes, |pod| Some(trim::pod(&pod))).await
 }
@@ -173,7 +174,8 @@ pub(super) async fn budgets_of(session: &Session, pods: &[Pod]) -> Result<Vec<Po
     .await
 }
 
-/// The busy pods that only their do-not-evict annotation or label protects: no hook that the user may read waits for them.
+/// The busy pods (those that can finish and have a do-not-evict annotation or label) for which no EvictionHook waits. Hooks that
+/// the user may not read do not count.
 pub(super) async fn busy_pods_without_hook<'a>(
     session: &Session,
     pods: impl IntoIterator<Item = &'a Pod>,
