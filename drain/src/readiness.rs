@@ -20,7 +20,7 @@ const CRASH_LOOP: &str = "CrashLoopBackOff";
 pub(crate) struct ContainerFailure<'a> {
     pub(crate) container: &'a str,
     reason: &'a str,
-    /// Whether it runs again, and so may yet succeed.
+    /// Whether the container has been restarted and is running now, so that it may yet become ready.
     pub(crate) is_running: bool,
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn failures(pod: &Pod) -> impl Iterator<Item = ContainerFailure<'_>> 
     lists.flatten().flatten().filter_map(ContainerFailure::of)
 }
 
-/// After which time the pod is not expected to become ready by itself.
+/// The time after which the pod is no longer expected to become ready by itself.
 pub(crate) fn stuck_after(pod: &Pod) -> Timestamp {
     if pod_fields::unschedulable(pod).is_some() || failures(pod).any(|one| !one.is_running) {
         return Timestamp::MIN;
@@ -108,7 +108,8 @@ pub(crate) fn is_starting(pod: &Pod, now: Timestamp) -> bool {
     if pod_fields::condition(pod, "Ready").is_some() {
         return now <= stuck_after(pod);
     }
-    // No kubelet has reported yet. A nominated pod gets its node once the pods that it preempts are gone.
+    // No kubelet has reported on the pod yet, so judge by its age. A pod with a nominated node gets the full startup time,
+    // because it is scheduled once the pods that it preempts are gone.
     let mut created = pod.metadata.creation_timestamp.iter();
     let is_nominated = pod
         .status

@@ -1,4 +1,4 @@
-//! What the node agent reports about the reboots of its node, in annotations of the Node.
+//! What Drydock's node agent reports about the reboots of its node, in annotations of the Node.
 
 use k8s_openapi::api::core::v1::Node;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ pub const BOOT_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/agent-boo
 /// What blocks a reboot by the agent, as a phrase without a final period, such as
 /// `shutdown inhibitor "APT" (PID 412): APT is installing or removing packages`.
 ///
-/// Like the agent's other annotations, it outlives an agent that crashes.
+/// Like the agent's other annotations, this one remains if the agent crashes, so it can be stale.
 #[must_use]
 pub fn blocker(node: &Node) -> Option<&str> {
     annotation(node, BLOCKED_ANNOTATION).filter(|text| !text.is_empty())
@@ -37,7 +37,7 @@ pub fn userspace_boot_id(node: &Node) -> String {
 pub struct Boot {
     #[serde(rename = "bootID")]
     id: String,
-    /// In microseconds since the kernel started.
+    /// When the userspace started, in microseconds since the kernel started.
     userspace_start: u64,
     soft_reboots: u32,
 }

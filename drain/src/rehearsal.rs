@@ -1,5 +1,7 @@
-//! The three writes of a surge, for `doctor` to send as dry runs: the EvictionRequest, the detach and the replacement.
-//! Also chooses pods that would be surged.
+//! Builds the three writes of a surge, for `kubectl drydock doctor` to send as dry runs, and chooses pods to try them on.
+//!
+//! A *surge* starts a pod's replacement before the eviction. Its writes are the EvictionRequest, the patch that *detaches* the
+//! pod from its ReplicaSet, and the replacement pod that the ReplicaSet then creates.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -177,7 +179,7 @@ struct ReplicaSetSpec {
     template: Value,
 }
 
-/// The EvictionRequest that the bridge creates when this user evicts the pod.
+/// The EvictionRequest that the bridge (our eviction webhook) creates when this user evicts the pod.
 #[must_use]
 pub fn request(pod: &ObjectMeta, user: &str, now: Timestamp) -> Value {
     let (target, asked) = (

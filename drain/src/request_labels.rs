@@ -1,8 +1,10 @@
-//! Which labels an EvictionRequest copies from its pod, and which labels and annotations keep deployment and backup tools away.
+//! The labels and annotations of an EvictionRequest ("request"): which labels it copies from its pod, and how it is hidden from
+//! deployment and backup tools.
 //!
-//! Such a tool finds its objects by tracking labels. A request with its pod's tracking labels would look like an object of the
+//! Those tools find their objects by tracking labels. A request with its pod's tracking labels would look like an object of the
 //! tool that is in no repository, and would be pruned in the middle of a drain. Requests are excluded from backups, because each
-//! is valid for one pod UID only, and Velero would fail to recreate it as an Evacuation.
+//! is valid for one pod UID only, and Velero would fail to recreate it as an Evacuation (another kind under which requests are
+//! served).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +27,7 @@ const ANNOTATIONS: [(&str, &str); 2] = [
 ];
 /// The field manager of the controller, from its user agent.
 pub const MANAGER: &str = "drydock-controller";
-/// The field manager of the requests that the eviction bridge writes.
+/// The field manager of the requests that the bridge (our eviction webhook) writes.
 pub const BRIDGE_MANAGER: &str = "drydock-eviction-bridge";
 /// The field manager of the requests for pods that are nominated for descheduling.
 pub const NOMINATIONS_MANAGER: &str = "drydock-descheduling-requester";
@@ -41,20 +43,20 @@ type Labels = BTreeMap<String, String>;
 /// Labels by key; `None` removes one.
 pub type LabelChanges = BTreeMap<String, Option<String>>;
 
-/// The rules for labels of requests.
+/// Decides which of a pod's labels its request gets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RequestLabels {
     excluded: Vec<String>,
 }
 
 impl RequestLabels {
-    /// Rules that leave out labels with these prefixes as well.
+    /// Leaves out the labels with these key prefixes, in addition to the tracking labels.
     #[must_use]
     pub const fn excluding(excluded: Vec<String>) -> Self {
         Self { excluded }
     }
 
-    /// The labels of the request of a pod with these labels.
+    /// The labels for a request whose pod has `labels`.
     #[must_use]
     pub fn of_pod(&self, labels: &Labels) -> Labels {
         labels
@@ -91,7 +93,7 @@ impl RequestLabels {
     }
 }
 
-/// The annotations that a request has.
+/// The annotations that Drydock puts on every request.
 #[must_use]
 pub fn annotations() -> BTreeMap<String, String> {
     missing_annotations(None)
@@ -103,7 +105,7 @@ pub fn is_annotation(key: &str) -> bool {
     ANNOTATIONS.iter().any(|(known, _)| *known == key)
 }
 
-/// The annotations that are missing. A value that somebody else set is kept.
+/// Drydock's annotations whose keys are not in `present`. A value that somebody else has set is thus kept.
 #[must_use]
 pub fn missing_annotations(present: Option<&BTreeMap<String, String>>) -> BTreeMap<String, String> {
     let is_missing = |key: &str| present.is_none_or(|present| !present.contains_key(key));
@@ -114,8 +116,8 @@ pub fn missing_annotations(present: Option<&BTreeMap<String, String>>) -> BTreeM
         .collect()
 }
 
-/// Whether Drydock was a requester. Drydock requests by server-side apply, and its field manager still owns `spec.target` after
-/// it has withdrawn.
+/// Whether Drydock has ever requested this eviction. Drydock writes requests by server-side apply, and its field manager still
+/// owns `spec.target` after Drydock has withdrawn as a requester.
 #[must_use]
 pub fn was_requested_by_us(managers: &[ManagedFieldsEntry]) -> bool {
     managers
@@ -125,7 +127,7 @@ pub fn was_requested_by_us(managers: &[ManagedFieldsEntry]) -> bool {
         .any(|manager| PLUGIN_MANAGERS.contains(&manager) || MANAGERS.contains(&manager))
 }
 
-/// The keys of labels that the controller has set and nobody else.
+/// The keys of the labels that, according to `managedFields`, only the controller's field managers own.
 #[must_use]
 pub fn set_by_us_alone(managers: &[ManagedFieldsEntry]) -> BTreeSet<String> {
     let keys = |is_ours: bool| -> BTreeSet<String> {

@@ -1,4 +1,5 @@
-//! A restore of the cluster's etcd brings evicted pods back with their UIDs, while their requests still say `Evicted`.
+//! Detects pods that a restore of the cluster's etcd has brought back with their old UIDs, while their EvictionRequests still say
+//! `Evicted`.
 
 use drydock_client::evictionrequest::{EVICTED, EvictionRequest};
 use jiff::{SignedDuration, Timestamp};
@@ -6,7 +7,8 @@ use jiff::{SignedDuration, Timestamp};
 /// For this long after an eviction, a cache that still shows the pod is assumed to be stale.
 const LONGEST_LAG: SignedDuration = SignedDuration::from_mins(1);
 
-/// Whether the request ended as `Evicted` so long ago that its pod, if it is alive, has returned.
+/// Whether the request ended as `Evicted` too long ago for a stale cache to explain a live pod. If the pod is alive, a restore
+/// has brought it back.
 #[must_use]
 pub fn was_evicted_long_ago(request: &EvictionRequest, now: Timestamp) -> bool {
     let mut conditions = request.status.iter().flat_map(|status| &status.conditions);

@@ -12,9 +12,10 @@ pub(crate) fn is_dependant(pod: &ObjectMeta) -> bool {
     controller(pod).is_some_and(|owner| ReplicaSetOwner::of(owner).is_some()) && !has_detachment_metadata(pod)
 }
 
-/// Whether the pod is a task, whose work an eviction interrupts, and not a replica of a service. Some operators give servers a
-/// restart policy by which they [can finish](crate::busy::can_finish), so `serves` says whether anything shows the pod to be a
-/// server.
+/// Whether the pod is a task, whose work an eviction interrupts, and not a replica of a service.
+///
+/// Some operators give servers a restart policy by which they [can finish](crate::busy::can_finish), so `can_finish` is not
+/// enough. `serves` says whether anything, such as a Service that selects the pod, shows it to be a server.
 pub(crate) fn is_task(pod: &ObjectMeta, can_finish: bool, serves: impl FnOnce() -> bool) -> bool {
     controller(pod).is_some_and(|owner| owner.kind == "Job") || is_dependant(pod) || (can_finish && !serves())
 }

@@ -1,12 +1,12 @@
 //! The annotations that keep Cluster Autoscaler and Karpenter from removing a node. To them, a node that Drydock drains looks
-//! unneeded, and their evictions would cut its waits short.
+//! unneeded, and they would evict the pods that Drydock is still waiting for.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Node;
 use serde_json::{Map, Value, json};
 
-/// With the value `true`, these keep the autoscalers away.
+/// With the value `true`, these annotations keep Cluster Autoscaler and Karpenter from removing the node.
 const ANNOTATIONS: [&str; 2] = [
     "cluster-autoscaler.kubernetes.io/scale-down-disabled",
     "karpenter.sh/do-not-disrupt",
@@ -15,9 +15,9 @@ const ANNOTATIONS: [&str; 2] = [
 /// Who protects a node from scale-down. The first protector sets the annotations, and the last one to finish restores them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScaleDownProtector {
-    /// A maintenance, until the node is drained.
+    /// A NodeMaintenance, until the node is drained.
     Maintenance,
-    /// A rollout, while the node is out of service.
+    /// A NodeRollout, while the node is out of service.
     Rollout,
 }
 
@@ -73,7 +73,8 @@ pub fn is_read(key: &str) -> bool {
         .contains(&key)
 }
 
-/// The merge patch that ends the protection by maintenances, with the node's resource version; `None` if there is none.
+/// The merge patch that ends the NodeMaintenances' protection of the node, with its resource version as a precondition. `None` if
+/// they do not protect it.
 #[must_use]
 pub fn removal(node: &Node) -> Option<Value> {
     let annotations = ScaleDownProtector::Maintenance.changes(node, false);
@@ -81,7 +82,7 @@ pub fn removal(node: &Node) -> Option<Value> {
         .then(|| json!({"metadata": {"resourceVersion": node.metadata.resource_version, "annotations": annotations}}))
 }
 
-/// Sets the annotations that are not `true` yet. Also returns the record of what they were.
+/// The changes that set both annotations to `true`, and the record of the former values of those that change.
 fn protect(node: &Node) -> (Map<String, Value>, Value) {
     let (mut changes, mut record) = (Map::new(), Map::new());
     for key in ANNOTATIONS {

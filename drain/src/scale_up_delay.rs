@@ -1,14 +1,15 @@
 //! The annotation that keeps Cluster Autoscaler from adding a node for a pod on the node that it is removing.
 //!
-//! Cluster Autoscaler counts each such pod as pending until the pod terminates, so during a surge it looks for capacity for both
-//! the pod and its replacement. It adds no node for a pod that is younger than this annotation says.
+//! Cluster Autoscaler counts each such pod as pending until the pod terminates. So during a surge, when the replacement starts
+//! before the eviction, it looks for capacity for both the pod and its replacement. It adds no node for a pod that is younger
+//! than this annotation says.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 /// Cluster Autoscaler's annotation: a duration from the creation of the pod.
 pub const DELAY: &str = "cluster-autoscaler.kubernetes.io/pod-scale-up-delay";
-/// The delay before Drydock raised it; empty if the pod had none.
+/// The annotation that saves the delay from before Drydock raised it; empty if the pod had none.
 pub const FORMER_DELAY: &str = "evictionrequest.coordination.k8s.io/former-scale-up-delay";
 
 /// A hundred years.
@@ -20,7 +21,7 @@ pub fn is_raised(pod: &ObjectMeta) -> bool {
     annotation(pod, FORMER_DELAY).is_some()
 }
 
-/// The patch that raises the delay, unless the pod has changed.
+/// The patch that raises the delay. It fails with a conflict if the pod has changed.
 #[must_use]
 pub fn raise(pod: &ObjectMeta) -> Value {
     patch(
@@ -30,7 +31,8 @@ pub fn raise(pod: &ObjectMeta) -> Value {
     )
 }
 
-/// The patch that restores the delay, unless the pod has changed. A delay that somebody has set since stays.
+/// The patch that restores the former delay, but keeps one that somebody has set since. It fails with a conflict if the pod has
+/// changed.
 #[must_use]
 pub fn restore(pod: &ObjectMeta) -> Value {
     let delay = match annotation(pod, DELAY) {

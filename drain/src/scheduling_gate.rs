@@ -1,4 +1,5 @@
-//! The scheduling gate that keeps the pods of a DaemonSet off a drained node, one DaemonSet at a time.
+//! The scheduling gate that keeps new DaemonSet pods off a drained node. Unlike a taint, it can be applied to one DaemonSet at a
+//! time.
 
 use drydock_machinery::own_pods::PART_OF;
 use k8s_openapi::api::core::v1::{Affinity, NodeSelectorTerm, Pod};
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 
 /// The name of the gate.
 pub const GATE: &str = "nodemaintenance.coordination.k8s.io/drain";
-/// With the value `true`, a DaemonSet pod is drained although it tolerates the drain taint.
+/// A pod annotation. With the value `true`, a DaemonSet pod is drained although it tolerates the drain taint.
 pub const DRAIN_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/drain";
 /// The annotation of the controller's Lease that says whether the leader uses the gate: `true` or `false`.
 pub const LEASE_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/daemonset-gate";
@@ -40,7 +41,7 @@ pub fn invalid_annotation(pod: &ObjectMeta) -> Option<&str> {
     annotation(pod).filter(|value| !["true", "false"].contains(value))
 }
 
-/// The node for which the DaemonSet controller created a pod. It names it in the required node affinity. See
+/// The node for which the DaemonSet controller created a pod, read from the `terms` of the pod's required node affinity. See
 /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/daemon/util/daemonset_util.go>.
 #[must_use]
 pub fn pinned_node(terms: &[NodeSelectorTerm]) -> Option<&str> {
@@ -76,7 +77,7 @@ pub fn keeps_off(pod: &Pod, node: &str) -> bool {
     is_gated(pod) && affinity.and_then(pinned) == Some(node)
 }
 
-/// The strategic merge patch that removes the gate and keeps those of others. Repeating it is harmless.
+/// The strategic merge patch that removes Drydock's gate and keeps the pod's other gates. Repeating it is harmless.
 #[must_use]
 pub fn removal() -> Value {
     json!({"spec": {"schedulingGates": [{"name": GATE, "$patch": "delete"}]}})

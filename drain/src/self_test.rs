@@ -1,4 +1,4 @@
-//! The note that the leader puts on its Lease while its self-test of the eviction bridge fails.
+//! The annotation that the leading controller puts on its Lease while its self-test of the bridge (our eviction webhook) fails.
 
 use std::fmt;
 
@@ -14,9 +14,9 @@ pub const FAILURE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/bridge
 /// The leader's finding that evictions bypass the bridge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BridgeFailure {
-    /// The `holderIdentity` of the leader that has tested.
+    /// The `holderIdentity` of the leader that ran the self-test.
     pub leader: String,
-    /// The namespace of its probes.
+    /// The namespace in which the self-test sends its test evictions.
     pub namespace: String,
     /// When the leader concluded that kube-apiserver cannot reach the bridge.
     pub since: Timestamp,
@@ -39,7 +39,7 @@ impl BridgeFailure {
     }
 }
 
-/// One sentence.
+/// Describes the failure in one sentence.
 impl fmt::Display for BridgeFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(

@@ -13,10 +13,11 @@ pub fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// The words of a command whose arguments are [`quoted`], each with its quotes.
+/// Splits a command whose arguments are [`quoted`] into its words. Each word keeps its quotes.
 ///
-/// No argument can end early or swallow what follows it: [`quoted`] puts each space inside quotes, each backslash outside
-/// quotes before a quote, and closes every quote. And none can be taken for shell syntax such as `|`, since it keeps its quotes.
+/// A hostile argument cannot change the split: [`quoted`] puts every space inside quotes, writes a backslash outside quotes only
+/// to escape a quote, and closes every quote. Nor can an argument be taken for shell syntax such as `|`, since it keeps its
+/// quotes.
 pub fn words(command: &str) -> impl Iterator<Item = &str> {
     let (mut is_quoted, mut is_escaped) = (false, false);
     command.split(move |character| {
@@ -27,7 +28,8 @@ pub fn words(command: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Whether a report prints the name as it is. A command with a name that was cut or cleaned would be about another object.
+/// Whether a report prints the name unchanged. If the report truncated or sanitized the name, a command that contains it would
+/// refer to another object.
 pub(crate) fn can_print(name: &str) -> bool {
     let is_kept = |character: char| matches!(character, ' '..='~') || character.is_alphanumeric();
     name.len() <= MAX_NAME_BYTES && name.chars().all(is_kept)

@@ -1,4 +1,5 @@
-//! How to recognize the stand-in, which answers for Drydock's API while no server does.
+//! How to recognize the *stand-in*: a minimal server that answers for Drydock's API while drydock-apiserver is down, so that
+//! namespaces can still be deleted.
 
 use serde_json::Value;
 
@@ -8,16 +9,16 @@ pub const SERVICE: &str = "drydock-stand-in";
 pub const SERVER_SERVICE: &str = "drydock-apiserver";
 /// The only verb in the stand-in's discovery.
 ///
-/// The namespace controller and the garbage collector skip resources without `delete`. Without `deletecollection`, a namespace
-/// controller that starts during the outage would skip them until its next restart.
+/// `delete` is left out, so that the namespace controller and the garbage collector skip Drydock's resources. `deletecollection`
+/// is listed, or else a namespace controller that starts during the outage would keep skipping them until its next restart.
 pub const VERB: &str = "deletecollection";
-/// The reason in `details.causes` of its response to every request for an object.
+/// The reason in `details.causes` of the error with which the stand-in answers requests for objects.
 pub const CAUSE: &str = "DrydockStandIn";
-/// The message of that response. It is all that the stand-in of release 0.2 can be recognized by.
+/// The message of the stand-in's error. The stand-in of release 0.2 can be recognized only by this text.
 pub const MESSAGE: &str = "Drydock's server is unavailable, and a stand-in answers so that namespaces can be deleted. \
     Find the cause: kubectl drydock doctor";
 
-/// The Service of the servers, given the one that an `APIService` names.
+/// The name of drydock-apiserver's Service, given the Service that an `APIService` names, which may be the stand-in's.
 #[must_use]
 pub fn server_service(registered: &str) -> &str {
     if registered == SERVICE {

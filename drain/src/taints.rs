@@ -1,13 +1,14 @@
-//! Requests for pods that tolerate a `NoExecute` taint for a limited time.
+//! Helpers for the EvictionRequests that Drydock writes for pods that tolerate their node's `NoExecute` taint for a limited time.
 
 use drydock_client::evictionrequest::EvictionRequest;
 use k8s_openapi::api::core::v1::{Node, Taint, Toleration};
 use serde_json::Value;
 
-/// The annotation of such a request: JSON with the taint's key in `by`, and the end of the toleration in `until`.
+/// The annotation on an EvictionRequest made because of a `NoExecute` taint. Its value is JSON: the taint's key in `by`, and the
+/// end of the toleration in `until`.
 pub const TAINT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/taint";
 
-/// The taints of a node that may be back soon. Pods tolerate them in order to stay, so they never lead to a request.
+/// The taints of a node that may be back soon. Pods tolerate them in order to stay, so they never lead to an EvictionRequest.
 pub const OUTAGE_TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
 /// The `NoExecute` taints of a node.
@@ -23,7 +24,7 @@ pub fn is_limited(toleration: &Toleration) -> bool {
     toleration.toleration_seconds.is_some() && !OUTAGE_TAINTS.contains(&key)
 }
 
-/// The key of the taint for which the pod was requested.
+/// The key of the taint that caused this EvictionRequest, from its [`TAINT_ANNOTATION`].
 #[must_use]
 pub fn noticed_key(request: &EvictionRequest) -> Option<String> {
     let annotations = request.metadata.annotations.as_ref()?;

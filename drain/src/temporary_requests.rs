@@ -1,5 +1,7 @@
-//! The content of an EvictionRequest that the controller writes for another program, such as `kubectl drain`, and that expires
-//! unless that program retries. `doctor` sends the same content as a dry run.
+//! The content of a temporary EvictionRequest ("request"). The controller writes one on behalf of another program, such as
+//! `kubectl drain`, and it expires unless that program retries its eviction.
+//!
+//! `kubectl drydock doctor` sends the same content as a dry run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,10 +16,10 @@ use serde_json::{Map, Value, json};
 use crate::node_drain::deadlines::DrainDeadlines;
 use crate::request_labels::{self, RequestLabels};
 
-/// The longest name of a user that is recorded, in bytes.
+/// The maximum length of a recorded user name, in bytes.
 const MAX_USER_BYTES: usize = 253;
 
-/// The pod that is asked to leave.
+/// The pod whose eviction is requested.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodToRequest {
     /// Its namespace.
@@ -26,7 +28,7 @@ pub struct PodToRequest {
     pub name: String,
     /// Its UID, which is the name of the request.
     pub uid: String,
-    /// Its labels, as far as its request has them.
+    /// The labels for its request: those of the pod, filtered by [`RequestLabels`].
     pub labels: BTreeMap<String, String>,
 }
 
@@ -85,18 +87,18 @@ impl PodToRequest {
     }
 }
 
-/// Who last asked for the eviction, and when the requester's entry expires.
+/// Who last asked for the eviction, and when that expires. Stored as JSON in an annotation of the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EvictionAttempt {
     /// The user.
     #[serde(rename = "by")]
     pub user: String,
-    /// When the request ends if nobody asks again.
+    /// When the requester is withdrawn from the request, unless somebody retries the eviction.
     pub until: Timestamp,
     /// The users whose evictions have no UID precondition, so that a retry can hit a new pod of the same name.
     #[serde(rename = "byName", default, skip_serializing_if = "Vec::is_empty")]
     pub by_name: Vec<String>,
-    /// The drain deadlines and retry behavior of the program whose eviction the bridge has rejected.
+    /// The drain deadlines and retry behavior of the program whose eviction the bridge (our eviction webhook) has rejected.
     #[serde(flatten)]
     pub deadlines: DrainDeadlines,
     /// The grace period of the eviction. It is stored in `spec.requesters`, and not in the annotation.
@@ -122,7 +124,7 @@ impl EvictionAttempt {
     pub fn until(user: &str, until: Timestamp) -> Self {
         Self {
             user: recorded_name(user).to_owned(),
-            // Whole seconds are enough, and short.
+            // Round down to whole seconds, which are precise enough and keep the annotation short.
             until: Timestamp::from_second(until.as_second()).unwrap_or(until),
             by_name: Vec::new(),
             deadlines: DrainDeadlines::default(),
@@ -132,7 +134,7 @@ impl EvictionAttempt {
         }
     }
 
-    /// The entry among the request's requesters.
+    /// The entry for the request's `spec.requesters`, under the name `requester`.
     #[must_use]
     pub fn entry(&self, requester: &str) -> Requester {
         Requester {

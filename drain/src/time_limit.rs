@@ -1,5 +1,7 @@
-//! How a drain's time limit is divided among surges, hooks and grace periods. The eviction bridge sets its deadlines by these
-//! rules, and `check` uses them for its predictions.
+//! How a drain's time limit is divided among surges (starting a replacement first), EvictionHooks ("hooks") and grace periods.
+//!
+//! The bridge (our eviction webhook) sets its deadlines by these rules, and `kubectl drydock check` uses them for its
+//! predictions.
 
 use drydock_client::evictionhook::EvictionHookSpec;
 use jiff::SignedDuration;
@@ -14,19 +16,19 @@ pub const MIN_MARGIN: SignedDuration = SignedDuration::from_secs(5);
 const MAX_MARGIN: SignedDuration = SignedDuration::from_secs(60);
 /// The startup time that is assumed if no pod's status shows one.
 pub const DEFAULT_STARTUP_TIME: SignedDuration = SignedDuration::from_secs(60);
-/// How long a request may take to pass an interceptor that has nothing to do.
+/// The time allowed for an EvictionRequest to get past an interceptor that has nothing to do.
 pub const IDLE_INTERCEPTOR_TIME: SignedDuration = SignedDuration::from_secs(5);
-/// Kubernetes' default.
+/// Kubernetes' default for `terminationGracePeriodSeconds`.
 const DEFAULT_GRACE_SECONDS: i64 = 30;
 
-/// The part of a limit that is left for the drainer's polling and the kubelet's cleanup.
+/// The part of a time limit that is set aside for the draining program's polling and the kubelet's cleanup.
 #[must_use]
 pub fn margin(limit: SignedDuration) -> SignedDuration {
     (limit / 10).clamp(MIN_MARGIN, MAX_MARGIN)
 }
 
 /// How long a pod's eviction may be delayed, if `reserve` has to fit between the eviction and the limit. The result is at least
-/// the margin. That gives a surge time to start its replacements, which is also the fastest way through a PDB.
+/// the [`margin`], so that a surge has time to start its replacements, which is also the fastest way to satisfy a PDB.
 #[must_use]
 pub fn longest_wait(limit: SignedDuration, reserve: SignedDuration) -> SignedDuration {
     limit
@@ -62,7 +64,7 @@ pub fn wait_behind_pdb(
         .get(known.len() / 2)
         .copied()
         .unwrap_or(DEFAULT_STARTUP_TIME);
-    // Only a ReplicaSet replaces a pod that is still terminating.
+    // A ReplicaSet replaces a pod that is still terminating. With other controllers, each round also takes the grace period.
     let is_overlapping = controller_of(pod).is_some_and(|owner| owner.kind == "ReplicaSet");
     let turn = if is_overlapping {
         start
@@ -75,8 +77,9 @@ pub fn wait_behind_pdb(
 }
 
 /// How much time at the end of a pod's `wait` is reserved for its hooks' calls and Jobs: the sum of their timeouts, but at most
-/// half of `wait`. A hook with an explicit `group` gets that half, since its pods queue for slots. `None` if no hook has a call
-/// or a Job.
+/// half of `wait`. `None` if no hook has a call or a Job.
+///
+/// A hook with an explicit `group` gets that whole half, since it handles only a few pods at a time and the others queue.
 pub fn for_hooks<'a>(
     wait: SignedDuration,
     specs: impl Iterator<Item = &'a EvictionHookSpec>,

@@ -1,4 +1,4 @@
-//! Times, as people read them.
+//! Formats times and durations for messages.
 
 use drydock_machinery::table::time_since;
 use jiff::Timestamp;

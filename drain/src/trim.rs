@@ -1,4 +1,5 @@
-//! What the plugin keeps of the objects that it lists. Large clusters have to fit into the memory of a laptop or a CI job.
+//! Drops the unneeded parts of the objects that the kubectl plugin lists. Large clusters have to fit into the memory of a laptop
+//! or a CI job.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -32,8 +33,8 @@ struct SkimmedManager<'a> {
     fields_v1: Option<&'a RawValue>,
 }
 
-/// Empties the `fieldsV1` in an object's managed fields. They are half of its text, and most of its memory once parsed. Only the
-/// entries that show who set a pod's node, or who cordoned a node, are kept.
+/// Empties each `fieldsV1` in the `managedFields` of an object's JSON. They are half of its text, and most of its memory once
+/// parsed. Only those that show who set a pod's node, or who cordoned a node, are kept.
 #[must_use]
 pub fn json(json: &str) -> Cow<'_, str> {
     let shorten = || {
@@ -60,13 +61,13 @@ pub fn json(json: &str) -> Cow<'_, str> {
 ///
 /// # Errors
 ///
-/// It is not of this type.
+/// The text is not the JSON of a `T`.
 pub fn parse<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
     serde_json::from_str(&json(text))
 }
 
-/// Copies the labels or annotations whose keys pass `is_read`. Filtering in place would not do: even an emptied map takes half a
-/// KiB.
+/// Copies the labels or annotations whose keys pass `is_read`. Filtering in place would save too little, since even an emptied
+/// map takes half a KiB.
 pub(crate) fn entries(
     all: Option<&BTreeMap<String, String>>,
     is_read: impl Fn(&str) -> bool,
@@ -108,7 +109,7 @@ pub fn node(mut node: Node) -> Node {
     node
 }
 
-/// Which pods a Service selects, and whether it is headless.
+/// A Service with only its name, its namespace, its selector, and its `clusterIP`, which shows whether it is headless.
 #[must_use]
 pub fn service(service: Service) -> Service {
     Service {

@@ -1,5 +1,8 @@
-//! If a hook with the action `wait` applies to a busy pod, the hook decides how long the pod stays, and the pod's do-not-evict
-//! annotation or label is ignored. The hook knows better when the work is done, but it runs only once the eviction is requested.
+//! How an EvictionHook ("hook") with the action `wait` overrides a pod's do-not-evict annotation or label.
+//!
+//! A pod is *busy* if it can finish and has such an annotation or label, for example `karpenter.sh/do-not-disrupt`. If a `wait`
+//! hook applies to a busy pod, the hook alone decides how long the pod stays. The hook knows better when the work is done, but it
+//! runs only once the eviction is requested, so the annotation must not delay that request.
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_machinery::interceptors::hook::{Conditions, InvalidHook, Selection};
@@ -24,7 +27,7 @@ pub fn applies(conditions: &Result<Conditions, InvalidHook>, pod: &Value) -> boo
         .is_ok_and(|conditions| conditions.when(pod) == Ok(true))
 }
 
-/// The profile of a pod. The pod does not count as busy if one of these hooks waits for it.
+/// The facts that a drain needs about a pod. The pod does not count as busy if one of `hooks` waits for it.
 #[must_use]
 pub fn profile<'a>(
     pod: &'a Pod,

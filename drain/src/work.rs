@@ -1,11 +1,13 @@
-//! Whether any container of a pod is doing work. If none is, the pod's do-not-evict annotation or label protects nothing.
+//! Whether any container of a pod is doing work. If none is, the pod's do-not-evict annotation or label, such as
+//! `karpenter.sh/do-not-disrupt`, has no work to protect.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ContainerState;
 
 use crate::busy::DoNotEvict;
 
-/// How long a pod may take to start its next container. An image can be large, and init containers may have done work.
+/// How long a starting pod keeps its do-not-evict protection. It is generous because an image can be large, and init containers
+/// may have done work.
 const START_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 
 /// What the containers of a pod do.
@@ -33,7 +35,8 @@ impl ContainerActivity {
         if main.iter().any(|state| is_stuck(state)) {
             return Self::Stuck;
         }
-        // Init containers start in order. An earlier one that still runs or restarts is a sidecar.
+        // Look at the last init container that is running or stuck. They start in order, so an earlier one that still runs or
+        // restarts is a sidecar.
         match init.iter().rfind(|state| is_running(state) || is_stuck(state)) {
             Some(state) if is_stuck(state) => Self::Stuck,
             None if phase == Some("Pending") => {
@@ -77,15 +80,18 @@ fn is_stuck(state: &ContainerState) -> bool {
     stuck_reason(state).is_some()
 }
 
-/// Whether a container has ended without an exit, as in a reboot. The first reason is containerd's, and the second the kubelet's.
+/// Whether a container has ended without exiting, as in a reboot. containerd reports that as `Unknown`, and the kubelet as
+/// `ContainerStatusUnknown`.
 #[must_use]
 pub fn is_lost(state: &ContainerState) -> bool {
     let reason = state.terminated.as_ref().and_then(|end| end.reason.as_deref());
     matches!(reason, Some("Unknown" | "ContainerStatusUnknown"))
 }
 
-/// Why a container cannot start, such as `ImagePullBackOff`. The kubelet has two reasons for one that waits in the ordinary way.
-/// All others name an error or a backoff. See <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/kubelet/kubelet_pods.go>.
+/// Why a container cannot start, such as `ImagePullBackOff`.
+///
+/// `ContainerCreating` and `PodInitializing` are the kubelet's reasons for an ordinary wait. All others name an error or a
+/// backoff. See <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/kubelet/kubelet_pods.go>.
 #[must_use]
 pub fn stuck_reason(state: &ContainerState) -> Option<&str> {
     let reason = state.waiting.as_ref()?.reason.as_deref()?;

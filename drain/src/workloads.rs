@@ -1,5 +1,7 @@
-//! The workloads of pods, and the tools and controllers that manage them. Reports must not advise a change that those would
-//! revert.
+//! Summaries of the workloads that own pods, and of the tools and controllers that manage those workloads. The kubectl plugin's
+//! reports must not advise a change that such a manager would revert.
+//!
+//! A *surge* starts a pod's replacement before the eviction.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +19,8 @@ use crate::{budgets, pod_fields, pods, shell, surge, trim};
 /// What the keys of Drydock's annotations have in common.
 const OWN_DOMAIN: &str = "coordination.k8s.io/";
 
-/// The labels and annotations by which deployment tools track their objects. Tools that run Helm are listed first, so that they
-/// win.
+/// The labels and annotations by which deployment tools track their objects. The first match wins, so tools that run Helm are
+/// listed before Helm.
 const TOOLS: [(&str, &str); 6] = [
     ("argocd.argoproj.io/tracking-id", "Argo CD"),
     ("argocd.argoproj.io/instance", "Argo CD"),
@@ -48,14 +50,15 @@ const DATA_PORTS: [i32; 16] = [
     27017, // MongoDB
 ];
 
-/// Whether the pods look like a data store. Many run as a Deployment without a claim, and nothing else tells them apart.
+/// Whether the pods look like a data store, by their ports. Many data stores run as a Deployment without a PVC, and nothing else
+/// identifies them.
 fn is_data_store(template: &PodTemplateSpec) -> bool {
     let containers = template.spec.iter().flat_map(|spec| &spec.containers);
     let mut ports = containers.flat_map(|one| one.ports.iter().flatten());
     ports.any(|port| DATA_PORTS.contains(&port.container_port))
 }
 
-/// Who would revert a change of the object.
+/// Who would revert a manual change of the object: its owner, or else the deployment tool that tracks it.
 pub(crate) fn owner(object: &ObjectMeta) -> Option<String> {
     if let Some(owner) = pods::controller(object).or_else(|| object.owner_references.as_ref()?.first()) {
         return Some(format!("{} {}", sanitized(&owner.kind), sanitized(&owner.name)));
@@ -92,7 +95,7 @@ pub struct WorkloadSummary {
 struct Autoscaler {
     name: String,
     has_opted_in: bool,
-    /// Why it must not be raised.
+    /// Why Drydock must not raise its `minReplicas`.
     obstacle: Option<surge::NoSurgeReason>,
     max_replicas: i32,
     is_meant_to_scale_out: bool,
@@ -174,9 +177,10 @@ impl WorkloadSummary {
             .filter(|_| is_named || autoscaler.has_opted_in)
     }
 
-    /// Whether nothing says that a further pod does harm. The pods of a `StatefulSet` may be separate databases or the fixed
-    /// members of a quorum, and those of a Deployment with a claim would write to the same volume. A second pod of a data
-    /// store would answer from data of its own.
+    /// Whether adding a replica seems safe.
+    ///
+    /// It is not for a StatefulSet, whose pods may be separate databases or the fixed members of a quorum. The pods of a
+    /// Deployment with a PVC would write to the same volume, and a second pod of a data store would answer from data of its own.
     fn can_grow(&self) -> bool {
         let has_opted_out = surge::opt_in(&self.metadata) == Ok(Some(false));
         self.deployment.as_ref().is_some_and(|one| {
@@ -190,7 +194,8 @@ impl WorkloadSummary {
         })
     }
 
-    /// Whether its owner has shown that it supports several replicas. Many programs, such as a backup controller, must run once.
+    /// Whether the workload's settings show that it supports several replicas. Many programs, such as a backup controller, must
+    /// run only once.
     pub(crate) fn runs_replicas(&self) -> bool {
         self.allows_second_writer(false)
     }
@@ -207,7 +212,8 @@ impl WorkloadSummary {
         )
     }
 
-    /// The surge facts that follow from the workload's spec alone. They assume a healthy pod, free capacity and no PDB.
+    /// The inputs of the surge rules that follow from the workload's spec alone. They assume a healthy pod, free capacity and no
+    /// PDB.
     pub(crate) fn lasting_facts<'a>(
         &self,
         template: &'a TemplateFacts,
@@ -240,7 +246,7 @@ impl WorkloadSummary {
 
     /// How many replicas would let the PDB allow a disruption, if adding pods to this workload is safe.
     pub(crate) fn replicas_to_unblock(&self, budget: &PodDisruptionBudget) -> Option<i32> {
-        // The PDB may count the pods of other workloads too.
+        // Add only the PDB's shortfall to this workload's replicas, since the PDB may count the pods of other workloads too.
         let more = budgets::replicas_for_one_disruption(budget)?
             .checked_sub(budget.status.as_ref()?.expected_pods?)?;
         (more > 0 && self.can_grow()).then(|| self.replicas.saturating_add(more))
@@ -296,7 +302,7 @@ impl Workloads {
         Self::join(own, rollouts, autoscalers)
     }
 
-    /// The same from Deployments and `StatefulSets` that were reduced one by one, as they were read.
+    /// Like [`Self::new`], from Deployments and StatefulSets that were summarized one by one as they were read.
     #[must_use]
     pub fn join(
         workloads: impl IntoIterator<Item = WorkloadSummary>,
@@ -320,7 +326,8 @@ impl Workloads {
                 facts.template = deployment.template.clone();
                 workload.is_data_store = other.is_data_store;
             }
-            // Argo labels pods by their role in an update, and relaxes no PDB.
+            // Drop the template's labels, which serve to detect an operator that relaxes a PDB by relabeling pods. Argo relabels
+            // pods too, by their role in an update, but relaxes no PDB.
             (workload.deployment, workload.template_labels) = (Some(facts), None);
             all.extend([keyed(workload)]);
         }
@@ -355,7 +362,7 @@ impl Workloads {
         )
     }
 
-    /// `name` is as kubectl has it: `deployment/web`.
+    /// Looks up a workload by its name as kubectl writes it: `deployment/web`.
     pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<&WorkloadSummary> {
         self.0.get(&(namespace.to_owned(), name.to_owned()))
     }
