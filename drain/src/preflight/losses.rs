@@ -1,4 +1,6 @@
-//! What is lost with a pod.
+//! Findings about what an eviction loses: a pod's running work, its local data, or the pod itself if it has no controller.
+//!
+//! A *task* is a pod that runs to completion. A *hook* is an EvictionHook. A *surge* starts the replacement before the eviction.
 
 use drydock_client::nodemaintenance::PodType;
 use drydock_machinery::placement::claims;
@@ -19,7 +21,8 @@ use crate::plan::{self, CompletionWait, DrainRules};
 use crate::pods::{self, PodProfile};
 use crate::{operators, pod_fields, times};
 
-/// The finding for a pod that a drain, if it started now, would wait for.
+/// The finding for a pod that the drain lets finish before evicting it. `None` if that wait would be over for a drain that starts
+/// `now`.
 fn waiting(wait: CompletionWait, now: Timestamp) -> Option<Finding> {
     let (check, message) = match wait {
         CompletionWait::Busy { key, until } => (
@@ -41,10 +44,10 @@ fn waiting(wait: CompletionWait, now: Timestamp) -> Option<Finding> {
     )
 }
 
-/// A pod of another owner than a Job that has run for this long is not expected to end.
+/// A pod that has run for this long is not expected to end, unless a Job owns it.
 const LONG_RUN: SignedDuration = SignedDuration::from_hours(24);
 
-/// Whether a pod that could finish is not expected to.
+/// Whether a pod whose restart policy lets it finish is still not expected to.
 pub(super) fn seems_endless(pod: &Pod, now: Timestamp) -> bool {
     let owner = pods::controller(&pod.metadata);
     let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
@@ -54,7 +57,7 @@ pub(super) fn seems_endless(pod: &Pod, now: Timestamp) -> bool {
     never_ends && owner.is_none_or(|owner| owner.kind != "Job")
 }
 
-/// What saves the work of a task. Waiting does only if the task ends.
+/// Advice on how to save a task's work from the eviction. Waiting helps only if the task ends by itself.
 pub(super) fn remedy(pod: &Pod, now: Timestamp) -> &'static str {
     if seems_endless(pod, now) {
         "The pod does not seem to end by itself. An EvictionHook with spec.http or spec.job can make the pod save its state first."
@@ -70,7 +73,7 @@ pub(super) enum WorkOutcome {
     None,
     NotStarted,
     Killed,
-    /// The drain waits for its end, or a hook saves it.
+    /// The drain waits for the pod to finish, or a hook lets the pod save its work.
     Awaited,
 }
 
@@ -79,13 +82,14 @@ pub(super) struct EvictedPod<'a> {
     pub(super) found: &'a ParsedPod,
     pub(super) profile: PodProfile<'a>,
     pub(super) hook_wait: HookWaitLimit,
-    /// Whether a hook acts before the eviction.
+    /// Whether a hook calls the pod or runs a Job for it before the eviction.
     pub(super) is_prepared: bool,
     /// Whether the pod is a task that runs to completion, such as a Job's pod.
     pub(super) is_task: bool,
 }
 
-/// What an eviction costs a Job or a workflow. The finding of the hook describes a wait without a limit.
+/// The finding about the work that an eviction costs a Job or a workflow. `None` if a hook waits for the pod without a limit,
+/// because the hook's own finding reports that.
 fn lost_work(pod: &Pod, awaited: HookWaitLimit, work: WorkOutcome, now: Timestamp) -> Option<Finding> {
     let workload = pod_fields::workload(pod)?;
     let message = match awaited {
@@ -197,7 +201,7 @@ pub(super) fn check(
     (findings, work)
 }
 
-/// The data that stays on the node while a replacement starts elsewhere.
+/// The findings about data that stays on the node while the pod's replacement starts elsewhere.
 pub(super) fn on_node(cluster: &IndexedCluster<'_>, pod: &Pod) -> Vec<Finding> {
     let mut findings = Vec::new();
     for claim in claims(pod) {
@@ -206,7 +210,8 @@ pub(super) fn on_node(cluster: &IndexedCluster<'_>, pod: &Pod) -> Vec<Finding> {
             .volumes
             .get(&claim)
             .and_then(|volume| volume.spec.as_ref());
-        // A volume with node affinity is reported elsewhere: the scheduler respects the affinity, so the replacement stays Pending.
+        // Skip a volume with node affinity: the scheduler respects the affinity, so the replacement stays Pending, which has its
+        // own finding.
         if spec.is_some_and(|spec| {
             spec.node_affinity.is_none() && (spec.host_path.is_some() || spec.local.is_some())
         }) {
@@ -221,7 +226,8 @@ pub(super) fn on_node(cluster: &IndexedCluster<'_>, pod: &Pod) -> Vec<Finding> {
             );
         }
     }
-    // The `hostPath` data of DaemonSet pods and operators' pods concerns only the node that they run on, so it need not move.
+    // Skip DaemonSet pods, operators' pods and pods that are tied to their node: their `hostPath` data concerns only the node
+    // that they run on.
     let moves = || {
         !pods::is_daemon_set_pod(&pod.metadata)
             && operators::of_pod(&pod.metadata).is_none()

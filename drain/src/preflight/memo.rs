@@ -1,12 +1,12 @@
-//! Keeps results that cost a pass over the cluster, and that many pods share.
+//! A small cache for results that cost a pass over the whole cluster to compute, and that many pods share.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// Each result can be as large as the list of nodes.
+/// The cache's capacity. It is small because each result can be as large as the list of nodes.
 const MAX_RESULTS: usize = 128;
 
-/// A cache that drops its least recently used entry, which is the first.
+/// A cache that drops its least recently used entry when it is full. That entry is the first in the vector.
 pub(super) struct LruMemo<K, V>(RefCell<Vec<(K, Rc<V>)>>);
 
 impl<K: PartialEq, V> LruMemo<K, V> {

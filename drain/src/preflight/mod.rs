@@ -1,5 +1,7 @@
-//! Predicts a drain: [`predict`] walks the plan with the controller's rules, over a model of the scheduler and the PDBs.
-//! [`check`] does that for each node in turn, with Drydock and without.
+//! Predicts what a drain will do, without changing the cluster.
+//!
+//! [`predict`] goes through the drain plan (the order in which pods are evicted) with the controller's rules, over a model of the
+//! scheduler and the PDBs. [`check`] does that for each node in turn, with Drydock and without.
 
 mod accepted;
 mod activity;
@@ -65,25 +67,25 @@ pub use crate::checks::Check;
 use crate::plan::DrainRules;
 use crate::pod_fields;
 
-/// What no object shows before the drain.
+/// What a prediction cannot know, because no API object shows it before the drain. Shown to the user.
 pub const UNKNOWN: &str = "admission webhooks; what interceptors, operators and autoscalers do; pod affinity; which of several nodes \
     the scheduler picks; whether replacements become ready; how long volumes take to detach";
 
-/// The unfinished pods of a node.
+/// Counts of a node's pods, without those that have finished.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DrainPodCounts {
     /// The pods that must leave before the node is `Drained`.
     pub leaving: usize,
-    /// The others.
+    /// The pods that stay on the node.
     pub staying: usize,
 }
 
 /// What a drain will do.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Prediction {
-    /// By the name of the node.
+    /// The pod counts of each node, by node name.
     pub nodes: BTreeMap<String, DrainPodCounts>,
-    /// By node, those that block first.
+    /// Sorted by node. Within a node, the findings that block the drain come first.
     pub findings: Vec<Finding>,
 }
 

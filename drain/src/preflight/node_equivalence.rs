@@ -28,7 +28,7 @@ fn taints(node: &Node) -> impl Iterator<Item = &Taint> {
     node.spec.iter().flat_map(|spec| spec.taints.iter().flatten())
 }
 
-/// The nodes that each of the pod's volumes is limited to.
+/// For each of the pod's volumes that has node affinity, the selector of the nodes that can use it.
 pub(super) fn volume_selectors<'v>(
     pod: &Pod,
     volumes: &'v Volumes,
@@ -41,7 +41,7 @@ pub(super) struct NodeEquivalence<'a> {
     nodes: Vec<&'a Node>,
     /// The label keys that do not identify a node: several nodes share a value, or a value is a number.
     shared: HashSet<&'a str>,
-    /// The positions of nodes, by the values that identify them.
+    /// The positions in `nodes`, by node name and by each label value that identifies a node.
     identified: HashMap<&'a str, Vec<usize>>,
     /// The cached groups, by the label keys that a pod selects on.
     groupings: LruMemo<Vec<String>, NodeGroups>,
@@ -52,7 +52,8 @@ impl<'a> NodeEquivalence<'a> {
     pub(super) fn new(nodes: Vec<&'a Node>) -> Self {
         let (mut seen, mut shared) = (HashSet::new(), HashSet::new());
         for (key, value) in nodes.iter().flat_map(|node| pairs(node.metadata.labels.as_ref())) {
-            // The operators Gt and Lt select numbers without naming them.
+            // Treat a label with a numeric value as shared too, because the operators Gt and Lt select numbers without naming
+            // them.
             if !seen.insert((key, value)) || value.parse::<i64>().is_ok() {
                 shared.insert(key);
             }
@@ -82,7 +83,8 @@ impl<'a> NodeEquivalence<'a> {
 
     pub(super) fn groups(&self, criteria: &NodeCriteria<'_>) -> Rc<NodeGroups> {
         self.groupings.get_or_insert_with(criteria.keys(), || {
-            // Taints that rule out nothing must not split a group: those of Cluster Autoscaler have a time as their value.
+            // Ignore the keys of taints that are only `PreferNoSchedule`. They rule out no node, and would split the groups:
+            // Cluster Autoscaler's have a time as their value.
             let all = self.nodes.iter().flat_map(|node| taints(node));
             let hard: HashSet<_> = all
                 .filter(|one| one.effect != "PreferNoSchedule")

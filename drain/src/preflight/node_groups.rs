@@ -1,4 +1,5 @@
-//! Nodes in groups that a pod's rules cannot tell apart, so that a few of each group can stand for the rest.
+//! Groups nodes that a pod's scheduling rules cannot tell apart, so that the simulated scheduler need try only a few of each
+//! group.
 //!
 //! A node is known by its position in the list of all nodes. Those that differ from their group for one pod or in one drain are
 //! *special*, and stand only for themselves.
@@ -8,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::memo::LruMemo;
 
-/// A pod's requests as a cache key. Two pods have equal keys if every node has capacity for both, or lacks the same resource for
-/// both.
+/// A pod's resource requests as a cache key. Two pods have equal keys if every node has capacity for both, or lacks the same
+/// resource for both.
 #[derive(PartialEq, Eq)]
 pub(super) struct RequestsKey {
-    /// The lowest priority that it cannot preempt.
+    /// The lowest pod priority that this pod cannot preempt.
     pub(super) priority: i32,
-    /// Resources, each with the number of nodes that lack it.
+    /// The requested resources, each with the number of nodes that have too little of it free.
     pub(super) shortages: Vec<(String, usize)>,
 }
 
@@ -30,13 +31,13 @@ struct CapacitySearch {
 pub(super) struct NodeGroups {
     /// The nodes of each group, in order.
     members: Vec<Vec<usize>>,
-    /// The group of each node.
+    /// The index of each node's group, by the node's position.
     pub(super) of_node: Vec<usize>,
     searches: LruMemo<RequestsKey, RefCell<Vec<CapacitySearch>>>,
 }
 
 impl NodeGroups {
-    /// `keys` has an entry for each node. Equal ones form a group.
+    /// Groups the nodes by `keys`, which has one entry for each node. Nodes with equal keys form a group.
     pub(super) fn by<K: Ord>(keys: impl Iterator<Item = K>) -> Self {
         let (mut numbers, mut members, mut of_node) = (BTreeMap::new(), Vec::<Vec<_>>::new(), Vec::new());
         for (node, key) in keys.enumerate() {
@@ -71,8 +72,10 @@ impl NodeGroups {
             .zip(sizes)
     }
 
-    /// Returns from each group the first node that has capacity and is not special, or else one node for each lacking resource. The
-    /// search resumes where the last one for this demand stopped, so `lacks` must not depend on the drain.
+    /// Returns from each group the first node that has capacity and is not special, or else one node for each lacking resource.
+    ///
+    /// `lacks` names a resource that a node is short of. It must not depend on the simulated drain, because the search is cached,
+    /// and resumes where the last one for this `demand` stopped.
     pub(super) fn worth_trying<'r>(
         &self,
         special: &BTreeSet<usize>,

@@ -1,4 +1,4 @@
-//! The state of the nodes to drain, and of Drydock itself.
+//! Findings about the nodes to drain, about Drydock's controller, and about Drydock's own pods on those nodes.
 
 use drydock_client::nodemaintenance::{RELEASED, RESTORED};
 use drydock_machinery::node_release::{Mark, release};
@@ -13,7 +13,7 @@ use crate::checks::Check;
 use crate::hints::{DOCTOR, REBOOT, hint};
 use crate::shell::quoted;
 
-/// What the controller will do with a pod that Drydock needs.
+/// The finding for a pod that Drydock itself needs: whether the drain evicts that pod last, or leaves it on the node.
 pub(super) fn own_pod(pod: &Pod, placement: &Placement<'_>) -> Finding {
     let (check, message) = match (verdict(pod, placement), placement.elsewhere(pod)) {
         (Verdict::Stay(cause @ Pinned::UnknownVolume(_)), _) => (
@@ -46,7 +46,8 @@ pub(super) fn own_pod(pod: &Pod, placement: &Placement<'_>) -> Finding {
     Warns.finding(check, format!("Drydock needs this pod. {message}"))
 }
 
-/// A controller that is down, other maintenances of the node, and its cordon.
+/// The findings about one node: Drydock's controller is down, another NodeMaintenance covers the node, or the node is cordoned or
+/// being deleted.
 pub(super) fn state(facts: &ClusterFacts, name: &str, node: Option<&Node>) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some(why) = &facts.controller_down {

@@ -1,4 +1,6 @@
-//! What the findings of one node's drain mean for an upgrade, in which other drains come before and after it.
+//! Turns the findings of one node's drain into outcomes for an upgrade, in which other drains come before and after that drain.
+//!
+//! A *rollout* is a NodeRollout. A *hook* is an EvictionHook, and its *group* limits how many of its pods are evicted at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,13 +24,13 @@ use crate::checks::Check;
 use crate::node_drain::upgrader_of;
 use crate::{pod_fields, surge};
 
-/// Why the bridge does not help where a PDB allows no disruption.
+/// Explains to the user why the bridge (our eviction webhook) does not help with a node autoscaler if a PDB allows no disruption.
 pub const NEVER_BEGUN: &str = "Karpenter and Cluster Autoscaler never begin to drain a node while a PDB of its pods allows no disruption, so Drydock's eviction bridge cannot help there.";
 
 /// What an upgrade does to a workload, from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum UpgradeOutcome {
-    /// A drain does not end.
+    /// The workload keeps a drain from finishing.
     Blocks,
     /// Whether a drain ends depends on the scheduler, an operator, or pods that are starting.
     MayBlock,
@@ -74,7 +76,8 @@ pub(super) struct OutcomePredictor<'a> {
     /// How many nodes a rollout drains at a time, if it is more than one.
     nodes_at_once: Option<usize>,
     topology_key: &'a str,
-    /// The workloads with a ready replica on a node that the upgrade leaves alone, or with a leader that an operator keeps.
+    /// The workloads, by namespace and name, that are expected to keep a replica. Either a ready replica is on a node that the
+    /// upgrade leaves alone, or an operator's PDB protects one, such as a database's leader.
     with_stable_replica: BTreeSet<(&'a str, String)>,
 }
 
@@ -120,8 +123,9 @@ impl<'a> OutcomePredictor<'a> {
             let comes_back = matches!(finding.check, Check::ComesBack | Check::ToleratesEverything);
             let upgrader = self.cluster.capacity.node_of(pod).and_then(upgrader_of);
             let awaits_empty_node = upgrader.is_some_and(|upgrader| upgrader.awaits_empty_node);
-            // kubectl drain does not wait for pods that are recreated on the node, and ignores do-not-evict annotations and hooks'
-            // Jobs. Its wait ends when the UID changes: <https://github.com/kubernetes/kubectl/blob/v0.37.2/pkg/drain/drain.go>.
+            // For a drain without Drydock, skip these findings: kubectl drain ignores do-not-evict annotations and hooks' Jobs,
+            // and does not wait for a pod that is recreated on the node. Its wait ends when the UID changes:
+            // <https://github.com/kubernetes/kubectl/blob/v0.37.2/pkg/drain/drain.go>.
             if is_plain
                 && ((comes_back && !awaits_empty_node)
                     || matches!(finding.check, Check::Annotated | Check::HookJob))
@@ -174,7 +178,7 @@ impl<'a> OutcomePredictor<'a> {
             Check::SingleReplica | Check::AllReplicas if step.is_some_and(|step| step.is_assumed) => {
                 UpgradeOutcome::MayGoDown
             }
-            // The hook decides how many pods of its group are evicted at once.
+            // Only a risk, because the hook decides how many pods of its group are evicted at once.
             Check::AllReplicas if step.is_some_and(|step| step.has_group) => UpgradeOutcome::MayGoDown,
             Check::Unprotected | Check::EvictionWebhook => UpgradeOutcome::MayGoDown,
             // The replacement starts without the `hostPath` data, and may be useless without it.
@@ -191,7 +195,8 @@ impl<'a> OutcomePredictor<'a> {
                 UpgradeOutcome::Down
             }
             Check::OwnServer if is_only_replica() => UpgradeOutcome::Down,
-            // Unless they block, these cost time at most, or another finding has their consequence.
+            // These findings block only if their severity says so, which is handled above. Otherwise they cost time at most, or
+            // another finding reports their consequence.
             Check::Unmanaged
             | Check::OwnServer
             | Check::Annotated
@@ -266,7 +271,8 @@ impl<'a> OutcomePredictor<'a> {
         }
     }
 
-    /// Whether a workload that survives this drain can be down in a later or a concurrent one, since nothing limits its evictions.
+    /// The finding for a workload that survives this drain, but can go down in a later or a concurrent one because nothing limits
+    /// its evictions. `is_pending` says that the evicted pod's replacement cannot start.
     fn risk_in_later_drain(&self, step: &SimulatedEviction<'_>, is_pending: bool) -> Option<Finding> {
         let key = serving_workload(step.pod)?;
         let goes_at_once = self
@@ -296,8 +302,8 @@ impl<'a> OutcomePredictor<'a> {
         Some(finding.because(format!("no PDB keeps a replica running, and {why}")))
     }
 
-    /// Whether a rollout may evict all `ready` replicas together. Only anti-affinity reliably keeps the replicas in different
-    /// zones.
+    /// Whether a rollout may evict all `ready` replicas together. Of the scheduling rules, only anti-affinity is trusted to keep
+    /// the replicas in different zones.
     fn may_evict_all_at_once(&self, step: &SimulatedEviction<'_>, ready: usize) -> bool {
         let has_own_zone = || {
             let mut zone = Node::default();

@@ -1,4 +1,4 @@
-//! A pod whose eviction is being simulated.
+//! The parsed form of a pod whose eviction is being simulated.
 
 use std::collections::HashSet;
 
@@ -14,12 +14,12 @@ use serde_json::{Value, json};
 use crate::names::{MAX_NAME_BYTES, truncated};
 use crate::trim;
 
-/// A pod with all its fields, also those that typed clients do not know.
+/// A pod both as a typed object and as JSON, which also has the fields that typed clients do not know.
 #[derive(Debug, Clone, Default)]
 pub struct ParsedPod {
     /// The pod without the large fields that no rule reads.
     pub pod: Pod,
-    /// The whole pod but for the lists in its managed fields, as text: parsed, it would take ten times the memory.
+    /// The whole pod, except for the field lists in `managedFields`. Kept as text: parsed, it would take ten times the memory.
     pub(super) json: String,
     newer: NewerSpec,
 }
@@ -44,7 +44,7 @@ impl ParsedPod {
     ///
     /// # Errors
     ///
-    /// It is no pod.
+    /// The text is not the JSON of a pod.
     pub fn parse(json: &str) -> serde_json::Result<Self> {
         let json = trim::json(json).into_owned();
         let mut pod: Pod = serde_json::from_str(&json)?;
@@ -62,13 +62,13 @@ impl ParsedPod {
         Ok(Self { pod, json, newer })
     }
 
-    /// The whole pod, for expressions. Each call parses it.
+    /// The whole pod, as input for CEL expressions. Each call parses the JSON again.
     #[must_use]
     pub fn object(&self) -> Value {
         serde_json::from_str(&self.json).unwrap_or_default()
     }
 
-    /// The part of [`Self::object`] that selects and declares interceptors, apart from expressions.
+    /// The fields of [`Self::object`] that determine the pod's interceptors, as long as no CEL expression has to be evaluated.
     pub(super) fn outline(&self) -> Value {
         let (metadata, newer) = (&self.pod.metadata, &self.newer);
         json!({
@@ -80,7 +80,8 @@ impl ParsedPod {
         })
     }
 
-    /// Whether the pod declares the Deployment interceptor, and so opts in to a surge.
+    /// Whether the pod declares the Deployment interceptor, and so opts in to a surge (its replacement starts before its
+    /// eviction).
     pub(crate) fn names_surge(&self) -> bool {
         Declarations::of_pod(&self.outline()).names(DEPLOYMENT_INTERCEPTOR)
     }

@@ -1,4 +1,8 @@
-//! Predicts which last replicas [leave their node last](crate::leaves_last), which keeps their outage short.
+//! Predicts which pods are [evicted after the others on their node](crate::leaves_last). That is done for a workload's last
+//! replica, to keep its outage short.
+//!
+//! A pod is *pinned* if it cannot run on another node. A *surge* starts a pod's replacement before the eviction. A *hook* is an
+//! EvictionHook.
 
 use std::collections::HashMap;
 
@@ -21,13 +25,13 @@ use crate::node_criteria::NodeCriteria;
 use crate::pod_fields;
 use crate::pods::workload;
 
-/// A pod's part in the drain of its node.
+/// One pod's eviction in the drain of its node, and what that eviction waits for.
 pub(super) struct EvictionStep<'a> {
     pub(super) pod: &'a Pod,
     pub(super) entry: usize,
-    /// Whether it waits until a new pod is ready.
+    /// Whether the eviction waits until a new pod is ready.
     pub(super) has_surge: bool,
-    /// Whether it waits for a hook or another interceptor of its application.
+    /// Whether the eviction waits for a hook or another interceptor of the pod's application.
     pub(super) has_hook: bool,
     pub(super) hooks: Vec<&'a EvictionHookSpec>,
 }
@@ -43,7 +47,7 @@ impl EvictionStep<'_> {
     }
 }
 
-/// A sample that represents all nodes except the pod's own, and the spare nodes.
+/// The nodes that the pod might move to: a sample that represents all nodes but its own, plus the upgrade's spare nodes.
 fn other_nodes<'a>(
     cluster: &'a IndexedCluster<'_>,
     drain: &'a SimulatedDrain<'_>,
@@ -138,7 +142,7 @@ pub(super) fn leaving_last(
             pin: pins.get(&id(step)).cloned().flatten(),
             has_independent_surge: step.has_surge
                 && !step.pod.spec.as_ref().is_some_and(has_required_affinity),
-            // The simulation gives no surge to a pod whose affinity ties it to pods on this node.
+            // Always false here: the simulation gives no surge to a pod whose affinity ties it to pods on this node.
             is_tied: false,
         })
     };
@@ -156,7 +160,7 @@ pub(super) fn leaving_last(
     staying.collect()
 }
 
-/// For each workload that goes down, adds to its finding that its pod is evicted last, if so.
+/// Adds a sentence to the finding that a workload goes down, if the workload's pod is evicted last.
 pub(super) fn annotate(
     cluster: &IndexedCluster<'_>,
     drain: &SimulatedDrain<'_>,

@@ -1,4 +1,5 @@
-//! The pods of a whole cluster. A parsed pod takes 20 KiB, so only those of the drain that is being simulated are parsed.
+//! Compact forms of the pods of a whole cluster. A parsed pod takes 20 KiB, so only the pods of the drain that is being simulated
+//! are kept parsed.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -24,9 +25,10 @@ use crate::{busy, pod_fields, trim};
 pub struct PodSummary {
     /// Its name.
     pub name: Box<str>,
-    /// Empty before it is scheduled.
+    /// The name of its node; empty before the pod is scheduled.
     pub node: Box<str>,
-    /// Its namespace, labels and owners, and whether it is terminating, static or detached. Replicas share it.
+    /// Its namespace, labels and owners, and whether it is terminating, static, or detached from its ReplicaSet by a surge.
+    /// Replicas share one allocation.
     pub metadata: Arc<ObjectMeta>,
     /// Whether it has ended.
     pub is_terminal: bool,
@@ -75,23 +77,23 @@ pub(super) fn is_probed(pod: &Pod) -> bool {
     first.is_some_and(|one| one.readiness_probe.is_some())
 }
 
-/// A pod to drain. Expressions may read any of its fields, so none is dropped.
+/// A pod on a node to drain. Its JSON is kept beside the summary, because CEL expressions may read any field.
 #[derive(Debug, Clone)]
 pub struct PackedPod {
-    /// What is known of it without unpacking.
+    /// The facts that can be read without [`Self::unpack`].
     pub summary: PodSummary,
     json: PackedText,
 }
 
 impl PackedPod {
-    /// Parses it again.
+    /// Parses the stored JSON.
     #[must_use]
     pub fn unpack(&self) -> ParsedPod {
-        // The same text has been parsed before.
+        // Parsing does not fail, because the same text was parsed before it was packed.
         ParsedPod::parse(&self.json.text()).unwrap_or_default()
     }
 
-    /// The text of [`ParsedPod::object`].
+    /// The JSON of [`ParsedPod::object`], still packed.
     #[must_use]
     pub fn json(&self) -> PackedText {
         self.json.clone()
@@ -107,7 +109,7 @@ pub struct PodPacker {
 }
 
 impl PodPacker {
-    /// For a pod to drain.
+    /// Packs a pod on a node to drain: its summary and its JSON.
     pub fn pack(&mut self, found: &ParsedPod) -> PackedPod {
         PackedPod {
             summary: self.summarize(&found.pod),
@@ -115,7 +117,7 @@ impl PodPacker {
         }
     }
 
-    /// For a pod that stays.
+    /// Only the summary, which is enough for a pod that is not evicted.
     pub fn summarize(&mut self, pod: &Pod) -> PodSummary {
         let whole = &pod.metadata;
         let metadata = ObjectMeta {

@@ -17,7 +17,8 @@ pub(super) const HOSTNAME: &str = "kubernetes.io/hostname";
 /// The placeholder name of the node that Karpenter would add. No real node can have this name.
 pub(super) const NEW_NODE: &str = "(new)";
 
-/// An empty node like this one, if it belongs to a pool. Its taints are left out, since the pod tolerates those of its pool.
+/// The empty node that Karpenter would add to this node's `NodePool`; `None` if the node is in no such pool. It has no taints,
+/// since a pod that runs on `node` tolerates those of the pool.
 pub(super) fn next_of_pool(node: &Node) -> Option<Node> {
     node_pool(node)?;
     let mut labels = node.metadata.labels.clone()?;
@@ -32,11 +33,12 @@ pub(super) fn next_of_pool(node: &Node) -> Option<Node> {
     })
 }
 
-/// A ready copy of the node under another name, without the taints that come from its state.
+/// A spare node for an upgrade: a ready copy of `node` under another name, without the taints that come from a drain or from the
+/// node's conditions.
 pub(super) fn spare(node: &Node, number: usize) -> Node {
     let name = format!("(spare {number})");
     let mut labels = node.metadata.labels.clone().unwrap_or_default();
-    // The drivers of local volumes put the node's name into labels of their own.
+    // Replace the node's name in every label, because the drivers of local volumes put it into labels of their own.
     let names = [node.metadata.name.clone(), labels.get(HOSTNAME).cloned()];
     for value in labels.values_mut() {
         if names.iter().flatten().any(|name| name == value) {
@@ -73,7 +75,7 @@ pub(super) fn spare(node: &Node, number: usize) -> Node {
     }
 }
 
-/// Says that the pod's replacement depends on the pool of its node.
+/// The finding that the pod's replacement needs a new node from the Karpenter pool of `node`.
 pub(super) fn finding(pod: &Pod, node: &Node) -> Option<Finding> {
     let message = format!(
         "A replacement for {} needs a new node. Karpenter adds one, unless the NodePool {} is at its limit.",

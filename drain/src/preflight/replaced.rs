@@ -1,5 +1,5 @@
-//! An upgrade that replaces each node. A pod that can run only on its current node never runs again, so losses add up from drain
-//! to drain.
+//! Findings for an upgrade that replaces each node with a new one. A pod that can run only on its current node is then *lost*: it
+//! never runs again, so the losses add up from drain to drain.
 
 use std::collections::BTreeMap;
 
@@ -24,12 +24,12 @@ use crate::{budgets, operators, pod_fields};
 const MOVE_FIRST: &str =
     "Upgrade those nodes in place, or move each pod and its data to a new node before the next drain.";
 
-/// The pods that serve, and are lost with their nodes.
+/// The ready replicas that can run only on their current node, and so are lost when it is replaced.
 #[derive(Default)]
 pub(super) struct NodeBoundPods<'a> {
     pub(super) pods: Vec<&'a PackedPod>,
     of_workloads: ReadyCounts<'a>,
-    /// By the namespace and name of a PDB, how many of its pods are lost, and how many are drained.
+    /// By the namespace and name of a PDB, how many of its pods are lost, and how many are evicted in all.
     of_budgets: BTreeMap<(&'a str, &'a str), (usize, usize)>,
 }
 
@@ -50,8 +50,8 @@ impl<'a> NodeBoundPods<'a> {
         }
     }
 
-    /// The findings for one node-bound pod when the nodes are replaced. `group_limit` is how many pods of its group a hook lets be
-    /// unavailable.
+    /// The findings for one node-bound pod when the nodes are replaced. `group_limit` is how many pods of its group an
+    /// EvictionHook allows to be unavailable.
     pub(super) fn outcomes<'p>(
         &self,
         cluster: &IndexedCluster<'_>,
@@ -67,7 +67,8 @@ impl<'a> NodeBoundPods<'a> {
         let is_down = key.is_some_and(|key| cluster.ready.get(&key) == Some(&lost)) && !is_member;
         let outcome = match operators::custom_ancestor(&pod.metadata, &cluster.facts.workloads) {
             _ if !is_down => UpgradeOutcome::Unharmed,
-            // An operator may rebuild a lost member, and a member without a claim has no data to lose.
+            // The outage is not certain under an operator: it may rebuild a lost member, and a member without a PVC has no data
+            // to lose.
             Some(_) if lost > 1 || claims(pod).next().is_none() => UpgradeOutcome::MayGoDown,
             _ => UpgradeOutcome::Down,
         };

@@ -1,4 +1,4 @@
-//! Findings, and how equal ones of several pods become one.
+//! A finding is one thing that a prediction reports about a drain. Equal findings of several pods on a node are merged into one.
 
 use std::collections::BTreeMap;
 
@@ -9,42 +9,42 @@ use serde::Serialize;
 use crate::checks::Check;
 use crate::pod_fields;
 
-/// Bounds a message, since messages quote what tenants wrote, such as a list of finalizers.
+/// Longer messages are cut, since messages quote what tenants wrote, such as a list of finalizers.
 const MAX_MESSAGE_BYTES: usize = 2000;
 
 /// How much a finding matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum Severity {
-    /// A drain does not end until somebody does something.
+    /// The drain cannot finish until somebody intervenes.
     Blocks,
-    /// A drain ends, and something suffers or takes long.
+    /// The drain can finish, but may harm a workload or take long.
     Warns,
     /// Good to know.
     Notes,
 }
 
-/// Something that a drain will meet.
+/// A problem or a notable fact that a drain will run into.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Finding {
     /// How much it matters.
     pub severity: Severity,
-    /// What it is about.
+    /// The kind of finding.
     pub check: Check,
     /// The node that it is about.
     pub node: String,
     /// The pods that it is about, as `NAMESPACE/NAME`.
     pub pods: Vec<String>,
-    /// A sentence.
+    /// The description for the user.
     pub message: String,
-    /// A command that shows more or helps.
+    /// A shell command that shows details or fixes the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// A clause without object names, by which similar findings of different workloads are grouped. Empty if the message serves for
-    /// that.
+    /// A clause without object names, by which similar findings of different workloads are grouped. If it is empty, they are
+    /// grouped by `message`.
     #[serde(skip)]
     pub cause: String,
-    /// What helps against that cause.
+    /// Advice on how to remove the cause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<&'static str>,
 }
@@ -94,7 +94,7 @@ impl Finding {
     }
 }
 
-/// The pods of each finding.
+/// Merges equal findings: maps each finding to the pods that it is about.
 #[derive(Debug, Default)]
 pub(super) struct FindingCollector(BTreeMap<Finding, Vec<String>>);
 
@@ -109,7 +109,7 @@ impl FindingCollector {
             .push(pod_fields::full_name(pod));
     }
 
-    /// By node, those that block first.
+    /// The merged findings, sorted by node. Within a node, those that block the drain come first.
     pub(super) fn into_findings(self) -> Vec<Finding> {
         let mut findings: Vec<_> = self
             .0

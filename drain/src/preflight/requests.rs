@@ -1,4 +1,5 @@
-//! What happens to a pod's request before its eviction: interceptors, and what blocks an existing request.
+//! Findings about a pod's EvictionRequest ("request"): problems with its interceptors, which act on the request before the pod is
+//! evicted, and whatever blocks a request that exists already.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -43,7 +44,8 @@ impl<'a> RequestIndex<'a> {
         }
     }
 
-    /// The finding for a pod whose surge nobody continues.
+    /// The finding for a pod that a surge has detached from its ReplicaSet to start a replacement, if nothing continues that
+    /// surge: the controller is down, or the pod has no unfinished request.
     pub(super) fn left_detached(&self, pod: &Pod) -> Option<Finding> {
         let is_continued =
             self.facts.controller_down.is_none() && self.open.contains_key(pod_fields::uid(pod));
@@ -95,7 +97,7 @@ impl<'a> RequestIndex<'a> {
                     .with_command(RULES.to_owned()),
             );
         }
-        // A static pod is checked only if its node agent is ready.
+        // Skip the activity check for the node agent's interceptor: a static pod gets here only if its node's agent is ready.
         let is_agent = |name: &str| name == agent::INTERCEPTOR.name && pods::is_static(&pod.metadata);
         for interceptor in declared
             .interceptors
@@ -113,7 +115,7 @@ impl<'a> RequestIndex<'a> {
         findings
     }
 
-    /// Reports what blocks the pod's existing request, for the reasons that only a real attempt reveals.
+    /// The finding for a pod whose existing request is blocked, for a reason that only a real eviction attempt reveals.
     fn blocked(&self, drain: &SimulatedDrain<'_>, pod: &Pod) -> Option<Finding> {
         use Reason as R;
         let status = self.open.get(pod_fields::uid(pod))?.status.as_ref()?;
@@ -135,7 +137,7 @@ impl<'a> RequestIndex<'a> {
             R::HookJobPending => (Warns, Check::HookJobPending),
             R::ReplacementUnschedulable => (Warns, Check::ReplacementUnschedulable),
             R::ReplacementNotReady => (Warns, Check::ReplacementNotReady),
-            // The simulation predicts these reasons from the objects and the options, or they never appear on a request.
+            // No finding here: the simulation predicts these reasons by itself, or they never appear on a request.
             R::Budget
             | R::MultipleBudgets
             | R::BudgetNotObserved

@@ -1,4 +1,4 @@
-//! What a pod takes of a node or a quota.
+//! Computes the resources that a pod uses on a node or in a quota.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,13 @@ use drydock_machinery::policy_expression::Quantity as Amount;
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-/// Billionths of each resource.
+/// Amounts by resource name, in billionths of a unit.
 pub(super) type Amounts = BTreeMap<String, i128>;
 type Quantities = BTreeMap<String, Quantity>;
 
 /// One whole unit.
 pub(super) const ONE: i128 = 1_000_000_000;
-/// How the names of host ports begin. Each is a resource of which a node has one.
+/// The name prefix of host ports in [`Amounts`]. Each port is modeled as a resource of which a node has one unit.
 pub(super) const HOST_PORT: &str = "host port ";
 
 pub(super) fn amounts(quantities: Option<&Quantities>) -> Amounts {
@@ -28,7 +28,9 @@ pub(super) fn merge(into: &mut Amounts, other: Amounts, by: fn(i128, i128) -> i1
     }
 }
 
-/// As the scheduler counts: sidecars run with the containers, other init containers before them. See `PodRequests` in
+/// Sums the pod's requests or limits, whichever `part` selects, as the scheduler does.
+///
+/// Sidecars run with the containers, other init containers before them. See `PodRequests` in
 /// <https://github.com/kubernetes/component-helpers/blob/v0.37.2/resource/helpers.go>.
 pub(super) fn total(pod: &Pod, part: fn(&ResourceRequirements) -> Option<&Quantities>) -> Amounts {
     let (mut running, mut peak) = (Amounts::new(), Amounts::new());

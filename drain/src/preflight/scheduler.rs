@@ -1,4 +1,7 @@
-//! Places replacements on the nodes that stay in service, each on the first where it fits.
+//! A model of the scheduler: places each evicted pod's replacement on the first node that stays in service and where it fits.
+//!
+//! For speed, equivalent nodes form a *group*, of which only a few are tried. A node's *position* is its index in the sorted list
+//! of all nodes. A *spare* is a node that an upgrade adds. In a *surge*, the replacement starts while the old pod still runs.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,7 +65,7 @@ fn constraints(pod: &Pod) -> Constraints {
     pod.spec.as_ref().map(Constraints::of).unwrap_or_default()
 }
 
-/// What the pod's rules and volumes read of a node.
+/// The node labels and node names that the pod's scheduling rules and volumes depend on.
 fn criteria<'c>(
     capacity: &'c ClusterCapacity<'_>,
     pod: &Pod,
@@ -84,7 +87,8 @@ fn lowest_unpreemptable_priority(pod: &Pod) -> i32 {
     if preempts { priority(pod) } else { i32::MIN }
 }
 
-/// What [`Placement::fits`] reads of a pod's replacement. Pods move, so anti-affinity is checked apart from it.
+/// A stub of the pod's replacement, with only the fields that [`Placement::fits`] should read. Anti-affinity is left out and
+/// checked separately, because pods move during the simulation.
 fn replacement(pod: &Pod) -> Pod {
     let spec = pod.spec.as_ref().map(|spec| {
         let volumes = spec.volumes.iter().flatten();
@@ -110,7 +114,8 @@ fn replacement(pod: &Pod) -> Pod {
     }
 }
 
-/// Whether its volume, its node selector or its node affinity would rule out even a new node like its own.
+/// Whether the pod can run only on its current node: its volume, node selector or node affinity would rule out even a new copy of
+/// that node.
 pub(super) fn is_tied_to_node(capacity: &ClusterCapacity<'_>, pod: &Pod) -> bool {
     let Some(node) = capacity.node_of(pod) else {
         return pod.spec.as_ref().is_some_and(selects_one_node);
@@ -139,7 +144,7 @@ pub(super) fn other_scheduler(pod: &Pod) -> Option<&str> {
     name.filter(|name| !["", "default-scheduler"].contains(name))
 }
 
-/// The nodes as one pod's rules see them, at this point of the drain.
+/// The cluster's nodes, classified for one pod's scheduling rules at this point of the drain.
 struct NodeView {
     constraints: Constraints,
     counted: Rc<CountedPods>,
@@ -151,7 +156,7 @@ struct NodeView {
     min_domains: usize,
 }
 
-/// What the drain changes of the [`ClusterCapacity`].
+/// The scheduling state of one simulated drain: its changes on top of the shared [`ClusterCapacity`].
 pub(super) struct ReplacementScheduler<'a> {
     capacity: &'a ClusterCapacity<'a>,
     drain: &'a SimulatedDrain<'a>,
@@ -160,9 +165,9 @@ pub(super) struct ReplacementScheduler<'a> {
     drained: BTreeSet<usize>,
     /// The positions of the nodes on which replacements use up capacity.
     filled: BTreeSet<usize>,
-    /// By node, the pods whose replacements run there, with their requests.
+    /// By node, the pods whose replacements run there, with their resource requests.
     added: BTreeMap<&'a str, Vec<(&'a Pod, Amounts)>>,
-    /// Where the replacements of evicted pods run, by namespace and name.
+    /// By an evicted pod's namespace and name, the node of its replacement; `None` if no replacement runs.
     moved: BTreeMap<(&'a str, &'a str), Option<&'a Node>>,
     pub(super) scarce: RefCell<ContendedResources>,
 }
@@ -317,14 +322,15 @@ impl<'a> ReplacementScheduler<'a> {
             .insert((pod_fields::namespace(pod), pod_fields::name(pod)), Some(node));
     }
 
-    /// Where the replacement fits. In a surge the pod itself is still there.
+    /// Finds a place for the pod's replacement. If `is_surge` is set, the old pod still runs.
     pub(super) fn find(&self, pod: &Pod, is_surge: bool) -> Result<Destination<'a>, Unschedulable> {
         let capacity = self.capacity;
         if other_scheduler(pod).is_some() && !is_tied_to_node(capacity, pod) {
             return Ok(Destination::OtherScheduler);
         }
         if capacity.nodes.is_empty() {
-            // A pod that names its node has no other, whatever the nodes are.
+            // The nodes are unknown, so assume that the replacement fits, unless the pod selects a single node and so has no
+            // other.
             let is_pinned = pod.spec.as_ref().is_some_and(selects_one_node);
             return if is_pinned {
                 Err(Unschedulable::Constraints)
@@ -360,7 +366,7 @@ impl<'a> ReplacementScheduler<'a> {
         });
         let open = existing.chain(self.spares.iter().map(|spare| (spare.name, spare, None)));
         let (mut closest, mut scarce) = (Unschedulable::NoNode, ContendedResources::new());
-        // By group of nodes, whether its labels and taints suit the pod and its volumes.
+        // Caches, for each group of nodes, whether its labels and taints suit the pod and its volumes.
         let mut suits = BTreeMap::new();
         for (name, open, group) in open.chain(next.iter().map(|next| (NEW_NODE, next, None))) {
             let mut check = || {

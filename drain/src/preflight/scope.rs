@@ -1,4 +1,4 @@
-//! One drain, of the several that may be simulated over the same cluster.
+//! The inputs of one simulated drain. Several drains may be simulated over the same cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,8 @@ use k8s_openapi::api::core::v1::Node;
 use super::parsed_pod::ParsedPod;
 use crate::plan::DrainRules;
 
-/// By node, a resource that suffices for a replacement only if the scheduler places it before those of other workloads.
+/// By node, a resource that workloads compete for: it suffices for a replacement only if the scheduler places that replacement
+/// before those of other workloads.
 pub(super) type ContendedResources = BTreeMap<String, String>;
 
 /// The order in which the scheduler places the replacements of workloads that compete for capacity.
@@ -16,9 +17,9 @@ pub(super) type ContendedResources = BTreeMap<String, String>;
 pub(super) enum SchedulingOrder<'a> {
     /// The order of the evictions.
     InTurn,
-    /// Each workload comes first.
+    /// The best case for every workload: other workloads' replacements have taken no capacity yet.
     First,
-    /// Each workload comes last.
+    /// The worst case for every workload: other workloads' replacements have used up these resources.
     Last(&'a ContendedResources),
 }
 
@@ -26,9 +27,9 @@ pub(super) enum SchedulingOrder<'a> {
 pub(super) struct SimulatedDrain<'a> {
     pub(super) rules: &'a DrainRules,
     pub(super) nodes: BTreeSet<&'a str>,
-    /// The pods on these nodes.
+    /// The pods on `nodes`.
     pub(super) pods: &'a [&'a ParsedPod],
-    /// Nodes that are added for the drain. They run the same DaemonSets as the drained one.
+    /// Empty nodes that an upgrade adds for this drain. They run the same DaemonSets as the drained node.
     pub(super) spares: &'a [Node],
     /// Whether the pods are evicted without Drydock, as by `kubectl drain`.
     pub(super) is_plain: bool,
@@ -40,7 +41,8 @@ impl SimulatedDrain<'_> {
         self.rules.spec.escalation.clone().unwrap_or_default()
     }
 
-    /// Whether the drain skips interceptors or ignores PDBs at some time. Either ends a hook's block.
+    /// Whether the drain's escalation eventually skips interceptors or ignores PDBs. Either step also keeps an EvictionHook from
+    /// blocking the eviction any longer.
     pub(super) fn escalates(&self) -> bool {
         let steps = self.escalation();
         steps.skip_interceptors_after_seconds.is_some() || steps.ignore_budgets_after_seconds.is_some()

@@ -1,4 +1,5 @@
-//! Which pods serve, and for which workload.
+//! Which pods count toward a workload's availability. A pod *serves* if it is a ready replica of a workload other than a
+//! DaemonSet or a Job.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +10,12 @@ use super::index::namespace;
 use super::pod_summary::PodSummary;
 use crate::{pod_fields, pods, role};
 
-/// The workload that the pod serves for.
+/// The namespace and name (such as `deployment/web`) of the pod's workload, if the pod serves.
 pub(super) fn serving_workload(pod: &Pod) -> Option<(&str, String)> {
     workload(&pod.metadata).filter(|_| pod_fields::is_ready(pod))
 }
 
-/// The workload that the pod serves for, from the pod's summary.
+/// Like [`serving_workload`], for a pod's summary.
 pub(super) fn served_by(pod: &PodSummary) -> Option<(&str, String)> {
     workload(&pod.metadata).filter(|_| pod.is_ready)
 }
@@ -25,5 +26,5 @@ fn workload(pod: &ObjectMeta) -> Option<(&str, String)> {
     serves.then_some((namespace(pod), pod_fields::workload_of(pod)?))
 }
 
-/// How many pods serve for each workload.
+/// The number of serving pods, by the namespace and name of their workload.
 pub(super) type ReadyCounts<'a> = BTreeMap<(&'a str, String), usize>;

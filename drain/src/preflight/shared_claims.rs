@@ -1,4 +1,5 @@
-//! Pods on one node that share a `ReadWriteOnce` claim, and may be evicted only a few at a time.
+//! Finds pods on one node that share a `ReadWriteOnce` claim, and that a PDB or an EvictionHook lets be evicted only a few at a
+//! time.
 //!
 //! The pods that remain keep the volume attached to the drained node, so the first replacement cannot start on another node. The
 //! next eviction waits for that replacement. Some drivers ignore access modes, so this is a warning and not a certain block.
@@ -39,7 +40,7 @@ pub(super) fn correct(
     }
 }
 
-/// The findings of such pods, by the pod's address.
+/// The warning for each pod that shares a claim in this way, by the pod's memory address.
 fn findings(
     cluster: &IndexedCluster<'_>,
     evictions: &[SimulatedEviction<'_>],
@@ -56,7 +57,7 @@ fn findings(
                 let group = groups
                     .entry((claim.clone(), pod_fields::node(one.pod), limit))
                     .or_default();
-                // A pod may mount one claim under several names.
+                // Add the pod only once, although it may mount one claim under several names.
                 if group.last().is_none_or(|last| !std::ptr::eq(last.pod, one.pod)) {
                     group.push(one);
                 }
@@ -65,7 +66,7 @@ fn findings(
     }
     let mut findings = HashMap::new();
     for (((namespace, claim), _, (check, limiter, at_once)), group) in groups {
-        // A PDB that allows no eviction, or that blocks for another reason, has a finding of its own.
+        // Skip a PDB that allows no eviction, or that blocks for another reason: it has a finding of its own.
         let is_reported = at_once == 0 || group.iter().any(|one| one.is_blocked_by_budget);
         if is_reported || group.len() <= at_once || is_attached_elsewhere(cluster, &group) {
             continue;
@@ -93,8 +94,8 @@ fn findings(
     findings
 }
 
-/// What makes the pod's eviction wait for the replacements of others: the check, its name, and how many evictions it allows at
-/// once.
+/// The limits that make the pod's eviction wait for other pods' replacements: its PDB and its EvictionHook's group. Each item has
+/// the check to report, the limit's name for the message, and how many evictions it allows at once.
 fn limits(one: &SimulatedEviction<'_>) -> impl Iterator<Item = (Check, String, usize)> {
     let budget = one.budget.map(|budget| {
         let name = format!("the PDB {}", truncated(budgets::name(budget)));
@@ -112,7 +113,8 @@ fn is_attached_elsewhere(cluster: &IndexedCluster<'_>, group: &[&SimulatedEvicti
     for workload in group.iter().filter_map(|one| serving_workload(one.pod)) {
         *sharing.entry(workload).or_default() += 1;
     }
-    // Two replicas share a claim only if their pod template names it, and then all replicas share it.
+    // Two replicas share a claim only if their pod template names it. So if two share it here, the workload's ready replicas on
+    // other nodes use it too.
     sharing
         .iter()
         .any(|(workload, here)| *here > 1 && cluster.ready.get(workload).is_some_and(|ready| ready > here))

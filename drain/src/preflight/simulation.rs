@@ -1,4 +1,7 @@
-//! Evicts pods one after another in a model of the cluster.
+//! Simulates a drain: evicts pods one after another in a model of the cluster, and returns the findings for each.
+//!
+//! A *surge* starts a pod's replacement before the eviction, by *detaching* the pod from its ReplicaSet. A *hook* is an
+//! EvictionHook. A *plain* drain is one without Drydock.
 
 use std::collections::BTreeMap;
 
@@ -44,13 +47,13 @@ pub(super) enum EvictionResult {
     Blocked,
 }
 
-/// What one drain changes of the [`IndexedCluster`].
+/// The state of one simulated drain: its changes on top of the shared [`IndexedCluster`].
 pub(super) struct Simulation<'a> {
     cluster: &'a IndexedCluster<'a>,
     drain: &'a SimulatedDrain<'a>,
     pub(super) scheduler: ReplacementScheduler<'a>,
     admission: QuotaAdmission<'a>,
-    /// The losses of each workload that has lost a replica, by namespace and workload.
+    /// For each workload, by namespace and name, how many of its evicted replicas got no running replacement, and why.
     replicas: BTreeMap<(&'a str, String), SimulatedReplicas>,
     disruptions: SimulatedDisruptions<'a>,
     pub(super) hooks: SimulatedHooks<'a>,
@@ -120,7 +123,8 @@ impl<'a> Simulation<'a> {
         let is_evicted = unless_blocked(&by_hooks, end) == EvictionResult::Gone;
         findings.extend(by_hooks);
         let replacement = self.replace(pod, is_evicted, surge_outcome.is_surged());
-        // The advice for applications does not fit Drydock's own pods, which get a separate finding.
+        // Skip these findings for Drydock's own pods: the advice is meant for applications, and those pods get a separate
+        // finding.
         if drain.is_plain || !facts.is_own(pod) {
             findings.extend(replacement);
             let (costs, work) = self.costs(found, &surge_outcome);
@@ -187,7 +191,8 @@ impl<'a> Simulation<'a> {
         role::is_task(&pod.metadata, can_finish(pod), serves)
     }
 
-    /// What is lost with the pod and what its surge costs, and what becomes of its work.
+    /// The findings about what the eviction loses and about the risks of the pod's surge. Also returns what becomes of the pod's
+    /// running work.
     fn costs(&self, found: &ParsedPod, surge_outcome: &SurgeOutcome) -> (Vec<Finding>, WorkOutcome) {
         let (cluster, pod) = (self.cluster, &found.pod);
         let mut profile = wait_hooks::profile_with(
@@ -244,7 +249,8 @@ impl<'a> Simulation<'a> {
             finding = with_opt_in(self.cluster, pod, surge_outcome, finding);
         }
         let skip = self.drain.escalation().skip_interceptors_after_seconds;
-        // A hook with a group waits for the PDB too, so it cannot make the eviction succeed.
+        // Mention an application's interceptor that may still make the eviction succeed. A hook with a `group` does not count,
+        // because it waits for the PDB too.
         let awaits_budget = |name: &str| {
             let hook = crate::hooks::find(&self.cluster.facts.hooks, pod_fields::namespace(pod), name);
             hook.is_some_and(|hook| hook.spec.effective_group().is_some())
@@ -398,7 +404,7 @@ fn cordon_bypass_finding(pod: &Pod, workload: &str, why: CordonBypass, has_capac
     finding.with_remedy(remedy)
 }
 
-/// When a step of the escalation applies. The drain may be running already.
+/// Says in words when an escalation step applies, `seconds` after the drain's start. The drain may be running already.
 fn when(seconds: i32) -> String {
     if seconds == 0 {
         return "at once".to_owned();

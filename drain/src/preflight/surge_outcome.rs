@@ -1,4 +1,8 @@
-//! What the workload interceptors do for a pod, by the rules of [`crate::surge`] that the controller follows too.
+//! Predicts whether a pod is *surged*: whether its replacement starts before its eviction. The rules are those of
+//! [`crate::surge`], which the controller follows too.
+//!
+//! The *workload interceptors* are Drydock's built-in interceptors for Deployments, Argo Rollouts, StatefulSets and HPAs. A surge
+//! *detaches* the old pod from its ReplicaSet, which then creates the replacement.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +38,7 @@ pub(super) enum SurgeOutcome {
     Surged(Option<SchedulingObstacle>),
     /// The interceptor raises `minReplicas` of the HPA, and waits for the extra pod.
     Raised,
-    /// The interceptor releases a few pods at a time for eviction, without an extra pod.
+    /// The interceptor lets a few pods at a time be evicted, and starts no extra pod.
     Paced(Option<SchedulingObstacle>),
     /// The interceptor aborts the surge, since the replacement cannot start for this reason.
     Aborted(String),
@@ -44,7 +48,7 @@ pub(super) enum SurgeOutcome {
     Skipped(NoSurgeReason),
     /// No workload interceptor acts, for this reason.
     None(String),
-    /// Another program drains, without Drydock.
+    /// No interceptor runs, because another program evicts the pod without Drydock.
     WithoutDrydock,
 }
 
@@ -53,7 +57,8 @@ impl SurgeOutcome {
         matches!(self, Self::Surged(_) | Self::Raised)
     }
 
-    /// Whether pods of this workload wait until a new one is ready. Paced ones do, unless all may go at once.
+    /// Whether the workload's evictions wait until a new pod is ready. `Paced` evictions do, unless all replicas may be evicted
+    /// at once.
     pub(super) fn awaits_replacement(&self, workload: Option<&WorkloadSummary>) -> bool {
         match self {
             Self::Skipped(_) | Self::None(_) | Self::WithoutDrydock => false,
@@ -97,7 +102,7 @@ impl SurgeOutcome {
     }
 }
 
-/// The annotations about surge that the controller ignores, on the pod, its workload and its namespace.
+/// Warnings about surge annotations that the controller ignores, on the pod, its workload or its namespace.
 pub(super) fn invalid_annotations(facts: &ClusterFacts, pod: &Pod) -> Vec<Finding> {
     let Some(workload) = facts.workloads.of(pod).filter(|_| facts.surge != SurgeMode::Off) else {
         return Vec::new();
@@ -144,7 +149,8 @@ fn names_hpa(declared: &DeclaredInterceptors) -> bool {
         .any(|one| one.name == HPA_INTERCEPTOR)
 }
 
-/// Warns if the pod gets no surge, and Drydock ignores the opt-in of its HPA.
+/// Warns that Drydock does not raise `minReplicas` of the pod's HPA, although the HPA or the pod has opted in. Called for a pod
+/// that gets no surge.
 pub(super) fn ignored_raise(
     facts: &ClusterFacts,
     pod: &Pod,
@@ -216,7 +222,7 @@ impl SurgeContext<'_, '_> {
         }
     }
 
-    /// Whether an interceptor asks for an extra pod, whether or not that can start.
+    /// Whether an interceptor tries to start an extra pod, whether or not that pod can run.
     pub(super) fn would_surge(&self, found: &ParsedPod, declared: &DeclaredInterceptors) -> bool {
         let is_named = declared
             .interceptors
@@ -229,7 +235,7 @@ impl SurgeContext<'_, '_> {
             || self.is_raised(&found.pod, declared)
     }
 
-    /// Whether the interceptor of HPAs asks for an extra pod.
+    /// Whether the HPA interceptor raises `minReplicas` to get an extra pod.
     fn is_raised(&self, pod: &Pod, declared: &DeclaredInterceptors) -> bool {
         let facts = self.facts;
         let Some(workload) = facts.workloads.of(pod) else {
@@ -265,13 +271,13 @@ impl SurgeContext<'_, '_> {
             healthy: count(status.and_then(|status| status.current_healthy))
                 .saturating_sub(self.replicas.lost),
         };
-        // If the pod is already detached, the PDB's status already counts the replicas twice.
+        // Skip a pod that is already detached: the PDB's status then already counts the replicas twice.
         deployment.kind == ReplicaSetOwner::Rollout
             && !surge::has_detachment_metadata(&pod.metadata)
             && counts.would_block(budget)
     }
 
-    /// What the interceptor of the pod's controller does.
+    /// What the interceptor for the pod's Deployment, Argo Rollout or StatefulSet does. The HPA interceptor is not considered.
     fn of_controller(&self, found: &ParsedPod, declared: &DeclaredInterceptors) -> SurgeOutcome {
         let (facts, pod) = (self.facts, &found.pod);
         let has = |name: &str| declared.interceptors.iter().any(|one| one.name == name);
@@ -295,7 +301,8 @@ impl SurgeContext<'_, '_> {
                 "this is an assumption, since the pod's {kind} could not be read"
             )),
             (None, _) => none(ONLY_DEPLOYMENTS),
-            // If the annotation would not help, or would permit a second writer, report that instead of the missing annotation.
+            // The workload lacks the opt-in annotation. If adding it would not help, or would give a volume a second writer,
+            // report that reason instead.
             (Some((deployment, Err(skip @ NoSurgeReason::NotAnnotated(_)))), _) => {
                 match self.of_deployment(found, deployment, SurgeOptIn::Explicit) {
                     Err(
@@ -310,7 +317,7 @@ impl SurgeContext<'_, '_> {
             (Some((_, Err(skip))), _) => skipped(skip),
             _ if !has(DEPLOYMENT_INTERCEPTOR) => skipped(NoSurgeReason::OtherController),
             (Some((deployment, Ok(consent))), _) => {
-                // The controller's --max-surge is never 0, so it changes the speed and not the outcome.
+                // Leave out the controller's `--max-surge`: it is never 0, so it changes only the speed and not the outcome.
                 let deployment =
                     deployment.with_defaults(facts.namespace(pod).map(|one| &one.metadata), None);
                 self.of_deployment(found, &deployment, consent)

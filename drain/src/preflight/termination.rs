@@ -1,4 +1,4 @@
-//! What keeps a pod after its eviction.
+//! Findings about what keeps an evicted pod in `Terminating`: a node that is not ready, finalizers, or a long grace period.
 
 use drydock_machinery::placement::is_node_ready;
 use jiff::Timestamp;
@@ -35,7 +35,8 @@ pub(super) fn check(
         .grace_period_seconds
         .or(pod.spec.as_ref()?.termination_grace_period_seconds);
     let deleted = times::timestamp(pod.metadata.deletion_timestamp.as_ref());
-    // Without a grace period, kube-apiserver does not wait for the kubelet.
+    // A node that is not ready delays the deletion, unless the pod is yet to be deleted with a grace period of 0: then
+    // kube-apiserver does not wait for the kubelet.
     if let Some(node) = node.filter(|node| !is_node_ready(node) && (grace != Some(0) || deleted.is_some())) {
         let mut conditions = node
             .status

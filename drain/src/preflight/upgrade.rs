@@ -1,4 +1,5 @@
-//! What `check` is asked, and what it answers. The answer is also its JSON output.
+//! The input and the result of `kubectl drydock check`, which predicts a node upgrade. The result is also the command's JSON
+//! output.
 
 use std::collections::BTreeSet;
 
@@ -14,17 +15,19 @@ use crate::checks::Check;
 /// The upgrade to predict.
 #[derive(Debug, Clone, Default)]
 pub struct UpgradeScenario {
-    /// How many empty copies of a node are added for its drain. With any, the drained node is taken to be gone afterwards.
+    /// How many empty copies of a node are added for its drain. If this is not 0, the upgrade is assumed to delete each drained
+    /// node.
     pub spare_nodes: usize,
-    /// Whether it is a rollout, in which no other program takes part.
+    /// Whether the upgrade is a NodeRollout, so that the rules of other programs that drain nodes do not apply.
     pub is_rollout: bool,
     /// How many nodes a rollout drains at a time, if it is more than one.
     pub nodes_at_once: Option<usize>,
     /// The node label whose value is the same on all nodes that a rollout drains at a time; empty if there is none.
     pub topology_key: String,
-    /// How other programs reach Drydock. Without a bridge, the outcomes with Drydock hold only for its own drains.
+    /// The settings of the bridge (our eviction webhook), through which other programs' evictions reach Drydock. If it is `None`,
+    /// the outcomes with Drydock apply only to drains that Drydock runs itself.
     pub bridge: Option<BridgeSettings>,
-    /// The findings that the user accepts.
+    /// The findings that the user accepts with `--ignore`.
     pub ignored: Vec<Ignore>,
 }
 
@@ -43,7 +46,7 @@ pub enum DrainerKind {
 pub struct UpgradeEffect {
     /// Who drains.
     pub with: DrainerKind,
-    /// Whether the workload blocks or goes down because of it.
+    /// Whether the workload blocks a drain or goes down because of this effect.
     pub outcome: UpgradeOutcome,
     /// The name of the finding, as `--ignore` takes it.
     pub check: Check,
@@ -51,7 +54,7 @@ pub struct UpgradeEffect {
     pub cause: String,
     /// What happens.
     pub message: EffectMessage,
-    /// What helps against the cause.
+    /// Advice on how to remove the cause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<&'static str>,
     /// The PDBs that it is about.
@@ -59,16 +62,16 @@ pub struct UpgradeEffect {
     pub pdbs: Vec<String>,
     /// The nodes whose drains have the effect.
     pub nodes: BTreeSet<String>,
-    /// A command that shows more or helps.
+    /// A shell command that shows details or fixes the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// Whether an annotation or `--ignore` accepts it, so that it does not count.
+    /// Whether an annotation or `--ignore` accepts this effect, so that it does not count toward the workload's outcome.
     #[serde(rename = "accepted", skip_serializing_if = "std::ops::Not::not")]
     pub is_accepted: bool,
-    /// Whether it is worth a look although the workload neither blocks nor goes down by it.
+    /// Whether the effect deserves a warning, although it neither blocks a drain nor takes the workload down.
     #[serde(skip)]
     pub is_warning: bool,
-    /// Whether the pod is labeled as a part of Drydock. Anybody can set that label, so it decides no outcome.
+    /// Whether the pod is labeled as a part of Drydock. Anybody can set that label, so it must not change an outcome.
     #[serde(skip)]
     pub is_of_drydock: bool,
 }
@@ -103,7 +106,7 @@ pub struct WorkloadPrediction {
     pub kubectl_drain: UpgradeOutcome,
     /// The worst outcome with Drydock.
     pub drydock: UpgradeOutcome,
-    /// By drainer, the worst first.
+    /// The effects on the workload, sorted by who drains, and then with the worst outcome first.
     pub findings: Vec<UpgradeEffect>,
 }
 

@@ -1,4 +1,7 @@
-//! What changes when another program drains: it has rules of its own, and reaches Drydock only through the eviction bridge.
+//! Adjusts a prediction for an *upgrader*: another program that drains nodes, such as a cloud provider's upgrade or Karpenter.
+//!
+//! An upgrader has rules of its own, and reaches Drydock only through the *bridge* (our eviction webhook). The bridge delays an
+//! eviction for the pod's *hooks* (EvictionHooks) and its *surge* (starting the replacement first).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -101,7 +104,8 @@ impl FindingComparison<'_> {
             .collect()
     }
 
-    /// At the deadline the bridge admits evictions, so a pod whose surge or hook takes longer may fare as without Drydock.
+    /// Corrects the findings for the upgrade's deadline. At the deadline the bridge allows evictions, so a pod whose surge or
+    /// hook takes longer may have the same outcome as without Drydock.
     fn end_waits(&mut self, deadline: SignedDuration, mut surges: HashMap<*const Pod, LateSurge>) {
         let replaced = self.pods_with(|judged| judged.finding.check == Check::Surged);
         surges.retain(|pod, _| replaced.contains(pod));
@@ -132,8 +136,8 @@ impl FindingComparison<'_> {
         }
     }
 
-    /// Adds the findings without Drydock, as uncertain ones, for each surged pod whose replacement may find no free device. Returns
-    /// whether there is such a pod.
+    /// Adds a risk for each surged pod whose replacement may find no free device for its `ResourceClaim`: the pod's findings
+    /// without Drydock, marked as uncertain. Returns whether there is such a pod.
     pub(super) fn add_device_risks(&mut self, has_spares: bool) -> bool {
         let is_at_risk = |judged: &FindingOutcome<'_>| {
             judged.finding.check == Check::Surged && may_lack_device(judged.pod, has_spares)
@@ -182,8 +186,8 @@ impl FindingComparison<'_> {
         }
     }
 
-    /// Restores the findings of PDBs that allow no disruption, if the upgrader refuses, or may refuse, to drain such a node.
-    /// Without an eviction attempt, no surge starts that could satisfy the PDB.
+    /// Copies the findings about PDBs that allow no disruption into `with_drydock`, if the upgrader refuses, or may refuse, to
+    /// drain such a node. Without an eviction attempt, no surge starts that could satisfy the PDB.
     fn restore_blocking_pdb_findings(&mut self, cluster: &IndexedCluster<'_>, rule: OnBlockingPdb) {
         let known = self.pods_with(|judged| judged.finding.check.is_blocking_budget());
         let is_opened = |judged: &&mut FindingOutcome<'_>| {
@@ -198,7 +202,7 @@ impl FindingComparison<'_> {
             match rule {
                 OnBlockingPdb::Begins => {}
                 OnBlockingPdb::MayRefuse if !has_zero_limit(judged.pod) => {
-                    // The usual remedy weakens the PDB, which is not called for while the surge may work.
+                    // Drop the usual remedy: it weakens the PDB, which is not called for while the surge may work.
                     judged.finding.remedy = None;
                     let cause = format!("{}, so AKS may refuse to upgrade", judged.finding.summary());
                     let finding = judged.finding.clone().because(cause).with_remedy(TRY_UPGRADE);
@@ -216,7 +220,7 @@ impl FindingComparison<'_> {
     }
 }
 
-/// A finding of the plain drain, for a pod whose wait the deadline ends.
+/// Adapts `plain`, a finding without Drydock, for a pod whose surge or hook the upgrade's deadline cuts short.
 fn after_deadline<'a>(
     plain: &FindingOutcome<'a>,
     limit: &str,
@@ -231,8 +235,9 @@ fn after_deadline<'a>(
                 "the wait for a replacement ends early, so that {other} can stop within the deadline of {limit}"
             );
             finding.remedy = Some(MORE_TIME);
-            // A measured startup time that exceeds the whole deadline may really be a later loss of readiness, so that outcome
-            // stays uncertain. Here another pod shortens the wait, and even an ordinary startup is too slow.
+            // Report the outage as certain if the pod's startup time is known: another pod shortens the wait, so even an ordinary
+            // startup is too slow. A measured startup that exceeds the whole deadline is not trusted in this way, because it may
+            // really be a later loss of readiness.
             if plain.outcome == UpgradeOutcome::Down && surge.needs.is_some() {
                 outcome = UpgradeOutcome::Down;
             }
@@ -267,7 +272,8 @@ pub(super) fn never_cordoned<'a>(
         let [budget] = cluster.budgets.of(pod)[..] else {
             return None;
         };
-        // Karpenter evicts neither a static pod nor one that would come back, and a task's PDB goes when it ends.
+        // Skip the pods that do not block Karpenter forever. It evicts neither a static pod nor one that would return to the
+        // cordoned node, and the PDB of a pod that runs to completion goes away when the pod ends.
         let is_kept = matches!(budgets::verdict(budget), PdbVerdict::Never { .. })
             && pod_fields::is_ready(pod)
             && !pods::is_static(&pod.metadata)
@@ -291,7 +297,8 @@ pub(super) fn never_cordoned<'a>(
     all.filter_map(|found| judged(&found.pod)).collect()
 }
 
-/// The pods of a node that need a device, if their PDB lets the last of them go only once a replacement has found one.
+/// Findings for a node's pods that need a device (a `ResourceClaim`) and outnumber their PDB's allowed disruptions. They can be
+/// evicted only after an earlier pod's replacement has found a device.
 pub(super) fn awaiting_devices<'a>(
     cluster: &IndexedCluster<'_>,
     found: &[&'a ParsedPod],

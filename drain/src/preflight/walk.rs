@@ -1,4 +1,5 @@
-//! Walks the plan of one drain.
+//! Simulates one drain in the order of its plan, and collects the findings. The plan is a list of *entries*, each of which
+//! selects the pods to evict next.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +30,7 @@ pub(super) struct PlanWalk<'a> {
     /// The pods that must leave before the node is `Drained`.
     pub(super) leaving: Vec<&'a Pod>,
     pub(super) evictions: Vec<SimulatedEviction<'a>>,
-    /// Empty without Drydock.
+    /// What each eviction waits for. Empty for a drain without Drydock.
     pub(super) steps: Vec<EvictionStep<'a>>,
     pub(super) scarce: ContendedResources,
 }
@@ -51,7 +52,7 @@ pub(super) fn walk<'a>(cluster: &'a IndexedCluster<'a>, drain: &'a SimulatedDrai
         .unwrap_or_default();
     let mut simulation = Simulation::new(cluster, drain);
     let (mut report, mut leaving, mut steps) = (Vec::new(), Vec::new(), Vec::new());
-    // The last entry that the drain reaches.
+    // The index of the last plan entry that the drain reaches. A blocked pod keeps later entries from starting.
     let mut reached = usize::MAX;
     for target in targets(cluster, drain, &mut report) {
         let pod = &target.found.pod;
@@ -98,7 +99,7 @@ pub(super) fn walk<'a>(cluster: &'a IndexedCluster<'a>, drain: &'a SimulatedDrai
     }
 }
 
-/// What the target's eviction waits for. `None` for a DaemonSet pod, or if the simulation recorded no move for the target.
+/// What the target's eviction waits for. `None` for a DaemonSet pod, or if the simulation recorded no eviction for the target.
 fn step<'a>(
     cluster: &IndexedCluster<'_>,
     target: &PlannedPod<'a>,
@@ -132,7 +133,8 @@ fn protected(protection: Protection) -> Finding {
     }
 }
 
-/// The pods that have to leave, in the order of the plan. Reports those that stay.
+/// The pods that have to leave, in the order of the plan. Adds findings to `report` about pods that stay, and about Drydock's own
+/// pods.
 fn targets<'a>(
     cluster: &'a IndexedCluster<'a>,
     drain: &'a SimulatedDrain<'a>,

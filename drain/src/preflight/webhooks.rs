@@ -1,4 +1,5 @@
-//! Other programs' admission webhooks for evictions. One can reject an eviction, and move the workload its own way.
+//! Guesses which pods other programs' admission webhooks for evictions apply to. Such a webhook can reject an eviction, and move
+//! the workload in its own way.
 
 use std::collections::HashSet;
 
@@ -14,7 +15,7 @@ use crate::names::sanitized;
 use crate::{operators, pod_fields};
 
 const EVICTION: &str = "pods/eviction";
-/// How the names of Drydock's own webhooks end.
+/// The name suffix of Drydock's own webhooks.
 const OWN_DOMAIN: &str = ".drydock.local";
 
 impl Webhook {
