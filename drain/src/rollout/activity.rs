@@ -1,4 +1,6 @@
-//! Which nodes are unavailable, across all rollouts and maintenances.
+//! Which nodes are unavailable, across all NodeRollouts ("rollouts") and NodeMaintenances ("maintenances").
+//!
+//! A node *holds a slot* if its entry in a rollout's `status.nodes` counts against that rollout's `maxUnavailable`.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -13,7 +15,7 @@ use super::state::{NodeSelection, entries, holds_slot, name_of, node_to_verify};
 /// Why a node counts against `maxUnavailable`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnavailableReason<'a> {
-    /// It is draining, acting or verifying in the rollout of this name.
+    /// The node is in the phase `Draining`, `Acting` or `Verifying` of the rollout with this name.
     Active(&'a str),
     /// It has failed in the rollout of this name.
     Failed(&'a str),
@@ -38,7 +40,7 @@ impl fmt::Display for UnavailableReason<'_> {
 }
 
 impl<'a> UnavailableReason<'a> {
-    /// The cause for a node that counts against this rollout's `maxUnavailable` by its entry in `status.nodes`.
+    /// The reason for a node that holds a slot by this entry in the rollout's `status.nodes`.
     pub(super) fn in_rollout(rollout: &'a NodeRollout, entry: &RolloutNode) -> Self {
         let name = rollout.metadata.name.as_deref().unwrap_or_default();
         if entry.phase == Phase::Failed {
@@ -56,14 +58,14 @@ pub struct NodeActivity<'a> {
     slots: HashMap<&'a str, UnavailableReason<'a>>,
     /// The rollouts' entries that hold a slot, but whose Node is deleted.
     pub(super) deleted: Vec<(&'a NodeRollout, &'a RolloutNode)>,
-    /// The nodes that a new maintenance selects.
+    /// The nodes that a new maintenance selects, and so is about to cordon.
     about_to_cordon: HashSet<&'a str>,
     /// The nodes that are known to be cordoned, although a cache may not show it.
     cordoned: HashSet<&'a str>,
 }
 
 impl<'a> NodeActivity<'a> {
-    /// Reads all rollouts and maintenances.
+    /// Collects the activity of all rollouts and maintenances.
     #[must_use]
     pub fn of(rollouts: &[&'a NodeRollout], maintenances: &[&NodeMaintenance], nodes: &[&'a Node]) -> Self {
         let mut activity = Self::default();
@@ -81,8 +83,9 @@ impl<'a> NodeActivity<'a> {
         activity
             .deleted
             .retain(|(_, entry)| !present.contains(node_to_verify(entry)));
-        // A maintenance annotates its nodes before it writes its status, so only maintenances without node statuses need their
-        // selectors matched. A rollout's own maintenance is skipped, since its node already holds a slot.
+        // Match the selectors only of maintenances without node statuses: a maintenance annotates its nodes before it writes its
+        // status, so the Nodes already show the other maintenances. Skip a rollout's own maintenance, since its node already
+        // holds a slot.
         let new = maintenances.iter().filter(|one| {
             matches!(one.spec.stage, Stage::Cordon | Stage::Drain)
                 && one.metadata.labels.iter().all(|all| !all.contains_key(UID_LABEL))
@@ -99,7 +102,7 @@ impl<'a> NodeActivity<'a> {
         activity
     }
 
-    /// Takes note that the node holds a slot.
+    /// Records that the node holds a slot. `Active` overrides an earlier reason.
     pub fn add(&mut self, node: &'a str, slot: UnavailableReason<'a>) {
         let known = self.slots.entry(node).or_insert(slot);
         if matches!(slot, UnavailableReason::Active(_)) {
@@ -107,7 +110,7 @@ impl<'a> NodeActivity<'a> {
         }
     }
 
-    /// Takes note that these nodes are cordoned.
+    /// Records that these nodes are cordoned.
     pub fn add_cordoned(&mut self, nodes: impl IntoIterator<Item = &'a str>) {
         self.cordoned.extend(nodes);
     }

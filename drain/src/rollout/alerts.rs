@@ -1,9 +1,9 @@
-//! The alerts that a rollout's gate ignores. They are pending or firing because a rollout runs or waits, so they would block the
-//! rollout.
+//! The Prometheus alerts that a NodeRollout's alert gate (a check that must pass before a node starts) ignores. These alerts are
+//! pending or firing because a rollout runs or waits, so the rollout would otherwise block itself.
 
-/// The label matcher for all other alerts.
+/// The label matcher that excludes those alerts.
 pub const OTHER_ALERTS: &str = r#"alertname!~"DrydockRollout.*|DrydockDrainStuck""#;
-/// The same, as the plugin stored it up to release 0.7.
+/// [`OTHER_ALERTS`] as the kubectl plugin stored it in rollouts up to release 0.7.
 const RELEASED_OTHER_ALERTS: &str = r#"alertname!~"DrydockRollout.*""#;
 
 /// Updates a query that an earlier plugin stored, so that it also ignores the alerts that were added since.

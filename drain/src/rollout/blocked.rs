@@ -1,4 +1,6 @@
-//! Which nodes the PDBs block, for the order of a rollout.
+//! Finds the nodes whose drain a PDB would block, so that a NodeRollout can drain them later.
+//!
+//! A *surge* starts a pod's replacement before the eviction. The extra healthy pod can make the PDB allow a disruption.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -24,13 +26,15 @@ pub struct PdbPod<'a> {
 pub struct BlockedNodes {
     /// Their names.
     pub names: BTreeSet<String>,
-    /// The pods that have a PDB, by namespace.
+    /// The names of the pods that the PDBs added so far select, by namespace. Used to detect a pod with two PDBs.
     pdb_pods: BTreeMap<String, HashSet<String>>,
 }
 
 impl BlockedNodes {
-    /// Adds the nodes that this PDB blocks. `is_in_use` says that a node in progress uses the PDB's disruptions, which return
-    /// when that node is done. `is_surged` takes an index into `selected`.
+    /// Adds the nodes that this PDB blocks. `selected` are the PDB's pods, and `is_surged` says whether the pod at an index gets
+    /// a surge.
+    ///
+    /// `is_in_use` says that a node in progress is using the PDB's allowed disruptions, which come back when that node is done.
     pub fn add(
         &mut self,
         budget: &PodDisruptionBudget,

@@ -1,18 +1,20 @@
-//! What the messages of release 0.2 say in place of the status fields `cause` and `gate`.
+//! Recovers a NodeRollout's status fields `cause` and `gate` from the status messages of a 0.2 controller, which lacks those
+//! fields.
 //!
-//! The plugin reads a message only if the status lacks those fields. Plugins of release 0.2 always do, so the controller
-//! keeps the phrases while it supports them.
+//! The kubectl plugin parses a message only if the status lacks those fields. A 0.2 plugin always parses the message, so the
+//! controller keeps these phrases while it supports that release.
 
 use drydock_client::noderollout::Cause;
 
-/// [`Cause::StoreQuorum`].
+/// The phrase that stands for [`Cause::StoreQuorum`].
 pub const LOSES_QUORUM: &str = "store would lose its quorum";
-/// [`Cause::PodRejected`], before the Job is created.
+/// The phrase that stands for [`Cause::PodRejected`], before the Job is created.
 pub const REJECTS_POD: &str = "rejects the pod";
-/// [`Cause::PodRejected`], once the Job exists.
+/// The phrase that stands for [`Cause::PodRejected`], once the Job exists.
 pub const HAS_NO_POD: &str = "has no pod";
 
-/// The cause in an older controller's message, if it is not the usual one of its reason.
+/// The cause that an older controller's message names. `None` if the message has none of the phrases, so that the status's
+/// `reason` alone tells the cause.
 #[must_use]
 pub fn cause(message: &str) -> Option<Cause> {
     if message.contains(LOSES_QUORUM) {

@@ -1,5 +1,7 @@
-//! What rollouts write on a node: a taint while it is pending, annotations that keep autoscalers from removing it while it is
-//! out of service, an annotation for each rollout that is done with it, and one for each rollout whose trigger has been true.
+//! What NodeRollouts ("rollouts") write on a Node.
+//!
+//! That is a taint while the node is pending, annotations that keep autoscalers from removing it while it is out of service, an
+//! annotation for each rollout that is done with it, and one for each rollout whose `spec.trigger` has been true for it.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +18,7 @@ use crate::scale_down::ScaleDownProtector;
 /// The taint and the annotations that rollouts keep on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RolloutNodeMetadata<'a> {
-    /// Whether it has the taint.
+    /// Whether the node has the taint that marks it as pending in a rollout.
     pub is_pending: bool,
     /// Whether a rollout protects it from autoscalers.
     pub is_protected: bool,
@@ -47,7 +49,7 @@ impl<'a> RolloutNodeMetadata<'a> {
     }
 
     /// The merge patch that gives the node this taint and these annotations, with its resource version as a precondition. `None`
-    /// if it has them.
+    /// if the node has them already.
     #[must_use]
     pub fn patch(&self, node: &Node) -> Option<Value> {
         let current = RolloutNodeMetadata::of(node);

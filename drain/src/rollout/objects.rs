@@ -1,4 +1,6 @@
-//! Gates on objects: the expression must hold for each of them, and there must be at least one.
+//! Evaluates a NodeRollout's gates on API objects. A *gate* is a check that must pass before the rollout goes on.
+//!
+//! This kind of gate lists objects, and is *open* if there is at least one, and its CEL expression is true for each.
 
 use drydock_client::noderollout::GateObjects;
 use drydock_machinery::rollout::Gates;
@@ -8,7 +10,7 @@ use serde_json::Value;
 /// How many objects a gate may select.
 const MAX_OBJECTS: usize = 500;
 
-/// The query parameters of the list.
+/// The query parameters for listing the gate's objects.
 ///
 /// # Errors
 ///
@@ -25,11 +27,11 @@ pub fn query(target: &GateObjects) -> Result<Vec<(&'static str, String)>, String
     Ok(query)
 }
 
-/// The objects in the response.
+/// The objects in the response to the list request.
 ///
 /// # Errors
 ///
-/// If it is no list, or not a complete one.
+/// If the response is not a list, or the gate selects too many objects.
 pub fn items(mut list: Value) -> Result<Vec<Value>, String> {
     let next_page = list.pointer("/metadata/continue").and_then(Value::as_str);
     let has_more = next_page.is_some_and(|token| !token.is_empty());
@@ -40,11 +42,12 @@ pub fn items(mut list: Value) -> Result<Vec<Value>, String> {
     }
 }
 
-/// The path of the collection. The server validates all of this too, but the controller's permissions must not depend on it.
+/// The URL path for listing the gate's objects. drydock-apiserver validates `target` too, but the check is repeated here so that
+/// an invalid gate cannot misuse the controller's permissions.
 ///
 /// # Errors
 ///
-/// If a part is no valid name, or the objects are Secrets.
+/// If a path segment is not a valid name, or the objects are Secrets.
 pub fn path(target: &GateObjects) -> Result<String, String> {
     let (group, version) = target.group_version();
     let mut segments = if group.is_empty() {
@@ -70,7 +73,8 @@ pub fn path(target: &GateObjects) -> Result<String, String> {
     Ok(format!("/{}", segments.join("/")))
 }
 
-/// Why the gate of this name is closed for these objects; `None` if it is open. Blocks.
+/// Why the gate of this name is closed for these objects; `None` if it is open. Blocks the thread while it evaluates the CEL
+/// expression.
 #[must_use]
 pub fn check(gates: &Gates, gate: &str, target: &GateObjects, objects: &[Value]) -> Option<String> {
     if objects.is_empty() {

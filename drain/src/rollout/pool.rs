@@ -1,4 +1,7 @@
-//! The members of a rollout, their phases, and the order in which they start.
+//! The nodes that a NodeRollout ("rollout") works on, called its *members*: their phases, and the order in which they start.
+//!
+//! A *zone* is a value of the rollout's `spec.topologyKey`. With `spec.trigger`, a node becomes a member only once the trigger is
+//! true for it. A *server* is a drydock-apiserver pod.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -16,7 +19,8 @@ use super::state::{
 };
 use super::trigger::TriggerRecord;
 
-/// The dedicated etcd nodes of k3s and RKE2 have only the role `etcd`, and RKE spells its role `controlplane`.
+/// The labels that mark a control plane node. The dedicated etcd nodes of k3s and RKE2 have only the role `etcd`, and RKE spells
+/// its role `controlplane`.
 const CONTROL_PLANE_LABELS: [&str; 4] = [
     "node-role.kubernetes.io/etcd",
     "node-role.kubernetes.io/controlplane",
@@ -34,18 +38,18 @@ pub struct RolloutPool<'a> {
     /// The nodes that `maxUnavailable` refers to: the members, and the matching nodes that are newer than the rollout or not
     /// triggered.
     pub selected: Vec<&'a Node>,
-    /// The compiled selector.
+    /// The rollout's compiled node selector.
     pub selection: NodeSelection,
 }
 
-/// A node that a rollout takes.
+/// A node that a rollout has worked on, is working on, or will work on.
 #[derive(Debug, Clone)]
 pub struct RolloutMember<'a> {
     /// Its name.
     pub name: &'a str,
     /// Its phase.
     pub phase: Phase,
-    /// `None` if it is deleted.
+    /// The Node; `None` if it has been deleted.
     pub node: Option<&'a Node>,
     /// Its entry in `status.nodes`.
     pub entry: Option<&'a RolloutNode>,
@@ -191,8 +195,8 @@ impl<'a> RolloutPool<'a> {
     /// For each waiting member, by name, the start of the first maintenance window in which it could have started. Empty if the
     /// rollout has no trigger or no windows.
     ///
-    /// Retries count as having waited longest, so that they stay at the front. So do control plane nodes, unless the rollout only
-    /// reboots, which changes no version.
+    /// Nodes that are retried get the earliest time of all, so that they stay at the front. So do control plane nodes that run no
+    /// server, unless the rollout only reboots, which changes no Kubernetes version.
     #[must_use]
     pub fn first_windows(&self, own: &OwnNodes) -> HashMap<&'a str, Timestamp> {
         let spec = &self.rollout.spec;
@@ -223,12 +227,13 @@ impl<'a> RolloutPool<'a> {
 
     /// The waiting members, in the order in which they start.
     ///
-    /// A zone with an active node comes first. Then zones and nodes are ordered by their [first window](Self::first_windows), or
-    /// else short windows would take the same nodes each time.
+    /// A zone with an active node comes first. Then zones and nodes are ordered by their [first window](Self::first_windows).
+    /// Without that, short maintenance windows would reach the same few nodes each time.
     ///
-    /// Among zones that tie, a zone that has begun comes first, and a zone with a Drydock server last. Within a zone, retries
-    /// come first, then the control plane, whose version may not be older than its nodes', and Drydock's servers last. Postponed
-    /// nodes follow the others of the same rank. So do their zones, unless only a PDB postpones the nodes.
+    /// Among zones that tie, a zone that has begun comes first, and a zone with a server last. Within a zone, retries come first,
+    /// then control plane nodes, whose version must not be older than the workers', and the nodes with a server last.
+    ///
+    /// [`PostponedNodes`] follow the other nodes of the same rank. Those in `busy` or `last` also move their whole zone back.
     #[must_use]
     pub fn order(&self, own: &OwnNodes, postponed: &PostponedNodes) -> Vec<&RolloutMember<'a>> {
         let mut zones: BTreeMap<&str, (ZoneRank, Vec<_>)> = BTreeMap::new();
@@ -266,7 +271,8 @@ impl<'a> RolloutPool<'a> {
         order
     }
 
-    /// The names of the nodes that do not count against the limit: those that are skipped or retired.
+    /// The names of the nodes that do not count against `maxUnavailable`: those that are skipped, and those that the rollout has
+    /// retired (left drained for good).
     #[must_use]
     pub fn exempt(&self) -> HashSet<&'a str> {
         let is_retiring = until(self.rollout) == Some(Until::Drained);
@@ -276,7 +282,7 @@ impl<'a> RolloutPool<'a> {
         retired.map(|member| member.name).chain(skipped).collect()
     }
 
-    /// The nodes that count against the limit, by name.
+    /// The nodes that count against `maxUnavailable`, by name.
     #[must_use]
     pub fn unavailable(&self, activity: &NodeActivity<'a>) -> BTreeMap<&'a str, UnavailableReason<'a>> {
         let selected = self.selected.iter().copied();
@@ -287,7 +293,8 @@ impl<'a> RolloutPool<'a> {
             let slot = UnavailableReason::in_rollout(self.rollout, entry);
             all.entry(node_to_verify(entry)).or_insert(slot);
         }
-        // A deleted node's labels are unknown, so it counts against every rollout whose nodes overlap with its own rollout's.
+        // Count a node that was deleted during a rollout if that rollout's selector matches any of this rollout's nodes. The
+        // deleted node's own labels are unknown.
         let mut overlaps = HashMap::new();
         for (other, entry) in activity.deleted.iter().copied() {
             let is_overlapping = overlaps.entry(&other.metadata.uid).or_insert_with(|| {
@@ -306,7 +313,7 @@ impl<'a> RolloutPool<'a> {
 }
 
 impl RolloutMember<'_> {
-    /// Whether it is draining, acting or verifying.
+    /// Whether the node is in the phase `Draining`, `Acting` or `Verifying`.
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.entry.is_some() && self.phase != Phase::Failed

@@ -1,4 +1,7 @@
-//! The nodes that a rollout takes later because of their pods.
+//! The nodes that a NodeRollout drains later because of their pods.
+//!
+//! A *busy* pod is one that a drain may wait for, because it has a do-not-evict annotation or the like. A *hook* is an
+//! EvictionHook, whose `group.last` selects the pods to evict last. A *surge* starts a pod's replacement before the eviction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +22,7 @@ pub struct PostponedNodes {
     /// The nodes with a pod whose PDB allows no disruption, and that a surge would not unblock. They would stall the rollout, or
     /// occupy a slot of `maxUnavailable`.
     pub blocked: BTreeSet<String>,
-    /// Those with a busy pod, which may finish meanwhile. They come after the blocked ones.
+    /// The nodes with a busy pod, which may finish meanwhile. They come after the blocked nodes.
     pub busy: BTreeSet<String>,
     /// The nodes with a pod that a hook's `group.last` selects. They come after the busy nodes.
     pub last: BTreeSet<String>,
@@ -32,24 +35,24 @@ pub fn is_stateful(pod: &ObjectMeta, has_claim: bool) -> bool {
     (has_claim || is_member) && !pods::is_daemon_set_pod(pod) && !pods::is_static(pod)
 }
 
-/// Whether the drains of the rollout wait for busy pods. Otherwise those do not change its order.
+/// Whether the rollout's drains wait for busy pods. If they do not, busy pods do not change the order of the nodes.
 #[must_use]
 pub fn waits_for_busy_pods(rollout: &NodeRollout) -> bool {
     rollout.spec.template.busy_pod_timeout_seconds > Some(0)
 }
 
-/// The hooks that have `group.last`, by namespace.
+/// The compiled selectors of the hooks that have `group.last`, by namespace.
 #[derive(Debug, Default)]
 pub struct LastPods<'a>(BTreeMap<&'a str, Vec<Arc<Selection>>>);
 
 impl<'a> LastPods<'a> {
-    /// Compiles the selectors. An invalid hook orders nothing.
+    /// Compiles the hooks' selectors. An invalid hook is ignored.
     #[must_use]
     pub fn of(hooks: impl IntoIterator<Item = &'a EvictionHook>) -> Self {
         Self::compiled_by(hooks, |hook| Selection::of(hook).ok().map(Arc::new))
     }
 
-    /// The same, for a caller that keeps compiled selectors.
+    /// Like [`Self::of`], for a caller that caches compiled selectors.
     #[must_use]
     pub fn compiled_by(
         hooks: impl IntoIterator<Item = &'a EvictionHook>,

@@ -1,4 +1,7 @@
-//! What a stored rollout says, without looking at other objects.
+//! Facts that can be read from a NodeRollout ("rollout") alone, without other objects.
+//!
+//! A rollout drains each node, runs its *action* there (a Job, a reboot, or the work of an external program), and verifies the
+//! node.
 
 use drydock_client::nodemaintenance::{NodeSelector, RESTORED_ANNOTATION};
 use drydock_client::noderollout::{
@@ -20,7 +23,8 @@ impl NodeSelection {
         Self(matcher.unwrap_or_default())
     }
 
-    /// Whether it selects the node. The labels that maintenances set are ignored, as by a maintenance.
+    /// Whether the selector matches the node. As in a NodeMaintenance's selector, the labels that maintenances set on nodes are
+    /// ignored.
     #[must_use]
     pub fn contains(&self, node: &Node) -> bool {
         self.0
@@ -45,13 +49,13 @@ pub fn is_complete(rollout: &NodeRollout) -> bool {
     condition(rollout, COMPLETE).is_some_and(|one| one.status == "True")
 }
 
-/// Whether the rollout is complete or only cleans up. Its nodes no longer record that they are done.
+/// Whether the rollout is complete, or has only its cleanup left. The cleanup removes the annotations that mark nodes as done.
 #[must_use]
 pub fn is_finished(rollout: &NodeRollout) -> bool {
     condition(rollout, COMPLETE).is_some_and(|one| one.status == "True" || one.reason == CLEANING_UP)
 }
 
-/// Whether the rollout comes from a backup and is not confirmed.
+/// Whether the rollout was restored from a backup, and nobody has confirmed yet that it should continue.
 #[must_use]
 pub fn is_restored(rollout: &NodeRollout) -> bool {
     let mut annotations = rollout.metadata.annotations.iter();
@@ -64,13 +68,13 @@ pub const fn is_deleting(rollout: &NodeRollout) -> bool {
     rollout.metadata.deletion_timestamp.is_some()
 }
 
-/// The nodes that are active or have failed.
+/// The rollout's `status.nodes`: the nodes that are in progress or have failed.
 #[must_use]
 pub fn entries(rollout: &NodeRollout) -> &[RolloutNode] {
     rollout.status.as_ref().map_or(&[], |status| &status.nodes)
 }
 
-/// What ends the action; `None` unless it is external.
+/// What ends an external action; `None` if the action is a Job or a reboot.
 #[must_use]
 pub fn until(rollout: &NodeRollout) -> Option<Until> {
     let action = &rollout.spec.action;

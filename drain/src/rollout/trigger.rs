@@ -1,4 +1,7 @@
-//! What a rollout with a trigger remembers about a node. It is stored in an annotation of the Node, so the status stays small.
+//! What a NodeRollout with a trigger remembers about a node. It is stored in an annotation of the Node, so the status stays
+//! small.
+//!
+//! The *trigger* (`spec.trigger`) is a condition that says when a node needs the rollout's *action*, such as a reboot.
 
 use drydock_client::noderollout::TRIGGER_ANNOTATION_PREFIX;
 use jiff::{SignedDuration, Timestamp};
@@ -6,7 +9,7 @@ use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::{Deserialize, Serialize};
 
-/// The backoff after the first action on a node. It doubles with each further one.
+/// How long a node must wait after its first action before it gets another. The backoff doubles with each further action.
 const FIRST_BACKOFF: SignedDuration = SignedDuration::from_mins(5);
 const MAX_BACKOFF: SignedDuration = SignedDuration::from_hours(4);
 /// A node that has had no action for so long starts again at [`FIRST_BACKOFF`]. A daily reboot never builds up a backoff.
@@ -35,7 +38,8 @@ impl TriggerRecord {
         parsed.unwrap_or_default()
     }
 
-    /// Whether the record has [`Self::since`]. Every round asks this of every node, so the JSON is not parsed.
+    /// Whether the record has [`Self::since`]. This searches the text instead of parsing the JSON, because each reconcile of the
+    /// rollout calls it for every node.
     #[must_use]
     pub fn is_triggered(node: &Node, rollout: &str) -> bool {
         text(node, rollout).is_some_and(|text| text.contains("\"since\""))
@@ -83,7 +87,7 @@ impl TriggerRecord {
     }
 }
 
-/// The values of the node's annotations, each with the UID of its rollout.
+/// The values of the node's trigger annotations, each with the UID of its rollout.
 pub(super) fn annotations(node: &Node) -> impl Iterator<Item = (&str, &str)> {
     let all = node.metadata.annotations.iter().flatten();
     all.filter_map(|(key, value)| Some((key.strip_prefix(TRIGGER_ANNOTATION_PREFIX)?, value.as_str())))
