@@ -1,4 +1,4 @@
-//! The fields of an Argo Rollout that a surge reads.
+//! The fields of an Argo Rollout that Drydock reads for a surge (starting a pod's replacement before the eviction).
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{Metadata, NamespaceResourceScope, Resource};
@@ -37,7 +37,7 @@ impl ArgoRollout {
 
     /// Whether its ReplicaSets get different traffic, so that a pod of one cannot stand in for a pod of another.
     pub(super) fn splits_traffic(&self) -> bool {
-        // Argo restricts the stable Service to the stable ReplicaSet, also without a router.
+        // A stable Service splits traffic even without a router, because Argo restricts it to the stable ReplicaSet.
         let stable_service: Option<&str> = self.spec("/strategy/canary/stableService");
         let has_stable_service = stable_service.is_some_and(|name| !name.is_empty());
         self.has("/strategy/blueGreen") || self.has_router() || has_stable_service

@@ -1,7 +1,9 @@
-//! When the surge interceptor stays active although it cannot replace the pod now.
+//! Decides when the interceptor that does a *surge* (starting a pod's replacement before the eviction) stays active on an
+//! EvictionRequest, although it cannot surge the pod now.
 //!
-//! An interceptor that has completed cannot become active again. If the pod's PDB rejects the eviction, completing gains nothing,
-//! and gives up the surge, which may be the only way to make that PDB allow a disruption.
+//! It stays active while the pod's PDB rejects the eviction. Completing would gain nothing then, and an interceptor that has
+//! completed cannot become active again. That would give up the surge, which may be the only way to make the PDB allow a
+//! disruption.
 
 use drydock_client::reason::Reason;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -26,28 +28,29 @@ impl NoSurgeReason {
     }
 }
 
-/// Counts of the pods of the same workload, which are more current than a PDB's status. The default has no pods.
+/// Counts of the pods in the same workload as the pod to evict. They are more current than a PDB's status. All are 0 by default.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Peers {
     /// How many are not terminating, the pod itself included.
     pub all: usize,
     /// How many of those are ready.
     pub ready: usize,
-    /// How many other ready pods are detached or about to be evicted. Each will use one of the PDB's allowed disruptions.
+    /// How many other ready pods are about to be evicted, or detached from their ReplicaSet by a surge. Each will use one of the
+    /// PDB's allowed disruptions.
     pub leaving: usize,
 }
 
 /// A PDB that would reject the eviction of a pod now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BlockingPdb {
-    /// The reason of the request's condition `Blocked`.
+    /// The reason for the EvictionRequest's `Blocked` condition.
     pub reason: Reason,
     /// The name of the PDB.
     pub budget: String,
 }
 
 impl BlockingPdb {
-    /// `None` if the eviction API would admit the eviction of a pod that these PDBs select.
+    /// The PDB that blocks the pod, among the PDBs `selecting` it. `None` if the eviction API would allow the eviction.
     #[must_use]
     pub fn of(health: EvictionHealth, selecting: &[&PodDisruptionBudget], peers: Peers) -> Option<Self> {
         let first = selecting.iter().min_by_key(|budget| budgets::name(budget))?;
@@ -59,7 +62,7 @@ impl BlockingPdb {
         })
     }
 
-    /// The request's message while the PDB blocks the pod. `why` is a sentence that explains why there is no surge.
+    /// The EvictionRequest's message while the PDB blocks the pod. `why` is a sentence that explains why there is no surge.
     #[must_use]
     pub fn message(&self, why: &str) -> String {
         let budget = &self.budget;

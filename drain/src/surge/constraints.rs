@@ -104,7 +104,7 @@ impl Constraints {
         &self.anti_affinity
     }
 
-    /// What the rules read of a node.
+    /// The node labels and node names that the rules depend on.
     #[must_use]
     pub fn node_criteria(&self) -> NodeCriteria<'_> {
         let mut criteria = NodeCriteria::new(self.selector.as_ref(), self.affinity.as_ref());
@@ -184,7 +184,8 @@ impl Constraints {
     }
 }
 
-/// The `ScheduleAnyway` constraints, except those by hostname: a replacement can never stay in the domain of the drained node.
+/// The `ScheduleAnyway` constraints, except those by hostname. A replacement cannot use the drained node, so evicting the pod
+/// first would not improve a spread by hostname.
 ///
 /// A preferred anti-affinity is not included. The scheduler counts terminating pods for it, so evicting the pod before creating
 /// its replacement would not improve the placement. See

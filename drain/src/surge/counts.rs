@@ -1,4 +1,7 @@
 //! How many replicas remain if a pod is evicted, and whether they are enough.
+//!
+//! A *surge* starts the pod's replacement before the eviction, by *detaching* the pod from its ReplicaSet. The detached pod keeps
+//! serving.
 
 use jiff::Timestamp;
 
@@ -7,7 +10,7 @@ use super::{Deployment, FullTimeoutReason, SchedulingObstacle, SurgeMethod};
 /// Whether a pod has been ready for `minReadySeconds`. Only an available replica counts as a replacement.
 #[must_use]
 pub fn is_available(ready_since: Option<Timestamp>, min_ready_seconds: i32, now: Timestamp) -> bool {
-    // `ready_since` comes from the kubelet's clock, which may be ahead of ours.
+    // Don't compare times if `minReadySeconds` is 0: `ready_since` comes from the kubelet's clock, which may be ahead of ours.
     ready_since.is_some_and(|since| {
         min_ready_seconds == 0 || now.duration_since(since).as_secs() >= i64::from(min_ready_seconds)
     })
@@ -35,7 +38,7 @@ impl ReplicaCounts {
         }
     }
 
-    /// Whether the pod is the last one that serves.
+    /// Whether the pod to evict is the last one that serves traffic.
     #[must_use]
     pub const fn is_last(self) -> bool {
         self.serving == 0
@@ -43,8 +46,9 @@ impl ReplicaCounts {
 
     /// Whether enough replicas are available for the pod to count as replaced. `excused` is how many may be missing.
     ///
-    /// The surge, the bridge during an outage of drydock-apiserver, and preflight all use this rule. The last check before an
-    /// eviction uses only [`Self::is_last`], because a drain should not wait for a replica that fails after the surge.
+    /// The surge, the bridge (our eviction webhook) during an outage of drydock-apiserver, and the drain prediction all use this
+    /// rule. The last check before an eviction uses only [`Self::is_last`], because a drain should not wait for a replica that
+    /// fails after the surge.
     #[must_use]
     pub fn is_replaced(self, excused: usize) -> bool {
         self.available >= self.wanted.saturating_sub(excused).max(1)
@@ -73,7 +77,8 @@ impl ReplicaCounts {
         }
     }
 
-    /// Why the pod waits for the whole timeout if its replacement cannot start; `None` if its surge may be aborted.
+    /// Why the eviction waits for the whole surge timeout if the replacement cannot start; `None` if the surge may be aborted
+    /// earlier.
     #[must_use]
     pub const fn full_wait(self, budget_allows: bool, deployment: &Deployment) -> Option<FullTimeoutReason> {
         FullTimeoutReason::of(self.serving, budget_allows, deployment.has_own_timeout)

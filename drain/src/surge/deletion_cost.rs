@@ -11,8 +11,8 @@ use super::annotation;
 pub const COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// The annotation that saves the cost from before Drydock lowered it; empty if the pod had none.
 pub const FORMER_COST: &str = "evictionrequest.coordination.k8s.io/former-deletion-cost";
-/// The annotation that says until when a pod without an EvictionRequest keeps the lowest cost. Its ReplicaSet is about to get a
-/// detached pod back, and will then have a pod too many.
+/// The annotation that says until when a pod without an EvictionRequest keeps the lowest cost. It is set when the pod's
+/// ReplicaSet is about to get back a pod that a surge had detached, and so will have one pod too many.
 pub const SURPLUS_UNTIL: &str = "evictionrequest.coordination.k8s.io/surplus-until";
 
 const LOWEST: &str = "-2147483648";
@@ -23,7 +23,7 @@ pub fn is_lowered(pod: &ObjectMeta) -> bool {
     annotation(pod, FORMER_COST).is_some()
 }
 
-/// The patch that lowers the cost, unless the pod has changed.
+/// The patch that lowers the cost. It fails with a conflict if the pod has changed.
 #[must_use]
 pub fn lower(pod: &ObjectMeta) -> Value {
     patch(pod, Some(LOWEST), Some(unlowered(pod).unwrap_or_default()), None)
@@ -47,7 +47,8 @@ pub fn is_surplus(pod: &ObjectMeta, now: Timestamp) -> bool {
     until.is_some_and(|until| now < until)
 }
 
-/// The patch that restores the cost, unless the pod has changed. A cost that somebody has set since stays.
+/// The patch that restores the former cost, but keeps one that somebody has set since. It fails with a conflict if the pod has
+/// changed.
 #[must_use]
 pub fn restore(pod: &ObjectMeta) -> Value {
     patch(pod, unlowered(pod), None, None)

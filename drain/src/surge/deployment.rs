@@ -1,4 +1,7 @@
-//! Which pods of a Deployment or an Argo Rollout are surged, and why not.
+//! Decides which pods of a Deployment or an Argo Rollout are *surged*: their replacement starts before their eviction.
+//!
+//! Drydock's Deployment interceptor does that by *detaching* the pod from its ReplicaSet, which then creates the replacement. A
+//! workload's *owner*, in the comments on opting in, is the person who runs it.
 
 use std::collections::BTreeSet;
 
@@ -43,9 +46,9 @@ pub struct Deployment {
     pub template: TemplateFacts,
     /// `spec.paused`.
     pub is_paused: bool,
-    /// Whether it sets its own surge timeout.
+    /// Whether the workload has a valid `surge-timeout` annotation.
     pub has_own_timeout: bool,
-    /// Whether its own annotation sets `max_surge`.
+    /// Whether the workload's own `max-surge` annotation has set `max_surge`.
     pub has_own_max_surge: bool,
     /// Whether its ReplicaSets get different traffic, so that a pod of one cannot stand in for a pod of another.
     pub splits_traffic: bool,
@@ -53,7 +56,7 @@ pub struct Deployment {
     pub routed_canary: Option<String>,
 }
 
-/// What the rules read of a pod template.
+/// The facts about a pod template that the surge rules read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TemplateFacts {
     /// Whether its pods can only run on one node.
@@ -109,7 +112,7 @@ impl From<&ArgoRollout> for Deployment {
         Self {
             kind: ReplicaSetOwner::Rollout,
             min_ready_seconds: rollout.spec("/minReadySeconds").unwrap_or_default(),
-            // A surge goes by the current ReplicaSets, so it does not wait for Argo to observe the Rollout's spec.
+            // A surge works from the current ReplicaSets, so it need not wait for Argo to observe the Rollout's spec.
             is_observed: true,
             template: TemplateFacts::from(&template),
             splits_traffic: rollout.splits_traffic(),
@@ -150,8 +153,8 @@ impl Deployment {
         }
     }
 
-    /// Whether the pod is a canary behind a traffic router. Argo lowers the canary's weight while its ReplicaSet lacks an
-    /// available pod, and a detached one does not count.
+    /// Whether the pod is a canary behind a traffic router. Such a pod is not surged: Argo lowers the canary's weight while its
+    /// ReplicaSet lacks an available pod, and a detached pod does not count for the ReplicaSet.
     #[must_use]
     pub fn is_routed_canary(&self, pod: &ObjectMeta) -> bool {
         let labels = pod.labels.as_ref();
@@ -159,8 +162,8 @@ impl Deployment {
         hash.is_some() && hash == self.routed_canary.as_ref()
     }
 
-    /// Applies the `max-surge` of the Namespace, or else the controller's. Neither overrides the Deployment's own
-    /// annotation, or a `maxSurge` of 0, which can mean that an extra pod does harm.
+    /// Applies the Namespace's `max-surge` annotation, or else the controller's `--max-surge` (`flag`). Neither overrides the
+    /// Deployment's own annotation, or a `maxSurge` of 0, which can mean that an extra pod does harm.
     #[must_use]
     pub fn with_defaults(&self, namespace: Option<&ObjectMeta>, flag: Option<MaxSurge>) -> Self {
         let inherited = namespace.and_then(|namespace| settings::max_surge(namespace).ok()?);
@@ -234,7 +237,7 @@ fn is_colocated(template: &PodTemplateSpec) -> bool {
 
 fn only_node(term: &NodeSelectorTerm) -> Option<&String> {
     let labels = term.match_expressions.iter().flatten();
-    // The only field that can be selected is the node's name.
+    // Any requirement in `matchFields` is about the node's name, the only field that can be selected.
     let mut by_name = labels
         .filter(|label| label.key == HOSTNAME_LABEL)
         .chain(term.match_fields.iter().flatten());
@@ -366,7 +369,7 @@ pub fn ignored_opt_in() -> String {
 ///
 /// # Errors
 ///
-/// Why it is not.
+/// The reason why the interceptor does not apply.
 pub fn select(
     mode: SurgeMode,
     is_named_on_pod: bool,
@@ -388,11 +391,11 @@ pub fn select(
     }
 }
 
-/// What the rules read of a pod and its related objects.
+/// The facts about a pod and its related objects that the surge rules read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct PodFacts<'a> {
-    /// Whether the pod is ready, or was ready until its hook began a call or a Job.
+    /// Whether the pod is ready, or was ready until an EvictionHook began to call it or to run a Job for it.
     pub is_ready: bool,
     /// Whether it is being deleted.
     pub is_terminating: bool,
@@ -400,7 +403,7 @@ pub struct PodFacts<'a> {
     pub is_node_ready: bool,
     /// Whether any node is ready, is not cordoned, and meets the [`Constraints`](super::Constraints).
     pub has_schedulable_node: bool,
-    /// Whether its node belongs to a [pool](crate::karpenter::node_pool) that can grow.
+    /// Whether its node belongs to a [Karpenter pool](crate::karpenter::node_pool), which can add a node.
     pub is_in_pool: bool,
     /// Its ReplicaSet's template.
     pub template: &'a TemplateFacts,
@@ -425,15 +428,15 @@ pub struct PodFacts<'a> {
 pub enum SurgeMethod {
     /// Starts a replacement, and waits until it is available.
     Surge,
-    /// Releases pods for eviction without a surge, `maxUnavailable` at a time.
+    /// Lets pods be evicted without a surge, `maxUnavailable` at a time.
     Paced,
-    /// Releases pods for eviction without a surge, `maxUnavailable` (at least one) at a time, but never the last available
-    /// replica.
+    /// Lets pods be evicted without a surge, `maxUnavailable` (at least one) at a time, but never the last available replica.
     EvictFirst(SchedulingObstacle),
 }
 
 impl SurgeMethod {
-    /// Whether at least one replica keeps serving until a new one is ready. Without a surge, `maxUnavailable` may cover them all.
+    /// Whether at least one replica keeps serving until a new one is ready. With `Paced`, `maxUnavailable` may allow evicting all
+    /// replicas at once.
     #[must_use]
     pub fn keeps_a_replica(self, deployment: &Deployment) -> bool {
         self != Self::Paced || deployment.replicas > deployment.max_unavailable.max(1)
@@ -444,7 +447,7 @@ impl SurgeMethod {
 ///
 /// # Errors
 ///
-/// Why it completes at once.
+/// The reason why the interceptor neither surges nor paces the pod.
 pub fn method(
     consent: SurgeOptIn,
     deployment: &Deployment,
@@ -452,14 +455,15 @@ pub fn method(
 ) -> Result<SurgeMethod, NoSurgeReason> {
     let is_implied = consent == SurgeOptIn::Implied;
     let obstacle = pod.obstacle.filter(|obstacle| match obstacle {
-        // Only a surge keeps a single replica serving.
+        // Ignore any obstacle for a single replica: only a surge keeps it serving.
         _ if deployment.replicas == 1 => false,
-        // An owner who opted in prefers a skewed spread to a drain that the PDB blocks.
+        // Surge in spite of the spread if the owner opted in and the PDB needs every replica: a skewed spread is better than a
+        // blocked drain.
         SchedulingObstacle::Spread => is_implied || !pod.is_needed_by_budget,
         SchedulingObstacle::SoftSpread => consent.keeps_soft_spread() && !pod.is_needed_by_budget,
         SchedulingObstacle::Occupied if pod.is_in_pool => false,
-        // An autoscaler other than Karpenter may add a node. That is worth waiting for if the owner opted in or set a timeout, or
-        // if the PDB needs every replica.
+        // Surge although no node fits now if the owner opted in or set a timeout, or if the PDB needs every replica. It is then
+        // worth waiting for an autoscaler other than Karpenter to add a node.
         SchedulingObstacle::Occupied => is_implied && !pod.is_needed_by_budget && !deployment.has_own_timeout,
     });
     let is_only_writer = !pod.allows_second_writer && deployment.max_surge > 0;
@@ -483,7 +487,8 @@ pub fn method(
         _ if deployment.max_surge == 0 => Ok(SurgeMethod::Paced),
         _ if pod.is_routed_canary => Err(NoSurgeReason::RoutedCanary),
         (.., Some(budget)) => Err(NoSurgeReason::DoubleCount(budget.to_owned())),
-        // An owner who opted in may count on a node autoscaler, so only a surge by `--surge=all` is skipped.
+        // With no node to go to, skip only a surge that `--surge=all` implies. An owner who opted in may count on a node
+        // autoscaler.
         _ if !pod.has_schedulable_node && !pod.is_in_pool && is_implied => Err(NoSurgeReason::NoNode),
         _ => Ok(obstacle.map_or(SurgeMethod::Surge, SurgeMethod::EvictFirst)),
     }

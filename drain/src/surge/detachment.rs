@@ -1,5 +1,7 @@
-//! A detached pod is owned by its Deployment or Rollout instead of its ReplicaSet, which therefore replaces it while it keeps
-//! serving. All state is on the pod. The patches are strategic merge patches, so other owners stay.
+//! Detaches a pod from its ReplicaSet, and reattaches it. That is how a *surge* starts the replacement before the eviction.
+//!
+//! A detached pod is owned by its Deployment or Argo Rollout instead of its ReplicaSet, which therefore replaces it while it
+//! keeps serving. All state is on the pod. The patches are strategic merge patches, so the pod's other owner references stay.
 
 use std::borrow::Cow;
 
@@ -27,13 +29,13 @@ const POD_UID: &str = "podUid";
 /// `generateReplicaSetName` in <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/deployment/sync.go>.
 const MAX_NAME: usize = 253;
 
-/// The record on a detached pod. Whoever may patch the pod can forge it.
+/// The record of a detachment, stored as JSON in an annotation of the pod. Whoever may patch the pod can forge it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Detachment {
-    /// The name of the former owner.
+    /// The name of the ReplicaSet that owned the pod.
     pub replica_set: String,
-    /// Its UID.
+    /// The UID of that ReplicaSet.
     pub replica_set_uid: String,
     /// The ReplicaSet's replicas when the pod was detached. Records of earlier releases lack this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,7 +62,7 @@ impl Detachment {
     pub fn of(pod: &ObjectMeta) -> Option<Self> {
         owner_of(pod)?;
         let detachment: Self = serde_json::from_str(annotation(pod, DETACHED_KEY)?).ok()?;
-        // The name becomes part of a URL.
+        // Reject an invalid ReplicaSet name: the record may be forged, and the name becomes part of a URL.
         (dns_subdomain_errors(&detachment.replica_set).is_empty() && !detachment.replica_set_uid.is_empty())
             .then_some(detachment)
     }
@@ -72,7 +74,7 @@ impl Detachment {
         })
     }
 
-    /// Whether the former owner has created this pod since the detachment.
+    /// Whether `pod` is a replacement: the recorded ReplicaSet has created it since the detachment, and it is not terminating.
     #[must_use]
     pub fn is_replacement(&self, pod: &ObjectMeta) -> bool {
         let created = pod.creation_timestamp.as_ref();
@@ -131,7 +133,7 @@ pub fn has_detachment_metadata(pod: &ObjectMeta) -> bool {
         Some(record.get(POD_UID)?.as_str()?.to_owned())
     };
     (owner_of(pod).is_some() && (label.is_some() || record.is_some()))
-        // Earlier releases have the UID in the label.
+        // Also accept the pod's UID as the label's value, which is how earlier releases wrote it.
         || (pod.uid.is_some() && (label == pod.uid.as_ref() || recorded_uid() == pod.uid))
 }
 
@@ -144,8 +146,8 @@ pub fn controller_of(pod: &ObjectMeta) -> Option<Cow<'_, OwnerReference>> {
     }
 }
 
-/// The patch that reattaches the pod, unless the pod has changed. `replica_set` is what a GET of
-/// [`Detachment::replica_set`] found.
+/// The patch that reattaches the pod. It fails if the pod has changed since it was read. `replica_set` is the result of a GET of
+/// [`Detachment::replica_set`].
 ///
 /// If the ReplicaSet is gone, the garbage collector deletes the pod. If the record cannot be trusted, the pod is left
 /// without a controller, and the ReplicaSet that selects it adopts it.

@@ -1,4 +1,7 @@
-//! How detaching a pod of an Argo Rollout inflates the number of pods that its PDB expects.
+//! How a surge inflates the number of pods that the PDB of an Argo Rollout expects.
+//!
+//! A *surge* starts a pod's replacement before the eviction, by *detaching* the pod: its owner becomes the Rollout instead of the
+//! ReplicaSet.
 //!
 //! For `maxUnavailable` and for percentages, Kubernetes adds up the replicas of the controllers of a PDB's pods. It treats a
 //! Deployment and its ReplicaSets as one controller, but not a Rollout and its ReplicaSets. So while a Rollout owns a pod
@@ -17,12 +20,12 @@ pub struct DoubleCount {
     pub expected: usize,
     /// How many more pods the PDB expects during the surge.
     pub extra: usize,
-    /// How many are healthy now.
+    /// How many of the PDB's pods are healthy now.
     pub healthy: usize,
 }
 
 impl DoubleCount {
-    /// Whether the PDB counts the replicas of controllers at all.
+    /// Whether the double count can affect this PDB, which is so unless its `minAvailable` is a fixed number.
     #[must_use]
     pub fn affects(budget: &PodDisruptionBudget) -> bool {
         required(budget, 0).is_some()

@@ -1,7 +1,8 @@
 //! Detects a replacement that cannot become ready while the old pod holds a Lease, as when only the leader reports ready.
 //!
-//! Ending such a surge evicts what may be the last replica. So the old pod keeps waiting as long as a slow start could also
-//! explain why the replacement is not ready.
+//! A *surge* starts the replacement first, and evicts the old pod once the replacement is ready, so it would wait in vain. But
+//! ending the surge early evicts what may be the last replica. So the old pod stays as long as a slow start could also explain
+//! why the replacement is not ready.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ pub const SUSPECT_AFTER: SignedDuration = SignedDuration::from_secs(30);
 /// A pod that was ready for longer than this before it acquired a Lease does not need it to be ready.
 const READY_WITHOUT_LEASE: SignedDuration = SignedDuration::from_secs(5);
 
-/// Since when all containers of the pod have run, if they have passed their startup probes.
+/// The time since which all containers of the pod have been running. `None` if one is not running, or has not passed its startup
+/// probe.
 #[must_use]
 pub fn running_since(pod: &Pod) -> Option<Timestamp> {
     let starts = containers(pod).map(|container| {
@@ -33,8 +35,11 @@ pub fn running_since(pod: &Pod) -> Option<Timestamp> {
     starts.collect::<Option<Vec<_>>>()?.into_iter().max()
 }
 
-/// Since when the replacement has run unready past its startup probes, if that has lasted for [`SUSPECT_AFTER`]. Kubernetes
-/// does not record when a startup probe passed, so the caller says when [`running_since`] first had a result.
+/// The time since which the replacement has been running but unready after passing its startup probes. `None` until that has
+/// lasted for [`SUSPECT_AFTER`].
+///
+/// Kubernetes does not record when a startup probe passed, so the caller passes `first_seen_running`: when [`running_since`]
+/// first returned `Some`.
 #[must_use]
 pub fn idling_since(replacement: &Pod, first_seen_running: Timestamp, now: Timestamp) -> Option<Timestamp> {
     let running = running_since(replacement)?;
@@ -61,7 +66,8 @@ pub fn needed_for_readiness<'a>(
         all.filter(|lease| is_held_by(lease, pod, now)).collect()
     };
     let (own, ready) = (held(pod_fields::name(old)), startup::ready_since(old)?);
-    // Some applications give each of their pods a Lease.
+    // Leases do not explain the unready replacement if it holds as many as the old pod, since some applications give each pod a
+    // Lease. Nor do they if a peer is ready without one.
     let lacks_none = held(replacement).len() >= own.len();
     if lacks_none || ready_peers.iter().any(|peer| held(peer).is_empty()) {
         return None;

@@ -1,4 +1,5 @@
-//! Adds a pod by raising an HPA's `minReplicas`. The same write saves the original value in an annotation.
+//! Adds a pod before an eviction by raising `minReplicas` of the workload's HPA ("autoscaler"). The same write saves the original
+//! value in an annotation.
 
 use std::collections::BTreeSet;
 
@@ -38,19 +39,20 @@ impl MinReplicasRaise {
         (raise.min_replicas <= raise.replicas && !raise.pods.is_empty()).then_some(raise)
     }
 
-    /// The `minReplicas` that goes with this record. Any other value is a user's edit.
+    /// The raised `minReplicas` that Drydock writes with this record. If the HPA has another value, a user has edited it.
     #[must_use]
     pub fn raised(&self) -> usize {
         self.replicas.saturating_add(self.pods.len())
     }
 
-    /// The patch that applies this record, unless the autoscaler has changed.
+    /// The patch that raises `minReplicas` and stores this record. It fails with a conflict if the autoscaler has changed.
     #[must_use]
     pub fn patch(&self, autoscaler: &ObjectMeta) -> Value {
         patch(autoscaler, self.raised(), Some(self))
     }
 
-    /// The patch that removes the record and restores `minReplicas`, unless the autoscaler has changed. A user's edit stays.
+    /// The patch that removes the record and restores `minReplicas`, unless a user has edited that field. `min_replicas` is its
+    /// current value. The patch fails with a conflict if the autoscaler has changed.
     #[must_use]
     pub fn undo(autoscaler: &ObjectMeta, min_replicas: usize) -> Value {
         let intact = Self::of(autoscaler).filter(|raise| raise.raised() == min_replicas);
@@ -63,7 +65,9 @@ impl MinReplicasRaise {
 }
 
 /// Why an extra pod from the HPA would not help the eviction: the extra pod cannot run on another node, or the PDB would require
-/// it too. The arguments are the fields of [`PodFacts`](super::PodFacts) with the same names.
+/// it too.
+///
+/// `exclusive_claim` names a PVC that only one node can mount, and `closed_budget` a PDB that never allows a disruption.
 #[must_use]
 pub fn rules_out_extra_pod(
     template: &TemplateFacts,
@@ -76,8 +80,8 @@ pub fn rules_out_extra_pod(
         .or_else(|| closed_budget.map(|budget| NoSurgeReason::BudgetNeverAllows(budget.to_owned())))
 }
 
-/// Why the autoscaler must not be raised. KEDA and Knative replace their whole HPA when its spec changes. That erases the
-/// [`MinReplicasRaise`], so each reconcile would add another pod.
+/// Why the autoscaler's `minReplicas` must not be raised. KEDA and Knative replace their whole HPA when its spec changes. That
+/// erases the [`MinReplicasRaise`], so each reconcile would add another pod.
 #[must_use]
 pub fn rules_out_raise(autoscaler: &ObjectMeta) -> Option<NoSurgeReason> {
     if is_of_keda(autoscaler) {

@@ -1,5 +1,6 @@
-//! Whether a surge may run two pods that write to the same volume. An application with one replica may never have shared its
-//! files, so its owner has to consent.
+//! Whether a surge (starting a pod's replacement before the eviction) may run two pods that write to the same volume.
+//!
+//! An application with one replica may never have shared its files, so the person who owns the workload has to consent.
 
 use std::collections::HashSet;
 
@@ -42,8 +43,10 @@ pub fn is_meant_to_scale_out(hpa: &ObjectMeta, max_replicas: usize) -> bool {
 }
 
 /// Whether the workload's owner has shown that several of its pods may write at once. An opt-in on the Namespace does not count,
-/// since it says nothing about this workload. `is_named_on_pod` is as in [`select`](super::select), and `scales_out` says whether
-/// the workload's HPA [`is_meant_to_scale_out`].
+/// since it says nothing about this workload.
+///
+/// `is_named_on_pod` says whether the pod declares the Deployment interceptor, and `scales_out` whether the workload's HPA
+/// [`is_meant_to_scale_out`].
 #[must_use]
 pub fn allows_second_writer(
     workload: &ObjectMeta,

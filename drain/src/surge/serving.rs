@@ -1,4 +1,4 @@
-//! Finds pods that may drop requests when they are replaced, because they lack a preStop hook or a readiness probe.
+//! Finds pods that may drop network traffic when they are replaced, because they lack a preStop hook or a readiness probe.
 
 use std::collections::BTreeMap;
 

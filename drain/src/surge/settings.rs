@@ -1,4 +1,5 @@
-//! The controller's mode, and the annotations that override it.
+//! The settings for surges, which start a pod's replacement before the eviction: the controller's `--surge` mode, and the
+//! annotations that override its flags.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::annotation;
 
-/// `"true"` or `"false"`, on a workload, an autoscaler or a Namespace.
+/// Opts in to surges with `"true"`, or out with `"false"`. Set on a workload, an HPA or a Namespace.
 pub const SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge";
 /// Overrides `--surge-timeout` for one workload or HPA. The leader also publishes the flag's value under this key on its Lease.
 pub const TIMEOUT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-timeout";
@@ -16,7 +17,7 @@ pub const TIMEOUT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-
 pub const MAX_SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/max-surge";
 /// The annotations that are read on a workload, and not on its pods.
 pub const WORKLOAD_ANNOTATIONS: [&str; 3] = [SURGE_ANNOTATION, TIMEOUT_ANNOTATION, MAX_SURGE_ANNOTATION];
-/// The leader's [`SurgeMode`], on its Lease.
+/// The annotation in which the leading controller publishes its [`SurgeMode`] on its Lease.
 pub const MODE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-mode";
 /// The default of `--surge-timeout`.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_mins(10);
@@ -27,16 +28,16 @@ const MAX_QUOTED: usize = 64;
 /// The value of `--surge`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum SurgeMode {
-    /// No workload interceptor acts.
+    /// No pod is surged: Drydock's built-in interceptors for workloads are off.
     Off,
-    /// Deployments opt in.
+    /// Only Deployments that opt in are surged.
     #[default]
     Annotated,
-    /// Deployments opt out.
+    /// All Deployments are surged, unless they opt out.
     All,
 }
 
-/// A text that is no [`SurgeMode`].
+/// The error for a string that is not a [`SurgeMode`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("must be off, annotated or all")]
 pub struct UnknownSurgeMode;
@@ -79,13 +80,13 @@ pub enum MaxSurge {
     Percent(usize),
 }
 
-/// A text that is no [`MaxSurge`].
+/// The error for a string that is not a [`MaxSurge`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("must be a number of pods or a percentage, such as 3 or 50%")]
 pub struct InvalidMaxSurge;
 
 impl MaxSurge {
-    /// The number of pods. A percentage is rounded up, as in a rollout.
+    /// The number of pods. A percentage is rounded up, as in a rolling update.
     #[must_use]
     pub const fn of(self, replicas: usize) -> usize {
         match self {

@@ -56,8 +56,8 @@ impl StartupTimes {
     }
 }
 
-/// How long a pod took to start, from `since` until it became `ready`. Kubernetes records only the last change of readiness, so
-/// a time above 45 minutes is no evidence: that pod has most likely been ready before.
+/// How long a pod took to start, from `since` until it became `ready`. `None` above 45 minutes: Kubernetes records only the last
+/// change of readiness, so such a pod has most likely been ready before.
 #[must_use]
 pub fn start_time(since: Timestamp, ready: Timestamp) -> Option<Duration> {
     Some(between(since, ready)).filter(|time| *time <= MAX_STARTUP)
@@ -68,7 +68,8 @@ fn measured(pod: &Pod, lease: Option<&LeaseSpec>) -> Option<(Duration, Duration)
     let ready = ready_since(pod)?;
     let accepted = accepted(pod)?;
     let running = statuses(pod).filter_map(started).max().unwrap_or(accepted);
-    // A Lease's first holder did not have to wait for it. Kubernetes records readiness in whole seconds.
+    // Find when the pod took the Lease over from another holder, so that the wait for it is not counted. A first holder did not
+    // wait. Compare whole seconds, since Kubernetes records readiness in those.
     let taken_over = lease
         .filter(|lease| lease.lease_transitions != Some(0))
         .and_then(|lease| Some(lease.acquire_time.as_ref()?.0))

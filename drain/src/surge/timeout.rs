@@ -1,4 +1,4 @@
-//! How long a running replacement gets to become available.
+//! How long a surge, which starts a pod's replacement before the eviction, waits for a running replacement to become available.
 
 use std::fmt;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub enum TimeoutBasis {
 /// How long a surge waits for a running replacement. Displays as a clause that explains the length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SurgeTimeout {
-    /// How long.
+    /// How long the surge waits.
     pub length: Duration,
     /// What determined the length.
     pub basis: TimeoutBasis,

@@ -1,6 +1,7 @@
-//! Predicts where the scheduler can place a replacement, given the running pods. The scheduler counts a detached pod until it is
-//! evicted. So a surge's replacement may land in a different domain than after a plain eviction, or fit nowhere. See
-//! `countPodsMatchSelector` in
+//! Predicts where the scheduler can place a pod's replacement, given the running pods.
+//!
+//! In a *surge*, the replacement starts before the eviction, so the scheduler still counts the old pod. The replacement may
+//! therefore land in a different domain than after a plain eviction, or fit nowhere. See `countPodsMatchSelector` in
 //! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/scheduler/framework/plugins/podtopologyspread/common.go>.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,8 +21,8 @@ pub enum SchedulingObstacle {
     /// The replacement could run in another topology domain, and the spread would end skewed.
     #[error("a replacement that starts first could violate the topology spread constraint")]
     Spread,
-    /// The same for a `ScheduleAnyway` spread. The pod is [surged anyway](super::ReplicaCounts::resolve) if its workload cannot
-    /// spare it.
+    /// Like `Spread`, for a `ScheduleAnyway` constraint. The pod is [surged anyway](super::ReplicaCounts::resolve) if its
+    /// workload cannot spare it.
     #[error("a replacement that starts first could skew the preferred topology spread")]
     SoftSpread,
     /// The replacement would stay Pending.
@@ -37,7 +38,7 @@ pub struct ClusterLayout<'a> {
     /// The pods that are neither terminating nor finished, each with its node. Only the workload's replicas and the pods that a
     /// scheduling rule selects have to be included.
     pub pods: Vec<(&'a ObjectMeta, &'a Node)>,
-    /// Their namespaces, by name.
+    /// The namespaces of `pods`, by name.
     pub namespaces: BTreeMap<&'a str, &'a Namespace>,
     /// The nodes that were left out of `nodes` because they and their pods are equivalent to a listed node. Maps the listed
     /// node's name to one omitted node and the number of omitted nodes.
@@ -246,7 +247,8 @@ impl Spread {
             .unzip();
         for (other, node) in layout.pods_in_namespace_of(pod) {
             if eligible.contains(name(node)) && selects(other) {
-                // Equivalent nodes either all share one domain, or each have a domain of their own with the same count.
+                // Count the pod once more for each omitted equivalent node in the same domain. Equivalent nodes either all share
+                // one domain, or each have a domain of their own with the same count, which need not be added.
                 let omitted = layout
                     .omitted
                     .get(name(node))

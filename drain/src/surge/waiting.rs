@@ -1,4 +1,5 @@
-//! How long a surge waits for a replacement that does not become available.
+//! How long a surge waits for a replacement that does not become available. A *surge* starts a pod's replacement before the
+//! eviction.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -37,7 +38,7 @@ pub enum FullTimeoutReason {
 }
 
 impl FullTimeoutReason {
-    /// `None` if the surge of the pod may be aborted. `others` counts the available replicas that stay.
+    /// `None` if the pod's surge may be aborted early. `others` counts the available replicas that remain after the eviction.
     #[must_use]
     pub const fn of(others: usize, budget_allows: bool, has_own_timeout: bool) -> Option<Self> {
         if others == 0 {
