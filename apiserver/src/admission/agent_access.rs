@@ -1,10 +1,11 @@
-//! Restricts a node agent to writes that concern its own node, as the `NodeRestriction` plugin does for kubelets.
+//! Restricts a node agent (Drydock's DaemonSet pod) to writes that concern its own node, as the `NodeRestriction` plugin does for
+//! kubelets.
 //!
 //! An agent is a service account that has the verb `maintain-own` on nodes, but may not `maintain` all nodes. The agent's node is
 //! the node that its token is bound to. An agent may write:
 //!
-//! - the maintenances for a shutdown of exactly that node, with a grace period and escalation too;
-//! - the status of requests for mirror pods of that node, as far as [`super::status_access`] allows it.
+//! - the NodeMaintenances for a shutdown of exactly that node, even with a grace period or an escalation;
+//! - the status of EvictionRequests for mirror pods of that node, as far as [`super::status_access`] allows it.
 
 use std::sync::Arc;
 
@@ -36,9 +37,9 @@ pub(super) struct AgentAccess {
 /// Which permission checks must still run after this check has allowed a write.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RemainingChecks {
-    /// An agent writes its own maintenance, which requires no other permission.
+    /// None: an agent writes its own node's shutdown maintenance, which requires no other permission.
     Nothing,
-    /// The rules that apply to every user.
+    /// The admission rules that apply to every user.
     Rules,
 }
 
@@ -59,7 +60,7 @@ impl AgentAccess {
 
     async fn is_agent(&self, write: &WriteAttributes<'_>) -> Result<bool, ApiError> {
         let may = |verb| self.access.allows(write, Permission::core(verb, "nodes", ""));
-        // A wildcard role grants both verbs, and must not make its holder an agent.
+        // Require that the user lacks `maintain`: a wildcard role grants both verbs, and must not make its holder an agent.
         Ok(write.caller.user.name.starts_with(SERVICE_ACCOUNT_PREFIX)
             && may("maintain-own").await?
             && !may("maintain").await?)

@@ -1,7 +1,8 @@
 //! A write as admission webhooks and policies see it, converted to any served version of the resource.
 //!
-//! Every object handed out is a copy, so nothing that runs here can change what is compared or stored. Copies are made when
-//! a webhook or a policy matches, one for each version that is asked for.
+//! The "hub" is the version in which objects are stored. Every object that a webhook or policy gets is a copy, so it cannot
+//! change what is compared or stored by accident. Copies are made only when a webhook or a policy matches, one for each version
+//! that is asked for.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -68,7 +69,7 @@ impl<'a> AdmissionAttributes<'a> {
         }
     }
 
-    /// The write as the registry describes it. Its object is the one before changes: see [`Self::hub`].
+    /// The original write. Its object lacks the changes of the mutating phase: for those, see [`Self::hub`].
     #[must_use]
     pub const fn write(&self) -> &WriteAttributes<'a> {
         &self.write
@@ -89,7 +90,7 @@ impl<'a> AdmissionAttributes<'a> {
         }
     }
 
-    /// The name in the request, in the version of the request: empty for a create before its name is generated, and for
+    /// The object's name, as it appears in the request's API version. Empty for a create before its name is generated, and for
     /// the delete of a collection.
     #[must_use]
     pub fn name(&self) -> Cow<'_, str> {
@@ -99,26 +100,26 @@ impl<'a> AdmissionAttributes<'a> {
         self.write.served_name()
     }
 
-    /// The versions of the resource, that of the request first. The others are in the order of preference.
+    /// The served versions of the resource: first the version of the request, then the others in order of preference.
     pub fn versions(&self) -> impl Iterator<Item = &Endpoint> {
         let requested = self.write.endpoint.served_version().id();
         let is_other = move |endpoint: &&Endpoint| endpoint.served_version().id() != requested;
         std::iter::once(self.write.endpoint).chain(self.endpoints.iter().filter(is_other))
     }
 
-    /// The object in its stored form as changed so far; `None` for a delete.
+    /// The new object in the stored version, with the mutations so far; `None` for a delete.
     #[must_use]
     pub fn hub(&self) -> Option<&Value> {
         self.changed.as_ref().or(self.write.object)
     }
 
-    /// The stored object in its stored form; `None` for a create.
+    /// The existing object in the stored version; `None` for a create.
     #[must_use]
     pub const fn old_hub(&self) -> Option<&Value> {
         self.write.old
     }
 
-    /// The object in a version, as changed so far; `None` for a delete.
+    /// The new object in the version of `endpoint`, with the mutations so far; `None` for a delete.
     ///
     /// # Errors
     /// 500 for a bug in a conversion.
@@ -126,13 +127,14 @@ impl<'a> AdmissionAttributes<'a> {
         let Some(hub) = self.hub() else {
             return Ok(None);
         };
-        // In the mutating phase an update has the resourceVersion that the client sent, if any.
+        // Add the stored resourceVersion only when validating an update. In the mutating phase, the object has the
+        // resourceVersion that the client sent, if any.
         let revision = self.phase == Phase::Validating && self.write.operation == Operation::Update;
         self.cached_in_version(&self.objects, endpoint, hub, revision)
             .map(Some)
     }
 
-    /// The stored object in a version; `None` for a create.
+    /// The existing object in the version of `endpoint`; `None` for a create.
     ///
     /// # Errors
     /// 500 for a bug in a conversion.
@@ -200,7 +202,7 @@ impl<'a> AdmissionAttributes<'a> {
         Ok(true)
     }
 
-    /// The changed object in its stored form; `None` if nothing changed it.
+    /// The mutated object in the stored version; `None` if nothing changed it.
     #[must_use]
     pub fn into_changed(self) -> Option<Value> {
         self.changed

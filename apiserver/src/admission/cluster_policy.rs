@@ -30,7 +30,7 @@ use crate::registry::admission::WriteAttributes;
 /// How long a write waits for a plugin's webhook configurations or policies to be loaded from kube-apiserver.
 const SYNC_WAIT: Duration = Duration::from_secs(10);
 
-/// The plugins of both phases. Without plugins, as in standalone mode, there is no policy.
+/// The admission plugins of both phases. If there are none, as in standalone mode, every write passes unchanged.
 pub struct ClusterPolicy {
     host: Arc<dyn Host>,
     clock: Arc<dyn Clock>,
@@ -40,7 +40,7 @@ pub struct ClusterPolicy {
 }
 
 impl ClusterPolicy {
-    /// These plugins, each list in the order in which they run.
+    /// Creates the policy from these plugins. Each list must be in the order in which its plugins run.
     #[must_use]
     pub fn new(
         host: Arc<dyn Host>,
@@ -58,7 +58,7 @@ impl ClusterPolicy {
         }
     }
 
-    /// Builds the enabled plugins, which watch their configuration objects in the host cluster.
+    /// Builds the enabled plugins, which watch their configuration objects through the host cluster's kube-apiserver.
     #[must_use]
     pub fn of_host(
         host: &Arc<dyn Host>,
@@ -126,7 +126,7 @@ impl ClusterPolicy {
             .any(|plugin| may_match_write(plugin.plugin(), write))
     }
 
-    /// Runs the mutating phase. Returns the changed object.
+    /// Runs the mutating phase. Returns the changed object, or `None` if no plugin changed it.
     ///
     /// # Errors
     /// A plugin's error, or 403 if a plugin's configuration is not loaded in time.

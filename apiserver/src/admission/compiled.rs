@@ -42,7 +42,7 @@ pub struct CompiledCache<T> {
 }
 
 impl<T> CompiledCache<T> {
-    /// Compiles the objects when they are used. `compile` is called once for each state of an object.
+    /// Creates a cache that compiles objects on first use. `compile` is called once for each revision of an object.
     #[must_use]
     pub fn new(
         source_cache: Arc<KindCache>,

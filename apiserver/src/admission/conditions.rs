@@ -1,4 +1,4 @@
-//! `matchConditions` of webhooks: the interface of their evaluator.
+//! The interface through which a webhook's `matchConditions` are compiled and evaluated.
 
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::admissionregistration::v1::MatchCondition;
@@ -23,7 +23,7 @@ pub trait ConditionCompiler: Send + Sync {
     fn compile(&self, conditions: &[MatchCondition]) -> Box<dyn CompiledConditions>;
 }
 
-/// The compiled conditions of a webhook. There is at least one.
+/// The compiled conditions of a webhook that has at least one.
 pub trait CompiledConditions: Send + Sync {
     /// Evaluates the conditions for a write, with its objects in the version in which the webhook matched.
     fn evaluate<'a>(
@@ -33,7 +33,7 @@ pub trait CompiledConditions: Send + Sync {
     ) -> BoxFuture<'a, MatchConditionsVerdict>;
 }
 
-/// For tests without policies. Evaluates nothing: the failure policy of each webhook with conditions decides.
+/// An evaluator for tests without CEL. Every evaluation fails, so the failure policy decides for each webhook with conditions.
 #[cfg(test)]
 pub(crate) struct Unevaluated;
 

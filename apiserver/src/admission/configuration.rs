@@ -18,7 +18,7 @@ const KIND: &str = "AdmissionConfiguration";
 const WEBHOOK_API_VERSION: &str = "apiserver.config.k8s.io/v1";
 const WEBHOOK_KIND: &str = "WebhookAdmissionConfiguration";
 
-/// Which plugins run, and how they are configured by files.
+/// Which admission plugins run, and their settings.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct AdmissionSettings {
     /// The plugins that run.
@@ -36,15 +36,15 @@ pub struct AdmissionSettings {
 /// Why a file is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum AdmissionFileError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("cannot read {path}: {source}")]
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// It is not valid.
+    /// The file's content is invalid.
     #[error("{path} is invalid: {text}")]
     Invalid {
         /// The file.

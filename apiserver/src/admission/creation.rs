@@ -1,4 +1,4 @@
-//! A create of an EvictionRequest, for tests of plugins.
+//! A test fixture for admission plugins: the creation of an EvictionRequest.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub(super) struct CreateFixture {
     endpoint: Endpoint,
     user: Arc<UserInfo>,
     warnings: Warnings,
-    /// Records at the audit level `Metadata`.
+    /// The audit record, at the level `Metadata`.
     pub(super) audit: AuditRecord,
     options: WriteOptions,
     object: Value,

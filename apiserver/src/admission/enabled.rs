@@ -58,7 +58,7 @@ impl EnabledPlugins {
     /// `OwnerReferencesPermissionEnforcement` run by default.
     ///
     /// # Errors
-    /// A plugin that both flags name.
+    /// Returns a plugin that both flags name.
     pub fn new(enabled: Vec<PluginName>, disabled: Vec<PluginName>) -> Result<Self, PluginName> {
         match disabled.iter().find(|name| enabled.contains(name)) {
             Some(both) => Err(*both),

@@ -1,6 +1,8 @@
-//! Writing an EvictionHook's spec requires the permissions that its author would need to run the action by hand, because the
-//! controller runs the action with its own permissions. Every change of the spec is checked, since a new selector or condition
-//! points the action at other pods.
+//! Authorizes writes of EvictionHooks, and enforces the administrator's limits on them.
+//!
+//! A hook's action is a Job or an HTTP call that the controller runs, with its own permissions, before it evicts a pod. So the
+//! hook's author needs the permissions to run that action by hand. Every change of the spec is checked, since a new selector or
+//! condition points the action at other pods.
 
 use std::sync::Arc;
 
@@ -38,7 +40,8 @@ pub(super) struct HookAccess {
 }
 
 impl HookAccess {
-    /// Checks the author's permissions and the limits. `stored` is `None` until the server has opened its stores.
+    /// Checks the author's permissions and the limits. `stored` lists the existing hooks. It is `None` until the server has
+    /// opened its stores, and the number of hooks is then not checked.
     pub(super) async fn check(
         &self,
         write: &WriteAttributes<'_>,
@@ -74,7 +77,7 @@ impl HookAccess {
                 .await?;
         }
         if spec.http.is_some() {
-            // Calling the hook through the pod proxy would take POST and DELETE, which are authorized as these verbs.
+            // Require `create` and `delete` on `pods/proxy`: calling the hook by hand would take a POST and a DELETE through it.
             for verb in ["create", "delete"] {
                 let right = Permission::core(verb, "pods/proxy", write.namespace);
                 self.access

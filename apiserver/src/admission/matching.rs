@@ -1,7 +1,7 @@
 //! Decides whether a webhook or a policy applies to a write, from its rules, selectors and `matchPolicy`.
 //!
-//! The versions of a resource are equivalent, and so are two resources that show the same stored objects: a rule about
-//! `evictionrequests` with `matchPolicy: Equivalent` is not bypassed through `evacuations`.
+//! For `matchPolicy: Equivalent`, all served versions of a resource are equivalent. So are two resources that serve the same
+//! stored objects: a rule about `evictionrequests` cannot be bypassed through their older name, `evacuations`.
 
 use drydock_machinery::field_error::ErrorList;
 use drydock_machinery::selector::label::Selector;
@@ -95,7 +95,7 @@ impl<'a> MatchAttributes<'a> {
     }
 }
 
-/// The operation as rules and reviews spell it.
+/// The operation as it is spelled in webhook rules and in an `AdmissionReview`.
 #[must_use]
 pub const fn operation(operation: Operation) -> &'static str {
     match operation {
@@ -165,7 +165,7 @@ fn selector(selector: Option<&LabelSelector>) -> Result<Selector, String> {
 }
 
 impl Matcher {
-    /// The writes that a webhook is for.
+    /// The matcher for a webhook.
     #[must_use]
     pub fn of_webhook(
         rules: Option<&Vec<RuleWithOperations>>,
@@ -183,7 +183,7 @@ impl Matcher {
         }
     }
 
-    /// The writes that a policy or a binding is for. A binding without `matchResources` matches whatever its policy does.
+    /// The matcher for a policy or a binding. A binding without `matchResources` matches whatever its policy does.
     #[must_use]
     pub fn of_policy(resources: Option<&MatchResources>) -> Self {
         let rules = |rules: Option<&Vec<NamedRuleWithOperations>>| -> Vec<MatchRule> {
@@ -216,7 +216,8 @@ impl Matcher {
             || self.equivalent && Endpoint::all(write.endpoint.resource()).any(|endpoint| matches(&endpoint))
     }
 
-    /// The version in which a write matches; `None` if it does not match.
+    /// The served version in which the write matches, and in which the webhook or policy must see the object. `None` if the write
+    /// does not match.
     ///
     /// # Errors
     /// 404 for a missing namespace, 500 or 503 if the namespace cannot be looked up, 500 if a selector is invalid.
@@ -238,7 +239,8 @@ impl Matcher {
         Ok(self.first_match(&self.rules, attributes).cloned())
     }
 
-    /// The version of the first rule that matches: the version of the request if any rule matches it.
+    /// The served version that `rules` match. The request's own version is preferred. Otherwise, with `matchPolicy: Equivalent`,
+    /// the first rule that matches another version decides.
     fn first_match<'a>(
         &self,
         rules: &[MatchRule],
