@@ -1,5 +1,5 @@
-//! Completion of command lines for kubectl, which asks `kubectl_complete-drydock` for words (cobra's protocol): one
-//! word a line, with a description after a tab, then a directive. The shells are kubectl's: bash, zsh, fish.
+//! Shell completion. kubectl (in bash, zsh or fish) runs `kubectl_complete-drydock`, and expects cobra's protocol: one candidate
+//! per line, with a description after a tab, and then a directive.
 
 use std::time::Duration;
 
@@ -17,9 +17,9 @@ use crate::output::print;
 
 /// The first word of a command line that asks for completion.
 pub(crate) const COMMAND: &str = "__complete";
-/// The directive that no file names are completed.
+/// The directive that tells the shell not to complete file names.
 const NO_FILES: &str = ":4";
-/// The directive that the shell completes file names.
+/// The directive that tells the shell to complete file names.
 const FILES: &str = ":0";
 /// The longest that a completion may take.
 const DEADLINE: Duration = Duration::from_secs(3);
@@ -34,7 +34,7 @@ enum Resource {
     Pods,
 }
 
-/// What the last word may be.
+/// The candidates for the last word of the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Completions {
     /// One of these, each with a description.
@@ -45,7 +45,7 @@ enum Completions {
     File,
 }
 
-/// Prints the words that the last of `words` may be completed to. Errors complete nothing.
+/// Prints the completions of the last of `words`. If the cluster cannot be read, there are none.
 pub(crate) async fn run(words: &[String]) -> Result<(), Error> {
     let (last, before) = words
         .split_last()
@@ -71,7 +71,7 @@ pub(crate) async fn run(words: &[String]) -> Result<(), Error> {
     print(&format!("{text}{NO_FILES}\n"))
 }
 
-/// What may follow the words.
+/// Decides which completions fit `last`, given the words `before` it.
 fn wanted(before: &[String], last: &str) -> Completions {
     let program = ParsedArgs::command();
     let outer = before.iter().find_map(|word| program.find_subcommand(word));
@@ -192,7 +192,7 @@ async fn names(before: &[String], resources: &[Resource]) -> Result<Vec<(String,
         let found: Vec<Value> = match resource {
             Resource::Namespaces => session.list_as::<Namespace, _>(None, all).await?,
             Resource::NodeMaintenances => session.list_as::<NodeMaintenance, _>(None, all).await?,
-            // An older server does not serve rollouts.
+            // Ignore a failure: an older Drydock does not serve NodeRollouts.
             Resource::NodeRollouts => session
                 .list_as::<NodeRollout, _>(None, all)
                 .await

@@ -1,4 +1,4 @@
-//! Reads the pods of Drydock's components.
+//! Accessors for the pods of Drydock's components: their image, flags and start time.
 
 use drydock_drain::pod_fields::label;
 use jiff::Timestamp;
@@ -12,7 +12,8 @@ pub(crate) fn component(pod: &Pod) -> Option<&str> {
     label(pod, NAME_LABEL)
 }
 
-/// The container that is named as the component is, or else the first: a sidecar may be injected before it.
+/// The container with the component's name, or else the first container. The name is tried first, because an injected sidecar may
+/// come before the main container.
 pub(crate) fn main_container(pod: &Pod) -> Option<&Container> {
     let all = &pod.spec.as_ref()?.containers;
     all.iter()
@@ -25,7 +26,7 @@ pub(crate) fn image(pod: &Pod) -> Option<&str> {
     main_container(pod)?.image.as_deref()
 }
 
-/// Since when the main container runs.
+/// When the main container started, if it is running.
 pub(crate) fn started(pod: &Pod) -> Option<Timestamp> {
     let (name, all) = (
         &main_container(pod)?.name,

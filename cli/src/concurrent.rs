@@ -1,10 +1,10 @@
-//! Runs independent reads a few at a time: far from the cluster, each call in sequence costs a round trip.
+//! Runs independent API reads concurrently, a few at a time. In sequence, each would cost a round trip to a distant cluster.
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::error::Error;
 
-/// How many calls a command has in flight, without its open watches.
+/// How many API calls a command may have in flight, not counting open watches.
 pub(crate) const MOST_CALLS: usize = 16;
 
 /// The result of `read` for each item, in the order of the items.

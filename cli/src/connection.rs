@@ -1,4 +1,4 @@
-//! The connection flags of kubectl, and the [`Session`] that they lead to.
+//! kubectl's connection flags, and how a [`Session`] is created from them.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -12,10 +12,10 @@ use crate::components;
 pub const CONTROLLER: &str = "drydock-controller";
 /// How long another replica may take to acquire an expired Lease.
 const HANDOVER_TIMEOUT: SignedDuration = SignedDuration::from_secs(5);
-/// What [`ControllerLiveness::Handover`] means for a drain.
+/// The message for [`ControllerLiveness::Handover`].
 pub const WAITS_FOR_LEADER: &str =
     "The controller is electing a new leader. Work continues when a replica acquires the Lease.";
-/// How long a new object may stay without a status.
+/// How long a new object may stay without a status before the controller is suspected to be down.
 const FIRST_STATUS_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
 
 /// Whether Drydock's controller is running. The strings describe the evidence.
@@ -34,7 +34,8 @@ pub enum ControllerLiveness {
 }
 
 impl ControllerLiveness {
-    /// Judges the Lease. `now` is the cluster's time: the clock of a laptop can be minutes off.
+    /// Judges from the controller's Lease and pods. `now` must be the cluster's time, because a laptop's clock can be minutes
+    /// off.
     #[must_use]
     pub fn of(lease: Option<&Lease>, controllers: &[Pod], now: Timestamp) -> Self {
         if controllers
@@ -51,14 +52,16 @@ impl ControllerLiveness {
             _ if holder == "drydock-uninstall" => {
                 down("the installer has yet to clean up after an uninstall")
             }
-            // A controller can run outside the cluster, and its environment can move the Lease or turn it off.
+            // A missing Lease does not prove that the controller is down: it can run outside the cluster, and its environment
+            // variables can move the Lease or turn off leader election.
             None if controllers.is_empty() || controllers.iter().any(pod_fields::is_ready) => Self::NoLease,
             None => down("none of its pods is ready"),
             Some(renewed) if now.duration_since(renewed.0) > duration + HANDOVER_TIMEOUT => down(&format!(
                 "its leader election Lease was last renewed {:.0}",
                 renewed.0
             )),
-            // A leader renews its Lease several times within a third of the duration.
+            // Assume a change of leader if the last renewal is older than a third of the Lease's duration: a healthy leader
+            // renews several times within that third.
             Some(renewed) if holder.is_empty() || now.duration_since(renewed.0) > duration / 3 => {
                 Self::Handover
             }

@@ -1,4 +1,6 @@
-//! What `status` and the web page say first when the server has lost objects.
+//! The warnings that `status` and the web page show first when Drydock's server has lost stored objects.
+//!
+//! A hook is an EvictionHook, and a maintenance is a NodeMaintenance.
 
 use drydock_drain::history::StoreLoss;
 use drydock_drain::node_record::record;
@@ -14,7 +16,7 @@ use crate::terminal::{printable, quoted};
 pub(crate) const RESTORE_FIRST: &str = "Pods are now evicted without those hooks and interceptors. If there is a backup, restore it first: see \
     docs/operations/backup-restore.md. Otherwise apply the missing objects again.";
 
-/// Something that is gone, in printable sentences.
+/// A warning about lost objects, with advice. Its text is safe to print on a terminal.
 #[derive(Debug, Serialize)]
 pub(crate) struct DataLossWarning {
     pub(crate) message: String,
@@ -22,8 +24,8 @@ pub(crate) struct DataLossWarning {
     pub(crate) command: Option<String>,
 }
 
-/// Warnings about missing hooks, and about cordoned nodes whose maintenances are missing. If the store had no hooks, only those
-/// nodes reveal its loss.
+/// Warnings about lost hooks, and about cordoned nodes whose maintenances no longer exist. If the server had stored no hooks,
+/// those nodes are the only sign that it has lost data.
 pub(crate) fn data_loss_warnings<'a>(
     loss: Option<&StoreLoss>,
     nodes: impl IntoIterator<Item = &'a Node>,
@@ -52,8 +54,9 @@ pub(crate) fn data_loss_warnings<'a>(
     hooks.into_iter().chain(nodes).collect()
 }
 
-/// Whether the node is cordoned, and the controller has recorded on it that a maintenance has vanished. Comparing the lists of
-/// nodes and maintenances would also flag a maintenance that has just been created.
+/// Whether the node is cordoned, and the controller has recorded in the node's annotation that a maintenance has vanished.
+///
+/// Comparing the lists of nodes and maintenances instead would wrongly flag a maintenance that has just been created.
 fn stays_cordoned(node: &Node) -> bool {
     node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
         && record(node).is_some_and(|record| !record.vanished.is_empty())

@@ -10,7 +10,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, InvalidDuration> {
     let with_days = || {
         let span: Span = text.parse().ok()?;
         let length = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-        // The same limit as without days, so that adding it to a time cannot overflow.
+        // Limit the duration to `i64` nanoseconds, as `duration::parse` does, so that adding it to a time cannot overflow.
         Some(Duration::from_nanos(
             i64::try_from(length.as_nanos()).ok()?.try_into().ok()?,
         ))

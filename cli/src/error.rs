@@ -1,4 +1,4 @@
-//! What can go wrong, in words for people, and the exit code that scripts see.
+//! The plugin's errors, with their messages for people and their exit codes for scripts.
 
 use std::fmt;
 
@@ -21,23 +21,24 @@ pub enum ExitStatus {
     Usage = 2,
     /// An object does not exist.
     NotFound = 3,
-    /// The user may not do this or is not known, or the dump of `check` is incomplete.
+    /// The user is not authenticated or lacks a permission, or the dump that `check` reads is incomplete.
     Forbidden = 4,
     /// Drydock is not installed in the cluster, or its server does not respond.
     NotInstalled = 5,
-    /// `--timeout` has passed before the end.
+    /// `--timeout` has passed before the wait ended.
     TimedOut = 6,
-    /// The server has refused the write: the object is invalid, exists already, or has changed.
+    /// The server or the plugin has refused the change: the object is invalid, exists already, has changed, or is in the wrong
+    /// state.
     Refused = 7,
     /// `check` or `preflight` found something that blocks a drain.
     Blocked = 8,
-    /// What was waited for will not happen: the maintenance was completed or deleted, the request was canceled.
+    /// The awaited result will not come: the drain, rollout or eviction has failed, or was completed, canceled or deleted first.
     Ended = 9,
     /// The cluster cannot be reached, or the kubeconfig cannot be used.
     Unreachable = 10,
     /// A check of `doctor` failed.
     Unhealthy = 11,
-    /// No check of `doctor` failed, and some could not be made.
+    /// No check of `doctor` failed, but some could not be made.
     NotChecked = 12,
     /// Interrupted with Ctrl-C.
     Interrupted = 130,
@@ -97,13 +98,13 @@ pub enum Error {
     /// The cluster cannot be reached.
     #[error("the cluster cannot be reached: {0}")]
     Unreachable(String),
-    /// No response within `--request-timeout`.
+    /// No response within this many seconds: `--request-timeout`, or the default timeout.
     #[error("no response from the cluster within {0} s (--request-timeout)")]
     NoResponse(u64),
     /// The cluster does not serve Drydock's kinds.
     #[error("Drydock is not installed in this cluster: it does not serve coordination.k8s.io/v1alpha3")]
     NotInstalled,
-    /// Drydock's API is registered, and its server does not respond.
+    /// Drydock's API is registered, but its server does not respond.
     #[error("Drydock is installed, and its server is not available: {0}")]
     NotAvailable(String),
     /// Drydock's server is of a version without NodeRollouts.
@@ -128,9 +129,10 @@ pub enum Error {
     /// The credential has expired, and no new one was issued.
     #[error("the login failed: {0}")]
     LoginFailed(String),
-    /// During a wait, a 403, or a 404 that names no object, for a write or for a read that has succeeded before. kube-apiserver
-    /// responds so while it restarts. This is neither [`Self::Forbidden`] nor [`Self::NotFound`], which commands would tolerate by
-    /// continuing without the data.
+    /// A 403, or a 404 that names no object, that a poll gets for a write, or for a read that has succeeded before.
+    ///
+    /// kube-apiserver responds like that while it restarts. This is a variant of its own because commands tolerate
+    /// [`Self::Forbidden`] and [`Self::NotFound`] by continuing without the data, whereas this poll must be repeated.
     #[error("{message} ({code})")]
     NoLongerServed {
         /// The HTTP status.
@@ -138,7 +140,7 @@ pub enum Error {
         /// The message of the server.
         message: String,
     },
-    /// A wait has given up.
+    /// A wait, such as `drain --wait`, has given up after repeated failures.
     #[error("{cause}\n{advice}")]
     WaitEnded {
         /// Why its last poll failed.
@@ -146,10 +148,10 @@ pub enum Error {
         /// What continues, and how to resume the wait.
         advice: String,
     },
-    /// The server has refused the write.
+    /// The server has rejected the write as invalid, or the plugin itself has refused the change.
     #[error("{0}")]
     Refused(String),
-    /// The server is older than a field of the object.
+    /// Drydock's server is too old to know a field of the object.
     #[error(
         "this cluster's Drydock is too old for these options. Upgrade it: see docs/install/upgrade.md ({0})"
     )]
@@ -163,7 +165,7 @@ pub enum Error {
     /// The history of drains cannot be read.
     #[error("{0}")]
     History(String),
-    /// What was waited for will not happen.
+    /// The awaited result will not come: the drain, rollout or eviction has failed or was ended early.
     #[error("{0}")]
     Ended(String),
     /// `check` or `preflight` found something that blocks a drain, and has printed it.
@@ -175,16 +177,16 @@ pub enum Error {
     /// `doctor` could not make some checks, which it has printed.
     #[error("not everything was checked")]
     NotChecked,
-    /// Several causes, as kubectl joins them.
+    /// Several errors, printed as a list as kubectl does.
     #[error("[{}]", .0.join(", "))]
     Several(Vec<String>),
-    /// Some nodes were not drained, which was printed.
+    /// Some nodes were not drained. The details have already been printed.
     #[error("not all nodes were drained")]
     NotDrained,
-    /// `--warnings-as-errors`, and the server has sent some.
+    /// The server has sent this many warnings, and `--warnings-as-errors` is set.
     #[error("warnings received: {0}")]
     Warnings(usize),
-    /// Another error response.
+    /// An error response that no other variant covers.
     #[error("{message} ({code})")]
     Response {
         /// The HTTP status.
@@ -195,10 +197,10 @@ pub enum Error {
     /// A response that is not what the API promises.
     #[error("the response of the server cannot be read: {0}")]
     Decode(String),
-    /// A dump cannot be used.
+    /// A cluster dump that `check` reads cannot be used.
     #[error("{0}")]
     Dump(String),
-    /// A file or the terminal.
+    /// Local I/O has failed, as on a file or the terminal.
     #[error("{what}: {source}")]
     Io {
         /// What was read or written.
@@ -206,13 +208,13 @@ pub enum Error {
         /// Why it failed.
         source: std::io::Error,
     },
-    /// The reader of the output has gone, such as `head`. Not worth a message.
+    /// The program that reads the output, such as `head`, has closed the pipe. No message is printed.
     #[error("the output was closed")]
     OutputClosed,
     /// Ctrl-C.
     #[error("interrupted")]
     Interrupted,
-    /// Ctrl-C in the pause before a drain.
+    /// Ctrl-C during the pause that follows the warning that a drain would destroy pods or data.
     #[error("interrupted before anything was changed")]
     NotStarted,
 }
@@ -252,13 +254,13 @@ impl Error {
         }
     }
 
-    /// Whether it says that an object does not exist.
+    /// Whether the error says that an object does not exist.
     #[must_use]
     pub const fn is_not_found(&self) -> bool {
         matches!(self, Self::NotFound(_))
     }
 
-    /// Whether it says that the user may not read something. Commands that can do without it go on.
+    /// Whether the user is unauthenticated or lacks a permission. Commands that can do without the data then continue.
     #[must_use]
     pub const fn is_forbidden(&self) -> bool {
         matches!(self, Self::Forbidden(_) | Self::Unauthorized(_))
@@ -276,8 +278,8 @@ impl Error {
         }
     }
 
-    /// Like `with_advice`, for `check` and `preflight`. They get no advice after a timeout, which says nothing about Drydock or any
-    /// node.
+    /// Like `with_advice`, for `check` and `preflight`. It omits the outage advice after a timeout, which says nothing about
+    /// Drydock or any node.
     pub(crate) fn with_advice_for_prediction(&self, same_cluster: &SameCluster) -> String {
         match self {
             Self::NoResponse(_) => self.to_string(),
@@ -285,15 +287,16 @@ impl Error {
         }
     }
 
-    /// The error when the installer's stand-in has responded in place of Drydock's server.
+    /// The error when the stand-in has responded: the installer's endpoint that answers for the API while Drydock's server is
+    /// down.
     pub(crate) fn of_stand_in() -> Self {
         Self::NotAvailable("a stand-in is responding in its place".to_owned())
     }
 
-    /// The error of a call. `is_ours` tells whether it went to Drydock's API.
+    /// Converts the error of an API call. `is_ours` says whether the call went to Drydock's API.
     pub(crate) fn of_call(error: &kube::Error, is_ours: bool) -> Self {
         if let kube::Error::Service(cause) = error {
-            // These come from the plugin's own transport.
+            // Unwrap the errors that the plugin's own transport layer has raised.
             match cause.downcast_ref() {
                 Some(Self::NoResponse(seconds)) => return Self::NoResponse(*seconds),
                 Some(Self::LoginFailed(why)) => return Self::LoginFailed(why.clone()),
@@ -327,8 +330,8 @@ impl Error {
             401 => Self::Unauthorized(message),
             403 => Self::Forbidden(message),
             409 => Self::Conflict(message),
-            // The message has kube-apiserver's wording and no machine-readable cause. Only a server older than the plugin rejects a
-            // field as unknown.
+            // Match the text, because this error has kube-apiserver's wording and no machine-readable cause. The plugin sends
+            // only valid fields, so the server must be older than the plugin.
             422 | 400 if is_ours && message.contains("unknown field \"") => Self::UnknownField(message),
             422 | 400 => Self::Refused(message),
             code => Self::Response { code, message },
@@ -347,12 +350,12 @@ impl Error {
     }
 }
 
-/// In a 404, a missing object has a name; a missing API has none.
+/// Whether a 404 is about a missing object, which it then names, and not about a missing API.
 pub(crate) fn names_an_object(status: &Status) -> bool {
     status.details.iter().any(|details| !details.name.is_empty())
 }
 
-/// Whether a response has this cause, or the message that release 0.2 sends in its place.
+/// Whether a response has this status cause, or has `older_message`, which release 0.2 sends instead of the cause.
 pub(crate) fn has_cause(status: &Status, cause: &str, older_message: &str) -> bool {
     let mut causes = status.details.iter().flat_map(|details| &details.causes);
     causes.any(|one| one.reason == cause) || status.message.contains(older_message)

@@ -1,5 +1,5 @@
-//! Which pods `kubectl drain` evicts, ignores or rejects. Scripts match its messages, so they are the same here. See
-//! <https://github.com/kubernetes/kubectl/blob/v0.37.2/pkg/drain/filters.go>.
+//! Decides which pods `kubectl drain` would evict, ignore or reject. Scripts match kubectl's messages, so the messages here are
+//! the same. See <https://github.com/kubernetes/kubectl/blob/v0.37.2/pkg/drain/filters.go>.
 
 use std::collections::BTreeMap;
 
@@ -9,24 +9,25 @@ use drydock_drain::pods::PodProfile;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
-/// The pods of one node.
+/// The result of filtering the pods of one node.
 #[derive(Debug, Default)]
 pub(crate) struct FilteredPods<'a> {
     pub(crate) evicted: Vec<&'a Pod>,
     pub(crate) warnings: Vec<String>,
-    /// With any of these, no pod of the node is evicted.
+    /// If there is any error, no pod of the node is evicted.
     pub(crate) errors: Vec<String>,
 }
 
 enum KubectlVerdict {
-    /// With an optional warning.
+    /// Evict the pod, with an optional warning.
     Evict(Option<&'static str>),
-    /// With an optional warning.
+    /// Leave the pod on the node, with an optional warning.
     Keep(Option<&'static str>),
     Reject(&'static str),
 }
 
-/// Sorts the pods that match the pod selector.
+/// Decides for each pod whether it is evicted, and collects kubectl's warnings and errors. The caller has already applied the pod
+/// selector.
 pub(crate) fn filter<'a>(
     found: impl Iterator<Item = &'a Pod>,
     spec: &NodeMaintenanceSpec,
@@ -59,7 +60,8 @@ pub(crate) fn filter<'a>(
     }
 }
 
-/// The limit in seconds, if the pod has been terminating for so long that the drain does not wait for it.
+/// The maintenance's `ignoreTerminatingAfterSeconds`, if the pod has been terminating for longer, so that the drain does not wait
+/// for it.
 pub(crate) fn exceeded_limit(pod: &Pod, spec: &NodeMaintenanceSpec, now: Timestamp) -> Option<i32> {
     let limit = spec.escalation.as_ref()?.ignore_terminating_after_seconds?;
     let deleted = pod.metadata.deletion_timestamp.as_ref()?;

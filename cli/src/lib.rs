@@ -57,13 +57,13 @@ use crate::args::{Command, ParsedArgs};
 pub use crate::dump::fuzz_read as fuzz_read_dump;
 use crate::error::{Error, ExitStatus};
 
-/// Runs the command line, prints what there is to print, and returns the exit code of [`ExitStatus`].
+/// Runs the command, prints its output and any error, and returns an exit code from [`ExitStatus`].
 #[must_use]
 pub fn run(arguments: &[OsString]) -> ExitCode {
     if let Some((_, [command, words @ ..])) = arguments.split_first()
         && command == completion::COMMAND
     {
-        // Not parsed: the words are an unfinished command line.
+        // Do not parse the words with clap: they are an unfinished command line.
         let words: Vec<String> = words
             .iter()
             .map(|word| word.to_string_lossy().into_owned())
@@ -122,7 +122,7 @@ fn exit_code(result: Result<(), Error>, program: Option<&ParsedArgs>) -> ExitCod
 }
 
 fn execute(command: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
-    // This fails only if a crypto provider is already installed, which is just as good.
+    // Ignore the result: this fails only if a crypto provider is already installed, which is just as good.
     drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -1,4 +1,4 @@
-//! A cluster for unit tests.
+//! A mock API server for unit tests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +15,14 @@ pub(crate) fn session(respond: impl Fn(&str) -> (u16, Value) + Send + Sync + 'st
     session_with_bodies(move |uri, _| respond(uri.path()))
 }
 
-/// A session whose server also reads the query and the body of a request, which is null if there is none.
+/// Like `session`, but `respond` gets the whole URI and the request's JSON body, which is null if there is none.
 pub(crate) fn session_with_bodies(
     respond: impl Fn(&http::Uri, Value) -> (u16, Value) + Send + Sync + 'static,
 ) -> Session {
     distant_session(Duration::ZERO, respond)
 }
 
-/// A session whose calls each take this long.
+/// Like `session_with_bodies`, but each call takes `round_trip`.
 pub(crate) fn distant_session(
     round_trip: Duration,
     respond: impl Fn(&http::Uri, Value) -> (u16, Value) + Send + Sync + 'static,

@@ -1,4 +1,4 @@
-//! Whether a node is cordoned, and which maintenances select it or keep it cordoned. Pure functions.
+//! Whether a node is cordoned, and which NodeMaintenances select it or keep it cordoned. Pure functions.
 
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_machinery::node_release::{Mark, release, released_from};
@@ -25,7 +25,7 @@ pub(crate) fn recorded_maintenances(node: &Node) -> Vec<String> {
         .unwrap_or_default()
 }
 
-/// Whether a node was taken from a maintenance by force.
+/// Whether `release --force` has taken the node out of this maintenance.
 pub(crate) fn is_released_from(node: &Node, maintenance: &NodeMaintenance) -> bool {
     released_from(node).any(|uid| maintenance.metadata.uid.as_deref() == Some(uid))
 }
@@ -48,7 +48,7 @@ pub(crate) fn reported_nodes(maintenance: &NodeMaintenance) -> impl Iterator<Ite
     names.filter(move |name| is_active && !name.is_empty())
 }
 
-/// Whether a maintenance is in effect on a node.
+/// Whether the maintenance selects the node, and is in the stage `Cordon` or `Drain`.
 pub(crate) fn is_active_on(maintenance: &NodeMaintenance, node: &Node) -> bool {
     matches!(maintenance.spec.stage, Stage::Cordon | Stage::Drain)
         && selects_any(maintenance, std::slice::from_ref(node))

@@ -1,4 +1,5 @@
-//! The drains of other programs, as text.
+//! Describes the drains that programs other than Drydock run, such as `kubectl drain` or an autoscaler. Such a program is a
+//! "drainer".
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,7 @@ pub(crate) fn is_under_way(node: &Node) -> bool {
             || node_drain::drainer_of(node).is_some_and(node_drain::Drainer::is_autoscaler))
 }
 
-/// A sentence on the pods that are left. `requested` are all pods with an unfinished request.
+/// A sentence that counts the pods left on a node. `requested` has all pods with an unfinished EvictionRequest.
 pub(crate) fn describe_pods(left: &[String], requested: &BTreeSet<String>) -> String {
     match (
         left.len(),
@@ -56,7 +57,7 @@ pub(crate) fn describe(node: &Node, deadline: Option<DeadlineSetting>, now: Time
         (Some(ShutdownNotice::Announced(window)), _) => {
             ends("The termination notice for its machine", window)
         }
-        // The drainer's time limit starts only with its first eviction attempt.
+        // Show the drainer's time limit only after its first eviction attempt, because the limit starts then.
         (_, Some(limit)) if first_attempt.is_some() => ends("The drainer's time limit", limit),
         _ => String::new(),
     };

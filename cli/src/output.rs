@@ -24,11 +24,11 @@ pub(crate) fn print(text: &str) -> Result<(), Error> {
         .map_err(|error| Error::io("standard output", error))
 }
 
-/// Prints data in a format; returns false for formats that are text.
+/// Prints `data` as JSON, YAML or names. For the text formats, prints nothing and returns false.
 ///
 /// # Errors
 ///
-/// [`Error`] of the output.
+/// [`Error`] if the data cannot be serialized or written.
 pub(crate) fn print_as(format: Option<Format>, data: &impl Serialize) -> Result<bool, Error> {
     let text = match format {
         None | Some(Format::Wide) => return Ok(false),
@@ -37,7 +37,7 @@ pub(crate) fn print_as(format: Option<Format>, data: &impl Serialize) -> Result<
             .map(|text| text + "\n")
             .map_err(|error| Error::Decode(error.to_string()))?,
         Some(Format::Yaml) => {
-            // Through a value, so that both formats have the same members in the same order.
+            // Convert to a JSON value first, so that YAML has the same fields as JSON, in the same order.
             let value = serde_json::to_value(data).map_err(|error| Error::Decode(error.to_string()))?;
             serde_saphyr::to_string(&value).map_err(|error| Error::Decode(error.to_string()))?
         }
@@ -77,7 +77,7 @@ pub(crate) fn abridged(names: &[String]) -> String {
     }
 }
 
-/// Names of the form `NAMESPACE/NAME`, or, for many in several namespaces, how many each namespace has.
+/// Lists names of the form `NAMESPACE/NAME`. If there are many, in several namespaces, gives only the count for each namespace.
 pub(crate) fn by_namespace(names: &[String]) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for (namespace, _) in names.iter().filter_map(|name| name.split_once('/')) {
@@ -93,7 +93,7 @@ pub(crate) fn by_namespace(names: &[String]) -> String {
     format!("in {}", abridged(&namespaces))
 }
 
-/// Objects as a `List`; one object stays itself.
+/// Wraps the objects in a `List`, unless there is exactly one.
 #[must_use]
 pub(crate) fn list(mut objects: Vec<Value>) -> Value {
     match (objects.pop(), objects.is_empty()) {

@@ -1,4 +1,5 @@
-//! The file of `drain --plan`. It is read strictly: a dropped field would evict pods that the plan protects.
+//! Reads the file of `drain --plan`, which says in which order pods are evicted. Unknown fields are errors, because a silently
+//! dropped field would evict pods that the plan protects.
 
 use std::io::Read as _;
 use std::path::Path;
@@ -15,7 +16,7 @@ use crate::error::Error;
 /// The largest plan file, in bytes.
 const MAX_PLAN_BYTES: u64 = 1024 * 1024;
 
-/// The drain plan in a file: a list, or an object that has one.
+/// Reads the drain plan from a file, which has either a list of entries or an object with `drainPlan` or `spec.drainPlan`.
 pub(crate) fn read_plan(path: &Path) -> Result<Vec<DrainPlanEntry>, Error> {
     let what = format!("the plan {}", path.display());
     let mut bytes = Vec::new();
@@ -69,7 +70,7 @@ fn parse_plan(bytes: &[u8]) -> Result<Value, String> {
     }
     let schema = Structural::for_kind("NodeMaintenance", "v1alpha3", "", &[("spec", &spec_schema())])
         .map_err(|error| format!("cannot be checked: {error}"))?;
-    // Wrong types are rejected when the entries are decoded, and wrong values by the server.
+    // Check only for unknown fields here. Wrong types are rejected when the entries are decoded, and wrong values by the server.
     let mut object = json!({"spec": {"drainPlan": plan}});
     let unknown = schema.conform(&mut object).unwrap_or_default();
     match unknown.first() {

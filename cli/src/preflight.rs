@@ -1,4 +1,4 @@
-//! The prediction of a drain as text.
+//! Renders the result of `preflight`, which predicts what a drain would do, as text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ const MAX_SAME_CAUSE: usize = 3;
 const INDENT: usize = 10;
 /// How many findings `drain` prints.
 const MOST_WARNINGS: usize = 20;
-/// The checks that find lost data or service.
+/// The checks whose findings mean that data would be lost, or a workload would be down or short of pods.
 const LOSSES: [Check; 7] = [
     Check::Unmanaged,
     Check::EmptyDir,
@@ -61,7 +61,7 @@ impl PreflightResult {
         let mut is_abridged = false;
         for ((severity, check, cause), alike) in causes {
             let merged = merged(&alike, nodes.len() > 1);
-            // Each blocker needs its own remedy, so none is left out.
+            // Print the findings one by one if they are few, name no pods, or block the drain: each blocker needs its own remedy.
             if merged.len() <= MAX_SAME_CAUSE
                 || severity == Severity::Blocks
                 || merged.iter().any(|one| one.pods.is_empty())
@@ -112,7 +112,7 @@ impl PreflightResult {
         lines.join("\n") + "\n"
     }
 
-    /// One line: what was found in all.
+    /// The last line: whether anything blocks a drain, and how many warnings there are.
     fn summary(&self) -> String {
         let warnings = match self.count(Severity::Warns) {
             0 => String::new(),
@@ -141,7 +141,7 @@ impl PreflightResult {
         }
     }
 
-    /// One line for each thing that blocks or hurts, over all nodes; losses first.
+    /// The lines that `drain` prints before it starts: one for each blocker or warning on any node, with the [`LOSSES`] first.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut merged: BTreeMap<_, Vec<String>> = BTreeMap::new();
         for one in &self.prediction.findings {
@@ -197,7 +197,8 @@ fn node_line(node: &str, counts: DrainPodCounts, colour: Colour) -> String {
 fn merged(alike: &[&Finding], names_nodes: bool) -> Vec<Finding> {
     let mut equal: BTreeMap<_, Vec<&Finding>> = BTreeMap::new();
     for one in alike {
-        // Commands about different nodes differ, and the first is an example for the others.
+        // Merge findings without pods even if their commands differ. Those commands differ only by node, so the first serves as
+        // an example.
         let command = if one.pods.is_empty() {
             None
         } else {

@@ -1,4 +1,7 @@
-//! Objects from a backup. Until a controller has seen them, their status is that of the backup.
+//! Handles NodeMaintenances and NodeRollouts that were restored from a backup.
+//!
+//! Such an object has an annotation until the user confirms it by removing that annotation. Until the controller has processed
+//! the object, its status is the stale one from the backup.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +16,8 @@ pub(crate) fn is_restored(object: &impl ResourceExt) -> bool {
     object.annotations().contains_key(RESTORED_ANNOTATION)
 }
 
-/// Adds a `Restored` blocker for each selected node that no longer has a record of the restored maintenance, in place of the node's
-/// stale blockers. The controller will do the same.
+/// Corrects the stale status of a restored maintenance, as the controller will. Each selected node whose annotation no longer
+/// lists the maintenance gets a `Restored` blocker in place of its old blockers.
 pub(crate) fn add_restored_blockers<'a>(
     maintenance: &mut NodeMaintenance,
     nodes: impl IntoIterator<Item = &'a Node>,
@@ -31,7 +34,7 @@ pub(crate) fn add_restored_blockers<'a>(
         .map(Node::name_any)
         .collect();
     let blockers = &mut maintenance.status.get_or_insert_default().blockers;
-    // Once the controller has reported one such node, its status is current.
+    // Change nothing if the status already has a `Restored` blocker, because the controller has then updated it.
     if blockers.iter().any(|one| one.reason == RESTORED) {
         skipped.clear();
     }

@@ -1,4 +1,4 @@
-//! Keeps suggested commands on the cluster that the command line chose.
+//! Adds the user's `--kubeconfig` and `--context` to the commands that the plugin suggests, so that they reach the same cluster.
 
 use std::path::PathBuf;
 
@@ -24,13 +24,13 @@ impl SameCluster {
             self.kubeconfig.as_ref().and_then(|path| path.to_str()),
         );
         let flags = |context: &str| format!("{file}{}", flag(context, self.context.as_deref()));
-        // kubectl accepts no flags before the name of a plugin.
+        // Append the flags for a plugin, because kubectl accepts no flags before a plugin's name.
         if command.starts_with("kubectl drydock ") || command.starts_with("kubectl argo ") {
             return format!("{command}{}", flags("context"));
         }
         let (mut line, mut starts_program) = (Vec::new(), true);
         for word in words(command) {
-            // Programs start the line, follow a pipe or start a substitution.
+            // Add the flags after each `kubectl` or `helm` that is a command: at the start, after a pipe, or in `$(kubectl ...)`.
             line.push(match (word, starts_program) {
                 ("kubectl", true) | ("$(kubectl", _) => format!("{word}{}", flags("context")),
                 ("helm", true) => format!("{word}{}", flags("kube-context")),

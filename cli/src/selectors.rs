@@ -1,4 +1,4 @@
-//! Selectors of the command line, as a maintenance stores them.
+//! Converts the selectors of the command line into the form that a NodeMaintenance stores.
 
 use drydock_client::nodemaintenance::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm};
 use drydock_machinery::selector::Selector;
@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelecto
 
 use crate::error::Error;
 
-/// The nodes with these labels.
+/// Parses `--selector` into a node selector. An empty selector is an error.
 pub(crate) fn nodes_by_labels(text: &str) -> Result<NodeSelector, Error> {
     let match_expressions = expressions("--selector", text)?;
     if match_expressions.is_empty() {
@@ -24,7 +24,7 @@ pub(crate) fn nodes_by_labels(text: &str) -> Result<NodeSelector, Error> {
     })
 }
 
-/// A selector of nodes by name: one term each, since a requirement on the name has one value.
+/// A selector for these node names. Each name gets its own term, since a `matchFields` requirement may have only one value.
 pub(crate) fn nodes_by_name(mut names: Vec<&str>) -> NodeSelector {
     names.sort_unstable();
     let term = |name: &str| NodeSelectorTerm {
@@ -40,7 +40,7 @@ pub(crate) fn nodes_by_name(mut names: Vec<&str>) -> NodeSelector {
     }
 }
 
-/// The pods with these labels; `None` for all pods.
+/// Parses a label selector for pods. Returns `None` for an empty selector, which selects all pods.
 pub(crate) fn pods(flag: &str, text: &str) -> Result<Option<LabelSelector>, Error> {
     let mut all = Vec::new();
     for one in expressions(flag, text)? {

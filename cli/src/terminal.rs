@@ -1,12 +1,12 @@
-//! What standard output is: a terminal of some size, with or without colour, or a file or pipe.
+//! Terminal output: detects the size and colour support of standard output, and wraps, cuts and sanitizes text.
 
 use std::io::IsTerminal as _;
 
 pub use drydock_drain::shell::quoted;
 
-/// The width of output that is no terminal, for lines that are cut.
+/// The width at which lines are wrapped or cut if the output is not a terminal.
 const DEFAULT_WIDTH: usize = 120;
-/// The height of a terminal that does not tell it.
+/// The height to assume if the terminal does not report one.
 const DEFAULT_HEIGHT: usize = 24;
 
 /// What a continued line begins with.
@@ -82,7 +82,7 @@ impl Terminal {
         }
     }
 
-    /// Columns and lines, asked anew each time: windows change.
+    /// The terminal's columns and rows. They are queried on each call, because the window can be resized.
     #[must_use]
     pub fn size() -> (usize, usize) {
         #[cfg(unix)]
@@ -99,7 +99,8 @@ impl Terminal {
     }
 }
 
-/// Writes lines to standard error, for people. Text from the cluster must be [`printable`] already.
+/// Writes lines for people to standard error. Control characters are replaced, but newlines are kept, so pass text from the
+/// cluster through [`printable`] first.
 #[expect(
     clippy::print_stderr,
     reason = "this is the one place that does it for commands"
@@ -123,7 +124,7 @@ pub fn cut(line: &str, columns: usize) -> String {
     cut
 }
 
-/// On how many lines a terminal of this width shows a line, whose colours take no room.
+/// How many rows a line takes on a terminal of this width, not counting its colour escape sequences.
 #[must_use]
 pub fn shown_lines(line: &str, columns: usize) -> usize {
     let mut parts = line.split("\u{1b}[");
@@ -189,7 +190,8 @@ pub fn wrap(text: &str, columns: usize) -> Vec<String> {
     lines
 }
 
-/// [`wrap`] for a text that repeats users' words. Continued lines are marked, so that none can pass for advice or a command.
+/// [`wrap`] for text that quotes what users wrote. Continued lines get a prefix, so that none can be mistaken for the plugin's
+/// advice or commands.
 #[must_use]
 pub fn wrap_untrusted(text: &str, columns: usize) -> Vec<String> {
     wrap_with(text, columns, CONTINUED)

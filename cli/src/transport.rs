@@ -1,4 +1,7 @@
-//! What kubectl does for every call and kube does not: a deadline, compression, retries of a 429, and the server's warnings.
+//! The layer under every API call. It adds what kubectl does and kube-rs does not: a deadline, compression, retries of a 429, and
+//! printing the server's warnings.
+//!
+//! A "login" is a run of the kubeconfig's credential plugin.
 
 mod body;
 mod login;
@@ -33,7 +36,7 @@ const LONGEST_CALL: Duration = Duration::from_mins(10);
 /// How long the cluster's address may take to accept a connection, after a failed login.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often a request is retried.
+/// How many times a request is retried at most.
 const MAX_REPEATS: usize = 5;
 /// The longest pause before a retry after a 429, whatever `Retry-After` says.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
@@ -52,22 +55,23 @@ pub(crate) struct ResponseInfo {
     pub(crate) date: Option<Timestamp>,
     /// The server's distinct warnings. Each is printed once.
     pub(crate) warnings: BTreeSet<String>,
-    /// Whether the command has said what becomes of Drydock's own pods.
+    /// Whether the command prints its own warning about draining the node of Drydock's server. The server's shorter warning is
+    /// then not printed.
     pub(crate) has_named_own_pods: bool,
 }
 
 impl ResponseInfo {
-    /// Counts a warning, and returns whether it tells the user anything new.
+    /// Records a warning, and returns whether it should be printed.
     fn add_warning(&mut self, text: &str) -> bool {
         let is_said = self.has_named_own_pods && text.ends_with(drydock_connect::OWN_NODE_WARNING);
         self.warnings.insert(text.to_owned()) && !is_said
     }
 }
 
-/// What the command line and the kubeconfig choose.
+/// The transport's settings, from the command line and the kubeconfig.
 #[derive(Default)]
 pub(crate) struct Settings {
-    /// `--request-timeout`. It covers the whole response, but of a watch only its headers.
+    /// `--request-timeout`. It covers the whole response, except for a watch, where it covers only the headers.
     pub(crate) deadline: Option<Duration>,
     pub(crate) logs_calls: bool,
     pub(crate) asks_for_gzip: bool,
@@ -85,7 +89,7 @@ pub(crate) struct Transport {
     retries_reads: AtomicBool,
 }
 
-/// A guard for one poll of a wait. While it exists, calls can fail with [`Error::NoLongerServed`].
+/// Marks one poll of a wait, such as `drain --wait`. While it exists, calls can fail with [`Error::NoLongerServed`].
 pub(crate) struct PollGuard<'a>(&'a Transport);
 
 impl Drop for PollGuard<'_> {
@@ -148,7 +152,7 @@ impl Transport {
     }
 
     async fn call(self: Arc<Self>, request: Request<Body>) -> Result<Response<Body>, BoxError> {
-        // The wait for a slot does not count against the deadline.
+        // Acquire the concurrency permit before the deadline starts, so that queueing does not count against the deadline.
         let _slot = self.slots.acquire().await?;
         lock(&self.login).check(Instant::now())?;
         let deadline = self.settings.deadline.unwrap_or(LONGEST_CALL);
@@ -171,7 +175,8 @@ impl Transport {
         Ok(response)
     }
 
-    /// Names the login as the cause of a failed call, if it is.
+    /// Converts the error to [`Error::LoginFailed`] if the credential plugin has failed, or was still running when the call timed
+    /// out.
     fn blame_login(&self, error: BoxError) -> BoxError {
         if let Some(kube::Error::Service(cause)) = error.downcast_ref()
             && let Some(LoginFailed(why)) = cause.downcast_ref()
@@ -221,7 +226,7 @@ impl Transport {
     }
 }
 
-/// How long a server that is too busy asks to wait before the same request is sent again.
+/// The pause that a 429 asks for in `Retry-After`, capped at [`LONGEST_PAUSE`]. `None` for any other response.
 fn retry_after(head: &http::response::Parts) -> Option<Duration> {
     if head.status != http::StatusCode::TOO_MANY_REQUESTS {
         return None;

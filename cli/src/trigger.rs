@@ -1,4 +1,5 @@
-//! The short forms of `--when`, and the CEL expressions that they stand for.
+//! The short forms of `rollout start --when`, and the CEL expressions that they stand for. The expression is the rollout's
+//! trigger: only nodes that match it are drained.
 
 use drydock_client::nodeagent::REBOOT_REQUIRED_LABEL;
 use drydock_machinery::names::label_key_errors;
@@ -8,7 +9,7 @@ pub(crate) const REBOOT_REQUIRED: &str = "reboot-required";
 
 /// Expands the value of `--when` to CEL. A value that is not a short form is taken to be CEL already.
 pub(crate) fn expression(text: &str) -> Result<String, String> {
-    // A valid name needs no escaping in CEL.
+    // Validate each name, so that it can be put into a CEL string without escaping.
     let checked = |name: &str| match label_key_errors(name).first() {
         Some(error) => Err(format!("{name:?} is not a valid name: {error}")),
         None => Ok(()),

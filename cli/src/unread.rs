@@ -1,4 +1,4 @@
-//! What a report could not read, and so has not checked.
+//! The resources that a report, such as that of `check` or `preflight`, could not read, and so has not checked.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -49,7 +49,7 @@ impl UnreadResources {
         self.0.insert(format!("{name} ({cause})"), (subject, why));
     }
 
-    /// Adds a subject with a cause of its own.
+    /// Records an unread resource, with a free-form cause.
     pub(crate) fn explain(&mut self, subject: impl Into<UnreadResource>, cause: impl Into<String>) {
         self.add(subject, UnreadReason::Other(cause.into()));
     }
@@ -66,7 +66,7 @@ impl UnreadResources {
         self.0.keys().map(String::as_str)
     }
 
-    /// The unread subjects, without the kinds that the cluster does not serve and so has no objects of.
+    /// The unread resources as text, except the kinds that the cluster does not serve: those have no objects to miss.
     pub(crate) fn served(&self) -> impl Iterator<Item = &str> {
         let served = self
             .0
