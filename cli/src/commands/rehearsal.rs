@@ -1,5 +1,8 @@
-//! Sends the three writes of a surge as dry runs, for `doctor`. Each write impersonates the account that makes it in a drain,
-//! since policies often exempt that account.
+//! Tests for `doctor` whether a surge can work, by sending its writes as dry runs.
+//!
+//! A surge starts a pod's replacement before the eviction. It takes three writes: creating the pod's EvictionRequest, detaching
+//! the pod from its ReplicaSet, and creating the replacement. Each dry run impersonates the service account that makes the write
+//! in a real drain, since admission policies often exempt that account.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,7 +46,7 @@ const CALL_DEADLINE: Duration = Duration::from_secs(35);
 /// No further namespace is begun after this time, since an unreachable webhook delays every dry run.
 const TIME_LIMIT: Duration = Duration::from_secs(20);
 
-/// The leader's `--surge` and `--surge-argo-rollouts`.
+/// The leading controller's flags `--surge` and `--surge-argo-rollouts`.
 pub(super) type SurgeSettings = (SurgeMode, bool);
 
 /// What the dry runs need.
@@ -94,8 +97,10 @@ pub(super) async fn run(session: &Session, facts: &Facts, settings: SurgeSetting
     }
 }
 
-/// Sends only one dry run of an EvictionRequest, as the user. A policy may treat the user and the controller differently, but a
-/// full store rejects both.
+/// Sends only one dry run of an EvictionRequest, without impersonation.
+///
+/// An admission policy may treat the user and the controller differently, but the result still shows whether Drydock's store is
+/// full, since a full store rejects both.
 pub(super) async fn rehearse_request_as_user(session: &Session, facts: &Facts, why: &str) -> Rehearsal {
     let client = session.client();
     Rehearsal {
@@ -107,13 +112,14 @@ pub(super) async fn rehearse_request_as_user(session: &Session, facts: &Facts, w
 
 /// A client that impersonates this service account, if the user may do so.
 async fn impersonate(session: &Session, namespace: &str, name: &str) -> Option<Client> {
-    // The client replaces an identity that `--as` gives, so ask whether that identity may impersonate.
+    // Ask first whether the current identity may impersonate. If that identity comes from `--as`, the client below replaces it,
+    // so kube-apiserver would check only the permission of the kubeconfig's user.
     let attributes =
         json!({"verb": "impersonate", "resource": "serviceaccounts", "namespace": namespace, "name": name});
     let review = json!({"spec": {"resourceAttributes": attributes}});
     let review = session.create::<SelfSubjectAccessReview>(&review).await.ok()?;
     review.pointer("/status/allowed")?.as_bool()?.then_some(())?;
-    // A proxy in front of kube-apiserver may drop or reject the impersonation.
+    // Verify the new client's identity, because a proxy in front of kube-apiserver may drop or reject the impersonation.
     let user = format!("system:serviceaccount:{namespace}:{name}");
     let client = session
         .transport()
@@ -158,7 +164,8 @@ async fn plan(
     namespaces
 }
 
-/// If one of the lists fails there are no candidates, since a pod that is never surged must cause no warning.
+/// The workloads that might be surged, and the rules that decide whether they are. Returns no workloads if the list of PVCs or of
+/// PDBs fails, since a pod that would never be surged must cause no warning.
 async fn candidates(
     session: &Session,
     (mode, surges_rollouts): SurgeSettings,
@@ -195,8 +202,8 @@ async fn candidates(
 }
 
 impl Rehearser<'_> {
-    /// Rehearses a surge in this namespace. If no pod would be surged, it only tries an EvictionRequest for another pod, since
-    /// hooks need a request too.
+    /// Sends the dry runs of a surge in this namespace. If no pod would be surged, tries only an EvictionRequest for any running
+    /// pod, since EvictionHooks need an EvictionRequest too.
     async fn namespace(&self, namespace: &str, candidates: &[SurgeCandidate]) -> Vec<DryRunAttempt> {
         for candidate in candidates.iter().take(MAX_WORKLOADS) {
             let pods = self.running_pods(namespace, &candidate.selector, MAX_PODS).await;
@@ -218,7 +225,7 @@ impl Rehearser<'_> {
         }
     }
 
-    /// One page, so that a large workload costs no more than a small one.
+    /// Lists up to `limit` running pods. Reads only one page, so that a large workload costs no more than a small one.
     async fn running_pods(&self, namespace: &str, selector: &str, limit: u32) -> Vec<Pod> {
         let params = ListParams::default()
             .labels(selector)
@@ -268,7 +275,8 @@ impl Rehearser<'_> {
     }
 }
 
-/// The metadata of a pod that does not exist. That suffices, since the server does not look up the pod of a request.
+/// The metadata of a pod that does not exist. That suffices for a dry run, since Drydock's server does not look up the pod that
+/// an EvictionRequest names.
 fn absent_pod(namespace: &str) -> ObjectMeta {
     ObjectMeta {
         namespace: Some(namespace.to_owned()),
@@ -291,7 +299,7 @@ async fn request(client: &Client, facts: &Facts, pod: &ObjectMeta) -> DryRunAtte
     )
 }
 
-/// `None` if there is no response in time.
+/// Sends one API request. Returns `None` if there is no response within [`CALL_DEADLINE`].
 async fn send(client: &Client, method: Method, path: &str, body: &Value) -> Option<kube::Result<Value>> {
     let content_type = if method == Method::PATCH {
         "application/strategic-merge-patch+json"

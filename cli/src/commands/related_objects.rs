@@ -1,4 +1,7 @@
-//! Reads what the advice of `explain` needs beyond the pods that it shows.
+//! Reads the further objects that `explain` needs for its advice on the pods that it shows.
+//!
+//! A hook is an EvictionHook. An interceptor is a step that runs before a pod's eviction. A pod "leaves last" if its eviction
+//! waits until other pods have left its node.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +38,7 @@ pub(super) async fn related_objects(
     on_nodes: Vec<Pod>,
     cached_nodes: Vec<Node>,
 ) -> Result<RelatedObjects, Error> {
-    // A pod that no longer has to leave last may turn out to be blocked.
+    // Include the pods that leave last: fresh reads may show that such a pod need not wait any longer, but is blocked.
     let blocked = shown
         .iter()
         .filter(|facts| explain(facts).blocked.is_some() || leaves_last(facts));
@@ -86,7 +89,7 @@ pub(super) async fn related_objects(
     })
 }
 
-/// The Warning Events of the pods that the blocked ones wait for.
+/// The Warning Events in the namespaces of the pods that the blocked pods wait for.
 async fn warnings(session: &Session, shown: &[Facts<'_>], neighbours: &[Pod]) -> Vec<Event> {
     let awaited = shown
         .iter()
@@ -94,8 +97,8 @@ async fn warnings(session: &Session, shown: &[Facts<'_>], neighbours: &[Pod]) ->
     pod_warnings(session, awaited.map(pod_fields::namespace).collect()).await
 }
 
-/// Lists other EvictionRequests if a shown pod is nominated to a node or leaves last. Returns `true` if they cover all namespaces.
-/// A user who may not list them all gets those of the pods' namespaces.
+/// Lists the EvictionRequests of other pods, if a shown pod is nominated to a node or leaves last. The `bool` says whether the
+/// list covers all namespaces: a user who may not list them all gets only the namespaces of those shown pods.
 async fn other_requests(
     session: &Session,
     shown: &[Facts<'_>],

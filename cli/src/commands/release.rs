@@ -1,4 +1,8 @@
-//! `release`: returns a node to service whose maintenance no longer exists. With `--force`, it needs only built-in Kubernetes APIs.
+//! `release`: returns a node to service after its NodeMaintenance has ceased to exist.
+//!
+//! With `--force`, the maintenance may still exist, and only built-in Kubernetes APIs are needed. The node's "record" is the
+//! annotation in which the controller lists the node's maintenances. A detached pod is one that the controller has taken out of
+//! its ReplicaSet, so that the replacement starts before the eviction (a surge).
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_drain::hints::BEFORE_RELEASE;
@@ -20,14 +24,15 @@ use crate::node_state;
 use crate::output::print;
 use crate::terminal::{note, printable, quoted};
 
-/// How often a release is tried while others write the node.
+/// How many times a write is tried if it conflicts with other writers.
 const MAX_ATTEMPTS: u32 = 10;
 
 pub(super) async fn run(session: &Session, flags: &ReleaseFlags) -> Result<(), Error> {
     for name in &flags.nodes {
         let name = node_name(name);
         let released = retry_on_conflict(async || release(session, name, flags.force).await).await;
-        // Another program's drain leaves no record on the node, but its surges detach pods too.
+        // With `--force`, look for detached pods even if the node has no record: a drain by another program leaves no record, but
+        // its surges detach pods too.
         let may_have_pods = flags.force && matches!(released, Ok(()) | Err(Error::NotFound(_)));
         if !(may_have_pods && reattach_pods(session, name).await?) {
             released?;
@@ -47,11 +52,13 @@ async fn retry_on_conflict<T>(step: impl AsyncFn() -> Result<T, Error>) -> Resul
     step().await
 }
 
-/// Reattaches the node's detached pods to their ReplicaSets, and returns whether any was reattached. While Drydock is down, a
-/// detached pod would survive every update of its Deployment. A running controller reattaches pods itself, so a failure is only a
-/// warning.
+/// Reattaches the node's detached pods to their ReplicaSets, and returns whether any was reattached.
 ///
-/// `drydock-node-admin` may not patch pods: that would let it change any pod's image, and so act as any service account.
+/// While Drydock is down, a detached pod would survive every update of its Deployment. A running controller reattaches pods
+/// itself, so a failure is only a warning.
+///
+/// Expect a failure under the role `drydock-node-admin`, which may not patch pods: that permission would let its holder change
+/// any pod's image, and so act as any service account.
 async fn reattach_pods(session: &Session, node: &str) -> Result<bool, Error> {
     let query = ListParams::default()
         .labels(DETACHED_KEY)
@@ -187,8 +194,11 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
     Ok(())
 }
 
-/// Deletes the node's gated pods, which their DaemonSets recreate without the gate: `drydock-node-admin` may not patch pods.
-/// A controller that runs removes the gates itself, so a failure is only a warning.
+/// Deletes the DaemonSet pods that Drydock's scheduling gate keeps off this node, so that their DaemonSets recreate them without
+/// the gate.
+///
+/// They are not patched, because the role `drydock-node-admin` may not patch pods. A running controller removes the gates itself,
+/// so a failure is only a warning.
 async fn remove_gates(session: &Session, node: &str) {
     let removed = async {
         let pods: Vec<Pod> = session
@@ -211,8 +221,9 @@ async fn remove_gates(session: &Session, node: &str) {
     }
 }
 
-/// The patch that removes a rollout's pending taint and its protection from autoscalers. The annotations of finished rollouts stay,
-/// or a rollout would run its action on the node twice.
+/// The patch that removes what a NodeRollout puts on its nodes: the taint of a pending node, and the protection from autoscalers.
+///
+/// The annotations that mark the node as finished stay, or a rollout would run its action on the node twice.
 fn rollout_metadata_removal(node: &Node) -> Option<Value> {
     let rollout_metadata = RolloutNodeMetadata {
         is_pending: false,
@@ -222,8 +233,8 @@ fn rollout_metadata_removal(node: &Node) -> Option<Value> {
     rollout_metadata.patch(node)
 }
 
-/// Merges the patch of `removal` into `patch`. They must be sent as one, since each replaces the list of taints and requires the
-/// node's current resourceVersion.
+/// Merges the patch that `removal` returns into `patch`. The two must be sent as one, since each replaces the list of taints and
+/// requires the node's current resourceVersion.
 fn with_removal(node: &Node, mut patch: Value, removal: fn(&Node) -> Option<Value>) -> Result<Value, Error> {
     let released: Node = typed(merged(&typed(node)?, &patch)?)?;
     let removal = removal(&released).unwrap_or_default();
@@ -237,8 +248,8 @@ fn with_removal(node: &Node, mut patch: Value, removal: fn(&Node) -> Option<Valu
     Ok(patch)
 }
 
-/// Fails if a maintenance still cordons the node, or is being deleted. The controller would only write the node's record of that
-/// maintenance again.
+/// Fails if a maintenance still cordons the node, or if one of the `recorded` maintenances is being deleted. Releasing the node
+/// would then be pointless, since the controller would write that maintenance into the node's record again.
 async fn ensure_vanished(session: &Session, node: &Node, recorded: &[String]) -> Result<(), Error> {
     let name = node.metadata.name.as_deref().unwrap_or_default();
     let force = session.for_same_cluster(&format!("kubectl drydock release {name} --force"));

@@ -1,4 +1,4 @@
-//! `--watch` for commands that have no wait of their own: polls, and shows what has changed.
+//! `--watch` for commands that do not wait for a drain or a rollout to end: polls, and prints the output again when it changes.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
-//! `report`: reads the history of drains. It needs only built-in Kubernetes APIs, so it works while Drydock is down.
+//! `report`: shows what past drains did to workloads. It needs only built-in Kubernetes APIs, so it works while Drydock is down.
+//!
+//! The source is the history: a `ConfigMap` that the controller's recorder writes, some seconds behind the cluster. The recorder
+//! has its own Lease, on which it publishes a watermark: the time up to which the history is complete.
 
 use std::time::Duration;
 
@@ -32,7 +35,7 @@ use crate::terminal::{Terminal, note, printable};
 const EPILOGUE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the controller's history recorder to catch up. This is longer than a change of leader takes.
 const RECORDER_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long to wait for a recorder that reports no progress while idle: that of release 0.4, or one without a Lease.
+/// How long to wait for a recorder that publishes no watermark: that of release 0.4, or one without a Lease.
 const USUAL_LAG: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(500);
 
@@ -56,7 +59,7 @@ pub(super) async fn run(
             "no drain of {name} is recorded in this period, and there is no node, maintenance or rollout of that name"
         )));
     }
-    // A mistyped namespace must not pass for an unharmed one.
+    // Fail if the namespace does not exist, because an empty report for a mistyped namespace would look as if nothing was harmed.
     if let Some(name) = namespace.filter(|name| !name.is_empty() && report.rows().next().is_none())
         && matches!(session.find::<Namespace>(None, name).await, Ok(None))
     {
@@ -93,7 +96,8 @@ pub(super) async fn of_period(
     ))
 }
 
-/// The report of the last day or, for a subject, of all that is kept.
+/// Builds the report for `period`. The default is the last day, or the whole history if the report is about one node, maintenance
+/// or rollout.
 fn of_reading(
     reading: &HistoryReading,
     subject: Option<ReportSubject>,
@@ -128,18 +132,18 @@ fn subject(text: &str) -> Result<ReportSubject, Error> {
     }
 }
 
-/// Whether it is certain that nothing has this name.
+/// Whether it is certain that no node, NodeMaintenance or NodeRollout has this name.
 async fn is_unknown(session: &Session, name: &str) -> bool {
     matches!(session.find::<Node>(None, name).await, Ok(None))
         && matches!(session.find::<NodeMaintenance>(None, name).await, Ok(None))
         && matches!(session.find::<NodeRollout>(None, name).await, Ok(None))
 }
 
-/// The namespace of the history.
+/// The namespace of the history's `ConfigMap`.
 pub(super) async fn history_namespace(session: &Session) -> Result<String, Error> {
     Ok(match installation::service(session).await {
         Ok(Some((namespace, _))) => namespace,
-        // Standalone mode.
+        // Standalone mode (Drydock's server without a cluster) has no `APIService`, and keeps the history in `default`.
         Ok(None)
             if matches!(
                 session.find::<ConfigMap>(Some("default"), CONFIG_MAP).await,
@@ -153,7 +157,7 @@ pub(super) async fn history_namespace(session: &Session) -> Result<String, Error
     })
 }
 
-/// What is recorded by now, which is some seconds behind the cluster.
+/// Reads the history without waiting for the recorder, so the result may be some seconds behind the cluster.
 async fn read(session: &Session, clock: &dyn Clock) -> Result<HistoryReading, Error> {
     Ok(read_in(session, &history_namespace(session).await?, clock)
         .await?
@@ -173,9 +177,10 @@ async fn read_current(session: &Session, clock: &dyn Clock) -> Result<HistoryRea
         let Some((mut reading, has_watermark)) = wait.poll(read).await? else {
             continue;
         };
-        // One failed read of the Lease must not end the wait.
+        // Remember that a watermark was seen, so that one failed read of the Lease does not end the wait early.
         has_seen_watermark |= has_watermark;
-        // The cluster's time comes from the `Date` header, which has only whole seconds.
+        // The recorder must be a full second past the time of the call, because the cluster's time comes from the `Date` header,
+        // which has only whole seconds.
         let called = *called.get_or_insert(reading.now);
         reading.is_behind = reading.history.observed_until.duration_since(called).as_secs() < 1
             && (has_seen_watermark || began.elapsed() < USUAL_LAG);
@@ -231,19 +236,19 @@ fn watermark(lease: &Lease) -> Option<Watermark> {
     (holder.is_empty() || holder == watermark.holder).then_some(watermark)
 }
 
-/// The loss of the server's data, for a user who may read the history.
+/// The history's record that Drydock's server has lost stored objects. `None` if it has lost none, or the history cannot be read.
 pub(super) async fn store_loss(session: &Session) -> Option<StoreLoss> {
     history(session).await?.inventory.loss
 }
 
-/// The history, for a user who may read it.
+/// The history, or `None` if it cannot be read, for example for lack of permission.
 pub(super) async fn history(session: &Session) -> Option<History> {
     history_in(session, &history_namespace(session).await.ok()?)
         .await
         .ok()
 }
 
-/// The history of the Drydock in this namespace.
+/// The history of the Drydock installation in this namespace.
 pub(super) async fn history_in(session: &Session, namespace: &str) -> Result<History, Error> {
     Ok(stored_in(session, namespace).await?.0)
 }

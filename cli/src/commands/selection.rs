@@ -14,7 +14,7 @@ use crate::progress::DrainSnapshot;
 
 const NODES_UNREAD: &str = "You have no permission to read nodes, so cordons, node failures and drains by other programs are not shown.";
 
-/// The objects that a name stands for.
+/// The pods and nodes that the argument of `explain` refers to.
 #[derive(Default)]
 pub(super) struct SelectedObjects {
     pub(super) pods: Vec<Pod>,
@@ -37,7 +37,8 @@ impl From<Vec<Pod>> for SelectedObjects {
 pub(super) async fn one_node(session: &Session, name: &str) -> Result<SelectedObjects, Error> {
     let mut selection = SelectedObjects::default();
     match session.get(None, name).await {
-        // Only a pod shows that the node exists. A mistyped name must not pass for an empty node.
+        // The user may not read the node, so accept its name only if a pod runs on it. Otherwise a mistyped name would look like
+        // an empty node.
         Err(Error::Forbidden(_)) if !pods_on(session, &[name.to_owned()]).await?.is_empty() => {
             selection.unread.insert(name.to_owned());
             selection.caveat = Some(format!(

@@ -1,4 +1,7 @@
-//! `status`: the drains, or one of them.
+//! `status`: lists all NodeMaintenances and the drains of other programs, or shows one maintenance in detail.
+//!
+//! The history is the `ConfigMap` in which the controller records past drains, and whether Drydock's server has lost stored
+//! objects.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -39,15 +42,16 @@ use crate::progress::{ActiveInterceptor, DrainBlocker, DrainSnapshot, screen};
 use crate::table::table;
 use crate::terminal::{Terminal, cut, note, printable, wrap};
 
-/// More lines than any status has.
+/// A screen height that no output reaches, so that nothing is cut off.
 const ALL_ROWS: usize = 100_000;
-/// How often a watch reads the history, which can be large.
+/// How often `--watch` reads the history, which can be large.
 const HISTORY_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(session: &Session, flags: &StatusFlags, clock: &dyn Clock) -> Result<(), Error> {
     match flags.name.as_deref().map(strip_kind_prefix) {
         Some(name) if flags.watch => {
-            // A cluster that cannot be reached at all is an error, not something to wait for.
+            // Read the maintenance once, so that an unreachable cluster fails at once. `follow` would keep waiting for the
+            // cluster.
             session.find::<NodeMaintenance>(None, name).await?;
             follow(session, name, DrainGoal::Drained, Duration::ZERO, None, clock).await
         }
@@ -168,7 +172,7 @@ async fn listing(
     warnings + &others + gap + &table
 }
 
-/// The warning about a maintenance that has lost nodes. It says less to a user who may not read nodes.
+/// The warning that some of a maintenance's nodes do not exist. It has less detail if the user may not read nodes.
 async fn missing_nodes(session: &Session, maintenance: &NodeMaintenance) -> Option<MissingNodes> {
     let names = MissingNodes::nodes_to_read(maintenance);
     let read = each(names, |name| session.get::<Node>(None, name)).await;
@@ -176,7 +180,7 @@ async fn missing_nodes(session: &Session, maintenance: &NodeMaintenance) -> Opti
     MissingNodes::among(maintenance, &nodes)
 }
 
-/// A paragraph for each thing that the server has lost, and for each maintenance that has lost nodes.
+/// One paragraph for each kind of object that Drydock's server has lost, and for each maintenance whose nodes do not all exist.
 fn warnings(
     session: &Session,
     loss: Option<&StoreLoss>,
@@ -218,7 +222,8 @@ async fn warn_if_lost(session: &Session) {
 
 /// The nodes that are cordoned or labeled as being drained. There are none for a user who may not list nodes.
 async fn cordoned_or_draining_nodes(session: &Session) -> Vec<Node> {
-    // Avoid listing all nodes, since `--watch` repeats this. No selector can match a taint, so the label is used in its place.
+    // Avoid listing all nodes, since `--watch` repeats this. No selector can match the drain's taint, so select by
+    // `CORDONED_LABEL` instead.
     let labeled = ListParams::default().labels(CORDONED_LABEL);
     let cordoned = ListParams::default().fields("spec.unschedulable=true");
     let lists = each([&labeled, &cordoned], |params| list_nodes(session, params)).await;
@@ -255,7 +260,7 @@ async fn other_drains(session: &Session, mut nodes: Vec<Node>, clock: &dyn Clock
     )
 }
 
-/// The pods with an unfinished request, if the user may list requests.
+/// The pods with an unfinished EvictionRequest, as `NAMESPACE/POD`. Empty if the user may not list EvictionRequests.
 async fn requested_pods(session: &Session) -> BTreeSet<String> {
     let pod = |request: EvictionRequest| {
         let pod = request
@@ -291,9 +296,9 @@ fn decode(objects: Vec<Value>) -> Result<Vec<NodeMaintenance>, Error> {
 /// A line of the table.
 struct Row {
     maintenance: NodeMaintenance,
-    /// An interceptor that the maintenance waits for.
+    /// An interceptor (a step before a pod's eviction, such as a hook) that the maintenance waits for.
     intercepted: Option<ActiveInterceptor>,
-    /// Its pods that have to leave, if that is known.
+    /// How many pods must still leave the maintenance's nodes, if that is known.
     left: Option<usize>,
 }
 
@@ -309,8 +314,10 @@ async fn rows(session: &Session, maintenances: Vec<NodeMaintenance>) -> Vec<Row>
     .await
 }
 
-/// How many pods must still leave. The status omits the nodes that a restored maintenance skips, so in that case the pods are read,
-/// or the result is `None` if there are many nodes.
+/// How many pods must still leave the maintenance's nodes.
+///
+/// A maintenance that was restored from a backup skips nodes until the user confirms it, and its status does not count their
+/// pods. In that case this reads the pods, or returns `None` if there are too many nodes for that.
 async fn pods_left(session: &Session, maintenance: &NodeMaintenance) -> Option<usize> {
     let status = maintenance.status.clone().unwrap_or_default();
     if maintenance.spec.stage == Stage::Drain && status.blockers.iter().any(|one| one.reason == RESTORED) {

@@ -1,4 +1,7 @@
-//! Reads objects for reports. A forbidden read does not fail the report, but is recorded so that the report can mention it.
+//! Reads objects for the reports of `check`, `preflight` and `explain`. A forbidden read does not fail the report, but is
+//! recorded so that the report can mention it.
+//!
+//! A surge starts a pod's replacement before the eviction. The controller's `--surge` says which pods get one.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeSet;
@@ -26,9 +29,9 @@ use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::error::Error;
 use crate::unread::{UnreadReason, UnreadResource, UnreadResources};
 
-/// A report about a part of the cluster lists up to this many namespaces one by one.
+/// A report on part of the cluster lists each namespace separately if it has at most this many namespaces.
 const FEW_NAMESPACES: usize = 10;
-/// A call takes about as long as the transfer of this many objects.
+/// An estimate: one API call takes about as long as transferring this many objects.
 const OBJECTS_PER_CALL: usize = 100;
 
 fn trim_metadata<K: ApiKind>(mut object: K) -> K {
@@ -42,11 +45,11 @@ pub(super) struct TolerantReader<'a> {
     unread: RefCell<UnreadResources>,
     /// What is assumed if the controller's `--surge` cannot be read.
     pub(super) default_surge: SurgeMode,
-    /// Whether the report is about all pods, so that a cluster-wide list has little that the report does not need.
+    /// Whether the report is about all pods. A cluster-wide list then returns little that the report does not need.
     pub(super) covers_cluster: bool,
     /// Whether `--surge` could not be read, so that `default_surge` was assumed.
     pub(super) is_surge_assumed: Cell<bool>,
-    /// The leader's `--surge-timeout`, once its settings are read.
+    /// The leading controller's `--surge-timeout`. Set by `controller_settings`.
     pub(super) surge_timeout: Cell<Option<Duration>>,
 }
 
@@ -62,7 +65,7 @@ impl<'a> TolerantReader<'a> {
         }
     }
 
-    /// What is left out, and why.
+    /// The resources that could not be read so far, each with the reason.
     pub(super) fn unread(&self) -> RefMut<'_, UnreadResources> {
         self.unread.borrow_mut()
     }
@@ -78,7 +81,7 @@ impl<'a> TolerantReader<'a> {
     ) -> Result<T, Error> {
         let why = match read {
             Err(Error::Forbidden(_)) => UnreadReason::Forbidden,
-            // Standalone mode does not serve everything.
+            // Tolerate a 404 too: standalone mode (Drydock's server without a cluster) does not serve every built-in kind.
             Err(error) if error.is_not_found() => UnreadReason::NotServed,
             read => return read,
         };
@@ -140,7 +143,8 @@ impl<'a> TolerantReader<'a> {
         .await
     }
 
-    /// Lists the hooks, after checking discovery: an older server does not serve hooks, and its roles forbid listing them.
+    /// Lists the EvictionHooks. Checks discovery first: an older Drydock does not serve them, and its roles would make the list
+    /// fail with 403.
     pub(super) async fn hooks(&self, namespaces: &BTreeSet<&str>) -> Result<Vec<EvictionHook>, Error> {
         if namespaces.is_empty() || !is_served::<EvictionHook>(&self.session.get_path(DRYDOCK).await?) {
             return Ok(Vec::new());
@@ -166,7 +170,8 @@ impl<'a> TolerantReader<'a> {
         ))
     }
 
-    /// The admission webhooks of other programs. Few users may read them, so a failed read is reported only if `matter` is true.
+    /// The admission webhooks other than Drydock's eviction webhook. Few users may read them, so a failed read is recorded only
+    /// if `matter` is true.
     pub(super) async fn webhooks(&self, matter: bool) -> Vec<Webhook> {
         #[derive(Deserialize)]
         struct Configuration {
@@ -200,23 +205,23 @@ impl<'a> TolerantReader<'a> {
             .collect()
     }
 
-    /// Lists Argo Rollouts, after checking discovery. Without the CRD, some users would get a 403, which the report would show as
-    /// unchecked.
+    /// Lists Argo Rollouts. Checks discovery first: without the CRD, some users would get a 403, and the report would list the
+    /// Rollouts as not checked.
     async fn argo_rollouts(&self, namespaces: &BTreeSet<&str>) -> Result<Vec<ArgoRollout>, Error> {
         let path = format!("/apis/{}", ArgoRollout::API_VERSION);
         match self.session.get_path(&path).await {
             Ok(discovery) if is_served::<ArgoRollout>(&discovery) => {
                 self.within("Argo Rollouts", namespaces).await
             }
-            // No note is needed here: the report names each Rollout that it needs and could not read.
+            // Do not record this as unread: the report itself names each Argo Rollout that it needs and could not read.
             Ok(_) | Err(_) => Ok(Vec::new()),
         }
     }
 
-    /// The leader's `--surge`, `--daemonset-gate` and `--surge-argo-rollouts`.
+    /// The leading controller's `--surge`, `--daemonset-gate` and `--surge-argo-rollouts`, as published on its Lease.
     pub(super) async fn controller_settings(&self) -> (SurgeMode, bool, bool) {
         let service = installation::service(self.session).await.ok().flatten();
-        // Standalone mode has its Lease in `default`.
+        // If Drydock's namespace is unknown, also try `default`, where standalone mode keeps the controller's Lease.
         let guesses = service
             .as_ref()
             .map_or(vec![DEFAULT_NAMESPACE, "default"], |(namespace, _)| {

@@ -31,13 +31,13 @@ const HEALTH_INTERVAL: Duration = Duration::from_secs(10);
 const PODS_INTERVAL: Duration = Duration::from_secs(3);
 /// How many pods of a node are explained.
 const MAX_PODS: usize = 250;
-/// How many rows a section of the report has.
+/// How many rows each section of the report on past drains has at most.
 const MAX_HARMS: usize = 20;
 
 #[derive(Serialize)]
 struct Page<'a> {
     revision: u64,
-    /// The only namespace whose EvictionRequests are watched.
+    /// The namespace to which `-n` limits the watch of EvictionRequests, if any.
     namespace: Option<&'a str>,
     doctor: String,
     #[serde(flatten)]
@@ -120,7 +120,8 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Pods are read on demand: watching all of them would cost more than everything else together.
+/// Explains a node or a pod for the page. Reads the pods on demand, because watching all pods would cost more than all other
+/// watches together.
 async fn details(
     session: &Session,
     cache: &RefCell<Cache>,

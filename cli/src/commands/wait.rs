@@ -1,4 +1,5 @@
-//! What every wait does about a failed poll. A drain takes hours, in which servers restart and logins expire.
+//! How commands that wait, such as `drain --wait`, handle failed polls. A drain can take hours, during which servers restart and
+//! logins expire.
 
 use std::mem;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use crate::terminal::note;
 /// How long a wait tolerates a cluster that rejects its calls, or a login that fails.
 const TOLERANCE: Duration = Duration::from_mins(5);
 const MIN_PAUSE: Duration = Duration::from_secs(1);
-/// How to resume a wait that has no command of its own.
+/// The advice on resuming a wait, for commands that can simply be run again.
 pub(super) const REPEAT: &str = "To continue, repeat this command.";
 
 /// Why a poll has failed, if a later one may succeed.
@@ -21,9 +22,10 @@ pub(super) const REPEAT: &str = "To continue, repeat this command.";
 enum PollFailure {
     /// Drydock's server does not respond. That is expected, since every cluster upgrade evicts the server at some point.
     Server,
-    /// The cluster does not respond, or fails.
+    /// kube-apiserver is unreachable, does not respond, or responds with 429 or a 5xx.
     Cluster,
-    /// kube-apiserver responds with 401, 403 or 404 until it has loaded its roles and `APIServices`.
+    /// The call was rejected with this code. A starting kube-apiserver responds with 401, 403 or 404 until it has loaded its
+    /// roles and `APIServices`.
     Rejected(u16),
     Login,
 }
@@ -79,19 +81,20 @@ impl PollFailure {
 /// The failed polls since the last one that succeeded.
 #[derive(Default)]
 struct Outage {
-    /// The causes that the user has been told.
+    /// The causes that have already been printed.
     reported: Vec<PollFailure>,
     /// How much of [`TOLERANCE`] is used up.
     counted: Duration,
     /// The time of the last failure, if that failure counts against [`TOLERANCE`].
     counts_since: Option<Instant>,
     pause: Duration,
-    /// Whether the last poll was denied a read that has never been served.
+    /// Whether the last poll failed with a 403 or 404 for a read that has never succeeded.
     was_denied: bool,
 }
 
 impl Outage {
-    /// The pause before the next poll, or `None` to give up.
+    /// Records a failed poll, and returns the pause before the next, or `None` to give up. `counts` says whether the failure
+    /// counts against [`TOLERANCE`].
     fn after(&mut self, cause: PollFailure, counts: bool, now: Instant) -> Option<Duration> {
         if let Some(since) = mem::replace(&mut self.counts_since, counts.then_some(now)).filter(|_| counts) {
             self.counted += now - since;
@@ -102,10 +105,11 @@ impl Outage {
     }
 }
 
-/// The polls of one wait. An unreachable cluster is waited for without end, and one that rejects calls for [`TOLERANCE`].
+/// Runs the polls of one wait. By default, it waits indefinitely for an unreachable cluster, but only for [`TOLERANCE`] if the
+/// cluster rejects calls.
 pub(super) struct Poller<'a> {
     session: &'a Session,
-    /// What continues if the wait gives up, and how to resume it.
+    /// The message for when the wait gives up: what continues in the cluster, and how to resume the wait.
     resume: String,
     is_strict: bool,
     gives_up_when_unreachable: bool,
@@ -113,7 +117,8 @@ pub(super) struct Poller<'a> {
 }
 
 impl<'a> Poller<'a> {
-    /// For a command that has already read or written what it waits for.
+    /// A poller that tolerates failures from the first poll on. Use it if the command has already read or written the object that
+    /// it waits for.
     pub(super) fn new(session: &'a Session, resume: impl Into<String>) -> Self {
         Self {
             session,
@@ -136,12 +141,12 @@ impl<'a> Poller<'a> {
         self
     }
 
-    /// Whether the wait has printed a line since the last success, which a live screen must not overwrite.
+    /// Whether this poller has printed a message since the last successful poll. A live screen must not overwrite that message.
     pub(super) const fn has_printed(&self) -> bool {
         !self.outage.reported.is_empty()
     }
 
-    /// Runs one poll. After a failure that may pass it pauses and returns `None`, and the caller polls again.
+    /// Runs one poll. After a failure that may be transient, it pauses and returns `None`, and the caller polls again.
     pub(super) async fn poll<T>(
         &mut self,
         poll: impl Future<Output = Result<T, Error>>,
