@@ -1,4 +1,8 @@
 //! `rollout pause`, `resume`, `retry`, `skip` and `cancel`.
+//!
+//! Each changes or deletes a NodeRollout, which drains nodes a few at a time and runs an action on each. A rollout can have a
+//! trigger (a condition that a node must match to be drained) and a circuit breaker (`spec.breaker`), which stops the rollout
+//! when too many nodes match the trigger or have started.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,10 +28,10 @@ use crate::rollout::progress::{RolloutProgress, RolloutState};
 use crate::rollout::settings::uses_exec;
 use crate::terminal::{note, printable, quoted};
 
-/// How often a conditional write is tried. Each status update of the controller is a conflict.
+/// How many times a patch is retried after a conflict. Each status update by the controller can cause one.
 const TRIES: usize = 10;
 
-/// Patches the spec with what `changes` returns for the current object, and returns the result.
+/// Patches the rollout's spec with what `changes` returns for the current rollout, and returns the patched rollout.
 pub(super) async fn update(
     session: &Session,
     name: &str,
@@ -76,7 +80,7 @@ fn report(target: &RolloutTarget, object: &Value, done: &str) -> Result<(), Erro
     ))
 }
 
-/// Reports a change after which nodes may start.
+/// Prints the result of a change that may let the rollout start more nodes, and the reminder about `--exec` if it applies.
 fn report_change(target: &RolloutTarget, object: &Value, done: &str) -> Result<(), Error> {
     report(target, object, done)?;
     if let Some(reminder) = exec_reminder(&typed(object)?) {
@@ -121,11 +125,11 @@ fn trip_time(rollout: &NodeRollout) -> Option<Timestamp> {
     timestamp(rollout.status.as_ref()?.breaker.as_ref()?.trip_time.as_ref())
 }
 
-/// The spec patch of `rollout resume`. It resets only a tripped breaker: ending a pause says nothing about the triggered nodes, so
-/// an untripped breaker keeps counting.
+/// The spec patch of `rollout resume`. It resets the breaker only if the breaker has tripped: ending a pause says nothing about
+/// the nodes that match the trigger, so an untripped breaker keeps counting.
 fn resumption(rollout: &NodeRollout, now: Timestamp) -> Value {
     match trip_time(rollout) {
-        // The controller's clock may be ahead of this one.
+        // Never set the reset time before the trip time, which comes from the controller's clock and may be ahead of `now`.
         Some(tripped) => json!({"paused": false, "breaker": {"resetTime": Time(now.max(tripped))}}),
         None => json!({"paused": false}),
     }
@@ -140,7 +144,8 @@ pub(super) async fn retry(session: &Session, target: &RolloutTarget, nodes: &[St
     )
 }
 
-/// The new `spec.retries`: those asked for, and those that have yet to start.
+/// The new `spec.retries`: the named failed nodes (all failed nodes if none is named), plus earlier retries that have not started
+/// yet.
 fn retries(rollout: &NodeRollout, words: &[String]) -> Result<Vec<Retry>, Error> {
     let progress = RolloutProgress::of(rollout);
     let failed: BTreeMap<&str, _> = progress
@@ -212,7 +217,7 @@ async fn check_skippable(session: &Session, rollout: &NodeRollout, node: &str) -
         None => {}
     }
     let found = read::node(session, node).await?;
-    // A continuous rollout may select it later.
+    // A continuous rollout may skip a node that its selector does not match yet, because the node may match later.
     if rollout.spec.continuous == Some(true)
         || NodeSelection::of(rollout.spec.node_selector.as_ref()).contains(&found)
     {
@@ -272,7 +277,7 @@ pub(super) async fn cancel(
     Ok(())
 }
 
-/// Names the failed nodes that the rollout leaves out of service.
+/// Tells the user which failed nodes stay cordoned, and how to return them to service. `is_left` selects the nodes to consider.
 async fn note_cordoned(session: &Session, progress: &RolloutProgress, is_left: impl Fn(&str) -> bool) {
     for failed in progress
         .in_phase(Phase::Failed)

@@ -14,8 +14,8 @@ use crate::terminal::note;
 
 const FLAG: &str = "--exclude-from-load-balancers";
 
-/// Creates the rollout with strict field validation. An older server would otherwise drop a trigger or a gate, and the rollout
-/// would drain nodes that it must not.
+/// Creates the rollout with strict field validation. An older server would otherwise silently drop the trigger or a gate, which
+/// limit the nodes that are drained, and the rollout would drain nodes that it must not.
 pub(super) async fn create(
     session: &Session,
     name: &str,
@@ -48,7 +48,7 @@ async fn with_load_balancers(
         ..spec.clone()
     };
     match post(session, name, excluding).await {
-        // A default must not fail a command that works with an older server.
+        // The server is too old for `loadBalancers`. The user did not ask for that field, so create the rollout without it.
         Err(Error::UnknownField(_)) => {
             let created = post(session, name, spec).await?;
             note(
@@ -74,7 +74,7 @@ async fn post(session: &Session, name: &str, spec: NodeRolloutSpec) -> Result<Va
         status: None,
     });
     match session.create_strictly::<NodeRollout>(&object).await {
-        // In a dry run, the rollout that is being replaced still exists.
+        // Ignore the conflict in a dry run: the completed rollout that this one replaces was not really deleted.
         Err(Error::Conflict(_)) if session.dry_run != DryRun::None => Ok(object),
         created => created,
     }
@@ -86,14 +86,15 @@ fn reboots(action: &Action) -> bool {
         || action.external.iter().any(|one| one.until == Until::Rebooted)
 }
 
-/// The load balancer of an Ingress or a Gateway, or one outside the cluster, reaches nodes by a Service of type `NodePort`.
+/// Whether a load balancer may send traffic to the nodes. Services of type `NodePort` count too, because the load balancer of an
+/// Ingress or a Gateway, or one outside the cluster, reaches the nodes through them.
 async fn has_load_balancers(session: &Session) -> bool {
     for type_ in ["LoadBalancer", "NodePort"] {
         let query = ListParams::default().fields(&format!("spec.type={type_}"));
         match session.list::<Service>(None, &query).await {
             Ok(found) if found.is_empty() => {}
             Ok(_) => return true,
-            // Standalone mode before 0.3 has no Services.
+            // Assume no load balancers: standalone mode (Drydock's server without a cluster) served no Services before 0.3.
             Err(error) if error.is_not_found() => break,
             Err(error) => {
                 note(&format!(

@@ -1,7 +1,8 @@
-//! `rollout start --exec`: runs a local command for each drained node, at most once an attempt.
+//! `rollout start --exec`: runs a local command for each node that a NodeRollout has drained, at most once per attempt.
 //!
-//! A conditional write reserves the node's maintenance before the command starts, and the outcome is written there too.
-//! A reservation is never taken over: if its process dies, the node stays cordoned until the action times out.
+//! The rollout creates one NodeMaintenance for each attempt on a node. Before this process starts the command, it reserves that
+//! maintenance by annotating it with a conditional write. It records the outcome there too. No other process takes over a
+//! reservation: if this process dies, the node stays cordoned, and fails when the rollout's action times out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Command, Stdio};
@@ -51,7 +52,7 @@ struct CommandRun {
     failure: Option<String>,
 }
 
-/// What to do about the maintenance of a node that the rollout reports as acting.
+/// What to do about the maintenance of a node in the phase `Acting`, in which the drained node waits for its action.
 #[derive(Debug, PartialEq, Eq)]
 enum ExecStep {
     Reserve,
@@ -118,7 +119,7 @@ impl<'a> ExecRunner<'a> {
         }
     }
 
-    /// Records the commands that have exited, and starts those that are due.
+    /// Records the outcomes of the commands that have exited, and starts the command for each newly drained node.
     pub(super) async fn step(&mut self, rollout: &NodeRollout) -> Result<(), Error> {
         self.record().await?;
         if rollout.uid() != self.rollout.uid() {
@@ -128,7 +129,7 @@ impl<'a> ExecRunner<'a> {
             return self.complete_unstarted_maintenances(rollout).await;
         }
         for node in acting(rollout) {
-            // A retry waits for the command of the attempt that timed out.
+            // Skip a node whose command is still running: a retry must wait for the command of the attempt that timed out.
             if !self.runs.contains_key(&node.name) && !self.handled.contains(&node.maintenance_uid) {
                 self.start(node).await?;
             }
@@ -139,7 +140,7 @@ impl<'a> ExecRunner<'a> {
     /// Completes the maintenances of a canceled rollout whose command has not started. The rollout would otherwise wait for
     /// commands that nobody starts, and then leave their nodes cordoned.
     async fn complete_unstarted_maintenances(&self, rollout: &NodeRollout) -> Result<(), Error> {
-        // Skip retried nodes: an earlier attempt has failed on them.
+        // Leave retried nodes cordoned: an earlier attempt has failed on them, so they may be unfit for service.
         let is_untouched = |node: &&RolloutNode| {
             matches!(node.phase, Phase::Draining | Phase::Acting)
                 && !node.maintenance.is_empty()
@@ -174,7 +175,8 @@ impl<'a> ExecRunner<'a> {
         else {
             return Ok(());
         };
-        // As for `drain --wait`, the nodes and pods must confirm the status.
+        // Like `drain --wait`, check the maintenance's `Drained` condition against the actual node and pods, because the
+        // condition can be stale.
         if maintenance.metadata.uid.as_ref() != Some(&node.maintenance_uid)
             || !DrainGoal::Drained
                 .is_reached(&maintenance, &snapshot)
@@ -259,7 +261,7 @@ impl<'a> ExecRunner<'a> {
                     .patch::<NodeMaintenance>(&run.maintenance.name_any(), &patch)
                     .await,
             ) {
-                // A retry has replaced the maintenance.
+                // Ignore a conflict: it means that a retry has replaced the maintenance, so this outcome no longer matters.
                 Err(Error::Conflict(_)) | Ok(_) => {}
                 Err(error) => return Err(error),
             }

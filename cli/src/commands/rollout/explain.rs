@@ -1,4 +1,4 @@
-//! `explain` for a rollout.
+//! `explain` for a NodeRollout, which is written `nr/NAME` on the command line.
 
 use drydock_client::noderollout::NodeRollout;
 use drydock_machinery::clock::Clock;
@@ -63,7 +63,7 @@ async fn run(session: &Session, name: &str, flags: &ExplainFlags, clock: &dyn Cl
 async fn explain(session: &Session, name: &str, clock: &dyn Clock) -> Result<RolloutExplanation, Error> {
     let (rollout, progress) = observe(session, name, clock).await?;
     let mut skippable = SkippableNodes::default();
-    // Only the advice to skip a node needs the nodes.
+    // Read the nodes only if the rollout is waiting, because only the advice to skip a node needs them.
     if progress.state == RolloutState::Waiting
         && let Ok(nodes) = list_nodes(session, &ListParams::default()).await
     {

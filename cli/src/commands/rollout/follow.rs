@@ -1,4 +1,4 @@
-//! Follows a rollout: a live screen on a terminal, plain lines elsewhere.
+//! Waits for a NodeRollout to complete or be deleted, and shows its progress: a live screen on a terminal, plain lines elsewhere.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub(super) enum RolloutGoal {
     Gone,
 }
 
-/// Waits until the goal is reached, and shows how it goes. `timeout` zero waits for ever.
+/// Waits until the goal is reached, and shows the progress. A `timeout` of zero waits forever.
 pub(super) async fn follow(
     session: &Session,
     name: &str,
@@ -45,7 +45,7 @@ pub(super) async fn follow(
     let terminal = Terminal::detect();
     let view = match format {
         Some(Format::Json | Format::Yaml | Format::Name) => ProgressDisplay::Quiet,
-        // The output of `--exec` commands would garble a screen that is redrawn in place.
+        // Use the live screen only without `--exec`: the output of its commands would garble a screen that is redrawn in place.
         _ if terminal.is_live && runner.is_none() => ProgressDisplay::Screen(Frame::default()),
         _ => ProgressDisplay::Lines,
     };
@@ -112,10 +112,10 @@ impl RolloutFollower<'_> {
         }
     }
 
-    /// What continues without the plugin, and how to wait for it again.
+    /// The message for when the wait gives up: what continues without the plugin, and the command that resumes the wait.
     fn resume(&self, runs_commands: bool) -> String {
         let (what, command) = match self.goal {
-            // Only the user's own command line has the text of `--exec`.
+            // Print no command here: the text of `--exec` is not stored, so only the user can repeat it.
             RolloutGoal::Complete if runs_commands => {
                 return "The rollout continues, and its drained nodes wait until you repeat this command."
                     .to_owned();
@@ -129,7 +129,7 @@ impl RolloutFollower<'_> {
         format!("The {what} continues. To resume the wait:\n  {command}")
     }
 
-    /// Returns whether the goal is reached.
+    /// Polls the rollout once and shows its progress. Returns whether the goal is reached.
     async fn step(&mut self, runner: Option<&mut ExecRunner<'_>>) -> Result<bool, Error> {
         let known = self.before.as_ref().map(|(rollout, _)| &rollout.metadata.uid);
         let (rollout, progress) = match observe(self.session, self.name, self.clock).await {

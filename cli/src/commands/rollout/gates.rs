@@ -1,4 +1,7 @@
-//! Evaluates a rollout's gates on objects for `--dry-run`, with the user's permissions.
+//! Evaluates a NodeRollout's gates on Kubernetes objects for `--dry-run`, with the user's permissions.
+//!
+//! A gate is a check that must pass ("be open") for the rollout to continue with a node. A gate on objects evaluates a CEL
+//! expression for each of the objects that it selects.
 
 use drydock_client::noderollout::{GateObjects, NodeRolloutSpec};
 use drydock_drain::rollout::objects;

@@ -1,5 +1,6 @@
-//! Whether the Job of a rollout can run. The controller checks its permission and the CronJob itself before it drains a node, but
-//! not in a dry run.
+//! Checks whether a NodeRollout's action, a Job created from a CronJob's template, can run on the rollout's nodes.
+//!
+//! The controller checks its own permission and the CronJob before it drains a node, but it never sees a dry run.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ use crate::rollout::job_selector;
 const CONCURRENT_JOBS: usize = 8;
 const FIX: &str = "the chart value rollouts.jobNamespaces (without Helm: docs/operations/rbac.md#rollouts)";
 
-/// Why no node would start, or the Job would fail on some of the `members`, as far as the user may find out.
+/// Warnings that the rollout could start no node, or that its Job could not start on some of the `members` (its nodes). Checks
+/// only what the user may read.
 pub(super) async fn warnings(session: &Session, job: &JobAction, members: &[&Node]) -> Vec<String> {
     let (namespace, name) = (&job.namespace, &job.from_cron_job);
     let mut warnings = Vec::new();
@@ -52,7 +54,8 @@ pub(super) async fn warnings(session: &Session, job: &JobAction, members: &[&Nod
     warnings
 }
 
-/// The nodes on which the pod of their Job cannot start, each with the rule that it does not match, as far as the user may find out.
+/// The acting or failed nodes on which the Job's pod cannot start, each with the node selector or affinity that the node does not
+/// match. Omits nodes whose Job or Node the user may not read.
 pub(super) async fn unmatched_nodes(session: &Session, rollout: &NodeRollout) -> BTreeMap<String, String> {
     let Some(action) = &rollout.spec.action.job else {
         return BTreeMap::new();
@@ -78,7 +81,8 @@ async fn unmatched_node(session: &Session, namespace: &str, entry: &RolloutNode)
     (!pods.iter().any(job_selector::was_admitted)).then(|| (entry.name.clone(), rule))
 }
 
-/// `None` if it is unknown: `drydock-node-operator` may not ask for the permissions of others.
+/// Whether the controller may create Jobs in this namespace. `None` if that is unknown, as for a user with the role
+/// `drydock-node-operator`, who may not review the permissions of others.
 async fn may_create_jobs(session: &Session, namespace: &str) -> Option<bool> {
     let (installed_in, _) = installation::service(session).await.ok()??;
     let attributes = json!({"namespace": namespace, "verb": "create", "group": "batch", "resource": "jobs"});
@@ -88,7 +92,7 @@ async fn may_create_jobs(session: &Session, namespace: &str) -> Option<bool> {
         &attributes,
     ))
     .ok()?;
-    // Not through the session, which sends no POST in a dry run. A review stores nothing.
+    // Bypass `session.create`, which sends no POST in a dry run. That is safe, because an access review stores nothing.
     let reviews = Api::<SubjectAccessReview>::all(session.client());
     let reviewed = reviews.create(&PostParams::default(), &review).await.ok()?;
     Some(reviewed.status?.allowed)

@@ -1,4 +1,7 @@
-//! Reads that the commands for rollouts share.
+//! Cluster reads that the `rollout` commands share.
+//!
+//! A busy pod has a do-not-evict annotation or label. A surge starts a pod's replacement before the eviction. A hook is an
+//! EvictionHook.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +23,7 @@ use crate::doctor::SERVER;
 use crate::error::Error;
 use crate::rollout::progress::RolloutProgress;
 
-/// The name in `nr/NAME`.
+/// The name in `nr/NAME`, or after a longer form of that prefix. `None` if the word has no such prefix.
 pub(super) fn prefixed(word: &str) -> Option<&str> {
     [
         "nr/",
@@ -50,7 +53,7 @@ pub(super) async fn observe(
     Ok((rollout, progress))
 }
 
-/// The nodes of Drydock's servers, as far as the user may read them.
+/// The nodes that run drydock-apiserver. Empty if the user may not read its pods.
 pub(super) async fn own_nodes(session: &Session) -> OwnNodes {
     let mut pods = installation::own_pods(session).await.unwrap_or_default();
     pods.retain(|pod| component(pod) == Some(SERVER));
@@ -65,7 +68,7 @@ fn has_claim(pod: &Pod) -> bool {
     volumes.any(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some())
 }
 
-/// Whether a drain that does not wait for busy pods would interrupt one on these nodes.
+/// Whether these nodes have a busy pod that no hook waits for. A drain without a busy pod timeout would interrupt such a pod.
 pub(super) async fn interrupts_busy_pods(session: &Session, nodes: &[Node], clock: &dyn Clock) -> bool {
     let names: Vec<String> = nodes.iter().map(Node::name_any).collect();
     let now = session.cluster_time(clock);
@@ -87,7 +90,7 @@ async fn blocked_nodes(session: &Session, clock: &dyn Clock) -> BTreeSet<String>
     preflight::blocked_nodes(&facts, session.cluster_time(clock))
 }
 
-/// The nodes that the rollout drains later than the others, as far as the user may read pods, PDBs and hooks.
+/// The nodes that the rollout drains later than the others. May be incomplete if the user may not read pods, PDBs or hooks.
 pub(super) async fn postponed(
     session: &Session,
     rollout: &NodeRollout,

@@ -1,4 +1,7 @@
-//! `rollout start`: creates a NodeRollout, or continues with the one that is there.
+//! `rollout start`: creates a NodeRollout, or updates and follows the unfinished one of the same name.
+//!
+//! A rollout's trigger is a condition that a node must match to be drained. Its circuit breaker stops it when too many nodes
+//! match or have started. Its gates are checks on the node, on other objects or on Prometheus alerts that must pass.
 
 use std::collections::BTreeSet;
 
@@ -101,7 +104,7 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
     Ok(())
 }
 
-/// Only advice depends on the annotation, so a failure does not stop the command.
+/// Annotates the rollout as using `--exec`. A failure is ignored, because only the plugin's advice depends on the annotation.
 async fn record_exec(session: &Session, rollout: &NodeRollout) {
     if !uses_exec(rollout) {
         let metadata = json!({"uid": rollout.metadata.uid, "annotations": {USES_EXEC_ANNOTATION: "true"}});
@@ -110,7 +113,7 @@ async fn record_exec(session: &Session, rollout: &NodeRollout) {
     }
 }
 
-/// Returns the object, and what was done to it.
+/// Creates or updates the rollout. Returns it, and the words that tell the user what was done.
 async fn start(
     session: &Session,
     flags: &StartFlags,
@@ -145,7 +148,7 @@ async fn start(
                 },
             )
         }
-        // Users repeat the command to resume a wait, so it must not start a complete rollout again.
+        // Refuse to restart a complete rollout when the command waits, because users repeat the command to resume a wait.
         Some(_) if flags.waits() => {
             let cancel = session.for_same_cluster(&format!("kubectl drydock rollout cancel {name} --wait"));
             return Err(Error::Refused(format!(
@@ -213,7 +216,8 @@ fn check_min_ready(spec: &NodeRolloutSpec) -> Result<(), Error> {
     }
 }
 
-/// The merge patch of a repeated command. What it omits keeps its value.
+/// The merge patch that updates an existing rollout when the command is repeated. Options that are not given keep their stored
+/// values.
 fn changes(
     name: &str,
     found: &NodeRolloutSpec,
@@ -227,7 +231,9 @@ fn changes(
     }
     let mut spec = given.clone();
     if !given.gates.is_empty() {
-        // Gates on the node are replaced as a whole, and others by name: a new freeze must not drop the gate on alerts.
+        // Any new gate on the node replaces the old gates on the node with the same `when`, except the guards that stop older
+        // releases. Other gates are replaced only by name, so that adding a gate for a change freeze does not drop the gate on
+        // alerts.
         let replaces = |new: &Gate, old: &Gate| {
             new.name == old.name
                 || (new.is_on_node() && old.is_on_node() && new.when == old.when && !old.is_guard())
@@ -252,7 +258,7 @@ fn changes(
     Ok(patch)
 }
 
-/// The first immutable field that differs.
+/// Describes the first immutable field in which the stored and the given spec differ, if any.
 fn difference(found: &NodeRolloutSpec, given: &NodeRolloutSpec) -> Result<Option<String>, Error> {
     let reboots = |action: &Action| action.job.iter().any(|job| job.expect_reboot == Some(true));
     let template = typed(merged(&json!(found.template), &json!(given.template))?)?;

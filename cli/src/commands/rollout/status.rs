@@ -1,4 +1,4 @@
-//! `rollout status`: the rollouts, or one of them.
+//! `rollout status`: lists all NodeRollouts, or shows one in detail.
 
 use drydock_client::noderollout::NodeRollout;
 use drydock_machinery::clock::Clock;
@@ -29,7 +29,7 @@ pub(super) async fn run(
     let is_text = is_wide || flags.output.is_none();
     match flags.name.as_deref().map(strip_kind_prefix) {
         Some(name) if flags.watch => {
-            // Fails at once without a cluster, which `follow` would wait for.
+            // Read the rollout once, so that an unreachable cluster fails at once. `follow` would keep waiting for the cluster.
             session.get::<NodeRollout>(None, name).await?;
             follow(
                 session,

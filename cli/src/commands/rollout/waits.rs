@@ -1,4 +1,5 @@
-//! Warns of surges and hooks that can outlast a rollout's drain timeout.
+//! Warns if a NodeRollout's drain timeout can expire while a pod still waits for an EvictionHook or for a surge (a replacement
+//! pod that starts before the eviction).
 
 use std::time::Duration;
 
