@@ -1,4 +1,4 @@
-//! Whether kube-apiserver has the flags of the aggregation layer. It publishes most of them in a `ConfigMap`.
+//! Checks that kube-apiserver has the flags of the aggregation layer. kube-apiserver publishes most of them in a `ConfigMap`.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 
@@ -6,7 +6,7 @@ use super::{Check, Facts, Finding, Fix, SERVER};
 use crate::components;
 
 pub(super) const CHECK: Check = Check("Aggregation");
-/// The `ConfigMap` in `kube-system` by which an aggregated server authenticates kube-apiserver.
+/// The `ConfigMap` in `kube-system` that tells an aggregated API server how to authenticate kube-apiserver.
 pub(crate) const AUTHENTICATION: &str = "extension-apiserver-authentication";
 const CA: &str = "requestheader-client-ca-file";
 const USER_HEADER: &str = "requestheader-username-headers";
@@ -22,7 +22,7 @@ pub(super) const REMEDY: &str = "Start kube-apiserver with --requestheader-clien
     CA in --requestheader-client-ca-file must have signed the proxy's client certificate, and \
     --requestheader-allowed-names must be empty or list the certificate's name.";
 
-/// The flags that lack the header which kube-apiserver sends, each with that header.
+/// The `--requestheader-*` flags whose value lacks the expected header, each as `--FLAG=HEADER`.
 fn missing_flags(map: &ConfigMap) -> Vec<String> {
     let has = |key: &str, header: &str| {
         let listed = map
@@ -79,7 +79,8 @@ pub(super) fn before_install(facts: &Facts) -> Finding {
     }
 }
 
-/// After the install, the API itself shows whether the aggregation layer works. So only missing flags are reported.
+/// The check for an installed Drydock. It reports only missing flags, because calling Drydock's API already shows whether the
+/// aggregation layer works.
 pub(super) fn check(facts: &Facts) -> Option<Finding> {
     incomplete(in_use(facts)?)
 }

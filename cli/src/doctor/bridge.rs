@@ -1,4 +1,7 @@
-//! Whether evictions by other programs reach the bridge. Its webhook fails open, so only a probe shows that it is broken.
+//! Checks that evictions by other programs, such as `kubectl drain`, reach the bridge: Drydock's admission webhook on evictions.
+//!
+//! The webhook fails open, so a broken one causes no errors. `doctor` therefore sends a probe: the dry run of an eviction, which
+//! the controller recognizes and replies to.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +19,9 @@ use crate::controller::CONTROLLER;
 use crate::output::abridged;
 
 pub(super) const CHECK: Check = Check("Bridge");
-/// Every namespace has this label, with its name.
+/// The label that Kubernetes sets on every namespace. Its value is the namespace's name.
 pub(crate) const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
-/// Every cluster has these namespaces, and no tenant sets their policies.
+/// The preferred namespaces for the probe: every cluster has them, and no tenant controls their admission policies.
 const BUILT_IN_NAMESPACES: [&str; 3] = ["default", "kube-public", "kube-node-lease"];
 /// The first release whose controller replies to the probe.
 const FIRST_RELEASE_WITH_PROBE: (u32, u32) = (0, 2);
@@ -82,7 +85,7 @@ fn is_enabled(facts: &Facts) -> bool {
     controller.is_some_and(|one| components::flag(&one.spec.template, "--eviction-bridge") == Some("true"))
 }
 
-/// If the bridge is set to see no eviction at all, a clause that says why.
+/// If the bridge is off or selects no namespace, a clause that says so.
 pub(super) fn why_idle(facts: &Facts) -> Option<&'static str> {
     match (&facts.webhook, &facts.is_bridge_reached, &facts.namespaces) {
         (Ok(None), ..) if !is_enabled(facts) => Some("The bridge is off"),
@@ -108,7 +111,8 @@ fn reachability(facts: &Facts) -> Finding {
             CHECK.finding(Status::Skipped, message.to_owned(), fix)
         }
         (false, true) => CHECK.failed(format!("The webhook {WEBHOOK} is missing. {UNPROTECTED}"), reapply(facts)),
-        // The flag can also come from a file or the environment.
+        // The webhook answered the probe, so the bridge is on although the argument is missing: the flag can also come from a
+        // file or the environment.
         (true, false) if matches!(facts.is_bridge_reached, Ok(Some(true))) => probed(facts),
         (true, false) => CHECK.warning(
             format!("The webhook {WEBHOOK} exists, but no controller has the argument --eviction-bridge."),
@@ -174,7 +178,8 @@ fn knows_probe(pod: &Pod) -> bool {
     versions.find_map(versions::major_and_minor) >= Some(FIRST_RELEASE_WITH_PROBE)
 }
 
-/// What in the webhook's configuration, or in its Service, keeps evictions from the controller.
+/// Looks in the webhook's configuration and its Service for the reason why evictions do not reach the controller. Returns the
+/// cause and its fix.
 fn explanation(facts: &Facts) -> Option<(String, Fix)> {
     let Some(webhook) = webhook(facts) else {
         return Some((
@@ -285,7 +290,8 @@ fn exclusions(facts: &Facts) -> Option<Finding> {
     })
 }
 
-/// A warning if the bridge is on, and depends on one server whose volume cannot move. Other programs evict that server anyway.
+/// Warns if the bridge is on, and Drydock's only server has a volume that cannot move to another node. Other programs' drains
+/// evict that server anyway, and it then stays down until its node returns.
 fn pinned_server(facts: &Facts) -> Option<Finding> {
     let is_single = facts.workload(SERVER)?.spec.replicas == 1;
     if !is_single || !matches!(facts.webhook, Ok(Some(_))) {

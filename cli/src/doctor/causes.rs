@@ -1,9 +1,9 @@
-//! Shortens a report to its causes. Without a server, half of all checks fail.
+//! Shortens `doctor`'s report to the root causes. While Drydock's server is down, half of all checks fail as a consequence.
 
 use super::workloads::{ETCD_CHECK, SERVER_CHECK};
 use super::{Facts, Finding, FindingOrigin, Report, SERVER, Status, network, registration};
 
-/// Leaves out the findings that only repeat an earlier one, or follow from it. The report's status stays.
+/// Removes the findings that only repeat an earlier one, or follow from it. The report's overall status does not change.
 pub(crate) fn keep_causes(report: &mut Report, facts: &Facts) {
     let mut all = without_repeats(std::mem::take(&mut report.findings));
     let mut causes = vec![ETCD_CHECK.0, SERVER_CHECK.0];
@@ -18,8 +18,8 @@ pub(crate) fn keep_causes(report: &mut Report, facts: &Facts) {
                 // A server pod is ready, so a firewall may be the real cause. Keep the `APIService` finding, which has that fix.
                 effect.origin = FindingOrigin::Own;
             } else {
-                // Keep the text of the `APIService` finding: it says whether namespaces can be deleted, which concerns the whole
-                // cluster.
+                // The `APIService` finding is dropped below, so append its text to the cause. The text says whether namespaces
+                // can be deleted, which concerns the whole cluster.
                 cause.message = format!("{} Effect: {}", cause.message, effect.message);
             }
         }
@@ -29,7 +29,7 @@ pub(crate) fn keep_causes(report: &mut Report, facts: &Facts) {
     report.findings = all;
 }
 
-/// One finding for the pods with the same fault, with the commands for all of them.
+/// Merges the findings about pods with the same fault into one, and joins the commands of their fixes.
 fn without_repeats(mut all: Vec<Finding>) -> Vec<Finding> {
     fn command(finding: &mut Finding) -> Option<&mut String> {
         finding.fix.as_mut()?.command.as_mut()

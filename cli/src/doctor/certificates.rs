@@ -18,7 +18,7 @@ use crate::controller::CONTROLLER;
 use crate::terminal::quoted;
 
 const CHECK: Check = Check("Certificates");
-/// How long before a certificate's expiry the warning starts at the earliest.
+/// The longest time before a certificate's expiry at which `doctor` warns. Short-lived certificates get a shorter period.
 const EXPIRY_WARNING_PERIOD: SignedDuration = SignedDuration::from_hours(30 * 24);
 /// How far issuers backdate a certificate. They do not count this time when they schedule the renewal.
 const BACKDATED: SignedDuration = SignedDuration::from_hours(1);
@@ -141,7 +141,7 @@ fn parse(pem: &ByteString) -> Vec<CertificateDer<'static>> {
 fn validity(der: &CertificateDer<'_>) -> Option<(Timestamp, Timestamp)> {
     let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
     let dates = certificate.validity();
-    // 9999-12-31, which means "never", is beyond the last timestamp.
+    // Clamp to the largest `Timestamp`: the end of 9999-12-31, which means "never expires", is out of its range.
     Some(
         [dates.not_before, dates.not_after]
             .map(|date| Timestamp::from_second(date.timestamp()).unwrap_or(Timestamp::MAX))
@@ -154,7 +154,7 @@ fn expiry(what: &str, dates: Option<(Timestamp, Timestamp)>, now: Timestamp, fix
         None => CHECK.failed(format!("{what} contains no certificate."), fix),
         Some((_, end)) if end < now => CHECK.failed(format!("{what} expired at {end}."), fix),
         Some((start, _)) if start > now => CHECK.failed(format!("{what} is not valid before {start}."), fix),
-        // The installer and cert-manager renew before the last quarter.
+        // Warn no earlier than in the last quarter of the lifetime: the installer and cert-manager renew before that.
         Some((start, end))
             if end.duration_since(now)
                 < EXPIRY_WARNING_PERIOD.min((end.duration_since(start) - BACKDATED) / 4) =>
@@ -186,7 +186,7 @@ fn trust(facts: &Facts, bundle: &CaBundle<'_>) -> Finding {
     };
     let host = format!("{}.{}.svc", bundle.service, facts.namespace);
     let chain = parse(&secret.chain);
-    // During a rotation, a bundle also has CAs that do not sign.
+    // Use only the CAs that verify the certificate: during a rotation, the bundle also has CAs that did not sign it.
     let signer = |pem: &ByteString| {
         let all = parse(pem);
         all.iter()
@@ -231,7 +231,7 @@ fn verifies(ca: &CertificateDer<'_>, chain: &[CertificateDer<'_>], host: &str, n
     let algorithms = rustls::crypto::aws_lc_rs::default_provider()
         .signature_verification_algorithms
         .all;
-    // Go also trusts a leaf that is itself in the bundle.
+    // Accept a leaf certificate that is itself in the bundle, because Go, and so kube-apiserver, does.
     verify_server_name(&parsed, &host).is_ok()
         && (ca == leaf
             || verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, algorithms)
@@ -243,7 +243,8 @@ fn reissue(facts: &Facts, secret: &str) -> Fix {
     let installer = facts
         .workload(INSTALLER)
         .map(|one| components::flag(&one.spec.template, "--certificates"));
-    // The script exists only in the source directory, and supports only the default namespace.
+    // Suggest `create.sh` only to a user who built from source and uses the default namespace: the script is only in the source
+    // directory, and supports no other namespace.
     let has_script = facts.release_url.is_none() && facts.namespace == DEFAULT_NAMESPACE;
     match (installer, secret.strip_suffix("-serving")) {
         (Some(None | Some("self-managed")), _) => Fix {

@@ -7,7 +7,7 @@ use super::versions::{self, PLUGIN};
 use super::{Facts, Fix};
 use crate::terminal::quoted;
 
-/// The command that installs Drydock, with these further flags.
+/// The fix with the `helm install` command for this cluster, with `flags` added.
 pub(super) fn install(facts: &Facts, flags: Vec<String>) -> Fix {
     let mut words = vec![helm(facts, "install drydock", "--create-namespace")];
     words.extend(flags);
@@ -27,12 +27,13 @@ pub(super) fn install(facts: &Facts, flags: Vec<String>) -> Fix {
     )
 }
 
-/// The fix that turns the bridge on, by upgrading the Helm release with the recommended values.
+/// The fix that turns on the bridge (Drydock's eviction webhook), by upgrading the Helm release with the recommended values.
 pub(super) fn turn_bridge_on(facts: &Facts, release: &str) -> Fix {
     let text = match facts.release_url {
         None => "To turn the bridge on, run this in Drydock's source directory:",
         Some(_) if versions::tags(facts) == [PLUGIN] => "To turn the bridge on, run:",
-        // This plugin's chart would also upgrade or downgrade Drydock.
+        // Print no command: the installed version may differ from this plugin's, so this plugin's chart would also upgrade or
+        // downgrade Drydock.
         Some(_) => {
             return Fix::advice(
                 "To turn the bridge on, run helm upgrade with the chart that you installed, its recommended.yaml, and \

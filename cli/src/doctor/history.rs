@@ -1,4 +1,5 @@
-//! Checks that the history of drains exists, and whether it records that the server has lost data.
+//! Checks that the history (the `ConfigMap` in which the controller records drains) exists, and warns if it says that Drydock's
+//! server has lost data.
 
 use super::{Check, Facts, Finding, Fix};
 use crate::data_loss::RESTORE_FIRST;

@@ -1,4 +1,5 @@
-//! The hooks that cannot work, or that fail for a pod. They belong to tenants, so they are only warnings.
+//! Reports EvictionHooks that are unusable, or that are failing for a pod. Hooks belong to tenants, so these findings are only
+//! warnings.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +14,14 @@ use crate::terminal::quoted;
 const CHECK: Check = Check("Hooks");
 /// How many hooks get a finding of their own.
 const MOST_HOOKS: usize = 20;
-/// How long the controller may take to report on a new hook.
+/// How long the controller may take to write a new hook's first status.
 const FIRST_STATUS_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);
 
 pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     let all = match &facts.hooks {
         Ok(all) => all,
         Err(error) if error.is_forbidden() => return vec![CHECK.skipped("You may not list EvictionHooks.")],
-        // Another check has already reported that the server is down.
+        // The NodeMaintenances could not be listed either, so say nothing: another check reports that the server is down.
         Err(_) if facts.maintenances.is_err() => return Vec::new(),
         Err(error) => return vec![CHECK.unread("EvictionHooks", error)],
     };

@@ -1,4 +1,4 @@
-//! Whether the controller requests the memory that a cluster of this size takes.
+//! Checks that the controller's memory request is large enough for the number of pods in the cluster.
 
 use drydock_drain::pod_fields;
 use drydock_machinery::policy_expression::Quantity;
@@ -23,8 +23,8 @@ fn requested_mib(pod: &Pod) -> Option<usize> {
     levels.into_iter().flatten().find_map(memory)
 }
 
-/// Warns if the controller requests less than half of its estimated memory use. The request is read from the pods, since a vertical
-/// autoscaler does not change the pod template.
+/// Warns if the controller requests less than half of its estimated memory use. The memory request is read from the running pods,
+/// since a vertical autoscaler does not change the pod template.
 pub(super) fn check(facts: &Facts) -> Option<Finding> {
     let pods = facts.pod_count?;
     let used = BASE_MIB + pods.saturating_mul(KIB_PER_POD) / 1024;

@@ -1,5 +1,7 @@
-//! minikube with several nodes. Its default provisioner makes a writable directory on the first node, and gives the volume no
-//! node affinity. On another node, a pod gets an empty directory of root, since `fsGroup` does not apply to a `hostPath`.
+//! Checks Drydock's volumes on a minikube cluster with several nodes.
+//!
+//! minikube's default provisioner creates a writable directory on the first node, and gives the volume no node affinity. On any
+//! other node, the pod gets an empty directory that only root can write, since `fsGroup` does not apply to a `hostPath`.
 
 use drydock_drain::pod_fields;
 use drydock_machinery::placement;
@@ -17,10 +19,11 @@ const PROVISIONER_ANNOTATION: &str = "volume.kubernetes.io/storage-provisioner";
 /// The node label that is `true` on minikube's first node.
 const PRIMARY_LABEL: &str = "minikube.k8s.io/primary";
 const PROBLEM: &str = "minikube's default volumes are writable only on its first node";
-/// Enables a provisioner whose volumes work on any node, and whose `StorageClass` becomes the default.
+/// The command that enables a provisioner whose volumes work on any node, and whose `StorageClass` becomes the default.
 const ADDON: &str = "minikube addons enable storage-provisioner-rancher";
 
-/// The finding for a class of this provisioner, and the flag of Helm that keeps the server on the first node.
+/// If this is minikube's default provisioner and there are several nodes: a warning, and the Helm flag that keeps the server on
+/// the first node.
 pub(super) fn before_install(facts: &Facts, provisioner: &str) -> Option<(Finding, String)> {
     (provisioner == PROVISIONER && other_nodes(facts).next().is_some()).then(|| {
         let text = "The Helm command below keeps the server on the first node. For etcd, or to use any node, first run:";
@@ -38,7 +41,8 @@ pub(super) fn before_install(facts: &Facts, provisioner: &str) -> Option<(Findin
     })
 }
 
-/// A finding for each installed workload that has such a volume, and may run on another node.
+/// A warning for etcd and for the server, if they have a volume of minikube's default provisioner and may run on a node other
+/// than the first.
 pub(super) fn check(facts: &Facts) -> impl Iterator<Item = Finding> {
     [ETCD, SERVER]
         .into_iter()

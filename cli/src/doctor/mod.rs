@@ -1,4 +1,9 @@
-//! Diagnoses an installation. Pure functions over [`Facts`], which `commands::doctor` gathers.
+//! The checks of `doctor`, which diagnoses an installation. They are pure functions over [`Facts`], which `commands::doctor`
+//! gathers.
+//!
+//! The server is drydock-apiserver. The installer is the component that issues the certificates and registers the `APIService`.
+//! The bridge is Drydock's admission webhook on evictions. A surge starts a pod's replacement before the eviction, by detaching
+//! the pod from its ReplicaSet. A hook is an EvictionHook, and a maintenance is a NodeMaintenance.
 
 mod aggregation;
 mod backups;
@@ -56,7 +61,7 @@ use crate::controller::{CONTROLLER, ControllerLiveness};
 use crate::error::Error;
 use crate::terminal::quoted;
 
-/// The namespace of the manifests.
+/// The namespace in which the manifests install Drydock.
 pub(crate) const DEFAULT_NAMESPACE: &str = "drydock-system";
 pub(crate) const API_SERVICES: [&str; 2] = [API_SERVICE, "v1alpha1.coordination.k8s.io"];
 pub(crate) const WEBHOOK: &str = "drydock-eviction-bridge";
@@ -66,7 +71,7 @@ const ETCD: &str = "drydock-etcd";
 /// The Secret with which servers authenticate to etcd.
 pub(crate) const ETCD_CLIENT: &str = "drydock-etcd-client";
 const LOGIN: Check = Check("Login");
-/// The fix for installers and controllers, which are unready by design during an outage.
+/// The advice for unready installer and controller pods. By design, they are unready while Drydock's API is down.
 const FOLLOWS_THE_API: &str = "Fix the findings above. These pods are ready only while the API is available.";
 
 /// A fact, or why it could not be read.
@@ -76,7 +81,7 @@ pub(crate) type Read<T> = Result<T, Error>;
 pub(crate) struct Facts {
     pub(crate) now: Timestamp,
     pub(crate) namespace: String,
-    /// Where the files of this plugin's release are. A plugin that was built from source has no such address.
+    /// The URL of this plugin's release files, such as the chart. `None` for a plugin that was built from source.
     pub(crate) release_url: Option<&'static str>,
     /// The `gitVersion` of kube-apiserver.
     pub(crate) host_version: Read<String>,
@@ -89,7 +94,7 @@ pub(crate) struct Facts {
     pub(crate) volumes: Read<Vec<PersistentVolume>>,
     /// The certificate Secrets that the workloads mount, by name.
     pub(crate) secrets: BTreeMap<String, Read<Option<Secret>>>,
-    /// Whether [`ETCD_CLIENT`] exists, mounted or not.
+    /// Whether the Secret [`ETCD_CLIENT`] exists, even if no workload mounts it.
     pub(crate) has_etcd_client: Read<bool>,
     pub(crate) controller: ControllerLiveness,
     pub(crate) webhook: Read<Option<ValidatingWebhookConfiguration>>,
@@ -102,9 +107,9 @@ pub(crate) struct Facts {
     pub(crate) rehearsal: Option<rehearsal::Rehearsal>,
     /// The `ConfigMap` [`AUTHENTICATION`].
     pub(crate) authentication: Read<Option<ConfigMap>>,
-    /// The results of the connection probes; `None` if there is nothing to probe.
+    /// The results of testing whether kube-apiserver can connect to Drydock's pods; `None` if there is nothing to test.
     pub(crate) network: Read<Option<network::NetworkFacts>>,
-    /// The webhooks for preemption and for the DaemonSet gate.
+    /// The optional webhooks that intercept preemptions, and that add a scheduling gate to new DaemonSet pods.
     pub(crate) scheduling: Vec<(WebhookFeature, Read<Option<AnyWebhookConfig>>)>,
     /// The endpoints of the controller's Service, which the webhooks call.
     pub(crate) controller_endpoints: Read<Vec<EndpointSlice>>,
@@ -117,7 +122,7 @@ pub(crate) struct Facts {
     pub(crate) nodes: Read<Vec<Node>>,
     /// How many pods the cluster has, if the user may list them.
     pub(crate) pod_count: Option<usize>,
-    /// Why the dry run of a maintenance's cordon was denied, if it was.
+    /// The error message, if an admission policy denied the dry run of the node patch with which a maintenance cordons a node.
     pub(crate) cordon_denial: Option<String>,
     /// The pods that a surge has detached, if the user may list pods.
     pub(crate) detached: Vec<Pod>,
@@ -129,11 +134,11 @@ pub(crate) struct Facts {
     /// The facts that decide whether Drydock can be installed. They are read only if Drydock [is absent](Self::is_absent).
     pub(crate) prerequisites: Option<Prerequisites>,
     pub(crate) history: Read<History>,
-    /// The Events about the first `APIService`.
+    /// The Events about Drydock's main `APIService`, in which the server reports failed backups.
     pub(crate) server_events: Read<Vec<Event>>,
 }
 
-/// What is read only before the install.
+/// The facts that are read only if Drydock is not installed yet.
 pub(crate) struct Prerequisites {
     /// Whether the user has every permission, which is required to create Drydock's roles.
     pub(crate) is_administrator: Read<bool>,
@@ -149,9 +154,9 @@ pub(crate) struct Prerequisites {
 #[derive(Clone, Copy)]
 pub(crate) struct WebhookFeature {
     check: Check,
-    /// The kind of its configuration, as kubectl names it.
+    /// The kind of the webhook's configuration object, as kubectl names it.
     kind: &'static str,
-    /// The name of its configuration.
+    /// The name of the webhook's configuration object.
     pub(crate) name: &'static str,
     flag: &'static str,
     /// What happens without the webhook.
@@ -206,7 +211,7 @@ struct Certificates {
 }
 
 impl Workload {
-    /// As kubectl names it: `deployment/NAME`.
+    /// The workload as kubectl names it, such as `deployment/NAME`.
     fn reference(&self) -> String {
         format!(
             "{}/{}",
@@ -215,7 +220,8 @@ impl Workload {
         )
     }
 
-    /// The volumes with certificates, and their Secrets. Other Secrets, such as encryption keys, are never read.
+    /// The name of each volume that holds certificates, with the name of its Secret. Other Secrets, such as encryption keys, are
+    /// left out so that `doctor` does not read them.
     pub(crate) fn secrets(&self) -> impl Iterator<Item = (&str, &str)> {
         let volumes = self
             .spec
@@ -248,7 +254,7 @@ impl Facts {
         all.filter(move |one| components::component(&one.spec.template) == Some(component))
     }
 
-    /// Whether the API is served without an `APIService`.
+    /// Whether the API is served without an `APIService`. That is standalone mode, in which the server runs without a cluster.
     pub(crate) fn is_standalone(&self) -> bool {
         self.api.is_ok() && self.api_services.iter().all(|(_, read)| matches!(read, Ok(None)))
     }
@@ -343,10 +349,10 @@ impl Facts {
 /// The result of a check, from harmless to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) enum Status {
-    /// The check does not apply to this installation.
+    /// The check does not apply to this installation, or it is optional and could not be made.
     Skipped,
     Ok,
-    /// Drydock works, and something needs attention.
+    /// Drydock works, but something needs attention.
     Warning,
     /// A fact could not be read.
     NotChecked,
@@ -460,12 +466,13 @@ pub(crate) struct Report {
     /// The worst status of a prerequisite, if Drydock is not installed.
     #[serde(skip_serializing_if = "Option::is_none")]
     prerequisites: Option<Status>,
-    /// Why the bridge sees no eviction at all, as a clause for the last line.
+    /// If the bridge is off or selects no namespace, a clause that says so in the report's last line.
     #[serde(skip)]
     idle_bridge: Option<&'static str>,
 }
 
-/// The whole report for a user whom the cluster does not accept. Every further call would only run the login again.
+/// The report for when the cluster rejects the user's credential. Nothing is checked, because each further call would only run
+/// the credential plugin again.
 pub(crate) fn rejected_login(namespace: &str, error: &Error) -> Report {
     let fix = Fix::advice(
         "Log in to the cluster again, or choose another user with --context. Then repeat this command.",
@@ -484,7 +491,7 @@ pub(crate) fn rejected_login(namespace: &str, error: &Error) -> Report {
     }
 }
 
-/// Runs every check, causes before their effects.
+/// Runs every check, and orders the findings so that causes come before their effects.
 pub(crate) fn diagnose(facts: &Facts) -> Report {
     let mut findings = Vec::new();
     let mut prerequisites = None;

@@ -1,8 +1,9 @@
 //! Whether firewalls and network policies allow new connections between kube-apiserver and Drydock.
 //!
-//! Open connections survive a wrong rule, so a working API proves nothing. The proxy of a pod also reuses connections, except
-//! for a request with `Connection: Upgrade`. Such a request names no protocol here, so the pod responds with 200, which
-//! kube-apiserver reports as an invalid upgrade. See `tryUpgrade` in
+//! Open connections survive a wrong rule, so a working API proves nothing. `doctor` therefore probes each pod through
+//! kube-apiserver's `pods/proxy`. That proxy also reuses connections, except for a request with `Connection: Upgrade`, so the
+//! probe sends that header. It names no protocol, so the pod responds with 200. kube-apiserver reports that as an invalid
+//! upgrade, which proves that it has connected. See `tryUpgrade` in
 //! <https://github.com/kubernetes/apimachinery/blob/v0.34.3/pkg/util/proxy/upgradeaware.go>.
 
 use std::collections::BTreeSet;
@@ -46,7 +47,7 @@ enum ProbeOutcome {
 }
 
 impl Probe {
-    /// Interprets the response to a request for one of the [`targets`].
+    /// Interprets kube-apiserver's response to the probe of one of the [`targets`].
     pub(crate) fn new(pod: &Pod, response: Read<()>) -> Self {
         let has = |message: &str, texts: [&str; 2]| texts.iter().any(|text| message.contains(text));
         let outcome = match response {
@@ -73,7 +74,8 @@ impl Probe {
     }
 }
 
-/// The pods that listen and that kube-apiserver must reach, each with a path that needs no credential.
+/// The pods to probe: those that should be listening for kube-apiserver. Each comes with the proxy path of an endpoint that needs
+/// no credential.
 pub(crate) fn targets(facts: &Facts) -> impl Iterator<Item = (&Pod, String)> {
     let has_webhook = matches!(facts.webhook, Ok(Some(_)))
         || facts
@@ -91,7 +93,7 @@ pub(crate) fn targets(facts: &Facts) -> impl Iterator<Item = (&Pod, String)> {
             let (port, path) = match components::component(pod)? {
                 SERVER if pod_fields::is_ready(pod) => ("https", "/livez"),
                 CONTROLLER if has_webhook && pod_fields::is_ready(pod) => ("https", "/livez"),
-                // The installer is unready while it responds in place of the server, so a running container is enough.
+                // Probe a running installer even if it is unready: it is unready while it answers for a server that is down.
                 INSTALLER if pods::runs(pod) => ("stand-in", DRYDOCK),
                 _ => return None,
             };
@@ -116,7 +118,8 @@ pub(super) fn reaches(facts: &Facts, pod: &str) -> bool {
     probes(facts).any(|probe| probe.pod == pod && matches!(probe.outcome, ProbeOutcome::Connected))
 }
 
-/// A node whose outage would explain every failed probe. A node that refuses or accepts a connection is running.
+/// The node whose outage would explain every failed probe, if there is one. A node that has refused or accepted a connection is
+/// running, and so is no suspect.
 fn suspect_node(facts: &Facts) -> Option<&str> {
     let node = &probes(facts).find(|probe| probe.failure().is_some())?.node;
     let fits = |probe: &Probe| match &probe.outcome {
@@ -127,7 +130,7 @@ fn suspect_node(facts: &Facts) -> Option<&str> {
     probes(facts).all(fits).then_some(node)
 }
 
-/// Whether the network, and not a lost node, keeps kube-apiserver from a server.
+/// Whether kube-apiserver cannot connect to a drydock-apiserver pod, and the outage of one node does not explain it.
 pub(super) fn blocks_server(facts: &Facts) -> bool {
     probes(facts).any(|probe| probe.is_server && probe.failure().is_some()) && suspect_node(facts).is_none()
 }
@@ -152,7 +155,7 @@ fn ingress(facts: &Facts, network: &NetworkFacts) -> Finding {
         _ => None,
     });
     match unknown {
-        // Without a network policy, a user who may not run this probe still gets exit code 0.
+        // Without a network policy, report the check as skipped, so that a user who may not run the probe still gets exit code 0.
         Some(why) if network.policies.is_empty() => CHECK.skipped(format!(
             "Whether kube-apiserver can open new connections to Drydock's pods: {why}"
         )),
@@ -181,7 +184,7 @@ fn blocked(facts: &Facts, network: &NetworkFacts, why: &str) -> Finding {
         let fix = Fix::advice(
             "Let the control plane reach Drydock's ports on every node (firewall, security group): see docs/install/requirements.md#network.",
         );
-        // Only a warning: the control plane may route the proxy of a pod differently from a webhook.
+        // Only a warning: the control plane may route `pods/proxy` requests differently from webhook calls.
         return CHECK.warning(sentences.join(" "), fix).leaves_unprotected(true);
     }
     let rules = specs(network).flat_map(|spec| spec.ingress.iter().flatten());
@@ -214,8 +217,8 @@ fn specs(network: &NetworkFacts) -> impl Iterator<Item = &NetworkPolicySpec> {
     network.policies.iter().flat_map(|policy| &policy.spec)
 }
 
-/// Compares kube-apiserver's port with the policies, if Drydock's own are among them. A mismatch is only a warning, since some
-/// network plugins see the port of the Service instead.
+/// If Drydock's own network policies are installed, checks that a policy allows egress to kube-apiserver's port. A mismatch is
+/// only a warning, since some network plugins match the port of the Service instead.
 fn egress(network: &NetworkFacts) -> Option<Finding> {
     network
         .policies
@@ -237,7 +240,7 @@ fn egress(network: &NetworkFacts) -> Option<Finding> {
     })
 }
 
-/// Whether a rule opens this port at addresses other than those of pods.
+/// Whether an egress rule allows this port to an address that is not a pod's, as kube-apiserver's usually is not.
 fn allows(rule: &NetworkPolicyEgressRule, port: i32) -> bool {
     let peers = rule.to.as_deref().unwrap_or_default();
     let ports = rule.ports.as_deref().unwrap_or_default();

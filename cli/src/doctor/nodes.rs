@@ -1,4 +1,6 @@
-//! The nodes that Drydock keeps out of service, and whether it can cordon and return them.
+//! Reports the nodes that a NodeMaintenance keeps out of service, and checks that Drydock can cordon nodes and return them.
+//!
+//! The bridge is Drydock's admission webhook on evictions.
 
 use drydock_client::nodemaintenance::{
     DRAIN_TAINT, DRAIN_TAINT_EFFECT, HELD_LABEL, NodeMaintenance, RESTORED, Stage,
@@ -49,7 +51,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     }
     match &facts.rollouts {
         Ok(rollouts) => findings.extend(rollouts.iter().filter_map(restored_rollout)),
-        // An older server has no rollouts, and a server that is down has already been reported.
+        // Say nothing: an older server does not serve NodeRollouts, and a server that is down has already been reported.
         Err(error) if matches!(error, Error::NotInstalled) || facts.maintenances.is_err() => {}
         Err(error) => findings.push(CHECK.unread("Rollouts", error)),
     }

@@ -1,4 +1,4 @@
-//! The permissions without which the user or a component cannot work.
+//! Checks that the user and Drydock's components have the RBAC permissions that they need.
 
 use drydock_machinery::own_pods::API_SERVICE;
 use serde_json::{Value, json};
@@ -8,13 +8,13 @@ use crate::controller::CONTROLLER;
 use crate::terminal::quoted;
 
 const CHECK: Check = Check("Permissions");
-/// Stands for Drydock's namespace.
+/// A placeholder for Drydock's namespace in a [`Rule`].
 const OWN_NAMESPACE: &str = "-";
 
 /// Verbs, `RESOURCE[.GROUP][/SUBRESOURCE]`, namespace and name.
 type Rule = (&'static str, &'static str, &'static str, &'static str);
 
-/// What `drydock-node-operator` grants for a drain.
+/// The permissions that a user needs to drain nodes. The role `drydock-node-operator` grants them.
 pub(crate) const OF_USER: &[Rule] = &[
     (
         "get list create patch delete",
@@ -28,7 +28,8 @@ pub(crate) const OF_USER: &[Rule] = &[
     ("list", "poddisruptionbudgets.policy", "", ""),
 ];
 
-/// At least one rule of each role that every release needs. A test checks them against the manifests.
+/// A sample of each component's permissions: at least one rule from each role that all releases of Drydock need. A test checks
+/// them against the manifests.
 pub(crate) const OF_COMPONENTS: [(&str, &[Rule]); 3] = [
     (
         SERVER,
@@ -128,7 +129,7 @@ const FOR_OWN_PODS: &[Rule] = &[
     ("patch", "pods", OWN_NAMESPACE, ""),
 ];
 
-/// Each permission in words, and as the `resourceAttributes` of an access review.
+/// Expands the rules into single permissions, each as text for the user and as the `resourceAttributes` of an access review.
 pub(crate) fn reviews(rules: &[Rule], own_namespace: &str) -> Vec<(String, Value)> {
     let mut reviews = Vec::new();
     for &(verbs, path, namespace, name) in rules {

@@ -1,4 +1,4 @@
-//! Whether one of Drydock's pods is alive.
+//! Helpers that tell whether one of Drydock's pods is really running.
 
 use drydock_drain::pod_fields;
 use drydock_machinery::placement;

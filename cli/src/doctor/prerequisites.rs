@@ -1,4 +1,4 @@
-//! Whether Drydock can be installed on a cluster that has none, and with which command.
+//! For a cluster without Drydock: checks whether Drydock can be installed, and builds the Helm command that installs it.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::terminal::quoted;
 const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 /// Words in the names of provisioners whose volumes stay on one node.
 const NODE_LOCAL: [&str; 5] = ["local", "hostpath", "host-path", "no-provisioner", "topolvm"];
-/// Words in the names of provisioners of shared file systems, which the server rejects.
+/// Words in the names of provisioners of shared file systems. Drydock's server refuses to store its data on those.
 const SHARED: [&str; 6] = ["nfs", "efs.csi", "file.csi", "filestore", "azure-file", "cephfs"];
 
 /// The findings, and the command that installs Drydock on this cluster.
@@ -118,7 +118,7 @@ fn storage(facts: &Facts, found: &Prerequisites) -> (Finding, Vec<String>) {
         }
         _ => is_of(class, &SHARED).then_some("is a shared file system"),
     };
-    // Kubernetes takes the newest of several defaults.
+    // If several classes are marked as the default, use the newest, as Kubernetes does.
     let is_default = |class: &&StorageClass| {
         class
             .annotations()

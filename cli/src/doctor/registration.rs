@@ -1,4 +1,8 @@
-//! Whether kube-apiserver forwards requests to the server: the `APIService` objects, and a call of the API.
+//! Checks that kube-apiserver forwards requests to Drydock's server, from the `APIService` objects and from a real call of the
+//! API.
+//!
+//! The installer is the component that registers the `APIService`. While the server is down, the installer points the
+//! `APIService` at its own endpoint, the stand-in, so that namespaces can still be deleted.
 
 use drydock_drain::{pod_fields, stand_in};
 use k8s_openapi::api::core::v1::Pod;
@@ -23,7 +27,7 @@ pub(super) fn api(facts: &Facts) -> Vec<Finding> {
             text: "The installer registers the API once a server is ready. See what the installer is waiting for:".to_owned(),
             ..facts.logs(INSTALLER)
         },
-        // An APIService without a server would block namespace deletion.
+        // Do not suggest registering the API yet: an APIService without a server would block namespace deletion.
         None if ready(facts, SERVER).next().is_none() && facts.api.is_err() => {
             Fix::advice("Get a server ready first. Only then register the API.")
         }
@@ -43,7 +47,7 @@ pub(super) fn api(facts: &Facts) -> Vec<Finding> {
     // verifying the certificate.
     findings.push(match &facts.api {
         Ok(()) => CHECK.ok("The API responds."),
-        // kube-apiserver has accepted the user's credential, so this 401 is the server's.
+        // kube-apiserver has already accepted the user's credential, so this 401 comes from Drydock's server.
         Err(Error::Unauthorized(_)) => CHECK.failed(
             "The server rejects kube-apiserver's credential (401).",
             repair(facts),
@@ -66,14 +70,14 @@ pub(super) fn api(facts: &Facts) -> Vec<Finding> {
     findings.into_iter().map(with_origin).collect()
 }
 
-/// Whether Drydock's server responds to kube-apiserver with 401, or is bound to because kube-apiserver lacks the user header's
-/// flag.
+/// Whether Drydock's server responds to kube-apiserver with 401, or will because `--requestheader-username-headers` lacks the
+/// expected header.
 fn rejects_front_proxy(facts: &Facts) -> bool {
     let mut registered = facts
         .api_services
         .iter()
         .flat_map(|(_, read)| read.iter().flatten());
-    // The condition quotes the status of kube-apiserver's own call: `bad status from URL: 401`.
+    // Look for a 401 in the `Available` condition, which quotes kube-apiserver's own call: `bad status from URL: 401`.
     registered.any(|service| {
         available(service)
             .message

@@ -1,7 +1,10 @@
-//! What the dry runs of a surge's three writes have shown. `commands::rehearsal` sends them.
+//! Turns the dry runs of a surge into `doctor`'s findings. `commands::rehearsal` sends the dry runs.
 //!
-//! Tenants can choose the text of a denial. So a denial is never worse than a warning, its text ends the message, and none of it
-//! goes into the advice.
+//! A surge starts a pod's replacement before the eviction. It takes three writes: creating the pod's EvictionRequest, detaching
+//! the pod from its ReplicaSet, and creating the replacement. An admission policy or webhook may deny any of them.
+//!
+//! Tenants can choose the text of a denial, so it is not trusted: a denial is at most a warning, its text comes last in the
+//! message, and none of that text goes into the advice.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,13 +21,14 @@ use crate::terminal::printable;
 const CHECK: Check = Check("Rehearsal");
 /// How many causes get a finding of their own.
 const MAX_CAUSES: usize = 20;
-/// How much of a cause is quoted.
+/// How many bytes of a denial's text are quoted.
 const MAX_CAUSE_BYTES: usize = 600;
 
 /// The dry runs that `doctor` has sent.
 #[derive(Default)]
 pub(crate) struct Rehearsal {
-    /// Why no surge was rehearsed. `attempts` may then have a request by the user, which only shows whether the store is full.
+    /// Why no surge was tested. `attempts` may then have one EvictionRequest that was sent as the user, which only shows whether
+    /// Drydock's store is full.
     pub(crate) skipped: Option<String>,
     pub(crate) attempts: Vec<DryRunAttempt>,
     /// How many namespaces were not tried, because of the limit on namespaces or on time.
@@ -43,8 +47,8 @@ pub(crate) enum SurgeWrite {
 pub(crate) struct DryRunAttempt {
     pub(crate) namespace: String,
     pub(crate) step: SurgeWrite,
-    /// The names and the UID of the pod and its ReplicaSet. They are removed from denials, so that one policy's denials are
-    /// grouped.
+    /// The pod's name and UID, and its ReplicaSet's name. They are removed from the text of a denial before texts are compared,
+    /// so that one policy's denials are grouped.
     pub(crate) names: Vec<String>,
     pub(crate) outcome: DryRunOutcome,
 }
@@ -76,10 +80,10 @@ impl DryRunOutcome {
             };
         }
         let text = without_object(&status.message);
-        // Quota admission gives no cause:
+        // Recognize a quota's rejection by its text, because quota admission gives no structured cause:
         // https://github.com/kubernetes/apiserver/blob/v0.34.3/pkg/admission/plugin/resourcequota/controller.go
         let is_quota = text.starts_with("exceeded quota: ") || text.starts_with("status unknown for quota: ");
-        // A webhook may choose 401 for its denial. Any other 401 means that the user's login has expired.
+        // Treat a 401 as an expired login, unless it comes from a webhook, which may choose that code for its denial.
         let is_login = status.code == 401 && !text.starts_with("admission webhook ");
         if matches!(status.code, 404 | 409 | 429)
             || is_login
@@ -239,7 +243,7 @@ fn denials(attempts: &[DryRunAttempt]) -> Vec<Denial<'_>> {
     all
 }
 
-/// A cause without the words that differ between the namespaces that one policy denies.
+/// The text of a denial without the names of the namespace and the objects, so that one policy's denials compare equal.
 fn shared_part(attempt: &DryRunAttempt, cause: &str) -> String {
     // Pod Security's message names the level and then the containers. Keep only the level.
     if let Some((level, _)) = cause
@@ -248,7 +252,7 @@ fn shared_part(attempt: &DryRunAttempt, cause: &str) -> String {
     {
         return level.to_owned();
     }
-    // The generated name of a replacement starts with that of its ReplicaSet, cut to 58 bytes.
+    // Match names by prefix: a replacement pod's generated name starts with its ReplicaSet's name, cut to 58 bytes.
     let is_name = |word: &str| {
         let mut names = attempt.names.iter().filter(|name| !name.is_empty());
         word == attempt.namespace || names.any(|name| word.starts_with(name.get(..58).unwrap_or(name)))

@@ -1,4 +1,5 @@
-//! Whether the limit ranges and quotas of the target namespace admit Drydock's pods and claim, with the chart's defaults.
+//! Checks that the limit ranges and quotas of the install namespace admit Drydock's pods and PVC, with the chart's default
+//! resources.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ pub(super) const CHECK: Check = Check("Resources");
 /// The chart's default resources for a component's only container, which has no CPU limit. A test compares them with the chart.
 pub(super) struct Defaults {
     pub(super) name: &'static str,
-    /// The replicas, and for a Deployment the extra pod of a rolling update.
+    /// The most pods that exist at once: the replicas, plus the extra pod of a Deployment's rolling update.
     pub(super) pods: i128,
     pub(super) cpu_request: &'static str,
     pub(super) memory_request: &'static str,
@@ -47,7 +48,7 @@ pub(super) const DEFAULTS: [Defaults; 3] = [
 ];
 pub(super) const CLAIM_SIZE: &str = "10Gi";
 
-/// In billionths of the unit.
+/// Parses a quantity into billionths of its unit. An invalid quantity is 0.
 fn amount(text: &str) -> i128 {
     Quantity::parse(text).map_or(0, Quantity::nanos)
 }
@@ -86,7 +87,8 @@ pub(super) fn check(facts: &Facts, found: &Prerequisites) -> Option<Finding> {
     })
 }
 
-/// The rules are those of <https://github.com/kubernetes/kubernetes/blob/v1.34.3/plugin/pkg/admission/limitranger/admission.go>.
+/// How the chart's defaults violate this limit range. Follows the rules of
+/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/plugin/pkg/admission/limitranger/admission.go>.
 fn outside_range(item: &LimitRangeItem, cpu_limit: Option<&str>) -> Vec<String> {
     let mut uses = Vec::new();
     match item.type_.as_str() {
@@ -132,7 +134,7 @@ fn outside_range(item: &LimitRangeItem, cpu_limit: Option<&str>) -> Vec<String> 
     uses.into_iter().filter_map(violation).collect()
 }
 
-/// A quota with scopes is left out, since it may not count Drydock's pods.
+/// How the chart's defaults exceed this quota. A quota with scopes is not checked, since it may not count Drydock's pods.
 fn over_quota(quota: &ResourceQuota, cpu_limit: Option<&str>) -> Vec<String> {
     let spec = quota
         .spec

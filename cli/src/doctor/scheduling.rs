@@ -1,6 +1,8 @@
-//! The webhooks for preemption and for the DaemonSet gate. Both fail open, so nothing else shows that one is broken.
+//! Checks two optional webhooks: one intercepts the scheduler's preemptions, and one adds a scheduling gate to new DaemonSet
+//! pods.
 //!
-//! Unlike the bridge, they are not probed: only a scheduler's deletion or a new pod of a DaemonSet would reach them.
+//! Both fail open, so nothing else shows that one is broken. Unlike the eviction webhook, they are not tested with a dry run:
+//! only a scheduler's deletion of a pod, or a new pod of a DaemonSet, would reach them.
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
@@ -103,11 +105,11 @@ fn served(facts: &Facts, feature: &WebhookFeature, configuration: &AnyWebhookCon
 
 pub(super) fn has_ready_endpoint(slices: &[EndpointSlice]) -> bool {
     let mut endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
-    // Kubernetes takes an endpoint without this condition for ready.
+    // Count an endpoint without the `ready` condition as ready, as Kubernetes does.
     endpoints.any(|one| one.conditions.as_ref().and_then(|all| all.ready) != Some(false))
 }
 
-/// The users that a match condition of the chart lists.
+/// The user names of the schedulers that the webhook is limited to, parsed from the match condition that the chart writes.
 fn schedulers(configuration: &AnyWebhookConfig) -> Option<String> {
     let webhooks = configuration.webhooks.iter();
     let mut conditions = webhooks.flat_map(|one| one.match_conditions.iter().flatten());

@@ -1,4 +1,5 @@
-//! Whether the servers use one store, and not one that a migration to etcd has left behind.
+//! Checks that all of Drydock's servers use the same store (the embedded RocksDB or etcd), and not one that a migration has left
+//! behind.
 
 use drydock_drain::pod_fields;
 use k8s_openapi::api::core::v1::Pod;
@@ -47,8 +48,8 @@ fn has_both_stores(pods: &[&Pod]) -> bool {
     pods.iter().copied().any(is_on_etcd) && pods.iter().copied().any(is_embedded)
 }
 
-/// Warns if the server uses the embedded store although etcd seems to have been used before. etcd's claims and its client's Secret
-/// are not part of the chart, so they survive a rollback to old Helm values.
+/// Warns if the server uses the embedded store although etcd seems to have been used before. The evidence is etcd's PVCs or its
+/// client's Secret: they are not part of the chart, so they survive a rollback to old Helm values.
 fn warn_of_abandoned_etcd(facts: &Facts) -> Option<Finding> {
     let mut claims = facts.claims.iter().flatten();
     let claim = claims.find(|claim| {

@@ -1,4 +1,4 @@
-//! A report as text.
+//! Renders `doctor`'s report as text.
 
 use super::history::DATA;
 use super::store::STORE;
@@ -41,7 +41,7 @@ pub(crate) fn render(report: &Report, columns: usize, colour: Colour) -> String 
     format!("{}\n{}\n", entries.join("\n"), summary(report))
 }
 
-/// The last line. It says "healthy" only if nothing was found that leaves a drain unprotected.
+/// The report's last line. It calls Drydock healthy only if no finding says that a drain may evict pods unprotected.
 fn summary(report: &Report) -> String {
     let has = |check: Check, status: Status| {
         let mut findings = report.findings.iter();

@@ -1,4 +1,4 @@
-//! Whether the pods of each component run, and why not.
+//! Checks that the pods of each of Drydock's components run, and finds the cause if they do not.
 
 use drydock_drain::pod_fields;
 use drydock_machinery::{node_release, placement};
@@ -14,8 +14,10 @@ use crate::controller::{CONTROLLER, ControllerLiveness, WAITS_FOR_LEADER};
 pub(super) const ETCD_CHECK: Check = Check("Etcd");
 pub(super) const SERVER_CHECK: Check = Check("Server");
 
-/// Checks the pods of one component. With `is_outage`, the server fails even if its pods are ready, and the running but unready
-/// pods of other components are reported as waiting for the API.
+/// Checks the pods of one component.
+///
+/// `is_outage` says that Drydock's API is down. The check of the server then fails even if its pods are ready, and the running
+/// but unready pods of other components are reported as waiting for the API.
 pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: bool) -> Vec<Finding> {
     let all = match facts.workloads.as_ref().and(facts.pods.as_ref()) {
         Ok(all) => all,
@@ -32,7 +34,7 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: boo
     let (name, wanted) = (workload.reference(), workload.spec.replicas);
     if wanted == 0 {
         let fix = match component {
-            // Reapply instead of scaling: only etcd's manifest has the number of members.
+            // Suggest reapplying instead of scaling up: only etcd's manifest says how many members it needs.
             ETCD => facts.reapply(None),
             CONTROLLER => facts.kubectl(
                 "Start the controller, unless it was stopped on purpose. Drains and rollouts then resume at once. \
@@ -95,7 +97,8 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: boo
     vec![check.ok(count)]
 }
 
-/// Whether a component without a workload should have one. Server and controller can run outside the cluster.
+/// Whether a component's missing workload is a failure. It need not be: the server and the controller can run outside the
+/// cluster.
 fn should_have_workload(facts: &Facts, component: &str) -> bool {
     match component {
         SERVER => facts.api.is_err(),
@@ -134,7 +137,7 @@ fn is_outdated(workload: &Workload, pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none() && revisions.is_some_and(|(own, current)| own != current)
 }
 
-/// Why a server that counts as ready may not answer.
+/// The likely cause and the fix when a server pod is ready, but the API is unavailable.
 fn ready_but_unreachable(facts: &Facts, pod: &Pod) -> (String, Fix) {
     let (name, node) = (pod_fields::name(pod), pod_fields::node(pod));
     if network::reaches(facts, name) {
@@ -159,7 +162,7 @@ fn ready_but_unreachable(facts: &Facts, pod: &Pod) -> (String, Fix) {
     (why, fix)
 }
 
-/// Why a pod is not ready.
+/// Why a pod is not ready, and the fix.
 fn cause(facts: &Facts, workload: &Workload, pod: &Pod, waits_for_api: bool) -> (String, Fix) {
     let (name, node) = (pod_fields::name(pod), pod_fields::node(pod));
     if is_on_unready_node(facts, pod) {
@@ -206,7 +209,7 @@ fn cause(facts: &Facts, workload: &Workload, pod: &Pod, waits_for_api: bool) -> 
         &format!("logs {name} -c {} --tail=20", container.name),
     );
     if reason.contains("Image") {
-        // A StatefulSet does not replace a pod that has never been ready.
+        // Each fix deletes the pod, because a StatefulSet does not replace a pod that has never been ready.
         let text = if components::image(pod) != components::image(&workload.spec.template) {
             "The pod's workload already specifies another image. Replace the pod:"
         } else if components::component(pod) == Some(ETCD) {
@@ -249,7 +252,8 @@ fn unscheduled(facts: &Facts, pod: &Pod) -> (String, Fix) {
         let is_pending = spec.volume_name.is_none() && placement::claims(pod).any(|(_, used)| used == *name);
         is_pending.then_some((name, spec.storage_class_name.as_ref()))
     });
-    // A claim that waits for its first consumer is also Pending when the pod fits no node for another reason.
+    // Blame the PVC only if the scheduler's message is empty or mentions volumes: a PVC that waits for its first consumer is also
+    // Pending when the pod fits no node for another reason.
     if let Some((claim, class)) = pending.filter(|_| why.is_empty() || why.to_lowercase().contains("volume"))
     {
         let text = match class {
