@@ -1,4 +1,5 @@
-//! Responds to the plugin's reads from a dump, so that the same code reads a dump and a cluster.
+//! A fake API server that answers the plugin's reads from a dump (saved kubectl output), so that the same code reads a dump and a
+//! cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::transport::{Settings, Transport};
 /// The JSON of objects: by resource, then by namespace and name.
 pub(super) type Objects = BTreeMap<&'static str, BTreeMap<(String, String), PackedText>>;
 
-/// A session whose cluster has these objects, and whose clock stands at this time.
+/// A session that serves these objects, and always reports `time` as the cluster's time.
 pub(super) fn session(objects: Objects, time: Timestamp, same_cluster: SameCluster) -> Session {
     let objects = Arc::new(objects);
     let date = DateTimePrinter::new()
@@ -70,7 +71,7 @@ fn respond(objects: &Objects, uri: &Uri) -> Option<String> {
         .get("limit")
         .and_then(|limit| limit.parse().ok())
         .filter(|limit| *limit > 0);
-    // The token of a page is the key of its first object.
+    // The `continue` token is the key of the page's first object.
     let first: (String, String) = match query.get("continue") {
         Some(token) => serde_json::from_str(token).ok()?,
         None => (namespace.unwrap_or_default().to_owned(), String::new()),
@@ -91,7 +92,8 @@ fn respond(objects: &Objects, uri: &Uri) -> Option<String> {
     ))
 }
 
-/// An extension is installed if the dump has one of its objects, or Drydock's `APIService`.
+/// The discovery document of an API group, or `None` if the group seems not to be installed. It counts as installed if the dump
+/// has one of its objects, or, for Drydock's group, Drydock's `APIService`.
 fn discovery(objects: &Objects, api_version: &str, is_drydock: bool) -> Option<String> {
     let kinds = KNOWN
         .iter()

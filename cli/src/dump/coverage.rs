@@ -1,6 +1,7 @@
-//! Whether a dump has the pods and the nodes that its other objects speak of.
+//! Checks that a dump (saved kubectl output) has the pods and nodes that its other objects refer to.
 //!
-//! Its lists are made one after another, so a few may be missing. If most are, it was made with a filter, or without `-A`.
+//! kubectl lists the kinds one after another, so a few objects may be missing. If most are, the dump was made with a filter, or
+//! without `-A`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,8 @@ use super::duplicates::is_manifest;
 use crate::unread::UnreadResource;
 
 const OWNERS: [&str; 3] = ["deployments", "statefulsets", "rollouts"];
-/// How many pods of a new namespace may become ready between two lists.
+/// How many ready pods a namespace's workloads may report although the dump has none of its pods. That many may have started
+/// between two lists.
 const MAX_NEWLY_READY_PODS: u64 = 2;
 
 #[derive(Default, Deserialize)]
@@ -32,23 +34,24 @@ struct Counts {
     current_healthy: u32,
 }
 
-/// The pods of one namespace.
+/// How many pods one namespace should have according to its workloads and PDBs, and how many the dump has.
 #[derive(Default)]
 struct NamespacePodCounts {
     of_owners: u64,
     ready: u64,
-    /// The sum of the PDBs' `currentHealthy`. `expectedPods` would include pods that could not be created.
+    /// The sum of the PDBs' `currentHealthy`. `expectedPods` is not used, since it includes pods that could not be created.
     of_budgets: u64,
     present: u64,
 }
 
-/// What the dump lacks for a check of this namespace or of all, and why.
+/// The resources that the dump lacks for a check of `namespace` (or of all namespaces), each with the evidence.
 pub(super) fn missing_subjects(
     objects: &Objects,
     pods: &[PackedPod],
     namespace: Option<&str>,
 ) -> Vec<(UnreadResource, String)> {
-    // An application owner may not read nodes. Such a dump yields the findings that need no nodes, as a check of the cluster would.
+    // Accept a dump without nodes if it has PDBs and one namespace is checked, because an application's owner may not read nodes.
+    // The check then gives the findings that need no nodes, as it would on a live cluster.
     let is_of_owner = namespace.is_some() && objects.contains_key("poddisruptionbudgets");
     let nodes = missing_nodes(objects, pods).filter(|_| !is_of_owner || objects.contains_key("nodes"));
     let pods = missing_pods(objects, pods, namespace)
@@ -73,7 +76,8 @@ fn missing_namespaces(objects: &Objects, namespace: Option<&str>) -> Option<Stri
     seen.remove("");
     let has_system = match objects.get("namespaces") {
         Some(all) => all.keys().any(|(_, name)| name == SYSTEM),
-        // Without Namespaces, a kubelet version shows that the cluster is real, and so has `kube-system`.
+        // The dump has no Namespace objects. Assume that `kube-system` exists if a node has a kubelet version, which shows that
+        // the cluster is real.
         None => objects
             .get("nodes")?
             .values()
@@ -89,7 +93,7 @@ fn missing_namespaces(objects: &Objects, namespace: Option<&str>) -> Option<Stri
         .then(|| format!("the dump has at most one namespace's objects, and none of {absent}"))
 }
 
-/// The nodes that pods run on and the dump lacks, and on how many nodes pods run. `None` if it has no nodes.
+/// The nodes that pods run on but the dump lacks, and the number of all nodes that pods run on. `None` if the dump has no nodes.
 fn unknown_nodes<'a>(objects: &Objects, pods: &'a [PackedPod]) -> Option<(BTreeSet<&'a str>, usize)> {
     let nodes = objects.get("nodes")?;
     let mut named: BTreeSet<_> = pods.iter().map(|pod| &*pod.summary.node).collect();
@@ -162,7 +166,8 @@ fn missing_pods(objects: &Objects, pods: &[PackedPod], namespace: Option<&str>) 
     ))
 }
 
-/// Detects a PDB that allows no disruption and has no pod in the dump. Such pods decide the result, however few they are.
+/// Detects a PDB that allows no disruption and has no pod in the dump. Its pods would block a drain, so the result is wrong
+/// without them, however few they are.
 fn missing_blockers(objects: &Objects, pods: &[PackedPod], namespace: Option<&str>) -> Option<String> {
     let all = objects.get("poddisruptionbudgets")?.iter();
     let closed = all.filter_map(|((within, name), json)| {
@@ -196,7 +201,7 @@ fn missing_blockers(objects: &Objects, pods: &[PackedPod], namespace: Option<&st
     ))
 }
 
-/// Detects a dump whose PDBs are all manifests. Only a PDB's status says whether the PDB blocks.
+/// Detects a dump whose PDBs are all manifests without a status. Only the status says whether a PDB blocks a drain.
 fn missing_statuses(objects: &Objects) -> Option<String> {
     let mut found = objects.get("poddisruptionbudgets")?.values();
     found

@@ -1,8 +1,9 @@
-//! Which of two objects with one name counts. A directory may have manifests beside a dump.
+//! Chooses between two objects of the same kind and name in the files of `check`. A directory may have manifests beside a cluster
+//! dump.
 
 use serde_json::Value;
 
-/// What becomes of an object whose name is taken.
+/// Which of two objects with the same name is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DuplicateChoice {
     Earlier,
@@ -11,7 +12,7 @@ pub(super) enum DuplicateChoice {
     Ambiguous,
 }
 
-/// What shows that an object is from a cluster. The strongest comes last.
+/// The evidence that an object comes from a cluster, from weakest to strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ObjectOrigin {
     Manifest,
@@ -19,7 +20,8 @@ enum ObjectOrigin {
     Stored,
 }
 
-/// Whether a status has any value other than zeros and empty fields, which `kubectl create --dry-run` also writes.
+/// Whether a status has any value other than zeros and empty fields. Those prove nothing, since `kubectl create --dry-run` writes
+/// them too.
 fn has_nonzero_value(value: &Value) -> bool {
     match value {
         Value::Object(fields) => fields.values().any(has_nonzero_value),

@@ -1,17 +1,17 @@
-//! The limits of a dump, and why a file cannot be used.
+//! The size limits of a cluster dump, and the errors of reading one.
 
 use std::io;
 
 use drydock_machinery::excerpt::cut;
 
-/// The size of all files together.
+/// The most bytes that all files together may have.
 pub(super) const MAX_BYTES: u64 = 2 << 30;
-/// The size of one object. etcd stores 1.5 MiB.
+/// The most bytes that one object may have. For comparison, etcd stores at most 1.5 MiB by default.
 pub(super) const MAX_OBJECT_BYTES: usize = 8 << 20;
-/// How many objects of the kinds that are read a dump may have. Kubernetes supports 150,000 pods.
+/// The most objects that a dump may have, counting only the kinds that `check` reads. Kubernetes supports 150,000 pods.
 pub(super) const MAX_OBJECTS: usize = 500_000;
 pub(super) const MAX_JSON_DEPTH: usize = 100;
-/// The limit of [`drydock_machinery::codec::yaml`].
+/// The nesting limit of [`drydock_machinery::codec::yaml`], repeated here for the error message.
 pub(super) const MAX_YAML_DEPTH: usize = 64;
 /// How much of a parser's message an error repeats.
 const MAX_MESSAGE_BYTES: usize = 300;

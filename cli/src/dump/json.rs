@@ -1,4 +1,5 @@
-//! Splits JSON into its objects, without their indentation. A list is never held as a whole.
+//! Splits a JSON dump into its objects, and strips their whitespace. List items are passed on one by one, so a list is never in
+//! memory as a whole.
 
 use std::io::BufRead as _;
 
@@ -22,7 +23,7 @@ pub(super) fn read(text: &mut DumpText<'_>, dump: &mut impl Sink) -> Result<(), 
     Ok(())
 }
 
-/// A document as far as it is read.
+/// The state of scanning one JSON document.
 #[derive(Default)]
 struct Scanner {
     /// The document's text so far, without the list items that were already passed on.
@@ -32,7 +33,7 @@ struct Scanner {
     is_escaped: bool,
     /// The depth of the array of items, while it is open.
     items: Option<usize>,
-    /// Where the open item begins: its offset in `json`, and its line.
+    /// Where the current list item begins: its offset in `json`, and its line.
     item: (usize, usize),
 }
 
@@ -58,7 +59,7 @@ fn document(text: &mut DumpText<'_>, dump: &mut impl Sink) -> Result<(), DumpErr
 }
 
 impl Scanner {
-    /// Returns how many bytes belong to the document, if it ends in this chunk.
+    /// Scans a chunk of the file. If the document ends in this chunk, returns how many of the chunk's bytes belong to it.
     fn scan(
         &mut self,
         chunk: &[u8],

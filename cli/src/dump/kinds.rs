@@ -26,7 +26,7 @@ pub(super) struct KnownKind {
     pub(super) resource: ApiResource,
     /// Whether the report mentions that a dump has no object of this kind.
     pub(super) is_absence_reported: bool,
-    /// Parses an object, so that an error can name its file.
+    /// Checks that the JSON parses as this kind. That is done while the file is read, so that an error can name the file.
     pub(super) validate: fn(&str) -> serde_json::Result<()>,
 }
 
@@ -64,8 +64,8 @@ pub(super) static KNOWN: LazyLock<Vec<KnownKind>> = LazyLock::new(|| {
     ]
 });
 
-/// Looks up a kind by group and name, since Knative also has a Service, and Kruise a StatefulSet. Ignores case, so that the caller
-/// can report a misspelled kind.
+/// Looks up a kind by API group and name. The group matters, since Knative also has a Service, and Kruise a StatefulSet. Ignores
+/// case, so that the caller can report a misspelled kind.
 pub(super) fn find(api_version: &str, kind: &str) -> Option<&'static KnownKind> {
     let group = api_version.split_once('/').map_or("", |(group, _)| group);
     KNOWN
@@ -73,7 +73,7 @@ pub(super) fn find(api_version: &str, kind: &str) -> Option<&'static KnownKind> 
         .find(|known| known.resource.kind.eq_ignore_ascii_case(kind) && known.resource.group == group)
 }
 
-/// Whether objects of this kind are read in some group.
+/// Whether a kind of this name, in any API group, is one that `check` reads, or is a `List`.
 pub(super) fn may_be_read(kind: &str) -> bool {
     kind == "List"
         || KNOWN

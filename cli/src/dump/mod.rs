@@ -1,6 +1,7 @@
-//! Dumps of a cluster, as `kubectl get` and `kubectl cluster-info dump` write them. Start at [`Dump::read`].
+//! Reads cluster dumps for `check`, as `kubectl get` and `kubectl cluster-info dump` write them. Start at [`Dump::read`].
 //!
-//! `text` decodes a file, `json` or `yaml` splits it into objects, and `api` serves them in place of a cluster.
+//! `text` decodes a file, `json` or `yaml` splits it into objects, and `api` serves them in place of a cluster. A "manifest" here
+//! is an object that shows no sign of having been stored in a cluster.
 
 mod api;
 mod coverage;
@@ -40,7 +41,8 @@ use crate::same_cluster::SameCluster;
 use crate::terminal::printable;
 use crate::unread::UnreadResource;
 
-/// The resources whose objects show that something protects the pods.
+/// The resources from which `check` concludes that Drydock or a webhook protects pods. Their manifests are ignored: see
+/// `drop_unapplied`.
 const PROTECTING_RESOURCES: [&str; 5] = [
     "apiservices",
     "evictionhooks",
@@ -66,37 +68,38 @@ struct List<'a> {
     items: Option<Vec<&'a RawValue>>,
 }
 
-/// The objects of some files.
+/// The objects that have been read from the dump's files.
 #[derive(Default)]
 pub(crate) struct Dump {
     objects: Objects,
-    /// The pods again. They share their JSON with `objects`.
+    /// The pods in parsed form. They are also in `objects`, and share their JSON with it.
     pods: Vec<PackedPod>,
     /// Each pod's index in `pods`. A map of the pods themselves would waste memory: a B-tree is half empty, and pods are large.
     positions: BTreeMap<Key, usize>,
-    /// The pods of the current file that have no status, each with its line. Another file may have them running.
+    /// The pods of the current file that have no status, each with its line. They are an error unless the dump also has the
+    /// running pod.
     manifests: Vec<(Key, usize)>,
     /// List items without a `kind`, each with its line. They get the kind from their list, whose `kind` may follow them in the
     /// file.
     items_without_kind: Vec<(PackedText, usize)>,
     packer: TextPacker,
     pod_packer: PodPacker,
-    /// Whether a pod has a resourceVersion.
+    /// Whether any pod has a resourceVersion.
     has_stored_pods: bool,
     bytes: u64,
     count: usize,
-    /// The latest time that Kubernetes has written into an object.
+    /// The latest timestamp that Kubernetes has written into any object. It estimates when the dump was made.
     time: Option<Timestamp>,
     /// Whether the dump has a kind of list that `kubectl cluster-info dump` writes, and `kubectl get` does not.
     is_cluster_info: bool,
-    /// The kinds of its lists from the API server, each with whether the last page is among them.
+    /// For each kind that the dump has as a typed list, such as a `PodList`: whether the dump includes the list's last page.
     has_last_page: BTreeMap<String, bool>,
 }
 
-/// A dump in place of a cluster.
+/// A dump, ready to be used in place of a cluster.
 pub(crate) struct OpenedDump {
     pub(crate) session: Session,
-    /// All pods, which are too large to be listed through the session.
+    /// All pods. They are handed over directly, because they are too large to list through the session.
     pub(crate) pods: Vec<PackedPod>,
     /// The kinds of which the dump has no object. The cluster may have some.
     pub(crate) absent_kinds: Vec<&'static str>,
@@ -135,8 +138,8 @@ impl Dump {
         Ok(dump)
     }
 
-    /// Drops manifests of hooks, webhooks and the like, which protect nothing until they are applied. Drops none if no pod has a
-    /// resourceVersion: in a handwritten or redacted dump, manifests look like stored objects.
+    /// Drops manifests of EvictionHooks, webhooks and the like, which protect nothing until they are applied. Drops none if no
+    /// pod has a resourceVersion: in a handwritten or redacted dump, manifests cannot be told from stored objects.
     fn drop_unapplied(&mut self) {
         if self.has_stored_pods {
             self.objects.retain(|plural, all| {
@@ -148,7 +151,8 @@ impl Dump {
         }
     }
 
-    /// Adds the pods without a status to `manifests`, each with its error.
+    /// Reads a file, a directory or standard input. Adds each pod without a status to `manifests`, with the error to report
+    /// unless the dump also has the running pod.
     fn read_path(&mut self, path: &Path, manifests: &mut Vec<(Key, Error)>) -> Result<(), Error> {
         let failed = |fault: DumpError| Error::Dump(printable(&format!("{}: {fault}", name_of(path))));
         let before = self.bytes;
@@ -173,7 +177,7 @@ impl Dump {
         read.map_err(failed)
     }
 
-    /// `size` is 0 if it is not known in advance.
+    /// Reads one stream, within the size limit of the whole dump. `size` is 0 if it is not known in advance.
     fn read_stream(&mut self, stream: impl Read, size: u64) -> Result<(), DumpError> {
         let left = MAX_BYTES - self.bytes;
         if size > left {
@@ -201,7 +205,7 @@ impl Dump {
             return Ok(());
         };
         if kind != resource.kind {
-            // Without an apiVersion, it may be the file of another tool.
+            // Ignore the object if it has no apiVersion: the file may belong to another tool.
             if api_version.is_empty() {
                 return Ok(());
             }
@@ -215,7 +219,8 @@ impl Dump {
         let json: Cow<'_, str> = if api_version == resource.api_version {
             json.into()
         } else {
-            // The fields that are read are the same in all versions.
+            // Rewrite the apiVersion to the expected one. That is safe, since the fields that are read are the same in all
+            // versions.
             let mut object: serde_json::Map<String, Value> = parse(json, line)?;
             object.insert("apiVersion".to_owned(), resource.api_version.as_str().into());
             Value::from(object).to_string().into()
@@ -294,8 +299,8 @@ impl Dump {
         Ok(())
     }
 
-    /// The cluster as it was when the dump was made, so that a pod that was starting then does not look stuck now.
-    /// `namespace` is the one to check, unless all are.
+    /// Opens the dump as a cluster whose clock stands at the time of the dump, so that a pod that was starting then does not look
+    /// stuck now. `namespace` is the namespace to check, or `None` for all.
     pub(crate) fn open(
         self,
         namespace: Option<&str>,
@@ -334,7 +339,7 @@ impl Sink for Dump {
             return Ok(());
         }
         let head: TypeHeader = parse(json, line)?;
-        // `jq --slurp` makes an array of lists.
+        // Unpack an item that is itself a list: `jq --slurp` makes an array of lists.
         if head.kind == "List" {
             let mut items = parse::<List<'_>>(json, line)?.items.into_iter().flatten();
             return items.try_for_each(|item| self.add_item(item.get(), line));
@@ -359,7 +364,7 @@ impl Sink for Dump {
             }
             (api_version, kind) => (api_version.unwrap_or_default(), kind.unwrap_or_default()),
         };
-        // What the API server sends in place of a list, which `curl` writes to the file.
+        // Reject a `Status`: it is an error that the API server sent in place of a list, and that `curl` wrote to the file.
         if (api_version, kind) == ("v1", "Status") {
             let status: Value = parse(json, line)?;
             let cause = status.get("message").and_then(Value::as_str).unwrap_or_default();
@@ -409,7 +414,8 @@ impl ObjectTimes {
                     .filter_map(|condition| time(condition.get("lastHeartbeatTime")))
                     .max()
             }
-            // A tenant can write any time into a Lease of its own.
+            // Trust only the Leases of nodes and of Drydock's controller, because a tenant can write any time into its own
+            // Leases.
             "Lease" if self.metadata.namespace == "kube-node-lease" || self.metadata.name == CONTROLLER => {
                 time(self.spec.get("renewTime"))
             }
@@ -454,7 +460,8 @@ fn has_extension(path: &Path, known: &[&str]) -> bool {
     known.iter().any(|one| extension.eq_ignore_ascii_case(one))
 }
 
-/// The directories and the JSON and YAML files in a directory, by name. A link to a directory could form a cycle.
+/// The subdirectories and the JSON and YAML files in a directory, sorted by name. Symbolic links to directories are skipped,
+/// since they could form a cycle.
 fn dumps_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -475,7 +482,7 @@ fn dumps_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Reads any bytes as a dump. It must not panic, hang or use unbounded memory.
+/// The entry point for fuzzing: reads any bytes as a dump. It must not panic, hang or use unbounded memory.
 #[doc(hidden)]
 pub fn fuzz_read(bytes: &[u8]) {
     drop(Dump::default().read_stream(bytes, 0));

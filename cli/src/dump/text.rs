@@ -1,4 +1,5 @@
-//! The text of a file, as UTF-8. Windows PowerShell saves a command's output as UTF-16.
+//! Reads a dump file as UTF-8, and recognizes stray output such as warnings and logs. Also converts UTF-16, in which Windows
+//! PowerShell saves a command's output.
 
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -9,7 +10,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 const START_OF_LOG: &[u8] = b"==== START logs for container ";
 /// A byte order mark can also occur inside the text, if several files were concatenated.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
-/// How kubectl begins a line on standard error, which `2>&1` puts into the dump.
+/// How kubectl begins a warning on standard error, which `2>&1` puts into the dump.
 const WARNING: &[u8] = b"Warning: ";
 const ERRORS: [&[u8]; 5] = [
     b"Error from server",
@@ -20,7 +21,7 @@ const ERRORS: [&[u8]; 5] = [
 ];
 /// How `kubectl get` begins its output without `-o`.
 const TABLES: [&[u8]; 2] = [b"NAME   ", b"NAMESPACE   "];
-/// Archives and compressed files, by the bytes that they have at an offset.
+/// The signatures of archives and compressed files: the format, an offset, and the bytes at that offset.
 const ARCHIVE_SIGNATURES: [(&str, usize, &[u8]); 6] = [
     ("gzip", 0, b"\x1f\x8b"),
     ("zip", 0, b"PK\x03\x04"),
@@ -29,7 +30,7 @@ const ARCHIVE_SIGNATURES: [(&str, usize, &[u8]); 6] = [
     ("bzip2", 4, b"1AY&SY"),
     ("tar", 256, b"\0ustar"),
 ];
-/// How much of a file shows its format. It is also all that the first call of [`DumpText::peek`] sees.
+/// How many bytes are read first, to detect the file's format. The first call of [`DumpText::peek`] sees only these.
 const HEAD_BYTES: u64 = 512;
 
 /// Whether the line begins as klog's do: `E0102 03:04:05`.
@@ -43,7 +44,7 @@ fn is_log(line: &[u8]) -> bool {
     shape.take(13).eq(*b"0000 00:00:00")
 }
 
-/// Takes the JSON of the objects of a text, each with the line in which it begins.
+/// Receives the JSON of each object in a file, with the line in which the object begins.
 pub(super) trait Sink {
     /// Takes an item of a list.
     fn add_item(&mut self, json: &str, line: usize) -> Result<(), DumpError>;
@@ -102,7 +103,8 @@ impl<'a> DumpText<'a> {
         }
     }
 
-    /// The next line without its end, or an empty one in place of a warning or a container's log. `None` at the end of the text.
+    /// The next line, without its line break. A kubectl warning or a container's log is returned as one empty line. `None` at the
+    /// end of the file.
     pub(super) fn next_line(&mut self) -> Result<Option<Vec<u8>>, DumpError> {
         let number = self.line;
         let Some(mut line) = self.piece()? else {
@@ -149,7 +151,7 @@ impl<'a> DumpText<'a> {
     }
 }
 
-/// The text of an object that begins in this line.
+/// Checks that an object's bytes are UTF-8. `line` is where the object begins, for the error.
 pub(super) fn utf8(object: &[u8], line: usize) -> Result<&str, DumpError> {
     str::from_utf8(object)
         .map_err(|_| DumpError::Invalid(line, "the object is neither UTF-8 nor UTF-16".to_owned()))
@@ -171,7 +173,7 @@ impl<R: Read> Utf16<R> {
 }
 
 impl<R: Read> Read for Utf16<R> {
-    /// `buffer` must have room for a character, as that of [`DumpText`] has.
+    /// `buffer` must have at least 4 bytes, the size of the largest character. The buffer of [`DumpText`] does.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut filled = 0;
         while let Some(target) = buffer.get_mut(filled..filled + 4)

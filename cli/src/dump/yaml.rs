@@ -44,7 +44,8 @@ pub(super) fn read(text: &mut DumpText<'_>, dump: &mut impl Sink) -> Result<(), 
         if document.has_preamble_before(&line) {
             return Err(DumpError::Preamble(document.rest.line));
         }
-        // kubectl writes this key first, and no `---` between the outputs that `>>` appends.
+        // Start a new document at a second `apiVersion:`. kubectl writes that key first, and outputs that were appended with `>>`
+        // have no `---` between them.
         if line.starts_with(b"apiVersion:") {
             if document.has_version {
                 std::mem::take(&mut document).end(dump)?;
@@ -59,14 +60,14 @@ fn begins_with_word(line: &[u8], word: &[u8]) -> bool {
     matches!(line.strip_prefix(word), Some([] | [b' ' | b'\t', ..]))
 }
 
-/// `None` for an empty line or a comment.
+/// The line's indentation; `None` for an empty line or a comment.
 fn indent(line: &[u8]) -> Option<usize> {
     let text = line.trim_ascii_start();
     (!matches!(text, [] | [b'#', ..])).then_some(line.len() - text.len())
 }
 
 impl Document {
-    /// Whether a dump begins in this line, and what came before cannot be a part of it.
+    /// Whether the dump begins in this line, and the text before it is something else, such as a shell prompt.
     fn has_preamble_before(&self, line: &[u8]) -> bool {
         let before = self.rest.text.as_slice();
         if self.has_version || self.rest.kind.is_some() || matches!(before, [] | [b'{' | b'[', ..]) {
@@ -88,7 +89,7 @@ impl Document {
             return self.rest.add(&line, number);
         };
         self.end_item(dump)?;
-        // A document can be a sequence of objects.
+        // If a document begins with a dash, it is a bare sequence of objects, so treat them as list items.
         self.is_in_items |= self.rest.indent.is_none();
         self.is_in_items &= begins_with_word(line.trim_ascii_start(), b"-");
         if let Some(dash) = line.get_mut(indent).filter(|_| self.is_in_items) {
@@ -111,7 +112,7 @@ impl Document {
     }
 
     fn end(mut self, dump: &mut impl Sink) -> Result<(), DumpError> {
-        // kubectl sorts the keys, so a list that ends early lacks its kind.
+        // Detect truncation: kubectl sorts the keys, so `kind` follows `items`, and a list that was cut off lacks it.
         let is_list = self.rest.kind.as_ref().is_some_and(|kind| kind.ends_with("List"));
         if self.has_items
             && !is_list
@@ -128,7 +129,7 @@ impl Document {
             return Ok(());
         }
         let mut document = self.rest.decode()?;
-        // Items in the flow style were not split off.
+        // Pass on items in flow style (`items: [...]`) now, since splitting by indentation has missed them.
         if let Some(Value::Array(items)) = document.get_mut("items").map(Value::take) {
             for item in items {
                 dump.add_item(&item.to_string(), self.rest.line)?;
