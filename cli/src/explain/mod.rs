@@ -1,4 +1,7 @@
-//! Explanations as text.
+//! Renders the output of `explain` for one pod: what its eviction waits for, and what the user can do.
+//!
+//! An interceptor is a step that runs before the eviction, such as a hook (an EvictionHook). The eviction itself is the last
+//! step.
 
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
 use drydock_client::reason::Reason;
@@ -13,7 +16,7 @@ use crate::terminal::{Colour, TextStyle, printable, wrap};
 
 /// Where the second column begins.
 const INDENT: usize = 13;
-/// The prefix of each line that could otherwise begin with text from a user, and pass for the plugin's advice.
+/// The prefix of lines that may begin with text written by users, so that such text cannot be mistaken for the plugin's advice.
 const QUOTE: &str = "| ";
 
 /// The explanation as lines of at most `columns`, except for commands, which are never broken.
@@ -36,7 +39,7 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
         } else {
             text.field("Blocked", &colour.paint(TextStyle::Bad, &printable(&reason)));
         }
-        // The line about the PDB says the same, with current numbers.
+        // Omit the blocker's message if the line about the PDB says the same, since that line has current numbers.
         let is_repeated = explanation.budgets.len() == 1 && is_shortfall_message(&blocked.message);
         if !is_repeated {
             text.quote(&blocked.message);
@@ -98,7 +101,8 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
     text.lines.join("\n") + "\n"
 }
 
-/// Whether the pod waits until the node's other pods have left. In a maintenance, only the eviction step's message says so.
+/// Whether the pod waits until other pods have left its node. If a NodeMaintenance drains the node, only the message of the
+/// eviction step says so.
 fn is_leaving_last(explanation: &Explanation) -> bool {
     let says_so = |turn: &InterceptorProgress| {
         turn.name == IMPERATIVE_EVICTION && turn.message.starts_with(leaves_last::MESSAGE_PREFIX)
@@ -120,7 +124,7 @@ fn describe_interceptor(turn: &InterceptorProgress, is_final: bool, now: Timesta
     }
 }
 
-/// What the active interceptor has reported.
+/// The heartbeat and the expected finish that the active interceptor has reported. `None` for any other interceptor.
 fn details(turn: &InterceptorProgress, has_failed: bool, now: Timestamp) -> Option<String> {
     let heartbeat = turn
         .heartbeat
@@ -136,7 +140,7 @@ fn details(turn: &InterceptorProgress, has_failed: bool, now: Timestamp) -> Opti
     (turn.state == InterceptorPhase::Active && !parts.is_empty()).then(|| parts.join(", "))
 }
 
-/// Labelled fields below a heading.
+/// Writes labelled fields below a heading.
 pub(crate) struct FieldWriter {
     pub(crate) lines: Vec<String>,
     pub(crate) columns: usize,
@@ -187,7 +191,7 @@ impl FieldWriter {
             (PodEvictionState::Intercepted, _) => (TextStyle::Warning, "waiting"),
             (PodEvictionState::Evicting, _) => (TextStyle::Warning, "being evicted"),
             (PodEvictionState::Terminating, _) => (TextStyle::Warning, "terminating"),
-            // Only a pod that exists has a node.
+            // The explanation has a node only while the pod exists, so this pod has ended but is not deleted yet.
             (PodEvictionState::Evicted, _) if !explanation.node.is_empty() => {
                 (TextStyle::Good, "ended, but still exists")
             }
@@ -248,7 +252,7 @@ impl FieldWriter {
         self.lines(label, value, QUOTE);
     }
 
-    /// `prefix` begins every line but the first.
+    /// Writes a field, and wraps its value if necessary. `prefix` begins every line but the first.
     fn lines(&mut self, label: &str, value: &str, prefix: &str) {
         let columns = self.columns.saturating_sub(INDENT);
         let clean = printable(value);
