@@ -1,4 +1,4 @@
-//! What a series of snapshots tells: how many pods each node had, how fast they leave, and how long the rest may take.
+//! Tracks a drain across successive snapshots: how many pods each node had, how fast they leave, and how long the rest may take.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,21 +6,21 @@ use jiff::Timestamp;
 
 use super::DrainSnapshot;
 
-/// Over which time the rate is measured, in seconds.
+/// The window over which the rate of leaving pods is measured, in seconds.
 const WINDOW_SECONDS: i64 = 300;
 /// At most this many measurements are kept.
 const MAX_MEASUREMENTS: usize = 600;
 
-/// What was seen since the view began.
+/// What has been observed since the command began to follow the drain.
 #[derive(Debug, Clone, Default)]
 pub struct ProgressHistory {
     /// The most pods that were seen on each node.
     peaks: BTreeMap<String, usize>,
-    /// When how many pods were left: the first measurement, and the changes within the window.
+    /// The number of pods left, with the time of each change: the changes within the window, and the last one before it.
     measurements: VecDeque<(Timestamp, usize)>,
-    /// When the number of pods last went down, or the view began.
+    /// When the number of pods last went down, or else the time of the first snapshot.
     last_gone: Option<Timestamp>,
-    /// How often something was added.
+    /// How many snapshots were added.
     observations: usize,
 }
 
@@ -39,7 +39,7 @@ pub enum Pace {
 const STALLED_AFTER_SECONDS: i64 = 60;
 
 impl ProgressHistory {
-    /// Adds what was seen.
+    /// Records a snapshot.
     pub fn add(&mut self, snapshot: &DrainSnapshot, now: Timestamp) {
         self.observations = self.observations.saturating_add(1);
         for node in &snapshot.nodes {
@@ -78,7 +78,7 @@ impl ProgressHistory {
         self.peaks.get(node).copied().unwrap_or_default()
     }
 
-    /// How the drain goes on: the pods that have left in the last minutes, and what is left at that rate.
+    /// Estimates the remaining time from the rate at which pods have left in the last minutes, or reports a stall.
     #[must_use]
     pub fn pace(&self, now: Timestamp) -> Pace {
         let (Some((begin, first)), Some((_, left))) = (self.measurements.front(), self.measurements.back())

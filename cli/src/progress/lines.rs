@@ -1,4 +1,6 @@
-//! Progress as plain lines, for logs and pipes: one for each change, none while nothing changes.
+//! A drain's progress as plain lines, for logs and pipes: one line for each change, and none while nothing changes.
+//!
+//! An interceptor is a step that runs before a pod's eviction, such as an EvictionHook.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +14,7 @@ use super::{ActiveInterceptor, DrainBlocker, DrainSnapshot, NodeProgress, is_rou
 use crate::output::counted;
 use crate::terminal::printable;
 
-/// The lines about what changed between two snapshots; all of the second when there is no first.
+/// The lines that describe what changed between two snapshots. Without `before`, they describe all of `after`.
 #[must_use]
 pub fn changes(before: Option<&DrainSnapshot>, after: &DrainSnapshot) -> Vec<String> {
     let mut lines = Vec::new();
@@ -80,7 +82,7 @@ pub fn changes(before: Option<&DrainSnapshot>, after: &DrainSnapshot) -> Vec<Str
     lines
 }
 
-/// The message, without the leading sentences that the previous line about the same pod has already printed.
+/// The blocker's message, without the leading sentences that the previous line about the same pod has already printed.
 fn without_printed_prefix<'a>(before: Option<&DrainSnapshot>, blocker: &'a DrainBlocker) -> &'a str {
     let known = before.iter().flat_map(|before| &before.intercepted);
     known
@@ -143,11 +145,12 @@ fn interceptors(before: Option<&DrainSnapshot>, after: &DrainSnapshot) -> Vec<St
             .map(|one| &one.held)
             .chain(&after.blockers)
     };
-    // Report the end of each wait, or the pod's last line would blame the interceptor for the whole grace period.
+    // Print a line when a pod stops waiting for an interceptor. Otherwise the pod's last line would blame the interceptor for the
+    // whole termination grace period.
     for known in before.iter().flat_map(|before| &before.intercepted) {
         if waiting().all(|blocker| blocker.pod != known.held.pod) {
             let what = match known.held.reason.as_str() {
-                // The eviction is what follows this wait.
+                // Name no interceptor: this "interceptor" is the eviction itself, which follows the wait.
                 IMPERATIVE_EVICTION => String::new(),
                 name => format!(" for {}", plain_names::interceptor(name)),
             };
@@ -169,7 +172,7 @@ fn interceptors(before: Option<&DrainSnapshot>, after: &DrainSnapshot) -> Vec<St
             );
             let wait = match plain_names::built_in(&blocker.reason) {
                 _ if message.is_empty() => format!("waiting for {name}{until}"),
-                // A built-in interceptor's message already says what the pod waits for.
+                // Print only the message: a built-in interceptor's message already says what the pod waits for.
                 Some(_) => message.to_owned(),
                 None => format!("{name}{until}: {message}"),
             };

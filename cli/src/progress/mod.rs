@@ -5,6 +5,9 @@
 //! ```
 //!
 //! Everything here is pure; `commands::follow` reads the objects and the clock.
+//!
+//! A maintenance is a NodeMaintenance. An interceptor is a step that runs before a pod's eviction, such as a hook (an
+//! EvictionHook). Drydock's "own pods" are those that Drydock needs in order to run. A drain may leave them on the node.
 
 pub mod history;
 pub mod lines;
@@ -39,24 +42,24 @@ use crate::terminal::{printable, wrap};
 pub struct DrainSnapshot {
     /// The name of the maintenance.
     pub maintenance: String,
-    /// Its stage.
+    /// The maintenance's stage.
     #[serde(serialize_with = "stage_text")]
     pub stage: Stage,
-    /// Its reason.
+    /// The maintenance's `spec.reason`.
     pub reason: String,
-    /// What the controller says about the drain.
+    /// The controller's message about the drain, from `status.drainStatus`.
     pub message: String,
-    /// Whether the controller reports it as drained, and nothing that was read contradicts that.
+    /// Whether the maintenance's `Drained` condition is true, and the nodes and pods that were read do not contradict it.
     pub is_drained: bool,
-    /// What the controller says about what is left.
+    /// The message of the `Drained` condition.
     pub outcome: String,
-    /// Whether it is being deleted.
+    /// Whether the maintenance is being deleted.
     pub is_ending: bool,
-    /// When it was created.
+    /// When the maintenance was created.
     pub since: Option<Timestamp>,
     /// The nodes, those with pods first.
     pub nodes: Vec<NodeProgress>,
-    /// The number of selected nodes; more than `nodes` when those were not read.
+    /// The number of selected nodes. It can exceed the length of `nodes` if the snapshot comes from the status alone.
     pub selected_nodes: usize,
     /// The number of drained nodes.
     pub drained_nodes: usize,
@@ -69,33 +72,33 @@ pub struct DrainSnapshot {
     /// Sentences about the hooks that block the drain, each with a suggested command if there is one.
     #[serde(skip)]
     pub hook_hints: Vec<(String, Option<String>)>,
-    /// The warning about its nodes that do not exist.
+    /// The warning that some of the maintenance's nodes do not exist.
     #[serde(skip)]
     pub missing_nodes: Option<MissingNodes>,
-    /// Whether it waits for a replica of the controller to become the leader.
+    /// Whether the drain waits for a replica of the controller to become the leader.
     #[serde(skip)]
     pub is_leader_changing: bool,
-    /// How long after the start of the drain it bypasses PDBs.
+    /// How long after its start the drain begins to bypass PDBs.
     #[serde(skip)]
     pub ignore_budgets_after_seconds: Option<u64>,
-    /// The flags that suggested commands carry.
+    /// The `--kubeconfig` and `--context` flags to add to suggested commands.
     #[serde(skip)]
     pub(crate) same_cluster: SameCluster,
 }
 
-/// An interceptor at work.
+/// An interceptor that a pod's eviction is waiting for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ActiveInterceptor {
     /// The pod and the interceptor's message. `reason` is the interceptor's name.
     pub held: DrainBlocker,
-    /// When it expects to be done.
+    /// When the interceptor expects to be done.
     pub expected_finish: Option<Timestamp>,
 }
 
 impl ActiveInterceptor {
-    /// The active interceptor of the pod's request. `None` if that interceptor has completed, or only evicts the pod and is not
-    /// waiting.
+    /// The active interceptor of the pod's EvictionRequest. `None` if there is none, or if it is a built-in one that only evicts
+    /// the pod, unless the controller has postponed that eviction.
     #[must_use]
     pub fn of(pod: &Pod, request: &EvictionRequest) -> Option<Self> {
         let status = request.status.as_ref().filter(|status| !status.is_finished())?;
@@ -134,7 +137,7 @@ fn stage_text<S: serde::Serializer>(stage: &Stage, serializer: S) -> Result<S::O
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeProgress {
-    /// Its name.
+    /// The node's name.
     pub name: String,
     /// The pods that have to leave and are still there.
     pub left: usize,
@@ -142,9 +145,9 @@ pub struct NodeProgress {
     pub terminating: usize,
     /// The pods that drains leave alone.
     pub left_alone: usize,
-    /// Whether new pods are kept away.
+    /// Whether the node is unschedulable.
     pub is_cordoned: bool,
-    /// What the controller says about it.
+    /// The controller's message about the node's drain.
     pub message: String,
 }
 
@@ -154,17 +157,17 @@ pub struct NodeProgress {
 pub struct DrainBlocker {
     /// The node.
     pub node: String,
-    /// `NAMESPACE/POD`; empty when it is no pod.
+    /// `NAMESPACE/POD`; empty if the blocker is not a pod.
     pub pod: String,
-    /// One word, such as `Budget`.
+    /// The reason as one word, such as `Budget`.
     pub reason: String,
-    /// A sentence.
+    /// The details, as a sentence.
     pub message: String,
-    /// Since when.
+    /// When the blocker began.
     pub since: Option<Timestamp>,
 }
 
-/// Whether a blocker with this reason is part of a healthy drain.
+/// Whether a blocker with this reason is a normal wait in a healthy drain, and not a problem.
 pub(crate) fn is_routine(reason: &str) -> bool {
     matches!(
         Reason::parse(reason),
@@ -196,16 +199,18 @@ impl From<&Blocker> for DrainBlocker {
 }
 
 impl DrainSnapshot {
-    /// Reads a maintenance, its nodes, and the pods on them.
+    /// Builds a snapshot from a maintenance, its nodes, and the pods on them.
     #[must_use]
     pub fn new(maintenance: &NodeMaintenance, nodes: &[Node], pods: &[Pod]) -> Self {
         let empty = NodeMaintenanceStatus::default();
         let status = maintenance.status.as_ref().unwrap_or(&empty);
         let reported = Self::with_nodes(maintenance, Vec::new());
-        // The list of blockers is at its limit, so it may not name every pod that stays.
+        // The status lists at most `MAX_BLOCKERS` blockers. A full list may omit pods that the controller has left on their nodes
+        // on purpose.
         let is_cut = reported.is_drained && status.blockers.len() >= MAX_BLOCKERS;
         let rules = DrainRules::of(&maintenance.spec).with_gate(nodes.iter().any(node_record::uses_gate));
-        // By the controller's clock, which decided when to stop waiting for terminating pods.
+        // Judge terminating pods as of the `Drained` condition's last transition, because the controller's clock decided when to
+        // stop waiting for them.
         let condition = status.conditions.iter().find(|one| one.type_ == DRAINED);
         let judged_at = condition.map_or(Timestamp::MIN, |one| one.last_transition_time.0);
         let leaves = |pod: &Pod| {
@@ -276,7 +281,7 @@ impl DrainSnapshot {
         snapshot
     }
 
-    /// Names a controller that is down as the first blocker.
+    /// If the controller is down, adds that as the first blocker. Also notes whether the controller is changing its leader.
     #[must_use]
     pub fn with_controller(
         mut self,
@@ -335,7 +340,7 @@ impl DrainSnapshot {
         lines
     }
 
-    /// Whether all nodes that are not drained were released by force, so that it will never be drained.
+    /// Whether the maintenance can never become `Drained`, because `release --force` has taken all its undrained nodes out of it.
     #[must_use]
     pub fn is_given_up(&self, maintenance: &NodeMaintenance) -> bool {
         let released = self
@@ -356,12 +361,12 @@ impl DrainSnapshot {
         self.stage == Stage::Complete || self.is_ending
     }
 
-    /// The words for a node that is uncordoned after the maintenance.
+    /// The label "back in service", if the maintenance has ended and the node is uncordoned.
     fn returned(&self, node: &NodeProgress) -> Option<&'static str> {
         (self.has_ended() && !node.is_cordoned).then_some("back in service")
     }
 
-    /// Once the nodes return to service, no pod has to leave, and none stays as an exception.
+    /// If the maintenance has ended, clears the pods left and the own pods that stay, since no pod has to leave any more.
     #[must_use]
     pub fn without_ended_drain(mut self) -> Self {
         if self.has_ended() {
@@ -374,8 +379,8 @@ impl DrainSnapshot {
         self
     }
 
-    /// Builds a snapshot from the maintenance's status alone, as for a drain with too many nodes to read. It counts the pods that
-    /// are asked to leave now, and lists the nodes with such pods first.
+    /// Builds a snapshot from the maintenance's status alone, as for a drain with too many nodes to read. It counts only the pods
+    /// that the status reports as due for eviction, and lists the nodes with such pods first.
     #[must_use]
     pub fn from_status(maintenance: &NodeMaintenance) -> Self {
         let statuses = maintenance.status.iter().flat_map(|status| &status.node_statuses);
@@ -449,14 +454,14 @@ impl DrainSnapshot {
         )
     }
 
-    /// The pods that have to leave and are still there.
+    /// How many pods must still leave, over all nodes.
     #[must_use]
     pub fn left(&self) -> usize {
         self.nodes.iter().map(|node| node.left).sum()
     }
 }
 
-/// Whether the controller has recorded that a pod that Drydock needs is on the node.
+/// Whether the controller has recorded, in the node's annotation, that one of Drydock's own pods is on the node.
 fn has_own_pods(node: &Node) -> bool {
     node_record::record(node).is_some_and(|record| record.has_own_pods)
 }

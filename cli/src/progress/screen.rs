@@ -1,4 +1,4 @@
-//! Progress as a screen: a bar for each node, the oldest blockers, and how long it may take.
+//! A drain's progress as a terminal screen: a bar for each node, the oldest blockers, and the estimated time left.
 
 use drydock_client::evictionhook::hook_name;
 use drydock_client::nodemaintenance::Stage;
@@ -39,7 +39,7 @@ pub fn render(
         ));
     }
     let blockers = snapshot.blockers.len().min(MOST_BLOCKERS);
-    // Headings, a line between the parts, two lines for each blocker, and one for what is not shown.
+    // Reserve two rows for each blocker, plus a blank row, the heading, and the row "and N more".
     let for_blockers = if blockers == 0 { 0 } else { 2 * blockers + 3 };
     let mut hints = snapshot.hints(columns);
     hints.extend(interceptors(snapshot, now, columns, colour));
@@ -120,7 +120,8 @@ fn summary(snapshot: &DrainSnapshot, history: &ProgressHistory, now: Timestamp) 
     if snapshot.stage == Stage::Drain && !snapshot.is_drained {
         let pace = match history.pace(now) {
             Pace::SecondsLeft(0) | Pace::Unknown => String::new(),
-            // The rate of the pods that have left says nothing about those that wait.
+            // Give no estimate while pods are blocked or intercepted: the rate of the pods that have left says nothing about
+            // them.
             Pace::SecondsLeft(_) if !snapshot.blockers.is_empty() || !snapshot.intercepted.is_empty() => {
                 String::new()
             }
