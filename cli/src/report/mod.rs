@@ -1,4 +1,7 @@
-//! What past drains did to workloads, as a pure function of the history.
+//! Computes the report on what past drains did to workloads, as a pure function of the history.
+//!
+//! The history is a size-limited `ConfigMap` that the controller's recorder writes. A disruption (a `Harm`) is a case in which a
+//! workload was down, interrupted or short of a replica.
 
 #[cfg(test)]
 mod tests;
@@ -14,7 +17,7 @@ use drydock_drain::history::{
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 
-/// How late a recorder may be with its heartbeat.
+/// How long after a missed heartbeat (a periodic write of the history) the recorder counts as stopped.
 const HEARTBEAT_GRACE: SignedDuration = SignedDuration::from_secs(30);
 
 /// The node, maintenance or rollout that a report is limited to.
@@ -73,11 +76,11 @@ pub(crate) struct HistoryReading {
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Report {
     since: Timestamp,
-    /// Later events are not recorded yet.
+    /// The time up to which the recorder has recorded events.
     recorded_until: Timestamp,
     /// Whether the report lists everything that happened between `since` and `recorded_until`.
     is_complete: bool,
-    /// Whether nothing is being recorded, so that a workload that was still down may be up.
+    /// Whether the recorder has stopped. A workload that is listed as still down may then have recovered.
     #[serde(skip)]
     is_stale: bool,
     #[serde(skip)]
@@ -85,7 +88,8 @@ pub(crate) struct Report {
     /// How many workloads had a pod that left a drained node.
     #[serde(skip)]
     departed: usize,
-    /// The workloads whose leader may have changed. `None` if there are none, and empty if their names were cut.
+    /// The operator-managed workloads that lost a pod, and whose leader may therefore have changed. `None` if there are none.
+    /// Empty if the history has dropped their names to save space.
     #[serde(skip)]
     operated: Option<Vec<String>>,
     #[serde(skip)]
@@ -96,12 +100,12 @@ pub(crate) struct Report {
     namespace: Option<String>,
     /// The drains, which are not filtered by namespace.
     pub(crate) drains: Vec<NodeRow>,
-    /// How many workloads had each effect as their worst. For one namespace, only the harmed ones.
+    /// For each effect, how many workloads had it as their worst. A report on one namespace counts only disrupted workloads.
     workloads: BTreeMap<WorkloadEffect, usize>,
     pub(crate) down: Vec<DisruptionRow>,
     pub(crate) interrupted: Vec<DisruptionRow>,
     pub(crate) degraded: Vec<DisruptionRow>,
-    /// Workloads without a pod, which their owners may have removed.
+    /// Workloads that were left without a pod. They do not count as down, because their owners may have removed them on purpose.
     unconfirmed: Vec<WorkloadRef>,
     not_observed: Vec<RecordingGap>,
     /// When recording began, if that was later than `since`.
@@ -120,11 +124,11 @@ pub(crate) struct Report {
 struct SizeLimitLoss {
     /// How many disruptions are still counted, but have lost their details.
     harms: usize,
-    /// Some of their namespaces.
+    /// Some of the namespaces of those disruptions.
     namespaces: Vec<String>,
-    /// Whether a workload may be counted once for each node.
+    /// Whether the history has dropped workloads' IDs, so that a workload may be counted once for each drained node.
     has_inexact_counts: bool,
-    /// Drains until then may be missing.
+    /// Drains up to this time may be missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     drains_until: Option<Timestamp>,
 }
@@ -159,10 +163,10 @@ pub(crate) struct DisruptionRow {
     pub(crate) node: String,
     drainer: String,
     pub(crate) since: Timestamp,
-    /// Absent while it is still down.
+    /// When the disruption ended. Absent while the workload is still down.
     #[serde(skip_serializing_if = "Option::is_none")]
     until: Option<Timestamp>,
-    /// For how long it had no ready pod.
+    /// For how long the workload had no ready pod. Absent unless it was down.
     #[serde(skip_serializing_if = "Option::is_none")]
     seconds: Option<u64>,
     outcome: Outcome,
@@ -201,12 +205,12 @@ impl DisruptionRow {
 }
 
 impl HistoryReading {
-    /// Whether nothing is being recorded.
+    /// Whether the recorder has stopped.
     pub(crate) fn has_stopped(&self) -> bool {
         self.open_gap().is_some()
     }
 
-    /// The time since the recorder has stopped.
+    /// The period from the recorder's last observation until now, if the recorder has stopped.
     fn open_gap(&self) -> Option<RecordingGap> {
         let (from, until) = (self.history.observed_until, self.now);
         let has_stopped = self.is_abandoned || until.duration_since(from) > HEARTBEAT + HEARTBEAT_GRACE;

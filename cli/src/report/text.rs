@@ -1,4 +1,7 @@
-//! A report in words, for the terminal and for the web page.
+//! Renders the report on past drains as text, for the terminal and for the web page.
+//!
+//! A drainer is a program that drains nodes, such as kubectl or Karpenter. The eviction bridge is Drydock's admission webhook on
+//! evictions. The history is the controller's record of drains, from which the report is computed.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,13 +16,13 @@ use crate::output::{abridged, counted};
 use crate::table::table;
 use crate::terminal::{Colour, TextStyle, printable, wrap};
 
-/// How many gaps a brief report lists.
+/// How many gaps in the recording a report lists without `-o wide`.
 const MAX_GAPS: usize = 3;
-/// How many drains that the eviction bridge has delayed are described in a brief report.
+/// How many drains that the eviction bridge has delayed are described without `-o wide`.
 const MAX_DELAYED_DRAINS: usize = 2;
 /// How many drainers the heading names.
 const MAX_DRAINERS: usize = 4;
-/// The least width of a cause that stands next to its workload.
+/// The fewest columns that must be free to print a cause on its workload's line, unless the cause is shorter.
 const CAUSE_COLUMNS: usize = 40;
 
 /// A report as printable sentences and cells.
@@ -49,7 +52,7 @@ struct Cells {
     cause: String,
 }
 
-/// How often a key has come before.
+/// Counts an occurrence of `key`, and returns how many came before it.
 fn occurrence<K: Ord>(taken: &mut BTreeMap<K, usize>, key: K) -> usize {
     *taken.entry(key).and_modify(|count| *count += 1).or_default()
 }
@@ -70,7 +73,7 @@ impl Report {
         format!("{}{}", prefix.unwrap_or_default(), at.strftime(format))
     }
 
-    /// `9 nodes drained, by karpenter (6) and kubectl (3).`
+    /// The sentence about nodes, such as `9 nodes drained, by karpenter (6) and kubectl (3).`
     fn nodes(&self) -> String {
         let mut by: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for drain in &self.drains {
@@ -82,7 +85,7 @@ impl Report {
             .map(|(name, nodes)| (Reverse(nodes.len()), name))
             .collect();
         by.sort_unstable();
-        // Counts would not add up if two drainers have had the same node.
+        // Show a count for each drainer only if the counts add up. They do not if two drainers have drained the same node.
         let has_counts = by.len() > 1 && by.iter().map(|(count, _)| count.0).sum::<usize>() == nodes;
         let busiest = by.iter().take(MAX_DRAINERS).map(|(count, name)| {
             if has_counts {
@@ -106,8 +109,8 @@ impl Report {
         }
     }
 
-    /// The nodes whose latest drain has left pods behind, each with the number of pods removed. `was_emptied` selects either the
-    /// nodes that an earlier drain had emptied, or the others.
+    /// The nodes whose latest drain has left pods behind, each with the number of pods removed. With `was_emptied`, only the
+    /// nodes that an earlier drain had emptied; without it, only the others.
     fn unfinished(&self, was_emptied: bool) -> Vec<String> {
         let emptied = self.drains.iter().filter(|drain| drain.is_drained);
         let emptied: BTreeSet<_> = emptied.map(|drain| &drain.node).collect();
@@ -146,7 +149,7 @@ impl Report {
         notes
     }
 
-    /// `131 pods of 104 workloads removed; 3 workloads were down.`
+    /// The sentence about pods, such as `131 pods of 104 workloads removed; 3 workloads were down.`
     fn pods(&self, is_partial: bool) -> String {
         let down = match self.workloads.get(&WorkloadEffect::Down) {
             None if is_partial => "no workload is known to have been down".to_owned(),
@@ -222,8 +225,10 @@ impl Report {
         }
     }
 
-    /// Each section has up to `limit` rows. They are taken from the namespaces in turn, so that no tenant hides another, and
-    /// a workload gets a second row only when all have one.
+    /// The sections for down, interrupted and degraded workloads, each cut to its limit.
+    ///
+    /// Rows are picked round-robin by namespace, so that no tenant's rows hide another's. A workload gets a second row only when
+    /// all workloads have one.
     fn sections(&self, limits: [usize; 3], is_wide: bool) -> Vec<Section> {
         let all = [
             ("Down", &self.down),
@@ -272,7 +277,7 @@ impl Report {
             .max_by_key(|drain| drain.seconds());
         let slowest = slowest.filter(|_| self.namespace.is_none()).map(|drain| {
             let length = times::seconds(drain.seconds());
-            // The history does not know when the last pod was gone, so this is less than the drain took.
+            // Say "began to terminate": the history does not know when the last pod was gone, so the whole drain took longer.
             format!(
                 "Slowest to evict: {}, {length} until its last application pod ({}) began to terminate.",
                 drain.node, drain.last
@@ -337,7 +342,7 @@ impl Report {
         stops.into_iter().chain(notes.into_iter().flatten()).collect()
     }
 
-    /// Up to this many rows in each section.
+    /// The report as printable text. `limits` has the most rows for each of the three sections.
     pub(crate) fn summary(&self, limits: [usize; 3], is_wide: bool) -> Summary {
         let printables = |texts: Vec<String>| texts.iter().map(|text| printable(text)).collect();
         Summary {
@@ -442,7 +447,7 @@ fn drains(report: &Report) -> Vec<String> {
     table(&header, &rows).lines().map(str::to_owned).collect()
 }
 
-/// The report for a terminal. Unless it is wide, it fits on a screen.
+/// The report for a terminal. Without `is_wide`, the sections are shortened so that it fits on a screen.
 pub(crate) fn render(report: &Report, is_wide: bool, columns: usize, colour: Colour) -> String {
     let (limits, columns) = if is_wide {
         ([usize::MAX; 3], usize::MAX)
@@ -484,8 +489,8 @@ pub(crate) fn render(report: &Report, is_wide: bool, columns: usize, colour: Col
     blocks.collect::<Vec<_>>().join("\n")
 }
 
-/// The lines to print at the end of a drain; none if no workload was disrupted. The history lags by some seconds, so its count of
-/// pods would contradict the progress lines above.
+/// The lines to print at the end of a drain. There are none if no workload was disrupted, because the history lags by some
+/// seconds, and its count of pods would contradict the progress lines above.
 pub(crate) fn epilogue(report: &Report, columns: usize) -> Vec<String> {
     if report.rows().next().is_none() {
         return Vec::new();
