@@ -1,4 +1,7 @@
-//! What a person can do about a rollout that waits or has stopped.
+//! Advice on what the user can do about a NodeRollout that waits or has stopped.
+//!
+//! A rollout drains nodes a few at a time, and runs an action on each, such as a Job or a reboot. Its trigger is a condition that
+//! a node must match to be drained. Its gates are checks before or after each node, and a gate that fails is "closed".
 
 mod overrides;
 
@@ -38,17 +41,17 @@ pub(crate) struct RolloutExplanation {
     pub(crate) advice: Vec<Advice>,
 }
 
-/// The nodes that advice can offer to skip. Empty if the nodes are not known.
+/// What the advice needs to know about the rollout's nodes, mainly to offer skipping some. Empty if the nodes were not read.
 #[derive(Default)]
 pub(crate) struct SkippableNodes {
-    /// The pending node that is next.
+    /// The pending node that the rollout would start next.
     pub(crate) next: Option<String>,
-    /// The nodes that use up the rollout's own limit, although nobody works on them.
+    /// If `maxUnavailable` is used up: the nodes that count against it, but that the rollout neither works on nor has failed on.
     pub(crate) unavailable: Vec<String>,
     /// The rollout's `maxUnavailable` as a number of nodes. With a trigger, the status does not count the whole pool, so the limit
     /// cannot be computed from the status.
     pub(crate) limit: Option<usize>,
-    /// The nodes on which the Job's pod cannot start, each with the rule of the pod that the node does not match.
+    /// The nodes on which the Job's pod cannot start, each with the pod's node selector or affinity that the node does not match.
     pub(crate) unmatched: BTreeMap<String, String>,
 }
 
@@ -202,7 +205,7 @@ fn inhibited() -> Advice {
     )
 }
 
-/// What a status says besides its reason.
+/// The details that a rollout's status gives with a reason: a more specific cause, and the name of the closed gate.
 #[derive(Default)]
 struct Details<'a> {
     cause: Option<Cause>,
@@ -340,13 +343,13 @@ impl RolloutAdviser<'_> {
             .collect()
     }
 
-    /// `None` if the status names no gate, or one that the spec no longer has.
+    /// The gate that the status names as closed. `None` if it names none, or one that the spec no longer has.
     fn closed_gate(&self, when: &GateTime, details: &Details<'_>) -> Option<&Gate> {
         let name = details.gate?;
         self.gates(when).into_iter().find(|gate| gate.name == name)
     }
 
-    /// Explains every gate, for when the closed gate is unknown. Offers to remove none.
+    /// Explains every gate, for when the closed gate is unknown. Does not offer to remove any.
     fn all_gates(&self, when: &GateTime) -> Vec<Advice> {
         self.gates(when).into_iter().map(|gate| self.gate(gate)).collect()
     }
@@ -363,7 +366,7 @@ impl RolloutAdviser<'_> {
             return self.all_gates(&GateTime::Before);
         };
         let mut advice = vec![self.gate(closed)];
-        // Skipping a node helps only with a gate on the node. Other gates block every node alike.
+        // Offer to skip the node only if the gate's expression is about the node. Other gates would block the next node too.
         if closed.is_on_node() {
             advice.extend(self.skip_next());
         }
@@ -470,7 +473,7 @@ impl RolloutAdviser<'_> {
             .take(MOST_NODES)
         {
             let name = &node.name;
-            // The controller clears the maintenance of a failed node when its Node is deleted.
+            // No maintenance means that the Node was deleted: the controller then clears that field of a failed node.
             if node.maintenance.is_empty() {
                 advice.extend(self.logs(node));
                 advice.push(with_command(
@@ -507,7 +510,8 @@ impl RolloutAdviser<'_> {
             NodeReason::RebootBlocked => return Some(inhibited()),
             NodeReason::ControlPlane => return Some(control_plane()),
             NodeReason::OwnStore => return Some(own_store(Details::of_node(node).cause.as_ref())),
-            // The Job has no pod and so no log. The advice on the rollout's `Blocked` condition covers this reason.
+            // Give no advice here: the Job has no pod and so no log, and the advice on the rollout's `Blocked` condition covers
+            // this reason.
             NodeReason::JobTemplate => return None,
             _ => {}
         }
@@ -538,7 +542,7 @@ impl RolloutAdviser<'_> {
         }
     }
 
-    /// The output of the node's Job, or why there is none.
+    /// The command that shows the output of the node's Job, or advice on why the Job's pod cannot start.
     fn logs(&self, node: &RolloutNode) -> Option<Advice> {
         if let Some(rule) = self.skippable.unmatched.get(&node.name) {
             return Some(with_command(

@@ -1,5 +1,7 @@
-//! The nodes on which a rollout's Job cannot run. The controller binds the Job's pod to its node, and the kubelet rejects a pod
-//! whose node selector or required node affinity does not match. See `generalFilter` in
+//! Finds the nodes on which a NodeRollout's Job cannot run.
+//!
+//! The controller binds the Job's pod to its node, and the kubelet rejects a pod whose node selector or required node affinity
+//! does not match. See `generalFilter` in
 //! <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/kubelet/lifecycle/predicate.go>.
 
 use std::collections::BTreeMap;
@@ -12,7 +14,8 @@ use kube::ResourceExt as _;
 /// How many nodes a warning names.
 const MOST_NODES: usize = 5;
 
-/// The rule of the Job's pod that the node does not match, such as `nodeSelector disk=ssd`.
+/// Describes the node selector or affinity of the Job's pod that the node does not match, such as `nodeSelector disk=ssd`. `None`
+/// if the node matches.
 pub(crate) fn unmatched(job: &JobSpec, node: &Node) -> Option<String> {
     let pod = job.template.spec.as_ref()?;
     let selector = || pod.node_selector.iter().flatten();
@@ -24,7 +27,7 @@ pub(crate) fn unmatched(job: &JobSpec, node: &Node) -> Option<String> {
     let required = affinity
         .required_during_scheduling_ignored_during_execution
         .as_ref()?;
-    // The second argument makes the node's taints count as tolerated, as they are for a rollout's Job.
+    // Pass the node as the pod's current host too, so that its taints count as tolerated, as they are for a rollout's Job.
     if Constraints::of(pod).allow_any([node], [node]) {
         return None;
     }
@@ -50,7 +53,7 @@ pub(crate) fn was_admitted(pod: &Pod) -> bool {
         .is_some_and(|status| status.start_time.is_some() && status.reason.as_deref() != Some("NodeAffinity"))
 }
 
-/// One warning for each rule that some of the nodes do not match.
+/// One warning for each node selector or affinity that some of the nodes do not match.
 pub(crate) fn warnings(job: &JobSpec, nodes: &[&Node]) -> Vec<String> {
     let mut by_rule = BTreeMap::<_, Vec<_>>::new();
     for node in nodes {

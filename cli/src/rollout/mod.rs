@@ -1,4 +1,4 @@
-//! The state of a rollout, as pure functions from objects to data and text. The terminal and the web page share them.
+//! The state of a NodeRollout, as pure functions from objects to data and text. The terminal and the web page share them.
 
 pub(crate) mod advice;
 pub(crate) mod job_selector;

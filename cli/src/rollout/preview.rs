@@ -1,4 +1,7 @@
-//! What a rollout would do: the order of its nodes, when it starts, and what would go wrong.
+//! Predicts what a NodeRollout would do: the order of its nodes, when it starts, and what would go wrong.
+//!
+//! A rollout drains nodes a few at a time, and runs an action on each. Its trigger is a condition that a node must match to be
+//! drained. Its gates are checks that must pass before or after each node.
 
 use std::collections::BTreeMap;
 
@@ -21,13 +24,14 @@ use crate::table::table;
 use crate::terminal::printable;
 use crate::trigger::short_form;
 
-/// A rollout and its nodes, before the controller has seen it.
+/// A rollout and its nodes, before the controller has processed the rollout.
 pub(crate) struct Preview<'a> {
     rollout: &'a NodeRollout,
-    /// The rollout as if every node were triggered. Only the controller records which ones are.
+    /// A copy of the rollout without its trigger, so that every selected node counts. With the trigger, only the nodes that the
+    /// controller has recorded as matching would count.
     untriggered: NodeRollout,
     nodes: Vec<&'a Node>,
-    /// The value of the trigger by node; empty without a trigger.
+    /// The result of evaluating the trigger on each node; empty if there is no trigger.
     triggers: BTreeMap<String, Result<bool, EvaluateError>>,
 }
 
@@ -160,7 +164,7 @@ impl<'a> Preview<'a> {
         })
     }
 
-    /// Names the pending nodes that a rollout cannot reboot.
+    /// Warns of pending nodes that the rollout cannot reboot, because they run no node agent with reboots enabled.
     fn without_agent(&self) -> Option<String> {
         self.rollout.spec.action.reboot.as_ref()?;
         let reboots = |node: &Node| {
@@ -229,13 +233,14 @@ impl<'a> Preview<'a> {
         })
     }
 
-    /// Names the `After` gates that cannot be evaluated on a node of the rollout. A typo would otherwise show only after the first
-    /// action.
+    /// Warns of `After` gates whose expression fails to evaluate on the rollout's first node. A typo would otherwise show only
+    /// after the first action.
     fn faulty_gates(&self) -> Vec<String> {
         let Some(node) = self.pool().members.iter().find_map(|member| member.node) else {
             return Vec::new();
         };
-        // Check each gate separately: before the action a gate is usually false, and a check of all gates would stop there.
+        // Check each gate separately: an `After` gate is usually false before the action, and a combined check would stop at the
+        // first false gate, and miss errors in later ones.
         let checked = self.rollout.spec.gates.iter().filter_map(|gate| {
             let gates = Gates::compile(std::slice::from_ref(gate)).ok()?;
             gates.check(&GateTime::After, &json!(node)).err()

@@ -1,4 +1,7 @@
-//! A rollout's status, with the conclusions that people and exit codes need.
+//! Interprets a NodeRollout's status, for display and for exit codes.
+//!
+//! A rollout drains nodes a few at a time, and runs an action on each. A node is active from the start of its drain until it is
+//! done or has failed. The trigger is a condition that a node must match to be drained.
 
 use drydock_client::noderollout::{
     Action, BLOCKED, BlockedReason, COMPLETE, Counts, FAILED, NodeRollout, Phase, RolloutNode, Until,
@@ -21,12 +24,12 @@ use crate::restored::is_restored;
 pub(crate) enum RolloutState {
     /// Nodes have failed, and nothing happens until they are retried or skipped.
     Stopped,
-    /// A drain is blocked, or the controller is down.
+    /// A node's drain is blocked, the controller cannot read what it needs, or the controller is down.
     Blocked,
     Running,
     Canceling,
     Paused,
-    /// No node is active, and none can start.
+    /// No node is active and none can start, or the rollout was restored from a backup and awaits confirmation.
     Waiting,
     /// A continuous rollout has no node to process.
     Idle,
@@ -60,7 +63,7 @@ impl RolloutProgress {
         let status = rollout.status.clone().unwrap_or_default();
         let mut nodes = status.nodes;
         nodes.sort_by_key(|node| node.phase != Phase::Failed);
-        // The controller's bookkeeping, which can be large.
+        // Drop each node's list of workloads: only the controller needs it, and it can be large.
         for node in &mut nodes {
             node.workloads.clear();
         }
@@ -81,7 +84,7 @@ impl RolloutProgress {
         }
     }
 
-    /// Reports a controller that is down in place of the stale reason.
+    /// If the controller is down, shows the rollout as blocked for that reason, since its stored status is then stale.
     pub(crate) fn with_controller(
         mut self,
         rollout: &NodeRollout,
@@ -121,7 +124,7 @@ impl RolloutProgress {
         })
     }
 
-    /// Names the nodes that their action did not cure, if there are any.
+    /// Names the nodes that still match the trigger after their action, if there are any.
     pub(super) fn describe_still_triggered(&self) -> Option<String> {
         let names = &self.still_triggered_nodes;
         (!names.is_empty()).then(|| format!("{} still triggered after the action", abridged(names)))
@@ -145,7 +148,8 @@ fn blocked(rollout: &NodeRollout) -> Option<Blocked> {
     if !is_restored(rollout) || is_complete(rollout) {
         return reported;
     }
-    // Until a controller has seen the restored rollout, its status is that of the backup.
+    // Show a restored rollout as blocked even if its status does not say so: until the controller has processed the rollout, the
+    // status is that of the backup.
     let restored = reported.filter(|one| one.reason == BlockedReason::Restored.as_str());
     Some(restored.unwrap_or_else(|| Blocked {
         reason: BlockedReason::Restored.to_string(),
@@ -198,7 +202,7 @@ fn state(rollout: &NodeRollout) -> RolloutState {
 
 /// Whether failed nodes block the rollout, and none of them is about to be retried or skipped.
 fn waits_for_decision(rollout: &NodeRollout) -> bool {
-    // A condition can outlast the spec that it was computed from.
+    // Ignore conditions from an older generation: the user may have retried or skipped the node since.
     let current = |type_| {
         true_condition(rollout, type_).filter(|one| {
             one.observed_generation.is_none() || one.observed_generation >= rollout.metadata.generation

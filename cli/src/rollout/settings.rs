@@ -1,4 +1,5 @@
-//! A rollout's trigger, breaker, gates and load balancers in words, for `explain`, `--dry-run` and the web page.
+//! Describes a NodeRollout's trigger, circuit breaker, gates and load balancer option in words, for `explain`, `--dry-run` and
+//! the web page.
 
 use drydock_client::nodemaintenance::LoadBalancers;
 use drydock_client::noderollout::{Breaker, Gate, GateObjects, NodeRollout, NodeRolloutSpec, Trigger};
@@ -9,7 +10,8 @@ use serde::Serialize;
 use crate::terminal::quoted;
 use crate::trigger::short_form;
 
-/// The annotation of a rollout that `rollout start --exec` has followed. The command itself is not stored.
+/// The annotation that `rollout start --exec` puts on a rollout, so that later advice can mention `--exec`. The command itself is
+/// not stored.
 pub(crate) const USES_EXEC_ANNOTATION: &str = "noderollout.coordination.k8s.io/uses-exec";
 
 /// The name of the trigger's setting.
@@ -26,7 +28,7 @@ pub(crate) struct Setting {
     pub(crate) text: String,
 }
 
-/// The settings that the spec has.
+/// Describes each of these settings that the spec uses.
 pub(crate) fn settings(spec: &NodeRolloutSpec) -> Vec<Setting> {
     let excluded = spec.load_balancers.iter().filter(|one| one.exclude);
     let gates = spec.gates.iter().filter(|one| !one.is_guard());

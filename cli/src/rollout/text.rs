@@ -1,4 +1,7 @@
-//! Rollouts as text: a screen, lines for a log, an explanation and a table.
+//! Renders NodeRollouts as text: a live screen, lines for a log, the output of `explain`, and a table.
+//!
+//! A rollout's trigger is a condition that a node must match to be drained. A gate is a check that must pass before or after each
+//! node.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +17,7 @@ use crate::table::table;
 use crate::terminal::{Colour, TextStyle, cut, cut_middle, printable};
 
 const BAR: usize = 20;
-/// The most columns of the table that a trigger takes. Its expression can be long.
+/// The most characters of the table's `WAITS FOR` cell that a trigger may take. Its expression can be long.
 const WIDEST_TRIGGER: usize = 40;
 
 /// The lines of a screen, each at most `columns` wide, at most `rows` of them.
@@ -125,8 +128,8 @@ pub(crate) fn changes(
             ])
         })
         .collect();
-    // Compare the message too, since the next gate or the next unavailable node has the same reason. But not while a node is
-    // active: that node's line already shows its drain's blocker.
+    // Print a new line when only the `Blocked` message changes, since the next gate or the next unavailable node has the same
+    // reason. But not while a node is in progress: that node's line already shows what blocks its drain.
     let reason = |one: &RolloutProgress| {
         let blocked = one.blocked.as_ref()?;
         Some((
@@ -154,7 +157,7 @@ pub(crate) fn changes(
     {
         lines.push(format!("next window: {}", opening(at, now)));
     }
-    // Before the first status there is nothing to count.
+    // Print the counts when they or the state change, but not while a new rollout has no status and so no counts.
     if before.map_or(after.counts.total > 0, |one| {
         (one.counts, &one.display_state) != (after.counts, &after.display_state)
     }) {
@@ -259,7 +262,7 @@ pub(crate) fn overview(all: &[RolloutProgress], now: Timestamp, is_wide: bool) -
     )
 }
 
-/// When a window opens.
+/// Formats the time at which a window (a period in which the rollout may start nodes) opens, and how long it is until then.
 pub(super) fn opening(at: Timestamp, now: Timestamp) -> String {
     let left = until(at, now).map_or_else(|| "now".to_owned(), |left| format!("in {left}"));
     format!("{}, {left}", at.strftime("%a %Y-%m-%d %H:%M UTC"))
@@ -296,7 +299,7 @@ fn counts(counts: &Counts) -> String {
     parts.join(", ")
 }
 
-/// Full only when nothing is left to do.
+/// The progress bar. It is full only when no node is left to process.
 fn bar(counts: &Counts) -> String {
     let size = |count: i32| usize::try_from(count).unwrap_or_default();
     let finished = size(done_and_untriggered(counts)) + size(counts.skipped) + size(counts.gone);
