@@ -1,5 +1,7 @@
-//! Advice on overriding a rollout's safeguards. Each override comes after the harmless option, and says what it risks and how to
-//! undo it.
+//! Advice on overriding a NodeRollout's safeguards: its time windows, circuit breaker, `maxUnavailable` and gates (checks that
+//! must pass).
+//!
+//! Each override is offered after the harmless option, and says what it risks and how to undo it.
 
 use drydock_client::noderollout::{Gate, Phase};
 use drydock_drain::explain::{Advice, LONG_WAIT, patch, text_only, with_command};
@@ -10,7 +12,7 @@ use serde_json::{Value, json};
 use super::{RESOURCE, RolloutAdviser};
 use crate::terminal::quoted;
 
-/// A window that opens within this time is worth waiting for.
+/// If the next window opens within this time, the advice is only to wait.
 const NEAR_WINDOW: SignedDuration = SignedDuration::from_hours(1);
 
 impl RolloutAdviser<'_> {
@@ -70,7 +72,8 @@ impl RolloutAdviser<'_> {
                 format!("{} {}", self.command("skip"), names.join(" ")),
             ));
         } else if self.progress.in_phase(Phase::Failed).next().is_none() {
-            // No override helps: the unavailable nodes are in progress and will return, or the limit is not this rollout's.
+            // Offer no override: the unavailable nodes are in progress and will return, or the limit that was reached is not this
+            // rollout's `maxUnavailable`.
             return advice;
         }
         let total = usize::try_from(self.progress.counts.total).unwrap_or_default();
