@@ -20,7 +20,7 @@ pub(super) async fn in_time<T>(limit: Duration, work: impl Future<Output = T>) -
     result.map_err(|_| Error::NoResponse(limit.as_secs()))
 }
 
-/// Fails when nothing arrives for `silence`.
+/// Reads the whole body, and decompresses gzip. Fails if no data arrives for the duration `silence`.
 pub(super) async fn read(
     headers: &mut HeaderMap,
     mut body: Body,

@@ -1,4 +1,4 @@
-//! Backs off after a failed login. Each attempt runs a program, which may print, prompt or open a browser.
+//! Backs off after a failed login. Each login runs the kubeconfig's credential plugin, which may print, prompt or open a browser.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// Until the next login may start, a call fails as the last one did.
+    /// Fails with the last login's error until the pause after that failure is over.
     pub(super) fn check(&self, now: Instant) -> Result<(), Error> {
         match &self.failure {
             Some((why, until)) if now < *until => Err(Error::LoginFailed(why.clone())),
@@ -26,7 +26,8 @@ impl Backoff {
         }
     }
 
-    /// Records a failure, and returns the error of its call. Concurrent calls that share a login count once.
+    /// Records a failed login, and returns the error for the API call. If concurrent calls fail on the same login, the pause
+    /// grows only once.
     pub(super) fn fail(&mut self, why: &str, now: Instant) -> Error {
         let why = printable(why);
         if self.check(now).is_ok() {

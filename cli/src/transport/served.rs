@@ -1,4 +1,7 @@
-//! Remembers which reads the cluster has served, so that a wait can tell a restart from a missing permission or object.
+//! Remembers which reads have succeeded, so that a command that polls can tell a restart of kube-apiserver from a missing
+//! permission or object.
+//!
+//! A restarting kube-apiserver briefly responds with 403 or 404 to requests that it has served before.
 
 use std::collections::BTreeSet;
 
@@ -8,13 +11,14 @@ use kube::core::Status;
 use crate::error::{Error, names_an_object};
 use crate::terminal::printable;
 
-/// How many distinct reads are remembered. The limit is harmless, since each poll begins with a read that was among the first.
+/// How many distinct reads are remembered. Dropping later ones is harmless, since each poll begins with a read that the command
+/// made early, and that read reveals a restart.
 const MOST_READS: usize = 10_000;
 
 #[derive(Default)]
 pub(super) struct ServedReads {
     reads: BTreeSet<String>,
-    /// How many polls of waits are running.
+    /// How many polls are in progress.
     pub(super) polls: usize,
 }
 
@@ -29,7 +33,7 @@ impl ServedReads {
         body: &[u8],
     ) -> Result<(), Error> {
         let (is_read, uri) = (method == Method::GET, uri.to_string());
-        // All pages of a list are one read.
+        // Strip the `continue` token, so that all pages of a list count as one read.
         let read = uri
             .split_once("&continue=")
             .map_or(uri.as_str(), |(first, _)| first);
