@@ -1,4 +1,4 @@
-//! What the page keeps of the watched objects.
+//! The cache behind the web page: the parts of the watched objects that the page shows.
 
 use std::collections::BTreeMap;
 
@@ -28,14 +28,14 @@ use crate::same_cluster::SameCluster;
 /// Everything that the page's state is computed from.
 #[derive(Default)]
 pub(crate) struct Cache {
-    /// Grows with every change.
+    /// A counter that grows with every change, so that the browser can skip an unchanged state.
     pub(crate) revision: u64,
     pub(crate) nodes: Store<Node>,
     pub(crate) maintenances: Store<Lean<NodeMaintenance>>,
     pub(crate) rollouts: Store<Lean<NodeRollout>>,
     pub(crate) requests: Store<Lean<EvictionRequest>>,
     pub(crate) health: Health,
-    /// The drains in the history, the only source of how many pods were removed before the page was opened.
+    /// The drains from the controller's history. Only they tell how many pods were removed before the page was opened.
     pub(crate) drains: Vec<DrainRecord>,
     pub(crate) left_by_others: PodsLeft,
 }
@@ -53,7 +53,7 @@ pub(crate) struct Health {
     pub(crate) lacks_rollouts: bool,
 }
 
-/// Whether a store is current.
+/// The state of the watch that fills a [`Store`].
 #[derive(Debug, Default, PartialEq, Serialize)]
 #[serde(tag = "status", content = "message")]
 pub(crate) enum WatchStatus {
@@ -68,7 +68,7 @@ pub(crate) enum WatchStatus {
 pub(crate) trait Cached: ApiKind {
     type Kept: PartialEq;
 
-    /// `None` for an object that the page does not show.
+    /// The part of the object to cache; `None` for an object that the page does not show.
     fn keep(self) -> Option<Self::Kept>;
 }
 
@@ -79,7 +79,7 @@ type Key = (Option<String>, String);
 pub(crate) struct Store<K: Cached> {
     pub(crate) source: WatchStatus,
     objects: BTreeMap<Key, K::Kept>,
-    /// Replaces `objects` when the list is complete.
+    /// The objects of a list that is in progress. They replace `objects` when the list is complete.
     listed: BTreeMap<Key, K::Kept>,
 }
 
@@ -88,7 +88,7 @@ impl<K: Cached> Store<K> {
         self.objects.values()
     }
 
-    /// Returns whether anything visible has changed.
+    /// Applies a watch event. Returns whether anything that the page shows has changed.
     pub(crate) fn apply(&mut self, event: Event<K>) -> bool {
         let key = |object: &K| (object.namespace(), object.name_any());
         match event {
@@ -193,14 +193,14 @@ pub(crate) struct Eviction {
     /// `NAMESPACE/POD`.
     pub(crate) pod: String,
     pub(crate) since: Option<Timestamp>,
-    /// The active interceptor, by its display name.
+    /// The display name of the active interceptor: the step, such as a hook, that the eviction waits for.
     interceptor: Option<String>,
     message: String,
     #[serde(skip)]
     pub(crate) blocked: Option<Blocked>,
 }
 
-/// Shows a routine wait as an eviction in progress, although the API reports it as a blocker.
+/// Converts a blocker that is a normal wait, so that the page shows it as an eviction in progress and not as a problem.
 impl From<DrainBlocker> for Eviction {
     fn from(blocker: DrainBlocker) -> Self {
         Self {
@@ -217,7 +217,7 @@ impl Cached for Lean<EvictionRequest> {
     type Kept = Eviction;
 
     fn keep(self) -> Option<Eviction> {
-        // A message can have 32 KiB. The pod's details show all of it.
+        // Shorten messages, which can have 32 KiB. The page's view of a single pod shows them in full.
         let short = |message: &str| crate::terminal::cut(message, 300);
         let cause = DrainDeadlines::of(&self.0).and_then(|deadlines| deadlines.stays_because);
         let stay = cause.map(|cause| {

@@ -29,7 +29,7 @@ const ASSETS: [(&str, &str, &str); 4] = [
 /// All that the page can ask about the cluster.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Query {
-    /// The state, unless it still has this revision.
+    /// The page's state. If the cache is still at this revision, the response is empty.
     State(Option<u64>),
     /// The summary of `check`.
     Check,

@@ -1,4 +1,4 @@
-//! HTTP on loopback.
+//! The web page's HTTP server, which listens only on loopback.
 
 use std::convert::Infallible;
 use std::io;
@@ -17,7 +17,7 @@ use super::routes::{Query, Route, route};
 
 const MAX_CONNECTIONS: usize = 128;
 const HEADER_DEADLINE: Duration = Duration::from_secs(5);
-/// A connection carries one request.
+/// The longest that a connection may last. Keep-alive is off, so this is the deadline of one request.
 const CONNECTION_DEADLINE: Duration = Duration::from_mins(1);
 
 pub(crate) struct Server {
@@ -30,7 +30,7 @@ pub(crate) struct Server {
 impl Server {
     pub(crate) async fn bind(port: u16) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
-        // 122 bits from the operating system's generator.
+        // The token has 122 random bits from the operating system's generator.
         let token = uuid::Uuid::new_v4().simple().to_string();
         let url = format!("http://{}/{token}/", listener.local_addr()?);
         Ok(Self { listener, token, url })
@@ -55,7 +55,7 @@ impl Server {
                     .timer(TokioTimer::new())
                     .header_read_timeout(HEADER_DEADLINE)
                     .serve_connection(TokioIo::new(stream), service);
-                // The page reports a failed request and repeats it.
+                // Ignore errors: the page itself reports a failed request, and repeats it.
                 drop(timeout(CONNECTION_DEADLINE, connection).await);
             })
             .await;

@@ -1,4 +1,4 @@
-//! Keeps a store of the cache current.
+//! Watches one kind, and keeps its objects in the web page's cache current.
 
 use std::cell::RefCell;
 use std::fmt::Debug;
@@ -19,7 +19,8 @@ const WATCH_SECONDS: u32 = 60;
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// Never returns. It lists again after a failure, because a watch that resumes gives no sign of having caught up.
+/// Runs the watch, and never returns. After a failure it lists again instead of resuming, because a resumed watch gives no sign
+/// of having caught up.
 pub(crate) async fn watch<K>(
     api: Api<K>,
     same_cluster: &SameCluster,
