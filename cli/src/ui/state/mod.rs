@@ -65,7 +65,7 @@ impl<T> Oldest<T> {
     }
 }
 
-/// In the order of the page: what needs attention comes first.
+/// The phase of a NodeMaintenance. The page sorts by this order, so what needs attention comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 enum Phase {
     Blocked,
@@ -87,7 +87,7 @@ struct Maintenance {
     selected_nodes: usize,
     drained_nodes: usize,
     pods_left: i32,
-    /// By the history, which is some seconds behind.
+    /// How many pods have left, according to the controller's history, which is some seconds behind.
     pods_removed: usize,
 }
 
@@ -121,7 +121,7 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Times
         .collect();
     maintenances.sort_by_key(|one| (one.phase, Reverse(one.since)));
 
-    // Maintenances that share a node report the same blockers.
+    // Remove duplicate blockers: maintenances that share a node report the same ones.
     let mut seen = BTreeSet::new();
     let reported = snapshots.iter().flat_map(|one| &one.blockers);
     let named: BTreeSet<&str> = reported.clone().map(|one| one.pod.as_str()).collect();
@@ -176,8 +176,8 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Times
     }
 }
 
-/// Takes each blocker's start time from the pod's request, which covers the whole wait. The time in the maintenance's status
-/// restarts with each retry of a hook.
+/// Takes each blocker's start time from the pod's EvictionRequest, where it covers the whole wait. The time in the maintenance's
+/// status restarts with each retry of an EvictionHook.
 fn date_by_requests(blockers: &mut [DrainBlocker], cache: &Cache) {
     let requests = cache.requests.values();
     let blocked: BTreeMap<_, _> = requests
@@ -206,12 +206,12 @@ fn maintenance(object: &NodeMaintenance, snapshot: &DrainSnapshot, drains: &[&Dr
         Stage::Cordon => Phase::Cordoned,
         _ => Phase::Planned,
     };
-    // Not the sum over its nodes: a large status does not list them all.
+    // Use the status's total, not the sum over its nodes: the status of a large maintenance does not list every node.
     let drain = object
         .status
         .as_ref()
         .and_then(|status| status.drain_status.as_ref());
-    // An earlier maintenance may have had the same name.
+    // Ignore drains that ended before this maintenance was created: an earlier maintenance may have had the same name.
     let own = drains.iter().filter(|one| Some(one.ended) >= snapshot.since);
     Maintenance {
         pods_removed: own.map(|one| one.pods).sum(),

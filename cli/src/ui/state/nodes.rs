@@ -1,4 +1,4 @@
-//! The grid of nodes.
+//! The web page's grid of nodes, grouped by zone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,7 +66,7 @@ pub(super) fn zones<'a>(
     let mut zones: BTreeMap<&str, Vec<Tile<'_>>> = BTreeMap::new();
     for node in nodes {
         let name = node.metadata.name.as_deref().unwrap_or_default();
-        // The node's annotation names its maintenances, which avoids matching every selector against every node.
+        // Take the node's maintenances from its annotation, which avoids matching every selector against every node.
         let record = record(node).unwrap_or_default();
         let zone = node.labels().get(ZONE_LABEL).map_or("", String::as_str);
         zones.entry(zone).or_default().push(Tile {

@@ -1,4 +1,4 @@
-//! Rollouts, and the phases of their members.
+//! The web page's view of NodeRollouts, and of each node's phase in them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ pub(super) struct Membership<'a> {
     phase: Phase,
 }
 
-/// What needs attention comes first, then what is new.
+/// Each rollout with its progress and advice. Those that need attention come first, and within a state the newest.
 pub(super) fn explained<'a>(
     rollouts: impl Iterator<Item = &'a NodeRollout>,
     nodes: &[&Node],
@@ -32,7 +32,8 @@ pub(super) fn explained<'a>(
         let mut skippable = SkippableNodes::default();
         if progress.state == RolloutState::Waiting && !nodes.is_empty() {
             skippable = SkippableNodes::of(rollout, nodes, &OwnNodes::default(), &PostponedNodes::default());
-            // The order depends on where Drydock runs, which the page does not know.
+            // Do not offer to skip the next node: the order of nodes depends on where Drydock's server runs, which the page does
+            // not know.
             skippable.next = None;
         }
         RolloutExplanation::new(rollout, progress, &skippable, same_cluster, now)
