@@ -11,16 +11,17 @@
 //!
 //! [`cluster_policy`] runs the plugins ([`plugin`]): [`policy`] for CEL policies, and [`webhook`] for webhooks. A plugin reads
 //! the write through [`attributes`], and uses [`matching`] to decide whether it applies. Its configuration objects come from
-//! kube-apiserver, and [`compiled`] caches their compiled form. The built-in rules run on the final object:
+//! kube-apiserver, and [`compiled`] caches their compiled form. The built-in rules, except the first, run on the final object:
 //!
 //! - [`namespace_lifecycle`]: no new objects in a namespace that is missing or being deleted;
-//! - [`namespace_records`]: a namespace inherits no objects from an earlier one of its name;
+//! - [`namespace_records`]: a recreated namespace inherits no objects from the deleted namespace of the same name;
 //! - [`agent_access`]: a node agent writes only what concerns its own node;
 //! - [`target_access`]: writing an EvictionRequest requires permission to delete its pod;
-//! - [`status_access`]: writing its status requires the right to act as an interceptor, or to coordinate;
-//! - [`owner_references`], if it is switched on: owners that the user may not block or have the object deleted by;
+//! - [`status_access`]: writing an EvictionRequest's status requires the RBAC verb `intercept` or `coordinate`;
+//! - [`owner_references`], if enabled: changing owner references requires the same permissions as in kube-apiserver;
 //! - [`node_access`]: changing the spec of a NodeMaintenance requires permission to maintain nodes;
-//! - [`rollout_access`]: so does a NodeRollout, besides the permissions for its template and its Jobs;
+//! - [`rollout_access`]: so does writing a NodeRollout, which also requires the permissions for its template and its Jobs;
+//! - [`topology_keys`]: warns about a `topologyKey` that is not a label of any node;
 //! - [`hook_access`]: an EvictionHook requires the permissions for its action, and stays within the administrator's limits;
 //! - [`target_lookup`], last: an EvictionRequest or Evacuation that is created in `v1alpha1` names an existing pod, and gets
 //!   its interceptors ([`pod_interceptors`], from [`stored_rules`]).
@@ -78,7 +79,7 @@ use crate::registry::endpoint::Endpoint;
 /// The verb that permits removing objects that cannot be read, as in kube-apiserver.
 const UNSAFE_DELETE_VERB: &str = "unsafe-delete-ignore-read-errors";
 
-/// The admission rules and the policy of the cluster, in the order in which they run.
+/// Runs the built-in admission rules, and the cluster's admission webhooks and policies, for each write.
 pub struct AdmissionChain {
     host: Arc<dyn Host>,
     agents: AgentAccess,
@@ -92,8 +93,8 @@ pub struct AdmissionChain {
 }
 
 impl AdmissionChain {
-    /// The rules of a server. `own_node` is the node that the server runs on, if any: maintenances that select it get a
-    /// warning.
+    /// A chain with the built-in rules. `own_node` is the node that this server runs on, if any: a NodeMaintenance that selects
+    /// that node gets a warning.
     #[must_use]
     pub fn new(host: Arc<dyn Host>, authorizer: Arc<Authorizer>, own_node: Option<String>) -> Self {
         let access = PermissionChecker::new(Arc::clone(&authorizer));
@@ -137,7 +138,7 @@ impl AdmissionChain {
         }
     }
 
-    /// Applies the policy of the cluster too.
+    /// Also runs the cluster's admission webhooks and policies.
     #[must_use]
     pub fn with_policy(self, policy: ClusterPolicy) -> Self {
         Self {
@@ -162,8 +163,8 @@ impl AdmissionChain {
         }
     }
 
-    /// Sets where admission reads EvictionInterceptors and EvictionHooks. Without this call, only the controller determines a
-    /// request's interceptors. Later calls are ignored.
+    /// Sets where admission reads EvictionInterceptors and EvictionHooks. Without this call, only the controller determines an
+    /// EvictionRequest's interceptors. Later calls are ignored.
     pub fn set_interceptor_rules(&self, rules: Arc<dyn InterceptorRules>) {
         self.lookup.rules.get_or_init(|| rules);
     }

@@ -1,4 +1,4 @@
-//! Rejects new objects in a namespace that is missing or being deleted: otherwise its deletion might never finish.
+//! Rejects new objects in a namespace that is missing or being deleted: otherwise the namespace's deletion might never finish.
 
 use std::borrow::Cow;
 
@@ -11,8 +11,8 @@ use crate::registry::admission::WriteAttributes;
 /// Checks the namespace of a new object.
 ///
 /// # Errors
-/// 404 for a missing namespace, 403 with the cause that clients match if it is being deleted, 500 or 503 if it cannot be
-/// looked up.
+/// 404 if the namespace is missing; 403 with the cause `NamespaceTerminating`, which clients check for, if it is being deleted;
+/// 500 or 503 if it cannot be looked up.
 pub(super) async fn check(host: &dyn Host, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
     if write.namespace.is_empty() {
         return Ok(());
@@ -29,7 +29,7 @@ pub(super) async fn check(host: &dyn Host, write: &WriteAttributes<'_>) -> Resul
     }
 }
 
-/// Reads the namespace from the host cluster, bypassing the cache; `None` if it does not exist.
+/// Reads the namespace from kube-apiserver, bypassing the cache; `None` if it does not exist.
 pub(super) async fn read_namespace(host: &dyn Host, name: &str) -> Result<Option<Value>, ApiError> {
     let kind = HostKind {
         group: Cow::Borrowed(""),

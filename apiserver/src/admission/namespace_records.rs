@@ -78,19 +78,20 @@ pub trait NamespaceGuard: Send + Sync {
     fn before_write<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>>;
 }
 
-/// The records of namespaces in a store.
+/// Keeps the stored record of each namespace's UID up to date, and removes the objects of deleted namespaces.
 pub struct NamespaceRecords<S: Store> {
     store: S,
     host: Arc<dyn Host>,
     resources: Vec<Arc<Resource>>,
-    /// One cell for each namespace name and UID. The cell is set once that namespace's record is up to date.
+    /// By namespace name and UID: a cell that is set once the namespace's record is up to date, so that later creates skip the
+    /// check.
     reconciled: Mutex<ReconciledNamespaces>,
 }
 
 type ReconciledNamespaces = HashMap<(String, String), Arc<OnceCell<()>>>;
 
 impl<S: Store> NamespaceRecords<S> {
-    /// The returned value removes nothing unless the host implements [`Host::namespace_uid`].
+    /// Tracks the namespaced ones among `resources`. Removes nothing unless `host` implements [`Host::namespace_uid`].
     #[must_use]
     pub fn new(store: S, host: Arc<dyn Host>, resources: &[Arc<Resource>]) -> Self {
         Self {
@@ -105,7 +106,7 @@ impl<S: Store> NamespaceRecords<S> {
         }
     }
 
-    /// Sweeps at once and then periodically, until `stopped`.
+    /// Removes the objects of deleted namespaces at startup and then every `SWEEP_PERIOD`, until `stopped` fires.
     pub async fn run(self: Arc<Self>, stopped: CancellationToken) {
         let sweeps = async {
             let mut has_adopted = false;
@@ -159,11 +160,11 @@ impl<S: Store> NamespaceRecords<S> {
         result
     }
 
-    /// Brings the record of a namespace up to date, after removing the objects of its predecessor.
+    /// Brings a namespace's record up to date. If the recorded namespace was deleted or recreated, first removes its objects.
     async fn reconcile_namespace(&self, cluster: &str, namespace: &str) -> Result<(), ApiError> {
         let key = Key::new(GROUP, RECORDS_RESOURCE, "", namespace)
             .map_err(|error| ApiError::internal("the namespace has no valid key").because(error))?;
-        // Read the record before the namespace: if their UIDs differ, the namespace is then known to be the newer of the two.
+        // Read the record before the Namespace. If their UIDs then differ, the record must be the outdated one.
         let found = match self.store.get(&key).await {
             // Delete a record that is corrupt or cannot be decrypted. No user could repair it, and without a record the
             // namespace's objects are kept.
@@ -203,8 +204,8 @@ impl<S: Store> NamespaceRecords<S> {
         Ok(())
     }
 
-    /// Removes the namespace's objects that existed at revision `until`. Later objects were accepted by a server that had already
-    /// reconciled the namespace.
+    /// Removes the namespace's objects that existed at revision `until`. Newer objects stay, because the server that accepted
+    /// them had already reconciled the namespace.
     async fn remove_objects(
         &self,
         namespace: &str,
@@ -297,8 +298,8 @@ impl<S: Store> NamespaceRecords<S> {
 impl<S: Store> NamespaceGuard for NamespaceRecords<S> {
     fn before_write<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>> {
         async move {
-            // Check updates of hooks too, and bypass the cache. An apply could update a leftover hook of the same name, and no
-            // field of a hook shows which namespace UID it was created under.
+            // For an EvictionHook, check updates as well as creates, and bypass the namespace cache. A server-side apply could
+            // update a hook left by the deleted namespace, and no field of a hook shows which namespace UID it was created under.
             let is_hook = is_write_of_kind(write, &evictionhook::KIND)
                 && write.part == ObjectPart::Main
                 && write.object.is_some();

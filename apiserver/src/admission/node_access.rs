@@ -4,18 +4,25 @@
 //! node. Any other selector may later match any node, so it requires the permission for all nodes. The nodes that currently match
 //! are irrelevant, so neither a rejection nor a warning reveals them to an unauthorized user.
 //!
-//! Changing labels, annotations or finalizers needs no permission on nodes. Neither does completing a maintenance that is being
-//! deleted: the deletion was already authorized, and the controller that completes it may not maintain nodes. For the same
-//! reason, whoever may uncordon the node may complete a maintenance with `completeOnUncordon`, and deleting a completed
-//! maintenance with a TTL needs no permission on nodes.
+//! These writes do not need that permission:
 //!
-//! The annotation that binds a maintenance to a Node is an exception, and counts as part of the spec: it decides which node is
-//! selected, and makes the controller complete the maintenance. That completion needs the same right as one by an uncordon.
+//! - changing labels, annotations or finalizers;
+//! - completing a maintenance that is being deleted: the deletion was already authorized, and the controller that completes it
+//!   may lack `maintain`;
+//! - completing a maintenance with `completeOnUncordon`, which needs only `patch` on its nodes, like the uncordon that would
+//!   complete it anyway;
+//! - deleting a completed maintenance with a TTL, which would be deleted anyway.
 //!
-//! For a maintenance that belongs to a rollout, `coordinate` on `noderollouts` plus `patch` on nodes can replace `maintain`. The
-//! rollout's annotation with the Node's UID also counts as part of the spec, but permits nobody to complete the maintenance.
+//! `NODE_UID_ANNOTATION`, which binds a maintenance to one Node object, counts as part of the spec: it decides which node is
+//! selected, and makes the controller complete the maintenance when that Node is gone. Completing a maintenance with this
+//! annotation also needs only `patch` on that node.
 //!
-//! A grace period and escalation override what protects pods, so they also require `delete` on pods in all namespaces.
+//! For a maintenance that belongs to a NodeRollout, `coordinate` on `noderollouts` plus `patch` on nodes can replace `maintain`.
+//! `MEMBER_UID_ANNOTATION`, in which the rollout records the Node's UID, also counts as part of the spec, but does not lower the
+//! permission needed to complete the maintenance.
+//!
+//! `spec.gracePeriodSeconds` and `spec.escalation` override the pods' own protections, so they also require `delete` on pods in
+//! all namespaces.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,9 +53,9 @@ use crate::registry::part::ObjectPart;
 
 /// The user needs one of these verbs on nodes.
 const VERBS: [&str; 2] = ["maintain", "delete"];
-/// If the selector names more nodes, the right for all nodes is required.
+/// The most nodes whose permissions are checked one by one. A selector that names more requires the permission for all nodes.
 const MAX_REVIEWS: usize = 500;
-/// How many reviews run concurrently.
+/// How many access reviews of one write run concurrently.
 const CONCURRENT_REVIEWS: usize = 16;
 /// How many of the denied nodes a message names.
 const MAX_NODES_NAMED: usize = 3;
@@ -134,7 +141,7 @@ fn only_sets_complete(new: &Value, old: &Value) -> bool {
     *new == ended
 }
 
-/// Whether the spec overrides what protects pods.
+/// Whether the spec sets a grace period or an escalation, both of which override the pods' own protections.
 pub(super) fn is_forced(spec: &NodeMaintenanceSpec) -> bool {
     let steps = spec.escalation.as_ref();
     spec.grace_period_seconds.is_some() || steps.is_some_and(|steps| *steps != Escalation::default())
@@ -148,7 +155,7 @@ fn belongs_to_rollout(object: &Value) -> bool {
 }
 
 fn selected_nodes(nodes: &[NodeMetadata], selector: &NodeSelector) -> Vec<NodeMetadata> {
-    // Validation has rejected selectors that cannot be parsed.
+    // The default is not used in practice: validation has already rejected selectors that cannot be parsed.
     let matcher = NodeMatcher::try_from(selector).unwrap_or_default();
     let is_selected =
         |node: &&NodeMetadata| matcher.matches(&node.name, |key| node.labels.get(key).map(String::as_str));
@@ -180,7 +187,8 @@ impl NodeAccess {
         if !(of_rollout && self.may_run_rollouts(write).await?) {
             self.check_nodes(write).await?;
         }
-        // Check every change except completion: a new stage or selector would apply another user's escalation to more pods.
+        // Require `delete` on pods even if the grace period and the escalation are unchanged: a new stage or selector would apply
+        // another user's escalation to more pods. Only completing the maintenance is exempt.
         let is_forced = !ends && write.object.and_then(spec).as_ref().is_some_and(is_forced);
         let right = Permission::core("delete", "pods", "");
         if is_forced && self.access.decide(write, right).await? != Decision::Allow {
@@ -218,7 +226,7 @@ impl NodeAccess {
         Ok(self.access.decide(write, right).await? == Decision::Allow)
     }
 
-    /// Requires the right for the nodes that `spec.nodeSelector` may match, before and after the write.
+    /// Requires `maintain` or `delete` on every node that `spec.nodeSelector` may match, before and after the write.
     pub(super) async fn check_nodes(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
         if self.may_maintain(write, "").await? {
             return Ok(());
@@ -273,7 +281,7 @@ impl NodeAccess {
         Err(missing(write, &format!("nodes {}{rest}", shown.join(", "))))
     }
 
-    /// Whether the user has one of the verbs on a node; an empty name stands for all nodes.
+    /// Whether the user has `maintain` or `delete` on a node; an empty name stands for all nodes.
     async fn may_maintain(&self, write: &WriteAttributes<'_>, name: &str) -> Result<bool, ApiError> {
         for verb in VERBS {
             let right = Permission::core(verb, "nodes", "").on_object(name);
@@ -284,7 +292,8 @@ impl NodeAccess {
         Ok(false)
     }
 
-    /// Warns about selections that are probably mistakes. Reveals nothing, since the user is already authorized for these nodes.
+    /// Warns about a selector that is probably a mistake. This leaks nothing, since the user is already authorized for these
+    /// nodes.
     async fn warn(&self, write: &WriteAttributes<'_>) {
         let before = write.old.and_then(selector);
         let Some(selector) = write
@@ -294,7 +303,7 @@ impl NodeAccess {
         else {
             return;
         };
-        // Warnings are optional: if the nodes cannot be listed, there are none.
+        // If the nodes cannot be listed, skip the warnings rather than fail the write.
         let Ok(nodes) = self.host.nodes().await else {
             return;
         };

@@ -1,5 +1,5 @@
-//! The rights that setting owner references needs, as in kube-apiserver's plug-in `OwnerReferencesPermissionEnforcement`.
-//! It is off by default, as there: the flag `--enable-admission-plugins` switches it on.
+//! Checks the permissions needed to set owner references, like kube-apiserver's plugin `OwnerReferencesPermissionEnforcement`. It
+//! is off by default, as in kube-apiserver; `--enable-admission-plugins` enables it.
 //!
 //! A user who changes an existing object's owners can have it garbage-collected by naming an owner that does not exist, and so
 //! needs permission to delete the object. A user who sets `blockOwnerDeletion` can block the owner's deletion, and so needs
@@ -26,7 +26,7 @@ struct OwnerReferences {
 }
 
 impl AdmissionChain {
-    /// Adds the rule, if it is enabled.
+    /// Adds the `OwnerReferencesPermissionEnforcement` rule to the chain if `enabled` is true.
     #[must_use]
     pub fn enforcing_owner_references(mut self, enabled: bool) -> Self {
         if enabled {
@@ -95,7 +95,7 @@ impl OwnerReferences {
         for owner in blocked {
             for resource in self.resources_of(write, owner).await? {
                 let (group, version) = group_version(text(owner, "apiVersion"));
-                // A namespaced owner is in the namespace of what it owns.
+                // Use the written object's namespace: a namespaced owner is always in the same namespace as its dependents.
                 let namespace = if resource.is_namespaced {
                     write.namespace
                 } else {
@@ -116,7 +116,7 @@ impl OwnerReferences {
         Ok(())
     }
 
-    /// The resources of the owner's kind.
+    /// Maps the owner's `apiVersion` and `kind` to API resources through discovery. Rejects the write if there is none.
     async fn resources_of(
         &self,
         write: &WriteAttributes<'_>,
@@ -160,7 +160,7 @@ impl OwnerReferences {
     ) -> Result<(), ApiError> {
         match self.decide(review).await? {
             Decision::Allow => Ok(()),
-            // kube-apiserver's message ends with the authorizer's error, which Go prints as `<nil>` when there is none.
+            // Append `<nil>` to match kube-apiserver, whose message ends with the authorizer's error even when there is none.
             Decision::Forbid(reason) => Err(forbidden(write, format!("{why}: {reason}, <nil>"))),
         }
     }
@@ -174,7 +174,7 @@ fn group_version(api_version: &str) -> (&str, &str) {
     api_version.split_once('/').unwrap_or(("", api_version))
 }
 
-/// A review of the right to update the finalizers of an object.
+/// An access review that asks whether the user may update an object's finalizers.
 fn finalizers_review(
     write: &WriteAttributes<'_>,
     group: &str,

@@ -25,7 +25,7 @@ pub trait Plugin: Send + Sync {
 
 /// A plugin of the mutating phase.
 pub trait MutatingPlugin: Send + Sync {
-    /// Its name and configuration.
+    /// The plugin's name and configuration objects.
     fn plugin(&self) -> &dyn Plugin;
 
     /// Changes the object through [`AdmissionAttributes::replace_object`], or rejects the write.
@@ -37,7 +37,7 @@ pub trait MutatingPlugin: Send + Sync {
 
 /// A plugin of the validating phase.
 pub trait ValidatingPlugin: Send + Sync {
-    /// Its name and configuration.
+    /// The plugin's name and configuration objects.
     fn plugin(&self) -> &dyn Plugin;
 
     /// Allows or rejects the write.
@@ -62,14 +62,14 @@ pub struct MutatingPass<'a> {
     /// The write and the object as changed so far.
     pub attributes: AdmissionAttributes<'a>,
     round: u8,
-    /// How many changes were made.
+    /// How many runs of webhooks and policies have changed the object so far.
     changes: u32,
     /// For each webhook or policy that has run, by ID: the value of `changes` right after its last run.
     ran: HashMap<String, u32>,
 }
 
 impl<'a> MutatingPass<'a> {
-    /// The start of the first round.
+    /// A pass at the start of its first round.
     #[must_use]
     pub fn new(attributes: AdmissionAttributes<'a>) -> Self {
         Self {
@@ -103,7 +103,7 @@ impl<'a> MutatingPass<'a> {
         self.ran.insert(id.to_owned(), self.changes);
     }
 
-    /// Starts the second round if anything has changed in the first.
+    /// Starts the second round if the first one changed the object. Returns whether it started.
     pub(super) fn start_second_round(&mut self) -> bool {
         let starts = self.round == 0 && self.changes > 0;
         self.round += u8::from(starts);

@@ -1,7 +1,8 @@
 //! Computes a pod's interceptors, in the controller's order, when an EvictionRequest is created in an older API version.
 //!
-//! The decision is left to the controller if it would not store an order, or if this server cannot compute the order: for pods of
-//! a group, for too many interceptors, for unreadable annotations, and for rules that cannot be evaluated.
+//! The order is left to the controller in the cases where the controller would not store one, or where this server cannot compute
+//! it: a pod in a Workload or `PodGroup`, too many interceptors, unreadable annotations, or a rule that cannot be evaluated. A
+//! "rule" is the selectors and `matchConditions` of an EvictionInterceptor.
 
 mod compiled;
 
@@ -24,10 +25,10 @@ use super::namespace_lifecycle::{namespace_not_read, read_namespace};
 use crate::error::ApiError;
 use crate::host::{Host, HostEvent, Namespace};
 
-/// Limits how many creates evaluate CEL conditions at once. An evaluation keeps running, and keeps its permit, after its request
-/// ends.
+/// Limits how many creates evaluate CEL conditions at once. An evaluation keeps running, and keeps its permit, after its HTTP
+/// request ends.
 static EVALUATION_PERMITS: Semaphore = Semaphore::const_new(4);
-/// Caches compiled rules with conditions. A pod seldom matches more rules than this capacity.
+/// Caches the compiled EvictionInterceptors for evaluating `matchConditions`. A pod seldom matches more than fit here.
 static COMPILED_RULES: CompiledRules = CompiledRules::new(256);
 
 /// Gives access to the EvictionInterceptors and EvictionHooks, and to the names that interceptors may use.
@@ -50,7 +51,7 @@ pub trait InterceptorRules: Send + Sync {
     /// They cannot be listed.
     fn hook_names(&self, namespace: &str) -> BoxFuture<'_, Result<Vec<String>, ApiError>>;
 
-    /// The reserved names that interceptors may have.
+    /// The names that interceptors may have, including those allowed under the reserved domains `k8s.io` and `kubernetes.io`.
     fn names(&self) -> &AllowedNames;
 }
 
@@ -61,7 +62,8 @@ pub(super) struct PodInterceptors {
     pub(super) names: Vec<String>,
     /// Warnings about invalid interceptor declarations.
     pub(super) warnings: Vec<String>,
-    /// The value of the annotation that lists the evacuators' priorities and roles, if the pod declares an evacuator.
+    /// The value of the annotation that lists the priorities and roles of the pod's evacuators (the Evacuation API's term for
+    /// interceptors); `None` if the pod declares no evacuator.
     pub(super) evacuators: Option<String>,
 }
 
@@ -110,7 +112,7 @@ pub(super) async fn interceptor_order(
     }))
 }
 
-/// The event about a faulty declaration, as the controller records it.
+/// The Warning event about a pod's invalid interceptor declaration, in the same form as the controller records it.
 pub(super) fn warning_event(pod: &Value, warning: &str) -> HostEvent {
     HostEvent {
         api_version: "v1".to_owned(),
@@ -159,7 +161,7 @@ async fn matching_interceptors(
     let failed = "the conditions of interceptors could not be evaluated";
     let permit = EVALUATION_PERMITS.acquire().await;
     let permit = permit.map_err(|error| ApiError::internal(failed).because(error))?;
-    // Evaluating conditions takes milliseconds, and so does compiling them the first time.
+    // Use a blocking thread: evaluating conditions takes milliseconds, and so does compiling them the first time.
     let evaluated = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         filter_by_conditions(selected, &pod, &namespace)
@@ -216,7 +218,7 @@ fn text(object: &Value, pointer: &str) -> String {
     text.unwrap_or_default().to_owned()
 }
 
-/// The members of a map of strings.
+/// The string entries of the JSON object at `pointer`, such as labels.
 fn strings(object: &Value, pointer: &str) -> BTreeMap<String, String> {
     let members = object.pointer(pointer).and_then(Value::as_object);
     let members = members.into_iter().flatten();

@@ -1,6 +1,8 @@
-//! Writing a NodeRollout requires what its author would need to do the same by hand, since the controller does it with its own
-//! permissions: those of [`super::node_access`] for the maintenances, `create` on Jobs for a Job action, and `list` on the objects
-//! of a new or changed gate. Pausing and deleting start nothing, so they require only the permission for the nodes.
+//! Writing a NodeRollout requires the permissions that the user would need to do the rollout's work by hand.
+//!
+//! The reason is that the controller does that work with its own permissions. The user needs those of [`super::node_access`] for
+//! the NodeMaintenances, `create` on Jobs for a Job action, and `list` on the objects that a new or changed gate (a check in
+//! `spec.gates`) reads. Pausing and deleting start nothing, so they require only the permission for the nodes.
 //!
 //! The labels and annotations that tie a maintenance to a rollout can reboot a node and exempt pods from drains, and the
 //! controller drains the nodes that a rollout's status lists. So writing these labels, annotations or status fields requires the
@@ -34,7 +36,7 @@ pub(super) struct RolloutAccess {
     pub(super) nodes: NodeAccess,
 }
 
-/// Whether a maintenance has a label or annotation that only the controller of rollouts sets.
+/// Whether a maintenance has a label or annotation that only the rollout controller may set.
 pub(super) fn has_rollout_metadata(object: &Value) -> bool {
     let mut keys = ROLLOUT_METADATA_KEYS.into_iter();
     keys.any(|(map, key)| metadata_entry(object, map, key).is_some())

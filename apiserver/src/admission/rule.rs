@@ -1,4 +1,4 @@
-//! The interface of an admission rule, and the permission reviews that rules make.
+//! The interface of an admission rule, and the permission checks (access reviews) that the rules make.
 
 use std::sync::Arc;
 
@@ -32,12 +32,12 @@ pub(super) fn metadata_entry<'a>(object: &'a Value, map: &str, key: &str) -> Opt
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Permission<'a> {
     pub(super) verb: &'a str,
-    /// Empty for core.
+    /// Empty for the core API group.
     pub(super) group: &'a str,
     pub(super) version: &'a str,
-    /// With a subresource, as in `pods/proxy`.
+    /// The resource, which may include a subresource, as in `pods/proxy`.
     pub(super) resource: &'a str,
-    /// Empty for cluster-scoped resources.
+    /// Empty for cluster-scoped resources, and for all namespaces.
     pub(super) namespace: &'a str,
     /// Empty for all objects.
     pub(super) name: &'a str,
@@ -80,7 +80,7 @@ impl<'a> Permission<'a> {
     }
 }
 
-/// Reviews the rights of a user.
+/// Checks the permissions of the user who makes a write.
 #[derive(Clone)]
 pub(super) struct PermissionChecker {
     authorizer: Arc<Authorizer>,
@@ -100,7 +100,7 @@ impl PermissionChecker {
         Ok(self.decide(write, right).await? == Decision::Allow)
     }
 
-    /// Rejects the write of a user without the right. `about` says what it is needed for.
+    /// Rejects the write with 403 if the user lacks the permission. `about` tells the user what needs the permission.
     pub(super) async fn require(
         &self,
         write: &WriteAttributes<'_>,
@@ -113,7 +113,7 @@ impl PermissionChecker {
         Err(right.missing_error(write, about))
     }
 
-    /// Whether the user who writes has the right.
+    /// Whether the user who makes the write has the permission.
     ///
     /// # Errors
     /// 500 if the call to kube-apiserver fails, 429 if too many reviews are waiting.

@@ -1,15 +1,16 @@
 //! Writing the status of an EvictionRequest requires more than RBAC on `evictionrequests/status`, which every interceptor has.
 //!
-//! The permissions are modeled on the `signers` permissions of certificate signing requests:
+//! The additional permissions are modeled on the `signers` permissions of certificate signing requests. They depend on the field:
 //!
-//! - what interceptor X reports (start, heartbeats, expected finish), and the cancellation policy while X is active: the verb
-//!   `intercept` on `evictioninterceptors` with X as the resource name, `/` written as `.`, and one name for all hooks;
-//! - everything that decides about the request (order, turns, activation, `Evicted`, `Canceled`, `Blocked`, counters): the
-//!   verb `coordinate` on `evictionrequests`;
-//! - message and completion of X, by which a coordinator also ends the turn of a silent interceptor, and conditions of other
-//!   types: either of the two.
+//! - What interceptor X reports (start, heartbeats, expected finish), and the cancellation policy while X is active, require the
+//!   verb `intercept` on `evictioninterceptors`. The resource name is X with `/` written as `.`; all EvictionHooks share one
+//!   name.
+//! - The fields that the controller manages (the order of the interceptors, which one is active and since when, the conditions
+//!   `Evicted`, `Canceled` and `Blocked`, counters) require the verb `coordinate` on `evictionrequests`.
+//! - X's message and completion time accept either verb, because the controller also sets them when X stops responding.
+//!   Conditions of other types accept either verb too.
 //!
-//! Only what changes is reviewed.
+//! Only the fields that the write changes are checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +37,7 @@ pub(super) struct StatusAccess {
     pub(super) access: PermissionChecker,
 }
 
-/// The rights that a change of a status requires.
+/// The permissions that a write to an EvictionRequest's status requires.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct RequiredPermissions<'a> {
     coordinate: bool,
@@ -79,7 +80,7 @@ impl<'a> RequiredPermissions<'a> {
     fn entries(&mut self, new: &'a [InterceptorStatus], old: &'a [InterceptorStatus]) {
         let before: BTreeMap<&str, &InterceptorStatus> =
             old.iter().map(|entry| (entry.name.as_str(), entry)).collect();
-        // Entries follow `targetInterceptors`, so only a coordinator may add, remove or reorder them.
+        // Require `coordinate` to add, remove or reorder entries, because they mirror `targetInterceptors`.
         self.coordinate |= !new
             .iter()
             .map(|entry| &entry.name)
@@ -129,7 +130,7 @@ impl StatusAccess {
         if !applies || write.part != ObjectPart::Status {
             return Ok(());
         }
-        // Validation rejects a status that cannot be decoded. Should one get here, treat every field as changed.
+        // Validation rejects a status that cannot be decoded. Should one get here anyway, require `coordinate`.
         let (Some(new), Some(old)) = (status(write.object), status(write.old)) else {
             return self.require_coordinate(write).await;
         };
@@ -209,7 +210,7 @@ fn intercept<'a>(write: &WriteAttributes<'a>, name: &'a str) -> Permission<'a> {
     }
 }
 
-/// The name of an interceptor as a resource name, which cannot contain slashes.
+/// The RBAC resource name of an interceptor: dots replace the slashes, which are not allowed. All EvictionHooks share one name.
 fn resource_name(interceptor: &str) -> String {
     if hook_name(interceptor).is_some() {
         return INTERCEPTOR_DOMAIN.to_owned();

@@ -1,4 +1,4 @@
-//! The EvictionInterceptor and EvictionHook objects that this server stores, for admission.
+//! Lets admission read the EvictionInterceptors and EvictionHooks that this server stores.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::cache::Scope;
 use crate::error::ApiError;
 use crate::registry::store::ResourceStore;
 
-/// The stored objects, and the names that interceptors may have.
+/// The stores of EvictionInterceptors and EvictionHooks, and the names that interceptors may have.
 pub struct StoredInterceptorRules<S: Store> {
     interceptors: Arc<ResourceStore<S>>,
     hooks: Arc<ResourceStore<S>>,
@@ -23,7 +23,7 @@ pub struct StoredInterceptorRules<S: Store> {
 }
 
 impl<S: Store> StoredInterceptorRules<S> {
-    /// `None` if the server does not serve both kinds.
+    /// Picks the two stores out of `stores`; `None` if either is missing.
     #[must_use]
     pub fn of(stores: &[Arc<ResourceStore<S>>], names: AllowedNames) -> Option<Self> {
         let of = |kind: &Kind| {

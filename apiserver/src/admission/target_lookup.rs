@@ -1,8 +1,8 @@
 //! Looks up the pod when an EvictionRequest is created in an older API version. Those versions guarantee that the pod exists, and
-//! that the request lists the pod's interceptors from the start.
+//! that the EvictionRequest lists the pod's interceptors from the start.
 //!
-//! This runs after the rules, [`super::target_access`] among them, so the response reveals nothing to a user who may not
-//! delete the pod.
+//! This runs after the permission checks, including [`super::target_access`], so the response reveals nothing to a user who may
+//! not delete the pod.
 
 use std::sync::{Arc, OnceLock};
 
@@ -16,7 +16,7 @@ use crate::host::Host;
 use crate::registry::admission::{Operation, WriteAttributes};
 use crate::registry::evictionrequest::record_evacuators;
 
-/// The resource of the target.
+/// The resource that the 404 for a missing pod names.
 const PODS: GroupResource<'static> = GroupResource {
     group: "",
     resource: "pods",
@@ -24,13 +24,13 @@ const PODS: GroupResource<'static> = GroupResource {
 
 pub(super) struct TargetLookup {
     pub(super) host: Arc<dyn Host>,
-    /// Set once the server has its stores.
+    /// Where to read EvictionInterceptors and EvictionHooks. Set during startup, once their stores exist.
     pub(super) rules: OnceLock<Arc<dyn InterceptorRules>>,
 }
 
 impl TargetLookup {
-    /// Returns the new request with its pod's interceptors added. `None` if the write is not a create in an older version, or if
-    /// the controller has to determine the interceptors.
+    /// Returns the new EvictionRequest with its pod's interceptors added. `None` if the write is not a create in an older
+    /// version, or if the controller has to determine the interceptors.
     ///
     /// # Errors
     /// 404 if there is no such pod, 422 if it has another UID, 500 if a call to kube-apiserver fails.
@@ -65,7 +65,7 @@ impl TargetLookup {
         Ok(Some(completed))
     }
 
-    /// The pod that the request names.
+    /// Reads the pod that the EvictionRequest targets, and checks its UID.
     async fn target_pod(&self, write: &WriteAttributes<'_>, object: &Value) -> Result<Value, ApiError> {
         let string = |pointer: &str| {
             object

@@ -1,4 +1,4 @@
-//! Warns about a `topologyKey` that no node has. All nodes then count as one zone.
+//! Warns if the `topologyKey` of an EvictionHook or NodeRollout is not a label of any node. All nodes then count as one zone.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ impl TopologyKeys {
         };
         let [new, old] = [write.object, write.old].map(|object| object?.pointer(pointer)?.as_str());
         let key = new.filter(|key| !key.is_empty() && old != Some(*key))?;
-        // Warnings are optional: if the nodes cannot be listed, there is none.
+        // If the nodes cannot be listed, skip the warning rather than fail the write.
         let nodes = self.host.nodes().await.ok()?;
         let is_unknown = !nodes.is_empty() && nodes.iter().all(|node| !node.labels.contains_key(key));
         is_unknown.then(|| {

@@ -1,8 +1,8 @@
-//! Admission webhooks of the cluster: which are called for a write, and what their answers do.
+//! Calls the cluster's admission webhooks that match a write, and applies their responses.
 //!
 //! Mutating webhooks are called in sequence, each with the result of the previous one. Validating webhooks are called
-//! concurrently, with the final object. Messages and codes match kube-apiserver's, since people and programs know them. Start at
-//! [`MutatingWebhooks`] and [`ValidatingWebhooks`]; [`review`] encodes the `AdmissionReview` and validates the response.
+//! concurrently, with the final object. Messages and codes match kube-apiserver's, since users and programs rely on them. Start
+//! at [`MutatingWebhooks`] and [`ValidatingWebhooks`]; [`review`] encodes the `AdmissionReview` and validates the response.
 
 mod credentials;
 mod hook;
@@ -50,7 +50,7 @@ pub const VALIDATING: HostKind = HostKind::of_admission(
 );
 /// The `User-Agent` that kube-apiserver sends, by which webhooks recognize an API server.
 const USER_AGENT: &str = "kube-apiserver-admission";
-/// The largest answer, in bytes: a patch may replace an object of 3 MiB, and is encoded in base64.
+/// The size limit of a webhook's response, in bytes. A patch may replace an object of 3 MiB, and is encoded in base64.
 const MAX_ANSWER_BYTES: usize = 8 * 1024 * 1024;
 
 /// All mutating webhooks, or all validating webhooks.
@@ -84,21 +84,21 @@ impl WebhookFailure {
     }
 }
 
-/// What webhooks of both kinds need.
+/// The dependencies that mutating and validating webhooks share.
 #[derive(Clone)]
 pub struct WebhookContext {
-    /// Calls them.
+    /// The HTTP client that calls the webhooks.
     pub client: Arc<Client>,
     /// Counts the calls.
     pub metrics: AdmissionMetrics,
-    /// Compiles their `matchConditions`.
+    /// Compiles the webhooks' `matchConditions`.
     pub conditions: Arc<dyn ConditionCompiler>,
     /// The credentials that this server presents to webhooks.
     pub credentials: Arc<WebhookCredentials>,
 }
 
 impl MutatingWebhooks {
-    /// The webhooks of these configurations.
+    /// Calls the webhooks of the configurations in the watch cache `followed`.
     #[must_use]
     pub fn new(followed: Arc<KindCache>, context: WebhookContext) -> Self {
         let name = PluginName::MutatingAdmissionWebhook;
@@ -107,7 +107,7 @@ impl MutatingWebhooks {
 }
 
 impl ValidatingWebhooks {
-    /// The webhooks of these configurations.
+    /// Calls the webhooks of the configurations in the watch cache `followed`.
     #[must_use]
     pub fn new(followed: Arc<KindCache>, context: WebhookContext) -> Self {
         let name = PluginName::ValidatingAdmissionWebhook;
@@ -139,7 +139,7 @@ impl Webhooks {
         }
     }
 
-    /// The version in which a webhook is called for a write; `None` if it is not.
+    /// The API version in which the write is sent to a webhook; `None` if the webhook is skipped for this write.
     async fn matched_endpoint(
         &self,
         hook: &CompiledWebhook,
@@ -171,7 +171,7 @@ impl Webhooks {
         }
     }
 
-    /// Calls a webhook. Adds its warnings and audit annotations.
+    /// Calls a webhook, and adds the warnings and audit annotations in its response to the write.
     async fn call_webhook(
         &self,
         hook: &CompiledWebhook,

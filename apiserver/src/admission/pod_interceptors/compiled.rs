@@ -1,4 +1,5 @@
-//! An LRU cache of compiled EvictionInterceptor rules, so that a create compiles only the rules that have changed.
+//! An LRU cache of compiled EvictionInterceptors ("rules"), so that creating an EvictionRequest compiles only those that have
+//! changed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

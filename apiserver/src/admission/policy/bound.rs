@@ -1,7 +1,7 @@
 //! Joins admission policies with their bindings, and finds the pairs that apply to a write.
 //!
 //! A misconfigured policy or binding is never skipped silently. It becomes a [`PolicyMisconfiguration`], and the policy's
-//! `failurePolicy` decides.
+//! `failurePolicy` decides whether the write is rejected.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -41,7 +41,7 @@ type WithBindings<P> = (Arc<Policy<P>>, Vec<Arc<CompiledObject<Binding>>>);
 /// A kind to watch in kube-apiserver, and the function that parses its objects.
 pub(super) type PolicySource<T> = (HostKind, fn(&Arc<Value>) -> T);
 
-/// The policies of one kind.
+/// All validating or all mutating admission policies, with their bindings.
 pub(super) struct BoundPolicies<P> {
     pub(super) context: Arc<PolicyContext>,
     name: PluginName,
@@ -61,7 +61,7 @@ struct BoundPolicyIndex<P> {
 pub(super) struct Invocation<P> {
     pub(super) policy: Arc<Policy<P>>,
     binding: Arc<CompiledObject<Binding>>,
-    /// The version in which the policy matched.
+    /// The API version in which the policy matched the write, and in which it sees the objects.
     pub(super) endpoint: Endpoint,
     pub(super) params: Option<Arc<Value>>,
 }
@@ -95,7 +95,7 @@ impl<P> PolicyMisconfiguration<P> {
         self.binding.as_ref().map(|binding| binding.compiled.name())
     }
 
-    /// The reason of a rejection.
+    /// The error text for the rejection, or for the audit annotation if the policy fails open.
     pub(super) fn text(&self) -> String {
         let what = if self.binding.is_some() {
             "binding"
@@ -254,8 +254,8 @@ impl<P: 'static> BoundPolicies<P> {
         found
     }
 
-    /// The version in which a policy matches, and the kind of its parameters; `None` if it does not match. An unknown kind is
-    /// a misconfiguration of the policy, also for writes that no binding selects.
+    /// The API version in which a policy matches the write, and its resolved `paramKind`; `None` if it does not match. An unknown
+    /// `paramKind` is an error of the policy, even for a write that no binding selects.
     async fn matched<'a>(
         &self,
         definition: &'a PolicyDefinition<P>,

@@ -1,4 +1,4 @@
-//! The variables of a write, made once for each version that policies match.
+//! Caches the CEL variables of one write, so that they are built once for each API version that policies match.
 
 use drydock_machinery::policy_expression::{Input, Value as Cel};
 
@@ -7,7 +7,7 @@ use crate::admission::attributes::AdmissionAttributes;
 use crate::error::ApiError;
 use crate::registry::endpoint::Endpoint;
 
-/// The variables of a write.
+/// The CEL variables (`object`, `request` and so on) of one write.
 pub(super) struct CelInputs<'a> {
     context: &'a PolicyContext,
     attributes: &'a AdmissionAttributes<'a>,
@@ -26,7 +26,8 @@ impl<'a> CelInputs<'a> {
         }
     }
 
-    /// The variables for a policy that matched in a version, without `params`.
+    /// The CEL variables in the API version of `endpoint`. `params` is left null, and so is `namespaceObject` unless
+    /// `sees_namespace` is true.
     ///
     /// # Errors
     /// 404 for a namespace that is missing, 500 if it cannot be read.
@@ -57,7 +58,7 @@ impl<'a> CelInputs<'a> {
     }
 }
 
-/// The variable `namespaceObject`: null for objects without namespace.
+/// The variable `namespaceObject`: null for cluster-scoped objects.
 pub(super) async fn namespace(
     context: &PolicyContext,
     attributes: &AdmissionAttributes<'_>,

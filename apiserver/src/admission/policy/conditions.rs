@@ -1,4 +1,4 @@
-//! `matchConditions` of webhooks.
+//! Compiles and evaluates the CEL `matchConditions` of admission webhooks.
 
 use std::sync::{Arc, OnceLock};
 

@@ -17,10 +17,10 @@ use crate::admission::matching::Matcher;
 use crate::admission::plugin::Reinvocation;
 use crate::registry::resource::metadata_text;
 
-/// The variables of all expressions.
+/// The CEL variables that every expression may use.
 const VARIABLES: [&str; 5] = ["object", "oldObject", "request", "namespaceObject", "variables"];
 
-/// A policy.
+/// A parsed validating or mutating admission policy. `P` holds its compiled expressions.
 pub(super) struct PolicyDefinition<P> {
     kind: &'static str,
     object: Arc<Value>,
@@ -47,7 +47,7 @@ impl<P> PolicyDefinition<P> {
         PolicyIdentity::of(self.kind, &self.object)
     }
 
-    /// What happens to a write that the policy cannot be applied to.
+    /// Whether a write is allowed or denied when the policy fails, according to its `failurePolicy`.
     pub(super) const fn action_of_failure(&self) -> Action {
         if self.ignores_failures {
             Action::Allow
@@ -56,7 +56,7 @@ impl<P> PolicyDefinition<P> {
         }
     }
 
-    /// The compiled expressions, or why one of them cannot be compiled. Blocks.
+    /// The compiled expressions, or why one of them cannot be compiled. The first call blocks while it compiles them.
     pub(super) fn programs(&self) -> Result<Arc<P>, String> {
         let compile = || match &self.spec {
             Ok(compile) => compile().map(Arc::new),
@@ -74,7 +74,7 @@ pub(super) struct ValidatingPrograms {
     pub(super) annotations: Vec<AuditAnnotationProgram>,
 }
 
-/// One validation.
+/// A compiled entry of `spec.validations`.
 pub(super) struct ValidationProgram {
     pub(super) program: Program,
     pub(super) message: String,
@@ -82,7 +82,7 @@ pub(super) struct ValidationProgram {
     pub(super) reason: Option<String>,
 }
 
-/// One audit annotation.
+/// A compiled entry of `spec.auditAnnotations`.
 pub(super) struct AuditAnnotationProgram {
     pub(super) key: String,
     pub(super) program: Program,
@@ -95,7 +95,7 @@ pub(super) struct MutatingPrograms {
     pub(super) mutations: Vec<MutationProgram>,
 }
 
-/// One mutation.
+/// A compiled entry of `spec.mutations`.
 pub(super) struct MutationProgram {
     pub(super) program: Program,
     /// Whether the expression returns a JSON patch; otherwise it returns an apply configuration.
@@ -134,7 +134,8 @@ impl Compiler<'_> {
     }
 }
 
-/// The compiler of a policy's expressions, and its compiled variables. Each variable may use those before it.
+/// Compiles a policy's `spec.variables`, each of which may use those before it. Also returns the compiler for the policy's other
+/// expressions.
 fn with_variables(variables: &[Variable], has_params: bool) -> Result<(Compiler<'_>, Vec<Composed>), String> {
     let mut compiler = Compiler {
         composed: Vec::new(),
@@ -288,7 +289,7 @@ pub(super) struct Binding {
     /// The policy's name. Read separately from the spec, so that a binding that cannot be decoded is still attributed to its
     /// policy.
     pub(super) policy: String,
-    /// Why the binding cannot be decoded, if so. The policy's `failurePolicy` then decides.
+    /// Why the binding cannot be decoded, if so. The policy's `failurePolicy` then decides whether the write is rejected.
     pub(super) unreadable: Option<String>,
     pub(super) matcher: Matcher,
     pub(super) param_ref: Option<ParamRef>,
@@ -296,7 +297,7 @@ pub(super) struct Binding {
     pub(super) actions: Vec<String>,
 }
 
-/// The parts of a binding's spec.
+/// The spec fields that this server reads from a validating or mutating binding.
 #[derive(Default)]
 struct BindingParts {
     match_resources: Option<MatchResources>,

@@ -15,9 +15,9 @@ use crate::error::ApiError;
 use crate::host::{AccessReview, Attributes as ReviewAttributes, ResourceAttributes};
 use crate::request::UserInfo;
 
-/// How many authorization checks the policies of one write may ask for.
+/// How many `authorizer` checks the expressions may make in one pass over a write. Further checks get an error.
 const MAX_CHECKS: usize = 256;
-/// The longest text that a `messageExpression` may make, in bytes.
+/// The longest text that a `messageExpression` may return, in bytes.
 const MAX_MESSAGE_BYTES: usize = 5 * 1024;
 
 /// The result of the `matchConditions` of a policy or webhook.
@@ -40,7 +40,7 @@ pub(super) struct PolicyResults {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ValidationOutcome {
     Passed,
-    /// The message, and the reason if the validation has one.
+    /// The validation was not true. Holds its message, and its `reason` if it has one.
     Denied(String, Option<String>),
     Failed(String),
 }

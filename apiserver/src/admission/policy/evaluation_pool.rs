@@ -23,7 +23,7 @@ impl EvaluationPool {
 
     /// Waits for a permit. Dropping the permit releases it.
     pub(super) async fn acquire(&self) -> Option<OwnedSemaphorePermit> {
-        // The semaphore is never closed. If it were, only the threads would be the limit.
+        // Ignore the error: the semaphore is never closed. If it were, the number of threads would still limit the evaluations.
         Arc::clone(&self.0).acquire_owned().await.ok()
     }
 }

@@ -37,7 +37,7 @@ pub(super) fn cel_input(
     Ok(input)
 }
 
-/// The variable `request`: the `AdmissionRequest` without its objects. Empty texts are absent.
+/// The variable `request`: the `AdmissionRequest` without its objects. Fields with an empty string are omitted.
 fn request(attributes: &AdmissionAttributes<'_>, endpoint: &Endpoint) -> Value {
     let write = attributes.write();
     let kind = |endpoint: &Endpoint| {

@@ -21,14 +21,14 @@ struct CompileLabels {
     policy: String,
 }
 
-/// Counters of policies.
+/// Counters of the results of admission policies.
 pub(super) struct PolicyMetrics {
     validations: Family<CheckLabels, Counter>,
     mutations: Family<CheckLabels, Counter>,
     not_compiled: Family<CompileLabels, Counter>,
 }
 
-/// What a policy did.
+/// What a policy did with a write: the value of the label `enforcement_action`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
     Allow,

@@ -4,13 +4,13 @@
 //! policy ──► definition ─┐
 //! binding ─► definition ─┼─► bound ──► validating, mutating ──► evaluation (threads with large stacks) ──► 403, 422, warnings
 //! params ──► params ─────┘                              ▲            │
-//!                                         authorizer ───┴── the next authorization check that is not known
+//!                                         authorizer ───┴── the next `authorizer` check that has no answer yet
 //! ```
 //!
 //! [`definition`] compiles policies, [`params`] finds the objects that bindings refer to, and [`bound`] finds the policies that
 //! apply to a write. [`input`] builds the CEL variables, and [`evaluation`] runs the expressions. If a policy cannot be compiled
-//! here, or a binding cannot be decoded, the policy's `failurePolicy` decides. The metric
-//! `drydock_admission_policies_not_compiled` counts such requests, and an event on the object shows the error.
+//! here, or a binding cannot be decoded, the policy's `failurePolicy` decides whether the write is rejected. The metric
+//! `drydock_admission_policies_not_compiled` counts such requests, and an Event on the policy or binding shows the error.
 
 mod bound;
 mod cel_inputs;

@@ -1,4 +1,4 @@
-//! `MutatingAdmissionPolicy`.
+//! Runs the cluster's `MutatingAdmissionPolicy` objects, and applies their JSON patches and apply configurations.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::admission::plugin::{MutatingPass, MutatingPlugin, Plugin};
 use crate::error::{ApiError, PolicyReason};
 use crate::host::HostKind;
 
-/// The versions in order of preference. Kubernetes before 1.36 serves only the older ones.
+/// The API versions of the policies and bindings, in order of preference. Kubernetes before 1.36 does not serve `v1`.
 const VERSIONS: &[&str] = &["v1", "v1beta1", "v1alpha1"];
 const POLICIES: HostKind =
     HostKind::of_admission("mutatingadmissionpolicies", "MutatingAdmissionPolicy", VERSIONS);
@@ -154,7 +154,7 @@ impl MutatingPolicies {
         let definition = &invocation.policy.compiled;
         let endpoint = &invocation.endpoint;
         let id = invocation.id();
-        // Without an object there is nothing to change.
+        // Skip the policy if the write has no new object, as in a delete: there is nothing to mutate.
         let Some(object) = mutation.attributes.object(endpoint)?.cloned() else {
             return Ok(());
         };
@@ -225,7 +225,7 @@ struct MutationJob {
     without_namespace: Input,
     object: Value,
     schema: Arc<Structural>,
-    /// Whether the policy runs in this round if its conditions are met.
+    /// False in the reinvocation round for a policy that need not run again. Its `matchConditions` are evaluated regardless.
     runs_this_round: bool,
 }
 
@@ -323,7 +323,7 @@ fn merge_apply_configuration(schema: &Structural, object: &Value, value: &Cel) -
     Ok(merged)
 }
 
-/// Checks that the names of constructed types are the paths of their fields: `Object.spec{}` in the field `spec`.
+/// Checks that each CEL object literal is named after the path of its field: the value of `spec` must be an `Object.spec{}`.
 fn check_types(value: &Cel, path: &str) -> Result<(), String> {
     match value {
         Cel::Struct(message) => {

@@ -1,4 +1,4 @@
-//! The objects that bindings give to policies as `params`, and the namespaces that policies see.
+//! Looks up the objects that admission policies read as `params` and as `namespaceObject`.
 //!
 //! This server starts watching a `paramKind` when a policy that refers to it first matches a write. The administrator who creates
 //! the policy must grant this server permission to list and watch that kind.
@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use crate::host::{Host, HostKind, KindCache, KindVersions, ServedKind};
 use crate::registry::resource::metadata_text;
 
-/// How long a request waits until the objects of a kind are loaded.
+/// How long a write waits for the watch cache of a `paramKind` to sync.
 const SYNC_WAIT: Duration = Duration::from_secs(1);
 /// How long to remember that kube-apiserver does not serve a kind.
 const ABSENT_KIND_TTL: Duration = Duration::from_secs(2);
@@ -70,7 +70,7 @@ impl ParamCaches {
     /// once, without parameters.
     ///
     /// # Errors
-    /// What is wrong with the binding.
+    /// The binding's `paramRef` is invalid, its objects cannot be read, or there is none and `parameterNotFoundAction` is `Deny`.
     pub(super) async fn of(
         &self,
         kind: Option<&ResolvedParamKind<'_>>,
@@ -187,7 +187,7 @@ impl ParamCaches {
                     |object: &&Arc<Value>| in_namespace(object) && metadata_text(object, "name") == name;
                 match objects.items.iter().find(named) {
                     Some(object) => vec![Arc::clone(object)],
-                    // An object that was just created may not have been seen yet.
+                    // Ask kube-apiserver: an object that was just created may not be in the watch cache yet.
                     None => self.read(kind, namespace, name).await?.into_iter().collect(),
                 }
             }
@@ -227,7 +227,7 @@ impl ParamCaches {
             .map_err(|error| error.to_string())
     }
 
-    /// A namespace; `None` if it does not exist.
+    /// A Namespace from the watch cache, or else from kube-apiserver; `None` if it does not exist.
     ///
     /// # Errors
     /// A call to kube-apiserver fails.

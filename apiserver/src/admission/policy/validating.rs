@@ -1,4 +1,4 @@
-//! `ValidatingAdmissionPolicy`.
+//! Runs the cluster's `ValidatingAdmissionPolicy` objects, and applies the `validationActions` of their bindings.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ const BINDINGS: HostKind = HostKind::of_admission(
     "ValidatingAdmissionPolicyBinding",
     &["v1"],
 );
-/// How many failures an audit annotation lists.
+/// The most failed validations that the audit annotation `validation_failure` lists.
 const MAX_AUDITED: usize = 50;
 
 /// The plugin that runs the cluster's `ValidatingAdmissionPolicy` objects.
@@ -95,7 +95,7 @@ struct ValidatingPass<'a> {
     failed_open: FailedOpen,
 }
 
-/// A failure in the audit annotation.
+/// A failed validation, as listed in the audit annotation `validation_failure`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct AuditedFailure {

@@ -19,7 +19,7 @@ pub(super) struct Credential {
     pub(super) authorization: Option<Arc<Authorization>>,
 }
 
-/// The credentials for webhooks of one kind. Without a kubeconfig there are none.
+/// The credentials for either the mutating or the validating webhooks. Empty without a kubeconfig.
 #[derive(Debug, Default)]
 pub struct WebhookCredentials {
     users: HashMap<String, Arc<Credential>>,
@@ -28,7 +28,7 @@ pub struct WebhookCredentials {
 }
 
 impl PartialEq for WebhookCredentials {
-    /// Whether they are for the same webhooks. Secrets are not compared.
+    /// Compares only the user names and the current user, which decide which webhooks get credentials. Secrets are not compared.
     fn eq(&self, other: &Self) -> bool {
         let is_known = |name: &String| other.users.contains_key(name);
         self.users.len() == other.users.len()
@@ -40,7 +40,7 @@ impl PartialEq for WebhookCredentials {
 /// Why a kubeconfig cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KubeconfigProblem {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("cannot read {path}: {source}")]
     Read {
         /// The file.
@@ -48,18 +48,18 @@ pub enum KubeconfigProblem {
         /// Why.
         source: std::io::Error,
     },
-    /// It is no kubeconfig.
+    /// The file cannot be parsed as a kubeconfig.
     #[error("{path} is not a kubeconfig: {text}")]
     Invalid {
         /// The file.
         path: PathBuf,
-        /// What is wrong, on one line. It has no values of the file.
+        /// What is wrong, on one line. It quotes nothing from the file, which may contain secrets.
         text: String,
     },
-    /// A user cannot be used.
+    /// An entry of `users` cannot be used.
     #[error("user {user:?}: {problem}")]
     User {
-        /// The name.
+        /// The user's name.
         user: String,
         /// Why.
         problem: UserProblem,
@@ -72,7 +72,7 @@ pub enum UserProblem {
     /// The user has a field that this server does not support.
     #[error("{0} is not supported")]
     Unsupported(&'static str),
-    /// Its credential is not usable.
+    /// The user's certificate, token or password cannot be used.
     #[error(transparent)]
     Credential(#[from] CredentialProblem),
 }
@@ -125,7 +125,7 @@ struct User {
 }
 
 impl WebhookCredentials {
-    /// Reads a kubeconfig and the files that it names, relative to its folder.
+    /// Reads a kubeconfig and the files that it names, resolving relative paths against the kubeconfig's directory.
     ///
     /// # Errors
     /// [`KubeconfigProblem`].
@@ -162,7 +162,7 @@ impl WebhookCredentials {
             warnings.push("kubeConfigFile is not set, or has no users".to_owned());
         }
         let is_empty = |one: &Arc<Credential>| one.certificate.is_none() && one.authorization.is_none();
-        // One user without credentials may be there to exempt a webhook from a wildcard.
+        // Warn about users without credentials only if no user has any: one such user may exempt a webhook from a wildcard.
         let are_all_empty = self.users.values().all(is_empty);
         for name in self.users.keys() {
             let host = name.strip_prefix("*.").unwrap_or(name);

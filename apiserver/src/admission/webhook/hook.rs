@@ -17,7 +17,7 @@ use crate::http::client::{CallTarget, ClientCertificate, ClientTlsConfig, TrustP
 
 /// Kubernetes' default for `timeoutSeconds`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The port of a Service that names none.
+/// The port to call if the webhook's `service` or `url` has none.
 const DEFAULT_PORT: u16 = 443;
 
 /// Where a webhook is called.
@@ -25,12 +25,12 @@ pub(super) struct WebhookAddress {
     pub(super) target: CallTarget,
     /// `host:port` as the configuration names it, for messages.
     authority: String,
-    /// Begins with a slash.
+    /// The URL path. It begins with a slash.
     path: String,
 }
 
 impl WebhookAddress {
-    /// The path with the time limit, which tells the webhook how long its answer is waited for.
+    /// The path with the `timeout` query parameter, which tells the webhook how long this server waits for its response.
     pub(super) fn path(&self, timeout: Duration) -> String {
         format!("{}?timeout={}s", self.path, timeout.as_secs())
     }
@@ -41,15 +41,15 @@ impl WebhookAddress {
     }
 }
 
-/// A webhook.
+/// One entry of a webhook configuration, ready to be called.
 pub(super) struct CompiledWebhook {
-    /// The name of its configuration.
+    /// The name of the webhook configuration that contains this webhook.
     pub(super) configuration: String,
-    /// Its own name.
+    /// The webhook's name.
     pub(super) name: String,
     /// Unique among all webhooks of the same kind, mutating or validating.
     pub(super) id: String,
-    /// Where it is called, or why it cannot be.
+    /// The webhook's address, or why it has no usable one.
     pub(super) address: Result<WebhookAddress, String>,
     /// The `AdmissionReview` version to send; `None` if this server supports none of the webhook's `admissionReviewVersions`.
     pub(super) version: Option<ReviewVersion>,
@@ -66,7 +66,7 @@ pub(super) struct CompiledWebhook {
 /// A CA bundle, and the ID of a client certificate.
 type TrustKey = (Vec<u8>, Option<u64>);
 
-/// Compiles configurations.
+/// Turns webhook configurations into [`CompiledWebhook`]s.
 pub(super) struct WebhookCompiler {
     conditions: Arc<dyn ConditionCompiler>,
     credentials: Arc<WebhookCredentials>,

@@ -17,7 +17,7 @@ use crate::error::{ApiError, StatusDetails};
 use crate::registry::endpoint::Endpoint;
 use crate::request::UserInfo;
 
-/// A version of the review that this server speaks.
+/// An `AdmissionReview` version that this server supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReviewVersion {
     /// `v1`.
@@ -27,7 +27,7 @@ pub enum ReviewVersion {
 }
 
 impl ReviewVersion {
-    /// The first version of a webhook's list that this server knows.
+    /// The first of a webhook's `admissionReviewVersions` that this server supports.
     #[must_use]
     pub fn first_known(listed: &[String]) -> Option<Self> {
         listed.iter().find_map(|version| match version.as_str() {
@@ -135,10 +135,10 @@ fn user(user: &UserInfo) -> User<'_> {
     }
 }
 
-/// The review of a write, with its objects in the version in which the webhook matched. `uid` identifies the call.
+/// Encodes the `AdmissionReview` of a write, with the objects in the API version of `endpoint`. `uid` identifies the call.
 ///
 /// # Errors
-/// 500 for a bug in a conversion.
+/// 500 if an object cannot be converted to that version, which would be a bug.
 pub fn review_request(
     attributes: &AdmissionAttributes<'_>,
     endpoint: &Endpoint,
@@ -207,13 +207,13 @@ struct ResponseWire {
 #[derive(Debug, Clone, Deserialize, Default, PartialEq, Eq)]
 #[serde(default)]
 pub struct StatusWire {
-    /// For people.
+    /// The human-readable description.
     #[serde(deserialize_with = "or_default")]
     pub message: String,
-    /// For programs.
+    /// The machine-readable reason.
     #[serde(deserialize_with = "or_default")]
     pub reason: String,
-    /// The object and the causes.
+    /// Which object the Status is about, and the individual causes.
     pub details: Option<StatusDetails>,
     /// The HTTP code.
     #[serde(deserialize_with = "or_default")]
@@ -225,7 +225,7 @@ pub struct StatusWire {
 /// A webhook's response that has passed validation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct WebhookResponse {
-    /// Whether the request may go on.
+    /// Whether the webhook allowed the request.
     pub allowed: bool,
     /// Why the webhook denied the request.
     pub status: Option<StatusWire>,
@@ -239,10 +239,10 @@ pub struct WebhookResponse {
     pub warnings: Vec<String>,
 }
 
-/// Why an answer cannot be used.
+/// Why a webhook's response cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WebhookResponseError {
-    /// The response is an HTTP error, or is not an `AdmissionReview`.
+    /// The call failed, or the response is an HTTP error or is not an `AdmissionReview`.
     #[error("failed to call webhook: {0}")]
     Call(String),
     /// The response is an `AdmissionReview`, but fails validation.
@@ -257,7 +257,7 @@ fn media_type(headers: &HeaderMap) -> &str {
         .unwrap_or_default()
 }
 
-/// Reads an HTTP response.
+/// Decodes and validates a webhook's HTTP response.
 ///
 /// # Errors
 /// [`WebhookResponseError`].
@@ -282,7 +282,7 @@ pub fn read(
     check(body, version, uid, is_mutating)
 }
 
-/// What the Go client says about a response that is an error.
+/// The message for an HTTP error response, worded as in client-go.
 fn http_error(code: StatusCode, media_type: &str, body: &[u8]) -> String {
     #[derive(Deserialize)]
     struct FailureStatusWire {
@@ -403,7 +403,7 @@ fn check(
     })
 }
 
-/// Decodes a body, which is JSON or YAML whatever its media type says. The error is that of the Go client.
+/// Decodes a body, which is JSON or YAML whatever its media type says. Errors are worded as in client-go.
 fn decode(body: &[u8]) -> Result<ReviewResponseWire, String> {
     let decoded = codec::json::decode(body).or_else(|error| codec::yaml::decode(body).map_err(|_| error));
     let value = match decoded {
