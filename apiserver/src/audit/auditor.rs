@@ -1,4 +1,4 @@
-//! Holds the audit policy and the destinations, and encodes each event for every destination.
+//! Holds the audit policy and the destinations ("sinks": the log and the webhook), and encodes each event for every destination.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,13 +74,13 @@ impl Auditor {
         }))
     }
 
-    /// The entries of the policy that have no effect on a server with these routes.
+    /// Warnings about the entries of the audit policy that have no effect on a server with these routes.
     #[must_use]
     pub fn warnings(&self, routes: &[Route]) -> Vec<String> {
         self.policy.warnings(routes)
     }
 
-    /// Counts a request that is rejected since its event could not be stored.
+    /// Counts a request that is rejected because its audit event could not be stored.
     pub fn rejected(&self) {
         self.metrics.rejected();
     }
@@ -93,7 +93,7 @@ impl Auditor {
         } else {
             String::new()
         };
-        // An event holds text and JSON that was parsed, so encoding cannot fail.
+        // This `?` never returns early: an event holds only strings and JSON that was already parsed, so encoding cannot fail.
         let whole = Arc::new(EncodedEvent {
             json: event.to_json().ok()?,
             legacy,
@@ -160,7 +160,7 @@ impl Auditor {
         }
     }
 
-    /// Delivers what was written so far, for up to 10 s. Call it when no request is left.
+    /// Waits up to 10 s for the pending events to be delivered. Call it at shutdown, after the last request has ended.
     pub async fn close(&self) {
         self.background_tasks.close();
         let all = async {
@@ -185,7 +185,7 @@ fn log_sink(
         max_size: 1,
         max_wait: Duration::ZERO,
         throttle: None,
-        // Lines stay in order.
+        // Send one batch at a time, so that the lines stay in order.
         parallel: 1,
     };
     let own = metrics.clone();

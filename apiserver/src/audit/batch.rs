@@ -1,4 +1,4 @@
-//! The queue of events that go to an output in batches.
+//! Queues audit events, and sends them in batches to an output (the log or the webhook).
 //!
 //! A batch is sent when it is full, or when its first event has waited long enough. Limits apply to the rate of batches and the
 //! number in flight. The queue is bounded in events and in bytes; an event that does not fit is dropped and counted.
@@ -15,7 +15,7 @@ use super::output::{AuditOutput, EncodedEvent, count_lost};
 use super::settings::{BatchSettings, Throttle};
 use crate::metrics::AuditMetrics;
 
-/// The unit in which the bytes of the queue are counted.
+/// The queue's byte budget is a semaphore. Each permit stands for this many bytes.
 const UNIT_BYTES: usize = 1024;
 /// The byte budget for all queued and in-flight events, in units of `UNIT_BYTES`.
 const QUEUE_UNITS: usize = 64 * 1024;
@@ -84,13 +84,13 @@ impl BatchQueue {
         self.closing.cancel();
         let task = self.task.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(task) = task {
-            // Joining fails only if the task panicked, and panics are already logged.
+            // Ignore the result: joining fails only if the task panicked, and panics are already logged.
             task.await.ok();
         }
     }
 }
 
-/// Empties the queue.
+/// The task that takes events from the queue and delivers them in batches.
 struct BatchSender {
     name: &'static str,
     output: Arc<dyn AuditOutput>,
@@ -160,7 +160,7 @@ impl BatchSender {
     }
 }
 
-/// Splits a batch into parts of at most `max_bytes`, or of one event.
+/// Splits a batch into parts of at most `max_bytes`. An event that is larger gets a part of its own.
 fn split(batch: Vec<QueuedAuditEvent>, max_bytes: usize) -> Vec<Vec<QueuedAuditEvent>> {
     let mut parts: Vec<Vec<QueuedAuditEvent>> = Vec::new();
     let mut bytes = 0;
@@ -184,7 +184,7 @@ fn split(batch: Vec<QueuedAuditEvent>, max_bytes: usize) -> Vec<Vec<QueuedAuditE
 struct BatchRateLimiter {
     interval: Duration,
     burst: u32,
-    /// When the bucket would be full.
+    /// When the bucket will be full again if no more tokens are taken.
     full_at: Instant,
 }
 

@@ -19,7 +19,7 @@ pub enum AuditError {
     Policy {
         /// The file.
         path: PathBuf,
-        /// Everything that is wrong, on one line.
+        /// All validation errors, on one line.
         text: String,
     },
     /// The log cannot be written.

@@ -15,7 +15,7 @@ use crate::request::UserInfo;
 /// The key of the annotation that says that an event's request or response body was left out.
 pub(super) const TRUNCATED_ANNOTATION: &str = "audit.k8s.io/truncated";
 
-/// An event, as it is encoded.
+/// An `audit.k8s.io/v1` `Event` without `kind` and `apiVersion`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Event<'a> {
@@ -93,7 +93,7 @@ pub(super) struct ObjectReference<'a> {
     pub(super) subresource: &'a str,
 }
 
-/// An event's `responseStatus`: the size-limited fields of the response's Status, or only the code if there is no Status.
+/// An event's `responseStatus`: the response's Status without its metadata, or only the code if there is no Status.
 #[derive(Serialize)]
 pub(super) struct ResponseStatus<'a> {
     metadata: BTreeMap<&'static str, &'static str>,

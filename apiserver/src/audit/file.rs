@@ -33,7 +33,7 @@ const STDOUT: &str = "-";
 /// The format of the timestamp in a rotated file's name.
 const TIME_IN_NAME: &str = "%Y-%m-%dT%H-%M-%S.%3f";
 const COMPRESSED_SUFFIX: &str = ".gz";
-/// How many batches of lines wait for the disk.
+/// The most batches of lines that can wait for the writer thread.
 const MAX_QUEUED_BATCHES: usize = 1024;
 
 /// Lines to write, and the channel for the result of the write.
@@ -42,7 +42,7 @@ struct WriteJob {
     done: oneshot::Sender<io::Result<()>>,
 }
 
-/// The log as an output of events. Lines are written by one thread, in order.
+/// Delivers audit events to the log file or to standard output. One thread writes all lines, in order.
 pub(super) struct LogOutput {
     format: LogFormat,
     jobs: mpsc::Sender<WriteJob>,
@@ -67,7 +67,7 @@ impl LogOutput {
         let write_all = move || {
             while let Some(WriteJob { lines, done }) = queue.blocking_recv() {
                 let written = lines.iter().try_for_each(|line| target.write(line));
-                // The caller may have stopped waiting for the result.
+                // Ignore a failed send: the caller of `deliver` may have stopped waiting for the result.
                 done.send(written).ok();
             }
         };

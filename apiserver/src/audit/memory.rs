@@ -15,11 +15,11 @@ use super::settings::Mode;
 use super::sink::Sink;
 use crate::metrics::AuditMetrics;
 
-/// The events of an audit log.
+/// Collects audit events in memory.
 #[derive(Default)]
 pub(crate) struct MemoryOutput {
     events: Mutex<Vec<Value>>,
-    /// Whether every event is lost from now on.
+    /// While set, every delivery fails.
     pub(crate) fails: AtomicBool,
 }
 
@@ -45,7 +45,7 @@ impl MemoryOutput {
     }
 }
 
-/// An audit log with the rules of a policy.
+/// An auditor that writes to memory. `rules` is the YAML of an audit policy without `apiVersion` and `kind`.
 pub(crate) fn auditor(
     rules: &str,
     mode: Mode,

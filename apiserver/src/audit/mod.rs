@@ -1,13 +1,15 @@
-//! The audit log: who did what, written where the operator says.
+//! The audit log: records who did what, in the destinations that the operator configures.
 //!
-//! A policy decides how much of each request is recorded. A request that is recorded has a [`AuditTrail`], which the audit filter
-//! makes after authentication; it writes an event per [`AuditStage`] to a log on disk and to a webhook. Without a policy there is no
-//! [`Auditor`], and requests pay nothing. `docs/operations/audit.md` is the page for operators.
+//! The audit policy decides how much of each request is recorded. After authentication, the audit filter creates an
+//! [`AuditTrail`] for each recorded request. The trail writes one event per [`AuditStage`] to a log on disk and to a webhook.
+//! Without a policy there is no [`Auditor`], and auditing adds no cost to requests. `docs/operations/audit.md` is the page for
+//! operators.
 //!
-//! Events never change a response, with one exception: in mode `blocking-strict` a request whose first event cannot be stored
-//! is rejected before anything else happens. What is lost is counted in `apiserver_audit_error_total`.
+//! Auditing never changes a response, with one exception: in mode `blocking-strict` a request whose first event cannot be stored
+//! is rejected before anything else happens. Lost events are counted in `apiserver_audit_error_total`.
 //!
-//! An event goes from its trail through the auditor, a sink and its batches to an output: a file or a webhook.
+//! The auditor encodes each event of a trail, and passes it to one sink per destination. The sink delivers the event to its
+//! output (the file or the webhook), directly or through a queue of batches.
 
 mod auditor;
 mod batch;

@@ -1,4 +1,4 @@
-//! Encoded events, where they go, and the count of those that are lost.
+//! Encoded audit events, the trait for their destinations, and the counting of lost events.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::metrics::AuditMetrics;
 pub(super) struct EncodedEvent {
     /// A JSON object without `kind` and `apiVersion`.
     pub(super) json: Vec<u8>,
-    /// The form of the log format `legacy`, if a log needs it.
+    /// The event in the log format `legacy`; empty if no log uses that format.
     pub(super) legacy: String,
 }
 
@@ -33,7 +33,7 @@ impl EncodedEvent {
     }
 }
 
-/// Where events go.
+/// A destination of audit events: the log or the webhook.
 pub(super) trait AuditOutput: Send + Sync + 'static {
     /// Delivers events in order. On an error, the whole batch counts as lost, and the text says why.
     fn deliver(&self, events: &[Arc<EncodedEvent>]) -> BoxFuture<'_, Result<(), String>>;

@@ -19,12 +19,12 @@ use crate::request::{AuditLevel, Query, RequestInfo, UserInfo};
 
 const API_VERSION: &str = "audit.k8s.io/v1";
 
-/// A moment in the life of a request at which an event is written.
+/// A stage of a request at which an audit event is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AuditStage {
     /// The request was authenticated, and nothing else has happened.
     RequestReceived,
-    /// The head of the response is sent: watches, and requests that failed to authenticate.
+    /// The response headers are ready. Used only for long-running requests such as watches, and for failed authentications.
     ResponseStarted,
     /// The response is complete.
     ResponseComplete,
@@ -57,7 +57,7 @@ impl AuditStage {
 pub(super) struct AuditDecision {
     /// How much is recorded.
     pub(super) level: AuditLevel,
-    /// Stages without an event.
+    /// The stages for which no event is written.
     pub(super) omit_stages: BTreeSet<AuditStage>,
     /// Whether `metadata.managedFields` of bodies is left out.
     pub(super) omit_managed_fields: bool,
@@ -68,7 +68,7 @@ pub(super) struct AuditDecision {
 pub(super) struct AuditPolicy {
     rules: Vec<AuditRule>,
     unmatched: AuditDecision,
-    /// The paths of unknown fields.
+    /// The paths of the unknown fields in the policy file, for warnings.
     unknown: Vec<String>,
 }
 
@@ -83,7 +83,7 @@ struct AuditRule {
     decision: AuditDecision,
 }
 
-/// The members of a policy file.
+/// The top-level fields of a policy file.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct PolicyFile {

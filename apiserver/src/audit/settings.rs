@@ -6,7 +6,7 @@ use std::time::Duration;
 /// The settings of the audit log. Names and defaults follow kube-apiserver's flags.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AuditSettings {
-    /// The file with the policy.
+    /// The audit policy file.
     pub policy: PathBuf,
     /// The log on disk, if any.
     pub log: Option<LogSettings>,
@@ -36,21 +36,21 @@ pub enum LogFormat {
     Legacy,
 }
 
-/// The largest event and batch.
+/// Size limits for audit events and batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TruncateSettings {
     /// An event larger than this loses its request and response bodies. If it is still too large, it is dropped.
     pub max_event_bytes: usize,
-    /// Bytes of a batch above which it is split.
+    /// A batch of more bytes than this is split.
     pub max_batch_bytes: usize,
 }
 
 /// The queue of mode [`Mode::Batch`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct BatchSettings {
-    /// How many events wait.
+    /// The capacity of the queue, in events.
     pub buffer_size: usize,
-    /// The most events of a batch.
+    /// The maximum number of events in a batch.
     pub max_size: usize,
     /// How long the first event of a batch waits for others.
     pub max_wait: Duration,
@@ -64,13 +64,13 @@ pub struct BatchSettings {
 /// A rate limit for batches.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Throttle {
-    /// Batches a second in the long run, above 0.
+    /// The average number of batches per second; above 0.
     pub per_second: f32,
-    /// Batches at once after a pause, at least 1.
+    /// How many batches may be sent in a burst after an idle period; at least 1.
     pub burst: u32,
 }
 
-/// The log on disk.
+/// The settings of the audit log file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogSettings {
     /// The file; `-` is standard output.
@@ -83,11 +83,11 @@ pub struct LogSettings {
     pub max_backups: usize,
     /// Whether rotated files are compressed with gzip.
     pub compress: bool,
-    /// The form of a line.
+    /// The format of each line.
     pub format: LogFormat,
-    /// Whether requests wait.
+    /// Whether requests wait until their events are stored.
     pub mode: Mode,
-    /// How many events wait in mode [`Mode::Batch`].
+    /// The capacity of the queue in mode [`Mode::Batch`], in events.
     pub buffer_size: usize,
     /// Limits on the size of events, if any.
     pub truncate: Option<TruncateSettings>,
@@ -109,14 +109,14 @@ impl Default for LogSettings {
     }
 }
 
-/// The webhook.
+/// The settings of the audit webhook.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WebhookSettings {
     /// A kubeconfig whose current context names the webhook and the credentials for it.
     pub config: PathBuf,
-    /// The pause before the second attempt. Each later pause is 1.5 times the previous pause.
+    /// The delay before the first retry of a failed call. Each later delay is 1.5 times the previous one.
     pub initial_backoff: Duration,
-    /// Whether requests wait.
+    /// Whether requests wait until their events are stored.
     pub mode: Mode,
     /// The queue of mode [`Mode::Batch`].
     pub batch: BatchSettings,

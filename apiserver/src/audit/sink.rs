@@ -15,7 +15,7 @@ use crate::metrics::AuditMetrics;
 
 /// How long a request waits for its event to be stored. Delivery continues after this timeout.
 const STORE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How many events may be on their way to one destination in the blocking modes.
+/// The most events in flight to one destination in the blocking modes. Further events are dropped and counted as lost.
 pub(super) const MAX_IN_FLIGHT: usize = 1000;
 
 /// The event was not stored, and its request has to be rejected.
@@ -32,9 +32,9 @@ enum DeliveryMode {
     },
 }
 
-/// An output, and how events reach it.
+/// A destination of audit events: an output (the log or the webhook) and its delivery mode.
 pub(super) struct Sink {
-    /// The name in metrics.
+    /// The destination's name in metrics.
     name: &'static str,
     /// The size limit for an event, in bytes; `None` for no limit.
     pub(super) max_event_bytes: Option<usize>,
@@ -71,8 +71,8 @@ impl Sink {
         }
     }
 
-    /// Stores an event as the mode says: in a queue, or by waiting for the output. It is stored even if the caller stops
-    /// waiting.
+    /// Queues the event in batch mode, and otherwise waits until the output has stored it. Delivery continues even if the caller
+    /// stops waiting.
     ///
     /// # Errors
     /// The event is lost, or not stored after 30 s, and the mode is [`Mode::BlockingStrict`].
@@ -100,7 +100,7 @@ impl Sink {
         match &self.delivery_mode {
             DeliveryMode::Queue(batches) => batches.enqueue_or_drop(event),
             DeliveryMode::Direct { in_flight, .. } => {
-                // A connection may be dropped after the runtime has ended.
+                // Use `try_current`, because this can be called while a connection is dropped after the runtime has shut down.
                 let (permit, runtime) = (Arc::clone(in_flight).try_acquire_owned(), Handle::try_current());
                 match (permit, runtime) {
                     (Ok(permit), Ok(runtime)) => drop(runtime.spawn(self.delivery(event, permit))),
@@ -131,13 +131,13 @@ impl Sink {
         count_lost(&self.metrics, self.name, 1, why);
     }
 
-    /// Waits until the events so far are delivered or lost; later ones are lost.
+    /// Waits until all pending events are delivered or lost. Events that arrive afterwards are counted as lost.
     pub(super) async fn close(&self) {
         match &self.delivery_mode {
             DeliveryMode::Queue(batches) => batches.close().await,
             DeliveryMode::Direct { in_flight, .. } => {
-                // Holding all permits means that no delivery is in flight. The semaphore is never closed, and has exactly this
-                // many.
+                // Acquire all permits, which succeeds once no delivery is in flight, and keep them so that none can start. The
+                // semaphore is never closed, and has exactly `MAX_IN_FLIGHT` permits.
                 let all = u32::try_from(MAX_IN_FLIGHT).unwrap_or(u32::MAX);
                 if let Ok(permits) = in_flight.acquire_many(all).await {
                     permits.forget();

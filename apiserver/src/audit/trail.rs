@@ -1,4 +1,4 @@
-//! The events of one request.
+//! Builds and writes the audit events of one HTTP request (its "trail"): one event for each stage.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,41 +28,40 @@ use crate::request::audit::{AuditContents, RecordedRequest};
 use crate::request::info::user_agent;
 use crate::request::{AuditLevel, AuditRecord, RequestInfo, UserInfo};
 
-/// The most bytes of `User-Agent` that an event has.
+/// The `User-Agent` in an audit event is truncated to this many bytes.
 const USER_AGENT_BYTES: usize = 1024;
 const TRUNCATION_SUFFIX: &str = "...TRUNCATED";
 /// The most `X-Forwarded-For` addresses that an event lists. A client can send as many as fit into its headers.
 const MAX_SOURCE_IPS: usize = 64;
-/// The largest response that is recorded.
+/// The largest response body that an audit event includes, in bytes.
 pub const RESPONSE_BYTES: u64 = 10 << 20;
 /// A request that takes longer than this gets the `LATENCY_ANNOTATION` annotation.
 const SLOW_REQUEST_THRESHOLD: Duration = Duration::from_millis(500);
 /// The key of the annotation with a slow request's duration.
 const LATENCY_ANNOTATION: &str = "apiserver.latency.k8s.io/total";
-/// The code of a request whose client disconnected before there was a response. There is no HTTP status for it; proxies log
-/// this one.
+/// The code recorded when the client disconnects before there is a response. HTTP has no status for that; proxies log 499.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
 
-/// A request when it arrives at the audit log.
+/// What the audit log needs to know about an incoming request.
 #[derive(Debug)]
 pub struct AuditedRequest<'a> {
     /// The request's audit ID.
     pub audit_id: &'a HeaderValue,
     /// Verb, resource and name.
     pub info: &'a RequestInfo,
-    /// The authenticated user; none if the credentials are not valid.
+    /// The authenticated user; `None` if authentication failed.
     pub user: Option<&'a Arc<UserInfo>>,
     /// The request URI, as the client sent it.
     pub uri: &'a Uri,
     /// The headers, from which the source IPs and the user agent are read.
     pub headers: &'a HeaderMap,
-    /// The peer.
+    /// The address of the connection's peer.
     pub remote: SocketAddr,
-    /// When it arrived, on the runtime's clock.
+    /// When the request arrived, on Tokio's clock.
     pub received: Instant,
 }
 
-/// A response as the audit log sees it.
+/// What the audit log records about a response.
 #[derive(Clone, Default)]
 pub struct AuditedResponse {
     /// HTTP code.
@@ -80,7 +79,7 @@ pub struct AuditedResponse {
 pub struct ResponseContents {
     /// `Content-Type` without parameters.
     pub media_type: String,
-    /// Its bytes, in order.
+    /// The chunks of the body, in order.
     pub chunks: Vec<Bytes>,
     /// The protobuf descriptor for decoding the body. Lists have none, so a protobuf list is left out of the event.
     pub message: Option<&'static Message>,
@@ -138,15 +137,15 @@ impl AuditTrail {
 
     /// Records the user that the request impersonates.
     pub fn set_impersonated(&self, user: &Arc<UserInfo>) {
-        // A request is impersonated once.
+        // Ignore the error of a second `set`: this is called at most once per request.
         self.impersonated.set(Arc::clone(user)).ok();
     }
 
-    /// Writes the event of a stage, and waits as the modes of the destinations say. The event is written even if the caller
-    /// stops waiting, as when its client disconnects.
+    /// Writes the event of a stage, and waits for the destinations that are in a blocking mode. The event is written even if the
+    /// caller stops waiting, for example because the client disconnects.
     ///
     /// # Errors
-    /// A destination in mode `blocking-strict` has not stored it.
+    /// A destination in mode `blocking-strict` has not stored the event.
     pub async fn write(
         self: &Arc<Self>,
         stage: AuditStage,
@@ -191,7 +190,7 @@ impl AuditTrail {
                 trail.auditor.store_without_waiting(&encoded);
             }
         };
-        // A connection may be dropped after the runtime has ended.
+        // Skip the event if there is no runtime: a connection can be dropped after the runtime has shut down.
         if let Ok(runtime) = Handle::try_current() {
             self.auditor.background_tasks.spawn_on(write, &runtime);
         }
@@ -205,7 +204,7 @@ impl AuditTrail {
         !self.decision.omit_stages.contains(&stage)
     }
 
-    /// Whether the event of a stage may have bodies, which may be large.
+    /// Whether the event of this stage may include the request or response body, and so may be slow to encode.
     fn has_bodies(&self, stage: AuditStage) -> bool {
         stage != AuditStage::RequestReceived && self.record.includes(AuditLevel::Request)
     }
@@ -353,7 +352,7 @@ impl Drop for AuditTrail {
 pub struct StoreFailed;
 
 impl Auditor {
-    /// The trail of a request; none if the policy does not record it.
+    /// Starts the audit trail of a request; `None` if the policy does not record the request.
     #[must_use]
     pub fn begin(self: &Arc<Self>, arrival: &AuditedRequest<'_>) -> Option<Arc<AuditTrail>> {
         let decision = self.policy.decide(arrival.user.map(|user| &**user), arrival.info);
@@ -376,7 +375,8 @@ fn request_json(request: &RecordedRequest, omit_managed_fields: bool) -> Option<
     }
 }
 
-/// The body of a response as JSON on one line; none for text.
+/// The body of a response as JSON on one line; `None` for other media types, such as plain text, or if the body cannot be
+/// decoded.
 fn response_json(body: &ResponseContents, omit_managed_fields: bool) -> Option<Box<RawValue>> {
     let bytes = body.chunks.concat();
     let decoded: Value = match body.media_type.as_str() {

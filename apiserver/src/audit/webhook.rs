@@ -1,4 +1,4 @@
-//! The webhook: events are posted in lists to the server that a kubeconfig names.
+//! The audit webhook: posts audit events as an `EventList` to the server that a kubeconfig names.
 //!
 //! Each attempt times out after 30 s. As in kube-apiserver, a list is tried five times with backoff, whatever the error, because
 //! hardly any error justifies dropping audit events.
@@ -22,12 +22,12 @@ use super::settings::WebhookSettings;
 const CLIENT: Options = Options::new(concat!("drydock-apiserver/", env!("CARGO_PKG_VERSION")));
 const ATTEMPTS: u32 = 5;
 const BACKOFF_FACTOR: f64 = 1.5;
-/// The share of a pause that is added at random.
+/// Each retry delay is lengthened at random by up to this fraction.
 const JITTER: f64 = 0.2;
 /// Time limit of an attempt.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The webhook as an output of events.
+/// Delivers audit events to the webhook.
 pub(super) struct WebhookOutput {
     client: Client,
     target: PathAndQuery,
@@ -35,7 +35,7 @@ pub(super) struct WebhookOutput {
 }
 
 impl WebhookOutput {
-    /// A webhook from its kubeconfig. No connection is opened before there are events.
+    /// Loads the webhook's kubeconfig. No connection is opened until there are events.
     pub(super) async fn start(settings: &WebhookSettings) -> Result<Self, AuditError> {
         let mut server = Target::load(Some(&settings.config))
             .await
@@ -97,7 +97,7 @@ impl AuditOutput for WebhookOutput {
     }
 }
 
-/// An `EventList`.
+/// Joins the encoded events into an `EventList` in JSON.
 fn list(events: &[Arc<EncodedEvent>]) -> Vec<u8> {
     let mut list = br#"{"kind":"EventList","apiVersion":"audit.k8s.io/v1","metadata":{},"items":["#.to_vec();
     for (index, event) in events.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Finds the entries of a valid policy that have no effect.
+//! Finds the entries of a valid audit policy that have no effect.
 
 use super::{AuditPolicy, AuditRule, AuditStage, GroupResources};
 use crate::request::AuditLevel;
@@ -13,7 +13,7 @@ const RESOURCE_VERBS: [&str; 8] = [
     "delete",
     "deletecollection",
 ];
-/// The verbs of non-resource URLs.
+/// The verbs that requests for non-resource URLs can have.
 const METHODS: [&str; 7] = ["get", "head", "options", "post", "put", "patch", "delete"];
 
 /// A served resource or subresource.
@@ -21,7 +21,7 @@ const METHODS: [&str; 7] = ["get", "head", "options", "post", "put", "patch", "d
 pub struct Route {
     /// Its API group.
     pub group: &'static str,
-    /// The plural.
+    /// The resource's plural name.
     pub resource: &'static str,
     /// Empty for the resource itself.
     pub subresource: &'static str,
