@@ -1,7 +1,8 @@
-//! Decides whether a user may do something. The authorization filter, the impersonation filter and admission ask here.
+//! Decides whether a user may do something. The authorization filter, the impersonation filter and admission all use this module.
 //!
-//! In this order: `system:masters` may do everything, paths in the always-allow list are open to all, and the host's
-//! `SubjectAccessReview` decides the rest. If the host cannot be asked, the request fails with 500; it is never allowed.
+//! In this order: `system:masters` may do everything, paths in the always-allow list are open to all, and a `SubjectAccessReview`
+//! ("review") sent to kube-apiserver decides the rest. If the review fails, the request is never allowed: it fails with 500, or
+//! with 429 if too many reviews are waiting.
 
 mod selectors;
 
@@ -17,11 +18,11 @@ use crate::{
     request::{Query, RequestInfo, Verb, user::MASTERS},
 };
 
-/// Paths that need no review by default.
+/// The paths that need no authorization by default.
 pub const DEFAULT_ALWAYS_ALLOW: [&str; 3] = ["/healthz", "/readyz", "/livez"];
 
-/// Selectors above these limits are left out of reviews, which are then about all objects: the host is not sent what
-/// strangers may make as large as they like.
+/// A selector that exceeds either limit is left out of the review, which then asks about all objects. This keeps clients from
+/// making this server send arbitrarily large reviews to kube-apiserver.
 const MAX_SELECTOR_BYTES: usize = 4096;
 const MAX_SELECTOR_TERMS: usize = 100;
 
@@ -38,7 +39,7 @@ pub enum Decision {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AuthorizedBy {
     Nobody,
-    /// See [`Reviews::access_of_proxied`].
+    /// kube-apiserver, before it proxied the request to this server. See [`Reviews::access_of_proxied`].
     FrontProxy,
 }
 
@@ -58,8 +59,8 @@ impl fmt::Debug for Authorizer {
 }
 
 impl Authorizer {
-    /// An authorizer over the host's reviews. A path in `always_allow` that ends in `*` matches every path with that
-    /// prefix.
+    /// An authorizer that asks kube-apiserver through `reviews`. A path in `always_allow` that ends in `*` matches every path
+    /// with that prefix.
     #[must_use]
     pub fn new(reviews: Arc<Reviews>, always_allow: Vec<String>, metrics: Metrics) -> Self {
         Self {
@@ -72,13 +73,13 @@ impl Authorizer {
     /// Decides a review, from the review cache where possible.
     ///
     /// # Errors
-    /// The host could not be asked: fail the request, as neither allowed nor forbidden.
+    /// The call to kube-apiserver failed. The caller must fail the request, which is neither allowed nor forbidden.
     pub async fn decide(&self, review: &AccessReview) -> Result<Decision, Arc<HostError>> {
         let decided = self.decide_with_reason(review, AuthorizedBy::Nobody).await;
         decided.map(|(decision, _)| decision)
     }
 
-    /// The same with the authorizer's reason, also for what is allowed.
+    /// Like [`Self::decide`], but also returns the authorizer's reason, even if the request is allowed.
     ///
     /// # Errors
     /// As for [`Self::decide`].
@@ -99,7 +100,7 @@ impl Authorizer {
         result
     }
 
-    /// Whether everybody is allowed, without a review.
+    /// Whether the request is for a path in the always-allow list, which needs no review.
     #[must_use]
     pub fn is_always_allowed(&self, attributes: &Attributes) -> bool {
         match attributes {
@@ -134,7 +135,8 @@ fn matches_rule(rule: &str, path: &str) -> bool {
     }
 }
 
-/// The response to a review that has failed: 429 if too many are waiting, so that the client retries, and else `otherwise`.
+/// The error to send when an access review has failed: 429 if too many reviews are waiting, so that the client retries, and
+/// `otherwise` in all other cases.
 pub(crate) fn review_failure_response(otherwise: ApiError, error: Arc<HostError>) -> ApiError {
     match *error {
         HostError::Overloaded => ApiError::overloaded(),
@@ -163,7 +165,7 @@ pub fn denial(review: &AccessReview, reason: &str) -> ApiError {
     }
 }
 
-/// The review attributes of a request.
+/// The attributes for the `SubjectAccessReview` of a request.
 #[must_use]
 pub fn attributes(info: &RequestInfo, query: &Query) -> Attributes {
     let Some(r) = &info.resource else {

@@ -1,9 +1,10 @@
-//! Parses label and field selectors into the requirements that an authorizer sees. A selector that does not parse yields
-//! no requirements: the check becomes broader, and the handler refuses the request afterwards.
+//! Parses label and field selectors into the requirements that an authorizer sees. A selector that does not parse yields no
+//! requirements: the user then needs permission for all objects, and the handler rejects the selector afterwards.
 
 use crate::host::{SelectorOperator, SelectorRequirement};
 
-/// Requirements of a label selector; none when any part does not parse. Numeric comparisons are left out: reviews do not know them.
+/// The requirements of a label selector; empty if any part does not parse. The operators `<` and `>` are left out, because a
+/// `SubjectAccessReview` cannot express them.
 pub(crate) fn label_requirements(selector: &str) -> Vec<SelectorRequirement> {
     let mut requirements = Vec::new();
     for term in top_level_terms(selector) {
@@ -52,7 +53,7 @@ enum Parsed {
     Dropped,
 }
 
-/// Terms at commas outside parentheses.
+/// Splits a label selector at the commas outside parentheses.
 fn top_level_terms(selector: &str) -> impl Iterator<Item = &str> {
     let mut depth = 0_usize;
     selector.split(move |character| {
@@ -129,7 +130,7 @@ fn is_value(value: &str) -> bool {
             .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }
 
-/// Terms at commas that no backslash precedes.
+/// Splits a field selector at the commas that are not escaped with a backslash.
 fn escaped_terms(selector: &str) -> Vec<&str> {
     let mut terms = Vec::new();
     let (mut start, mut escaped) = (0, false);
