@@ -1,4 +1,4 @@
-//! The storage backend: what the server needs of a store beyond [`Store`], and the store it runs on.
+//! Opens the storage backend, and defines what the server needs from a store beyond the [`Store`] trait: metrics and backups.
 //!
 //! RocksDB or etcd is chosen here and nowhere else in the server; [`crate::storage_command`] works on a store while no
 //! server runs. Another backend implements [`Backend`] and is opened in [`open`].
@@ -30,12 +30,12 @@ pub trait Backend: Store {
     /// Adds the metrics of the store to those of the server.
     fn register_metrics(&self, registry: &mut Registry);
 
-    /// Changes of the members behind the store, for people; none for an embedded store.
+    /// Notices for operators about changes in the etcd members; `None` for an embedded store.
     fn member_notices(&self) -> Option<broadcast::Receiver<EtcdNotice>> {
         None
     }
 
-    /// For people, where backups are taken if this store takes none.
+    /// If this backend takes no backups itself: a message that tells the operator how to take them.
     fn external_backup_hint(&self) -> Option<&'static str> {
         None
     }
@@ -48,18 +48,18 @@ pub trait Backend: Store {
         Ok(None)
     }
 
-    /// Takes a whole backup into a new folder below `folder` and keeps the newest `keep` there (0 = all). Blocks; writers
-    /// do not wait.
+    /// Takes a full backup into a new directory below `folder`, and keeps the newest `keep` backups there (0 = all). Blocks the
+    /// calling thread, but not writes to the store.
     ///
     /// # Errors
-    /// There is no backup.
+    /// The backup failed, or this backend does not take backups.
     fn back_up(&self, folder: &Path, keep: usize) -> Result<BackupReport, BackupError>;
 
-    /// Brings the incremental backups in `folder` up to date and keeps the newest `keep` (0 = all). Blocks; writers do
-    /// not wait.
+    /// Adds an incremental backup to `folder`, and keeps the newest `keep` backups there (0 = all). Blocks the calling thread,
+    /// but not writes to the store.
     ///
     /// # Errors
-    /// There is no backup.
+    /// The backup failed, or this backend does not take backups.
     fn back_up_incrementally(&self, folder: &Path, keep: usize) -> Result<BackupReport, BackupError>;
 }
 
@@ -68,7 +68,7 @@ pub trait Backend: Store {
 pub struct BackupReport {
     /// The backup: its folder, or the manifest of an incremental one.
     pub path: PathBuf,
-    /// What the backend says about it, or why that is no JSON.
+    /// The backend's report on the backup as JSON, or the error from serializing it.
     pub details: serde_json::Result<serde_json::Value>,
 }
 
@@ -108,7 +108,7 @@ impl Backend for RocksStore {
     }
 }
 
-/// How etcd is backed up, for people.
+/// The message that tells the operator how to back up etcd.
 pub(crate) const ETCD_BACKUPS: &str =
     "objects are stored in etcd, which takes its own backups: use etcdctl snapshot save";
 
@@ -149,18 +149,18 @@ impl Backend for MemoryStore {
 /// Why the store cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The backend refused to open it.
+    /// The backend failed to open the store.
     #[error("the storage cannot be opened")]
     Refused(#[source] Box<dyn Error + Send + Sync>),
     /// The store has encrypted values, but no encryption is configured: new values would be written in plain text.
     #[error("{values} values are encrypted, such as {first}, and --encryption-provider-config is missing")]
     Encrypted {
-        /// How many.
+        /// How many values cannot be decrypted.
         values: u64,
-        /// Why the first one does not open; names it.
+        /// The key of the first such value, and why it cannot be decrypted.
         first: String,
     },
-    /// There is no thread to open it on.
+    /// The thread that opens the store could not be started.
     #[error("no thread to open the storage")]
     NoThread(#[source] std::io::Error),
     /// The backend panicked.
@@ -168,7 +168,7 @@ pub enum OpenError {
     Panicked,
 }
 
-/// The options of a store, for a server and for work on its files alike.
+/// The options of the embedded store, for both the server and the offline `storage` commands.
 pub(crate) fn options(config: &StorageConfig, encryption: &Encryption) -> Options {
     Options {
         seal: encryption.transformer(),
@@ -229,7 +229,8 @@ async fn open_etcd(config: &EtcdConfig, encryption: &Encryption) -> Result<EtcdS
     Ok(store)
 }
 
-/// Opens the embedded store on a thread of its own, whose rank the threads of the store inherit: see [`crate::threads`].
+/// Opens the embedded store on a new thread, so that the store's threads do not inherit the lower priority of a Tokio worker. See
+/// [`crate::threads`].
 async fn open_rocks(config: &StorageConfig, encryption: &Encryption) -> Result<RocksStore, OpenError> {
     let options = options(config, encryption);
     let (store, report) = threads::run_on_new_thread(move || RocksStore::open(options))

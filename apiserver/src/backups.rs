@@ -1,13 +1,13 @@
 //! Backups of a running server: `POST /storage/backups`.
 //!
-//! The path is not a resource: RBAC rules for non-resource URLs decide who may post to it. A backup is written below the
-//! data folder, where files can be linked instead of copied, and is read back in full before it counts. With
-//! `?incremental=true` it goes to the folder of `--incremental-backup-dir` instead, which may be another volume: only
-//! missing files are copied. A backup continues when the client disconnects; only one runs at a time.
+//! The path is not a resource: RBAC rules for non-resource URLs decide who may post to it. A full backup is written below the
+//! data directory, where files can be hard-linked instead of copied, and is verified by reading it back. With `?incremental=true`
+//! the backup goes to `--incremental-backup-dir` instead, which may be on another volume: only missing files are copied. A backup
+//! continues when the client disconnects; only one runs at a time.
 //!
-//! Only callers who may also `delete` the path remove older backups: all but the newest three, or as many as `?keep=` says.
-//! For others nothing is removed, and there is an end of backups when [`MAX_BACKUPS`] exist. With a [`BackupScheduler`], its retention
-//! is the default for incremental backups, and the backups that it keeps do not count against that limit.
+//! If the user also has the verb `delete` on the path, older backups are removed: all but the newest three, or as many as
+//! `?keep=` says. For other users nothing is removed, and the request is rejected once [`MAX_BACKUPS`] backups exist. With a
+//! [`BackupScheduler`], its retention is the default for incremental backups, and is added to that limit.
 
 mod schedule;
 
@@ -28,11 +28,11 @@ use crate::http::body::{RequestBody, ResponseBody};
 use crate::request::{Query, RequestContext, ResourceRequest, UserInfo};
 
 const PATH: &str = "/storage/backups";
-/// The folder of whole backups below the data folder.
+/// The directory for full backups, below the data directory.
 const FOLDER: &str = "backups";
 /// How many backups are kept without `?keep=`.
 const DEFAULT_KEEP: usize = 3;
-/// How many backups may exist when a caller who may not remove any takes one more.
+/// Once this many backups exist, a user who may not remove backups cannot take another.
 const MAX_BACKUPS: usize = 10;
 
 /// Takes backups of a store.
@@ -48,7 +48,7 @@ pub(crate) struct Backups<S> {
 }
 
 impl<S: Backend> Backups<S> {
-    /// Backups of `store`, whose settings are given.
+    /// Serves backups of `store`, into the directories that `config` names.
     pub(crate) fn new(store: S, config: &StorageConfig, authorizer: Arc<Authorizer>) -> Self {
         Self {
             store,
@@ -60,11 +60,10 @@ impl<S: Backend> Backups<S> {
         }
     }
 
-    /// How many backups are kept; `None` if the caller may not remove any.
+    /// How many backups to keep; `None` if the user may not remove any.
     ///
     /// # Errors
-    /// 403 for a caller who names a number and may not remove backups, 400 for a negative number, 500 if the host cannot be
-    /// asked.
+    /// 403 if the user sets `?keep=` but may not remove backups, 400 for a negative number, 500 if the access review fails.
     async fn backups_to_keep(
         &self,
         query: &Query,
@@ -181,7 +180,7 @@ impl<S: Backend> Extension for Backups<S> {
     }
 }
 
-/// The number of backups in a folder: folders of their own, or manifests beside shared files.
+/// Counts the backups in a directory. Each full backup is a subdirectory; each incremental backup has a manifest file.
 fn count(folder: &Path, incremental: bool) -> usize {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     entries

@@ -18,25 +18,25 @@ use super::{Backend, BackupError, BackupReport};
 /// The store of a server.
 #[derive(Clone)]
 pub enum ServerStore {
-    /// Embedded, in a folder.
+    /// Embedded RocksDB, in the data directory.
     Rocks(RocksStore),
     /// In etcd.
     Etcd(EtcdStore),
-    /// Without files and threads. No configuration chooses it.
+    /// In memory, without files or threads. No flag selects it: it is for tests and simulations.
     Memory(MemoryStore),
 }
 
-/// The watch of a [`ServerStore`].
+/// The event stream of a watch on a [`ServerStore`].
 pub enum ServerEvents {
-    /// Of RocksDB.
+    /// From RocksDB.
     Rocks(RocksEvents),
-    /// Of etcd.
+    /// From etcd.
     Etcd(EtcdEvents),
-    /// Of the store in memory.
+    /// From the store in memory.
     Memory(MemoryEvents),
 }
 
-/// Calls the store behind.
+/// Evaluates `$call` with the concrete store inside a [`ServerStore`].
 macro_rules! of {
     ($self:expr, $store:ident => $call:expr) => {
         match $self {

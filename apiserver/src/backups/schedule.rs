@@ -15,18 +15,19 @@ use crate::config::{BackupSchedule, StorageConfig};
 use crate::host::{Host, HostEvent};
 use crate::metrics::register;
 
-/// The longest backoff after a failure.
+/// The delay before a failed backup is retried, unless the backup interval is shorter.
 const MAX_RETRY_BACKOFF: Duration = Duration::from_mins(1);
 const ACTION: &str = "BackUp";
 
 /// The scheduled backups of a store.
 pub(crate) struct BackupScheduler<S> {
     store: S,
-    /// It gets an event for each failure, and for the success that follows. `doctor` reads them.
+    /// Records a Kubernetes Event for each failed backup, and for the next success. `kubectl drydock doctor` reads these Events.
     host: Arc<dyn Host>,
     directory: PathBuf,
     settings: BackupSchedule,
-    /// A backup that fails its verification is on disk, but is no success.
+    /// Whether the last attempt failed. While set, the newest backup on disk does not update `last_success`, because it may be
+    /// one that failed its verification.
     is_failing: bool,
     last_success: Gauge,
     failures: Counter,
@@ -66,7 +67,7 @@ impl<S: Backend> BackupScheduler<S> {
         })
     }
 
-    /// Takes backups until `stop`.
+    /// Takes backups on schedule until `stop` fires.
     pub(crate) async fn run(mut self, clock: Arc<dyn Clock>, stop: CancellationToken) {
         stop.run_until_cancelled(async move {
             loop {
@@ -103,7 +104,7 @@ impl<S: Backend> BackupScheduler<S> {
             if !self.is_failing {
                 self.last_success.set(last.as_second());
             }
-            // A backup dated far in the future, by a wrong clock, must not suspend the schedule.
+            // Use the absolute age, so that a backup that a wrong clock dated far in the future does not suspend the schedule.
             let wait = interval.saturating_sub(now.duration_since(last).unsigned_abs());
             if !wait.is_zero() {
                 return Ok(wait);
