@@ -1,4 +1,4 @@
-//! When a watch sends a bookmark, which says that everything up to a revision has been sent.
+//! Decides when a watch sends a bookmark, which tells the client that all events up to a revision have been sent.
 //!
 //! A bookmark is due about once a minute, and two seconds before the watch ends. It is sent only for a revision after the watch's
 //! start. The cache must have applied that revision *before* the watch was found to have no events left to send, and the revision
@@ -19,16 +19,16 @@ const JITTER: f64 = 0.02;
 /// How long before the timeout of a watch its last bookmark is sent.
 const FINAL_BOOKMARK_LEAD: Duration = Duration::from_secs(2);
 
-/// When to try again after a newer event was sent already.
+/// The delay before retrying a bookmark that was skipped because the watch had already sent an event newer than its revision.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// The bookmarks of one watch.
+/// When the next bookmarks of one watch are due.
 #[derive(Debug)]
 pub(super) struct BookmarkSchedule {
     /// The revision after which the watch started. The client knows it, so it needs no bookmark.
     after: Revision,
     due: Instant,
-    /// When the last bookmark is due, if that is still to come.
+    /// When the final bookmark, shortly before the watch's timeout, is due; `None` once that time has passed.
     last: Option<Instant>,
     random: fastrand::Rng,
 }
@@ -64,8 +64,8 @@ impl BookmarkSchedule {
         self.last.map_or(self.due, |last| last.min(self.due))
     }
 
-    /// The revision of the bookmark to send now, if any, for a watch that has no events left to send. The caller read the cache's
-    /// revision `applied` before it found no events. Every event up to `seen` has been sent.
+    /// The revision of the bookmark to send now, if any. Call it when the watch has no events left to send. `applied` is the
+    /// cache's revision, which the caller must have read before it found no events. Every event up to `seen` has been sent.
     pub(super) fn take_due(&mut self, now: Instant, applied: Revision, seen: Revision) -> Option<Revision> {
         if applied < seen {
             self.set_due(now, RETRY);

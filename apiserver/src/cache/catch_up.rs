@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 
 use super::watch_cache::WatchCache;
 
-/// How often the health of the store is read. An outage lasts longer, since members are probed once a second.
+/// How often the store's health is polled. This misses no outage, because the etcd members are probed only once a second.
 const PERIOD: Duration = Duration::from_millis(200);
 
 /// Whether the caches may be behind because the store was unreachable. Clones share it.
@@ -20,10 +20,10 @@ pub struct CatchUp {
 }
 
 impl CatchUp {
-    /// The readiness of a server whose store has this health.
+    /// The server's readiness check, given the current health of its store.
     ///
     /// # Errors
-    /// Why it is not ready.
+    /// The store has failed or is unreachable, or the caches have not caught up since it was unreachable.
     pub fn readiness(&self, health: Health) -> Result<(), String> {
         match health {
             Health::Failed(reason) => Err(reason),
@@ -38,7 +38,8 @@ impl CatchUp {
         }
     }
 
-    /// Detects outages of the store, and ends the unreadiness once every cache has reached the store's revision. Never returns.
+    /// Detects outages of the store, and makes the server ready again once every cache has reached the store's revision. Never
+    /// returns.
     pub async fn run<S: Store>(self, health: impl Fn() -> Health, caches: Vec<WatchCache<S>>) {
         loop {
             if matches!(health(), Health::Unreachable(_)) {

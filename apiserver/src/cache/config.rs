@@ -1,4 +1,4 @@
-//! What one cache holds, and its bounds in memory and time.
+//! The settings of one watch cache: the resource that it holds, and its memory and time limits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,33 +13,36 @@ pub struct CacheConfig {
     pub group: String,
     /// Their plural resource.
     pub resource: String,
-    /// Reads labels and fields of a payload.
+    /// Reads the labels and selectable fields of a stored object.
     pub extract: Arc<Extract>,
     /// Bounds in memory and time.
     pub limits: CacheLimits,
     /// The metrics, shared by all caches of the process.
     pub metrics: CacheMetrics,
-    /// The seed of all jitter.
+    /// The seed for the cache's random jitter.
     pub seed: u64,
 }
 
 /// Bounds of a cache in memory and time.
 #[derive(Debug, Clone)]
 pub struct CacheLimits {
-    /// The memory for the event history in bytes: old values, encoded frames, class logs and shared buffers.
+    /// The memory budget for watch events, in bytes: the objects' previous values, the encoded events, and the logs and buffers
+    /// that watches with the same selectors share.
     pub history_bytes: u64,
-    /// How long events and past states are kept at most.
+    /// The longest time for which events and snapshots of past revisions are kept.
     pub window: Duration,
-    /// How long a read waits for a revision.
+    /// How long a read waits for the cache to reach a revision, or for a permit to read from the store.
     pub read_wait: Duration,
-    /// How many watches may read the store's history at the same time, each for one buffer. The same number of
+    /// How many watches may read old events from the store at the same time, one buffer at a time. The same number of store
     /// streams is kept open for watches whose clients are slow.
     pub replays: usize,
-    /// How many past states may be read from the store at the same time. Each holds all its objects.
+    /// How many snapshots of past revisions may be loaded from the store at the same time. Each holds all objects of the
+    /// resource.
     pub past_reads: usize,
-    /// The time over which the ends of watches are spread when all of them must end at once.
+    /// When a reload of the cache expires watches, their ends are spread over this time, so that clients do not all relist at
+    /// once.
     pub stagger: Duration,
-    /// The time between two comparisons with the store; up to half of it is added at random.
+    /// The time between two consistency checks against the store. Up to half of it is added at random.
     pub check_period: Duration,
     /// Whether the process aborts when the cache differs from the store, instead of reloading it: for tests.
     pub abort_on_difference: bool,

@@ -1,4 +1,4 @@
-//! Compares the cache with the store from time to time and asks for a reload when they differ.
+//! Periodically compares the watch cache with the store, and requests a reload of the cache if they differ.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
 //! The continue token of a list: where its next page starts, and at which revision.
 //!
-//! The token is unpadded base64url of `{"v":"meta.k8s.io/v1","rv":N,"start":"<key after the prefix, then NUL>"}`,
-//! as in Kubernetes' own servers. Clients send it back, so it is not trusted: its start is relative to the scope of
-//! the request and cannot leave it.
+//! The token is unpadded base64url of `{"v":"meta.k8s.io/v1","rv":N,"start":"<key after the prefix, then NUL>"}`, as in
+//! Kubernetes' own servers. Clients send it back, so it is not trusted: `start` is relative to the key prefix of the listed
+//! resource and namespace (the scope), and cannot name a key outside of it.
 
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use base64::{DecodeError, Engine as _};
@@ -19,40 +19,40 @@ pub const EXPIRED_WITH_TOKEN: &str = "The provided continue parameter is too old
 
 const VERSION: &str = "meta.k8s.io/v1";
 
-/// Stands for the newest state in place of a revision.
+/// The `rv` in a token that means "the newest revision".
 const LATEST: i64 = -1;
 
-/// Which state a page is read from.
+/// The revision at which the next page is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PageRevision {
-    /// The state of the list's first page.
+    /// The revision of the list's first page.
     Revision(Revision),
-    /// The newest state: the list is not consistent any more, which its client has accepted.
+    /// The newest revision. The pages are then not consistent with each other, which the client accepts by sending this token.
     Latest,
 }
 
 /// A decoded token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContinueToken {
-    /// Which state the page is read from.
+    /// The revision at which the page is read.
     pub revision: PageRevision,
-    /// Where it starts, relative to the prefix of the list's scope; see [`super::ListQuery::start`].
+    /// The key at which the page starts, relative to the key prefix of the list's scope; see [`super::ListQuery::start`].
     pub start: String,
 }
 
 /// Why a token was refused; the response is 400 `invalid continue token: <this>`.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum TokenError {
-    /// Not base64url, not JSON, or a start that leaves the scope.
+    /// The token is not base64url or not JSON, or its `start` could name a key outside the scope.
     #[error("continue key is not valid: {0}")]
     Malformed(String),
-    /// A version this server does not know.
+    /// The token's format version `v` is unknown.
     #[error("continue key is not valid: server does not recognize this encoded version {0}")]
     Version(String),
-    /// No revision.
+    /// The token has no `rv`.
     #[error("continue key is not valid: incorrect encoded start resourceVersion (version meta.k8s.io/v1)")]
     Revision,
-    /// No start.
+    /// The token has no `start`.
     #[error("continue key is not valid: encoded start key empty (version meta.k8s.io/v1)")]
     EmptyStart,
 }
@@ -107,8 +107,8 @@ impl ContinueToken {
         if wire.start.is_empty() {
             return Err(TokenError::EmptyStart);
         }
-        // An empty segment, `.` or `..` could name another path after normalization. The first segment may be empty:
-        // cluster-scoped keys have no namespace.
+        // Reject empty, `.` and `..` segments, which could name another path after normalization. The first segment may be empty,
+        // because cluster-scoped keys have no namespace.
         let parts = wire.start.split('/').enumerate();
         let mut parts = parts.skip_while(|(index, part)| *index == 0 && part.is_empty());
         if parts.any(|(_, part)| matches!(part, "" | "." | "..")) {
@@ -123,7 +123,7 @@ impl ContinueToken {
         })
     }
 
-    /// The token for the same position in the newest state.
+    /// A token that continues at the same key, but at the newest revision.
     #[must_use]
     pub fn at_latest(&self) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! Reads from the store, for the time before the cache has been filled.
+//! Serves reads directly from the store while the watch cache has not been filled yet.
 //!
 //! Only cheap reads go to the store: one object, or a page of a list without selectors. Both are as consistent as reads from the
 //! cache. All other reads are rejected until the cache is filled.
@@ -13,7 +13,7 @@ use super::parts::CacheParts;
 use super::snapshot::{ListQuery, Page, SnapshotObjects};
 use crate::request::freshness::{Freshness, ListState};
 
-/// The most objects of a page. A client that asks for more gets a continue token for the rest.
+/// The most objects in a page. A client that asks for more gets a continue token for the rest.
 const MAX_PAGE: usize = 1_000;
 
 /// Reads one object from the store's newest state. Fails if the client requires a revision that the store has not reached.
@@ -35,15 +35,15 @@ pub(super) async fn get<S: Store>(
     Ok(found.entry.map(object))
 }
 
-/// Whether [`list`] serves such a list: it has a limit and no selectors.
+/// Whether [`list`] can serve this query, which requires a limit and no selectors.
 pub(super) fn can_list(query: &ListQuery) -> bool {
     query.limit > 0 && !query.selection.has_selectors()
 }
 
-/// A page of a list.
+/// Reads one page of a list from the store.
 ///
 /// # Errors
-/// As from the cache.
+/// The same as for a list from the cache: the revision is too new or has expired, or a value cannot be read.
 pub(super) async fn list<S: Store>(
     cache: &CacheParts<S>,
     query: &ListQuery,
@@ -94,7 +94,7 @@ pub(super) async fn list<S: Store>(
         revision: scan.revision,
         objects: SnapshotObjects::collected(objects.collect()),
         next,
-        // Counting the remaining objects would take as long as filling the cache.
+        // Omit `remainingItemCount`: counting the remaining objects would take as long as filling the cache.
         remaining: None,
     })
 }

@@ -1,8 +1,8 @@
 //! Encoding of watch events, once per event and encoding, for any number of watches.
 //!
-//! An event holds its encoded frames, one per encoder and kind. The first watch that needs a frame encodes it; others
-//! wait for it and share the bytes. Frames count towards the memory of the event history and are dropped with the
-//! event.
+//! A *frame* is a watch event in its wire format. An event holds its frames, one for each encoder and event type. The first watch
+//! that needs a frame encodes it; others wait for it and share the bytes. Frames count towards the memory of the event history
+//! and are dropped with the event.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -26,14 +26,14 @@ pub enum WatchKind {
     Deleted,
 }
 
-/// Identifies an encoding: encoders of one resource with equal ids write the same bytes.
+/// Identifies an encoding. Two encoders of the same resource that have equal IDs write the same bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct EncoderId {
-    /// The served version or resource.
+    /// The ID of the served API version to which objects are converted.
     pub served_version: &'static str,
-    /// What is shown of an object.
+    /// Whether the client gets the whole object, a Table or only the metadata.
     pub projection: Projection,
-    /// How it is written.
+    /// The wire format, such as JSON or protobuf.
     pub media_type: MediaType,
 }
 
@@ -50,7 +50,7 @@ pub struct EncodeError {
 
 /// Encodes the frames of a watch: events with their framing, ready for the socket.
 pub trait EventEncoder: Send + Sync {
-    /// Names what is written. See [`EncoderId`].
+    /// The ID under which this encoder's frames are shared between watches. See [`EncoderId`].
     fn id(&self) -> EncoderId;
 
     /// Appends one event. `revision` is the resourceVersion to show: the object's own, or the event's for
@@ -80,7 +80,7 @@ pub trait EventEncoder: Send + Sync {
 #[derive(Debug)]
 pub(super) struct EncodedFrames {
     first: OnceLock<Box<EncodedFrame>>,
-    /// Bytes of all encoded frames of the cache.
+    /// A counter shared by all events of the cache: the total size of their frames, in bytes.
     total_bytes: Arc<AtomicU64>,
 }
 
@@ -137,7 +137,7 @@ impl EncodedFrames {
         }
     }
 
-    /// The size of all frames.
+    /// The total size of this event's frames, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         let mut bytes = 0;
         let mut cell = self.first.get();

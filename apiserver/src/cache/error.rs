@@ -14,13 +14,13 @@ pub enum ReadError {
     /// The cache has not been filled yet: 429.
     #[error("storage is (re)initializing")]
     NotReady {
-        /// When to retry; grows with the time since the start.
+        /// How long the client should wait before retrying. Grows with the time since the cache was created.
         retry_after: Duration,
     },
     /// The cache did not reach the store's revision in time, or too many requests are reading the store's history: 429.
     #[error("the cache is busy")]
     Busy {
-        /// When to retry.
+        /// How long the client should wait before retrying.
         retry_after: Duration,
     },
     /// The revision was not reached within 3 s: 504 with cause `ResourceVersionTooLarge`, retry after 1 s.
@@ -31,7 +31,7 @@ pub enum ReadError {
         /// The cache's revision.
         current: Revision,
     },
-    /// The state at this revision is not kept any more: 410.
+    /// The requested revision has been compacted: 410.
     #[error("revision {requested} has expired, the oldest is {oldest}")]
     Expired {
         /// The requested revision.
@@ -39,8 +39,8 @@ pub enum ReadError {
         /// The oldest revision that can be listed.
         oldest: Revision,
     },
-    /// Some values of the result cannot be decrypted: 500, never a list without them. Holds the first of their keys, each with
-    /// the reason.
+    /// Some objects of the list cannot be decrypted: 500, rather than an incomplete list. Holds the first few of their keys, each
+    /// with the reason.
     #[error("values cannot be decrypted")]
     Undecryptable(Vec<(Key, Arc<str>)>),
     /// The store failed.
@@ -54,12 +54,12 @@ pub enum WatchEnd {
     /// Events after `since` are not kept any more: 410, `too old resource version: <since> (<oldest - 1>)`.
     #[error("too old resource version: {since} ({})", oldest.0.saturating_sub(1))]
     Expired {
-        /// Every event up to here was sent.
+        /// Every event up to this revision was sent.
         since: Revision,
-        /// The oldest event that a watch can start with.
+        /// The revision of the oldest event that is still available.
         oldest: Revision,
     },
-    /// The store has not assigned the revision that the watch began after: 410, so that the client lists again.
+    /// The watch's resourceVersion is higher than the store's current revision: 410, so that the client lists again.
     #[error("the resource version {requested} is not of this storage, which is at {current}: list again")]
     NeverReached {
         /// The requested revision.
@@ -67,7 +67,7 @@ pub enum WatchEnd {
         /// The store's revision.
         current: Revision,
     },
-    /// The revision required of initial events was not reached within 3 s: 504.
+    /// The cache did not reach the resourceVersion requested for the initial events within 3 s: 504.
     #[error("Too large resource version: {requested}, current: {current}")]
     TooLargeResourceVersion {
         /// The requested revision.

@@ -1,5 +1,5 @@
-//! The logs that watches read: the event history, and one log for each *class*, the watches that have the same scope and
-//! selectors.
+//! The in-memory logs that watches read: the history of all recent events, and one log for each *class* (a group of watches with
+//! the same scope and selectors).
 //!
 //! An event goes into the history first, then into the logs of the classes it concerns. Only then is the root (the snapshot of
 //! all objects) that contains the event published. So a reader that sees a revision finds all events up to that revision.
@@ -14,14 +14,14 @@ use super::lock::lock;
 use super::selection::Selection;
 use super::watch_class::{WatchClass, WatchClassMembership, WatchClasses};
 
-/// The event logs of a cache. See the module.
+/// The event history and the class logs of one cache.
 #[derive(Debug)]
 pub(super) struct EventLogs {
     history: History,
     classes: Mutex<WatchClasses>,
 }
 
-/// What the logs hold.
+/// The number of classes and the memory use of the logs, for metrics.
 pub(super) struct LogSizes {
     pub(super) classes: usize,
     /// The size of all logs, including encoded frames and shared buffers.
@@ -31,7 +31,8 @@ pub(super) struct LogSizes {
 impl EventLogs {
     /// Empty logs that hold at most `bytes`, for at most `window`.
     pub(super) fn new(bytes: u64, window: Duration) -> Self {
-        // An eighth for the entries of class logs, an eighth for the buffers that classes share.
+        // Give an eighth of the budget to the class logs, an eighth to the buffers shared within classes, and the rest to the
+        // history.
         let of_classes = bytes / 8;
         Self {
             history: History::new(bytes - 2 * of_classes, window),
@@ -49,7 +50,7 @@ impl EventLogs {
         lock(&self.classes).dispatch(events)
     }
 
-    /// Joins the class of a selection: from here on, events that match it are noted in the class log.
+    /// Adds a watch to the class for its selection. From now on, matching events are recorded in that class's log.
     pub(super) fn join(&self, selection: &Selection) -> WatchClassMembership {
         lock(&self.classes).join(selection)
     }
@@ -65,7 +66,7 @@ impl EventLogs {
         lock(&self.classes).wake_all();
     }
 
-    /// Drops what is too old, and classes that have had no watches for a while.
+    /// Drops old events, and the classes that have had no watches for a while.
     pub(super) fn trim(&self, now: Instant) -> LogSizes {
         self.history.trim(now);
         let mut classes = lock(&self.classes);

@@ -20,22 +20,22 @@ use super::parts::CacheParts;
 use super::root::Root;
 use super::watch_class::WatchClass;
 
-/// The most events applied before they are published.
+/// The most events that are applied before a new root is published.
 const MAX_BATCH_EVENTS: usize = 512;
 
-/// How often old events, states and classes are dropped.
+/// How often old events, old roots and idle classes are dropped.
 const HOUSEKEEPING_PERIOD: Duration = Duration::from_secs(1);
 
 /// How many undecryptable values are read again every [`HOUSEKEEPING_PERIOD`], to see whether they can be decrypted by now.
 const KEYS_PER_DECRYPTION_CHECK: usize = 4;
 
-/// The first and the longest wait after the store failed.
+/// The initial and the maximum retry delay after a store error.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 /// The task that feeds a cache. The cache becomes ready only while it runs.
 pub struct Feeder<S: Store> {
     cache: Arc<CacheParts<S>>,
-    /// Classes with new events whose watches were woken too recently.
+    /// Classes with new events whose wake-up is postponed, because their watches were woken only recently.
     deferred_wakes: Vec<Arc<WatchClass>>,
     /// When to wake the watches of the classes in `deferred_wakes`.
     next_wake_at: Option<Instant>,
@@ -47,15 +47,15 @@ pub struct Feeder<S: Store> {
     random: fastrand::Rng,
 }
 
-/// Why a stream of the store ended.
+/// What the feeder does after it stops reading a watch stream of the store.
 enum StreamEnd {
-    /// The stream ended; another one may continue.
+    /// The stream ended: open another one, and continue after the last applied revision.
     Resume,
-    /// An event was missed, or the cache differs from the store.
+    /// Reload the whole cache, because an event was missed or the cache differs from the store.
     Reload,
 }
 
-/// An event contradicts what the cache has.
+/// An event's previous state of an object differs from the cached object.
 struct EventContradictsCache;
 
 impl<S: Store> Feeder<S> {
@@ -70,7 +70,7 @@ impl<S: Store> Feeder<S> {
         }
     }
 
-    /// Feeds the cache until `shutdown`; then ends all watches that are still open.
+    /// Keeps the cache up to date until `shutdown` fires; then ends all watches that are still open.
     pub async fn run(mut self, shutdown: CancellationToken) {
         let cache = Arc::clone(&self.cache);
         let random = self.random.fork();
@@ -162,8 +162,8 @@ impl<S: Store> Feeder<S> {
                 cache.termination.start_generation();
             }
         };
-        // A new generation expires the open watches, and is started twice. Before the new root is published, so that no watch of
-        // the old root continues with the new root. And afterwards, for watches that began with the old root in between.
+        // Starting a new generation expires all open watches. Do it twice: before the new root is published, so that no watch of
+        // the old root continues with the new root; and afterwards, for watches that began with the old root in between.
         start_generation();
         // Restart the class logs before publishing: a watch that sees the new root's position then detects that it has missed
         // events.
@@ -191,7 +191,7 @@ impl<S: Store> Feeder<S> {
         self.publish_after_gap(root, true);
     }
 
-    /// Makes events that were applied visible to everyone.
+    /// Appends applied events to the logs, publishes the new root, and wakes the watches concerned.
     fn publish_batch(&mut self, batch: &[Arc<CacheEvent>], root: &Root) {
         let touched = self.cache.logs.append(batch);
         self.cache.published.publish(root);
@@ -252,7 +252,7 @@ impl<S: Store> Feeder<S> {
                             resource = self.cache.source.resource,
                             "values can be decrypted again: the cache is reloaded"
                         );
-                        // Watches that began without these objects must not continue.
+                        // Expire the open watches at the reload: their clients have never been sent these objects.
                         self.differs_from_store = true;
                         return StreamEnd::Reload;
                     }
@@ -266,7 +266,7 @@ impl<S: Store> Feeder<S> {
         }
     }
 
-    /// Applies a signal and those that are available without waiting, then publishes.
+    /// Applies `first` and the further signals (events or progress notifications) that are ready, then publishes them together.
     fn apply_batch(
         &mut self,
         first: Option<Signal>,
@@ -292,13 +292,13 @@ impl<S: Store> Feeder<S> {
                     }
                     root.revision = revision;
                     let Ok(event) = self.apply(event, root) else {
-                        // The earlier events of this batch are not published either: they may build on a wrong state.
+                        // Reload without publishing the earlier events of this batch, since they may build on a wrong state.
                         self.differs_from_store = true;
                         return ControlFlow::Break(StreamEnd::Reload);
                     };
                     batch.push(event);
                 }
-                // Applied before: a resumed stream may overlap.
+                // Skip an event that was already applied: a resumed stream may repeat events.
                 Some(Signal::Change(_)) => {}
                 Some(Signal::Progress(revision)) => root.revision = root.revision.max(revision),
                 Some(Signal::Compacted(_)) => flow = ControlFlow::Break(StreamEnd::Reload),
@@ -322,7 +322,7 @@ impl<S: Store> Feeder<S> {
         let Event { key, new, .. } = event;
         root.clear_unreadable(&key);
         let metrics = &self.cache.metrics;
-        // Versions and index entries share one allocation of the key.
+        // Reuse the cached object's key, so that all versions of the object and its index entries share one allocation.
         let key = root
             .objects
             .get(key.as_str())

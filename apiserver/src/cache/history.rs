@@ -1,7 +1,8 @@
-//! The event history: recent events, for watches that are behind and for lists of past states.
+//! The event history: recent events, for watches that are behind and for lists at past revisions.
 //!
-//! A log of events addressed by position, in the order of revisions. It is bounded in bytes and in time; the oldest
-//! events are dropped first. The store keeps them longer.
+//! The events are ordered by revision, and addressed by *position*, a sequence number within this cache. The history is bounded
+//! in bytes and in time; the oldest events are dropped first. The store keeps events longer. A *frame* is a watch event in its
+//! wire format.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -17,7 +18,7 @@ use super::encode_once::{EncodeError, EncodedFrames, EventEncoder, WatchKind};
 use super::object::CachedObject;
 use super::selection::Selection;
 
-/// The size of an event without payloads: the event, its log entries, the attributes of its old object.
+/// The estimated memory use of an event apart from object payloads: the event, its log entries, and its old object's attributes.
 const EVENT_BYTES: u64 = 384;
 
 /// One change of one object.
@@ -27,7 +28,7 @@ pub(super) struct CacheEvent {
     pub(super) revision: Revision,
     pub(super) old: Option<Arc<CachedObject>>,
     pub(super) new: Option<Arc<CachedObject>>,
-    /// When it entered the cache.
+    /// When the event entered the cache.
     pub(super) at: Instant,
     encodings: EncodedFrames,
 }
@@ -51,7 +52,8 @@ impl CacheEvent {
         }
     }
 
-    /// The frame for `encoder`, and whether it was encoded before. A deletion shows the revision of the event.
+    /// The event's frame for `encoder`, and whether it was already encoded. A deleted object gets the event's revision as its
+    /// resourceVersion.
     pub(super) fn frame(
         &self,
         kind: WatchKind,
@@ -71,7 +73,7 @@ impl CacheEvent {
     }
 }
 
-/// The kind of a change as seen through a selection: by whether the old and the new state match.
+/// The watch event type of a change for a selection, decided by whether the old and the new object match; `None` if neither does.
 pub(super) fn kind_for(
     selection: &Selection,
     old: Option<&CachedObject>,
@@ -101,7 +103,7 @@ impl FirstEventTimes {
         of_kind.get_or_insert(at);
     }
 
-    /// The kinds that occur, and when the first event of each entered.
+    /// Each event type in the buffer, with the time at which its first event entered the cache.
     pub(super) fn iter(&self) -> impl Iterator<Item = (WatchKind, Instant)> {
         let kinds = [WatchKind::Added, WatchKind::Modified, WatchKind::Deleted];
         kinds
@@ -111,7 +113,7 @@ impl FirstEventTimes {
     }
 }
 
-/// The event log of a resource. See the module.
+/// The recent events of one resource, in memory.
 #[derive(Debug)]
 pub(super) struct History {
     log: RwLock<HistoryLog>,
@@ -183,7 +185,7 @@ impl History {
         next
     }
 
-    /// An event to be appended next at `position`.
+    /// Creates the event for `position`, without appending it yet.
     pub(super) fn event(
         &self,
         position: u64,
@@ -244,7 +246,7 @@ impl History {
         gone
     }
 
-    /// Up to `max` events from `position` on, but before `end`; none when the first of them is gone.
+    /// Up to `max` events from `position` on, but before `end`; `None` if the event at `position` has been dropped.
     pub(super) fn range(&self, position: u64, end: u64, max: usize) -> Option<Vec<Arc<CacheEvent>>> {
         let log = self.read();
         let start = log.index(position)?;
@@ -257,7 +259,7 @@ impl History {
         )
     }
 
-    /// The events at `positions`, ascending, up to the first that is not held.
+    /// The events at the ascending `positions`. Stops at the first position that is not in the history.
     pub(super) fn at(&self, positions: impl Iterator<Item = u64>) -> Vec<Arc<CacheEvent>> {
         let log = self.read();
         positions
@@ -275,7 +277,7 @@ impl History {
         Some(log.first + u64::try_from(index).unwrap_or(u64::MAX))
     }
 
-    /// The events after one revision and up to another; none when some of them are gone.
+    /// The events after revision `after`, up to and including `through`; `None` if any of them has been dropped.
     pub(super) fn between(&self, after: Revision, through: Revision) -> Option<Vec<Arc<CacheEvent>>> {
         let log = self.read();
         Some(log.events.range(log.between(after, through)?).cloned().collect())

@@ -1,7 +1,8 @@
-//! The index of labels and declared fields, which finds the candidates for a selector with an equality.
+//! An index of the labels and selectable fields of cached objects. It finds candidates for a selector that requires an equality.
 //!
-//! Clients choose the number of labels, so the entries of an object are limited by its stored size, which the storage
-//! limit counts. An object with more labels has one entry, [`IndexKey::ANY`], and is a candidate for every selector.
+//! Clients choose the number of labels, so an object may have index entries only in proportion to its stored size, which the
+//! storage limit already bounds. An object with more labels gets the single entry [`IndexKey::ANY`], and is a candidate for every
+//! selector.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -65,7 +66,7 @@ fn index_keys_of(object: &CachedObject) -> BTreeSet<IndexKey> {
     }
 }
 
-/// The index of one state. Cloning is cheap.
+/// The index of all objects at one revision. Cloning is cheap.
 #[derive(Clone, Debug)]
 pub(super) struct Index(Tree<IndexEntry>);
 
@@ -112,7 +113,8 @@ impl Index {
         }
     }
 
-    /// The keys from `start` and before `end` whose objects may have all `index_keys`, if they are fewer than `limit`.
+    /// The keys in `start..end` whose objects may have all `index_keys`. `None` if `index_keys` is empty, or if there are at
+    /// least `limit` such keys, in which case the caller scans the range instead.
     pub(super) fn candidates(
         &self,
         index_keys: &[IndexKey],
@@ -141,7 +143,7 @@ impl Index {
     }
 }
 
-/// Keys in order, each once.
+/// The keys of the candidate objects, in ascending order and without duplicates.
 pub(super) struct Candidates {
     indexed: Peekable<Take<Cursor<IndexEntry>>>,
     unindexed: Peekable<Take<Cursor<IndexEntry>>>,

@@ -14,8 +14,8 @@ pub struct Labels {
 }
 
 impl Labels {
-    /// The labels in a JSON object; none if it is no map of strings. Shares `json` if it is compact and sorted, as in
-    /// every object that the server has stored.
+    /// Parses the JSON of `metadata.labels`; empty if it is not a map of strings. Does not copy `json` if it is compact and
+    /// sorted, as it is in every object that this server has stored.
     #[must_use]
     pub fn from_json(json: &Bytes) -> Self {
         Self::from_canonical_json(json).unwrap_or_else(|| {
@@ -44,7 +44,7 @@ impl Labels {
         self.count
     }
 
-    /// Keys and values.
+    /// Each label's key and value, sorted by key.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.text.split(|byte| *byte == b',').filter_map(split)
     }
@@ -54,7 +54,7 @@ impl Labels {
         str::from_utf8(self.search(|other| other.cmp(key.as_bytes()))?).ok()
     }
 
-    /// A binary search: each step compares the key of the label around the middle byte.
+    /// Finds a label's value by binary search. Each step compares the key of the label that contains the middle byte.
     fn search(&self, mut compare: impl FnMut(&[u8]) -> Ordering) -> Option<&[u8]> {
         let mut rest = &*self.text;
         loop {
@@ -93,7 +93,7 @@ fn split(label: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((key, rest.strip_prefix(b"\":\"")?))
 }
 
-/// True of every valid key and value.
+/// Whether the text has no quote, comma or backslash. That is true of every valid label key and value.
 fn is_plain(text: &[u8]) -> bool {
     !text.iter().any(|byte| matches!(byte, b'"' | b',' | b'\\'))
 }

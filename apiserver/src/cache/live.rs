@@ -1,5 +1,6 @@
 //! Fills one buffer for a *live* watch, which reads events from memory. The events come from the log that all watches with the
-//! same selection (a *class*) share, or from the event history if the class log does not reach back far enough.
+//! same selection (a *class*) share, or from the event history if the class log does not reach back far enough. A *frame* is a
+//! watch event in its wire format.
 
 use std::sync::Arc;
 
@@ -14,13 +15,13 @@ use super::packer::FramePacker;
 use super::progress::WatchProgress;
 use super::watch_class::{ClassLogRead, SharedBuffer, WatchClass};
 
-/// The most events looked at for one buffer.
+/// The most events that are examined to fill one buffer.
 const MAX_EVENTS: usize = 256;
 
-/// What the logs had for a live watch.
+/// The result of one read from the in-memory logs.
 pub(super) enum LiveRead {
     Frames(Bytes),
-    /// Only events that do not match.
+    /// None of the events that were read matches the watch's selection. More events may follow.
     NoMatch,
     /// The watch has caught up: every event up to this revision of the cache has been sent.
     CaughtUp(Revision),
@@ -78,7 +79,7 @@ impl LiveReader<'_> {
         }
     }
 
-    /// Takes events from before the class log begins.
+    /// Reads from the event history, for a watch that is before `covered`, the position at which the class log begins.
     fn pull_from_history(&mut self, covered: u64) -> Result<LiveRead, WatchEnd> {
         let Some(events) = self.history.range(self.progress.next, covered, MAX_EVENTS) else {
             return Ok(LiveRead::NotInMemory);

@@ -36,7 +36,7 @@ pub struct CacheMetrics {
     publish_to_socket_seconds: Histograms<WatchLabels>,
 }
 
-/// Which resource a cache holds.
+/// The label that names a cache's resource.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ResourceLabel {
     resource: String,
@@ -61,7 +61,7 @@ struct EncodingLabels {
     hit: bool,
 }
 
-/// The `type` of a watch event, as in its frame.
+/// Labels in which `kind` is the `type` of a watch event, such as `ADDED`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct WatchLabels {
     resource: String,
@@ -79,7 +79,7 @@ struct CheckLabels {
 pub(super) enum CheckResult {
     /// Cache and store agree.
     Equal,
-    /// They do not.
+    /// Cache and store differ.
     Different,
     /// The store could not be read at the cache's revision.
     Skipped,
@@ -103,18 +103,18 @@ where
     family
 }
 
-/// From 250 µs to 8 s.
+/// A histogram with buckets from 250 µs to 8 s.
 fn seconds() -> Histogram {
     Histogram::new(exponential_buckets(0.000_25, 2.0, 16))
 }
 
-/// From 1 to 262,144.
+/// A histogram with buckets from 1 to 262,144 revisions.
 fn revisions() -> Histogram {
     Histogram::new(exponential_buckets(1.0, 4.0, 10))
 }
 
 impl CacheMetrics {
-    /// The metrics, registered.
+    /// Creates the metrics and registers them.
     #[must_use]
     pub fn new(registry: &mut Registry) -> Self {
         let r = registry.sub_registry_with_prefix("drydock_storage");
@@ -177,7 +177,7 @@ impl CacheMetrics {
         }
     }
 
-    /// The series of one resource, looked up once.
+    /// Looks up the series of one resource once, so that updates need no lookup by label.
     pub(super) fn of(&self, resource: &str) -> ResourceMetrics {
         let resource = resource.to_owned();
         let label = &ResourceLabel {
@@ -254,14 +254,14 @@ pub(super) struct ResourceMetrics {
     pub(super) initial_events: Counter,
     pub(super) read_wait_seconds: Histogram,
     pub(super) rebuilds: Counter,
-    /// By kind: added, modified, deleted.
+    /// One histogram for each watch event type: added, modified, deleted.
     publish_to_socket: [Histogram; 3],
     checks: Family<CheckLabels, Counter>,
     resource: String,
 }
 
 impl ResourceMetrics {
-    /// Counts a requested frame as a hit if it had already been encoded, and otherwise as a miss.
+    /// Counts a watch event that a watch needed in encoded form: a hit if it had already been encoded, and otherwise a miss.
     pub(super) fn count_frame(&self, was_encoded: bool) {
         let counter = if was_encoded {
             &self.encodings_shared

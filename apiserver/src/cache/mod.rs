@@ -3,10 +3,11 @@
 //! Start at [`watch_cache`].
 //!
 //! Invariants:
-//! - readers hold no lock while they read, and the feeder waits for no reader;
+//! - gets and lists read an immutable snapshot without a lock, and the feeder (the task that updates the cache) never waits for a
+//!   slow client;
 //! - an event is in all logs before the root (the snapshot of all objects) that contains the event is published;
 //! - all logs identify an event by its position in the event history;
-//! - a revision is one event, so a watch that has sent an event has sent its whole revision.
+//! - each revision has exactly one event, so a watch that has sent an event has sent its whole revision.
 
 mod bookmark;
 mod catch_up;

@@ -19,7 +19,7 @@ pub struct SelectableAttributes {
     pub fields: Vec<(String, String)>,
 }
 
-/// Reads the attributes of a payload; supplied by the registry of the kind.
+/// Reads the labels and selectable fields of a stored object. The registry supplies one such function for each kind.
 pub type Extract = dyn Fn(&Key, &Value) -> SelectableAttributes + Send + Sync;
 
 /// Whether an index key is made from a label or from a field.
@@ -27,7 +27,7 @@ pub type Extract = dyn Fn(&Key, &Value) -> SelectableAttributes + Send + Sync;
 pub(super) enum IndexKeyKind {
     /// A label of the object.
     Label,
-    /// A declared field of the object.
+    /// A field of the object that field selectors may name.
     Field,
 }
 
@@ -58,7 +58,7 @@ pub struct CachedObject {
 }
 
 impl CachedObject {
-    /// The object of an entry of the store.
+    /// Wraps an entry from the store, and reads its labels and selectable fields with `extract`.
     #[must_use]
     pub fn new(key: Key, entry: Entry, extract: &Extract) -> Self {
         let SelectableAttributes { labels, fields } = extract(&key, &entry.value);

@@ -1,5 +1,7 @@
-//! Where each open watch is. The feeder looks at these cursors once a second to find watches that lag: a watch whose
-//! client reads nothing is not polled and cannot report itself.
+//! Tracks how far each open watch has read, for the metrics about lagging watches.
+//!
+//! The feeder (the task that updates the cache) reads these cursors once a second. A watch cannot report its own lag, because it
+//! is not polled while its client reads nothing.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,34 +18,34 @@ use super::watch_class::WatchClass;
 /// A watch lags when an event has been waiting for it for this long.
 const LAG_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// Where a watch is.
+/// How far one watch has read.
 #[derive(Debug)]
 pub(super) struct WatchCursor {
     class: Arc<WatchClass>,
-    /// The position of the next event to look at, or [`NOT_LIVE`].
+    /// The position, in the event history, of the next event to read; or [`NOT_LIVE`] or [`ENDED`].
     next: AtomicU64,
     /// Every event up to this revision has been sent.
     seen: AtomicU64,
 }
 
-/// Sentinel position: the watch is waiting, or is reading initial events or the store's history.
+/// Sentinel position: the watch is waiting for a future revision, or is reading initial events or the store's history.
 const NOT_LIVE: u64 = u64::MAX;
 
 /// Sentinel position: the watch has ended. Greater than every real position, so that such a watch does not lag.
 const ENDED: u64 = u64::MAX - 1;
 
 impl WatchCursor {
-    /// The watch reads events in memory, from `next` on.
+    /// Records that the watch reads events from memory, from position `next` on.
     pub(super) fn set_live(&self, next: u64, seen: Revision) {
         self.set(next, seen);
     }
 
-    /// The watch waits, or reads initial events or the store's history.
+    /// Records that the watch is waiting for a future revision, or is reading initial events or the store's history.
     pub(super) fn set_not_live(&self, seen: Revision) {
         self.set(NOT_LIVE, seen);
     }
 
-    /// The watch reads nothing more.
+    /// Records that the watch has ended.
     pub(super) fn set_ended(&self, seen: Revision) {
         self.set(ENDED, seen);
     }
@@ -53,8 +55,8 @@ impl WatchCursor {
         self.next.store(next, Ordering::Relaxed);
     }
 
-    /// The number of revisions from the first event that has been waiting for [`LAG_THRESHOLD`] up to `applied`; 0 for a
-    /// watch that does not lag.
+    /// How many revisions the watch is behind `applied`, the cache's revision. For a watch that reads from memory, 0 unless its
+    /// next event has been waiting for [`LAG_THRESHOLD`].
     fn lag(&self, history: &History, applied: Revision, now: Instant) -> u64 {
         let next = self.next.load(Ordering::Relaxed);
         let behind = |revision: Revision| applied.0.saturating_sub(revision.0);
@@ -98,7 +100,8 @@ impl OpenWatches {
         }
     }
 
-    /// Registers a watch of `class` at position `next`. The caller must call `close` when the watch ends.
+    /// Registers a watch at position `next`. `class` is the group of watches with the same selection. The caller must call
+    /// `close` when the watch ends.
     pub(super) fn open(&self, class: &Arc<WatchClass>, next: u64, seen: Revision) -> OpenedWatch {
         let id = self.opened.fetch_add(1, Ordering::Relaxed);
         let cursor = Arc::new(WatchCursor {

@@ -1,4 +1,4 @@
-//! Joins frames into buffers for the socket.
+//! Joins frames (watch events in their wire format) into buffers for the socket.
 
 use bytes::{Bytes, BytesMut};
 

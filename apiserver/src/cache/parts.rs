@@ -1,4 +1,4 @@
-//! The parts of one cache, each with its own state. The feeder, readers and watches share them.
+//! The state of one watch cache, shared by its reads, its watches and its feeder (the task that applies the store's events).
 
 use drydock_storage::{Revision, Store};
 
@@ -13,7 +13,7 @@ use super::replay_limiter::ReplayLimiter;
 use super::source::StoreSource;
 use super::termination::WatchTermination;
 
-/// The parts of one cache. See the module.
+/// The shared state of one watch cache.
 pub(super) struct CacheParts<S: Store> {
     /// The resource in the store, from which the cache is filled.
     pub(super) source: StoreSource<S>,
@@ -23,11 +23,11 @@ pub(super) struct CacheParts<S: Store> {
     pub(super) logs: EventLogs,
     /// The position of each open watch.
     pub(super) watches: OpenWatches,
-    /// When watches end early.
+    /// Decides when watches end before their timeout: at shutdown, or after a reload of the cache.
     pub(super) termination: WatchTermination,
-    /// Which watches may read the store's history.
+    /// Limits how many watches read old events from the store at once.
     pub(super) replays: ReplayLimiter<S::Events>,
-    /// Requests to the feeder.
+    /// Pending requests for the feeder to recheck keys or to reload the cache.
     pub(super) repairs: RepairRequests,
     pub(super) limits: CacheLimits,
     pub(super) metrics: ResourceMetrics,
@@ -64,7 +64,7 @@ impl<S: Store> CacheParts<S> {
     /// Counts that the cache was found to differ from the store.
     ///
     /// # Aborts
-    /// With [`CacheLimits::abort_on_difference`].
+    /// If [`CacheLimits::abort_on_difference`] is set.
     pub(super) fn report_difference(&self) {
         self.metrics.count_check(CheckResult::Different);
         if self.limits.abort_on_difference {

@@ -1,8 +1,10 @@
-//! Past *roots* (snapshots of all objects), sampled more sparsely with age. The event history fills the gaps between them.
+//! Keeps past *roots* (snapshots of all objects) for lists at older revisions.
 //!
-//! Two more kinds of roots are kept: those that a paginated list was read from, so that its next pages show the same revision,
-//! and those that were read from the store. A kept root prevents freeing the objects that were replaced since. So a root that the
-//! cache published is dropped once it is older than the event history, whose memory is bounded.
+//! The older the roots, the fewer are kept. The revisions between them are rebuilt from the event history.
+//!
+//! Two more kinds of roots are kept: those that a paginated list was read from (*pinned*), so that its next pages show the same
+//! revision, and those that were read from the store (*loaded*). A kept root prevents freeing the objects that were replaced
+//! since. So a root that the cache published is dropped once it is older than the event history, whose memory is bounded.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,11 +28,11 @@ const MAX_PINNED: usize = 64;
 /// The most roots kept that were read from the store. Such a root shares no objects with others.
 const MAX_LOADED: usize = 2;
 
-/// Roots of the past. See the module.
+/// The sampled, pinned and loaded roots of one cache.
 #[derive(Debug)]
 pub(super) struct PastRoots {
     window: Duration,
-    /// Oldest first.
+    /// The sampled roots, oldest first, each with the time at which it was published.
     roots: VecDeque<(Instant, Arc<Root>)>,
     /// In the order they were pinned.
     pinned: VecDeque<(Instant, Arc<Root>)>,
@@ -47,7 +49,7 @@ impl PastRoots {
         }
     }
 
-    /// Keeps a root that was just published, unless the last one kept is closer than the smallest spacing.
+    /// Keeps a root that was just published, unless the previous one was kept less than the smallest `SPACING` ago.
     pub(super) fn retain(&mut self, root: &Arc<Root>, now: Instant) {
         let [(_, closest), ..] = SPACING;
         let is_due = self
@@ -85,7 +87,7 @@ impl PastRoots {
         self.loaded.push_back((Instant::now(), Arc::clone(root)));
     }
 
-    /// The root pinned at exactly this revision.
+    /// The pinned or loaded root with exactly this revision.
     pub(super) fn pinned(&self, revision: Revision) -> Option<Arc<Root>> {
         let mut roots = self.pinned.iter().chain(&self.loaded);
         roots
@@ -113,7 +115,8 @@ impl PastRoots {
         };
         self.pinned.retain(|(at, root)| is_kept(*at, root));
         self.loaded.retain(|(at, _)| now.duration_since(*at) < window);
-        // Oldest first: whether a root stays depends only on older ones, whose own spacing is at least as large.
+        // Thin out the roots from oldest to newest, so that whether a root stays depends only on older roots, whose required
+        // spacing is at least as large.
         let mut older: Option<Instant> = None;
         self.roots.retain(|(at, root)| {
             let spacing = spacing(now.duration_since(*at));

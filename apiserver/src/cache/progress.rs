@@ -1,4 +1,4 @@
-//! How far one watch has got.
+//! Tracks which events one watch has sent. A *frame* is a watch event in its wire format.
 
 use drydock_storage::Revision;
 
@@ -7,12 +7,12 @@ use super::error::WatchEnd;
 use super::history::FirstEventTimes;
 use super::metrics::ResourceMetrics;
 
-/// How far a watch has got.
+/// How far one watch has read and sent.
 #[derive(Debug)]
 pub(super) struct WatchProgress {
-    /// The position of the next event to look at; meaningful while the watch is live.
+    /// The position, in the event history, of the next event to read. Meaningful only while the watch reads from memory.
     pub(super) next: u64,
-    /// Every event up to here has been sent, or does not match the selection.
+    /// Every event up to this revision has been sent, or does not match the selection.
     pub(super) seen: Revision,
     /// Whether a frame has been sent.
     pub(super) has_begun: bool,

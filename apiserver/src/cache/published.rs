@@ -1,6 +1,7 @@
 //! The *roots* (immutable snapshots of all objects) that readers see: the newest root, its revision, and past roots.
 //!
-//! The feeder is the only writer. Readers take a root with one atomic load and then hold no lock.
+//! Only the feeder (the task that applies the store's events) publishes roots. Readers take a root with one atomic load and then
+//! hold no lock.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use super::past::PastRoots;
 use super::root::Root;
 use super::snapshot::Snapshot;
 
-/// The published states of a cache. See the module.
+/// The newest root and the past roots of one cache.
 #[derive(Debug)]
 pub(super) struct PublishedRoots {
     /// None until the first load.
@@ -26,7 +27,7 @@ pub(super) struct PublishedRoots {
 }
 
 impl PublishedRoots {
-    /// Nothing yet; past roots are kept for `window`.
+    /// Starts without a root. Past roots will be kept for at most `window`.
     pub(super) fn new(window: Duration) -> Self {
         Self {
             newest: ArcSwapOption::empty(),
@@ -35,7 +36,7 @@ impl PublishedRoots {
         }
     }
 
-    /// Makes a root the newest one. All its events must be in the logs.
+    /// Makes a root the newest one. All events up to its revision must already be in the event logs.
     pub(super) fn publish(&self, root: &Root) {
         let root = Arc::new(root.clone());
         lock(&self.past).retain(&root, Instant::now());
@@ -59,23 +60,23 @@ impl PublishedRoots {
         *self.applied.borrow()
     }
 
-    /// Follows [`PublishedRoots::applied`].
+    /// A receiver that is notified whenever [`PublishedRoots::applied`] changes.
     pub(super) fn subscribe(&self) -> watch::Receiver<Revision> {
         self.applied.subscribe()
     }
 
-    /// The state of a root.
+    /// Wraps a root in a [`Snapshot`], through which gets and lists read it.
     pub(super) fn snapshot(&self, root: Arc<Root>) -> Snapshot {
         Snapshot::new(root, Arc::clone(&self.past))
     }
 
-    /// The state at this revision, if it was kept for the next pages of a list.
+    /// The snapshot at exactly this revision, if it was kept for the next pages of a list or was loaded from the store.
     pub(super) fn pinned(&self, revision: Revision) -> Option<Snapshot> {
         let root = lock(&self.past).pinned(revision)?;
         Some(self.snapshot(root))
     }
 
-    /// Keeps a state that was read from the store.
+    /// Keeps a past root that was loaded from the store, and returns its snapshot.
     pub(super) fn keep_loaded(&self, root: Root) -> Snapshot {
         let root = Arc::new(root);
         lock(&self.past).keep_loaded(&root);
@@ -85,7 +86,8 @@ impl PublishedRoots {
     /// The newest kept root at or before `revision`, and the oldest one after it.
     pub(super) fn around(&self, revision: Revision) -> (Option<Arc<Root>>, Option<Arc<Root>>) {
         let (before, after) = lock(&self.past).around(revision);
-        // Fall back to the newest root, which may not be among the past roots. It is read last.
+        // Fall back to the newest root, which may not be among the past roots. Read it last, so that it is not older than they
+        // are.
         (before, after.or_else(|| self.newest()))
     }
 

@@ -1,7 +1,8 @@
-//! Which state a read gets: the newest one, one that is recent enough, or one of the past.
+//! Chooses the *state* (a snapshot of all objects at one revision) that a get or list reads: the newest one, one that is recent
+//! enough, or a past one.
 //!
-//! A past state is rebuilt from the nearest kept root (a snapshot of all objects) and the events between, or else read from the
-//! store.
+//! A past state is rebuilt from the nearest state that the cache has kept (a *root*) and the events between the two, or else read
+//! from the store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +17,13 @@ use super::root::Root;
 use super::snapshot::Snapshot;
 use crate::request::freshness::Freshness;
 
-/// How often the store is asked for its progress while a read waits for a revision.
+/// How often to request a progress notification from the store while a read waits for the cache to reach a revision.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 
-/// When to retry a read that found the cache busy.
+/// The `Retry-After` for a read that is rejected with [`ReadError::Busy`].
 const BUSY_RETRY: Duration = Duration::from_secs(1);
 
-/// The reads of one cache. See the module.
+/// Provides the snapshots for the gets, lists and watches of one cache.
 pub(super) struct CacheReader<S: Store> {
     parts: Arc<CacheParts<S>>,
     /// One permit for each past state that is being read from the store.
@@ -105,7 +106,7 @@ impl<S: Store> CacheReader<S> {
         })
     }
 
-    /// Waits until `revision` can be read; returns whether it can.
+    /// Waits up to `read_wait` for the cache to reach `revision`. Returns whether it did.
     async fn wait_for_revision(&self, revision: Revision) -> bool {
         let parts = &self.parts;
         if parts.published.applied() >= revision {
@@ -147,8 +148,8 @@ impl<S: Store> CacheReader<S> {
         }
     }
 
-    /// The state at `revision` that the first page of a list was read from. It may be kept a little longer than
-    /// [`CacheReader::exactly`] allows.
+    /// The state at `revision` that the first page of a list was read from. It may still be available for a little while after
+    /// [`CacheReader::exactly`] reports that revision as expired.
     ///
     /// # Errors
     /// As [`CacheReader::exactly`].
@@ -187,7 +188,7 @@ impl<S: Store> CacheReader<S> {
         let _permit = permit.await.ok().and_then(Result::ok).ok_or(ReadError::Busy {
             retry_after: BUSY_RETRY,
         })?;
-        // Another request may have loaded it meanwhile.
+        // Check again: another request may have loaded this revision while this one waited for the permit.
         if let Some(snapshot) = parts.published.pinned(revision) {
             return Ok(snapshot);
         }

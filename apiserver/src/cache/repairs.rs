@@ -1,5 +1,5 @@
-//! What other tasks ask of the feeder, the task that updates the cache: to check keys whose value may be unreadable, and to
-//! reload.
+//! Lets other tasks ask the feeder (the task that updates the cache) to reload the cache, or to recheck keys whose stored value
+//! may be unreadable.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -18,7 +18,7 @@ pub(super) struct RepairRequests {
 }
 
 impl RepairRequests {
-    /// Asks for a check of keys whose value may be corrupt.
+    /// Asks the feeder to read these keys from the store again, because their values may be corrupt or undecryptable.
     pub(super) fn request_key_check(&self, keys: impl IntoIterator<Item = Key>) {
         lock(&self.suspects).extend(keys);
         self.suspected.notify_one();

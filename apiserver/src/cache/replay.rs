@@ -1,4 +1,7 @@
-//! One buffer of a watch that reads the store's history, because memory does not have the next event any more.
+//! Replay: a watch reads old events from the store, because the cache has already dropped the next event that the watch needs.
+//!
+//! A *signal* is an item of the store's watch stream: an event, a progress notification or a compaction. A *frame* is a watch
+//! event in its wire format.
 
 use bytes::BytesMut;
 use drydock_storage::{Event, Events, Revision, Signal, Store, StoreError};
@@ -13,8 +16,7 @@ use super::parts::CacheParts;
 use super::progress::WatchProgress;
 use super::selection::Selection;
 
-/// A watch that reads the store's history. While the client reads a buffer, the stream is parked elsewhere: see
-/// [`super::replay_limiter`].
+/// The store stream of a replaying watch. While the client reads a buffer, [`super::replay_limiter`] holds the stream instead.
 pub(super) struct Replay<E> {
     stream: Option<E>,
 }
@@ -22,7 +24,7 @@ pub(super) struct Replay<E> {
 /// The next signal from the store's history, with the permit under which the watch may read further signals that are ready.
 pub(super) enum ReplaySignal {
     Signal(Option<Signal>, Option<OwnedSemaphorePermit>),
-    /// Nothing came in time.
+    /// The store sent nothing within `read_wait`.
     Nothing,
 }
 
@@ -56,8 +58,8 @@ impl<E: Events> Replay<E> {
         self.stream.take()
     }
 
-    /// The next signal after `seen`; opens a stream if there is none. Cancel safe: the stream is kept before anything
-    /// else is awaited.
+    /// The next signal after revision `seen`. Opens a stream if there is none. Cancel safe: a new stream is stored in `self`
+    /// before anything else is awaited.
     pub(super) async fn next<S: Store<Events = E>>(
         &mut self,
         cache: &CacheParts<S>,
@@ -79,7 +81,7 @@ impl<E: Events> Replay<E> {
         }
     }
 
-    /// Packs the events of this signal, and of those that come without waiting, up to one buffer.
+    /// Encodes the event in `first`, and those of further signals that are ready, until one buffer is full.
     pub(super) fn fill<S: Store<Events = E>>(
         &mut self,
         first: Option<Signal>,
@@ -107,7 +109,7 @@ impl<E: Events> Replay<E> {
                 }
                 Some(Signal::Progress(revision)) => progress.seen = progress.seen.max(revision),
                 Some(Signal::Compacted(oldest)) => end = Some(ReplayEnd::Compacted(oldest)),
-                // The stream ended. The next one continues after `seen`.
+                // The stream ended. The next call to `next` opens a new one after `seen`.
                 None => self.stream = None,
             }
             signal = match &mut self.stream {
@@ -136,7 +138,8 @@ fn append<S: Store>(
         ..
     } = event;
     if old.as_ref().is_some_and(|old| old.value.is_unreadable()) && selection.may_match(&key) {
-        // Whether the removed object matched is unknown, so the client must list again.
+        // Expire the watch, so that the client lists again: the object's old value cannot be read, so it is unknown whether it
+        // matched.
         return Err(progress.expired(revision.next(), &cache.metrics));
     }
     let object = |entry| cache.source.object(key.clone(), entry);

@@ -1,8 +1,8 @@
-//! Admission of watches that read the store's history because memory does not reach back far enough.
+//! Limits how many watches read old events from the store at once. A watch does that when the cache has dropped events it needs.
 //!
-//! A watch holds a permit only while it reads one buffer, and not while its client takes it. Between two buffers its
-//! stream is parked here. Each stream may hold what it has read ahead, so only a few are kept; a watch that finds its
-//! stream gone opens another one at the same revision.
+//! A watch holds a permit only while it fills one buffer, and not while its client reads that buffer. Between two buffers, its
+//! store stream is kept here (*parked*). Each stream may hold events that it has read ahead, so only a few are kept; a watch
+//! whose stream was dropped opens another one at the same revision.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::error::ReadError;
 use super::lock::lock;
 
-/// The permits and parked streams of a cache. See the module.
+/// The permits and parked streams of one cache.
 pub(super) struct ReplayLimiter<E> {
     permits: Arc<Semaphore>,
     parked: Mutex<ParkedStreams<E>>,
@@ -42,12 +42,12 @@ impl<E> ReplayLimiter<E> {
 
     /// Waits for a permit. Cancel safe.
     pub(super) async fn permit(&self) -> Option<OwnedSemaphorePermit> {
-        // The semaphore is never closed; a watch that read without a permit would still be correct.
+        // Ignore the error: the semaphore is never closed, and a watch that read without a permit would still be correct.
         Arc::clone(&self.permits).acquire_owned().await.ok()
     }
 
-    /// Checks that a permit becomes available in time. Permits are held briefly, so that all watches that resume after a restart
-    /// get a permit soon.
+    /// Checks, for a new watch, that a permit becomes available within `wait`. Permits are held only briefly, so this succeeds
+    /// even when many watches resume at once after a restart.
     ///
     /// # Errors
     /// [`ReadError::Busy`].

@@ -1,6 +1,6 @@
-//! A root: all objects of a resource and their index, at one revision.
+//! A *root* is a snapshot of the watch cache: all objects of a resource and their index, at one revision.
 //!
-//! Roots never change once they are published. They share what is equal, see [`super::tree`].
+//! Roots never change once they are published. Roots share the tree nodes that are unchanged between them; see [`super::tree`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,12 +20,13 @@ const MAX_KEYS_NAMED: usize = 100;
 #[derive(Clone, Debug)]
 pub(super) struct Root {
     pub(super) revision: Revision,
-    /// The position of the first event after this root. Meaningless in roots of the past.
+    /// The position, in the event history, of the first event after this root. Meaningless in a root that was rebuilt or loaded
+    /// for a past revision.
     pub(super) position: u64,
     pub(super) objects: Tree<Arc<CachedObject>>,
-    /// See [`Root::without_index`].
+    /// The index of labels and fields; `None` in most roots of past revisions. See [`Root::without_index`].
     pub(super) index: Option<Index>,
-    /// Keys whose value the store cannot read. Some may be among the objects, with the value they had before.
+    /// Keys whose value the store cannot read. Such a key may still be in `objects`, with its last readable value.
     pub(super) unreadable: Arc<BTreeMap<Key, Unread>>,
 }
 
@@ -41,8 +42,10 @@ impl Root {
         }
     }
 
-    /// This root without its index, as it is kept for lists of past revisions, which scan all objects. Each label of a later
-    /// write copies a node of the index, so a kept root would soon hold a whole index of its own.
+    /// A copy of this root without its index, to keep for lists at past revisions, which then scan all objects.
+    ///
+    /// A later write copies an index node for each label that it changes, so a root kept with its index would soon hold a whole
+    /// index of its own.
     pub(super) fn without_index(&self) -> Self {
         Self {
             index: None,
@@ -55,7 +58,7 @@ impl Root {
         Self::build(revision, 0, Tree::default())
     }
 
-    /// Whether every object that may match can be read.
+    /// Checks that every object that may match the selection can be read.
     ///
     /// # Errors
     /// [`ReadError::Undecryptable`] if values cannot be decrypted; else [`StoreError::Corrupt`] with the first corrupt key.
@@ -125,7 +128,7 @@ impl Root {
         matches!(self.unreadable.get(key), Some(Unread::Sealed(_)))
     }
 
-    /// Stops treating `key` as unreadable, because an event has given its state.
+    /// Stops treating `key` as unreadable, because an event has replaced or deleted its value.
     pub(super) fn clear_unreadable(&mut self, key: &Key) {
         if self.unreadable.contains_key(key) {
             Arc::make_mut(&mut self.unreadable).remove(key);

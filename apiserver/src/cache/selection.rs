@@ -48,7 +48,7 @@ struct Inner {
     labels: Option<Box<dyn Predicate>>,
     fields: Option<Box<dyn Predicate>>,
     equalities: Vec<IndexKey>,
-    /// The one name that may match, when the scope spans namespaces.
+    /// The `metadata.name` that the field selector requires, if the scope spans all namespaces.
     name: Option<String>,
     identity: String,
 }
@@ -143,12 +143,12 @@ impl Selection {
         &self.inner.equalities
     }
 
-    /// The one name that may match, when the scope spans namespaces.
+    /// The `metadata.name` that the field selector requires, if the scope spans all namespaces.
     pub(super) fn name(&self) -> Option<&str> {
         self.inner.name.as_deref()
     }
 
-    /// Equal for selections with the same scope and the same selector texts.
+    /// A string that is equal for selections with the same key range and the same selector texts.
     pub(super) fn identity(&self) -> &str {
         &self.inner.identity
     }
@@ -160,8 +160,9 @@ impl fmt::Debug for Selection {
     }
 }
 
-/// Narrows the scope by a field selector on name and namespace, or else finds the one name that may match in all
-/// namespaces. The selector may contradict the scope: it is still evaluated for each object.
+/// Narrows the scope by a field selector's `metadata.namespace` and `metadata.name`. If the scope still spans all namespaces,
+/// also returns the required name, if any. A selector that contradicts the scope is harmless, because it is still evaluated for
+/// each object.
 fn narrow(mut scope: Scope, key_fields: &[(String, String)]) -> (Scope, Option<String>) {
     let value = |field: &str| {
         let mut found = key_fields.iter().filter(|(name, _)| name == field);

@@ -1,4 +1,4 @@
-//! One state of a resource, as gets and lists read it.
+//! Serves gets and lists from a snapshot: all objects of a resource at one revision.
 //!
 //! A [`Snapshot`] holds an immutable tree of all objects (a *root*). It needs no lock, and costs only the objects it keeps alive.
 //! Lists walk it with a cursor, as slowly as their clients read.
@@ -23,14 +23,14 @@ use super::tree::{Cursor, Tree};
 pub struct ListQuery {
     /// Scope and selectors.
     pub selection: Selection,
-    /// Only keys at or after this text, relative to [`Selection::prefix`], as continue tokens hold it.
+    /// The key at which the page starts, from the continue token. It is relative to [`Selection::prefix`].
     pub start: Option<String>,
     /// The most matches to return; 0 = all.
     pub limit: usize,
 }
 
 impl ListQuery {
-    /// The first key that the page may hold. A start before the scope is moved into it.
+    /// The first key that the page may hold. If `start` lies before the selection's key range, the start of that range.
     pub(super) fn first_key(&self) -> Cow<'_, str> {
         let first = self.selection.range().start.as_str();
         let start = self.start.as_ref();
@@ -57,7 +57,7 @@ pub struct Page {
     pub objects: SnapshotObjects,
     /// Where the next page starts, relative to [`Selection::prefix`]; none on the last page.
     pub next: Option<String>,
-    /// The exact number of objects after this page; only with `next` and without selectors.
+    /// The exact number of objects after this page; set only if there is a next page and the list has no selectors.
     pub remaining: Option<u64>,
 }
 
@@ -73,7 +73,7 @@ impl Snapshot {
         Self { root, past }
     }
 
-    /// The revision it shows.
+    /// The snapshot's revision.
     #[must_use]
     pub(super) fn revision(&self) -> Revision {
         self.root.revision
@@ -97,7 +97,7 @@ impl Snapshot {
         self.root.get(key)
     }
 
-    /// As [`Root::check_readable`]; to be called before matches are shown.
+    /// As [`Root::check_readable`]; call it before sending the matching objects to a client.
     pub(super) fn check_readable(&self, selection: &Selection) -> Result<(), ReadError> {
         self.root.check_readable(selection)
     }
@@ -217,7 +217,7 @@ enum ObjectWalk {
         objects: Tree<Arc<CachedObject>>,
         selection: Selection,
     },
-    /// The objects of one name, namespace by namespace.
+    /// A walk that looks up one name in each namespace in turn.
     Name {
         objects: Tree<Arc<CachedObject>>,
         name: String,

@@ -1,4 +1,4 @@
-//! The resource as the store has it: its objects, read entry by entry.
+//! Loads all objects of one resource from the store into a *root*, the watch cache's snapshot at one revision.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(super) struct StoreSource<S> {
     pub(super) resource: String,
     /// The keys of all its objects.
     pub(super) range: KeyRange,
-    /// Reads attributes of a payload.
+    /// Reads the labels and selectable fields of a stored object.
     pub(super) extract: Arc<Extract>,
 }
 
@@ -37,7 +37,7 @@ impl<S: Store> StoreSource<S> {
         }
     }
 
-    /// The object of an entry.
+    /// Converts an entry from the store to a cached object.
     pub(super) fn object(&self, key: Key, entry: Entry) -> CachedObject {
         CachedObject::new(key, entry, &*self.extract)
     }
@@ -68,11 +68,12 @@ impl<S: Store> StoreSource<S> {
         Ok(root)
     }
 
-    /// A further page of a scan that was begun at `at` and found `revision`.
+    /// Reads a further page of a scan. `at` is what the first page asked for, and `revision` is the revision that it got.
     async fn next_page(&self, at: At, revision: Revision, page: ScanPage) -> Result<Scan, StoreError> {
         let exactly = At::Exactly(revision);
         match self.store.scan(&self.range, exactly, page.clone()).await {
-            // The store may keep only its newest state, which is the one wanted if nothing was written since.
+            // Retry at the newest revision, which may be the only one that the store keeps. The result is usable if nothing was
+            // written since the first page.
             Err(StoreError::Compacted {
                 requested,
                 floor: compaction_revision,
@@ -92,7 +93,7 @@ impl<S: Store> StoreSource<S> {
     }
 }
 
-/// The newest state is read in pages, a past one at once.
+/// The paging options of a scan: the newest revision is read in pages of `SCAN_PAGE`, and a past revision in a single page.
 fn page(at: At, after: String) -> ScanPage {
     ScanPage {
         after,

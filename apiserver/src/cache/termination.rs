@@ -1,4 +1,4 @@
-//! When watches must end before their timeout.
+//! Decides when watches must end before their timeout.
 //!
 //! There are two cases. When the server shuts down, all watches end, spread over a time window, each with a last bookmark. When
 //! the cache is reloaded, watches that cannot recover the missed events expire, spread over [`CacheLimits::stagger`], so that
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::lock::lock;
 
-/// The early ends of all watches of a cache. See the module.
+/// The shutdown and reload state that decides when the watches of one cache end early.
 #[derive(Debug)]
 pub(super) struct WatchTermination {
     /// When the server's shutdown began to end watches, and the time over which their ends are spread.
@@ -55,7 +55,7 @@ impl WatchTermination {
         *lock(&self.reloaded) = at;
     }
 
-    /// When the watch at `stagger` expires: at once, or within the window after a reload.
+    /// When to end an expired watch: now, or shortly after a reload at its offset `stagger` within the window.
     pub(super) fn expire_at(&self, stagger: f64) -> Instant {
         let now = Instant::now();
         let reloaded = *lock(&self.reloaded);
@@ -65,7 +65,7 @@ impl WatchTermination {
         }
     }
 
-    /// Starts a new generation: watches of the one before expire.
+    /// Starts a new generation, which expires all watches that began before.
     pub(super) fn start_generation(&self) {
         self.generation.fetch_add(1, Ordering::SeqCst);
     }

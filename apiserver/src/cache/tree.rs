@@ -10,7 +10,7 @@
 //!          [a..z]      [a..z]'          copied
 //!          │    └────────┼────┐
 //!          ▼             ▼    ▼
-//!        [a..m]        [a..m]' [n..z]   shared
+//!        [a..m]        [a..m]' [n..z]   only [n..z] is shared
 //! ```
 
 use std::cmp::Ordering;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// The most items of a leaf, and the most children of a branch.
 pub(super) const FAN_OUT: usize = 48;
 
-/// Nodes that shrink below this share of [`FAN_OUT`] are merged with a sibling.
+/// A node with fewer items or children than this is merged with a sibling.
 const MIN_FILL: usize = FAN_OUT / 3;
 
 /// The capacity added to a full vector, instead of doubling it.
@@ -46,7 +46,7 @@ pub(super) trait Item: Clone {
     fn compare_separator(separator: &Self::Separator, probe: Self::Probe<'_>) -> Ordering;
 }
 
-/// An ordered set of items with O(1) clone. See the module.
+/// An ordered set of items with O(1) clone.
 #[derive(Clone)]
 pub(super) struct Tree<T: Item> {
     root: Option<Arc<Node<T>>>,
@@ -148,7 +148,7 @@ impl<T: Item> Tree<T> {
 
     /// Removes the item at `probe` and returns it.
     pub(super) fn remove(&mut self, probe: T::Probe<'_>) -> Option<T> {
-        // Without this, a path would be copied even when there is nothing to remove.
+        // Return early if the item is absent. Otherwise `remove_below` would copy a path of nodes for nothing.
         self.get(probe)?;
         let root = self.root.as_mut()?;
         let old = remove_below(root, probe)?;
@@ -216,7 +216,7 @@ impl<T: Item> Tree<T> {
         Cursor { stack }
     }
 
-    /// The items after the first `rank`, in order.
+    /// The items in order, skipping the first `rank` items.
     #[must_use]
     pub(super) fn cursor_at(&self, rank: u64) -> Cursor<T> {
         let mut stack = Vec::new();

@@ -7,7 +7,8 @@
 //!                               └──► class logs ──────────► cursors ────────┴──► Watcher
 //! ```
 //!
-//! The [`Feeder`] is the only writer. Readers see what it has published. Start at [`WatchCache::new`].
+//! The [`Feeder`] task is the only writer, and readers see what it has published. A *root* is an immutable snapshot of all
+//! objects. A *class* is a group of watches with the same scope and selectors. Start at [`WatchCache::new`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +62,7 @@ impl<S: Store> WatchCache<S> {
     /// Waits until the cache has been filled.
     pub async fn ready(&self) {
         let mut applied = self.parts().published.subscribe();
-        // The sender lives as long as the cache.
+        // Ignore the error: the channel cannot close, because its sender lives as long as the cache.
         let _closed = applied.wait_for(|revision| revision.0 > 0).await.is_err();
     }
 
@@ -79,7 +80,7 @@ impl<S: Store> WatchCache<S> {
     }
 
     /// A page of a list. With [`Freshness::Any`] the limit is ignored, as in kube-apiserver's cache. When another page follows,
-    /// the state is kept for a while, so that the next page has the same revision. While the cache has not been filled, lists
+    /// the snapshot is kept for a while, so that the next page has the same revision. While the cache has not been filled, lists
     /// with a limit and without selectors are read from the store.
     ///
     /// # Errors
@@ -87,8 +88,8 @@ impl<S: Store> WatchCache<S> {
     ///   corrupt;
     /// - [`ReadError::NotReady`] for other lists while the cache has not been filled;
     /// - [`ReadError::TooLargeResourceVersion`] when the revision is not reached in time;
-    /// - [`ReadError::Expired`] when the state is not kept any more;
-    /// - [`ReadError::Busy`] when the cache does not catch up, or too many past states are being read.
+    /// - [`ReadError::Expired`] when the revision has been compacted;
+    /// - [`ReadError::Busy`] when the cache does not catch up, or too many past revisions are being loaded from the store.
     pub async fn list(&self, query: &ListQuery, state: ListState) -> Result<Page, ReadError> {
         if !self.is_ready() {
             return if direct::can_list(query) {
@@ -113,8 +114,8 @@ impl<S: Store> WatchCache<S> {
     /// Begins a watch.
     ///
     /// # Errors
-    /// Only errors that are sent instead of a stream: [`ReadError::NotReady`], [`ReadError::Busy`] and the store's errors. The
-    /// watcher returns the errors that are sent as an ERROR event.
+    /// Only the errors that reject the request before streaming begins: [`ReadError::NotReady`], [`ReadError::Busy`] and the
+    /// store's errors. The [`Watcher`] returns the errors that are sent as an ERROR event.
     pub async fn subscribe(&self, request: WatchRequest) -> Result<Watcher<S>, ReadError> {
         Watcher::begin(&self.reads, request).await
     }

@@ -1,8 +1,9 @@
-//! Which watches an event concerns.
+//! Finds the watches that an event concerns.
 //!
-//! Watches with the same selection text form a class: a thousand identical informers are one class. Each event is
-//! matched once per class, through indexes, and noted in the log of every class that it concerns: 16 bytes with its
-//! position in the event history and its kind for that class. Watches are cursors in these logs.
+//! Watches with the same scope and selectors form a *class*: a thousand identical informers are one class. Each event is matched
+//! once per class, through indexes, and recorded in the log of every class that it concerns. A log entry has 16 bytes: the
+//! event's *position* (its sequence number in the event history), and its watch event type for that class. Each watch is a cursor
+//! into its class's log. The watches of a class also share *packed buffers* of encoded events (*frames*).
 //!
 //! A class log is complete from position `covered_from` on. A watch at an earlier position reads the event history instead. Both
 //! logs use the same positions, so a watch that switches between them neither skips nor repeats an event.
@@ -25,17 +26,17 @@ use super::selection::{Scope, Selection};
 /// How long a class without watches is kept, for informers that reconnect.
 const IDLE_CLASS_TTL: Duration = Duration::from_secs(10);
 
-/// The least time between two wake-ups of a class, per watch in it: 1 ms for 50 watches. With many watches a wake-up
-/// costs more than an event, so events are collected in between.
+/// The minimum time between two wake-ups of a class, per watch in the class: 1 ms for 50 watches. With many watches, waking them
+/// costs more than handling an event, so events accumulate between wake-ups.
 const WAKE_INTERVAL_PER_WATCH: Duration = Duration::from_micros(20);
 
-/// The longest time between two wake-ups.
+/// The longest that a wake-up is delayed, however many watches the class has.
 const MAX_WAKE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How many packed buffers a class keeps for its watches to share.
 const MAX_SHARED_BUFFERS: usize = 4;
 
-/// The entries that each class log may hold, however many classes there are.
+/// Each class log may hold at least this many entries, however many classes share the budget.
 const MIN_ENTRIES: usize = 32;
 
 /// An event in a class log.
@@ -83,7 +84,7 @@ impl SharedBuffers {
         {
             self.total_bytes.fetch_sub(oldest.weight(), Ordering::Relaxed);
         }
-        // Over the budget the buffer is not shared, and each watch packs its own.
+        // Do not keep the buffer if it would exceed the budget. Each watch then packs its own.
         let weight = buffer.weight();
         if self.total_bytes.fetch_add(weight, Ordering::Relaxed) + weight > self.budget {
             self.total_bytes.fetch_sub(weight, Ordering::Relaxed);
@@ -114,7 +115,7 @@ impl Drop for SharedBuffers {
     }
 }
 
-/// What a class log has for a cursor.
+/// The result of reading a class log from a watch's position (its cursor).
 #[derive(Debug)]
 pub(super) enum ClassLogRead {
     /// Entries at and after the cursor; never empty.
@@ -127,7 +128,7 @@ pub(super) enum ClassLogRead {
     CoveredFrom(u64),
 }
 
-/// All watches with one selection. See the module.
+/// All watches with the same scope and selectors, and the log that they share.
 #[derive(Debug)]
 pub(super) struct WatchClass {
     pub(super) selection: Selection,
@@ -168,7 +169,7 @@ impl WatchClass {
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the log has for a cursor at `next`; at most `max` entries.
+    /// Reads the log from position `next` on: at most `max` entries, or a buffer that another watch has packed for `encoder`.
     pub(super) fn take(&self, next: u64, encoder: EncoderId, max: usize) -> ClassLogRead {
         let log = self.log();
         if next < log.covered_from {
@@ -194,7 +195,7 @@ impl WatchClass {
         self.log().buffers.push(buffer);
     }
 
-    /// The position of the first event that a cursor at `next` has not taken; none when it is at the head.
+    /// The position of the first event that a watch at `next` has yet to read; `None` if the watch is up to date.
     pub(super) fn pending(&self, next: u64) -> Option<u64> {
         let log = self.log();
         if next < log.covered_from {
@@ -231,7 +232,7 @@ impl WatchClass {
         None
     }
 
-    /// Notes an event. Returns whether it is the first one since the watches were woken. When the log has `max`
+    /// Appends an entry to the log. Returns whether it is the first one since the watches were last woken. When the log has `max`
     /// entries, the oldest are dropped; watches that still need them read the event history.
     fn append_entry(&self, entry: ClassLogEntry, max: usize) -> bool {
         let mut log = self.log();
@@ -284,7 +285,7 @@ impl WatchClass {
     }
 }
 
-/// A watch's membership of a class.
+/// Counts one watch as a member of a class until it is dropped.
 #[derive(Debug)]
 pub(super) struct WatchClassMembership(Arc<WatchClass>);
 
@@ -308,7 +309,7 @@ impl Drop for WatchClassMembership {
     }
 }
 
-/// All classes of a resource, indexed by what an event must have to concern them.
+/// All classes of a resource, indexed by the key, name, label, field or namespace that they select.
 #[derive(Debug)]
 pub(super) struct WatchClasses {
     /// The most entries that all class logs together may hold, except that each log may always hold [`MIN_ENTRIES`].
@@ -327,7 +328,7 @@ pub(super) struct WatchClasses {
 }
 
 impl WatchClasses {
-    /// No classes yet. All logs together may hold `budget` bytes, and all packed buffers together too.
+    /// Starts without classes. `budget` limits the total bytes of all class logs, and separately those of all packed buffers.
     pub(super) fn new(budget: u64) -> Self {
         let max = usize::try_from(budget).unwrap_or(usize::MAX);
         Self {
@@ -344,7 +345,7 @@ impl WatchClasses {
         }
     }
 
-    /// Joins the class of a selection. A new class begins at the next event.
+    /// Adds a watch to the class for its selection, creating the class if needed. A new class's log begins at the next event.
     pub(super) fn join(&mut self, selection: &Selection) -> WatchClassMembership {
         let class = match self.by_identity.get(selection.identity()) {
             Some(class) => Arc::clone(class),
@@ -384,7 +385,7 @@ impl WatchClasses {
         }
     }
 
-    /// Notes events, in order, in the logs of all classes they concern. Returns the classes to be woken.
+    /// Records events, in order, in the logs of all classes they concern. Returns the classes to be woken.
     pub(super) fn dispatch(&mut self, events: &[Arc<CacheEvent>]) -> Vec<Arc<WatchClass>> {
         let mut touched = Vec::new();
         for event in events {
@@ -422,7 +423,7 @@ impl WatchClasses {
         if self.by_index_key.is_empty() {
             return;
         }
-        // Each class is indexed under one index key, so deduplicating the keys notes the event only once per class.
+        // Each class is indexed under one index key, so deduplicating the keys records the event only once per class.
         let index_keys = event
             .new
             .iter()

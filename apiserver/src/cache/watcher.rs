@@ -1,12 +1,13 @@
-//! One watch: every event that matches its selection, exactly once, at its client's speed.
+//! One watch: every event that matches its selection, exactly once, at its client's speed. A *frame* is a watch event in its wire
+//! format.
 //!
 //! A watcher is a cursor and has no queue. Its unsent events are in the log of its *class* (the watches with the same selection)
 //! or in the event history, and later only in the store. So a slow client blocks neither the updates of the cache nor other
 //! watches.
 //!
 //! ```text
-//! Await ──► Live ◄──► Replay          Await: the start lies in the future; expired if the store never had it
-//! Initial ──► │          │            Initial: objects of a state, then Live from its position
+//! Await ──► Live ◄──► Replay          Await: the cache has not reached the start; expires if the store has not either
+//! Initial ──► │          │            Initial: sends the objects of a snapshot, then Live from there
 //!             ▼          ▼            Live: events in memory
 //!            end      expired         Replay: the store's history, until memory has the next event
 //! ```
@@ -36,7 +37,8 @@ use super::snapshot::SnapshotObjects;
 use super::watch_class::WatchClassMembership;
 use crate::request::freshness::{Freshness, WatchStart};
 
-/// How often a watch that waits for a future revision checks whether the store has reached it: ten times the wait of a read.
+/// How often a watch that waits for a future revision checks whether the store has reached it. This is ten times the default
+/// `read_wait`.
 const STORE_REVISION_CHECK_PERIOD: Duration = Duration::from_secs(30);
 /// How long a watch may still send pending events after the server's shutdown has ended it.
 const DRAIN_TIME: Duration = Duration::from_secs(1);
@@ -50,11 +52,11 @@ pub struct WatchRequest {
     pub start: WatchStart,
     /// Whether bookmarks are wanted, including the one after initial events.
     pub bookmarks: bool,
-    /// When the stream ends by itself.
+    /// How long the watch runs before it ends normally.
     pub timeout: Duration,
 }
 
-/// An open watch; dropping it closes it. See the module.
+/// An open watch. Dropping it closes the watch.
 pub struct Watcher<S: Store> {
     parts: Arc<CacheParts<S>>,
     /// Identifies the watch among all watches of the cache.
@@ -68,7 +70,8 @@ pub struct Watcher<S: Store> {
     progress: WatchProgress,
     bookmarks: Option<BookmarkSchedule>,
     deadline: Instant,
-    /// Offset (0–1) within the staggered termination window.
+    /// A random number from 0 to 1. When many watches must end at once, it picks this watch's time within the window over which
+    /// their ends are spread.
     stagger: f64,
     timer: Pin<Box<Sleep>>,
 }
@@ -77,18 +80,18 @@ enum State<S: Store> {
     /// Nothing is sent until the cache has reached this revision. The instant is when the watch next asks for the store's
     /// revision.
     Await(Revision, watch::Receiver<Revision>, Instant),
-    /// Sends the objects of a state, at its revision.
+    /// Sends the objects of a snapshot as initial events. Holds the snapshot's revision.
     Initial(SnapshotObjects, Revision),
     Live,
     Replay(Replay<S::Events>),
-    /// Ends with this error, at this time.
+    /// The watch will end with this error at this time.
     Failing(Option<WatchEnd>, Instant),
     Ended,
 }
 
 enum Step {
     Frames(Bytes),
-    /// The state has changed: look again.
+    /// The watch has advanced without producing frames: run the next step at once.
     Again,
     Wait,
     Failed(WatchEnd),
@@ -195,8 +198,8 @@ impl<S: Store> Watcher<S> {
     /// `seen`. Returns false if memory no longer has the next event.
     fn try_switch_to_live(&mut self) -> bool {
         let seen = self.progress.seen;
-        // A replay from the store may be ahead of the cache. The events after `seen` have no log position until the cache reaches
-        // `seen`.
+        // Wait if the watch is ahead of the cache, as it can be after a replay from the store. The events after `seen` have no
+        // log position until the cache reaches `seen`.
         let mut applied = self.parts.published.subscribe();
         if seen > *applied.borrow_and_update() {
             self.state = State::Await(seen, applied, Instant::now() + STORE_REVISION_CHECK_PERIOD);
@@ -210,7 +213,8 @@ impl<S: Store> Watcher<S> {
         true
     }
 
-    /// The error to end with if the store does not have what follows `seen` either, or if what was sent may be wrong.
+    /// The 410 to end the watch with, if the store has compacted the event after `seen` too, or if the events sent so far may be
+    /// wrong.
     fn expiry_error(&self) -> Option<WatchEnd> {
         if let Some(end) = self.outdated_error() {
             return Some(end);
@@ -219,8 +223,8 @@ impl<S: Store> Watcher<S> {
         (self.progress.seen.next() < oldest).then(|| self.expired(oldest))
     }
 
-    /// The error to end with if what was sent may be wrong: the cache was found to differ from the store since the
-    /// watch began.
+    /// The 410 to end the watch with, if the events sent so far may be wrong because the cache was found to differ from the store
+    /// since the watch began.
     fn outdated_error(&self) -> Option<WatchEnd> {
         let oldest = || self.parts.logs.history().compaction_revision().next();
         self.is_outdated().then(|| self.expired(oldest()))
@@ -234,8 +238,8 @@ impl<S: Store> Watcher<S> {
         self.progress.expired(oldest, &self.parts.metrics)
     }
 
-    /// The next frames, packed; waits until there are some. None when the watch has ended normally. Nothing follows an
-    /// error. Cancel safe.
+    /// Waits for the next frames, and returns them in one buffer. `None` when the watch has ended normally, or after it has
+    /// returned an error. Cancel safe.
     pub async fn next_buffer(&mut self, encoder: &dyn EventEncoder) -> Option<Result<Bytes, WatchEnd>> {
         // A caller that asks for more has sent the previous buffer, so record the latency of that buffer's events.
         for (kind, at) in std::mem::take(&mut self.progress.pending).iter() {
@@ -301,8 +305,10 @@ impl<S: Store> Watcher<S> {
         }
     }
 
-    /// Ends the watch if the store itself has not reached the revision. The revision is then from another incarnation of the
-    /// store, and no event would be sent until this store has counted up to it. Cancel safe: the store is asked again.
+    /// Ends the watch if the store itself has not reached the requested revision.
+    ///
+    /// That revision then comes from another store, or from before a restore, and the watch would stay silent until this store
+    /// reached it. Cancel safe: after a cancellation, the store is asked again.
     async fn check_store_revision(&mut self, requested: Revision) -> Step {
         let current = self.parts.source.store.current_revision().await;
         if let State::Await(_, _, ask_at) = &mut self.state {
@@ -313,7 +319,7 @@ impl<S: Store> Watcher<S> {
                 self.parts.metrics.expired.inc();
                 Step::Failed(WatchEnd::NeverReached { requested, current })
             }
-            // Either only the cache is behind, or the store's revision could not be read.
+            // Keep waiting: either only the cache is behind, or the store's revision could not be read.
             Ok(_) | Err(_) => Step::Wait,
         }
     }
@@ -354,7 +360,7 @@ impl<S: Store> Watcher<S> {
             match &mut self.state {
                 State::Await(revision, applied, _) => {
                     let revision = *revision;
-                    // The sender lives as long as the cache.
+                    // Ignore the error: the channel cannot close, because its sender lives as long as the cache.
                     let _closed = applied.wait_for(|applied| *applied >= revision).await.is_err();
                 }
                 _ => std::future::pending().await,
@@ -453,7 +459,7 @@ impl<S: Store> Watcher<S> {
         Some(out.freeze())
     }
 
-    /// Continues with the store's history, or ends when that does not reach back far enough.
+    /// Switches to reading events from the store's history, or expires the watch if it cannot continue from there.
     fn switch_to_replay(&mut self) {
         match self.expiry_error() {
             Some(end) => self.expire(end),
@@ -500,7 +506,8 @@ impl<S: Store> Watcher<S> {
         let selection = &self.class.selection;
         let ReplayBuffer { frames, end } =
             replay.fill(signal, &self.parts, selection, &mut self.progress, encoder);
-        // The client may be slow to read the frames, so park the stream. Other watches use the permit meanwhile.
+        // The client may be slow to read the frames, so hand the store stream to the replay limiter until then. Other watches can
+        // use the permit meanwhile.
         if !frames.is_empty()
             && end.is_none()
             && let Some(stream) = replay.take_stream()
