@@ -1,8 +1,8 @@
-//! The configuration: command line, environment and file become validated settings.
+//! Turns the command line, the environment and the configuration file into validated settings.
 //!
-//! Flags are named as in the Go servers. Each flag can also be an environment variable (`DRYDOCK_` and the flag in upper
-//! case) or a member of the file named by `--config`. A flag overrides the environment, which overrides the file, which
-//! overrides the default. The program lists its commands; [`parse`] reads the command line of any program.
+//! Flags are named as in kube-apiserver. Each flag can also be an environment variable (`DRYDOCK_` and the flag in upper case) or
+//! a field of the file named by `--config`. A flag overrides the environment, which overrides the file, which overrides the
+//! default. The binary defines its own subcommands, and passes their type to [`parse`].
 
 mod admission;
 mod audit;

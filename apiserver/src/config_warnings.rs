@@ -1,4 +1,5 @@
-//! Reports configuration that has no effect. It does not prevent a start: the files may be shared with kube-apiserver.
+//! Warns about entries in the admission, audit and encryption files that have no effect. Such entries do not fail startup,
+//! because the files may be shared with kube-apiserver.
 
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -19,7 +20,7 @@ impl ConfigWarnings {
         warnings
     }
 
-    /// Replaces the warnings of a file.
+    /// Logs the warnings about a file, and sets the file's gauge to their number.
     pub(crate) fn report(&self, file: &'static str, warnings: &[String]) {
         for warning in warnings {
             tracing::warn!("{file} configuration has no effect: {warning}");

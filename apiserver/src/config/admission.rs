@@ -1,4 +1,4 @@
-//! The flags of the plugins that carry out the policy of the cluster.
+//! The flags for admission: the plugins that run the cluster's webhooks and policies, and the limits on EvictionHooks.
 
 use std::path::PathBuf;
 

@@ -11,7 +11,7 @@ use crate::audit::{
 
 const DAY: Duration = Duration::from_hours(24);
 const MEGABYTE: u64 = 1024 * 1024;
-/// How many batches are on their way to the webhook at once.
+/// The most batches in flight to the audit webhook at once.
 const WEBHOOK_BATCHES_IN_FLIGHT: usize = 16;
 
 /// The flags of the audit log.
@@ -172,8 +172,8 @@ impl AuditFlags {
     /// The settings of the audit log; none without a policy.
     ///
     /// # Errors
-    /// [`ConfigError::Value`]; also for a destination without a policy, or a policy without a destination, which would record
-    /// nothing without a word.
+    /// [`ConfigError::Value`]; also for a destination without a policy, or a policy without a destination, either of which would
+    /// silently record nothing.
     pub(super) fn validated(&self) -> Result<Option<AuditSettings>, ConfigError> {
         let (log, webhook) = (self.log.validated()?, self.webhook.validated()?);
         let Some(policy) = self.audit_policy_file.clone() else {
@@ -238,7 +238,8 @@ impl WebhookFlags {
             per_second: self.audit_webhook_batch_throttle_qps,
             burst: self.audit_webhook_batch_throttle_burst,
         };
-        // Below, a pause would be longer than the server runs.
+        // Bound the rate: the pause between batches is its reciprocal, so a rate near 0 would pause for longer than the server
+        // runs.
         if self.audit_webhook_batch_throttle_enable && !(0.001..=1e6).contains(&throttle.per_second) {
             return Err(ConfigError::value(
                 "--audit-webhook-batch-throttle-qps",

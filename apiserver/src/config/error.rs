@@ -17,7 +17,7 @@ pub enum ConfigError {
         #[source]
         source: std::io::Error,
     },
-    /// The configuration file has an unknown member or a value of the wrong type.
+    /// The configuration file has an unknown field or a value of the wrong type.
     #[error("the configuration file {path} is invalid: {text}")]
     File {
         /// The file.

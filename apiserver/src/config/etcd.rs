@@ -1,4 +1,4 @@
-//! The flags of a store in etcd, with the names of kube-apiserver.
+//! The flags for storing objects in etcd, named as in kube-apiserver.
 
 use std::{path::PathBuf, time::Duration};
 

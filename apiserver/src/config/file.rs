@@ -1,4 +1,4 @@
-//! The configuration file: a YAML mapping with a member per flag, in camelCase. Unknown members are rejected.
+//! Reads the `--config` file: a YAML mapping with one field ("member") per flag, in camelCase. Unknown fields are rejected.
 
 use std::{fmt, path::Path};
 
@@ -13,7 +13,7 @@ use super::error::ConfigError;
 /// A flag and its value, as on a command line.
 pub(super) type Setting = (String, String);
 
-/// The settings in a file for the flags of `program`.
+/// Reads the file, and returns its fields as flags of `program`.
 pub(super) fn read(path: &Path, program: &Command) -> Result<Vec<Setting>, ConfigError> {
     let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read {
         path: path.to_owned(),
@@ -23,7 +23,7 @@ pub(super) fn read(path: &Path, program: &Command) -> Result<Vec<Setting>, Confi
         .map_err(|error| invalid(path, &error))
 }
 
-/// An error in the file, cut to its first line.
+/// Turns a parse error into a [`ConfigError::File`], keeping only its first line.
 pub(super) fn invalid(path: &Path, error: &impl ToString) -> ConfigError {
     let text = error.to_string();
     let line = text.lines().next().unwrap_or_default();
@@ -33,7 +33,7 @@ pub(super) fn invalid(path: &Path, error: &impl ToString) -> ConfigError {
     }
 }
 
-/// Reads each member as the type of its flag. Null counts as absent.
+/// Reads each field of the file as the type of its flag. A null value counts as absent.
 struct SettingsVisitor<'a>(&'a Command);
 
 impl<'de> Visitor<'de> for SettingsVisitor<'_> {
@@ -64,7 +64,8 @@ impl<'de> Visitor<'de> for SettingsVisitor<'_> {
     }
 }
 
-/// The flag of any command that a member stands for. Only flags with an environment variable are settings.
+/// Finds the flag, in any subcommand, that a field of the file stands for. Only flags that have an environment variable can be
+/// set in the file.
 fn flag_of<'a>(program: &'a Command, member: &str) -> Option<(&'a str, &'a Arg)> {
     program
         .get_subcommands()
@@ -97,8 +98,8 @@ fn is_boolean(argument: &Arg) -> bool {
             .all(|value| matches!(value.get_name(), "true" | "false"))
 }
 
-/// Whether the flag has its default value. A flag that the command does not know counts as set, since one file may be used
-/// for both commands.
+/// Whether neither the command line nor the environment sets the flag. False for a flag that this subcommand does not have, so
+/// that the field is ignored: one file may be used for both `serve` and `standalone`.
 pub(super) fn is_default(matches: &clap::ArgMatches, flag: &str) -> bool {
     let id = flag.replace('-', "_");
     match matches.try_contains_id(&id) {

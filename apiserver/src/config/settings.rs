@@ -1,4 +1,4 @@
-//! The validated settings of a server. They hold no text that is still to be parsed.
+//! The validated settings of a server. They are built from the flags, with every value already parsed.
 
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -18,9 +18,9 @@ use crate::{
 /// Settings of `serve`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServeConfig {
-    /// How the host is reached.
+    /// How to connect to kube-apiserver.
     pub host: HostConfig,
-    /// Authentication settings that replace those of the host.
+    /// Authentication settings that replace those read from kube-apiserver.
     pub authentication: AuthenticationOverrides,
     /// The admission plugins that run, and their configuration.
     pub plugins: AdmissionSettings,
@@ -35,33 +35,34 @@ pub struct ServerConfig {
     pub address: SocketAddr,
     /// Certificate and key files; absent only in standalone mode, which generates its own.
     pub certificate: Option<CertificateFiles>,
-    /// The oldest TLS version.
+    /// The minimum TLS version.
     pub min_tls_version: MinTlsVersion,
-    /// Paths that need no review.
+    /// Paths that need no authorization.
     pub always_allow_paths: Vec<String>,
-    /// Time between failing readiness and closing the listener.
+    /// At shutdown, how long the server keeps listening after its readiness check starts to fail.
     pub shutdown_delay: Duration,
     /// Time limit of a request that is not a watch.
     pub request_timeout: Duration,
     /// Limits on concurrent requests.
     pub limits: InFlightLimits,
-    /// How long reviews of the host are cached.
+    /// How long the results of token reviews and access reviews are cached.
     pub review_ttls: ReviewTtls,
-    /// Users whose permission for all objects counts for each object.
+    /// Users whose permission for a whole resource counts for each of its objects, which saves one access review per object.
     pub bulk_users: Vec<String>,
-    /// Whether each review names its object, also for bulk users and proxied requests.
+    /// Whether to run an access review for each object by name, even for `bulk_users` and for requests that kube-apiserver
+    /// proxied.
     pub review_every_name: bool,
     /// Requester and interceptor names under `k8s.io` that are allowed in addition to the built-in ones.
     pub allowed_reserved_names: Vec<String>,
     /// Whether changes of the encryption configuration take effect without a restart.
     pub reload_encryption: bool,
-    /// The store.
+    /// The storage settings.
     pub storage: StorageConfig,
     /// The audit log, if there is a policy.
     pub audit: Option<AuditSettings>,
-    /// The log.
+    /// The format and level of the server's own log.
     pub log: LogConfig,
-    /// Where the spans of requests go, if anywhere.
+    /// Where tracing spans are exported; `None` if tracing is off.
     pub tracing: Option<TracingSettings>,
     /// For tests: how often caches are compared with the store. The process aborts if they differ.
     pub debug_cache_check_period: Option<Duration>,
@@ -81,9 +82,9 @@ pub struct CertificateFiles {
 pub struct EtcdConfig {
     /// Client URLs of the members.
     pub servers: Vec<String>,
-    /// Certificates.
+    /// The TLS files for connecting to etcd.
     pub files: EtcdFiles,
-    /// What precedes every key.
+    /// The prefix of all keys in etcd.
     pub prefix: String,
     /// How often history is compacted; zero = never.
     pub compaction_interval: Duration,
@@ -92,7 +93,7 @@ pub struct EtcdConfig {
 /// Certificates for the connections to etcd, PEM.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EtcdFiles {
-    /// The authorities that sign the certificates of etcd.
+    /// The CA bundle that verifies etcd's certificates.
     pub ca: Option<PathBuf>,
     /// The client certificate.
     pub certificate: Option<PathBuf>,
@@ -103,23 +104,23 @@ pub struct EtcdFiles {
 /// Settings of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StorageConfig {
-    /// Settings of etcd if objects are stored there; all others are those of the embedded store.
+    /// The etcd settings, if objects are stored in etcd. Most of the other fields concern only the embedded store.
     pub etcd: Option<EtcdConfig>,
     /// The file that configures encryption at rest, if any.
     pub encryption: Option<PathBuf>,
-    /// Folder of the store.
+    /// The directory of the embedded store.
     pub data_dir: PathBuf,
-    /// When a write is acknowledged.
+    /// Whether a write is acknowledged before or after it is synced to disk.
     pub durability: Durability,
     /// How long past revisions can be read and watched from.
     pub history_window: Duration,
-    /// Total bytes of all objects at which writes that grow are rejected; 0 = no limit.
+    /// The total size of all objects, in bytes, at which writes that add data are rejected; 0 = no limit.
     pub object_bytes_limit: u64,
     /// Whether to accept file systems that cannot guarantee that a synced write is on disk.
     pub any_file_system: bool,
     /// Where a running server keeps incremental backups, if anywhere.
     pub incremental_backup_dir: Option<PathBuf>,
-    /// When a running server takes incremental backups by itself, if at all.
+    /// The schedule of automatic incremental backups, if any.
     pub backup_schedule: Option<BackupSchedule>,
     /// How often a running server verifies the checksums of every value; zero = never.
     pub check_interval: Duration,
@@ -130,6 +131,6 @@ pub struct StorageConfig {
 pub struct BackupSchedule {
     /// The time between two backups.
     pub interval: Duration,
-    /// How many are kept; 0 = all.
+    /// How many backups are kept; 0 = all.
     pub keep: usize,
 }

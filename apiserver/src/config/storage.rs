@@ -173,7 +173,7 @@ pub enum StorageCommand {
     },
 }
 
-/// The id becomes part of file names.
+/// Parses the ID of `--replace-once`. Its characters are restricted because it becomes part of file names.
 fn restore_id(text: &str) -> Result<String, &'static str> {
     let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
     if (1..=63).contains(&text.len()) && text.bytes().all(is_allowed) {

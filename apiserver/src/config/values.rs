@@ -1,4 +1,4 @@
-//! The values of flags that are more than text or a number: durations, byte counts, durability, TLS versions.
+//! Parsers for flag values: durations, byte counts, durability and TLS versions.
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -6,12 +6,12 @@ pub(super) use drydock_machinery::duration::GoDuration;
 
 use crate::http::tls::MinTlsVersion;
 
-/// When a write is acknowledged.
+/// Whether a write is acknowledged before or after it is synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
     /// After it is synced to disk.
     Strict,
-    /// Before it is synced. Syncs run at this interval, and a crash of the machine loses at most that much.
+    /// Before it is synced. Syncs run at this interval, and a crash of the machine loses at most the writes of one interval.
     Relaxed(Duration),
 }
 
@@ -42,7 +42,7 @@ impl fmt::Display for Durability {
     }
 }
 
-/// A number of bytes, whole or with a suffix of two letters: `1536Mi`.
+/// A number of bytes, with an optional suffix `Ki`, `Mi` or `Gi`: `1536Mi`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ByteQuantity(pub(super) u64);
 
