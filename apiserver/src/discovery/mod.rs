@@ -1,8 +1,8 @@
-//! Discovery: what the server serves.
+//! API discovery: the documents under `/api` and `/apis` that list the served groups, versions and resources.
 //!
 //! There are two formats: the older one with a document per group-version, and aggregated discovery with one document for
-//! everything. The documents are built once at start and do not change while the server runs, so that entity tags save
-//! clients a second download.
+//! everything. The documents are built once at start and do not change while the server runs, so an `ETag` on aggregated
+//! discovery saves clients a second download.
 
 use std::collections::HashMap;
 
@@ -46,7 +46,7 @@ pub struct Discovery {
 }
 
 impl Discovery {
-    /// The documents of a catalog.
+    /// Builds the documents for the resources in `catalog`.
     #[must_use]
     pub fn new(catalog: &Catalog) -> Self {
         let mut documents = HashMap::new();
@@ -88,7 +88,7 @@ impl Discovery {
         }
     }
 
-    /// The paths of the documents, sorted, for the index.
+    /// The paths of the documents, sorted, for the list of paths served at `/`.
     #[must_use]
     pub fn paths(&self) -> Vec<&str> {
         let mut paths: Vec<&str> = self.documents.keys().map(String::as_str).collect();
@@ -128,7 +128,7 @@ enum DiscoveryFormat {
     Unacceptable,
 }
 
-/// The first clause of `Accept` that can be served: aggregated discovery in v2, or plain JSON.
+/// The format of the first media type in `Accept` that can be served: aggregated discovery v2, or plain JSON.
 fn requested_format(headers: &HeaderMap) -> DiscoveryFormat {
     let texts: Vec<&str> = headers
         .get_all(ACCEPT)
@@ -183,7 +183,7 @@ fn respond_with_etag(document: &Bytes, tag: &HeaderValue, headers: &HeaderMap) -
     response
 }
 
-/// A quoted upper-case SHA-512 of the document.
+/// The document's `ETag`: its SHA-512 in upper-case hex, in quotes.
 pub(crate) fn entity_tag(document: &[u8]) -> HeaderValue {
     let text = format!("\"{}\"", hex_upper(digest(&SHA512, document).as_ref()));
     HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static("\"\""))
@@ -246,7 +246,7 @@ fn core_versions(catalog: &Catalog) -> Value {
     })
 }
 
-/// The first eight bytes of a hash of the stored version, which changes exactly when that version does.
+/// The resource's `storageVersionHash`: the first eight bytes of a hash of its group, storage version and kind, in base64.
 fn storage_version_hash(resource: &Resource) -> String {
     let text = format!(
         "{}/{}/{}",
