@@ -30,20 +30,20 @@ const MAX_LIST_LENGTH: usize = 256;
 /// What is wrong with a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigurationError {
-    /// It is empty.
+    /// The file is empty.
     #[error("the file is empty")]
     Empty,
     /// The file is not valid YAML, or has unknown or mistyped fields.
     #[error("{0}")]
     Yaml(String),
-    /// It is another kind or version.
+    /// The file has another `kind` or `apiVersion`.
     #[error(
         "no kind {kind:?} is registered for version {api_version:?}, expected {KIND:?} of {API_VERSION:?}"
     )]
     Kind {
-        /// Its kind.
+        /// The file's `kind`.
         kind: String,
-        /// Its version.
+        /// The file's `apiVersion`.
         api_version: String,
     },
     /// Values that are not allowed, each with its path.
@@ -59,7 +59,7 @@ pub enum ConfigurationError {
     },
 }
 
-/// Several errors as Kubernetes shows them.
+/// Joins errors in the format of a Kubernetes aggregate error.
 fn aggregated(errors: &[String]) -> String {
     match errors {
         [one] => one.clone(),
@@ -152,7 +152,7 @@ fn decode_base64(text: &str) -> Option<Zeroizing<Vec<u8>>> {
     LENIENT.decode(one_line.as_bytes()).map(Zeroizing::new).ok()
 }
 
-/// A resource of a rule, or a wildcard.
+/// An entry of a rule's `resources`: `RESOURCE.GROUP`, where either part may be the wildcard `*`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Pattern<'a> {
     resource: &'a str,
@@ -226,7 +226,7 @@ pub(super) enum ParsedProvider {
     Kms(KmsOptions),
 }
 
-/// Whether the content of a file is a configuration that this server uses.
+/// Checks that `content` is a valid encryption configuration. Contacts no KMS plugin.
 ///
 /// # Errors
 /// [`ConfigurationError`].
@@ -234,7 +234,7 @@ pub fn check(content: &[u8]) -> Result<(), ConfigurationError> {
     parse(content).map(drop)
 }
 
-/// Reads the content of a file.
+/// Parses and validates an encryption configuration.
 pub(super) fn parse(content: &[u8]) -> Result<Vec<ParsedRule>, ConfigurationError> {
     if content.is_empty() {
         return Err(ConfigurationError::Empty);
@@ -257,8 +257,8 @@ pub(super) fn parse(content: &[u8]) -> Result<Vec<ParsedRule>, ConfigurationErro
     }
 }
 
-/// Builds one rule for each resource pattern. If a later entry repeats a pattern, its providers are appended, and so only
-/// decrypt.
+/// Builds one rule for each resource pattern. If a later entry repeats a pattern, its providers are appended to the earlier rule.
+/// They then only decrypt, because a rule encrypts with its first provider.
 fn rules(elements: Vec<ParsedRule>) -> Result<Vec<ParsedRule>, ConfigurationError> {
     let mut rules: Vec<ParsedRule> = Vec::new();
     let position = |rules: &[ParsedRule], name: &str| {
@@ -302,7 +302,7 @@ fn redact_parse_error(error: &serde_saphyr::Error) -> String {
     }
 }
 
-/// Collects what is wrong.
+/// Validates a configuration, and collects all its errors.
 #[derive(Default)]
 struct ConfigValidator {
     errors: Vec<String>,
@@ -433,7 +433,7 @@ impl ConfigValidator {
                 "provider does not contain any of the expected providers: KMS, AESGCM, AESCBC, Secretbox, Identity",
             ),
             1 => {}
-            // kube-apiserver prints the whole element here, which would reveal its encryption keys.
+            // Print `REDACTED` where kube-apiserver prints the whole element, which would reveal its encryption keys.
             _ => self.invalid(
                 path,
                 "\"REDACTED\"",

@@ -16,7 +16,7 @@ use super::check;
 /// If the error is longer.
 pub fn fuzz_configuration(bytes: &[u8]) {
     if let Err(error) = check(bytes) {
-        // Each wrong value takes a line, and names what it is about.
+        // The bound is linear: each invalid value adds one message, which names the value's path.
         assert!(error.to_string().len() <= 1024 + 1024 * bytes.len());
     }
 }

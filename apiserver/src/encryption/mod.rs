@@ -1,5 +1,6 @@
-//! Encryption at rest as `--encryption-provider-config` configures it: the file, its reload, health and metrics. The work is
-//! done by [`drydock_storage::seal`].
+//! Encryption at rest: loads and reloads the file `--encryption-provider-config`, and provides the health check and metrics.
+//!
+//! [`drydock_storage::seal`] does the encrypting and decrypting.
 
 mod file;
 mod fuzz;
@@ -26,7 +27,7 @@ pub use self::fuzz::{fuzz_configuration, fuzz_sealed_value};
 
 /// The name of the health check of the KMS plugins.
 const KMS_HEALTH_CHECK: &str = "kms-providers";
-/// The largest file that is read.
+/// The size limit of the configuration file, in bytes.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Why encryption cannot be configured.
@@ -49,13 +50,13 @@ pub enum EncryptionError {
         /// Its mode.
         mode: u32,
     },
-    /// The file is larger than any configuration.
+    /// The file exceeds `MAX_FILE_BYTES`.
     #[error("encryption provider configuration file {path:?} has more than {MAX_FILE_BYTES} bytes")]
     TooLarge {
         /// The file.
         path: PathBuf,
     },
-    /// The content is no configuration.
+    /// The file is not a valid `EncryptionConfiguration`.
     #[error("error while parsing file {path:?}: {source}")]
     Configuration {
         /// The file.
@@ -66,7 +67,7 @@ pub enum EncryptionError {
     /// The client for a KMS plugin cannot be started, because no thread could be spawned.
     #[error("the KMS plugin {name} cannot be called")]
     Service {
-        /// Its name.
+        /// The plugin's name.
         name: String,
         /// Why.
         #[source]
@@ -86,7 +87,7 @@ struct ConfigFileContent {
     digest: Vec<u8>,
 }
 
-/// Encryption at rest of this process.
+/// The active configuration of encryption at rest, if there is one.
 pub struct Encryption {
     configured: Option<ActiveEncryption>,
 }
@@ -159,14 +160,15 @@ impl Encryption {
             .collect()
     }
 
-    /// Adds the metrics to those of the server.
+    /// Adds the encryption metrics to the server's registry.
     pub(crate) fn register_metrics(&self, registry: &mut Registry) {
         if let Some(configured) = &self.configured {
             configured.services.metrics.register(registry);
         }
     }
 
-    /// The health check of the KMS plugins. `None` if there are no plugins and no reload can add any.
+    /// The health check of the KMS plugins. `None` if there are no plugins and no reload can add any. `is_reloaded` says whether
+    /// automatic reload is enabled.
     pub(crate) fn check(&self, is_reloaded: bool) -> Option<(&'static str, Probe)> {
         let transformer = &self.configured.as_ref()?.transformer;
         if !is_reloaded && transformer.key_services().is_empty() {
@@ -195,7 +197,7 @@ fn patterns(rules: &[Rule]) -> Arc<Vec<String>> {
     Arc::new(rules.iter().flat_map(|rule| rule.resources.clone()).collect())
 }
 
-/// Reads the file, which holds keys.
+/// Reads the configuration file into memory that is zeroized on drop, because it holds keys. Rejects a world-writable file.
 fn read(path: &Path) -> Result<ConfigFileContent, EncryptionError> {
     use std::io::Read as _;
     let failed = |source| EncryptionError::Read {

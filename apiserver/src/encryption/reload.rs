@@ -60,7 +60,7 @@ impl Encryption {
 }
 
 impl ActiveEncryption {
-    /// Applies the file and returns its digest, unless that digest equals `in_force`.
+    /// Reads and applies the file, and returns its digest. Returns `None` and changes nothing if the digest equals `in_force`.
     pub(super) async fn reload(
         &self,
         in_force: &[u8],
@@ -87,7 +87,8 @@ impl ActiveEncryption {
     }
 }
 
-/// Blocks until all KMS plugins are healthy, or `KMS_HEALTHY_TIMEOUT` has passed. After `stopped`, no further call is started.
+/// Blocks until all KMS plugins are healthy, or `KMS_HEALTHY_TIMEOUT` has passed. Once `stopped` fires, no further call to a
+/// plugin is started.
 fn wait_until_healthy(rules: &[Rule], stopped: &CancellationToken) -> Result<(), EncryptionError> {
     let services = key_services(rules);
     let mut left = KMS_HEALTHY_TIMEOUT;
