@@ -26,7 +26,7 @@ pub(super) fn truncate_name(name: &str) -> Cow<'_, str> {
     excerpt::cut(name, MAX_NAME_BYTES)
 }
 
-/// The causes that fit into a response. The first always does, cut if it is too long.
+/// The leading causes that fit into a response. The first cause is always kept, and truncated if it is too long.
 pub(super) fn first_causes(causes: impl IntoIterator<Item = StatusCause>) -> Vec<StatusCause> {
     let mut left = MAX_CAUSES_BYTES;
     let mut kept = Vec::new();

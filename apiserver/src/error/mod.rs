@@ -1,12 +1,12 @@
 //! API errors: the response for the client, and the cause for the log.
 //!
-//! [`ApiError`] contains a `metav1.Status` (or, for a few outer filters, plain text). It is the only place that chooses HTTP
-//! codes. Clients match reasons, codes and many of the messages, so there is a constructor for each error that Kubernetes
-//! knows: errors about objects and permissions in `objects`, about the request in `requests`, about the state of the server
-//! in `server`. The cause is logged and never sent.
+//! [`ApiError`] contains a `metav1.Status` (or, for a few outer filters, plain text), and chooses the HTTP code of each error.
+//! Clients depend on the reasons, codes and many of the messages, so there is a constructor for each error that Kubernetes knows:
+//! errors about objects and permissions in `objects`, about the request in `requests`, about the state of the server in `server`.
+//! The underlying error (see [`ApiError::because`]) is logged and never sent, unlike the Status's `details.causes`.
 //!
-//! Whatever a client sent, a response has at most 100 causes and about 64 KiB: longer messages, names and causes are cut
-//! here. Code that prints many or long values cuts them earlier, so that they are never built.
+//! Whatever a client sent, a response has at most 100 `details.causes` and about 64 KiB: this module truncates longer messages,
+//! names and causes. Code that formats many or long values truncates them earlier, so that the long text is never built.
 
 mod limits;
 mod objects;
@@ -102,7 +102,7 @@ impl ApiError {
         self
     }
 
-    /// Adds the cause, which is logged and never sent.
+    /// Attaches the underlying error, which is logged and never sent to the client.
     #[must_use]
     pub fn because(mut self, cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {
         self.0.cause = Some(cause.into());
@@ -116,7 +116,7 @@ impl ApiError {
         self
     }
 
-    /// Sets the causes. What exceeds the limits of a response is dropped; an iterator is not read further.
+    /// Sets `details.causes`. Causes beyond the size limits of a response are dropped, without reading the iterator further.
     #[must_use]
     pub fn causes(mut self, causes: impl IntoIterator<Item = StatusCause>) -> Self {
         self.0.status.details.get_or_insert_default().causes = limits::first_causes(causes);
@@ -178,7 +178,7 @@ impl ApiError {
         (details.retry_after_seconds > 0).then_some(details.retry_after_seconds)
     }
 
-    /// The cause, for the log.
+    /// The underlying error that [`Self::because`] attached, for the log.
     #[must_use]
     pub fn cause(&self) -> Option<&(dyn std::error::Error + Send + Sync + 'static)> {
         self.0.cause.as_deref()

@@ -62,7 +62,7 @@ impl ApiError {
         .with_object(resource, name)
     }
 
-    /// 409, retry after 1 s: every name that was generated is in use.
+    /// 409, retry after 1 s: every name tried for `generateName` was already in use.
     #[must_use]
     pub fn generated_name_taken(resource: GroupResource<'_>, name: &str) -> Self {
         Self::new(
@@ -100,7 +100,8 @@ impl ApiError {
         Self::invalid(kind, name, vec![cause])
     }
 
-    /// 422: an update without a resourceVersion. It names the resource where others name the kind, as in kube-apiserver.
+    /// 422: an update without a resourceVersion. As in kube-apiserver, the message names the resource, whereas other 422s name
+    /// the kind.
     #[must_use]
     pub fn revision_required(resource: GroupResource<'_>, name: &str) -> Self {
         let cause = StatusCause {
@@ -111,7 +112,7 @@ impl ApiError {
         Self::invalid(resource, name, vec![cause])
     }
 
-    /// 409: an apply would change fields of other managers. Causes are (message, field).
+    /// 409: a server-side apply would change fields of other field managers. Each cause is a message and a field path.
     #[must_use]
     pub fn apply_conflict(
         message: impl fmt::Display,
@@ -135,7 +136,7 @@ impl ApiError {
         error
     }
 
-    /// 422 from causes. The message lists `field: message` of each, without duplicates.
+    /// 422 with these causes. The message lists `field: message` for each cause, without duplicates.
     #[must_use]
     pub fn invalid(
         kind: GroupResource<'_>,
@@ -164,7 +165,7 @@ impl ApiError {
         .causes(causes)
     }
 
-    /// 422 from validation errors; `kind` has the kind, not the plural.
+    /// 422 for validation errors. `kind.resource` must be the Kind, not the plural resource name.
     #[must_use]
     pub fn invalid_fields(kind: GroupResource<'_>, name: &str, errors: &ErrorList) -> Self {
         let causes = errors.iter().map(|error| StatusCause {
@@ -177,7 +178,7 @@ impl ApiError {
             .causes(causes)
     }
 
-    /// 403 of an admission rule; `why` is the rule's text. `name` may be empty.
+    /// 403 from admission; `why` explains the rejection. `name` may be empty.
     #[must_use]
     pub fn forbidden(resource: GroupResource<'_>, name: &str, why: impl fmt::Display) -> Self {
         let message = if name.is_empty() {
@@ -188,7 +189,7 @@ impl ApiError {
         Self::new(Reason::Forbidden, message).with_object(resource, name)
     }
 
-    /// 403: no new objects in a namespace that is being deleted. Clients match the cause.
+    /// 403: no new objects in a namespace that is being deleted. Clients check for the cause `NamespaceTerminating`.
     #[must_use]
     pub fn namespace_terminating(resource: GroupResource<'_>, name: &str, namespace: &str) -> Self {
         Self::forbidden(
@@ -217,7 +218,7 @@ impl ApiError {
         )
     }
 
-    /// 403 of the authorizer for a resource; `reason` is the authorizer's reason, or empty.
+    /// 403 for a resource request that the authorizer did not allow; `reason` is the authorizer's reason, or empty.
     #[must_use]
     pub fn denied(denied: DeniedResource<'_>, reason: &str) -> Self {
         let resource = GroupResource {
@@ -229,7 +230,7 @@ impl ApiError {
             .nosniff()
     }
 
-    /// 403 of the authorizer for a path; `verb` is the lower-case HTTP method.
+    /// 403 for a non-resource path that the authorizer did not allow; `verb` is the lower-case HTTP method.
     #[must_use]
     pub fn denied_path(user: &str, verb: &str, path: &str, reason: &str) -> Self {
         let mut message = format!(

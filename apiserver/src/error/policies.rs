@@ -18,7 +18,7 @@ pub enum PolicyReason {
 }
 
 impl PolicyReason {
-    /// The reason that a validation names.
+    /// Parses the `reason` of a policy's validation; `Invalid` if it is missing or unknown.
     #[must_use]
     pub fn of(name: Option<&str>) -> Self {
         match name {

@@ -10,7 +10,7 @@ use super::{ApiError, Reason, Status};
 pub const BODY_LIMIT: usize = 3 * 1024 * 1024;
 
 impl ApiError {
-    /// 401. Does not reveal the cause.
+    /// 401. Does not reveal why authentication failed.
     #[must_use]
     pub fn unauthorized() -> Self {
         Self::new(Reason::Unauthorized, "Unauthorized")
@@ -22,7 +22,8 @@ impl ApiError {
         Self::new(Reason::BadRequest, message)
     }
 
-    /// 422 for a patch whose operations cannot be applied to the object. Clients match only the code.
+    /// 422 for a patch whose operations cannot be applied to the object. The message is generic, because clients check only the
+    /// code.
     #[must_use]
     pub fn unprocessable() -> Self {
         Self::new(
@@ -48,7 +49,7 @@ impl ApiError {
         )
     }
 
-    /// 404 of the router: unknown resource, version, subresource or scope.
+    /// 404 from routing: unknown resource, version, subresource or scope.
     #[must_use]
     pub fn no_route() -> Self {
         Self::new(
@@ -58,7 +59,7 @@ impl ApiError {
         .empty_details()
     }
 
-    /// 405 of the router.
+    /// 405: the path does not support the HTTP method.
     #[must_use]
     pub fn method_not_allowed() -> Self {
         Self::new(
@@ -68,7 +69,7 @@ impl ApiError {
         .empty_details()
     }
 
-    /// 406 of a handler. `available` lists media types.
+    /// 406 from a handler: the client accepts none of the `available` media types.
     #[must_use]
     pub fn not_acceptable(available: &[&str]) -> Self {
         Self::new(
@@ -86,7 +87,7 @@ impl ApiError {
         Self::new(Reason::NotAcceptable, message)
     }
 
-    /// 406 of the router: the client accepts none of the media types.
+    /// 406 from routing: like [`Self::not_acceptable`], but with the text that kube-apiserver's router uses.
     #[must_use]
     pub fn not_acceptable_route(available: &[&str]) -> Self {
         Self::new(
@@ -99,7 +100,7 @@ impl ApiError {
         .empty_details()
     }
 
-    /// 415 of a handler. `accepted` lists media types.
+    /// 415 from a handler: the body has none of the `accepted` media types.
     #[must_use]
     pub fn unsupported_media_type(accepted: &[&str]) -> Self {
         Self::new(
@@ -111,13 +112,13 @@ impl ApiError {
         )
     }
 
-    /// 415 with its own explanation.
+    /// 415 with the given message.
     #[must_use]
     pub fn unsupported_body(message: String) -> Self {
         Self::new(Reason::UnsupportedMediaType, message)
     }
 
-    /// 415 of the router, used for patches.
+    /// 415 with the text that kube-apiserver's router uses, for a patch of an unsupported type.
     #[must_use]
     pub fn unsupported_media_type_route() -> Self {
         Self::new(Reason::UnsupportedMediaType, "415: Unsupported Media Type").empty_details()
@@ -129,14 +130,14 @@ impl ApiError {
         Self::too_large(format!("Request entity too large: limit is {BODY_LIMIT}"))
     }
 
-    /// 414: path and query together may have `most` bytes.
+    /// 414: the path and query together exceed `most` bytes.
     #[must_use]
     pub fn target_too_long(most: usize) -> Self {
         let message = format!("the request URI is too long: at most {most} bytes are allowed");
         Self::from_status(Status::failure(StatusCode::URI_TOO_LONG, None, message))
     }
 
-    /// 413 with the given message: too many patch operations, an object above the store's limit.
+    /// 413 with the given message, for example for too many patch operations or an object above the store's limit.
     #[must_use]
     pub fn too_large(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Reason::RequestEntityTooLarge, message)

@@ -61,7 +61,7 @@ impl ApiError {
             .empty_details()
     }
 
-    /// 504 of the outer filter: the request timeout has passed.
+    /// 504: the timeout of the whole request has passed.
     #[must_use]
     pub fn request_timeout() -> Self {
         Self::timeout("request did not complete within the allotted timeout")
@@ -87,7 +87,7 @@ impl ApiError {
         Self::new(Reason::ServiceUnavailable, message).retry_after(retry_after_seconds)
     }
 
-    /// 503 instead of 404 while not every path is installed: the garbage collector would delete objects after a wrong 404.
+    /// 503, sent instead of 404 until all routes are installed: after a wrong 404, the garbage collector would delete objects.
     #[must_use]
     pub fn not_ready() -> Self {
         Self::service_unavailable(
@@ -108,7 +108,7 @@ impl ApiError {
         ])
     }
 
-    /// The response that an admission webhook or a policy chose, with any code, reason and details.
+    /// The rejection that an admission webhook chose, with any code, reason and details.
     #[must_use]
     pub fn rejected(code: u16, reason: &str, message: String, details: Option<StatusDetails>) -> Self {
         let mut status = Status::failure(StatusCode::BAD_REQUEST, None, message);

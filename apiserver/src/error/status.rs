@@ -1,4 +1,4 @@
-//! `metav1.Status` on the wire: its members, reasons and causes.
+//! `metav1.Status` on the wire: its fields, reasons and causes.
 
 use std::borrow::Cow;
 
@@ -95,7 +95,7 @@ impl Reason {
     }
 }
 
-/// `metav1.Status` on the wire. Members are in the order of Kubernetes; empty ones except `metadata` are omitted.
+/// `metav1.Status` on the wire. Fields are in the same order as in Kubernetes; empty ones except `metadata` are omitted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
@@ -107,10 +107,10 @@ pub struct Status {
     pub metadata: StatusMetadata,
     /// `Success` or `Failure`.
     pub status: Cow<'static, str>,
-    /// For people. Some programs match it nevertheless.
+    /// The human-readable description. Some programs match on it nevertheless.
     #[serde(default, skip_serializing_if = "str::is_empty")]
     pub message: Cow<'static, str>,
-    /// For programs: a [`Reason`]. Empty for unclassified server errors.
+    /// The machine-readable [`Reason`]. Empty for unclassified server errors.
     #[serde(default, skip_serializing_if = "str::is_empty")]
     pub reason: Cow<'static, str>,
     /// The object and the causes. `Some` of an empty value is encoded as `{}`.
@@ -139,7 +139,7 @@ pub struct StatusDetails {
     /// API group.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub group: String,
-    /// Plural resource; the Kind for `Invalid`.
+    /// The plural resource name, or the Kind if the reason is `Invalid`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub kind: String,
     /// `metadata.uid` of the object.
@@ -156,10 +156,10 @@ pub struct StatusDetails {
 /// One cause of an error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusCause {
-    /// For programs: `FieldValueRequired`, `NamespaceTerminating`.
+    /// The machine-readable type of the cause, such as `FieldValueRequired` or `NamespaceTerminating`.
     #[serde(default, skip_serializing_if = "str::is_empty")]
     pub reason: Cow<'static, str>,
-    /// For people.
+    /// The human-readable description.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
     /// The path of the field in the object: `spec.requesters[1].name`.
