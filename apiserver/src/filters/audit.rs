@@ -1,8 +1,8 @@
 //! Writes the audit events of a request: one when it is authenticated, and one or two with its outcome.
 //!
-//! The outcome is written around everything else, so that it has the code that the client gets: after time limits and panics,
-//! before compression. A watch has an event when it starts and one when it ends. In the blocking modes the outcome is stored
-//! before the response is sent, except for streams, whose outcome is known when they end.
+//! The outcome is recorded after the timeout and panic filters and before compression, so that it has the code that the client
+//! gets. A watch has one event when it starts and one when it ends. In the blocking modes the outcome is stored before the
+//! response is sent, except for streams, whose outcome is known only when they end.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -23,11 +23,11 @@ use crate::{
     request::{AuditLevel, RequestInfo, UserInfo, audit::ResponseMessage},
 };
 
-/// Begins the audit of a request, and writes that it was received. `user` is none if the credentials are not valid: then there
-/// is one event, with the outcome.
+/// Starts auditing a request, and writes its `RequestReceived` event. `user` is `None` if authentication failed: the request then
+/// gets only one event, with its outcome.
 ///
 /// # Errors
-/// 500 if the event is not stored and the operator wants no request without one.
+/// 500 if a destination in mode `blocking-strict` did not store the event.
 pub(super) async fn begin(
     auditor: Option<&Arc<Auditor>>,
     state: &RequestState,
@@ -65,7 +65,7 @@ pub(super) async fn begin(
         })
 }
 
-/// Writes the outcome of a request.
+/// Writes the audit events with the outcome of a request. For a stream, the last event is written when the body ends.
 pub(super) async fn finish(
     mut response: Response<ResponseBody>,
     state: &RequestState,
@@ -74,7 +74,7 @@ pub(super) async fn finish(
         return response;
     };
     let outcome = outcome(&mut response, state, trail);
-    // Only a first event that is not stored rejects a request.
+    // Ignore errors: only a lost `RequestReceived` event rejects a request.
     let write = async |stage, outcome| drop(trail.write(stage, Some(outcome)).await);
     if !trail.is_authenticated() {
         write(AuditStage::ResponseStarted, outcome).await;
@@ -108,7 +108,7 @@ pub(super) async fn finish(
     })
 }
 
-/// Whether the body of the response is recorded: objects, lists and errors of resources, and discovery.
+/// Whether the audit event includes the response body: at level `RequestResponse`, for resource requests and discovery.
 fn records_body(trail: &AuditTrail, info: &RequestInfo) -> bool {
     let is_api = info.resource.is_some() || info.path.starts_with("/apis") || info.path.starts_with("/api");
     is_api && trail.record().includes(AuditLevel::RequestResponse)
@@ -155,7 +155,7 @@ fn outcome(
     outcome
 }
 
-/// The Status in a response; none in objects and plain text.
+/// The `metav1.Status` that a response carries; `None` if its body is an object or plain text.
 fn response_status(response: &mut Response<ResponseBody>) -> Option<Arc<Status>> {
     if let Some(StatusExtension(status)) = response.extensions_mut().remove::<StatusExtension>() {
         return Some(status);
@@ -173,7 +173,7 @@ fn media_type(response: &Response<ResponseBody>) -> String {
     text.split(';').next().unwrap_or_default().trim().to_owned()
 }
 
-/// What was sent of a response whose length is not known before.
+/// A copy of the chunks sent so far of a streamed response, for the audit event. Emptied once they exceed `RESPONSE_BYTES`.
 #[derive(Default)]
 struct SentBody {
     chunks: Vec<Bytes>,
@@ -191,7 +191,7 @@ impl SentBody {
     }
 }
 
-/// The last event of a response that is still being sent. It is written when the response ends.
+/// Attached to a streamed response body. Writes the `ResponseComplete` event when the body is dropped.
 struct ResponseCompleteGuard {
     trail: Arc<AuditTrail>,
     outcome: AuditedResponse,

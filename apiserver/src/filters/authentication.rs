@@ -1,9 +1,10 @@
 //! Identifies the user of a request.
 //!
-//! Front-proxy headers are tried first, then the client's own certificate, then a bearer token, which a WebSocket may carry
-//! as a subprotocol; the first that succeeds counts. A request without any credential is anonymous. An invalid credential is 401 and never becomes anonymous.
-//! A token that could not be reviewed is 503, since clients take a 401 for a lasting fault of their credential.
-//! Identity is established per request and never kept with a connection.
+//! The headers of the front proxy (kube-apiserver's aggregator) are tried first, then the client's own certificate, then a bearer
+//! token, which a WebSocket may carry as a subprotocol. The first that succeeds identifies the user. A request without any
+//! credential is anonymous. An invalid credential gets 401, and is never treated as anonymous. A token that could not be reviewed
+//! gets 503, because clients take a 401 to mean that their credential is invalid. Each request is authenticated on its own; no
+//! identity is kept with a connection.
 
 use std::{
     collections::HashMap,
@@ -29,8 +30,8 @@ use crate::{
     request::{UserInfo, Warnings},
 };
 
-/// Token reviews that a single address may have in flight. Rejected tokens are not cached, so without a limit one client
-/// could overload the host.
+/// Token reviews that a single address may have in flight. Rejected tokens are not cached, so without a limit one client could
+/// overload kube-apiserver.
 const REVIEWS_PER_ADDRESS: usize = 32;
 const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 const NO_USER_HEADER: &str = "the front proxy's certificate is valid, but no known header names the user: \
@@ -57,20 +58,21 @@ impl fmt::Debug for Authenticator {
 #[derive(Clone, Debug)]
 pub(super) struct Authenticated {
     pub(super) user: Arc<UserInfo>,
-    /// Whether the front proxy named the user: its connection carries many users and must not be closed for one.
+    /// Whether the user comes from the front proxy's headers. The proxy's connection serves many users, so it must not be closed
+    /// because of one.
     pub(super) by_front_proxy: bool,
-    /// Whether there is a front proxy and the request came without it.
+    /// Whether a front proxy is configured, and the request bypassed it.
     pub(super) is_direct: bool,
 }
 
 impl Authenticated {
-    /// Whether the client has no credential of its own.
+    /// Whether the client itself sent no credential. False for an anonymous user whose request the front proxy forwarded.
     pub(super) fn is_direct_anonymous(&self) -> bool {
         self.user.is_anonymous() && !self.by_front_proxy
     }
 }
 
-/// Why it is unknown whether a token is valid.
+/// Why a token could not be reviewed.
 #[derive(Debug, thiserror::Error)]
 enum TokenReviewError {
     #[error("too many token reviews in flight for this address")]
@@ -82,7 +84,7 @@ enum TokenReviewError {
 type Cause = Box<dyn Error + Send + Sync>;
 
 impl Authenticator {
-    /// An authenticator with the settings that the host of `reviews` publishes.
+    /// An authenticator that follows the cluster's authentication settings (CAs and header names), read through `reviews`.
     #[must_use]
     pub fn new(reviews: Arc<Reviews>, clock: Arc<dyn Clock>, metrics: Metrics) -> Self {
         Self {
@@ -94,7 +96,8 @@ impl Authenticator {
         }
     }
 
-    /// Who a peer with these certificates is at this moment, for the limits of its connection.
+    /// Classifies a connection's peer by its certificates, verified at the current time. The kind decides the connection's
+    /// limits.
     pub(super) fn peer(&self, certificates: &PeerCertificates) -> PeerKind {
         let config = Arc::clone(&self.config.borrow());
         let now = self.clock.now();
@@ -111,10 +114,10 @@ impl Authenticator {
         }
     }
 
-    /// The user of a request. Removes every credential and identity header.
+    /// Authenticates a request, and removes every credential and identity header from it.
     ///
-    /// A client without an identity of its own gets one response per HTTP/2 connection, as over HTTP/1.1 without
-    /// keep-alive: abuse then costs it handshakes.
+    /// Closes the HTTP/2 connection of a client that sent no credential or could not be authenticated. As over HTTP/1.1 without
+    /// keep-alive, such a client must then do a new TLS handshake for further requests, which makes abuse costly.
     pub(super) async fn filter(
         &self,
         connection: &Connection,
@@ -197,7 +200,8 @@ impl Authenticator {
         match self.by_certificate(config, connection) {
             Ok(Some(user)) => return found(user, false),
             Ok(None) => {}
-            // The front proxy's certificate is valid, so the error about the clients' CA would mislead.
+            // The peer is the front proxy, but sent no user header. Report that, instead of the misleading error that the client
+            // CA did not sign its certificate.
             Err(_) if causes.is_empty() && self.is_front_proxy(connection) => {
                 causes.push(NO_USER_HEADER.into());
             }
@@ -308,7 +312,7 @@ impl Authenticator {
         }
     }
 
-    /// Counts a review of the address; none when it has too many.
+    /// Takes a permit for one token review for this client address; `None` if the address has too many reviews in flight.
     fn begin_review(&self, address: IpAddr) -> Option<TokenReviewPermit> {
         let mut counts = self
             .reviews_by_address
@@ -326,7 +330,7 @@ impl Authenticator {
     }
 }
 
-/// A token review in flight, until dropped.
+/// Counts one token review as in flight until it is dropped.
 struct TokenReviewPermit {
     counts: Arc<Mutex<HashMap<IpAddr, usize>>>,
     address: IpAddr,
@@ -344,7 +348,7 @@ impl Drop for TokenReviewPermit {
     }
 }
 
-/// The token of the first Authorization header. With two spaces before it, the header is ignored.
+/// The bearer token in the first `Authorization` header. If two spaces precede the token, the header is ignored with a warning.
 fn bearer_token<'a>(headers: &'a HeaderMap, warnings: &Warnings) -> Option<&'a str> {
     let line = headers.get(header::AUTHORIZATION)?.to_str().ok()?.trim();
     let mut parts = line.splitn(3, ' ');

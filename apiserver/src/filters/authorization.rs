@@ -1,4 +1,5 @@
-//! Rejects requests that the user is not allowed to make: 403, or 500 if the host cannot be asked.
+//! Rejects with 403 the requests that the user may not make. If the access review in kube-apiserver fails, responds with 500 or
+//! 429.
 
 use std::sync::Arc;
 
@@ -15,10 +16,10 @@ use crate::{
     request::{UserInfo, audit},
 };
 
-/// Refuses the request of a client without a credential, unless its path is open to everybody.
+/// Rejects a request that has no credential and bypassed the front proxy, unless its path is open to everybody.
 ///
 /// # Errors
-/// 403, as if the host did not allow it.
+/// 403, the same as if an access review had denied the request.
 pub(super) fn reject_direct_anonymous(
     authorizer: &Authorizer,
     state: &RequestState,
@@ -37,7 +38,7 @@ pub(super) fn reject_direct_anonymous(
     Err(denial(&review, ""))
 }
 
-/// Lets an allowed request pass.
+/// Authorizes a request, and records the decision in its audit event.
 pub(super) async fn filter(
     authorizer: &Authorizer,
     state: &RequestState,
@@ -73,7 +74,7 @@ pub(super) async fn filter(
     }
 }
 
-/// Tells the audit log how the authorization has ended.
+/// Adds the authorization decision and its reason to the request's audit annotations.
 fn record(state: &RequestState, decision: &str, reason: &str) {
     let record = state.audit();
     record.annotate(audit::DECISION, decision);

@@ -1,5 +1,8 @@
-//! The filter chain: [`FilterChain::serve`] lists every filter in order, from the outermost to authentication and back;
-//! [`FilterChain::serve_user`] those between the user and the handler.
+//! The filter chain, which every HTTP request passes through.
+//!
+//! [`FilterChain::serve`] runs the filters up to authentication, and then those on the response. [`FilterChain::serve_user`] runs
+//! those between authentication and the handler. The *front proxy* is kube-apiserver's aggregator, and a *review* is a token
+//! review or access review sent to kube-apiserver. The comment on each step says why the filter runs at that point.
 
 use std::{future::Future, pin::pin, sync::Arc, time::Duration};
 
@@ -37,7 +40,7 @@ use crate::{
     telemetry::spans::{RequestSpan, RequestTracer},
 };
 
-/// What follows the filters: discovery, OpenAPI and the resources.
+/// Serves the requests that pass the filters: discovery, OpenAPI and the resources.
 pub trait Handler: Send + Sync + 'static {
     /// Handles a request that passed every filter. An error is returned as a response too (see [`ApiError`]).
     ///
@@ -50,12 +53,13 @@ pub trait Handler: Send + Sync + 'static {
     ) -> impl Future<Output = Response<ResponseBody>> + Send;
 }
 
-/// What clients without a credential may ask for. Anonymous users whom a front proxy names are users like others.
+/// What clients without a credential may access when they connect directly. Anonymous requests that the front proxy forwards are
+/// authorized like any other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnonymousAccess {
-    /// Health, the version and the paths that are open to all: strangers then cost no reviews.
+    /// Only health, `/version` and the always-allowed paths, so that anonymous clients cause no access reviews.
     OpenPaths,
-    /// Whatever the host allows.
+    /// Whatever an access review allows.
     Reviewed,
 }
 
@@ -66,11 +70,11 @@ pub struct FilterChainParts<H> {
     pub authenticator: Authenticator,
     /// Decides what the user may do; shared with admission.
     pub authorizer: Arc<Authorizer>,
-    /// Makes spans of requests, if there is a collector.
+    /// Creates the tracing spans of requests, if an OTLP collector is configured.
     pub spans: Option<Arc<RequestTracer>>,
     /// Writes audit events, if there is an audit policy.
     pub auditor: Option<Arc<Auditor>>,
-    /// What clients without a credential may ask for.
+    /// What clients without a credential may access when they connect directly.
     pub anonymous: AnonymousAccess,
     /// Limits on concurrent requests.
     pub limits: InFlightLimits,
@@ -155,7 +159,7 @@ impl<H: Handler> FilterChain<H> {
 }
 
 impl<H: Handler> FilterChain<H> {
-    /// The user of a request; begins its audit, also if the credentials are not valid.
+    /// Authenticates a request and starts auditing it, even if authentication fails.
     async fn authenticate(
         &self,
         connection: &Connection,
@@ -182,7 +186,7 @@ impl<H: Handler> FilterChain<H> {
         found
     }
 
-    /// The span of a request, if there is a collector.
+    /// Starts the request's tracing span, if an OTLP collector is configured.
     fn span(
         &self,
         state: &RequestState,
@@ -194,7 +198,7 @@ impl<H: Handler> FilterChain<H> {
         Some(spans.begin(&state.info, request.headers(), user, audit_id))
     }
 
-    /// The filters that concern an authenticated user, and the handler.
+    /// Runs the filters that need to know the user, and then the handler.
     async fn serve_user(
         &self,
         found: Authenticated,
@@ -204,41 +208,43 @@ impl<H: Handler> FilterChain<H> {
         deadlines: Deadlines,
     ) -> Result<Response<ResponseBody>, ApiError> {
         let (metrics, authorizer) = (&self.metrics, &*self.authorizer);
-        // Direct anonymous requests: 403, before anything that costs a review or takes a permit.
+        // Reject direct anonymous requests with 403 first, before anything that causes a review or takes a flow control seat.
         if found.is_direct_anonymous() && self.anonymous == AnonymousAccess::OpenPaths {
             authorization::reject_direct_anonymous(authorizer, state, &found.user)?;
         }
-        // The front proxy has authorized the user that it names, not one whom that user impersonates here.
+        // Rely on the front proxy's authorization only without impersonation: the proxy authorized the user in its headers, not a
+        // user that is impersonated here.
         let earlier = if found.by_front_proxy && !impersonation::is_requested(request.headers()) {
             AuthorizedBy::FrontProxy
         } else {
             AuthorizedBy::Nobody
         };
-        // Impersonation: all that follows concerns the impersonated user. 403.
+        // Impersonation (may reject with 403): all later filters see the impersonated user.
         let identity = impersonation::filter(authorizer, found.user, request.headers_mut()).await?;
         if let (Some(trail), Some(_)) = (state.trail(), &identity.impersonator) {
             trail.set_impersonated(&identity.user);
         }
-        // Flow control: by user, so after it is known. 429.
+        // Flow control (may reject with 429): it queues by user, so it runs once the user is known.
         let seat = self
             .flow_control
             .filter(state, &identity.user, deadlines.earliest(), metrics);
         let _admitted = seat.await?;
-        // Authorization: after flow control, which limits the reviews that the host is asked for. 403.
+        // Authorization (may reject with 403): after flow control, which thereby limits the access reviews sent to
+        // kube-apiserver.
         authorization::filter(authorizer, state, &identity.user, earlier, request.uri(), metrics).await?;
         state.set_authorized();
-        // Own paths: health, metrics and version need no handler.
+        // Serve health, metrics and version here, without the handler.
         if let Some(response) = self.operational_paths.respond(&state.info, &state.query) {
             return Ok(response);
         }
         let _handling = request_metrics::in_flight_guard(metrics, &state.info);
-        // WebSockets: after authorization, since only watches that start count.
+        // Limit each user's WebSocket watches. This follows authorization, so that rejected watches do not count.
         let socket = state
             .is_upgrade
             .then(|| self.websockets.open(&identity.user))
             .transpose()?;
         let context = self.context(state, identity, connection, &request, deadlines.earliest());
-        // Write deadline: shorter, and only for the handler.
+        // Run the handler under the write timeout, which applies only to the handler.
         let handled = pin!(self.handler.handle(context, request));
         let response = deadlines.limit_handler(handled).await?;
         Ok(match socket {
@@ -280,28 +286,29 @@ impl<H: Handler> Service for FilterChain<H> {
         let received = Instant::now();
         let accepts_gzip = compression::accepts_gzip(request.headers());
         let is_head = request.method() == Method::HEAD;
-        // Audit id: log lines and the response carry it, whatever happens further in.
+        // Choose the audit ID first, so that log lines and the response carry it whatever the later filters do.
         let audit_id = audit_id::of(request.headers());
-        // Request log: its span covers every other filter, and its line is written after all of them.
+        // Start the request log: its span covers the filters that handle the request, and its line is written after all filters.
         let log = request_log::RequestLogEntry::new(connection, &request, &audit_id, received);
-        // Request info: the line is parsed once. A parse error is returned inside, where errors become responses.
+        // Parse the request line once. A parse error is raised in the block below, where errors become responses.
         let (info, query, parsed) = request_info::parse(&request);
         let is_upgrade = request.headers().contains_key(header::UPGRADE);
         let state = RequestState::new(info, query, audit_id, received, is_upgrade, metrics);
         let state = &state;
-        // Futures are pinned where they are made, so that the filters around them hold a pointer and no copy.
+        // Pin each future where it is created, so that the enclosing futures hold a pointer to it instead of a copy.
         let filtered = pin!(async {
             parsed?;
-            // Upgrade: only watches support one.
+            // Reject protocol upgrades, except of watches to WebSocket.
             upgrade::check(&state.info, request.headers())?;
-            // Shutdown: before authentication, which costs a review; the request counts as in flight from here.
+            // Check for shutdown before authentication, which may cause a review. From here on, the request counts as in flight.
             let in_flight = shutdown::admit(&self.stages, &state.info, request.headers(), connection)?;
-            // Deadline: everything inside shares the time limit of the request, its body included.
+            // All later filters and the handler share the request's timeout, which also covers the body.
             let deadlines = Deadlines::of(state, self.request_timeout)?;
             let admitted = pin!(async {
-                // Authentication: before anything that reveals what is served or stored. 401.
+                // Authentication (may reject with 401): before anything that reveals what is served or stored.
                 let found = self.authenticate(connection, &mut request, state).await?;
-                // Tracing: by user, since only some may continue a trace of their own.
+                // Start the span after authentication, because only `system:masters` and `system:monitoring` may continue a trace
+                // that they started.
                 let span = self.span(state, &request, &found.user);
                 let served = pin!(self.serve_user(found, connection, request, state, deadlines));
                 match span {
@@ -313,15 +320,15 @@ impl<H: Handler> Service for FilterChain<H> {
             Ok(shutdown::keep_in_flight(response, in_flight))
         });
         let responded = async { filtered.await.unwrap_or_else(ApiError::into_response) };
-        // Panic isolation: around everything above, so that a bug fails one request and its response is still counted.
+        // Catch panics in everything above, so that a bug fails only one request, whose response is still counted.
         let response = panic::catch_panic(log.in_span(responded), state, metrics).await;
-        // Routes installed: replaces a 404 before it is counted.
+        // Until all routes are installed, replace a 404 with 503. Do so before the response is audited and counted.
         let response = routes_installed::check(response, &self.routes_installed, &state.info);
-        // Audit: the outcome that the client gets, as it is before compression.
+        // Audit the final response, before it is compressed.
         let response = audit::finish(response, state).await;
-        // Request metrics: before compression, so that sizes are those of the representation.
+        // Record the request metrics before compression, so that they have the uncompressed size.
         let response = request_metrics::count(response, state, metrics);
-        // Compression, HEAD, headers: apply to every response, those of filters included.
+        // Compress, drop the body for HEAD, and add the common headers last, so that these apply to the filters' own errors too.
         let response = compression::compress(response, accepts_gzip).await;
         let response = head::drop_body(response, is_head);
         let response = response_headers::add(response, state);

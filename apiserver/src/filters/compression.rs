@@ -1,6 +1,6 @@
 //! Compresses responses over 128 KiB with gzip for clients that accept it; never watches.
 //!
-//! A list is compressed while it is sent, so that it needs a buffer and not a second copy.
+//! A list is compressed while it is sent, so that it needs only a small buffer and not a second copy of the list.
 
 use std::io::Write as _;
 use std::pin::Pin;
@@ -17,7 +17,7 @@ use crate::http::body::{ResponseBody, Truncated};
 const THRESHOLD: usize = 128 * 1024;
 /// Compressed bytes are sent in buffers of about this size, that of a TLS record.
 const BUFFER_BYTES: usize = 16 * 1024;
-/// The fastest level, as the reference uses.
+/// The fastest gzip level, as in kube-apiserver.
 const LEVEL: Compression = Compression::new(1);
 
 /// Whether the client accepts gzip, in any Accept-Encoding line.
@@ -46,9 +46,9 @@ pub(super) async fn compress(response: Response<ResponseBody>, accepts: bool) ->
         return response;
     }
     let (mut parts, mut body) = response.into_parts();
-    // Guards belong to the body that is sent, not to the one that is read here.
+    // Move the guards (values that must live until the response is sent) and the deadline to the new body.
     let (guards, deadline) = (body.take_guards(), body.deadline());
-    // A stream does not know its size: read up to the threshold.
+    // The size of a stream is unknown, so read up to the threshold to decide whether to compress it.
     let (mut head, mut length) = (Vec::new(), 0);
     while length <= THRESHOLD {
         match next(&mut body).await {
@@ -89,7 +89,8 @@ fn gzip(head: Vec<Bytes>, rest: ResponseBody) -> impl Stream<Item = Result<Bytes
     let encoder = GzEncoder::new(BytesMut::new().writer(), LEVEL);
     stream::unfold(Some((encoder, plain)), |state| async {
         let (mut encoder, mut plain) = state?;
-        // A list from the cache is always ready. Let the connection send the last buffer, so that the client decompresses meanwhile.
+        // Yield, because a list from the cache never makes this task wait. The connection can then send the previous buffer, and
+        // the client can decompress it while the next one is compressed.
         tokio::task::yield_now().await;
         while let Some(bytes) = plain.next().await {
             let written =

@@ -1,4 +1,4 @@
-//! Enforces time limits: of the whole request, body included, and a shorter one of a write inside its handler.
+//! Enforces two timeouts: one for the whole request, including its body, and one for the handler of a write.
 
 use std::{future::Future, time::Duration};
 
@@ -19,14 +19,14 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(34);
 /// The time limits of one request.
 #[derive(Clone, Copy)]
 pub(super) struct Deadlines {
-    /// None for watches.
+    /// The deadline of the whole request; `None` for watches.
     request: Option<Instant>,
-    /// None for everything but writes.
+    /// The deadline of the handler; `None` unless the request is a create, update, patch or delete of one object.
     handler: Option<Instant>,
 }
 
 impl Deadlines {
-    /// The limits of a request: `limit`, or the shorter time that the client asks for.
+    /// The deadlines of a request. The whole request gets `limit`, or the client's `timeout` parameter if that is shorter.
     ///
     /// # Errors
     /// 400 when the client's `timeout` is not a duration.
@@ -43,13 +43,13 @@ impl Deadlines {
         })
     }
 
-    /// When the handler has to be done.
+    /// The earlier of the two deadlines, by which the handler must finish.
     pub(super) fn earliest(self) -> Option<Instant> {
         [self.request, self.handler].into_iter().flatten().min()
     }
 
-    /// Runs the inner filters within the limit of the request: 504 when it passes before there is a response, and a
-    /// reset of the body when it passes after that.
+    /// Runs the inner filters under the request's deadline. If it passes before there is a response, the result is 504. If it
+    /// passes while the body is being sent, the stream is reset.
     pub(super) async fn limit_request(
         self,
         inner: impl Future<Output = Result<Response<ResponseBody>, ApiError>>,
@@ -68,7 +68,7 @@ impl Deadlines {
         Err(ApiError::request_timeout())
     }
 
-    /// Runs the handler within the limit of a write: 504 when it passes, and the write may still commit.
+    /// Runs the handler under the write deadline. If that passes, the result is 504, but the write may still commit.
     pub(super) async fn limit_handler(
         self,
         handled: impl Future<Output = Response<ResponseBody>>,

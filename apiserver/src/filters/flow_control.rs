@@ -1,8 +1,8 @@
-//! Shares the server's capacity fairly between users, with 429 for what is too much.
+//! Shares the server's capacity fairly between users, and rejects excess requests with 429.
 //!
-//! Requests belong to a priority level with seats of its own, so that no level takes those of another; within a level the
-//! seats are shared between users. This is the priority and fairness of Kubernetes in small: fixed levels, and a request
-//! takes one seat of those for reads or for writes until its handler is done.
+//! This is a small version of Kubernetes' API Priority and Fairness, with fixed priority levels. A *seat* is the right to run one
+//! request. Each level has its own seats, so that no level can starve another, and shares them fairly between its users. Reads
+//! and writes have separate seats. A request holds one seat until its handler returns.
 
 mod queues;
 
@@ -21,9 +21,9 @@ use crate::{
     request::{RequestInfo, UserInfo, user::MASTERS},
 };
 
-/// How long a request may wait for a seat: a quarter of the time that a request has.
+/// How long a request may wait for a seat: a quarter of the default request timeout.
 const MAX_WAIT: Duration = Duration::from_secs(15);
-/// Groups of the components of the host.
+/// The groups of the cluster's own components: kubelets, and the service accounts in `kube-system`.
 const SYSTEM_GROUPS: [&str; 2] = ["system:nodes", "system:serviceaccounts:kube-system"];
 const SYSTEM_PREFIX: &str = "system:";
 const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
@@ -31,9 +31,9 @@ const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 /// Limits on concurrent requests. 0 = no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InFlightLimits {
-    /// Reads.
+    /// The most concurrent reads.
     pub reading: usize,
-    /// Writes.
+    /// The most concurrent writes.
     pub mutating: usize,
 }
 
@@ -46,16 +46,17 @@ impl Default for InFlightLimits {
     }
 }
 
-/// The importance of a request.
+/// A request's priority level, which decides whose seats it uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PriorityLevel {
-    /// Never waits: health, discovery, watches, and `system:masters` with the availability checks of the front proxy.
+    /// Needs no seat: non-resource paths such as health and discovery, watches, and `system:masters`, which includes the
+    /// aggregator's availability checks.
     Exempt,
-    /// Components and controllers of the host.
+    /// The cluster's own components and controllers.
     System,
-    /// Everybody else with a name.
+    /// All other authenticated users.
     Workload,
-    /// Anonymous users, as the front proxy names them. Others are refused before.
+    /// Anonymous users whose requests kube-apiserver forwards. Direct anonymous requests are normally rejected earlier.
     Anonymous,
 }
 
@@ -86,7 +87,7 @@ impl PriorityLevel {
         }
     }
 
-    /// The part of `seats` that belongs to the level, and its queues.
+    /// This level's share of the server's `seats`, and the sizes of its queues.
     fn sizes(self, seats: usize) -> LevelSizes {
         let (percent, queues, hand_size) = match self {
             Self::Exempt => (0, 1, 1),
@@ -103,7 +104,7 @@ impl PriorityLevel {
     }
 }
 
-/// The seats of the levels for one kind of request; none without a limit.
+/// The seats and queues of each level, for either reads or writes; `None` if those are not limited.
 #[derive(Debug)]
 struct PriorityLevels(Option<[Queues; 3]>);
 
@@ -127,7 +128,7 @@ pub(super) struct FlowControl {
     hasher: RandomState,
 }
 
-/// A request that is handled, until dropped.
+/// Holds a request's seat, and counts the request as executing, until it is dropped.
 pub(super) struct Admitted {
     _seat: Seat,
     _executing: FlowExecuting,
@@ -149,7 +150,7 @@ impl FlowControl {
     /// Waits for a seat, if the request needs one.
     ///
     /// # Errors
-    /// 429 when too many requests of the user wait, or this one has waited too long.
+    /// 429 if the user's queue is full, or if this request has waited too long.
     pub(super) async fn filter(
         &self,
         state: &RequestState,

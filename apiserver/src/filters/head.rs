@@ -1,4 +1,4 @@
-//! Sends the headers of a response to HEAD without its body.
+//! Drops the body of the response to a HEAD request, and keeps its headers.
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, header};

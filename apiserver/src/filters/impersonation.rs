@@ -1,7 +1,8 @@
 //! Impersonation: runs a request as the user named in its `Impersonate-*` headers.
 //!
-//! The aggregator consumes these headers, so they arrive on direct connections only. Each part is reviewed, and the
-//! request is rejected if one is not allowed: ignoring the headers would run it with more rights than it asked for.
+//! kube-apiserver's aggregator consumes these headers, so they arrive only on direct connections. The user, groups, UID and
+//! extras each need the permission `impersonate`, and the request is rejected if any is denied. Ignoring the headers instead
+//! could run the request with more permissions than it asked for.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -33,15 +34,15 @@ struct RequestedUser {
     extra: BTreeMap<String, Vec<String>>,
 }
 
-/// The users of a request.
+/// The effective user of a request, and the impersonator if there is one.
 pub(super) struct RequestUsers {
-    /// As whom the request runs.
+    /// The user that the request runs as.
     pub(super) user: Arc<UserInfo>,
-    /// Who sent it, when that is another user.
+    /// The authenticated user, if that user is impersonating `user`.
     pub(super) impersonator: Option<Arc<UserInfo>>,
 }
 
-/// As whom the request of `user` runs, after a review. Removes the headers.
+/// Authorizes any impersonation that the headers ask for, and returns the user that the request runs as. Removes the headers.
 pub(super) async fn filter(
     authorizer: &Authorizer,
     user: Arc<UserInfo>,

@@ -1,7 +1,7 @@
 //! The filters that every request passes before and after its handler.
 //!
-//! [`chain`] has them all, in order, in one function; each filter has a file. The order has two consequences: a client
-//! that is not authenticated learns nothing but 401, and a 403 does not depend on whether an object exists.
+//! [`chain`] runs them in order, and each filter has its own file. The order has two consequences: a client whose credential is
+//! invalid learns nothing about what is served or stored, and a 403 does not depend on whether an object exists.
 
 mod audit;
 mod audit_id;

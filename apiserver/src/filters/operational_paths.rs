@@ -10,7 +10,7 @@ use crate::{
     version,
 };
 
-/// What those paths show.
+/// The sources of the responses for the health paths and `/metrics`.
 #[derive(Debug)]
 pub(super) struct OperationalPaths {
     pub(super) health: Health,
@@ -22,7 +22,7 @@ impl OperationalPaths {
         Self { health, exposition }
     }
 
-    /// The response, or none for other paths and for resources.
+    /// The response for a health path, `/metrics` or `/version`; `None` for any other request.
     pub(super) fn respond(&self, info: &RequestInfo, query: &Query) -> Option<Response<ResponseBody>> {
         if info.resource.is_some() {
             return None;

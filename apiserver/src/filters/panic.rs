@@ -8,8 +8,8 @@ use http::Response;
 use super::state::RequestState;
 use crate::{error::ApiError, http::body::ResponseBody, metrics::Metrics};
 
-/// Runs the request, with a 500 in place of a panic. Unwinding is safe: state that a panic may leave half-changed is
-/// behind locks that are recovered or poisoned.
+/// Runs the request, and turns a panic into a 500. `AssertUnwindSafe` is justified because state that a panic may leave
+/// half-changed is behind locks, whose poisoning is either handled or propagated.
 pub(super) async fn catch_panic(
     request: impl Future<Output = Response<ResponseBody>>,
     state: &RequestState,

@@ -1,4 +1,4 @@
-//! Parses the request line into verb, resource and name, once for all that follows.
+//! Parses the request line into verb, resource and name, once for all later filters and the handler.
 
 use http::{HeaderMap, Request, header};
 
@@ -8,7 +8,8 @@ use crate::{
     request::{Query, RequestInfo},
 };
 
-/// The parsed request line, and the 400 if it does not parse: then the info holds the raw path and no resource.
+/// Parses the request's method, path and query. The third value is the error (400 or 414) if that fails; the `RequestInfo` then
+/// names no resource.
 pub(super) fn parse(request: &Request<RequestBody>) -> (RequestInfo, Query, Result<(), ApiError>) {
     let path = request.uri().path();
     let target = request

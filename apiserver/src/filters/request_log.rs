@@ -1,6 +1,8 @@
-//! Logs requests: server errors at level error, slow requests at warn, writes that came without the front proxy at info, with
-//! their user, and all others at debug. The host audits what passes its front proxy; the log is the only trace of the rest in
-//! a server without an audit policy.
+//! Logs one line for each request.
+//!
+//! Server errors are logged at level error, direct writes at info with their user, slow requests at warn, and all others at
+//! debug. A *direct* write is one that bypassed kube-apiserver. kube-apiserver audits the requests that it forwards, but unless
+//! this server has an audit policy, this log is the only record of direct writes.
 
 use std::{future::Future, time::Duration};
 
@@ -18,7 +20,7 @@ use crate::{
     request::info::user_agent,
 };
 
-/// Successful requests that took longer than this are logged as slow. Watches are long by nature and are not.
+/// A request that takes this long is logged as slow, unless its response is a stream such as a watch.
 const SLOW_REQUEST_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// What the log line of a request needs.
@@ -51,7 +53,7 @@ impl RequestLogEntry {
         }
     }
 
-    /// Runs the request inside its span, so that every log line about it carries its id.
+    /// Runs the request inside its span, so that every log line about it carries its audit ID.
     pub(super) fn in_span<F: Future>(&self, request: F) -> impl Future<Output = F::Output> + use<F> {
         request.instrument(self.span.clone())
     }

@@ -9,7 +9,7 @@ use crate::{
     request::RequestInfo,
 };
 
-/// Counts a request as being handled until dropped; none for watches, which are counted while they are open.
+/// A guard that counts the request as in flight until it is dropped; `None` for watches, which `count` tracks separately.
 pub(super) fn in_flight_guard(metrics: &Metrics, info: &RequestInfo) -> Option<InFlight> {
     (!info.is_long_running()).then(|| metrics.in_flight(info.is_mutating()))
 }

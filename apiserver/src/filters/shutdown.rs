@@ -13,10 +13,12 @@ use crate::{
     request::{RequestInfo, info::user_agent},
 };
 
-/// Lets a request pass unless the server shuts down; none for watches, which the shutdown ends itself.
+/// Admits a request unless the server is shutting down. Returns a guard that the shutdown waits for, or `None` for a watch,
+/// because the shutdown ends watches itself.
 ///
 /// # Errors
-/// 429 once the listener is closed, so that the client tries another server, and 503 once watches end.
+/// 429 once the listener is closed, so that the client tries another server, and 503 from the stage of the shutdown that ends the
+/// watches.
 pub(super) fn admit(
     stages: &ShutdownStages,
     info: &RequestInfo,
@@ -36,7 +38,7 @@ pub(super) fn admit(
     stages.begin_request().map(Some).ok_or_else(ApiError::shut_down)
 }
 
-/// Keeps the request in flight until its response is sent.
+/// Attaches the guard to the response body, so that the request counts as in flight until its response is sent.
 pub(super) fn keep_in_flight(
     response: Response<ResponseBody>,
     in_flight: Option<RequestInFlight>,

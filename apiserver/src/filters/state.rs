@@ -1,4 +1,4 @@
-//! What the filters know of a request while it passes.
+//! The per-request state that the filters share.
 
 use std::sync::{
     Arc, OnceLock,
@@ -14,16 +14,16 @@ use crate::{
     request::{AuditRecord, Query, RequestInfo, Warnings},
 };
 
-/// A request from its first filter to its last.
+/// The state of one request, from its first filter to its last.
 pub(super) struct RequestState {
     pub(super) info: RequestInfo,
     pub(super) query: Query,
     pub(super) audit_id: HeaderValue,
     pub(super) received: Instant,
     pub(super) warnings: Warnings,
-    /// None when the request names nothing that is served.
+    /// The labels for the request metrics; `None` if the request names nothing that is served.
     pub(super) labels: Option<RequestLabels>,
-    /// Whether the client asks for another protocol.
+    /// Whether the request has an `Upgrade` header.
     pub(super) is_upgrade: bool,
     authorized: AtomicBool,
     direct: AtomicBool,
@@ -56,29 +56,29 @@ impl RequestState {
         }
     }
 
-    /// A client with a credential sent the request without the front proxy.
+    /// Records that an authenticated client sent the request directly, bypassing the front proxy (kube-apiserver).
     pub(super) fn set_direct(&self) {
         self.direct.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it is a write of an object, by a client with a credential and without the front proxy.
+    /// Whether the request writes a resource, and an authenticated client sent it directly, bypassing kube-apiserver.
     pub(super) fn is_direct_write(&self) -> bool {
         let is_write = self.info.resource.is_some() && self.info.is_mutating();
         is_write && self.direct.load(Ordering::Relaxed)
     }
 
-    /// The request is audited.
+    /// Attaches the request's audit trail, which writes its audit events.
     pub(super) fn audit_with(&self, trail: Arc<AuditTrail>) {
-        // The audit of a request begins once.
+        // Ignore the error of a second `set`: this is called at most once per request.
         self.trail.set(trail).ok();
     }
 
-    /// Its audit events, if it is audited.
+    /// The request's audit trail; `None` if the request is not audited.
     pub(super) fn trail(&self) -> Option<&Arc<AuditTrail>> {
         self.trail.get()
     }
 
-    /// What the audit log records of it.
+    /// The record to which audit annotations are added. If the request is not audited, the record discards them.
     pub(super) fn audit(&self) -> AuditRecord {
         self.trail
             .get()
@@ -86,9 +86,9 @@ impl RequestState {
             .unwrap_or_default()
     }
 
-    /// The request panicked with this text.
+    /// Records the message of a panic in this request.
     pub(super) fn set_panicked(&self, text: String) {
-        // The first panic ends the request.
+        // Ignore the error of a second `set`: the first panic ends the request.
         self.panic.set(text).ok();
     }
 
@@ -101,7 +101,7 @@ impl RequestState {
         self.authorized.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the request passed every filter. Requests that a filter rejected are not counted as API requests.
+    /// Whether the request passed authorization. Requests that were rejected earlier are not counted as API requests.
     pub(super) fn is_authorized(&self) -> bool {
         self.authorized.load(Ordering::Relaxed)
     }

@@ -1,7 +1,7 @@
-//! Limits the watches over WebSocket of each user.
+//! Limits how many WebSocket watches each user may have open.
 //!
-//! Other watches share the connections of a front proxy; each of these takes one of the server's connections for itself, and
-//! a front proxy opens as many as its users ask for.
+//! Other watches share the connections from the front proxy (kube-apiserver). Each WebSocket watch occupies one of this server's
+//! connections, and the front proxy opens as many as its users ask for.
 
 use std::{
     collections::HashMap,
@@ -10,24 +10,24 @@ use std::{
 
 use crate::{error::ApiError, request::UserInfo};
 
-/// How many a user may have open.
+/// The most WebSocket watches that one user may have open.
 const MAX_PER_USER: usize = 100;
 
-/// The open watches over WebSocket, by user.
+/// The number of open WebSocket watches, by user name.
 #[derive(Debug, Default)]
 pub(super) struct WebSocketLimiter(Arc<Mutex<HashMap<String, usize>>>);
 
-/// One of them, until dropped.
+/// Counts one open WebSocket watch until it is dropped.
 pub(super) struct WebSocketPermit {
     counts: Arc<Mutex<HashMap<String, usize>>>,
     user: String,
 }
 
 impl WebSocketLimiter {
-    /// Counts a watch of a user.
+    /// Takes a permit for one more WebSocket watch of this user.
     ///
     /// # Errors
-    /// 429 if the user has too many.
+    /// 429 if the user already has `MAX_PER_USER` open.
     pub(super) fn open(&self, user: &UserInfo) -> Result<WebSocketPermit, ApiError> {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counts.entry(user.name.clone()).or_default();

@@ -1,8 +1,8 @@
-//! Seats for requests, and fair queues of those that wait for one.
+//! The seats of one priority level, and fair queues for the requests that wait for one. A *seat* is the right to run one request.
 //!
-//! A request goes to the shortest of a few queues that the hash of its user selects (shuffle sharding): two users rarely
-//! have the same few, so one that fills all of its own leaves others a free one. A free seat goes to the queue with the
-//! fewest requests in seats, and among those to the one that has not been served for longest.
+//! The hash of a user selects a few queues (the user's *hand*), and a request goes to the shortest of them (shuffle sharding).
+//! Two users rarely have the same hand, so a user who fills all their queues still leaves other users a free one. A free seat
+//! goes to the queue with the fewest running requests, and among those to the one that was served longest ago.
 
 use std::{
     collections::VecDeque,
@@ -14,30 +14,30 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-/// The sizes of a level.
+/// The number of seats and queues of a priority level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LevelSizes {
-    /// Requests that are handled at a time.
+    /// How many requests may run at once.
     pub(super) seats: usize,
     /// Number of queues.
     pub(super) queues: usize,
     /// How many queues a user may use; at most `queues`.
     pub(super) hand_size: usize,
-    /// Requests that may wait in a queue.
+    /// How many requests may wait in each queue.
     pub(super) queue_length: usize,
 }
 
 /// Why a request gets no seat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SeatRejection {
-    /// Every queue of its user is full.
+    /// The shortest of the user's queues is full.
     QueueFull,
-    /// It has waited too long.
+    /// The request has waited too long.
     TimeOut,
 }
 
 impl SeatRejection {
-    /// As the metrics of the reference have it.
+    /// The value of the metric label `reason`, as in kube-apiserver.
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::QueueFull => "queue-full",
@@ -57,16 +57,16 @@ pub(super) struct Queues {
 struct State {
     free_seats: usize,
     queues: Vec<Queue>,
-    /// The number of the next request that waits or is seated.
+    /// The next sequence number. It orders the times at which requests are queued and get seats.
     next: u64,
 }
 
 #[derive(Debug, Default)]
 struct Queue {
     waiting: VecDeque<(u64, oneshot::Sender<()>)>,
-    /// Requests in seats.
+    /// How many requests from this queue hold a seat.
     seated: usize,
-    /// When a request was last seated, as a number.
+    /// The sequence number at which a request from this queue last got a seat.
     last_seated: u64,
 }
 
@@ -84,7 +84,7 @@ impl Queues {
         }
     }
 
-    /// Waits for a seat until `latest`. `hash` is that of the user.
+    /// Waits for a seat until `latest`. `hash` is the hash of the user's name.
     pub(super) async fn enter(&self, hash: u64, latest: Instant) -> Result<Seat, SeatRejection> {
         let mut waiting = match self.arrive(hash)? {
             SeatOrQueued::Seated(seat) => return Ok(seat),
@@ -142,16 +142,16 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Deals `size` different queues.
+/// Picks `size` distinct queue indexes below `queues`, as determined by `hash`: the user's hand.
 fn deal_hand(mut hash: u64, queues: usize, size: usize) -> Vec<usize> {
     let mut dealt: Vec<usize> = Vec::with_capacity(size);
     for left in (0..=queues).rev().take_while(|left| *left > 0).take(size) {
         let of = left as u64;
-        // Below `left`, so it fits.
+        // The conversion cannot fail: the remainder is below `left`, which is a `usize`.
         let mut card = usize::try_from(hash % of).unwrap_or_default();
         hash /= of;
         let mut at = 0;
-        // The cards that are left are numbered without those dealt, which are in order.
+        // `card` is an index among the queues not yet picked. Skip over those in `dealt`, which is sorted, to get the real index.
         while dealt.get(at).is_some_and(|earlier| *earlier <= card) {
             card += 1;
             at += 1;
@@ -179,7 +179,7 @@ impl State {
                 (queue.seated, queue.last_seated, sequence)
             });
             let Some(queue) = next else { return };
-            // A request that gives up leaves its queue first, so the other end exists.
+            // The send does not fail: a request that gives up removes itself from the queue before its receiver is dropped.
             if let Some((_, sender)) = queue.waiting.pop_front()
                 && sender.send(()).is_ok()
             {
@@ -197,7 +197,7 @@ enum SeatOrQueued {
     Waiting(QueuedRequest),
 }
 
-/// A request that waits. Dropping it leaves the queue.
+/// A request that waits for a seat. Dropping it removes the request from its queue.
 struct QueuedRequest {
     state: Arc<Mutex<State>>,
     queue: usize,
@@ -212,7 +212,8 @@ impl Drop for QueuedRequest {
             return;
         }
         let mut state = lock(&self.state);
-        // Seats are given under the lock: this one may have come after the request gave up.
+        // Release the seat if one was granted after the request gave up. Seats are granted under the lock, so none can arrive
+        // after this check.
         if self.seated.try_recv().is_ok() {
             state.leave(self.queue);
         } else if let Some(queue) = state.queues.get_mut(self.queue) {
@@ -221,7 +222,7 @@ impl Drop for QueuedRequest {
     }
 }
 
-/// A request that is handled, until dropped.
+/// The seat of a running request. Dropping it frees the seat.
 #[derive(Debug)]
 pub(super) struct Seat {
     state: Arc<Mutex<State>>,
