@@ -78,7 +78,7 @@ pub(super) async fn apply<S: Store>(
     }
 }
 
-/// Checks that a configuration is of the kind and version of the endpoint.
+/// Checks that the apply configuration has the `kind` and `apiVersion` that the request's path names.
 fn check_kind(endpoint: &Endpoint, config: &Value) -> Result<(), ApiError> {
     let text = |member: &str| config.get(member).and_then(Value::as_str).unwrap_or_default();
     let (api_version, kind) = (text("apiVersion"), text("kind"));

@@ -30,7 +30,7 @@ fn media_type(headers: &HeaderMap) -> &str {
 /// The encoding of the body; JSON if there is no `Content-Type`.
 ///
 /// # Errors
-/// 415 for any other type, and for protobuf if it is not read here.
+/// 415 for an unsupported media type, which includes protobuf unless `has_protobuf` is true.
 pub(super) fn content_type(headers: &HeaderMap, has_protobuf: bool) -> Result<MediaType, ApiError> {
     MediaType::of_body(media_type(headers))
         .filter(|media_type| has_protobuf || *media_type != MediaType::Protobuf)
@@ -39,13 +39,13 @@ pub(super) fn content_type(headers: &HeaderMap, has_protobuf: bool) -> Result<Me
 
 /// Why a body cannot be decoded.
 enum Undecodable {
-    /// It is not in its encoding.
+    /// The body is not well-formed in its media type.
     Syntax(String),
-    /// It is in its encoding, but does not hold such an object.
+    /// The body is well-formed, but does not hold an object of the expected type.
     Content(String),
 }
 
-/// Decodes a body, in protobuf by this message.
+/// Decodes a body to JSON. `message` is the descriptor for a protobuf body.
 fn decode(
     bytes: &[u8],
     media_type: MediaType,
@@ -73,7 +73,7 @@ fn decode(
 /// Decodes `DeleteOptions`.
 ///
 /// # Errors
-/// 400 with the text of the decoder.
+/// 400 with the decoder's error message.
 pub(super) fn decode_options(bytes: &[u8], media_type: MediaType) -> Result<Value, ApiError> {
     let refuse = |error: &dyn std::fmt::Display| ApiError::bad_request(error.to_string());
     match media_type {
@@ -101,12 +101,12 @@ pub fn is_protobuf(headers: &HeaderMap) -> bool {
 /// Decodes a protobuf body to JSON.
 ///
 /// # Errors
-/// 400 for bytes that are not such a message.
+/// 400 if the bytes are not a valid encoding of `message`.
 pub fn decode_protobuf(bytes: &[u8], message: &Message) -> Result<Value, ApiError> {
     protobuf::decode(bytes, message, None).map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
-/// Decodes the body of a create or update into an object in the version of the endpoint that fits its schema, with
+/// Decodes the body of a create or update. The result is in the endpoint's API version, fits that version's schema, and has
 /// defaults applied.
 ///
 /// # Errors
@@ -156,10 +156,10 @@ pub(super) fn decode_object<S: Store>(
     Ok(object)
 }
 
-/// Lets the kind see an object as it was sent, before nulls are dropped and types are checked.
+/// Runs the kind's checks that need the object exactly as it was sent, before nulls are dropped and types are checked.
 ///
 /// # Errors
-/// 422 for what the kind rejects.
+/// 422 if those checks reject the object.
 pub(super) fn check_sent(endpoint: &Endpoint, sent: &Value, warnings: &Warnings) -> Result<(), ApiError> {
     let found = endpoint.resource().strategy.check_sent(sent).map_err(|errors| {
         let name = sent.pointer("/metadata/name").and_then(Value::as_str);
@@ -192,7 +192,7 @@ fn type_unknown(error: &dyn std::fmt::Display) -> String {
     format!("couldn't get version/kind; json parse error: {error}")
 }
 
-/// The type that the reference decodes a body to first, as its errors print it.
+/// The Go type into which kube-apiserver first decodes a body, as its error messages print it.
 const TYPE_META: &str =
     r#"struct { APIVersion string "json:\"apiVersion,omitempty\""; Kind string "json:\"kind,omitempty\"" }"#;
 
@@ -211,7 +211,7 @@ fn quoted(bytes: &[u8]) -> String {
     }
 }
 
-/// Checks kind and version. If the body has none, those of the endpoint are set.
+/// Checks the body's `kind` and `apiVersion` against the endpoint's, and fills them in if they are missing.
 fn check_type(
     catalog: &Catalog,
     endpoint: &Endpoint,

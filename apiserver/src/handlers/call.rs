@@ -55,16 +55,16 @@ impl<S: Store> ResourceCall<'_, S> {
         }
     }
 
-    /// The representation that the client accepts.
+    /// Chooses the response's representation from the request's `Accept` header.
     ///
     /// # Errors
-    /// 406 if there is none.
+    /// 406 if the client accepts no available representation.
     pub(super) fn negotiate(&self, kind: ResponseKind) -> Result<Representation, ApiError> {
         let has_protobuf = self.endpoint.served_version().message.is_some();
         negotiate::negotiate(&self.headers, &self.context.query, kind, has_protobuf)
     }
 
-    /// Whether bodies may be protobuf.
+    /// Whether this resource accepts request bodies in protobuf.
     pub(super) fn reads_protobuf(&self) -> bool {
         self.endpoint.served_version().message.is_some()
             || self.store.resource.capabilities.decode_protobuf.is_some()
