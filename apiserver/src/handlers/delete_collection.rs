@@ -1,4 +1,4 @@
-//! DELETE of a collection: deletes the objects of a list.
+//! DELETE of a collection: lists the objects that the request selects, and deletes them.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::registry::store::DeleteRequest;
 use crate::request::negotiate::ResponseKind;
 use crate::request::projection::IncludeObject;
 
-/// How many objects are deleted together. Bounds the memory of a request besides the snapshot.
+/// How many objects are deleted per batch. This bounds the memory that a request needs in addition to the list of objects.
 const BATCH: usize = 1_000;
 
 pub(super) async fn delete_collection<S: Store>(

@@ -38,10 +38,10 @@ pub(super) async fn list<S: Store>(call: &ResourceCall<'_, S>) -> Result<Respons
     render(call, representation, include, page).await
 }
 
-/// The page that a request selects.
+/// Reads the page of objects that the request's selectors, `limit` and `continue` token select.
 ///
 /// # Errors
-/// 400 and 422 for parameters, 410 for a compacted revision, 429 and 504 for a future one.
+/// 400 and 422 for invalid query parameters, 410 for a compacted revision, 429 and 504 for a revision that is not available yet.
 pub(super) async fn page<S: Store>(call: &ResourceCall<'_, S>) -> Result<Page, ApiError> {
     let options = ListOptions::parse(&call.context.query)?;
     let selection = selection(call).await?;
@@ -73,7 +73,8 @@ pub(super) async fn page<S: Store>(call: &ResourceCall<'_, S>) -> Result<Page, A
         (page, _) => page?,
     };
     let continue_token = page.next.map(|start| {
-        // After a page of an inconsistent list, all later pages are inconsistent too: they read the current state.
+        // A client whose token expired may continue from the latest state, which makes its list inconsistent. Let all later pages
+        // of such a list read the latest state too.
         let of = if inconsistent {
             PageRevision::Latest
         } else {
@@ -129,7 +130,7 @@ struct ListEncoder {
 }
 
 impl ListEncoder {
-    /// The member that contains the objects. It is the last one of the document.
+    /// The name of the JSON field that holds the objects. It is the last field of the document.
     fn member(&self) -> &'static str {
         if matches!(self.representation.transform, Transform::Table(_)) {
             "rows"
@@ -194,7 +195,7 @@ impl PageEncoder for ListEncoder {
     fn write_start(&self, out: &mut BytesMut, head: &ListMetadata) -> Result<(), ApiError> {
         let envelope = response::encode(&self.envelope(head), self.representation, None)?;
         let member = self.member();
-        // The closing brace is removed, so that one more member can follow.
+        // Remove the envelope's closing brace, so that the field with the objects can follow.
         let open = envelope
             .trim_ascii_end()
             .strip_suffix(b"}")
@@ -246,7 +247,7 @@ impl PageEncoder for ListEncoder {
     }
 }
 
-/// The layout of a document.
+/// The text format of the response: compact JSON, indented JSON or YAML.
 #[derive(Clone, Copy)]
 enum Layout {
     Compact,
@@ -267,7 +268,7 @@ fn write_indented(out: &mut BytesMut, text: &[u8], indent: &str) {
     }
 }
 
-/// A response with a page. The body is encoded while it is read. The objects come last, as in kube-apiserver.
+/// Builds the response for a page, whose body is encoded as the client reads it. The objects come last, as in kube-apiserver.
 fn stream_page<E: PageEncoder>(
     encoder: E,
     head: &ListMetadata,
@@ -321,7 +322,7 @@ struct PageStream<E> {
     objects: Option<Objects>,
     buffer: BytesMut,
     first: bool,
-    /// Until the last object has been encoded, or the client is gone.
+    /// The tracing span of the encoding. It ends when the last object has been encoded, or the client disconnects.
     _span: Option<ChildSpan>,
 }
 

@@ -16,9 +16,9 @@ use crate::cache::CachedObject;
 use crate::error::ApiError;
 use crate::request::negotiate::MediaType;
 
-/// How many objects are measured before other tasks may run.
+/// How many objects are encoded to measure their length before the task yields to the runtime.
 const MEASURED_AT_ONCE: usize = 64;
-/// The fields of a list.
+/// The protobuf field numbers of a list message.
 const METADATA: u64 = 1;
 const ITEMS: u64 = 2;
 
@@ -27,12 +27,12 @@ pub(super) struct BinaryListEncoder {
     format: BinaryFormat,
     /// How many objects there are.
     count: usize,
-    /// The length of all objects in protobuf, keys included.
+    /// The encoded length of all objects in protobuf, including their field tags.
     length: usize,
 }
 
 impl BinaryListEncoder {
-    /// Counts and measures the objects. Returns them too.
+    /// Counts the objects and, for protobuf, measures their encoded length. Returns the encoder, and the objects to encode.
     ///
     /// # Errors
     /// 500 for a stored object that cannot be decoded, converted or encoded.

@@ -1,4 +1,4 @@
-//! Handles the requests that have passed every filter.
+//! Handles the HTTP requests that have passed the filter chain (authentication, authorization, flow control and others).
 //!
 //! [`Api`] finds the resource and the verb; each verb has a file of its own. Discovery and OpenAPI are served from
 //! documents that are built at startup.
@@ -48,7 +48,7 @@ use crate::threads::{CpuHeavy, HEAVY_BYTES};
 
 pub use self::body::{decode_protobuf, is_protobuf};
 
-/// The resources, discovery and OpenAPI of a server.
+/// The root handler, which serves the resources, discovery and OpenAPI.
 pub struct Api<S: Store> {
     catalog: Catalog,
     stores: Vec<Arc<ResourceStore<S>>>,
@@ -57,7 +57,7 @@ pub struct Api<S: Store> {
     extensions: Vec<Box<dyn Extension>>,
 }
 
-/// A response, or the error that becomes one.
+/// The future of a response, or of an error that is sent as the response.
 pub type ResponseFuture<'a> = futures_util::future::BoxFuture<'a, Result<Response<ResponseBody>, ApiError>>;
 
 /// Routes besides those that every resource has: further subresources, access reviews, and non-resource paths.
@@ -132,7 +132,7 @@ impl<S: Store> Api<S> {
         spans::in_child_span(span_name(verb), handled).await
     }
 
-    /// Finds the resource in its version, and checks that it serves the verb.
+    /// Finds the store and the API version of the requested resource, and checks that the resource supports the verb.
     fn route(
         &self,
         mut resource: ResourceRequest,
@@ -140,7 +140,8 @@ impl<S: Store> Api<S> {
         headers: HeaderMap,
     ) -> Result<(ResourceCall<'_, S>, Verb), ApiError> {
         if resource.group.is_empty() && resource.resource == "namespaces" {
-            // The path of a Namespace object reads like a namespace, but the object is cluster-scoped.
+            // Clear the namespace: `/namespaces/NAME` is parsed as a request in the namespace NAME, but a Namespace is
+            // cluster-scoped.
             resource.namespace.clear();
         }
         let found = self.stores.iter().find_map(|store| {
@@ -190,7 +191,7 @@ impl<S: Store> Api<S> {
                 )
             }
         };
-        // The deprecated `/watch/` paths mean the verb watch with any method.
+        // Check the method too: on the deprecated `/watch/` paths, any HTTP method is parsed as the verb watch.
         let is_read = matches!(verb, Verb::Get | Verb::List | Verb::Watch);
         if !served || (is_read && method != Method::GET) {
             return Err(ApiError::method_not_allowed());
@@ -260,7 +261,7 @@ impl<S: Store> Api<S> {
     }
 }
 
-/// The span of a handler, as the reference names it.
+/// The name of a handler's tracing span, as in kube-apiserver.
 const fn span_name(verb: Verb) -> &'static str {
     match verb {
         Verb::Get => "Get",

@@ -1,4 +1,4 @@
-//! A page of a list, and what writes it.
+//! A page of a list response, and the trait of its encoders.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::cache::CachedObject;
 use crate::error::ApiError;
 
-/// Objects in the order of their keys.
+/// Objects in the order of their storage keys.
 pub(super) type Objects = Box<dyn Iterator<Item = Arc<CachedObject>> + Send>;
 
 /// The metadata of a list.
@@ -21,7 +21,7 @@ pub(super) struct ListMetadata {
 }
 
 impl ListMetadata {
-    /// The `ListMeta`.
+    /// The list's `metadata` (a `ListMeta`) as JSON.
     pub(super) fn metadata(&self) -> Value {
         let mut metadata = json!({ "resourceVersion": self.revision.to_string() });
         if let Some(members) = metadata.as_object_mut() {

@@ -1,5 +1,7 @@
-//! The metadata of stored objects, without a full decode. The garbage collector watches the metadata of every object, and
-//! most of an object is its status and the field sets of its managers.
+//! Encodes stored objects as `PartialObjectMetadata` without decoding them fully.
+//!
+//! That matters because the garbage collector watches the metadata of every object, and most of an object's bytes are its status
+//! and its `managedFields`.
 
 use std::collections::BTreeMap;
 
@@ -68,7 +70,8 @@ pub(super) fn envelope(
         "metadata".to_owned(),
         with_raw_field_sets(parse(parts.metadata.get())?)?,
     );
-    // Another version may derive metadata from the spec, as an Evacuation does its name and finalizers.
+    // Decode the spec too if the object must be converted from the stored version (the hub), because the conversion may derive
+    // metadata from the spec. An Evacuation's name and finalizers are derived that way.
     if let Some(spec) = parts.spec.filter(|_| !endpoint.served_version().is_hub()) {
         hub.insert("spec".to_owned(), parse(spec.get())?);
     }
@@ -81,7 +84,7 @@ pub(super) fn envelope(
     protobuf::encode_with_raw_field_sets(&object, message).map_err(response::not_protobuf)
 }
 
-/// Decodes metadata, or an entry of its managed fields. Each `fieldsV1` stays text.
+/// Decodes metadata, or an entry of its managed fields. Each `fieldsV1` is kept as unparsed JSON in a string.
 fn with_raw_field_sets(members: Members<'_>) -> Result<Value, ApiError> {
     let decoded = members.into_iter().map(|(name, raw)| {
         let value = match name.as_str() {

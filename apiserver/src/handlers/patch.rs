@@ -1,5 +1,5 @@
-//! PATCH of an object or its status, by a JSON patch, a merge patch, or a strategic merge patch. An apply goes on in
-//! [`apply`].
+//! PATCH of an object or its status, by a JSON patch, a merge patch, or a strategic merge patch. Server-side apply is passed on
+//! to [`apply`].
 
 use bytes::Bytes;
 use drydock_machinery::codec::{self, FieldValidation, strict_errors};
@@ -23,7 +23,7 @@ use crate::request::Warnings;
 use crate::request::negotiate::ResponseKind;
 use crate::request::options::WriteOptions;
 
-/// How much of a patched object an error about it prints, in bytes.
+/// The most bytes of a patched object that an error message shows.
 const MAX_SHOWN_BYTES: usize = 4096;
 
 #[derive(Debug, Clone, Copy)]
@@ -40,7 +40,8 @@ struct Patch<'a> {
     endpoint: &'a Endpoint,
     validation: FieldValidation,
     warnings: &'a Warnings,
-    /// Whether the warnings were added: the patch is applied again after a conflict.
+    /// Whether the warnings have been added to the response. They are added once, although the patch is reapplied after a
+    /// conflict.
     warned: bool,
 }
 
@@ -84,7 +85,7 @@ impl Change for Patch<'_> {
         let (kind, api_version) = (self.endpoint.kind(), &*self.endpoint.served_version().api_version);
         let type_meta = [("kind", kind), ("apiVersion", api_version)];
         for (member, expected) in type_meta {
-            // A patch may remove them. Then those of the URL are set, as for the body of an update.
+            // If the patch removed `kind` or `apiVersion`, take the value from the URL, as for the body of an update.
             if let Some(members) = object.as_object_mut() {
                 members.entry(member).or_insert_with(|| expected.into());
             }
@@ -96,7 +97,8 @@ impl Change for Patch<'_> {
             let why = format!("no kind \"{sent_kind}\" is registered for version \"{sent_version}\"");
             return Err(undecodable(&before, &why));
         }
-        // Any other patch would only repeat the warnings about the last applied manifest.
+        // Run the kind's checks of the raw object only if the spec or the annotations changed. For any other patch, they would
+        // just repeat their warnings about kubectl's `last-applied-configuration` annotation.
         let is_changed = |pointer: &&str| object.pointer(pointer) != current.pointer(pointer);
         if ["/spec", "/metadata/annotations"].iter().any(is_changed) {
             check_sent(self.endpoint, &object, self.warnings)?;

@@ -25,11 +25,11 @@ use crate::telemetry::spans;
 /// The format of a response with one object.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ResponseFormat<'a> {
-    /// The version of the object.
+    /// The resource and the API version in which the object is served.
     pub(super) endpoint: &'a Endpoint,
     /// The negotiated representation.
     pub(super) representation: Representation,
-    /// What the rows of a table contain besides cells.
+    /// Which part of the object each table row carries besides its cells (`includeObject`).
     pub(super) include: IncludeObject,
     /// The current time, for columns with an age.
     pub(super) now: Timestamp,
@@ -73,17 +73,17 @@ pub(super) fn table(
     })
 }
 
-/// The shape of objects in a binary encoding, where there are no tables.
+/// The format of objects in protobuf or CBOR: whole objects or their metadata. These encodings have no tables.
 #[derive(Debug, Clone)]
 pub(super) struct BinaryFormat {
-    /// The version of the objects.
+    /// The resource and the API version in which the objects are served.
     pub(super) endpoint: Endpoint,
     /// The negotiated representation.
     pub(super) representation: Representation,
 }
 
 impl BinaryFormat {
-    /// An object, or its metadata.
+    /// Decodes a stored value to what the client asked for: the whole object, or its metadata.
     ///
     /// # Errors
     /// 500 for a stored value that cannot be decoded or converted.
@@ -176,10 +176,10 @@ impl ResponseFormat<'_> {
     }
 }
 
-/// The span in which a response is encoded.
+/// The name of the tracing span in which a response is encoded.
 pub(super) const SERIALIZE_SPAN: &str = "SerializeObject";
 
-/// Encodes a value, in protobuf as this message.
+/// Encodes a value in the negotiated media type. For protobuf, `message` is the value's message type.
 ///
 /// # Errors
 /// 500 for a value that its encoding cannot represent.
@@ -205,12 +205,13 @@ pub(super) fn encode(
     })
 }
 
-/// 500 for a kind without a protobuf message, which negotiation rules out.
+/// The 500 for a kind without a protobuf message. It is not expected, since content negotiation offers no protobuf for such a
+/// kind.
 pub(super) fn no_message() -> ApiError {
     ApiError::internal("the kind has no protobuf message")
 }
 
-/// 500 for an object that does not fit its message.
+/// The 500 for an object that cannot be encoded as its protobuf message.
 pub(super) fn not_protobuf(error: protobuf::EncodeError) -> ApiError {
     ApiError::internal("the response cannot be written as protobuf").because(error)
 }
@@ -244,7 +245,7 @@ pub(super) fn status(
     Ok(response)
 }
 
-/// The response for an error, in the negotiated encoding; indented JSON if the client accepts none.
+/// The response for an error, in the negotiated encoding; in indented JSON if the client accepts no encoding that we support.
 #[must_use]
 pub(super) fn error(error: ApiError, representation: Option<Representation>) -> Response<ResponseBody> {
     let encoded = match representation {

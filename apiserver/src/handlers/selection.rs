@@ -1,4 +1,7 @@
-//! The objects that the path and the selectors of a list or watch select.
+//! Turns the path and the selectors of a list or watch into a selection for the watch cache.
+//!
+//! An *alias* is a resource that shows the stored objects of another resource under different names, as Evacuations show
+//! EvictionRequests. Names in a request for an alias are translated to the stored names.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -56,10 +59,10 @@ pub(super) async fn selection<S: Store>(call: &ResourceCall<'_, S>) -> Result<Se
     ))
 }
 
-/// No object has this name: it is not a DNS subdomain.
+/// A name that selects nothing: no object can have it, because it is not a DNS subdomain.
 const NO_NAME: &str = "_";
 
-/// A field selector whose names are those of stored objects.
+/// Translates the `metadata.name` values of a field selector from an alias's names to the stored names.
 async fn with_stored_names<S: Store>(
     call: &ResourceCall<'_, S>,
     fields: FieldSelector,
@@ -76,7 +79,7 @@ async fn with_stored_names<S: Store>(
     }))
 }
 
-/// The stored name of the object with a name in the version of the request; [`NO_NAME`] if there can be none.
+/// Translates an object's name in the requested version to its stored name; [`NO_NAME`] if no stored object can match.
 async fn stored_name<S: Store>(call: &ResourceCall<'_, S>, name: &str) -> Result<String, ApiError> {
     let Some(alias) = call.endpoint.served_version().alias else {
         return Ok(name.to_owned());
@@ -84,7 +87,8 @@ async fn stored_name<S: Store>(call: &ResourceCall<'_, S>, name: &str) -> Result
     let Some(stored) = (alias.stored_name)(name) else {
         return Ok(NO_NAME.to_owned());
     };
-    // The stored object may have another name in this version. In a list of all namespaces it may be in any of them.
+    // Several alias names can map to one stored name, so check that the stored object really has this alias name. Skip the check
+    // if there is no key to read: in a list across all namespaces, the object may be in any of them.
     let Ok(key) = call.endpoint.key(&call.namespace, name) else {
         return Ok(stored.to_owned());
     };

@@ -37,7 +37,7 @@ pub(super) async fn update<S: Store>(
     let format = call.format(representation)?;
     let mut object = body::decode_object(call, &bytes, media_type, options.field_validation)?;
     call.context.audit.record_object(&object);
-    // Checked before the object is looked up, so that the error does not depend on whether the object exists.
+    // Check the name and namespace before the lookup, so that the error does not depend on whether the object exists.
     call.store
         .check_identity(&call.namespace, &call.name, &mut object)?;
     let written = call

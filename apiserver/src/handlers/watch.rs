@@ -33,10 +33,10 @@ use crate::request::projection::{IncludeObject, Projection};
 /// watches end at the same time.
 const DEFAULT_TIMEOUT: Duration = Duration::from_mins(30);
 
-/// The length of an event in protobuf comes before it, in this many bytes.
+/// The size of the length prefix before each protobuf event.
 const LENGTH_PREFIX_BYTES: usize = 4;
 
-/// The longest duration of a watch, so that its end is a representable time.
+/// The longest duration of a watch. The cap keeps the computation of its deadline from overflowing.
 const MAX_TIMEOUT: Duration = Duration::from_hours(24 * 365);
 
 pub(super) async fn watch<S: Store>(call: &ResourceCall<'_, S>) -> Result<Response<ResponseBody>, ApiError> {
@@ -45,7 +45,7 @@ pub(super) async fn watch<S: Store>(call: &ResourceCall<'_, S>) -> Result<Respon
     let include = IncludeObject::parse(&call.context.query, representation)?;
     let selection = selection(call).await?;
     let timeout = timeout(options.timeout_seconds);
-    // Before the watch begins, so that a handshake that is refused costs nothing.
+    // Check the WebSocket handshake before subscribing to the cache, so that a rejected handshake starts no watch.
     let handshake = Handshake::of(&call.headers)?;
     let request = WatchRequest {
         selection,
@@ -76,7 +76,7 @@ pub(super) async fn watch<S: Store>(call: &ResourceCall<'_, S>) -> Result<Respon
     Ok(response)
 }
 
-/// The events in a buffer, one by one, without the framing of a stream.
+/// Splits a buffer of encoded events into WebSocket messages: one per event, without protobuf's length prefix.
 fn messages(mut buffer: Bytes, media_type: MediaType) -> Vec<Bytes> {
     let mut messages = Vec::new();
     while !buffer.is_empty() {
@@ -92,7 +92,7 @@ fn messages(mut buffer: Bytes, media_type: MediaType) -> Vec<Bytes> {
             }
             MediaType::Cbor => cbor::first_length(&buffer),
         };
-        // A buffer holds whole events.
+        // A buffer holds only whole events. If no end of an event was found, send the rest of the buffer as one message.
         let length = length.unwrap_or(buffer.len()).min(buffer.len());
         messages.push(buffer.split_to(length));
     }
@@ -138,7 +138,7 @@ fn end_error(end: WatchEnd) -> ApiError {
 
 fn error_frame(error: &ApiError, media_type: MediaType) -> Bytes {
     if matches!(media_type, MediaType::Protobuf | MediaType::Cbor) {
-        // A Status has only strings and numbers, so it can be encoded.
+        // Ignore the error case: a Status has only strings and numbers, so it can be serialized.
         let status = serde_json::to_value(error.status()).unwrap_or_default();
         let mut frame = BytesMut::new();
         let written = write_binary_event("ERROR", &status, Some(&META_V1_STATUS), media_type, &mut frame);
@@ -162,7 +162,7 @@ const fn event_type(kind: WatchKind) -> &'static str {
     }
 }
 
-/// The encoder for a request.
+/// Chooses the event encoder for the negotiated representation.
 fn encoder(
     endpoint: Endpoint,
     representation: Representation,
@@ -240,7 +240,7 @@ fn decode_served(
         .map_err(|error| encode_error(object, error))
 }
 
-/// Encodes whole objects. Bytes that are stored in the version of the endpoint are copied.
+/// Encodes whole objects as JSON. If an object is stored in the requested API version, its bytes are copied without decoding.
 struct ObjectEncoder {
     endpoint: Endpoint,
 }
@@ -359,7 +359,7 @@ impl EventEncoder for BinaryEventEncoder {
                 "metadata": metadata,
             }),
         };
-        // A bookmark has only strings, which every encoding can represent.
+        // Only log an error: none is expected, because a bookmark has only strings, which every encoding can represent.
         if let Err(error) = self.write("BOOKMARK", &object, out) {
             tracing::error!(%error, "a bookmark cannot be encoded");
         }
@@ -401,8 +401,8 @@ impl EventEncoder for PartialEncoder {
     }
 }
 
-/// Encodes tables of one row. Only the first event of a stream has column definitions: its encoder has a `following` one for
-/// the other events.
+/// Encodes each event as a table with one row. Only the first event of a watch has column definitions, so the encoder of that
+/// event holds a second encoder, `following`, for the later events.
 struct TableEncoder {
     endpoint: Endpoint,
     version: MetaVersion,
@@ -482,7 +482,7 @@ impl EventEncoder for TableEncoder {
     }
 }
 
-/// The cell of a row without an object, as in a bookmark.
+/// The zero value of a column, for the row of a bookmark, which has no real object.
 fn zero_cell(column: &drydock_machinery::table::Column) -> Value {
     use drydock_machinery::table::ColumnType::{Boolean, Date, Integer, Number, String};
     match column.type_ {
