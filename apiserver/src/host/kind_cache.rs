@@ -1,4 +1,4 @@
-//! A watch cache of all objects of one kind in the host cluster, like an informer's store.
+//! A watch cache of all objects of one kind in kube-apiserver, like an informer's store.
 
 use std::borrow::Cow;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -92,7 +92,7 @@ impl Drop for KindCache {
 }
 
 impl KindCache {
-    /// No objects, not loaded yet.
+    /// Creates an empty cache that has not synced yet.
     #[must_use]
     pub fn new(kind: HostKind) -> Self {
         Self {
@@ -110,13 +110,13 @@ impl KindCache {
         &self.kind
     }
 
-    /// Cancelled when nothing uses the objects any more.
+    /// A token that fires when this cache is dropped, so that its watch can stop.
     #[must_use]
     pub fn unused(&self) -> CancellationToken {
         self.unused.clone()
     }
 
-    /// The objects now.
+    /// The current snapshot of the objects.
     #[must_use]
     pub fn objects(&self) -> arc_swap::Guard<Arc<KindSnapshot>> {
         self.objects.load()
@@ -139,11 +139,11 @@ impl KindCache {
 
     /// Waits until the objects are loaded.
     pub async fn synced(&self) {
-        // The sender lives as long as this value, so this does not fail.
+        // Ignore the result: waiting fails only if the sender is dropped, and `self` owns the sender.
         drop(self.synced.subscribe().wait_for(|synced| *synced).await);
     }
 
-    /// Sets why the objects cannot be loaded.
+    /// Records why the objects cannot be loaded, for [`Self::readiness_text`].
     pub fn set_problem(&self, problem: String) {
         *self.problem.lock().unwrap_or_else(PoisonError::into_inner) = problem;
     }

@@ -1,4 +1,5 @@
-//! The host as a real cluster, reached through its kube-apiserver.
+//! Implements [`Host`] for a real cluster. The *host* is the cluster that this aggregated API server extends, reached through its
+//! kube-apiserver.
 //!
 //! Holds separate clients for general calls, watches, authentication and authorization, caches of namespaces and nodes, and the
 //! authentication settings. Start at [`KubeHost::start`].
@@ -59,10 +60,10 @@ const WATCH_OPTIONS: Options = Options {
 };
 /// How long to wait for a newly created namespace to appear in the cache, before reading it from kube-apiserver.
 const NEW_NAMESPACE_WAIT: Duration = Duration::from_millis(50);
-/// Events being sent to the host at a time; more are dropped.
+/// How many Kubernetes Events may be in flight to kube-apiserver at once. Further Events are dropped.
 const EVENTS_IN_FLIGHT: usize = 16;
 
-/// A cluster behind its kube-apiserver.
+/// The [`Host`] of a real cluster: the clients of its kube-apiserver, and the caches that they fill.
 pub struct KubeHost {
     client: Client,
     watches: Client,
@@ -128,7 +129,7 @@ impl KubeHost {
         Ok(host)
     }
 
-    /// Waits for the loops to end after `stop`.
+    /// Waits until the background tasks have ended. They end once the `stop` token has fired.
     pub async fn join(&self) {
         self.tasks.close();
         self.tasks.wait().await;

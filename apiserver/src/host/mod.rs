@@ -1,7 +1,7 @@
-//! The host: the cluster that this server is an aggregated API server of.
+//! Access to the *host*: the Kubernetes cluster that this aggregated API server extends.
 //!
-//! [`Host`] is the interface: [`kube`] implements it over a real kube-apiserver, standalone mode over its own storage, and
-//! tests with a fake.
+//! [`Host`] is the interface: [`kube`] implements it over a real kube-apiserver, standalone mode over its own storage, and tests
+//! with a fake. A *review* is a `TokenReview` or `SubjectAccessReview` that the host answers.
 
 mod kind_cache;
 pub mod kube;
@@ -21,13 +21,13 @@ use self::request_header::RequestHeaderConfig;
 pub use self::trust::TrustBundle;
 use crate::request::UserInfo;
 
-/// The trusted authorities and the front proxy, as the host publishes them. New values apply from the next request, on open
-/// connections too.
+/// The trusted CAs and the front proxy's settings, from kube-apiserver or from flags. New values apply from the next request, on
+/// open connections too.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthenticationConfig {
-    /// Authorities of users' client certificates; without them no certificate authenticates a user.
+    /// The CAs that sign users' client certificates. If `None`, client certificates do not authenticate users.
     pub client_ca: Option<Arc<TrustBundle>>,
-    /// How the front proxy names users; without it no header authenticates a user.
+    /// How the front proxy passes a user's identity in headers. If `None`, headers do not authenticate users.
     pub request_header: Option<Arc<RequestHeaderConfig>>,
 }
 
@@ -39,13 +39,13 @@ pub enum HostError {
     Status {
         /// HTTP status.
         code: u16,
-        /// The host's text.
+        /// The message of kube-apiserver's response.
         message: String,
     },
     /// No response in time.
     #[error("kube-apiserver did not respond in time")]
     Timeout,
-    /// Too many reviews wait for the host already.
+    /// Too many token or access reviews are already waiting to be sent to kube-apiserver.
     #[error("too many reviews are waiting for kube-apiserver")]
     Overloaded,
     /// No connection, or it broke.
@@ -64,7 +64,7 @@ pub enum HostError {
 pub enum TokenVerdict {
     /// The token is valid and belongs to this user.
     Authenticated(Arc<UserInfo>),
-    /// The token is unknown, without a reason.
+    /// The token was not authenticated, and the host gave no reason.
     Unknown,
     /// The token was rejected, with the host's reason.
     Refused(String),
@@ -79,7 +79,7 @@ pub struct AccessReview {
     pub attributes: Attributes,
 }
 
-/// The attributes of a review.
+/// What an access review asks about: a resource or a non-resource path.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Attributes {
     /// A resource.
@@ -93,7 +93,7 @@ pub enum Attributes {
     },
 }
 
-/// A resource, one object of it or a selection.
+/// The target of an access review: a whole resource, one object, or the objects that selectors match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ResourceAttributes {
     /// Verb; may be empty.
@@ -136,7 +136,7 @@ pub struct SelectorRequirement {
     pub values: Vec<String>,
 }
 
-/// The operators of a review.
+/// The operator of a selector requirement in an access review.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SelectorOperator {
     /// One of the values.
@@ -150,7 +150,7 @@ pub enum SelectorOperator {
 }
 
 impl SelectorOperator {
-    /// The spelling in a review.
+    /// The operator as a `SubjectAccessReview` spells it.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -173,7 +173,7 @@ pub enum AccessVerdict {
     NoOpinion(String),
 }
 
-/// The state of a namespace, for creates.
+/// The state of a namespace, which decides whether objects can be created in it. The maps hold the namespace's labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Namespace {
     /// New objects can be created in it.
@@ -195,7 +195,7 @@ impl Namespace {
     }
 }
 
-/// The resource of a kind.
+/// The resource through which the host serves a kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServedKind {
     /// Plural.
@@ -213,14 +213,14 @@ pub struct NodeMetadata {
     pub labels: BTreeMap<String, String>,
 }
 
-/// An event about an object.
+/// A Kubernetes Event about an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostEvent {
     /// `apiVersion` of the object.
     pub api_version: String,
     /// `kind` of the object.
     pub kind: String,
-    /// Namespace of the object; cluster-scoped ones are reported in `default`.
+    /// The object's namespace. If it is empty, as for a cluster-scoped object, the Event is created in `default`.
     pub namespace: String,
     /// Name of the object.
     pub name: String,
@@ -237,7 +237,8 @@ pub struct HostEvent {
 }
 
 impl HostEvent {
-    /// An event about the server itself. It regards the `APIService` of the newest version, which every installation has.
+    /// An Event about this server itself. Its `regarding` object is the `APIService` of our newest API version, which every
+    /// installation has.
     pub(crate) fn about_server(warning: bool, reason: &str, action: &str, mut note: String) -> Self {
         note.truncate(note.floor_char_boundary(1024));
         Self {
@@ -270,7 +271,7 @@ pub trait Host: Send + Sync + 'static {
         review: &'a AccessReview,
     ) -> BoxFuture<'a, Result<AccessVerdict, HostError>>;
 
-    /// The state of a namespace. A namespace that was just created is found.
+    /// Looks up the state of a namespace. Must also find a namespace that was created so recently that a cache would miss it.
     fn namespace<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Namespace, HostError>>;
 
     /// The UID of a namespace, from the cache. Always `None` if the host cannot delete a namespace while this server is down.
@@ -278,14 +279,14 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
-    /// The current pod, unknown fields included.
+    /// Reads a pod without a cache, including fields that this server does not know; `None` if the pod does not exist.
     fn pod<'a>(
         &'a self,
         namespace: &'a str,
         name: &'a str,
     ) -> BoxFuture<'a, Result<Option<Value>, HostError>>;
 
-    /// Every node, from a complete cache.
+    /// The name and labels of every node. Fails if the node cache has not synced, instead of returning a partial list.
     fn nodes(&self) -> BoxFuture<'_, Result<Arc<[NodeMetadata]>, HostError>>;
 
     /// Versions of an API group that the host serves itself, which this server must not serve.
@@ -300,7 +301,7 @@ pub trait Host: Send + Sync + 'static {
         std::future::ready(Ok(Vec::new())).boxed()
     }
 
-    /// Records an event: best effort, and never awaited by a request.
+    /// Records a Kubernetes Event in the background. This is best effort: the Event may be dropped, and no request waits for it.
     fn record_event(&self, event: HostEvent);
 
     /// Whether the namespace and node caches are synced and still being watched. Backs the readiness check `informer-sync`.

@@ -1,9 +1,9 @@
 //! Parses the authentication settings that kube-apiserver publishes for aggregated API servers.
 //!
-//! The `ConfigMap` `kube-system/extension-apiserver-authentication` holds the CA bundles and the front proxy's header names. An
-//! error in it never widens trust. A missing header list becomes empty. A missing or invalid CA bundle keeps its old value. So
-//! does a missing list of allowed names, because an empty list would allow every name; until a list is published, no name is
-//! allowed. Malformed JSON leaves all settings unchanged.
+//! The `ConfigMap` `kube-system/extension-apiserver-authentication` holds the CA bundles and the front proxy's header names. A
+//! mistake in it must not make this server trust more clients, so a missing header list becomes empty. A missing or invalid CA
+//! bundle keeps its old value. So does a missing list of allowed names, because an empty list would allow every name; until a
+//! list is published, no name is allowed. Malformed JSON leaves all settings unchanged.
 
 use std::{collections::BTreeMap, str::FromStr, sync::Arc};
 
@@ -45,7 +45,7 @@ pub enum AuthConfigMapError {
 /// Parses the `ConfigMap`'s `data` into new settings. `old` are the active settings, which supply missing CAs and allowed names.
 ///
 /// # Errors
-/// [`AuthConfigMapError`]; `old` stays in force.
+/// [`AuthConfigMapError`] if a list is malformed. The caller should then keep using `old`.
 pub fn parse_config_map(
     data: &BTreeMap<String, String>,
     old: &AuthenticationConfig,
@@ -71,7 +71,8 @@ pub fn parse_config_map(
     })
 }
 
-/// The bundle under `key`. If the text is unchanged, the old bundle is kept, and with it the cached verifications.
+/// The bundle under `key`. If the text is unchanged, the old bundle is kept, so that the certificate verifications cached for it
+/// stay valid.
 fn bundle(
     data: &BTreeMap<String, String>,
     key: &'static str,
@@ -132,8 +133,8 @@ fn headers(
         .collect()
 }
 
-/// Logs a configuration that operators should fix: with the same authority for users and front proxies and no allowed names,
-/// any user with a certificate can impersonate any other.
+/// Logs a warning if the list of allowed front-proxy names is empty. Logs an error if users and the front proxy also share a CA,
+/// because any user with a client certificate can then impersonate any other.
 pub fn warn_about_open_trust(config: &AuthenticationConfig) {
     let Some(front_proxy) = &config.request_header else {
         return;

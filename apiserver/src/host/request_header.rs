@@ -1,4 +1,4 @@
-//! Front-proxy authentication: the aggregator names the user in request headers.
+//! Front-proxy authentication: kube-apiserver's aggregator (the front proxy) passes the user's identity in request headers.
 //!
 //! The aggregator connects with a front-proxy certificate. The headers count only on such connections. Any other client
 //! that sends them is authenticated by its own credentials, and the headers are removed.
@@ -11,7 +11,7 @@ use percent_encoding::percent_decode_str;
 use super::trust::TrustBundle;
 use crate::request::{UserInfo, query::escapes_are_valid};
 
-/// How the front proxy is recognised, and its headers.
+/// Which certificates identify the front proxy, and which headers carry the user's identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestHeaderConfig {
     /// The CAs that sign the front proxy's certificate. Without them, the identity headers are never trusted.
@@ -23,19 +23,19 @@ pub struct RequestHeaderConfig {
     pub username_headers: Vec<HeaderName>,
     /// Headers with the UID. Empty unless kube-apiserver publishes them, which shows that it strips them from client requests.
     pub uid_headers: Vec<HeaderName>,
-    /// Headers with groups, one per line.
+    /// Headers with the user's groups. Each header line holds one group.
     pub group_headers: Vec<HeaderName>,
     /// Lower-case prefixes of headers with extra attributes.
     pub extra_prefixes: Vec<String>,
 }
 
-/// A value that is not UTF-8: rejected, since it would appear differently in reviews and logs.
+/// An identity header is not UTF-8. It is rejected, because the identity would appear differently in access reviews and in logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an identity header is not UTF-8")]
 pub struct NotUtf8;
 
 impl RequestHeaderConfig {
-    /// Whether a verified certificate with this common name may name users.
+    /// Whether a client whose verified certificate has this common name may act as the front proxy.
     #[must_use]
     pub fn allows(&self, common_name: &str) -> bool {
         self.allowed_names
@@ -43,7 +43,8 @@ impl RequestHeaderConfig {
             .is_some_and(|names| names.is_empty() || names.iter().any(|name| name == common_name))
     }
 
-    /// The user in the headers; none without a user name. Call it only for a verified front-proxy certificate.
+    /// Reads the user from the identity headers; `None` if they have no user name. Call this only after verifying the front
+    /// proxy's certificate.
     ///
     /// # Errors
     /// [`NotUtf8`].
@@ -105,7 +106,7 @@ const STANDARD: [HeaderName; 3] = [
     HeaderName::from_static("x-remote-group"),
 ];
 
-/// Removes `Authorization` and the identity headers of the standard names.
+/// Removes `Authorization` and the standard `X-Remote-*` identity headers.
 pub fn strip_standard(headers: &mut HeaderMap) {
     headers.remove(header::AUTHORIZATION);
     for name in &STANDARD {
@@ -142,7 +143,8 @@ fn first_non_empty(headers: &HeaderMap, names: &[HeaderName]) -> Result<Option<S
     Ok(None)
 }
 
-/// The key of an extra: lower-case, percent-decoded; unchanged when an escape is invalid.
+/// Decodes the key of a user's extra attribute from a header name: lowercases it, and percent-decodes it unless an escape is
+/// invalid.
 #[must_use]
 pub fn extra_key(raw: &str) -> String {
     let lower = raw.to_ascii_lowercase();

@@ -1,4 +1,4 @@
-//! Caches of token and access reviews.
+//! Caches the results of the `TokenReview` and `SubjectAccessReview` calls that this server makes to kube-apiserver (the *host*).
 //!
 //! Results are cached for about 10 s. Identical concurrent reviews share one call, which continues if a caller is canceled.
 //! Errors are not cached, and never allow a request. An access review includes the object's name, but for [bulk
@@ -26,11 +26,12 @@ use self::pools::ReviewPool;
 use super::{AccessReview, AccessVerdict, Attributes, Host, HostError, TokenVerdict};
 use crate::telemetry::spans::with_trace_context;
 
-/// Time limit of a shared call, retries included.
+/// The timeout of a call to kube-apiserver that concurrent reviews share, including retries.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Cached reviews, per kind of review.
+/// The most entries of each cache: the one for token reviews, and the one for access reviews.
 const CAPACITY: usize = 8192;
-/// Reviews whose caller-chosen parts have this many bytes or more are not cached.
+/// An access review is not cached if the attributes that the client chose, such as the path or the name, have this many bytes or
+/// more.
 const UNCACHED_BYTES: usize = 10_000;
 /// The verbs for which a permission on all objects may replace a review by name. `create` is listed because an apply creates a
 /// named object. Other verbs, such as `impersonate` and `unsafe-delete-ignore-read-errors`, are always reviewed by name.
@@ -39,11 +40,11 @@ const VERBS: [&str; 6] = ["create", "get", "update", "patch", "delete", "coordin
 /// How long reviews are cached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReviewTtls {
-    /// Valid tokens.
+    /// The TTL of a review that authenticated its token.
     pub token: Duration,
-    /// Allowed access.
+    /// The TTL of an access review that allowed the request.
     pub authorized: Duration,
-    /// Access that is not allowed.
+    /// The TTL of an access review that did not allow the request.
     pub unauthorized: Duration,
 }
 
@@ -58,7 +59,7 @@ impl Default for ReviewTtls {
     }
 }
 
-/// Where a review came from.
+/// Where the result of a review came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReviewSource {
     /// The cache.
@@ -82,10 +83,10 @@ pub struct Reviews {
 }
 
 impl Reviews {
-    /// Caches in front of `host`.
+    /// Creates empty caches for the reviews that `host` answers.
     ///
     /// # Errors
-    /// The system has no randomness for the key of token hashes.
+    /// The operating system provided no random bytes for the HMAC key.
     pub fn new(host: Arc<dyn Host>, ttls: ReviewTtls) -> Result<Self, aws_lc_rs::error::Unspecified> {
         let random = aws_lc_rs::rand::SystemRandom::new();
         Ok(Self {
@@ -108,20 +109,20 @@ impl Reviews {
         &self.host
     }
 
-    /// For these users, a permission for all objects of a resource counts for each of them. One review then covers a whole
-    /// drain, and an authorizer that denies single names is not asked.
+    /// Sets the *bulk users*, for whom a permission on all objects of a resource replaces a review of each object by name. One
+    /// cached review then covers all pods of a drain. The cost is that an authorizer cannot deny these users single objects.
     #[must_use]
     pub fn with_bulk_users(self, bulk_users: Vec<String>) -> Self {
         Self { bulk_users, ..self }
     }
 
-    /// Whether each review names its object, also for bulk users and proxied requests.
+    /// If `every_name` is true, each access review names its object, even for bulk users and proxied requests.
     #[must_use]
     pub fn reviewing_every_name(self, every_name: bool) -> Self {
         Self { every_name, ..self }
     }
 
-    /// The user of a bearer token. Only valid tokens are cached.
+    /// Finds out which user a bearer token belongs to. Only the results for valid tokens are cached.
     ///
     /// # Errors
     /// The call to kube-apiserver failed.
@@ -218,7 +219,8 @@ impl Reviews {
     }
 }
 
-/// The review of the same right for all objects; `None` for a review that names no object.
+/// The same review without the object's name, which asks about all objects. `None` if the review names no object, or its verb is
+/// not in [`VERBS`].
 fn for_all_objects(review: &AccessReview) -> Option<AccessReview> {
     let Attributes::Resource(attributes) = &review.attributes else {
         return None;
@@ -234,19 +236,19 @@ fn for_all_objects(review: &AccessReview) -> Option<AccessReview> {
     })
 }
 
-/// A keyed hash.
+/// An HMAC-SHA256, used as a cache key.
 type Digest = [u8; 32];
 
 fn digest(tag: &hmac::Tag) -> Digest {
     let mut digest = [0; 32];
-    // HMAC-SHA256 has 32 bytes; a shorter tag would only make the digest less unique.
+    // Copy without a length check: an HMAC-SHA256 tag has 32 bytes, and a shorter one would only make the digest less unique.
     for (to, from) in digest.iter_mut().zip(tag.as_ref()) {
         *to = *from;
     }
     digest
 }
 
-/// The keyed hash of everything that a review says. The order of groups does not count.
+/// The cache key of an access review: an HMAC of its user and its attributes. The order of the user's groups does not matter.
 fn review_digest(key: &hmac::Key, review: &AccessReview) -> Digest {
     let mut context = hmac::Context::with_key(key);
     // Prefix each string and each list with its length, so that different reviews never hash the same bytes.
@@ -342,7 +344,8 @@ where
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The cached result, or that of a call in flight, or that of a new call, which is cached for `ttl`.
+    /// Returns the cached result for `key`, or joins a call in flight, or starts `call`. `ttl` says how long a new result is
+    /// cached; `None` means that it is not cached.
     async fn get_or_call(
         self: &Arc<Self>,
         key: &K,
@@ -356,7 +359,8 @@ where
                 Some(Entry::Cached { value, until }) if *until > Instant::now() => {
                     return (Ok(value.clone()), ReviewSource::Cache);
                 }
-                // A call whose task panicked is repeated.
+                // Join the call in flight, unless its task has panicked, which closes the channel. In that case, start a new
+                // call.
                 Some(Entry::InFlight(result)) if result.has_changed().is_ok() => Some(result.clone()),
                 _ => None,
             };

@@ -9,8 +9,8 @@ use rustls::{
     server::danger::ClientCertVerifier,
 };
 
-/// A set of authorities read from PEM. Bundles for users and for the front proxy are never merged: a certificate of the
-/// latter may name any user.
+/// A set of CAs read from PEM. The bundles for users and for the front proxy are kept apart, because a client with a front-proxy
+/// certificate can act as any user.
 pub struct TrustBundle {
     pem: String,
     verifier: Arc<dyn ClientCertVerifier>,
@@ -25,7 +25,7 @@ pub enum TrustError {
     /// There is no certificate in it.
     #[error("the CA bundle contains no certificate")]
     Empty,
-    /// A certificate that cannot be an authority.
+    /// The bundle has a certificate that cannot be used as a CA.
     #[error("the CA bundle contains an unusable certificate")]
     Certificate(#[source] rustls::Error),
 }
@@ -65,8 +65,8 @@ impl TrustBundle {
         })
     }
 
-    /// Verifies that one of the authorities issued `leaf`, through the other presented certificates, that all are valid at
-    /// `now`, and that the leaf is for clients (or does not restrict its usage).
+    /// Verifies that `leaf` chains to one of the bundle's CAs through `intermediates`, that the chain is valid at `now`, and that
+    /// the leaf's key usage, if restricted, allows client authentication.
     ///
     /// # Errors
     /// The error of rustls.
@@ -81,7 +81,7 @@ impl TrustBundle {
             .map(|_| ())
     }
 
-    /// Names of the authorities, as hints for clients.
+    /// The subject names of the CAs, which the TLS handshake sends to help clients choose a certificate.
     #[must_use]
     pub fn subjects(&self) -> &[DistinguishedName] {
         self.verifier.root_hint_subjects()

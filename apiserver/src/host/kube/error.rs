@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use crate::host::{HostError, published, published::AuthConfigMapError, trust::TrustError};
 
-/// Time limit of a call that is not a review.
+/// The timeout of a call to kube-apiserver. Token and access reviews have their own.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why the server cannot connect to kube-apiserver or load its authentication settings.
@@ -21,10 +21,10 @@ pub enum StartError {
         #[source]
         source: drydock_connect::Error,
     },
-    /// No kubeconfig, and no service account of a pod either.
+    /// No kubeconfig was given, and the pod's in-cluster configuration cannot be used.
     #[error(transparent)]
     InCluster(drydock_connect::Error),
-    /// The role that lets us read the authentication settings is missing.
+    /// RBAC forbids this server to read the `ConfigMap` with the authentication settings.
     #[error(
         "kube-apiserver forbids reading the ConfigMap {}/{}: bind the ClusterRole drydock-apiserver of this release \
          to the service account of this server, which needs permission to get, list and watch it",

@@ -1,4 +1,4 @@
-//! Events of our own as `events.k8s.io/v1` objects.
+//! Converts the events that this server reports to Kubernetes Events (`events.k8s.io/v1`).
 
 use k8s_openapi::{
     api::{core::v1::ObjectReference, events::v1::Event as KubeEvent},
@@ -7,10 +7,10 @@ use k8s_openapi::{
 
 use crate::host::HostEvent;
 
-/// Characters of an object's name in the name of its event, which ends in a dot and 16 digits.
+/// How many characters of an object's name are kept in the name of its Event, leaving room for a dot and 16 hex digits.
 const NAME_PREFIX_CHARACTERS: usize = 230;
 
-/// The object's name and the time in hex, as the Go libraries name events. Long names are truncated.
+/// The name of an Event: the object's name and the time in hex, as in client-go. Long names are truncated.
 fn event_name(object: &str, now: jiff::Timestamp) -> String {
     let start: String = object.chars().take(NAME_PREFIX_CHARACTERS).collect();
     let start = start.trim_end_matches(|last: char| !last.is_ascii_alphanumeric());

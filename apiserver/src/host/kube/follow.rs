@@ -84,7 +84,7 @@ struct ListedResource {
     namespaced: bool,
 }
 
-/// The path of a group in a version, or of an object within it.
+/// The URL path of a group-version.
 fn path(group: &str, version: &str) -> String {
     if group.is_empty() {
         format!("/api/{version}")
@@ -116,7 +116,7 @@ async fn served_version(client: &Client, kind: &HostKind) -> Result<Option<Strin
     Ok(None)
 }
 
-/// The resource of a kind.
+/// Looks up a kind's plural and scope in discovery; `None` if kube-apiserver does not serve the kind in this version.
 pub(super) async fn served_kind(
     client: &Client,
     group: &str,
@@ -132,7 +132,7 @@ pub(super) async fn served_kind(
     }))
 }
 
-/// Reads an object in the first version of its kind.
+/// Reads an object from kube-apiserver, in the preferred version of its kind; `None` if it does not exist.
 pub(super) async fn read(
     client: &Client,
     kind: &HostKind,
@@ -142,7 +142,8 @@ pub(super) async fn read(
     let version = kind.versions.iter().next().unwrap_or_default();
     let group = path(&kind.group, version);
     let resource = &kind.resource;
-    // The names come unescaped from a policy binding. Real object names need no escaping, so treat any other name as not found.
+    // The namespace and name come unescaped from an admission policy's binding. Real object names need no escaping, so treat any
+    // other name as not found.
     if [namespace, name]
         .iter()
         .any(|part| part.contains(['/', '?', '#', '%']))
@@ -164,7 +165,7 @@ fn keyed(mut object: DynamicObject, resource: &ApiResource) -> Option<(Key, Arc<
         object.metadata.namespace.clone().unwrap_or_default(),
         object.metadata.name.clone().unwrap_or_default(),
     );
-    // The items of a list response lack `apiVersion` and `kind`.
+    // Fill in `apiVersion` and `kind`, which the items of a list response lack.
     object.types.get_or_insert_with(|| TypeMeta {
         api_version: resource.api_version.clone(),
         kind: resource.kind.clone(),
@@ -182,7 +183,7 @@ struct ReflectorState {
 }
 
 impl ReflectorState {
-    /// Returns whether the objects have changed.
+    /// Applies a watch event. Returns whether `current` may have changed.
     fn apply(&mut self, event: Event<DynamicObject>, resource: &ApiResource) -> bool {
         match event {
             Event::Init => {

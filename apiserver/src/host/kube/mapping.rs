@@ -14,7 +14,8 @@ use crate::host::{HostError, HostResource};
 
 /// How long the discovery result for a group-version is cached, as in kube-apiserver.
 const CACHE_TTL: Duration = Duration::from_secs(30);
-/// The most group-versions to cache. The limit is needed because clients choose them, in owner references.
+/// The most group-versions to cache. The limit is needed because the group-versions come from owner references, which clients
+/// write.
 const MAX_CACHED: usize = 256;
 
 /// A resource in a discovery document.

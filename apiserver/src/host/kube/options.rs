@@ -5,15 +5,15 @@ use std::path::PathBuf;
 /// How to connect to kube-apiserver. Without a kubeconfig, the pod's service account is used.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostConfig {
-    /// For namespaces, pods, nodes and events.
+    /// The kubeconfig for general calls, such as those for namespaces, pods, nodes and events.
     pub kubeconfig: Option<PathBuf>,
-    /// For token reviews and the authentication settings; else as `kubeconfig`.
+    /// The kubeconfig for token reviews and for reading the authentication settings. Defaults to `kubeconfig`.
     pub authentication_kubeconfig: Option<PathBuf>,
-    /// For access reviews; else as `kubeconfig`.
+    /// The kubeconfig for access reviews. Defaults to `kubeconfig`.
     pub authorization_kubeconfig: Option<PathBuf>,
     /// Do not read the authentication settings from kube-apiserver.
     pub skip_lookup: bool,
-    /// Start though the authentication settings cannot be read.
+    /// Start even if the authentication settings cannot be read.
     pub tolerate_lookup_failure: bool,
 }
 
@@ -31,14 +31,14 @@ pub struct AuthenticationOverrides {
 pub struct RequestHeaderOverrides {
     /// The CAs that sign the front proxy's certificate.
     pub ca_file: PathBuf,
-    /// Allowed common names; empty = any.
+    /// The common names that the front proxy's certificate may have. An empty list allows any name.
     pub allowed_names: Vec<String>,
     /// Headers with the user name.
     pub username_headers: Vec<String>,
-    /// Headers with the uid; none unless asked for.
+    /// Headers with the user's UID. Empty unless a flag names some.
     pub uid_headers: Vec<String>,
     /// Headers with groups.
     pub group_headers: Vec<String>,
-    /// Prefixes of headers with extras.
+    /// Prefixes of the headers with the user's extra attributes.
     pub extra_headers_prefixes: Vec<String>,
 }

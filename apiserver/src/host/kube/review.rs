@@ -17,7 +17,7 @@ use crate::{
 
 /// Time limit of a review, retries included.
 const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
-/// Attempts of a review, and the first pause between them.
+/// How often a review is attempted at most, and the pause before the first retry.
 const ATTEMPTS: u32 = 5;
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
 
@@ -133,7 +133,7 @@ pub(super) fn access_verdict(review: Value) -> Result<AccessVerdict, HostError> 
     })
 }
 
-/// A `SubjectAccessReview`; empty members are left out.
+/// Builds a `SubjectAccessReview` as JSON, without its empty fields.
 pub(super) fn subject_access_review(review: &AccessReview) -> Value {
     let mut spec = serde_json::Map::new();
     let user = &review.user;

@@ -28,7 +28,7 @@ use crate::host::{
 /// How often the CA files named by flags are reread.
 const FILE_POLL_INTERVAL: Duration = Duration::from_mins(1);
 
-/// The settings in force, and where they come from.
+/// The active authentication settings, and their sources: kube-apiserver's `ConfigMap` and the flags.
 pub(super) struct AuthenticationSettings {
     client: Client,
     skip_lookup: bool,
@@ -38,7 +38,7 @@ pub(super) struct AuthenticationSettings {
 }
 
 impl AuthenticationSettings {
-    /// Reads the settings for the first time. `client` is the one for authentication.
+    /// Reads the settings for the first time. `client` must use the authentication kubeconfig.
     pub(super) async fn load(
         client: Client,
         config: &HostConfig,
@@ -71,7 +71,7 @@ impl AuthenticationSettings {
         self.current.subscribe()
     }
 
-    /// Applies changes of the published settings and of the authority files until dropped.
+    /// Applies changes of kube-apiserver's `ConfigMap` and of the CA files, until the future is dropped.
     pub(super) async fn follow(mut self) {
         let maps: Api<ConfigMap> = Api::namespaced(self.client.clone(), published::NAMESPACE);
         let only = watcher::Config::default()
@@ -195,7 +195,7 @@ async fn read_bundle(path: &Path) -> Result<Arc<TrustBundle>, StartError> {
 }
 
 fn request_header(flags: &RequestHeaderOverrides, ca: Arc<TrustBundle>) -> RequestHeaderConfig {
-    // The names were validated when the flags were parsed.
+    // No name is skipped here: the header names were validated when the flags were parsed.
     let headers = |names: &[String]| names.iter().filter_map(|name| name.parse().ok()).collect();
     RequestHeaderConfig {
         ca: Some(ca),

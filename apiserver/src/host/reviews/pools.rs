@@ -1,6 +1,6 @@
 //! Concurrency and rate limits for the token and access reviews that this server sends to kube-apiserver.
 //!
-//! Token reviews, access reviews of authenticated users and access reviews of anonymous users each have their own pool (`ReviewPool`),
+//! Token reviews, access reviews of authenticated users and access reviews of anonymous users each have their own [`ReviewPool`],
 //! so that clients without valid credentials cannot delay the access reviews of authenticated users. An authenticated user gets
 //! only a share of the calls in flight, and that user's further reviews wait in a bounded queue.
 
@@ -25,7 +25,7 @@ const MAX_WAIT: Duration = Duration::from_secs(5);
 pub(super) struct ReviewPoolLimits {
     /// How many reviews may be in flight to kube-apiserver at once.
     in_flight: usize,
-    /// How many of those may be of one user.
+    /// How many reviews of one user may be in flight at once.
     in_flight_per_user: usize,
     /// How many reviews one user may have in the pool, waiting or in flight.
     per_user: usize,
@@ -35,7 +35,8 @@ pub(super) struct ReviewPoolLimits {
     burst: u32,
 }
 
-/// Reviews of tokens. Their users are not known yet; the addresses of clients have limits elsewhere.
+/// The limits of token reviews. The user is not known yet, so all token reviews count as one user's. The authentication filter
+/// limits them per client address.
 pub(super) const TOKENS: ReviewPoolLimits = ReviewPoolLimits {
     in_flight: 32,
     in_flight_per_user: 32,
@@ -44,20 +45,21 @@ pub(super) const TOKENS: ReviewPoolLimits = ReviewPoolLimits {
     per_second: 40,
     burst: 80,
 };
-/// Access reviews of authenticated users. Most writes need a review, so the rate exceeds the rate at which kube-apiserver proxies
-/// requests; the limit on calls in flight protects kube-apiserver instead. A user's queue fits all requests that flow control
-/// admits by default.
+/// The limits of access reviews for authenticated users.
+///
+/// Most writes need a review, so the rate limit is above the rate at which kube-apiserver proxies requests. The limit on calls in
+/// flight protects kube-apiserver instead. A user's queue fits all requests that our flow control admits by default.
 pub(super) const USERS: ReviewPoolLimits = ReviewPoolLimits {
     in_flight: 64,
     in_flight_per_user: 16,
     per_user: 512,
-    // Where proxied requests and our reviews share a priority level, a burst can take all its seats. kube-apiserver
-    // redistributes its seats only every 10 s.
+    // Wait longer than 10 s. If proxied requests and our reviews share a priority level in kube-apiserver, a burst can take all
+    // seats of that level, and kube-apiserver redistributes seats only every 10 s.
     queue_time: Duration::from_secs(15),
     per_second: 5000,
     burst: 5000,
 };
-/// Access reviews of anonymous users.
+/// The limits of access reviews for anonymous users.
 pub(super) const ANONYMOUS: ReviewPoolLimits = ReviewPoolLimits {
     in_flight: 8,
     in_flight_per_user: 8,
@@ -107,17 +109,17 @@ impl ReviewPool {
     /// Waits until a review of `user` may be sent.
     ///
     /// # Errors
-    /// [`HostError::Overloaded`] when it would wait too long.
+    /// [`HostError::Overloaded`] if the user's queue is full, or the review would wait too long.
     pub(super) async fn acquire(self: &Arc<Self>, user: &str) -> Result<ReviewPermit, HostError> {
         let (mut call, of_user) = self.begin(user).ok_or(HostError::Overloaded)?;
-        // The user's permit first, so that one user's backlog does not queue ahead of other users.
+        // Acquire the user's permit before the pool's, so that one user's backlog does not queue ahead of other users.
         let permits = timeout(self.limits.queue_time, async {
             let of_user = of_user.acquire_owned().await.ok()?;
             Some([of_user, Arc::clone(&self.calls).acquire_owned().await.ok()?])
         });
         call.permits = Some(permits.await.ok().flatten().ok_or(HostError::Overloaded)?);
         let pause = self.take_token().ok_or(HostError::Overloaded)?;
-        // Even a sleep of zero can last until the timer's next millisecond.
+        // Skip a sleep of zero, because even that can last until the timer's next millisecond.
         if !pause.is_zero() {
             sleep(pause).await;
         }
