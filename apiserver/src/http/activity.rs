@@ -1,4 +1,4 @@
-//! What a connection is doing, for the detection of slow and idle clients.
+//! Tracks whether a connection is idle, receiving headers or serving requests, so that slow and idle clients can be disconnected.
 
 use std::sync::{
     Arc, Mutex, PoisonError,
@@ -9,22 +9,22 @@ use tokio::time::Instant;
 
 use super::{connection_limits::ConnectionPriority, outgoing::OutgoingResponses};
 
-/// The requests of a connection.
+/// The activity of one connection.
 #[derive(Debug)]
 pub(super) struct ConnectionActivity {
-    /// How many are in flight.
+    /// How many requests are in flight.
     pub(super) requests: AtomicUsize,
     stage: Mutex<ActivityState>,
     priority: Arc<ConnectionPriority>,
-    /// Their responses.
+    /// The streamed responses in flight.
     pub(super) outgoing: OutgoingResponses,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ActivityState {
-    /// No request is in flight, since then.
+    /// No request has been in flight since this time.
     Idle(Instant),
-    /// Part of a header block has arrived, since then.
+    /// The server has been waiting for a complete header block since this time.
     ReadingHeaders(Instant),
     /// Requests are in flight.
     Busy,
@@ -62,7 +62,7 @@ impl ConnectionActivity {
     }
 }
 
-/// Held by a request and the body of its response.
+/// Keeps the connection counted as busy until dropped. A request holds one until its response body has been sent.
 pub(super) struct InFlightGuard(Arc<ConnectionActivity>);
 
 impl Drop for InFlightGuard {

@@ -1,8 +1,8 @@
 //! The bodies of requests and responses.
 //!
-//! A response body is empty, one buffer, several shared buffers (lists assembled from encoded items) or a stream (watches
-//! and large lists). A stream has no Content-Length, so the aggregator flushes every frame. It is dropped as soon as the
-//! client disconnects, which is how a handler notices.
+//! A response body is empty, one buffer, several shared buffers (lists assembled from encoded items) or a stream (watches and
+//! large lists). A stream has no Content-Length, so kube-apiserver's aggregator flushes every frame to the client. A handler
+//! notices that the client has disconnected because its stream is dropped.
 
 use std::{
     any::Any,
@@ -23,7 +23,8 @@ use crate::error::{ApiError, BODY_LIMIT};
 
 /// The body of a response.
 ///
-/// It may hold guards (metrics, shutdown), which are dropped when the last byte is handed over or the client disconnects.
+/// It may hold guards, such as those that count the request for metrics and for shutdown. They are dropped when the last byte has
+/// been passed to the connection, or the client disconnects.
 pub struct ResponseBody {
     content: Content,
     guards: Option<Box<dyn Any + Send>>,
@@ -93,25 +94,26 @@ impl ResponseBody {
         Self::of(Content::Chunks { chunks, remaining })
     }
 
-    /// Frames as they arrive. The end of the stream is a clean end of the body, after which a watch client resumes.
+    /// A streamed body, for watches. The end of the stream ends the response normally, and the client then resumes its watch.
     #[must_use]
     pub fn stream(stream: impl Stream<Item = Bytes> + Send + 'static) -> Self {
         Self::of(Content::Stream(Box::pin(stream)))
     }
 
-    /// Frames as they arrive, where an error resets the response: for lists, since a truncated list would look complete.
+    /// A streamed body in which an error resets the response. Used for lists, because a truncated list could otherwise look
+    /// complete.
     #[must_use]
     pub fn abortable_stream(stream: impl Stream<Item = Result<Bytes, Truncated>> + Send + 'static) -> Self {
         Self::of(Content::Abortable(Box::pin(stream)))
     }
 
-    /// Whether the length is unknown.
+    /// Whether the body is streamed, so that its length is unknown.
     #[must_use]
     pub const fn is_stream(&self) -> bool {
         matches!(self.content, Content::Stream(_) | Content::Abortable(_))
     }
 
-    /// Whether it is a document: everything but the stream of a watch.
+    /// Whether the body is one finite document, such as an object or a list, and not the stream of a watch.
     #[must_use]
     pub const fn is_document(&self) -> bool {
         !matches!(self.content, Content::Stream(_))
@@ -158,19 +160,19 @@ impl ResponseBody {
         }
     }
 
-    /// When a stream is reset, if [`Self::reset_at`] was called.
+    /// The time at which the stream is reset, if [`Self::reset_at`] or [`Self::with_deadline`] has set one.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
         self.deadline
     }
 
-    /// The same with the deadline of the body that it is made from.
+    /// Records a deadline without enforcing it. Used for a body that wraps another one, which enforces the deadline.
     #[must_use]
     pub fn with_deadline(self, deadline: Option<Instant>) -> Self {
         Self { deadline, ..self }
     }
 
-    /// The same guards with other bytes.
+    /// Replaces the content with `bytes`, and keeps the guards.
     #[must_use]
     pub fn replaced_by(self, bytes: Bytes) -> Self {
         Self {
@@ -195,7 +197,7 @@ impl ResponseBody {
         Self { content, ..self }
     }
 
-    /// Removes the guards, for a body that is sent in place of this one.
+    /// Removes and returns the guards, so that they can move to a body that is sent instead of this one.
     #[must_use]
     pub fn take_guards(&mut self) -> Option<Box<dyn Any + Send>> {
         self.guards.take()
@@ -218,7 +220,7 @@ fn cut(
 ) -> impl Stream<Item = Result<Bytes, Truncated>> + Send {
     let mut expired = Box::pin(tokio::time::sleep_until(deadline));
     futures_util::stream::poll_fn(move |context| {
-        // Polled first: a stream that always has more would otherwise never time out.
+        // Poll the deadline first: a stream that always has more data would otherwise never time out.
         if expired.as_mut().poll(context).is_ready() {
             return Poll::Ready(Some(Err(Truncated("the request timed out"))));
         }
@@ -278,7 +280,8 @@ impl Body for ResponseBody {
     }
 }
 
-/// The unread body of a request. What is not read when it is dropped is received and discarded, up to a limit.
+/// The body of a request, which has not been read yet. If it is dropped unread, the rest is received and discarded, up to a
+/// limit.
 #[derive(Debug)]
 pub struct RequestBody(Source);
 
@@ -300,7 +303,7 @@ impl RequestBody {
         Self(Source::Unread(unread))
     }
 
-    /// The largest size the body can have, in bytes: its Content-Length. [`BODY_LIMIT`] if the client has not told it.
+    /// The largest size that the body can have, in bytes: its Content-Length, or [`BODY_LIMIT`] if the client sent none.
     #[must_use]
     pub fn max_bytes(&self) -> usize {
         match &self.0 {
@@ -315,8 +318,8 @@ impl RequestBody {
     /// Reads the whole body.
     ///
     /// # Errors
-    /// 413 for more than [`BODY_LIMIT`] bytes, without buffering any if the Content-Length says so; 400 if the client
-    /// disconnects.
+    /// 413 for more than [`BODY_LIMIT`] bytes, before anything is buffered if the Content-Length is already too large; 400 if the
+    /// client disconnects.
     pub async fn read(self) -> Result<Bytes, ApiError> {
         match self.0 {
             Source::Bytes(bytes) if bytes.len() > BODY_LIMIT => Err(ApiError::body_too_large()),

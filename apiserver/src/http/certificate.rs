@@ -1,8 +1,8 @@
-//! Client certificates: their contents, and their verification against the trusted authorities.
+//! Reads client certificates, and verifies them against the trusted CAs.
 //!
-//! The TLS layer has only proved that the client holds the key. Issuer and validity are verified per request, with the
-//! current authorities. A result is cached for a minute per connection and bundle, since verifying a chain costs more than
-//! the rest of a request.
+//! The TLS layer has only proved that the client holds the key. Issuer and validity are verified per request, against the current
+//! CAs. A result is cached for a minute per connection and CA bundle, since verifying a chain costs more than the rest of a
+//! request.
 
 use std::{
     fmt,
@@ -19,9 +19,9 @@ use crate::host::TrustBundle;
 
 /// How long the result of a verification is cached.
 const CACHE_TIME: Duration = Duration::from_mins(1);
-/// Bundles that a connection is verified against: those for users and for the front proxy.
+/// How many results a connection caches: one for the users' CA bundle, and one for the front proxy's.
 const MAX_CACHED_BUNDLES: usize = 2;
-/// The subject attribute with the user's uid.
+/// The OID of the subject attribute that holds the user's UID.
 const UID_ATTRIBUTE: &str = "1.3.6.1.4.1.57683.2";
 
 /// The certificates that a client presented, leaf first.
@@ -31,7 +31,7 @@ pub struct PeerCertificates {
     verified: Mutex<Vec<Verification>>,
 }
 
-/// The contents of the leaf.
+/// The fields of a client's leaf certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaf {
     /// The last common name of the subject, or empty.
@@ -67,7 +67,7 @@ pub enum CertificateError {
         /// Serial number.
         serial: String,
     },
-    /// Not issued by the authorities, or not for clients.
+    /// The certificate was not issued by a trusted CA, or is not for client authentication.
     #[error("verifying certificate {serial} failed")]
     Untrusted {
         /// Serial number.
@@ -78,7 +78,7 @@ pub enum CertificateError {
     },
 }
 
-/// A cached result.
+/// The cached result of verifying the chain against one CA bundle.
 struct Verification {
     bundle: Arc<TrustBundle>,
     at: Timestamp,
@@ -94,7 +94,7 @@ impl fmt::Debug for PeerCertificates {
 }
 
 impl PeerCertificates {
-    /// The certificates from the TLS layer; none when the client presented none.
+    /// Wraps the chain from the TLS handshake; `None` if the client presented no certificate.
     #[must_use]
     pub fn new(chain: &[CertificateDer<'_>]) -> Option<Self> {
         let leaf = chain.first()?;
@@ -108,7 +108,7 @@ impl PeerCertificates {
         })
     }
 
-    /// The contents of the leaf, if the authorities in `bundle` issued it and it is valid at `now`.
+    /// Returns the fields of the leaf certificate, if a CA in `bundle` issued it and it is valid at `now`.
     ///
     /// # Errors
     /// [`CertificateError`].
@@ -145,7 +145,7 @@ impl PeerCertificates {
         };
         let time = UnixTime::since_unix_epoch(Duration::from_secs(now.as_second().try_into().unwrap_or(0)));
         let result = bundle.verify(leaf, intermediates, time);
-        // Requests of users are verified against both bundles: the result for one must not displace that for the other.
+        // Keep a fresh result for the other bundle: a user's certificate is verified against both bundles on each request.
         verified.retain(is_fresh);
         if verified.len() >= MAX_CACHED_BUNDLES {
             verified.remove(0);
@@ -197,7 +197,7 @@ fn hex(bytes: &[u8]) -> String {
         })
 }
 
-/// When a PEM certificate expires, in seconds since 1970.
+/// When a DER certificate expires, in seconds since 1970; `None` if it cannot be parsed.
 pub(super) fn expiry(der: &CertificateDer<'_>) -> Option<i64> {
     read_leaf(der).ok().map(|leaf| leaf.not_after)
 }

@@ -1,7 +1,7 @@
-//! The client that calls admission webhooks: POST over HTTP/1.1 and TLS, with connections that are kept for the next call.
+//! The client that calls admission webhooks: POST over HTTP/1.1 and TLS, with a pool of keep-alive connections.
 //!
-//! Redirects are not followed, bodies are limited, and every call ends at its deadline. Errors read as those of the Go
-//! client, since they are part of what users see.
+//! Redirects are not followed, bodies are limited, and every call ends at its deadline. Error messages match those of Go's HTTP
+//! client, because users see them in admission errors.
 
 mod credential;
 mod lookups;
@@ -31,21 +31,21 @@ pub use self::trust::{ClientTlsConfig, TrustProblem};
 
 /// How long an unused connection is kept.
 const IDLE_TIME: Duration = Duration::from_secs(90);
-/// How many unused connections are kept for a target.
+/// How many idle connections are kept per [`CallTarget`].
 const IDLE_CONNECTIONS: usize = 16;
-/// How many calls to a target are in flight; others wait.
+/// How many calls to one [`CallTarget`] may be in flight at once. Further calls wait.
 const CALLS_IN_FLIGHT: usize = 128;
 
-/// Where a call goes, and whom it trusts. Targets with the same members share connections.
+/// The address and the credentials of a webhook server. Targets with the same host, port and TLS configuration share connections.
 #[derive(Debug, Clone)]
 pub struct CallTarget {
     /// Host name or IP address, which is the name that the certificate has to have.
     pub host: String,
     /// Port.
     pub port: u16,
-    /// The authorities of the certificate, and what the client shows of itself.
+    /// The CAs that verify the server's certificate, and the client certificate to present, if any.
     pub trust: Arc<ClientTlsConfig>,
-    /// The header `Authorization`, if any. It is not part of what is compared: connections have no credentials.
+    /// The `Authorization` header, if any. It is sent with each request, so targets that differ only in it share connections.
     pub authorization: Option<Arc<Authorization>>,
 }
 
@@ -78,13 +78,13 @@ pub struct HttpResponse {
     pub body: Bytes,
 }
 
-/// Why there is no response.
+/// Why a webhook call returned no response.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// The deadline has passed.
     #[error("context deadline exceeded")]
     Deadline,
-    /// The host has no address that is known.
+    /// The DNS lookup of the host failed.
     #[error("dial tcp: lookup {host}: {source}")]
     Resolve {
         /// The host.
@@ -93,7 +93,7 @@ pub enum CallError {
         #[source]
         source: LookupError,
     },
-    /// There is no connection.
+    /// The TCP connection could not be established.
     #[error("dial tcp {address}: connect: {}", connect_text(.source))]
     Connect {
         /// The address.
@@ -125,7 +125,7 @@ fn connect_text(error: &io::Error) -> String {
     }
 }
 
-/// Why an exchange on a connection failed.
+/// Why sending a request and reading its response failed.
 enum ExchangeError {
     /// The connection had ended before anything of the request was written to it.
     Unsent(hyper::Error),
@@ -154,7 +154,7 @@ struct ConnectionPool {
     calls: Arc<Semaphore>,
 }
 
-/// A client. Connections belong to it and end with it.
+/// An HTTPS client for webhooks. Dropping it closes its pooled connections.
 pub struct Client {
     lookups: Lookups,
     pools: Mutex<HashMap<Key, ConnectionPool>>,
@@ -170,7 +170,7 @@ impl Client {
         }
     }
 
-    /// Posts JSON, with these headers beside those that every call has. `path` has the query.
+    /// Posts a JSON body. `headers` are sent in addition to the standard ones, and `path` includes the query string.
     ///
     /// # Errors
     /// [`CallError`].
@@ -185,7 +185,7 @@ impl Client {
     ) -> Result<HttpResponse, CallError> {
         let call = async {
             let calls = self.calls(target);
-            // The semaphore is never closed.
+            // Acquiring cannot fail, because the semaphore is never closed.
             let _permit = calls.acquire_owned().await.ok();
             let request = || {
                 let mut request = Request::post(path);
@@ -204,8 +204,8 @@ impl Client {
             };
             if let Some(sender) = self.take_idle(target) {
                 match self.exchange(target, sender, request()?, max_bytes).await {
-                    // The other side closed the connection while it was unused. A request of which the other side may have
-                    // got anything is not sent again, as by the Go client.
+                    // The server closed the idle connection before anything was sent, so retry on a new connection. Like Go's
+                    // client, do not retry a request that the server may have received.
                     Err(ExchangeError::Unsent(_)) => {}
                     result => return result.map_err(ExchangeError::into),
                 }
@@ -263,7 +263,7 @@ impl Client {
 
     fn calls(&self, target: &CallTarget) -> Arc<Semaphore> {
         let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
-        // Forgets the connections of targets that are not called any more.
+        // Drop closed and expired connections, and the pools of targets that are no longer called.
         pools.retain(|_, pool| {
             pool.idle
                 .retain(|(sender, since)| !sender.is_closed() && since.elapsed() < IDLE_TIME);
@@ -311,9 +311,11 @@ impl Client {
     }
 }
 
-/// Whether the error only means that the server has closed the connection without the TLS alert `close_notify`, after a body that
-/// ends with the connection. Python's `http.server` responds like that, and the Go client accepts it. A body that was cut off is
-/// still rejected later, because it is not valid JSON.
+/// Whether the error just marks the end of the body: the response has no declared length, and the server closed the connection
+/// without the TLS alert `close_notify`.
+///
+/// Python's `http.server` responds like that, and the Go client accepts it. A body that was cut off is still rejected later,
+/// because it is not valid JSON.
 fn is_end_of_body(headers: &HeaderMap, error: &hyper::Error) -> bool {
     let source = std::error::Error::source(error).and_then(|source| source.downcast_ref::<io::Error>());
     !headers.contains_key(header::CONTENT_LENGTH)
@@ -328,7 +330,8 @@ async fn tls_handshake(target: &CallTarget, stream: TcpStream) -> Result<Sender,
     let connector = TlsConnector::from(target.trust.config());
     let stream = connector.connect(name, stream).await.map_err(tls)?;
     let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(CallError::Broken)?;
-    // It ends when the sender is dropped or the other side closes; its errors are those of the calls.
+    // Drive the connection until `sender` is dropped or the server closes it. Ignore its result, because the calls report its
+    // errors.
     tokio::spawn(async move { drop(connection.await) });
     Ok(sender)
 }

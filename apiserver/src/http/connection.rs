@@ -1,8 +1,8 @@
 //! Serves one connection and decides when it is closed.
 //!
-//! ALPN selects HTTP/1.1 or HTTP/2, with hyper's builders and every limit set explicitly: an aggregator sends the requests
-//! of all its users over few connections, so streams are many and header blocks large. Slow and idle clients are
-//! disconnected. A connection that is upgraded to WebSocket goes on in [`websocket`].
+//! ALPN selects HTTP/1.1 or HTTP/2. hyper's limits are set explicitly, because kube-apiserver's aggregator sends the requests of
+//! all its users over a few connections, with many streams and large header blocks. Slow and idle clients are disconnected. A
+//! connection that is upgraded to WebSocket continues in [`websocket`].
 
 use std::{
     io,
@@ -42,50 +42,53 @@ use super::{
     websocket::{self, Messages},
 };
 
-/// The largest header block: 1 MiB and Go's allowance of 4 KiB.
+/// The largest header block: 1 MiB, plus the 4 KiB of slack that Go's HTTP server adds.
 const HEADER_BYTES: usize = 1_048_576 + 4096;
-/// `SETTINGS_MAX_HEADER_LIST_SIZE` as the reference sends it.
+/// The value of `SETTINGS_MAX_HEADER_LIST_SIZE`, the same as kube-apiserver's.
 const HEADER_LIST_BYTES: u32 = 1_048_896;
-/// Lines of an HTTP/1.1 header block. Each group and each extra of a user has one. The header map of the HTTP library has
-/// no room for more names than this.
+/// The most lines of an HTTP/1.1 header block. The front proxy sends a line for each group and extra attribute of a user, so this
+/// is as high as the `http` crate's `HeaderMap` allows.
 const HEADER_LINES: usize = 24_576;
 /// Time limit for a client to send a header block.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(32);
-/// Time a connection may be idle. Go's clients close theirs after 90 s, and do not repeat a write that crosses our close.
+/// How long a connection may be idle. This exceeds the 90 s after which Go clients close idle connections themselves, because
+/// they do not retry a write that races with our closing the connection.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 /// How often a connection is checked for being slow or idle.
 const TICK: Duration = Duration::from_secs(4);
-/// Streams per HTTP/2 connection, as aggregated servers allow.
+/// The most concurrent streams per HTTP/2 connection, as in other aggregated API servers.
 const STREAMS: u32 = 1000;
 /// Receive window per stream.
 const WINDOW_BYTES: u32 = 256 * 1024;
-/// The largest frame. The HTTP/2 library allows as many frames of a header block as it would have of this size, and clients
-/// may send 16 KiB each whatever the server allows.
+/// The largest HTTP/2 frame, kept at the protocol's default. The `h2` crate divides the header size limit by this size to limit
+/// the frames per header block. A larger size would reject clients that send large header blocks in 16 KiB frames.
 const FRAME_BYTES: u32 = 16 * 1024;
-/// Receive window of a connection. Bodies are at most 3 MiB, so a hundred full windows suffice.
+/// The receive window of a whole connection. A hundred stream windows suffice, because request bodies are at most 3 MiB.
 const CONNECTION_WINDOW_BYTES: u32 = 100 * WINDOW_BYTES;
 /// Bytes that may be buffered per stream before its handler has to pause. Each slow watcher costs this much memory.
 const SEND_BYTES: usize = 128 * 1024;
-/// Interval of pings. A peer that does not respond to them is dead and must not hold watches.
+/// The interval of HTTP/2 pings. A peer that does not answer is disconnected, so that dead peers do not keep watches open.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// Time limit for the response to a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long writes to a connection may block. The kernel detects a peer that takes no byte at all (see the listener); this
-/// limit is for one that takes bytes slowly, from a large send buffer.
+/// How long writes to a connection may block before it is closed. This catches a peer that drains a large send buffer very
+/// slowly. A peer that reads nothing at all is detected by the kernel, through the TCP user timeout that the listener sets.
 const STALL_TIMEOUT: Duration = Duration::from_mins(2);
 /// Time limit to send the last bytes of a connection that has ended.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The connection of a request, as filters see it. It has no identity: that is established per request.
+/// The connection that a request arrived on, as the filters see it. It has no user, because each request is authenticated
+/// separately.
 #[derive(Debug)]
 pub struct Connection {
-    /// The peer.
+    /// The client's address.
     pub remote: SocketAddr,
     /// Whether HTTP/2 is spoken.
     pub http2: bool,
-    /// The certificates of the client. Only possession of the key is proved.
+    /// The client's certificates. The handshake has proved only that the client holds the key; issuer and validity are checked
+    /// per request.
     pub certificates: Option<PeerCertificates>,
-    /// Who the peer is by its certificate, for limits alone.
+    /// The kind of client, judged by its certificate. Used only to choose limits, not for authentication.
     pub peer: PeerKind,
     closing: CancellationToken,
     priority: Arc<ConnectionPriority>,
@@ -105,7 +108,7 @@ impl Connection {
         }
     }
 
-    /// The same with the limits of `peer`; a stranger's otherwise.
+    /// Sets the kind of client, which chooses the connection's limits. The default is a client without a trusted certificate.
     #[must_use]
     pub fn with_peer(self, peer: PeerKind) -> Self {
         Self { peer, ..self }
@@ -142,13 +145,14 @@ pub trait Service: Send + Sync + 'static {
         request: Request<RequestBody>,
     ) -> impl Future<Output = Response<ResponseBody>> + Send;
 
-    /// Who a peer with these certificates is, for the limits of its connection.
+    /// Classifies a client by its certificates, to choose the limits of its connection.
     fn peer(&self, certificates: &PeerCertificates) -> PeerKind {
         let _ = certificates;
         PeerKind::NoTrustedCertificate
     }
 
-    /// Whether clients should keep their HTTP/1.1 connections, which have no GOAWAY to end them safely later.
+    /// Whether the server is ready. If not, each HTTP/1.1 response closes its connection, because HTTP/1.1 has no GOAWAY with
+    /// which the server could safely close the connection later.
     fn is_ready(&self) -> bool {
         true
     }
@@ -232,7 +236,7 @@ where
         if let Some((upgrade, messages)) = upgraded
             && let Some(Ok(stream)) = upgrade.now_or_never()
         {
-            // Not idle, although no request is in flight.
+            // Count the WebSocket as a request in flight, so that the connection is not treated as idle.
             let _busy = activity.begin();
             let stream = TokioIo::new(stream);
             websocket::run(Unbuffered { stream, socket }, messages).await;
@@ -240,7 +244,7 @@ where
     }
 }
 
-/// The upgrade of a connection, and the messages to send on it.
+/// A pending WebSocket upgrade of the connection, and the messages to send once it completes.
 type Upgraded = Arc<Mutex<Option<(OnUpgrade, Messages)>>>;
 
 /// An upgraded connection. Unlike [`Socket`], it sends what was written when it is flushed.
@@ -283,9 +287,10 @@ where
     }
 }
 
-/// The request with a body that is received to its end, whether it is read or not, and keeps the connection busy until then.
+/// Wraps the request's body so that it is received to its end even if no handler reads it. The connection counts as busy until
+/// then.
 fn with_body(request: Request<Incoming>, activity: &Arc<ConnectionActivity>) -> Request<RequestBody> {
-    // Reading would invite a client that waits for the response to send the body after all.
+    // Do not drain the body of a request with `Expect: 100-continue`: reading would tell the waiting client to send the body.
     let is_awaited = request.headers().contains_key(header::EXPECT);
     let guard = (!is_awaited && !request.body().is_end_stream()).then(|| activity.begin());
     request.map(|body| RequestBody::from_connection(DrainOnDropBody::new(body, guard)))
@@ -312,7 +317,7 @@ fn http1_builder() -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
-        // Includes idle time, so this is only the last resort; `drive` limits the time of a header block.
+        // hyper's timeout includes idle time, so it is only a backstop. `drive` enforces `HEADER_TIMEOUT`.
         .header_read_timeout(IDLE_TIMEOUT + TICK)
         .max_headers(HEADER_LINES)
         .max_header_size(HEADER_BYTES)
@@ -322,13 +327,13 @@ fn http1_builder() -> http1::Builder {
     builder
 }
 
-/// What ends a connection.
+/// The tokens that close a connection when they fire.
 struct CloseSignals {
-    /// A filter asks to close it.
+    /// Fires when a request filter calls [`Connection::close`].
     closing: CancellationToken,
-    /// The server shuts down.
+    /// Fires when the server shuts down.
     closed: CancellationToken,
-    /// The client cancels more requests than it may.
+    /// Fires when the client has cancelled more requests than the limits allow.
     flooded: CancellationToken,
 }
 
@@ -396,10 +401,10 @@ async fn drive<C, E, S>(
     }
 }
 
-/// Polls the protocol until the connection ends, and sends what it wrote when it has nothing more to write.
+/// Polls hyper's connection until it ends. Whenever hyper has nothing more to write, sends the socket's buffer.
 ///
-/// If several responses are in flight, every task that is ready runs once before the bytes are sent: after a change these
-/// are the streams of all watchers of the connection, and their frames leave in one write.
+/// If several responses are in flight, this yields once before sending, so that other ready tasks can add their frames. The
+/// events that one change causes for all watchers on the connection then leave in one write.
 async fn run<C, E, S>(
     mut served: Pin<&mut C>,
     socket: &Socket<S>,

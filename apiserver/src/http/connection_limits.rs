@@ -1,8 +1,9 @@
-//! Decides who may have a connection when there are many.
+//! Limits the number of open connections, and chooses which one to close ("evict") to make room for a new one.
 //!
-//! A client address has a share of the connections, and some are kept for front proxies and for clients with a trusted
-//! certificate. At a limit, an unauthenticated connection is evicted: first one without a request, of the address that has the
-//! most, and the oldest of those. So probes can always connect.
+//! Each client address is limited to a share of the connections, and a reserve is kept for front proxies and clients with a
+//! trusted certificate. At a limit, idle unauthenticated connections are evicted first, then busy unauthenticated ones, then idle
+//! authenticated ones. Ties go to the address with the most connections, then to the oldest connection. That way, a flood of
+//! connections does not lock out health probes.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -20,15 +21,15 @@ use super::streams::PeerKind;
 /// How many connections there may be.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ConnectionLimits {
-    /// In all.
+    /// The limit for all clients together.
     pub(super) connections: usize,
-    /// Of one address, other than those of front proxies.
+    /// The limit for one client address. Connections of front proxies do not count.
     pub(super) per_address: usize,
-    /// Above `connections`, for peers with a trusted certificate.
+    /// How many connections beyond `connections` are allowed for clients with a trusted certificate.
     pub(super) reserved: usize,
 }
 
-/// What decides whether a connection is evicted to admit a new one.
+/// The state of a connection that decides whether it may be evicted to admit a new one.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionPriority {
     trust_level: AtomicUsize,
@@ -37,13 +38,13 @@ pub(super) struct ConnectionPriority {
 }
 
 /// Values of [`ConnectionPriority::trust_level`]. An unauthenticated connection can be evicted at any time, an authenticated one
-/// only without a request, and a front proxy never.
+/// only while it has no request in flight, and a front proxy's never.
 const UNAUTHENTICATED: usize = 0;
 const AUTHENTICATED: usize = 1;
 const FRONT_PROXY: usize = 2;
 
 impl ConnectionPriority {
-    /// The client has authenticated.
+    /// Records that the client has authenticated.
     pub(super) fn set_authenticated(&self) {
         self.trust_level.fetch_max(AUTHENTICATED, Ordering::Relaxed);
     }
@@ -67,7 +68,7 @@ impl ConnectionPriority {
     }
 }
 
-/// The connections of a listener.
+/// Tracks the open connections of a listener, and enforces the limits on them.
 #[derive(Debug)]
 pub(super) struct ConnectionLimiter {
     limits: ConnectionLimits,
@@ -76,13 +77,13 @@ pub(super) struct ConnectionLimiter {
 
 #[derive(Debug, Default)]
 struct State {
-    /// In the order of their arrival.
+    /// The open connections, keyed by a number that grows in the order of their arrival.
     connections: BTreeMap<u64, (IpAddr, Arc<ConnectionPriority>)>,
     by_address: HashMap<IpAddr, usize>,
     next: u64,
 }
 
-/// A connection, until dropped.
+/// Counts one connection against the limits, until dropped.
 #[derive(Debug)]
 pub(super) struct ConnectionPermit {
     limiter: Arc<ConnectionLimiter>,
@@ -128,7 +129,8 @@ impl ConnectionLimiter {
 }
 
 impl State {
-    /// Ends one connection, of `only` this address or of the one with the most.
+    /// Evicts the connection that is first in the order of eviction, considering only the address `only` if it is given. `None`
+    /// if no connection can be evicted.
     fn evict_connection(&mut self, only: Option<IpAddr>) -> Option<()> {
         let candidates = self
             .connections
@@ -153,7 +155,7 @@ impl State {
         Some(priority)
     }
 
-    /// One connection less counts for this address.
+    /// Decrements the number of connections that count against this address's share.
     fn release_share(&mut self, address: IpAddr) {
         if let Some(count) = self.by_address.get_mut(&address) {
             *count -= 1;

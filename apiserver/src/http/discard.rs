@@ -1,8 +1,8 @@
 //! Reads and drops the rest of request bodies that no handler wants.
 //!
-//! A request may be refused before its body has arrived. Over HTTP/1.1 the connection would then be closed with bytes
-//! unread, and the system would discard the response on the client's side. Over HTTP/2 the stream would be reset, and each
-//! frame of the body that is still on its way would count as an error of the connection, which many users share.
+//! A request may be rejected before its body has arrived. Without draining, an HTTP/1.1 connection would be closed with unread
+//! bytes, and the resulting TCP reset would discard the response on the client's side. An HTTP/2 stream would be reset, and each
+//! body frame still in transit would count towards the error limit of a connection that many users share.
 
 use std::{
     any::Any,
@@ -22,7 +22,7 @@ use crate::error::BODY_LIMIT;
 
 /// How much of a body is dropped, in bytes. A client that sends more may get a broken connection instead of the response.
 const MAX_DISCARDED_BYTES: u64 = 4 * BODY_LIMIT as u64;
-/// How long the rest of a body may take.
+/// How long to wait for the rest of a body that is being discarded.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 
 /// The body of a request on a connection. What nobody has read when it is dropped is read and discarded.
@@ -30,7 +30,7 @@ pub(super) struct DrainOnDropBody(Option<RemainingBody>);
 
 struct RemainingBody {
     body: Incoming,
-    /// Held until the body has ended, so that the connection is not taken for idle. None if the rest is not to be read.
+    /// Held until the body has ended, so that the connection is not treated as idle. `None` disables the draining.
     guard: Option<Box<dyn Any + Send>>,
 }
 
@@ -41,7 +41,7 @@ impl fmt::Debug for DrainOnDropBody {
 }
 
 impl DrainOnDropBody {
-    /// The body with a guard that is held until it has ended. Without one the rest is not read.
+    /// Wraps `body`, and holds `guard` until the body has ended. Without a guard, the body is not drained when dropped.
     pub(super) fn new(body: Incoming, guard: Option<impl Any + Send>) -> Self {
         Self(Some(RemainingBody {
             body,
@@ -88,7 +88,7 @@ impl Drop for DrainOnDropBody {
         else {
             return;
         };
-        // Without a runtime the connection has ended, too.
+        // Drain the rest in a background task. If there is no runtime, the connection has ended too, and nothing needs draining.
         if let (false, Ok(runtime)) = (body.is_end_stream(), Handle::try_current()) {
             runtime.spawn(async move {
                 let _guard = guard;

@@ -12,12 +12,12 @@ use crate::error::{ApiError, Status};
 #[derive(Clone, Debug)]
 pub struct ErrorExtension(pub Arc<ApiError>);
 
-/// The Status of a response that is a success, kept in its extensions for the audit log.
+/// The Status object of a successful response, such as that of a delete, kept in the response's extensions for the audit log.
 #[derive(Clone, Debug)]
 pub struct StatusExtension(pub Arc<Status>);
 
 impl ApiError {
-    /// The response as JSON, or as plain text for errors that always are ([`ApiError::is_text`]).
+    /// The response as JSON, or as plain text for the errors that are sent as text in any case ([`ApiError::is_text`]).
     #[must_use]
     pub fn into_response(self) -> Response<ResponseBody> {
         if self.is_text() {

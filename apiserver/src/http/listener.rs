@@ -23,9 +23,9 @@ use crate::metrics::Metrics;
 
 /// Time limit of a handshake; without it scanners and dead peers would hold tasks.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of connections. The aggregator needs a handful.
+/// The most open connections. kube-apiserver's aggregator needs only a handful.
 const MAX_CONNECTIONS: usize = 4096;
-/// Pause after the system had no file descriptor for a connection.
+/// The pause after a failed `accept`, which usually means that the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A bound port that does not accept connections yet.
@@ -42,7 +42,7 @@ impl Listener {
     /// The error of the system.
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
         let socket = serving::bind(address).await?;
-        // The system's largest backlog, as in Go: a client whose SYN is dropped in a burst waits for seconds.
+        // Raise the backlog to the system's maximum, as Go does: a client whose SYN is dropped in a burst waits for seconds.
         rustix::net::listen(&socket, i32::MAX)?;
         let address = SocketAddr::new(address.ip(), socket.local_addr()?.port());
         Ok(Self { socket, address })
@@ -54,7 +54,8 @@ impl Listener {
         self.address
     }
 
-    /// Accepts connections until the shutdown closes the listener. Each runs as a task of `stages`.
+    /// Accepts connections until the shutdown closes the listener. Each connection runs in a task that `stages` tracks, so that
+    /// the shutdown can wait for it.
     pub async fn run<S: Service>(
         self,
         tls: Arc<Tls>,
@@ -81,7 +82,7 @@ impl Listener {
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            // A dual-stack socket reports IPv4 peers as ::ffff:a.b.c.d.
+            // Convert to a plain IPv4 address: a dual-stack socket reports IPv4 peers as ::ffff:a.b.c.d.
             let remote = SocketAddr::new(remote.ip().to_canonical(), remote.port());
             let Some(permit) = limiter.admit(remote.ip()) else {
                 tracing::debug!(%remote, "connection closed: there are too many");
@@ -102,8 +103,8 @@ impl Listener {
     }
 }
 
-/// Sets socket options: small responses are sent at once, and the kernel closes the connection of a peer that acknowledges
-/// no byte for [`READ_TIMEOUT`], a closed window included.
+/// Sets `TCP_NODELAY`, so that small responses are sent at once. Also sets `TCP_USER_TIMEOUT`, so that the kernel closes the
+/// connection if the peer acknowledges nothing, or keeps its receive window closed, for [`READ_TIMEOUT`].
 fn set_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let timeout = u32::try_from(READ_TIMEOUT.as_millis()).unwrap_or(u32::MAX);

@@ -1,5 +1,5 @@
-//! The socket as the HTTP library sees it: what arrives and leaves is observed, and requests that the library could not
-//! answer properly are changed on the way (see [`super::target`]).
+//! The socket wrapper that hyper reads and writes. It notices when a header block starts to arrive, and rewrites the traffic of
+//! requests whose URL is too long for hyper to answer properly (see [`super::target`]).
 
 use std::{
     io,
@@ -23,14 +23,16 @@ use super::{
 /// How much is read at once over HTTP/2, in bytes: a TLS record.
 const READ_BYTES: usize = 16 * 1024;
 
-/// Records that bytes arrive while no request is in flight: over HTTP/1.1 they are the start of a header block. Over HTTP/2
-/// they may be pings and settings, and hyper itself limits the time of header blocks.
+/// A socket that records the start of an HTTP/1.1 header block: bytes that arrive while no request is in flight.
+///
+/// Over HTTP/2 such bytes may be pings or settings, so they are not recorded. hyper's ping timeout disconnects a client that
+/// stalls within a header block.
 pub(super) struct ObservedSocket<S> {
     inner: Socket<S>,
     activity: Arc<ConnectionActivity>,
-    /// None over HTTP/1.1.
+    /// Shortens overlong URLs in HTTP/2 frames. `None` over HTTP/1.1.
     shortener: Option<TargetShortener>,
-    /// What the shortener has passed on, and how much of it was read.
+    /// The shortener's output. hyper has read the first `read` bytes of it.
     passed: Vec<u8>,
     read: usize,
 }
@@ -46,7 +48,7 @@ impl<S> ObservedSocket<S> {
         }
     }
 
-    /// What is written in place of the library's own response.
+    /// The response to send instead of `written`, if `written` is the bodiless 414 that hyper generates by itself over HTTP/1.1.
     fn replacement(&self, written: &[u8]) -> Option<bytes::Bytes> {
         let is_own = self.shortener.is_none() && self.activity.requests.load(Ordering::Acquire) == 0;
         is_own.then(|| target::response(written)).flatten()
@@ -70,7 +72,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Read for ObservedSocket<S> {
             }
             return result;
         };
-        // A header block that is held back is as if nothing had arrived.
+        // Keep reading until the shortener has output. It holds back an incomplete header block, and returning no bytes would
+        // mean EOF.
         while this.read == this.passed.len() {
             let mut bytes = [0; READ_BYTES];
             let mut received = ReadBuf::new(&mut bytes);

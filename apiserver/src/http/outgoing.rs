@@ -1,9 +1,9 @@
 //! Drops responses whose clients have stopped reading.
 //!
-//! The body of such a response is not polled any more, so it cannot notice, and it holds resources: the state of a list, a
-//! permit of the requests in flight. Over HTTP/1.1 the connection stalls with the response and is closed. Over HTTP/2 the
-//! connection serves other requests, so only the content of the response is dropped: when the client reads on, it finds
-//! its response reset, and resumes its watch or repeats its list.
+//! The body of such a response is no longer polled, so it cannot time out by itself. Meanwhile it holds resources, such as a
+//! list's snapshot or an in-flight permit. Over HTTP/1.1 the whole connection stalls, and is closed. An HTTP/2 connection also
+//! serves other requests, so only the body is dropped. If the client reads again, it finds the stream reset, and resumes its
+//! watch or repeats its list.
 
 use std::{
     pin::Pin,
@@ -23,8 +23,8 @@ use super::{
 
 /// How long a client may read nothing of a response.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// The largest piece that is handed to the connection at once, in bytes: a client that reads this much in
-/// [`READ_TIMEOUT`] is slow, and one that does not is gone.
+/// The most bytes that are passed to the connection at once. A client that reads less than this within [`READ_TIMEOUT`] counts as
+/// having stopped reading.
 const PIECE_BYTES: usize = 128 * 1024;
 
 /// The streamed responses of a connection that are in flight.
@@ -36,12 +36,12 @@ pub(super) struct OutgoingResponses {
 
 #[derive(Debug)]
 struct TrackedResponse {
-    /// None once it was dropped.
+    /// `None` once the body has been dropped because the client stopped reading.
     body: Option<ResponseBody>,
     /// Bytes of the body that were not handed to the connection yet.
     remaining: Bytes,
-    /// When bytes were last handed to the connection, which polls again as soon as it has room. None over HTTP/1.1, where
-    /// `unsent` is used instead.
+    /// When bytes were last passed to the connection, which polls again as soon as it has room. `None` while the response waits
+    /// for its body, and over HTTP/1.1, where `unsent` is used instead.
     handed_at: Option<Instant>,
     unsent: Option<Arc<UnsentBytes>>,
 }
@@ -51,7 +51,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl OutgoingResponses {
-    /// The responses of a connection; `unsent` counts its unsent bytes over HTTP/1.1.
+    /// Creates the tracker of one connection. Over HTTP/1.1, `unsent` counts the connection's unsent bytes.
     pub(super) fn new(unsent: Option<Arc<UnsentBytes>>) -> Self {
         Self {
             streams: Mutex::default(),
@@ -59,7 +59,8 @@ impl OutgoingResponses {
         }
     }
 
-    /// The same body, guards included, in a form that can be dropped while the connection holds it.
+    /// Wraps a streamed body so that [`Self::drop_stalled`] can drop it, with its guards, while hyper holds the wrapper. Other
+    /// bodies are returned unchanged.
     pub(super) fn track(&self, body: ResponseBody) -> ResponseBody {
         if !body.is_stream() {
             return body;
@@ -76,8 +77,8 @@ impl OutgoingResponses {
         }))
     }
 
-    /// Drops the content of responses whose clients have read nothing for [`READ_TIMEOUT`]. False if a response is past its
-    /// deadline although nothing more of it is asked for: over HTTP/1.1 the connection has to be closed then.
+    /// Drops the bodies of responses whose clients have read nothing for [`READ_TIMEOUT`]. Returns false if an HTTP/1.1 response
+    /// is still unfinished after its deadline, in which case the caller must close the connection.
     #[must_use]
     pub(super) fn drop_stalled(&self) -> bool {
         let mut abandoned = Vec::new();
@@ -86,7 +87,7 @@ impl OutgoingResponses {
             let Some(tracked) = tracked.upgrade() else {
                 return false;
             };
-            // A locked response is being polled, so it is not stalled.
+            // Skip a response that is locked: it is being polled, so it is not stalled.
             let mut tracked = match tracked.try_lock() {
                 Ok(tracked) => tracked,
                 Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),

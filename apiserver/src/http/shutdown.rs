@@ -34,44 +34,45 @@ struct Inner {
     connections: TaskTracker,
 }
 
-/// A request in flight, until dropped.
+/// Counts a request as in flight until dropped, so that the shutdown waits for it.
 #[derive(Debug)]
 pub struct RequestInFlight {
     _token: TaskTrackerToken,
 }
 
 impl ShutdownStages {
-    /// Before the shutdown.
+    /// Creates the stages of a server whose shutdown has not begun.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Cancelled when the shutdown begins: readiness fails from then on.
+    /// A token that fires when the shutdown begins. `/readyz` fails from then on.
     #[must_use]
     pub fn unready(&self) -> &CancellationToken {
         &self.0.unready
     }
 
-    /// Cancelled when the listener closes and connections are asked to close.
+    /// A token that fires when the listener must close, and open connections are asked to close.
     #[must_use]
     pub fn closed(&self) -> &CancellationToken {
         &self.0.closed
     }
 
-    /// Cancelled when watches have to end.
+    /// A token that fires when watches must end.
     #[must_use]
     pub fn ending(&self) -> &CancellationToken {
         &self.0.ending
     }
 
-    /// Cancelled when serving has ended: background loops end on it.
+    /// A token that fires when serving has ended, to stop the background tasks.
     #[must_use]
     pub fn stopped(&self) -> &CancellationToken {
         &self.0.stopped
     }
 
-    /// Counts a request that the shutdown waits for; watches are not counted. None once requests are not accepted any more.
+    /// Makes the shutdown wait for a request, until the returned guard is dropped. Not used for watches. Returns `None` once the
+    /// shutdown has stopped waiting for requests.
     #[must_use]
     pub fn begin_request(&self) -> Option<RequestInFlight> {
         if self.0.ending.is_cancelled() {

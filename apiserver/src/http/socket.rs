@@ -1,9 +1,8 @@
 //! Buffers small writes of a connection, and detects that the peer does not read.
 //!
-//! HTTP/2 flushes after every frame. A watch event is a frame, so a hundred watchers of one connection would cost a
-//! hundred TLS records and system calls for one change. A [`Socket`] therefore buffers what is written until the
-//! connection's task has nothing more to write and calls [`Socket::poll_sent`], or until [`WRITE_BYTES`] are buffered.
-//! Large writes are not copied.
+//! hyper flushes after every HTTP/2 frame. A watch event is a frame, so a hundred watchers of one connection would cost a hundred
+//! TLS records and system calls for one change. A [`Socket`] therefore buffers what is written until the connection's task has
+//! nothing more to write and calls [`Socket::poll_sent`], or until [`WRITE_BYTES`] are buffered. Large writes are not copied.
 
 use std::{
     io,
@@ -25,13 +24,13 @@ use tokio::{
 
 /// The size of the buffer in bytes: four TLS records.
 const WRITE_BYTES: usize = 64 * 1024;
-/// The capacity that an idle connection keeps, in bytes.
+/// The capacity that the write buffer shrinks to after it has been sent, in bytes.
 const KEPT_BYTES: usize = 4 * 1024;
-/// Bytes of responses that may be unsent before the responses have to pause.
+/// How many bytes of HTTP/1.1 responses may be unsent before streamed responses are paused.
 const UNSENT_BYTES: usize = 128 * 1024;
 
-/// The unsent bytes of the responses of an HTTP/1.1 connection. Without this limit hyper would buffer a mebibyte; over
-/// HTTP/2 each stream has its own limit.
+/// Counts the unsent response bytes of an HTTP/1.1 connection, to limit them. Otherwise hyper would buffer a mebibyte. Over
+/// HTTP/2, each stream has its own limit.
 #[derive(Debug, Default)]
 pub(super) struct UnsentBytes {
     bytes: AtomicUsize,
@@ -39,7 +38,7 @@ pub(super) struct UnsentBytes {
 }
 
 impl UnsentBytes {
-    /// Pending while there are too many.
+    /// Returns `Pending` while [`UNSENT_BYTES`] or more are unsent.
     pub(super) fn poll_capacity(&self, context: &mut Context<'_>) -> Poll<()> {
         if self.bytes.load(Ordering::Acquire) < UNSENT_BYTES {
             return Poll::Ready(());
@@ -56,10 +55,11 @@ impl UnsentBytes {
         self.bytes.fetch_add(bytes, Ordering::AcqRel);
     }
 
-    /// Heads and framing are subtracted too but were never added, so the count stops at zero.
+    /// Subtracts bytes that were sent. These include HTTP headers and chunk framing, which were never added, so the count
+    /// saturates at zero.
     fn take(&self, bytes: usize) {
         let left = |unsent: usize| Some(unsent.saturating_sub(bytes));
-        // The update always succeeds.
+        // `Err` does not occur, because `left` always returns `Some`.
         let before = match self.bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, left) {
             Ok(before) | Err(before) => before,
         };
@@ -69,8 +69,8 @@ impl UnsentBytes {
     }
 }
 
-/// The stream of a connection, shared by the protocol, which reads and writes it, and the connection's task, which sends the
-/// buffer. Both run in one task, so the lock is never contended.
+/// The stream of a connection, shared by hyper, which reads and writes it, and the connection's task, which sends the buffer.
+/// Both run in one task, so the lock is never contended.
 pub(super) struct Socket<S>(Arc<Mutex<Io<S>>>);
 
 struct Io<S> {
@@ -80,7 +80,8 @@ struct Io<S> {
     sent: usize,
     /// Whether the stream may hold unflushed bytes.
     is_unflushed: bool,
-    /// Whether the last write was pending. Then a successful flush proves nothing: it had nothing to do.
+    /// Whether the last write returned `Pending`. If so, a successful flush does not show that the peer reads, because it may
+    /// have had nothing to flush.
     is_blocked: bool,
     /// Since when the peer has read nothing although there is something to send.
     blocked_since: Option<Instant>,
@@ -115,7 +116,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.io().poll_sent(context)
     }
 
-    /// Whether there is something to send and the last write was not pending.
+    /// Whether the buffer has bytes to send, and the last write to the stream did not block.
     pub(super) fn has_written(&self) -> bool {
         let io = self.io();
         !io.written.is_empty() && !io.is_blocked
@@ -217,7 +218,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Write for Socket<S> {
         self.io().poll_write(context, &[io::IoSlice::new(bytes)])
     }
 
-    /// Does nothing: the buffer is sent when the connection has nothing more to write.
+    /// Ignores hyper's flush. The connection's task sends the buffer through [`Socket::poll_sent`] once hyper has nothing more to
+    /// write.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }

@@ -1,8 +1,8 @@
-//! Limits of the streams of an HTTP/2 connection: what a burst of cancelled requests may be, and what is a flood.
+//! Limits on the reset and cancelled streams of an HTTP/2 connection, which tolerate a burst but disconnect a client that floods.
 //!
-//! An aggregator sends the requests of all its users over one or two connections, so a limit that one user can reach ends
-//! the watches of everybody. The limits of a verified front proxy are therefore far above what users do, and only bound
-//! memory. A connection of anybody else carries one user, and its limits are lower.
+//! The front proxy (kube-apiserver's aggregator) sends the requests of all its users over one or two connections. If one user
+//! could reach a limit there, everybody's watches would end. So the limits of a verified front proxy are far above normal use,
+//! and only bound memory. Any other connection carries one user, and has lower limits.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -12,8 +12,8 @@ use std::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Who is at the other end of a connection, by its client certificate. It decides on limits alone: the user of a request is
-/// established per request.
+/// The kind of client on a connection, judged by its certificate. It only chooses limits: each request is authenticated
+/// separately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PeerKind {
     /// A front proxy, which carries the requests of many users.
@@ -28,11 +28,11 @@ pub enum PeerKind {
 /// The limits of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StreamLimits {
-    /// Streams that the client reset before this server saw them: they wait in memory, header block included. As many come
-    /// at once as arrive while the server has no processor.
+    /// The most streams that the client may reset before this server has accepted them. Each waits in memory with its header
+    /// block. The limit must cover all streams that arrive while the server gets no CPU time.
     pub(super) pending_resets: usize,
-    /// Streams that the HTTP/2 library reset because of errors of the client. The count never falls, so it must not be
-    /// reached by anything that a user of a front proxy can cause: see [`super::discard`] for bodies.
+    /// The most streams that the `h2` crate may reset because of the client's errors. The count never falls, so the users of a
+    /// front proxy must not be able to reach the limit. [`super::discard`] keeps unread request bodies from counting.
     pub(super) local_resets: usize,
     cancelled_at_once: u32,
     cancelled_per_second: u32,
@@ -84,7 +84,7 @@ impl CancellationLimiter {
         })
     }
 
-    /// Cancelled once there were more cancellations than the limits allow.
+    /// A token that fires once the client has cancelled more requests than the limits allow.
     pub(super) fn flooded(&self) -> &CancellationToken {
         &self.flooded
     }
@@ -113,11 +113,11 @@ impl CancellationLimiter {
     }
 }
 
-/// A request without a response.
+/// A guard for a request whose response has not begun. Dropping it counts the request as cancelled.
 pub(super) struct UnansweredRequest(Option<Arc<CancellationLimiter>>);
 
 impl UnansweredRequest {
-    /// The response begins: what the client does from now on is no cancellation.
+    /// Records that the response has begun, so that a later reset or disconnect does not count as a cancellation.
     pub(super) fn answered(mut self) {
         self.0 = None;
     }

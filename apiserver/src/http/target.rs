@@ -1,8 +1,8 @@
-//! Request targets that are too long: they are answered with 414 like any other refused request.
+//! Answers a request whose *target* (the URL's path and query) is too long with a proper 414, like any other rejected request.
 //!
-//! The HTTP libraries cannot represent a target above 64 KiB. Over HTTP/1.1 they answer 414 without a body, which
-//! [`response`] replaces. Over HTTP/2 they reset the stream and count it as an error of the connection, so [`TargetShortener`]
-//! replaces the target in the frames by the shortest one that is still refused.
+//! hyper and the `http` crate cannot represent a target above 64 KiB. Over HTTP/1.1, hyper answers 414 without a body, and
+//! [`response`] replaces that answer. Over HTTP/2, the stream would be reset, which counts towards the connection's error limit.
+//! So [`TargetShortener`] rewrites the target in the frames to one that hyper can represent, but that this server still rejects.
 
 use bytes::Bytes;
 use http::header;
@@ -11,11 +11,11 @@ use crate::error::ApiError;
 
 /// The longest request target that is accepted, path and query, in bytes.
 pub const TARGET_BYTES: usize = 65_533;
-/// The longest one that the libraries can represent.
+/// The longest target that the `http` crate can represent.
 const LIBRARY_BYTES: usize = TARGET_BYTES + 1;
-/// Header blocks above this size are not inspected; the library refuses them.
+/// Header blocks above this size are not inspected, because hyper rejects them anyway.
 const BLOCK_BYTES: usize = 2 * 1024 * 1024;
-/// How the frames of a changed header block are cut: any peer accepts this size.
+/// The size of the frames into which a rewritten header block is split. Every HTTP/2 implementation must accept this size.
 const FRAME_BYTES: usize = 16 * 1024;
 
 const PREFACE_BYTES: usize = 24;
@@ -27,10 +27,10 @@ const END_HEADERS: u8 = 0x4;
 const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 
-/// How the HTTP/1.1 library's own answer to a target that is too long begins.
+/// The start of the response that hyper generates by itself for an overlong HTTP/1.1 target.
 const LIBRARY_RESPONSE: &[u8] = b"HTTP/1.1 414 ";
 
-/// The response that replaces what the HTTP/1.1 library writes of its own accord, if it is its 414.
+/// If `written` is hyper's own 414, returns the 414 with an error body to send instead.
 pub(super) fn response(written: &[u8]) -> Option<Bytes> {
     written.starts_with(LIBRARY_RESPONSE).then(|| {
         let response = ApiError::target_too_long(TARGET_BYTES).into_response();
@@ -45,8 +45,8 @@ pub(super) fn response(written: &[u8]) -> Option<Bytes> {
     })
 }
 
-/// Passes on the bytes of an HTTP/2 client, with long targets shortened. Only header blocks of several frames can have one,
-/// and only they are held back until they are complete.
+/// Forwards the bytes from an HTTP/2 client, and shortens overlong targets. Only a header block that spans several frames can
+/// hold such a target, so only those blocks are buffered until they are complete.
 #[derive(Debug)]
 pub(super) struct TargetShortener {
     state: State,
@@ -57,13 +57,14 @@ pub(super) struct TargetShortener {
 
 #[derive(Clone, Copy, Debug)]
 enum State {
-    /// In the head of a frame.
+    /// Reading the 9-byte header of a frame.
     FrameHeader,
-    /// So many bytes are passed on: the preface, or the payload of a frame.
+    /// Forwarding this many more bytes unchanged: the connection preface, or the payload of a frame.
     Forwarding(usize),
-    /// So many bytes of a header block are left in its current frame, which may be the last.
+    /// Buffering this many more bytes of a header block's current frame. The flag is true for the block's last frame.
     Buffering(usize, bool),
-    /// The client breaks the protocol, which the library will notice.
+    /// The client has violated the protocol or sent too large a header block. Everything is forwarded unchanged, for hyper to
+    /// reject.
     Broken,
 }
 
@@ -76,7 +77,7 @@ impl TargetShortener {
         }
     }
 
-    /// Appends to `output` what can be passed on of all that was received so far.
+    /// Consumes the next `bytes` from the client, and appends to `output` whatever can be forwarded now.
     pub(super) fn pass(&mut self, mut bytes: &[u8], output: &mut Vec<u8>) {
         while !bytes.is_empty() {
             let wanted = match self.state {
@@ -120,7 +121,7 @@ impl TargetShortener {
         }
     }
 
-    /// What follows a complete frame head.
+    /// Handles a complete frame header, and returns the state in which to read the frame's payload.
     fn begin(&mut self, output: &mut Vec<u8>) -> State {
         let head = std::mem::take(&mut self.head);
         let &[one, two, three, kind, flags, ..] = &*head else {
@@ -151,7 +152,7 @@ impl TargetShortener {
     }
 }
 
-/// The frames of a header block with another target, if its own is too long.
+/// Rewrites the frames of a header block with a shorter target; `None` if the target is not too long, or the block is malformed.
 fn shortened(frames: &[u8]) -> Option<Vec<u8>> {
     let mut stream = [0; 4];
     let (mut flags, mut block, mut rest) = (0, Vec::new(), frames);
@@ -188,21 +189,24 @@ fn shortened(frames: &[u8]) -> Option<Vec<u8>> {
     Some(changed)
 }
 
-/// The header block (HPACK, RFC 7541) with another target, if its own is too long. The decoder's table stays the same: an
-/// entry above its size empties it, and both targets are.
+/// Rewrites an HPACK header block (RFC 7541) with a shorter target; `None` if the target is not too long, or the block is
+/// malformed.
+///
+/// The decoder's dynamic table stays in sync with the client's: adding an entry larger than the table empties it, and both the
+/// old and the new target are larger.
 fn with_short_target(block: &[u8]) -> Option<Vec<u8>> {
     let mut rest = block;
     while let Some(&first) = rest.first() {
         let prefix = match first {
             0x80.. | 0x20..0x40 => {
-                // A field of a table, or the table's size.
+                // Skip an indexed field or a table size update: neither has a literal value.
                 integer(&mut rest, if first >= 0x80 { 7 } else { 5 })?;
                 continue;
             }
             0x40..0x80 => 6,
             0..0x20 => 4,
         };
-        // The static table has `:path` twice.
+        // Indexes 4 and 5 of HPACK's static table both have the name `:path`.
         let is_target = match integer(&mut rest, prefix)? {
             0 => string(&mut rest)?.is(b":path"),
             index => index == 4 || index == 5,
@@ -221,7 +225,7 @@ fn with_short_target(block: &[u8]) -> Option<Vec<u8>> {
     None
 }
 
-/// A string of a header block.
+/// An HPACK string literal, which may be Huffman-coded.
 struct HpackString<'a> {
     bytes: &'a [u8],
     is_compressed: bool,
@@ -230,7 +234,7 @@ struct HpackString<'a> {
 impl HpackString<'_> {
     fn is(&self, text: &[u8]) -> bool {
         if self.is_compressed {
-            // The code of `:path`, the only name that is asked for.
+            // Compare with the Huffman code of `:path`, the only `text` that this function is called with.
             self.bytes == [0xb9, 0x58, 0xd3, 0x3f]
         } else {
             self.bytes == text
@@ -254,7 +258,7 @@ fn string<'a>(rest: &mut &'a [u8]) -> Option<HpackString<'a>> {
     Some(HpackString { bytes, is_compressed })
 }
 
-/// An integer whose first byte has `prefix` bits of it.
+/// Reads an HPACK integer that starts in the low `prefix` bits of the first byte.
 fn integer(rest: &mut &[u8], prefix: u32) -> Option<usize> {
     let most = (1_usize << prefix) - 1;
     let (first, mut after) = rest.split_first()?;
@@ -278,7 +282,7 @@ fn integer(rest: &mut &[u8], prefix: u32) -> Option<usize> {
     Some(value)
 }
 
-/// Appends the length of an uncompressed string; at least 127.
+/// Appends the HPACK length of a string that is not Huffman-coded. `length` must be at least 127.
 fn write_length(block: &mut Vec<u8>, length: usize) {
     block.push(0x7f);
     let mut left = length - 0x7f;
@@ -292,7 +296,8 @@ fn write_length(block: &mut Vec<u8>, length: usize) {
     }
 }
 
-/// How many codes of the static Huffman code have 1, 2, 3 … bits. The code is canonical, so this decides where a symbol ends.
+/// How many of HPACK's Huffman codes are 1, 2, 3 … bits long. The code is canonical, so these counts suffice to find where each
+/// symbol ends.
 const HUFFMAN_CODE_COUNTS: [u32; 30] = [
     0, 0, 0, 0, 10, 26, 32, 6, 0, 5, 3, 2, 6, 2, 3, 0, 0, 0, 3, 8, 13, 26, 29, 12, 4, 15, 19, 29, 0, 4,
 ];

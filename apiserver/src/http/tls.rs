@@ -1,7 +1,7 @@
 //! TLS: the serving certificate, and the rules for client certificates.
 //!
-//! Client certificates are requested but not required, and not rejected for issuer or dates: these are verified per
-//! request. That the client holds the key is always verified here.
+//! Client certificates are requested but not required, and not rejected for issuer or dates: authentication checks those per
+//! request. The handshake verifies only that the client holds the certificate's key.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ pub struct Tls {
     min_version: MinTlsVersion,
 }
 
-/// Follows the certificate files and the names of acceptable authorities. See [`Tls::load`].
+/// Updates the TLS configuration when the serving certificate's files or the trusted client CAs change. See [`Tls::load`].
 pub struct Reloader {
     tls: Arc<Tls>,
     certificates: Certificates,
@@ -83,7 +83,7 @@ impl Reloader {
     /// Reads the files once, and replaces the configuration if their content changed and is valid. Returns whether it did.
     ///
     /// # Errors
-    /// [`TlsError`]; the pair in use stays.
+    /// [`TlsError`]. The current certificate and key then stay in use.
     pub async fn reload(&mut self) -> Result<bool, TlsError> {
         let trusted = Arc::clone(&self.authentication.borrow());
         let configure = |new: &Certificates| server_config(new, self.tls.min_version, &trusted);
@@ -163,7 +163,8 @@ fn server_config(
     certificates.complete(builder.with_client_cert_verifier(Arc::new(verifier)))
 }
 
-/// Names of all authorities whose certificates authenticate users. They are hints: other certificates are accepted too.
+/// The names of the users' and the front proxy's CAs, which help a client choose its certificate. The handshake accepts
+/// certificates from other CAs too.
 fn hints(trusted: &AuthenticationConfig) -> Vec<DistinguishedName> {
     let front_proxy = trusted
         .request_header
@@ -195,7 +196,7 @@ impl ClientCertVerifier for AnyClientCertificate {
         false
     }
 
-    /// Issuer and dates are verified per request, with the current authorities.
+    /// Accepts any certificate. Its issuer and dates are verified per request, against the current CAs.
     fn verify_client_cert(
         &self,
         _leaf: &CertificateDer<'_>,

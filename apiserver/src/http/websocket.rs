@@ -1,8 +1,8 @@
 //! WebSocket: the handshake of a request, and the messages of a connection that was upgraded.
 //!
-//! A handler answers a request for an upgrade with the response of [`Handshake::response`]; each chunk of its body becomes
-//! a message. The connection is served by [`run`] until the body ends or the client closes it. Rules and texts of the
-//! handshake are those of kube-apiserver.
+//! A handler answers a request for an upgrade with the response of [`Handshake::response`]; each chunk of its body becomes a
+//! message. The connection is served by [`run`] until the body ends or the client closes it. The handshake's rules and error
+//! messages match kube-apiserver's.
 
 use std::io;
 use std::time::Duration;
@@ -22,13 +22,13 @@ use super::body::{ResponseBody, Truncated};
 use super::outgoing::READ_TIMEOUT;
 use crate::error::ApiError;
 
-/// The only version of the protocol.
+/// The only supported WebSocket protocol version.
 const VERSION: &str = "13";
-/// The constant of RFC 6455 that proves the handshake was understood.
+/// The GUID from RFC 6455 that is hashed with the client's key to compute `Sec-WebSocket-Accept`.
 const KEY_SUFFIX: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// Bytes that are read at once. Clients send only control frames.
+/// The size of the read buffer. It is small because clients send only control frames.
 const READ_BYTES: usize = 2048;
-/// Messages are sent together up to this size, in bytes.
+/// Messages that are ready are batched into one write until they reach this many bytes.
 const BATCH_BYTES: usize = 64 * 1024;
 /// How long the client may take to answer a close frame.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -60,8 +60,8 @@ impl Handshake {
     /// Checks the handshake of a request; `None` if it asks for no upgrade to WebSocket.
     ///
     /// # Errors
-    /// 400 without a key, for another version, and for several subprotocols, of which none could be chosen; 403 for an
-    /// `Origin` that is missing or not a URL.
+    /// 400 for a missing key, an unsupported version, or more than one subprotocol, since the server cannot choose among them.
+    /// 403 for an `Origin` that is missing or not a URL.
     pub fn of(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
         if !is_upgrade(headers) {
             return Ok(None);
@@ -115,13 +115,13 @@ impl Handshake {
     }
 }
 
-/// The prefix of the subprotocol that carries a bearer token, since browsers cannot set `Authorization` here.
+/// The prefix of the subprotocol that carries a bearer token, since browsers cannot set `Authorization` on a WebSocket request.
 const TOKEN_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
 
 /// Removes the bearer token from the subprotocols of an upgrade, and returns it.
 ///
 /// # Errors
-/// Several tokens, one that is not text in unpadded base64url, and one without a subprotocol beside it.
+/// There are several tokens, the token is not UTF-8 in unpadded base64url, or the request has no other subprotocol.
 pub fn take_token(headers: &mut HeaderMap) -> Result<Option<String>, &'static str> {
     if !is_upgrade(headers) || !headers.contains_key(header::SEC_WEBSOCKET_PROTOCOL) {
         return Ok(None);
@@ -153,7 +153,7 @@ pub fn take_token(headers: &mut HeaderMap) -> Result<Option<String>, &'static st
     Ok((!token.is_empty()).then_some(token))
 }
 
-/// Whether a text is a URL as a request line may hold it: absolute, or an absolute path.
+/// Whether `text` is an absolute URL or an absolute path, the two forms that an HTTP request line allows.
 fn is_url(text: &str) -> bool {
     let is_scheme = |scheme: &str| {
         scheme.starts_with(|first: char| first.is_ascii_alphabetic())
@@ -167,7 +167,7 @@ fn is_url(text: &str) -> bool {
             .is_some_and(|(scheme, rest)| is_scheme(scheme) && !rest.is_empty())
 }
 
-/// The messages of an accepted handshake, until its connection is ready for them.
+/// The messages to send on a WebSocket, held from the handshake's response until the connection has been upgraded.
 #[derive(Debug)]
 pub(super) struct Messages {
     pub(super) body: ResponseBody,
@@ -196,7 +196,7 @@ enum Ended {
     Stalled,
 }
 
-/// Sends messages until they end or the client closes the connection, and closes it.
+/// Sends the messages until they end or the client closes the WebSocket, and then performs the closing handshake.
 pub(super) async fn run<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, messages: Messages) {
     let mut session = Session::new();
     match exchange(&mut stream, &mut session, messages).await {
@@ -223,7 +223,7 @@ pub(super) async fn run<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, messag
     }
 }
 
-/// Sends messages. Returns whether they ended normally.
+/// Sends the messages, and answers the client's control frames. Returns false if the stream of messages ended with an error.
 async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     session: &mut Session,
@@ -268,7 +268,7 @@ async fn next(body: &mut ResponseBody) -> Option<Result<Bytes, Truncated>> {
     Some(frame.map(|frame| frame.into_data().unwrap_or_default()))
 }
 
-/// Sends what the session has to send. A client that reads nothing for long is disconnected.
+/// Writes the session's pending bytes. Fails if the client reads nothing for [`READ_TIMEOUT`].
 async fn send<S: AsyncWrite + Unpin>(stream: &mut S, session: &mut Session) -> Result<(), Ended> {
     let bytes = session.take_outgoing();
     let mut rest = bytes.as_slice();

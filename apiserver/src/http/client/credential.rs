@@ -1,4 +1,4 @@
-//! What the client shows of itself to servers that ask for it.
+//! The credentials that the webhook client presents to servers: a client certificate, or an `Authorization` header.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 /// How old a token from a file may become before the file is read again.
 const TOKEN_AGE: Duration = Duration::from_mins(1);
 
-/// Why a credential cannot be used. No text shows a secret.
+/// Why a credential cannot be used. The messages contain no secrets.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialProblem {
     /// A file cannot be read.
@@ -26,13 +26,13 @@ pub enum CredentialProblem {
         /// Why.
         source: std::io::Error,
     },
-    /// The certificate or its key is no PEM, or there is only one of them.
+    /// The certificate or its key is missing, or is not PEM.
     #[error("the client certificate and its key must both be set, and be PEM")]
     Certificate,
     /// The certificate is unsupported, or does not match its key.
     #[error(transparent)]
     Rejected(drydock_connect::tls::Rejected),
-    /// A token or password has characters that no header has.
+    /// A token or password has characters that are not allowed in an HTTP header.
     #[error("a token or password has characters that cannot be sent")]
     Text,
 }
@@ -44,7 +44,7 @@ pub struct ClientCertificate {
 }
 
 impl ClientCertificate {
-    /// A certificate with those that lead to its authority, and its key, both in PEM.
+    /// Parses a certificate chain and its private key, both in PEM.
     ///
     /// # Errors
     /// [`CredentialProblem::Certificate`], [`CredentialProblem::Rejected`].
@@ -60,7 +60,7 @@ impl ClientCertificate {
         })
     }
 
-    /// Tells it from all others.
+    /// An ID that is unique to this certificate within the process.
     #[must_use]
     pub const fn id(&self) -> u64 {
         self.id
@@ -73,15 +73,15 @@ impl fmt::Debug for ClientCertificate {
     }
 }
 
-/// The header `Authorization`.
+/// The source of the `Authorization` header of webhook calls.
 pub enum Authorization {
-    /// Always the same.
+    /// A header value that does not change.
     Fixed(HeaderValue),
-    /// A bearer token that is read from a file again and again.
+    /// A bearer token from a file, which is reread once the cached token is a minute old.
     File {
         /// The file.
         path: PathBuf,
-        /// What it had, and when it was read.
+        /// The header value from the last successful read, and the time of the last attempt to read the file.
         known: Mutex<(HeaderValue, Instant)>,
     },
 }
@@ -107,13 +107,13 @@ impl Authorization {
     /// The bearer token in a file.
     ///
     /// # Errors
-    /// The file cannot be read, or has no token.
+    /// The file cannot be read, or has characters that are not allowed in an HTTP header.
     pub fn token_file(path: PathBuf) -> Result<Self, CredentialProblem> {
         let known = Mutex::new((read(&path)?, Instant::now()));
         Ok(Self::File { path, known })
     }
 
-    /// The value to be sent now. If the file cannot be read any more, the last token that it had.
+    /// The current header value. If the token file can no longer be read, the last token that was read is used.
     #[must_use]
     pub fn value(&self) -> HeaderValue {
         match self {

@@ -1,7 +1,7 @@
-//! Look-ups of host names, of which there is a limited number at a time.
+//! DNS lookups for the webhook client, with a limit on how many run at once.
 //!
-//! The system offers no way to end a look-up: one of a name whose servers do not respond holds a thread for many seconds. So
-//! concurrent calls of a host share a look-up, only a few run at a time, and nobody waits for one longer than
+//! The system resolver cannot cancel a lookup, so an unresponsive DNS server blocks a thread for many seconds. Therefore
+//! concurrent calls to one host share a lookup, only a few lookups run at once, and no caller waits longer than
 //! [`LOOKUP_TIMEOUT`].
 
 use std::collections::HashMap;
@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 /// How long a call waits for a look-up.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many look-ups run at a time. One that nobody waits for any more counts until the system gives up.
+/// How many lookups may run at once. A lookup whose callers have timed out still counts until the system resolver returns.
 const MAX_CONCURRENT_LOOKUPS: usize = 16;
 
 /// Finds the addresses of a host.
@@ -27,7 +27,7 @@ pub trait Resolver: Send + Sync {
     fn resolve(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>>;
 }
 
-/// The resolver of the system: in a cluster, its DNS, which knows Services.
+/// The operating system's resolver. In a pod it asks the cluster's DNS, which resolves Services.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemResolver;
 
@@ -38,16 +38,16 @@ impl Resolver for SystemResolver {
     }
 }
 
-/// Why a name was not found, in the words of the Go client.
+/// Why a lookup failed. The messages match those of Go's HTTP client.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LookupError {
-    /// It has no address.
+    /// The host name has no address.
     #[error("no such host")]
     NotFound,
     /// The look-up failed.
     #[error("no such host")]
     Failed(#[source] Arc<io::Error>),
-    /// The look-up takes too long, or too many do.
+    /// The lookup timed out, or waited too long for other lookups to end.
     #[error("i/o timeout")]
     Timeout,
 }
@@ -55,11 +55,11 @@ pub enum LookupError {
 type Addresses = Result<Arc<[SocketAddr]>, LookupError>;
 type LookUp = BoxFuture<'static, Addresses>;
 
-/// The look-ups of a client.
+/// Runs the DNS lookups of one webhook client.
 pub(super) struct Lookups {
     resolver: Arc<dyn Resolver>,
     permits: Arc<Semaphore>,
-    /// Those that have not ended, by host and port.
+    /// The lookups in progress, by host and port.
     in_flight: Mutex<HashMap<(String, u16), WeakShared<LookUp>>>,
 }
 
@@ -86,7 +86,7 @@ impl Lookups {
             .unwrap_or(Err(LookupError::Timeout))
     }
 
-    /// The look-up of a host that is under way, or a new one.
+    /// Returns the lookup in progress for this host and port, or starts a new one.
     fn join(&self, host: &str, port: u16) -> Shared<LookUp> {
         let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
         in_flight.retain(|_, look_up| {
@@ -99,7 +99,7 @@ impl Lookups {
         }
         let look_up = self.look_up(host.to_owned(), port).shared();
         in_flight.extend(look_up.downgrade().map(|look_up| (key, look_up)));
-        // The look-up runs to its end even if all callers give up, and holds its permit until then.
+        // Spawn the lookup, so that it runs to its end and holds its permit even if all callers give up.
         tokio::spawn(look_up.clone().map(drop));
         look_up
     }

@@ -1,4 +1,4 @@
-//! Whom the client trusts: the authorities of a bundle, or those of the system.
+//! The TLS configuration of the webhook client, and its TLS error messages, which match those of Go's HTTP client.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub enum TrustProblem {
     Setup(String),
 }
 
-/// The authorities of servers, and the TLS configuration with them.
+/// A TLS client configuration: the CAs that verify webhook servers, and an optional client certificate.
 #[derive(Debug)]
 pub struct ClientTlsConfig {
     id: u64,
@@ -28,8 +28,7 @@ pub struct ClientTlsConfig {
 }
 
 impl ClientTlsConfig {
-    /// The authorities of a PEM bundle; an empty one stands for the authorities of the system. A certificate is shown to
-    /// servers that ask for one.
+    /// Trusts the CAs in `pem`, or the system's CAs if `pem` is empty. `certificate` is presented to servers that ask for one.
     ///
     /// # Errors
     /// [`TrustProblem`].
@@ -45,7 +44,7 @@ impl ClientTlsConfig {
         })
     }
 
-    /// Tells it from all others.
+    /// An ID that is unique to this configuration within the process. It is part of the key of a connection pool.
     pub(super) const fn id(&self) -> u64 {
         self.id
     }
@@ -62,7 +61,7 @@ fn tls_error(error: &io::Error) -> Option<&Error> {
     }
 }
 
-/// The text of a failed handshake.
+/// The error message for a failed TLS handshake.
 pub(super) fn handshake_text(error: &io::Error) -> String {
     match tls_error(error) {
         Some(Error::InvalidCertificate(problem)) => {
@@ -80,8 +79,8 @@ pub(super) fn handshake_text(error: &io::Error) -> String {
     }
 }
 
-/// The text of a connection that broke. A server that does not accept the client's certificate says so only after the client
-/// has finished its handshake.
+/// The error message for a broken connection. The cause may be a TLS alert, because a server can reject the client's certificate
+/// after the client has finished its side of the handshake.
 pub(super) fn broken_text(error: &hyper::Error) -> String {
     let source = std::error::Error::source(error).and_then(|source| source.downcast_ref::<io::Error>());
     match source.and_then(tls_error) {
@@ -90,7 +89,7 @@ pub(super) fn broken_text(error: &hyper::Error) -> String {
     }
 }
 
-/// The alert by which the other side ended the connection.
+/// The error message for a TLS alert with which the server ended the connection.
 fn refusal_text(alert: AlertDescription) -> String {
     let text = match alert {
         AlertDescription::CertificateRequired => "certificate required",
