@@ -1,7 +1,7 @@
 //! The metrics of the HTTP side of the server.
 //!
-//! Names and labels are those of Kubernetes API servers, so that existing dashboards work. Label values come from what
-//! the server serves and never from free text of a request, so that clients cannot create series at will.
+//! Names and labels are those of Kubernetes API servers, so that existing dashboards work. Label values come from fixed sets,
+//! such as the served resources, and not from free text in a request, so that clients cannot create series at will.
 
 pub mod admission;
 mod audit;
@@ -42,7 +42,7 @@ const REQUEST_SECONDS: [f64; 23] = [
 const RESPONSE_BYTES: [f64; 7] = [1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
 const FILTER_SECONDS: [f64; 11] = [0.0001, 0.0003, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 5.0, 10.0];
 const CALL_SECONDS: [f64; 8] = [0.25, 0.5, 0.7, 1.0, 1.5, 3.0, 5.0, 10.0];
-/// From 0 (expired) over minutes, hours and days to two years.
+/// The buckets for a certificate's remaining lifetime, in seconds: from 0 (expired) to about two years.
 const CERTIFICATE_SECONDS: [f64; 15] = [
     0.0,
     1_800.0,
@@ -100,7 +100,7 @@ impl fmt::Debug for Metrics {
 }
 
 impl Metrics {
-    /// Creates and registers the metrics. `served` limits the label values.
+    /// Creates and registers the metrics. Only the resources in `served` can appear as label values.
     #[must_use]
     #[rustfmt::skip] // A table with a row per metric.
     pub fn register(registry: &mut Registry, served: impl Into<Arc<[ServedResource]>>) -> Self {
@@ -137,7 +137,7 @@ impl Metrics {
         }
     }
 
-    /// The labels of a request, or none when it names nothing that is served.
+    /// The metric labels of a request; `None` unless it is for a served resource or a health endpoint.
     #[must_use]
     pub fn labels(&self, info: &RequestInfo, dry_run: bool) -> Option<RequestLabels> {
         RequestLabels::of(&self.served, info, dry_run)
@@ -161,7 +161,7 @@ impl Metrics {
         &self.admission
     }
 
-    /// Counts a request with a response. `bytes` is the size of the body if known.
+    /// Counts a request that was answered. `bytes` is the size of the response body, if known.
     pub fn responded(&self, labels: &RequestLabels, code: u16, took: Duration, bytes: Option<u64>) {
         self.requests.get_or_create(&labels.with_code(code)).inc();
         let seconds = took.as_secs_f64();
@@ -179,7 +179,7 @@ impl Metrics {
         }
     }
 
-    /// Counts a watch as open until the returned guard is dropped, and as responded then.
+    /// Counts a watch as open until the returned guard is dropped, and then as an answered request.
     #[must_use]
     pub fn long_running(&self, labels: RequestLabels, code: u16, received: Instant) -> LongRunning {
         self.long_running.get_or_create(&labels.plain()).inc();
@@ -263,7 +263,7 @@ impl Metrics {
             .observe(took.as_secs_f64());
     }
 
-    /// Counts a token review by the host; `code` is none without an HTTP response.
+    /// Counts a `TokenReview` sent to kube-apiserver. `code` is `None` if there was no HTTP response.
     pub fn token_review(&self, code: Option<u16>, took: Duration) {
         let labels = call_labels(code);
         self.authentication_calls.get_or_create(&labels).inc();
@@ -272,7 +272,7 @@ impl Metrics {
             .observe(took.as_secs_f64());
     }
 
-    /// Counts an access review by the host; `code` is none without an HTTP response.
+    /// Counts a `SubjectAccessReview` sent to kube-apiserver. `code` is `None` if there was no HTTP response.
     pub fn access_review(&self, code: Option<u16>, took: Duration) {
         let labels = call_labels(code);
         self.authorization_calls.get_or_create(&labels).inc();

@@ -1,4 +1,4 @@
-//! Metrics of admission, with the names of Kubernetes.
+//! Admission metrics, named as in kube-apiserver.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::register::{Histograms, histograms, new};
 
 const SECONDS: [f64; 7] = [0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0];
 const CONDITION_SECONDS: [f64; 6] = [0.001, 0.005, 0.01, 0.025, 0.1, 0.5];
-/// Higher codes are counted as this one.
+/// Higher HTTP status codes are counted as this one, which bounds the number of series.
 const HIGHEST_CODE: u16 = 600;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -70,12 +70,12 @@ struct ConditionLabels {
     operation: &'static str,
 }
 
-/// What a metric is about.
+/// Identifies a call of a webhook or an evaluation of a policy, for the labels of its metrics.
 #[derive(Clone, Copy, Debug)]
 pub struct AdmissionCall<'a> {
     /// The name of the webhook, or of the policy.
     pub name: &'a str,
-    /// `admit` or `validating`.
+    /// The phase of admission: `admit` (mutating) or `validating`.
     pub step: &'static str,
     /// `CREATE`, `UPDATE` or `DELETE`.
     pub operation: &'static str,
@@ -84,11 +84,11 @@ pub struct AdmissionCall<'a> {
 /// Why a webhook leads to a rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RejectedBy {
-    /// It could not be called.
+    /// The call to the webhook failed.
     Call,
-    /// This server cannot use its response.
+    /// This server cannot use the webhook's response.
     Internal,
-    /// It denied the request.
+    /// The webhook denied the request.
     Webhook,
 }
 
@@ -99,7 +99,8 @@ pub struct AdmissionMetrics {
     plugin_seconds: Histograms<PluginLabels>,
     webhook_seconds: Histograms<WebhookLabels>,
     requests: Family<RequestLabels, Counter>,
-    // Counters in Kubernetes, whose names have no `_total`.
+    // These two are counters in kube-apiserver. They are gauges here, because the library would append `_total` to a counter's
+    // name.
     rejections: Family<RejectionLabels, Gauge>,
     fail_open: Family<FailOpenLabels, Gauge>,
     condition_errors: Family<ConditionLabels, Counter>,
@@ -196,7 +197,7 @@ impl AdmissionMetrics {
         self.rejections.get_or_create(&labels).inc();
     }
 
-    /// Counts a request that goes on although a webhook could not be called.
+    /// Counts a request that was not rejected although a webhook call failed (`failurePolicy: Ignore`).
     pub fn failed_open(&self, call: AdmissionCall<'_>) {
         let labels = FailOpenLabels {
             name: call.name.to_owned(),

@@ -1,4 +1,4 @@
-//! Metrics of the audit log, with the names of Kubernetes.
+//! Audit metrics, named as in kube-apiserver.
 
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -39,18 +39,18 @@ impl AuditMetrics {
         }
     }
 
-    /// Counts a request at the level that the policy has for it.
+    /// Counts a request under the audit level that the audit policy assigns to it.
     pub fn count_level(&self, level: AuditLevel) {
         let level = level.as_str();
         self.levels.get_or_create(&AuditLevelLabels { level }).inc();
     }
 
-    /// Counts an event.
+    /// Counts a generated audit event.
     pub fn count_event(&self) {
         self.events.inc();
     }
 
-    /// Counts events that `plugin` lost, and returns how many it has lost so far.
+    /// Counts audit events that the backend `plugin` has dropped, and returns that backend's total.
     #[must_use]
     pub fn lost(&self, plugin: &'static str, events: usize) -> u64 {
         let errors = self.errors.get_or_create(&PluginLabels { plugin });
@@ -58,7 +58,7 @@ impl AuditMetrics {
         errors.inc_by(events) + events
     }
 
-    /// Counts a request that was rejected because its event could not be stored.
+    /// Counts a request that was rejected because its audit event could not be stored.
     pub fn rejected(&self) {
         self.rejected.inc();
     }

@@ -19,7 +19,8 @@ impl Exposition {
     #[must_use]
     pub fn respond(&self) -> Response<Bytes> {
         let mut text = String::new();
-        // Writing into a String cannot fail; a metric that cannot be encoded truncates the text.
+        // Writing to a String cannot fail, so an error means that a metric cannot be encoded. Log it, and serve the truncated
+        // text.
         if prometheus_client::encoding::prometheus_text::encode(&mut text, &self.0).is_err() {
             tracing::error!("encoding the metrics failed");
         }

@@ -1,4 +1,4 @@
-//! Metrics of flow control, with the names of Kubernetes.
+//! Metrics of flow control, named like those of kube-apiserver's API Priority and Fairness.
 
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -36,7 +36,7 @@ struct LevelLabels {
     priority_level: &'static str,
 }
 
-/// The metrics of flow control. There is one flow schema per priority level, with its name.
+/// The metrics of flow control. The `flow_schema` label repeats the name of the priority level.
 #[derive(Clone)]
 pub struct FlowMetrics {
     dispatched: Family<FlowLabels, Counter>,
@@ -67,7 +67,7 @@ impl FlowMetrics {
         }
     }
 
-    /// Sets how many requests a level may handle at a time.
+    /// Sets how many requests a priority level may handle at a time.
     pub fn set_seats(&self, level: &'static str, seats: usize) {
         let seats = i64::try_from(seats).unwrap_or(i64::MAX);
         let labels = LevelLabels {
@@ -76,7 +76,7 @@ impl FlowMetrics {
         self.seats.get_or_create(&labels).set(seats);
     }
 
-    /// Counts a request that needs no seat.
+    /// Counts a request as dispatched. Called directly for a request that is exempt from queuing.
     pub fn dispatched(&self, level: &'static str) {
         self.dispatched.get_or_create(&labels(level)).inc();
     }

@@ -42,7 +42,7 @@ pub(super) struct RequestCodeLabels {
     pub(super) code: u16,
 }
 
-/// What a request was for, as aborted requests have it in the reference.
+/// The labels of `apiserver_request_aborts`, as in kube-apiserver: the verb and the target of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct AbortLabels {
     verb: &'static str,
@@ -53,7 +53,7 @@ pub(super) struct AbortLabels {
     scope: &'static str,
 }
 
-/// The labels of request metrics without `dry_run` in the reference.
+/// The labels of the request metrics that have no `dry_run` label in kube-apiserver.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct PlainLabels {
     #[prometheus(flatten)]
@@ -61,7 +61,7 @@ pub(super) struct PlainLabels {
     component: &'static str,
 }
 
-/// The same with a code.
+/// [`PlainLabels`] plus the HTTP status code.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct PlainCodeLabels {
     #[prometheus(flatten)]
@@ -89,7 +89,7 @@ pub(super) struct UserLabels {
     pub(super) username: &'static str,
 }
 
-/// `code` of a call to the host, `<error>` without an HTTP response.
+/// The labels of a call to kube-apiserver. `code` is the HTTP status, or `<error>` if there was no response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct CallLabels {
     pub(super) code: String,
@@ -117,7 +117,7 @@ pub enum AuthResult {
     Success,
     /// No credential.
     Failure,
-    /// An invalid credential, or the host cannot be asked.
+    /// The credential is invalid, or kube-apiserver could not be asked.
     Error,
     /// Allowed.
     Allowed,
@@ -147,7 +147,7 @@ pub(super) fn call_labels(code: Option<u16>) -> CallLabels {
 }
 
 impl RequestLabels {
-    /// The labels of a request, or none when it names nothing that is served.
+    /// The metric labels of a request; `None` unless it is for a served resource or a health endpoint.
     pub(super) fn of(served: &[ServedResource], info: &RequestInfo, dry_run: bool) -> Option<Self> {
         let Some(request) = &info.resource else {
             let subresource = match info.path.as_str() {

@@ -1,4 +1,4 @@
-//! The `process_*` metrics of every Prometheus client, read from `/proc` at each scrape.
+//! The standard Prometheus `process_*` metrics, read from `/proc` at each scrape.
 
 use std::{fs, path::Path};
 
@@ -10,7 +10,7 @@ use prometheus_client::{
 
 /// Clock ticks per second in `/proc`: `USER_HZ`, which Linux always reports as 100.
 const TICKS_PER_SECOND: f64 = 100.0;
-/// Fields of `/proc/self/stat` behind the command's name, counted from 0.
+/// Indexes of fields in `/proc/self/stat`, counted from 0 after the command name.
 const USER_TICKS: usize = 11;
 const SYSTEM_TICKS: usize = 12;
 const START_TICKS: usize = 19;
@@ -19,7 +19,7 @@ const START_TICKS: usize = 19;
 #[derive(Debug)]
 pub(super) struct Process;
 
-/// The values in `/proc`.
+/// The process's resource usage, as read from `/proc`.
 #[derive(Debug, Default, PartialEq)]
 struct Usage {
     cpu_seconds: Option<f64>,
@@ -88,7 +88,7 @@ impl Usage {
     }
 
     fn parse(stat: &str, status: &str, limits: &str, system: &str) -> Self {
-        // The command's name may hold spaces and parentheses: fields count from the last one.
+        // Count the fields from the last `)`, because the command name may contain spaces and parentheses.
         let fields: Vec<&str> = stat
             .rsplit_once(')')
             .map_or("", |(_, rest)| rest)

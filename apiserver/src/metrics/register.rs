@@ -1,4 +1,4 @@
-//! Creates metrics and registers them, so that a struct of metrics is a table with a row for each.
+//! Helpers that create and register a metric in one call, so that a struct of metrics can be built with one line per metric.
 
 use prometheus_client::{
     metrics::{
