@@ -1,8 +1,8 @@
 //! OpenAPI: the schemas of the served kinds and the routes to them.
 //!
-//! `/openapi/v2` is one document; `/openapi/v3` is an index with a document per group-version. All are built once at start
-//! and have entity tags, so that the aggregator, which polls every minute, downloads them once. A request with an outdated
-//! hash gets the current document: the aggregator does not follow redirects.
+//! `/openapi/v2` is one document; `/openapi/v3` is an index with a document per group-version. All are built once at start and
+//! have an `ETag`, so that kube-apiserver's aggregator, which polls every minute, downloads them only once. A request with an
+//! outdated `?hash=` gets the current document instead of a redirect, because the aggregator does not follow redirects.
 
 mod paths;
 mod protobuf;
@@ -72,7 +72,7 @@ pub struct OpenApi {
 }
 
 impl OpenApi {
-    /// The documents of a catalog. `clock` is for the expiry of cached documents.
+    /// Builds the documents for the resources in `catalog`. `clock` is used for the `Expires` header.
     #[must_use]
     pub fn new(catalog: &Catalog, clock: Arc<dyn Clock>) -> Self {
         let group_versions: BTreeMap<String, Document> = catalog
@@ -235,7 +235,8 @@ fn definitions(catalog: &Catalog, group: &str, version: &str, dialect: Dialect) 
         let own_kind = endpoint.kind();
         let list_kind = format!("{own_kind}List");
         let mut definition = shapes::schema(&endpoint.served_version().schema, dialect);
-        // kubectl rejects each field that a v2 definition does not list, unless it lists none.
+        // Omit the properties of a kind that preserves unknown fields. kubectl rejects any field that a v2 definition does not
+        // list, unless the definition lists none.
         if dialect == Dialect::V2
             && matches!(&endpoint.served_version().schema.shape, Shape::Object(object) if object.preserves_unknown)
             && let Some(members) = definition.as_object_mut()

@@ -1,4 +1,4 @@
-//! The paths of a group-version, with the parameters and bodies of each verb.
+//! Builds the `paths` section of an OpenAPI document, with the parameters and bodies of each verb.
 
 use drydock_machinery::schema::openapi::{Dialect, META_V1};
 use serde_json::{Map, Value, json};
@@ -31,7 +31,7 @@ struct PathsWriter<'a> {
     definition: String,
 }
 
-/// Path → path item.
+/// The OpenAPI path items of a group-version, by URL path.
 pub(super) fn of_group_version(
     catalog: &Catalog,
     group: &str,
@@ -389,7 +389,7 @@ fn content(types: &[&str], schema: &Value) -> Value {
     Value::Object(members)
 }
 
-/// `v1alpha3` as part of an operation's name: `V1alpha3`.
+/// Capitalizes a version for use in an `operationId`: `v1alpha3` becomes `V1alpha3`.
 fn camel(version: &str) -> String {
     let mut characters = version.chars();
     characters

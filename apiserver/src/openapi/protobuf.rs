@@ -1,18 +1,19 @@
-//! The definitions of the v2 document in protobuf, the only form in which kubectl reads it.
+//! Encodes the definitions of the OpenAPI v2 document as protobuf, the only encoding in which kubectl reads that document.
 //!
-//! kubectl asks for it to validate a `List`, or a kind that v3 lacks. In a cluster kube-apiserver responds, so only standalone mode
-//! gets here. This has what kubectl's validation reads, and no paths. The field numbers are those of
-//! <https://github.com/google/gnostic-models/blob/v0.7.0/openapiv2/OpenAPIv2.proto>.
+//! kubectl requests the document to validate a `List`, or a kind that v3 lacks. In a cluster, kube-apiserver answers that
+//! request, so this code serves only standalone mode. It encodes just what kubectl's validation reads, and no paths. The field
+//! numbers are those of <https://github.com/google/gnostic-models/blob/v0.7.0/openapiv2/OpenAPIv2.proto>.
 
 use drydock_machinery::codec::protobuf::write_bytes_key;
 use serde_json::Value;
 
-/// The type of the response.
+/// The `Content-Type` of the response.
 pub(super) const MEDIA_TYPE: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
-/// What client-go asks for. It cannot parse a response of this type, because of the `@`.
+/// The media type that client-go sends in `Accept`. It is not used as the `Content-Type`, because client-go cannot parse the `@`
+/// there.
 pub(super) const OLD_MEDIA_TYPE: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
 
-/// The message `Document`.
+/// Encodes a v2 document as the protobuf message `Document`.
 pub(super) fn encode(document: &Value) -> Vec<u8> {
     members(document, |name, value| match name {
         "swagger" => text(1, value),
@@ -34,7 +35,7 @@ fn schema(definition: &Value) -> Vec<u8> {
         "type" => field(22, text(1, value)),
         "items" => field(23, field(1, schema(value))),
         "properties" => field(25, members(value, named_schema)),
-        // An extension's value is YAML, which includes JSON.
+        // Write an extension's value as JSON: the protobuf field holds YAML, and JSON is valid YAML.
         _ if name.starts_with("x-") => field(31, named(name, field(2, value.to_string()))),
         _ => Vec::new(),
     })
@@ -58,7 +59,7 @@ fn text(number: u64, value: &Value) -> Vec<u8> {
     field(number, value.as_str().unwrap_or_default())
 }
 
-/// A string or a nested message.
+/// Encodes a length-delimited protobuf field: a string or a nested message.
 fn field(number: u64, content: impl AsRef<[u8]>) -> Vec<u8> {
     let content = content.as_ref();
     let mut encoded = Vec::new();
