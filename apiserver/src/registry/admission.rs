@@ -1,5 +1,9 @@
-//! The interface between the registry and admission control, which changes writes and decides whether they are allowed
-//! beyond the rules of the kind itself.
+//! The interface through which the registry calls admission control, which may mutate or reject a write after looking beyond the
+//! object itself.
+//!
+//! Admission covers Drydock's own rules and the *cluster's policy*: the admission webhooks and policies that are configured in
+//! kube-apiserver. The *target* of a write is what its object acts on, such as an EvictionRequest's pod or a NodeMaintenance's
+//! nodes.
 
 use std::borrow::Cow;
 
@@ -29,9 +33,9 @@ pub enum Operation {
 /// The options of a write.
 #[derive(Debug, Clone, Copy)]
 pub enum Options<'a> {
-    /// Of a create or an update, by any verb.
+    /// The options of a create or an update, by any verb.
     Write(&'a WriteOptions),
-    /// Of a delete.
+    /// The options of a delete.
     Delete(&'a DeleteOptions),
 }
 
@@ -42,7 +46,7 @@ pub struct WriteAttributes<'a> {
     pub operation: Operation,
     /// The resource.
     pub resource: &'a Resource,
-    /// The version of the request.
+    /// The resource name and API version that the client used.
     pub endpoint: &'a Endpoint,
     /// The client.
     pub caller: Caller<'a>,
@@ -60,14 +64,15 @@ pub struct WriteAttributes<'a> {
     pub revision: Option<Revision>,
     /// The options of the request.
     pub options: Options<'a>,
-    /// Whether the write is the delete of one object of a collection: the request then names no object.
+    /// Whether this delete is part of a `deletecollection` request, which names no object.
     pub of_collection: bool,
     /// Whether the write is a dry run.
     pub dry_run: bool,
 }
 
 impl WriteAttributes<'_> {
-    /// The object's name in the version of the request, which may differ from the stored name.
+    /// The object's name in the API version that the client used. An Evacuation's name differs from that of the stored
+    /// EvictionRequest.
     #[must_use]
     pub fn served_name(&self) -> Cow<'_, str> {
         match self.object.or(self.old) {
@@ -91,8 +96,8 @@ impl WriteAttributes<'_> {
         outcome
     }
 
-    /// Whether an update changes only managed fields and the resourceVersion. Storage migrations send such updates, and their
-    /// users have no rights on the target.
+    /// Whether an update changes only managed fields and the resourceVersion. Such an update needs no permission on the target:
+    /// storage migration tools send them, and have no such permission.
     #[must_use]
     pub fn changes_nothing(&self) -> bool {
         let (Some(new), Some(old)) = (self.object, self.old) else {
@@ -116,38 +121,40 @@ fn without<'a>(
 /// Changes writes, and decides whether they are allowed. Both phases run again for each attempt to commit, and for dry runs
 /// too. A write is rejected if the decision cannot be made.
 pub trait Admission: Send + Sync {
-    /// Whether the mutating phase applies to such a write. If not, the phase costs nothing more than this call. The objects of
-    /// the write are not read.
+    /// Whether the mutating phase applies to this write. If not, the registry skips the phase and its preparation. The answer
+    /// must not depend on `write.object` or `write.old`.
     fn mutates(&self, write: &WriteAttributes<'_>) -> bool;
 
-    /// The mutating phase: the policy of the cluster may change the object. Runs before the strategy prepares the object.
+    /// The mutating phase: the cluster's policy may change the object. Runs before the kind's strategy normalizes the object.
     /// Returns the changed object, or `None` if it does not change. For a delete there is nothing to change.
     ///
     /// # Errors
-    /// Those of the cluster's policy, with any code.
+    /// A webhook or policy rejected the write. It chooses the status code.
     fn mutate<'a>(&'a self, write: &'a WriteAttributes<'a>)
     -> BoxFuture<'a, Result<Option<Value>, ApiError>>;
 
     /// Checks that the namespace accepts a new object. Runs before the mutating phase; `object` is `None`.
     ///
     /// # Errors
-    /// 403 and 404 for the namespace, 500 if the host cluster's kube-apiserver cannot be reached.
+    /// 403 if the namespace is terminating, 404 if it does not exist, 500 if kube-apiserver cannot be reached.
     fn check_namespace<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>>;
 
     /// Checks Drydock's own admission rules, after the validation of the kind. Returns the object with the values that the server
     /// derives from other objects, or `None` if there are none to add.
     ///
     /// # Errors
-    /// 403, 404 and 422 for what the object refers to, and 500 if the host cluster's kube-apiserver cannot be reached.
+    /// 403, 404 or 422 for a problem with something that the object refers to, such as its target. 500 if kube-apiserver cannot
+    /// be reached.
     fn check<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<Option<Value>, ApiError>>;
 
     /// The validating phase: the policy of the cluster checks the final object.
     ///
     /// # Errors
-    /// Those of the cluster's policy, with any code.
+    /// A webhook or policy rejected the write. It chooses the status code.
     fn validate<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>>;
 
-    /// Whether the caller may create an object: an apply that creates one was authorized as a patch only.
+    /// Checks that the caller may create the object. Needed when a server-side apply creates it, because that request was
+    /// authorized only as a patch.
     ///
     /// # Errors
     /// 403, or 500 when the host cluster's kube-apiserver does not answer.
@@ -159,7 +166,8 @@ pub trait Admission: Send + Sync {
         name: &'a str,
     ) -> BoxFuture<'a, Result<(), ApiError>>;
 
-    /// Checks that the caller may remove an object that cannot be read. No other rule can be checked for it.
+    /// Checks that the caller may delete an object whose stored value cannot be read. No other admission rule can run without the
+    /// object.
     ///
     /// # Errors
     /// 403, also if the host cluster's kube-apiserver cannot be reached.

@@ -1,4 +1,4 @@
-//! The attributes by which an object can be selected: its labels and the fields its kind declares.
+//! Extracts what selectors match from a stored object: its labels, and the selectable fields that its kind declares.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use super::resource::Resource;
 use crate::cache::{Extract, Labels, SelectableAttributes};
 
-/// The members that every kind has.
+/// The part of a stored object that is decoded to read its labels.
 #[derive(Deserialize)]
 struct CommonFields<'a> {
     #[serde(borrow)]
@@ -29,7 +29,8 @@ pub fn extract(resource: &Arc<Resource>) -> Arc<Extract> {
     let resource = Arc::clone(resource);
     Arc::new(move |_, value| {
         let declared = resource.capabilities.selectable_fields;
-        // Most kinds have no selectable fields: then only the metadata of the stored bytes is decoded.
+        // Decode the whole object only if the kind has selectable fields. Most kinds have none, and labels need only the
+        // metadata.
         let fields = if declared.is_empty() {
             Vec::new()
         } else {

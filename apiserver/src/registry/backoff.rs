@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Retries without a delay: the conflict returned the newer object, so there is nothing to wait for.
+/// How many retries have no delay. A conflict returns the newer object, so a retry need not wait for the cache.
 const IMMEDIATE_RETRIES: u32 = 2;
 /// The upper bound of the first delay.
 const FIRST_LIMIT: Duration = Duration::from_millis(2);

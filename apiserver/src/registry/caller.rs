@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use crate::request::{AuditRecord, UserInfo, Warnings};
 
-/// The identity of a client, the warnings for its response and the audit record of its request. The registry knows nothing else about a request.
+/// What the registry knows about the client of a write: its identity, the warnings for its response, and its audit record.
 #[derive(Debug, Clone, Copy)]
 pub struct Caller<'a> {
     /// The user, after impersonation.
     pub user: &'a Arc<UserInfo>,
-    /// `User-Agent`; the field manager is derived from it where the request names none. May be empty.
+    /// The `User-Agent` header, which may be empty. It supplies the field manager if the request has no `fieldManager`.
     pub user_agent: &'a str,
     /// Collects `Warning` headers.
     pub warnings: &'a Warnings,

@@ -12,7 +12,7 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// A catalog of these resources, in the order of discovery.
+    /// A catalog of these resources. Discovery lists them in this order.
     #[must_use]
     pub fn new(resources: Vec<Arc<Resource>>) -> Self {
         Self { resources }
@@ -23,7 +23,7 @@ impl Catalog {
         self.resources.iter()
     }
 
-    /// All pairs of group and version, in the order of preference: resource by resource, each with its versions in its own order.
+    /// All served group-versions, the preferred one first. The order follows the resources, and within a resource its versions.
     #[must_use]
     pub fn group_versions(&self) -> Vec<(&'static str, &'static str)> {
         let mut found: Vec<(&'static str, &'static str)> = Vec::new();
@@ -37,7 +37,7 @@ impl Catalog {
         found
     }
 
-    /// The endpoints of a version of a group.
+    /// The resources that are served in a group-version, each as an [`Endpoint`].
     pub fn of_group_version<'a>(
         &'a self,
         group: &'a str,

@@ -16,7 +16,7 @@ pub(super) fn is_true(conditions: &[Condition], type_: &str) -> bool {
         .any(|condition| condition.type_ == type_ && condition.status == "True")
 }
 
-/// All errors of a list of conditions. A type may occur once.
+/// Validates a list of conditions. Each condition type may occur only once.
 pub(super) fn validate_conditions(conditions: &[Condition], path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut types = BTreeSet::new();

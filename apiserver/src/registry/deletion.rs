@@ -12,14 +12,17 @@ use crate::request::options::{DeleteOptions, Propagation};
 pub enum Deletion {
     /// The object is removed: it has no finalizers and no grace period is left.
     Remove,
-    /// The object stays, with a deletion timestamp: the object to store.
+    /// The object stays, with a deletion timestamp. Holds the updated object to store.
     SetTimestamp(Value),
     /// The object has its deletion timestamp already, and nothing changes.
     Unchanged,
 }
 
-/// Decides what a delete does. `collection` has the names of the garbage collector's finalizers. `is_released` tells whether a
-/// finalizer no longer blocks the removal. `grace` is the grace period in seconds, or `None` for kinds without graceful deletion.
+/// Decides what a delete does.
+///
+/// `collection` has the names of the garbage collector's finalizers for orphaning and foreground deletion. `is_released` tells
+/// whether a finalizer no longer blocks the removal. `grace` is the grace period in seconds, or `None` for kinds without graceful
+/// deletion.
 #[must_use]
 pub fn decide(
     object: &Value,
@@ -70,7 +73,7 @@ pub fn decide(
     Deletion::SetTimestamp(updated)
 }
 
-/// The finalizers after a delete with this propagation policy.
+/// The object's finalizers, with those of the garbage collector added or removed according to the delete's propagation policy.
 fn finalizers_after(
     object: &Value,
     options: &DeleteOptions,
@@ -102,7 +105,7 @@ fn set_deletion_timestamp(object: &mut Value, deletion_time: Timestamp, grace: i
     }
 }
 
-/// A delete during the grace period can only shorten it.
+/// Handles a delete of an object that is already in its grace period of `pending` seconds. The period can only be shortened.
 fn shorten_grace_period(
     object: &Value,
     options: &DeleteOptions,

@@ -1,7 +1,7 @@
-//! An endpoint is a resource in one served version. Only this module converts the objects of requests and responses
-//! between that version and the stored version (the *hub*).
+//! An endpoint is a resource in one served version. It converts the objects of requests and responses between that version and
+//! the stored version (the *hub*).
 //!
-//! A version can be an *alias*: a separate resource that shows the same stored objects under other names and UIDs, as Evacuations
+//! A version can be an *alias*: a second resource that shows the same stored objects under other names and UIDs, as Evacuations
 //! show EvictionRequests.
 //!
 //! ```text
@@ -36,12 +36,13 @@ pub struct Endpoint {
     served_version: Arc<ServedVersion>,
 }
 
-/// A temporary annotation in which a converted object carries the hub that it was converted from, while field ownership is
-/// compared across versions. It is never stored and never sent.
+/// A temporary annotation that holds the stored object (the hub) from which an object was converted, so that converting back
+/// loses no fields. It exists only while field ownership is compared across versions, and is neither stored nor sent.
 const SOURCE_HUB_ANNOTATION: &str = "conversion.coordination.k8s.io/shown-from";
 
 impl Endpoint {
-    /// The endpoint of a version under one of the plurals of the resource; `None` if it is not served.
+    /// The endpoint with this plural and version; `None` if the resource has none. The plural is the resource's own, or an
+    /// alias's.
     #[must_use]
     pub fn of(resource: &Arc<Resource>, plural: &str, version: &str) -> Option<Self> {
         let served_version = resource.served_version(plural, version)?;
@@ -172,14 +173,15 @@ impl Endpoint {
     /// Drops the fields that the schema does not have, and sets defaults. Returns the dropped fields.
     ///
     /// # Errors
-    /// A member whose type differs from the schema.
+    /// A field's type differs from the schema.
     pub fn conform(&self, object: &mut Value) -> Result<Vec<StrictError>, DecodeError> {
         let unknown = self.served_version.schema.conform(object)?;
         self.served_version.schema.default(object);
         Ok(unknown)
     }
 
-    /// Converts an object of this version to the hub. `stored` is the hub that it replaces; `None` for a new object.
+    /// Converts an object of this version to the hub. `stored` is the stored object that the write replaces; `None` for a new
+    /// object.
     ///
     /// # Errors
     /// 400 for an object that the hub cannot represent.
@@ -211,10 +213,10 @@ impl Endpoint {
         Ok(hub)
     }
 
-    /// Converts a hub to an object of this version.
+    /// Converts an object from the stored version (the hub) to this version.
     ///
     /// # Errors
-    /// 500 for a bug in the conversion: every stored object can be represented in every version.
+    /// 500 if the conversion fails. That is a bug, because every stored object can be represented in every version.
     pub fn from_hub(&self, hub: Value) -> Result<Value, ApiError> {
         let mut object = self.served_version.convert_from_hub(hub).map_err(|error| {
             ApiError::internal(format!(
@@ -228,8 +230,11 @@ impl Endpoint {
     }
 
     /// Converts the `apiVersion` of a managed fields entry from how an alias shows it to how it is stored; `None` if it stays the
-    /// same. `coordination.k8s.io/v1alpha1` alone would be ambiguous, because two resources of that version show the same
-    /// objects. So the alias's entries are stored with the alias's plural before the group.
+    /// same.
+    ///
+    /// Two resources in `coordination.k8s.io/v1alpha1` show the same objects, so that `apiVersion` alone does not say which one a
+    /// manager wrote to. The entries written through the alias are therefore stored with its plural as a prefix, as in
+    /// `evacuations.coordination.k8s.io/v1alpha1`.
     fn stored_manager_api_version(&self, version: &str) -> Option<String> {
         let alias = self.served_version.alias?;
         if *version == *self.served_version.api_version {
@@ -285,7 +290,8 @@ impl Endpoint {
         entries
     }
 
-    /// The served version that the `apiVersion` of a managed fields entry refers to, given as this endpoint shows it.
+    /// Finds the served version that a managed fields entry was written in. `version` is the entry's `apiVersion` as this
+    /// endpoint shows it.
     fn manager_served_version(&self, version: &str) -> Option<&Arc<ServedVersion>> {
         let stored = self.stored_manager_api_version(version);
         let stored = stored.as_deref().unwrap_or(version);
@@ -345,7 +351,7 @@ pub struct ManagedFieldsConverter<'a> {
 }
 
 impl<'a> ManagedFieldsConverter<'a> {
-    /// The conversions for a write to `endpoint` at the time `now`.
+    /// Creates the converter for a write to `endpoint` at the time `now`.
     #[must_use]
     pub fn new(endpoint: &'a Endpoint, now: Timestamp) -> Self {
         Self {
@@ -355,7 +361,7 @@ impl<'a> ManagedFieldsConverter<'a> {
         }
     }
 
-    /// A copy whose conversions take the fields that the endpoint does not show from the stored object `hub`.
+    /// Returns a converter that fills in the fields which the endpoint's version lacks from the stored object `hub`.
     pub(super) fn with_stored(&self, hub: &'a Value) -> Self {
         Self {
             endpoint: self.endpoint,
@@ -364,8 +370,8 @@ impl<'a> ManagedFieldsConverter<'a> {
         }
     }
 
-    /// Converts an object between two served versions. If the object carries the hub that it was converted from, the conversion
-    /// uses that hub as the stored object.
+    /// Converts an object between two served versions. If the object has a [`SOURCE_HUB_ANNOTATION`], the fields that `from`
+    /// lacks are filled in from the hub in that annotation.
     fn between(&self, mut object: Value, from: &ServedVersion, to: &ServedVersion) -> Option<Value> {
         let storage = self.endpoint.resource.storage_version();
         let shown_from = take_source_hub(&mut object);
@@ -424,7 +430,8 @@ impl Versions for ManagedFieldsConverter<'_> {
 /// Room for `"resourceVersion":"<20 digits>",`.
 const RESOURCE_VERSION_BYTES: usize = 42;
 
-/// Appends stored bytes with the resourceVersion inserted at the value's splice offset.
+/// Appends a stored object's JSON, and inserts the resourceVersion, which is not stored, at the byte offset
+/// `value.splice_offset`.
 fn write_with_revision(value: &drydock_storage::Value, revision: Option<Revision>, out: &mut BytesMut) {
     let at = usize::try_from(value.splice_offset)
         .unwrap_or(usize::MAX)

@@ -1,4 +1,4 @@
-//! System metadata: the members of `metadata` that the server sets, and what an update may not change.
+//! Maintains an object's system metadata: the fields of `metadata` that the server sets, and that an update may not change.
 
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use super::resource::Resource;
 use crate::error::ApiError;
 
-/// The members of an object. A value that is not an object becomes an empty one.
+/// The fields of a JSON object. If `object` is any other JSON value, it is first replaced with an empty object.
 fn members(object: &mut Value) -> &mut Map<String, Value> {
     if !object.is_object() {
         *object = Value::Object(Map::new());
@@ -111,7 +111,8 @@ pub fn set_on_create(object: &mut Value, uid: &str, now: Timestamp) {
     metadata.insert("generation".to_owned(), json!(1));
 }
 
-/// Restores the system metadata that an update cannot change, and removes what is not stored.
+/// Copies the system metadata that an update cannot change from `old` to `new`, and removes `selfLink` and `resourceVersion`,
+/// which are not stored.
 pub fn restore_immutable(new: &mut Value, old: &Value) {
     let empty = Map::new();
     let stored = old.get("metadata").and_then(Value::as_object).unwrap_or(&empty);
@@ -155,8 +156,8 @@ fn copy_member(to: &mut Map<String, Value>, from: &Map<String, Value>, member: &
     };
 }
 
-/// For a write through `status`: restores everything except status from the stored object, managed fields included: they
-/// cannot be edited through a subresource.
+/// For an update of the `status` subresource: resets everything except the status to the stored object. That includes the managed
+/// fields, which cannot be edited through a subresource.
 pub fn keep_all_but_status(new: &mut Value, old: &Value) {
     let status = new.get_mut("status").map(Value::take);
     *new = old.clone();
@@ -176,7 +177,7 @@ pub fn keep_status(new: &mut Value, old: Option<&Value>) {
     };
 }
 
-/// The members except metadata and status, in order. A change of one of them is a new generation.
+/// The top-level fields except `metadata` and `status`, in order. A change to any of them increments the generation.
 fn desired_state(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
     let members = object.as_object().into_iter().flatten();
     members.filter(|(member, _)| !matches!(member.as_str(), "metadata" | "status"))

@@ -4,9 +4,9 @@
 //! - [`resource`], [`served_version`], [`endpoint`], [`catalog`]: what is served: names, versions with their schemas, and the
 //!   conversion between a version and the stored form.
 //! - [`kinds`]: the list of our kinds, each with a [`registration`]. [`evictionrequest`], [`nodemaintenance`], [`noderollout`],
-//!   [`evictionhook`] and [`evictioninterceptor`] have the same files: `strategy` (which rules run in which hook), `validation` (field by
-//!   field), `transitions` (which changes are allowed), `columns` (what `kubectl get` prints).
-//! - [`strategy`]: the hooks that a kind implements. [`part`]: whether a write changes the object or its status.
+//!   [`evictionhook`] and [`evictioninterceptor`] each have `strategy` (which rules run for which write), `validation` (field by
+//!   field) and `columns` (what `kubectl get` prints). Some also have `transitions` (which updates are allowed).
+//! - [`strategy`]: the trait that holds a kind's rules. [`part`]: whether a write changes the object or its status.
 //! - [`admission`]: what the registry requires of admission control, which is in `crate::admission`.
 //! - [`store`]: create, update and delete, the same for every kind. `backoff` spaces retries after write conflicts.
 //! - [`metadata`], [`deletion`]: system metadata, finalizers and graceful deletion. Pure.

@@ -1,15 +1,16 @@
-//! Warnings about fields of a spec that were sent as `null`. YAML reads a bare `reboot:` as `null`, which leaves the field unset:
-//! the opposite of `reboot: {}`.
+//! Warns about spec fields that were sent as `null`. YAML reads a bare `reboot:` as `null`, which leaves the field unset,
+//! although the author probably meant `reboot: {}`.
 
 use drydock_machinery::excerpt;
 use serde_json::Value;
 
-/// `kubectl apply` removes nulls from what it sends, but not from its copy of the manifest in this annotation.
+/// This annotation is searched too: `kubectl apply` removes nulls from the object that it sends, but not from this copy of the
+/// manifest.
 const LAST_APPLIED: &str = "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration";
 const MAX_WARNINGS: usize = 10;
 const MAX_PATH_BYTES: usize = 128;
 
-/// The warnings about an object as it was sent.
+/// Returns a warning for each null in the spec, given the object as the client sent it.
 pub(super) fn warnings(sent: &Value) -> Vec<String> {
     let applied = sent.pointer(LAST_APPLIED).and_then(Value::as_str);
     let applied: Option<Value> = applied.and_then(|text| serde_json::from_str(text).ok());
@@ -31,7 +32,7 @@ fn collect(value: &Value, path: &str, found: &mut Vec<String>) {
     }
     match value {
         Value::Null if !found.iter().any(|known| known == path) => found.push(path.to_owned()),
-        // In `matchLabels`, null means a label with an empty value.
+        // Do not warn within `matchLabels`, where null means a label with an empty value.
         Value::Object(_) if path.ends_with(".matchLabels") => {}
         Value::Object(fields) => {
             for (name, field) in fields {

@@ -12,15 +12,16 @@ use super::resource::{Capabilities, Resource};
 use super::served_version::{ServedVersion, Table};
 use super::strategy::Strategy;
 
-/// Creates the strategy of a kind. `names` are the reserved names that requesters and interceptors may use.
+/// Creates the strategy of a kind. `names` says which names under the reserved Kubernetes domains the requesters and interceptors
+/// of an EvictionRequest may use.
 pub type MakeStrategy = fn(names: &Arc<AllowedNames>) -> Box<dyn Strategy>;
 
 /// Valid objects of a kind, for tests that run over every kind. Objects with different numbers have different names.
 #[derive(Debug, Clone, Copy)]
 pub struct Sample {
-    /// `metadata.name` of the object with a number from 0 to 99.
+    /// Returns `metadata.name` of the sample with the given number, from 0 to 99.
     pub name: fn(usize) -> String,
-    /// The object's `spec`, in the stored version.
+    /// Returns `spec` of the sample with the given number, in the stored version.
     pub spec: fn(usize) -> Value,
     /// A valid update of `spec`, as a merge patch of it.
     pub change: fn() -> Value,
@@ -78,7 +79,7 @@ impl Registration {
         &self.kind
     }
 
-    /// Valid objects of the kind.
+    /// Valid sample objects of the kind, for tests.
     #[must_use]
     pub const fn sample(&self) -> &Sample {
         &self.sample

@@ -1,4 +1,6 @@
 //! A served resource: its names, its served versions, its rules, and how its objects are stored.
+//!
+//! Objects are stored in one version, the *hub*, and converted to and from the other served versions.
 
 use std::sync::Arc;
 
@@ -16,13 +18,13 @@ use super::served_version::ServedVersion;
 use super::strategy::Strategy;
 use crate::error::{ApiError, GroupResource};
 
-/// The group segment of the keys of core resources, whose API group is empty.
+/// The group name that storage keys use for core resources, whose API group is empty.
 pub const CORE_KEY_GROUP: &str = "core";
 
 static NO_FIELDS: FieldSet = FieldSet::new();
 
-/// The grace period of a delete, in seconds, given the requested one. `None`: the object is removed at once. Used by kinds
-/// such as pods, where the kubelet deletes the object with a grace period of 0 once it has stopped.
+/// Computes the grace period of a delete in seconds, given the requested one; `None` means no grace period. Used by kinds such as
+/// pods, which the kubelet deletes again with a grace period of 0 once they have stopped.
 pub type GracePeriod = fn(object: &Value, requested: Option<i64>) -> Option<i64>;
 
 /// Applies a strategic merge patch to an object of a kind.
@@ -41,7 +43,7 @@ pub struct Capabilities {
     pub more_subresources: &'static [Subresource],
     /// Whether an update without a resourceVersion overwrites whatever is stored. Otherwise it is rejected with 422.
     pub unconditional_update: bool,
-    /// Graceful deletion.
+    /// Computes the grace period of a delete; `None` if the kind has no graceful deletion.
     pub grace_period: Option<GracePeriod>,
     /// How strategic merge patches are applied; if `None`, by the schema of the version.
     pub strategic_merge: Option<StrategicMerge>,
@@ -50,7 +52,7 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// The features of a custom resource.
+    /// No optional features, as for a plain custom resource.
     pub const NONE: Self = Self {
         selectable_fields: &[],
         more_subresources: &[],
@@ -88,7 +90,7 @@ pub struct Resource {
     pub short_names: &'static [&'static str],
     /// Categories, for commands such as `kubectl get drydock`.
     pub categories: &'static [&'static str],
-    /// Where objects live.
+    /// Whether objects are namespaced or cluster-scoped.
     pub scope: Scope,
     /// Served versions: the stored one first, which is also the preferred one. Never empty.
     pub served_versions: Vec<Arc<ServedVersion>>,
@@ -131,7 +133,8 @@ impl Resource {
         matches!(self.scope, Scope::Namespaced)
     }
 
-    /// The served version with this name, under one of the plurals of the resource.
+    /// The served version with this version name and plural. The plural is the resource's own, or that of a second resource that
+    /// shows the same objects, such as `evacuations`.
     #[must_use]
     pub fn served_version(&self, plural: &str, version: &str) -> Option<&Arc<ServedVersion>> {
         let mut served_versions = self
@@ -197,7 +200,8 @@ impl Resource {
         let stored = encode_stored(hub)
             .ok_or_else(|| ApiError::internal("an object without a uid cannot be stored"))?;
         Ok(drydock_storage::Value {
-            // Copied: the encoder's spare capacity would stay in memory with the object, uncounted by the storage limit.
+            // Copy to an exactly sized buffer. The encoder's spare capacity would otherwise stay in memory with the object,
+            // without counting towards the storage limit.
             bytes: Bytes::copy_from_slice(&stored.bytes),
             form: Arc::clone(&self.storage_version().api_version),
             splice_offset: u32::try_from(stored.resource_version_at)
@@ -231,7 +235,8 @@ impl Resource {
         }
     }
 
-    /// The fields that a write through this part cannot change. Managed fields never list them for such a write.
+    /// The fields that a write to `part` (the main resource or the status) cannot change. The writer does not become their field
+    /// manager.
     #[must_use]
     pub fn reset_fields(&self, part: ObjectPart) -> &'static FieldSet {
         match part {
@@ -249,7 +254,7 @@ impl Resource {
         Key::new(self.key_group(), self.plural, namespace, name)
     }
 
-    /// The keys of all objects, or of those in one namespace.
+    /// The range of storage keys of all objects, or of those in one namespace.
     #[must_use]
     pub fn range(&self, namespace: Option<&str>) -> KeyRange {
         match namespace {
@@ -258,7 +263,7 @@ impl Resource {
         }
     }
 
-    /// The group and the plural as they are spelled in keys.
+    /// The group and the plural as they are spelled in storage keys.
     #[must_use]
     pub const fn key_prefix(&self) -> (&'static str, &'static str) {
         (self.key_group(), self.plural)

@@ -1,5 +1,5 @@
-//! Annotates objects that are restored from a backup and could start a drain or an eviction, so that they wait for a person's
-//! confirmation. The work that they asked for may have ended since the backup.
+//! Pauses objects that are restored from a backup and could start a drain or an eviction, because that work may have ended since
+//! the backup. The pause is an annotation, which a person removes to confirm the object.
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
@@ -13,7 +13,7 @@ use super::metadata::{metadata_mut, time_text};
 /// The label of every object that a Velero restore creates.
 const VELERO_LABEL: &str = "/metadata/labels/velero.io~1restore-name";
 
-/// Annotates an object of this kind as restored, unless it is known to be harmless. Returns whether it did.
+/// Adds the `restored` annotation, unless the object has finished or its kind starts no work. Returns whether it was added.
 pub fn annotate_restored(kind: &str, object: &mut Value, now: Timestamp) -> bool {
     let Some(name) = annotation(kind, object) else {
         return false;
@@ -26,18 +26,21 @@ pub fn annotate_restored(kind: &str, object: &mut Value, now: Timestamp) -> bool
     true
 }
 
-/// Annotates a new object that Velero restores. The object comes without its status, so finished work would look like new work.
+/// Adds the `restored` annotation to a new object if Velero is restoring it. Velero drops the status, so finished work would
+/// otherwise look like new work.
 ///
-/// Not used for EvictionRequests: Velero labels restored pods too, and a request may have its pod's labels.
+/// Not used for EvictionRequests: Velero labels restored pods too, and an EvictionRequest may have copied that label from its
+/// pod.
 pub(super) fn annotate_if_from_velero(kind: &str, object: &mut Value, now: Timestamp) {
     if object.pointer(VELERO_LABEL).is_some() {
         annotate_restored(kind, object, now);
     }
 }
 
-/// Annotates an existing object that a Velero restore with the policy `update` patches to equal its backup. Such a patch must
-/// neither confirm the object by removing the annotation, nor put an earlier spec into effect. An unannotated object whose spec
-/// stays the same is not annotated, and keeps running.
+/// Adds the `restored` annotation when Velero patches an existing object to match its backup (the restore policy `update`).
+///
+/// Such a patch must neither confirm the object by removing the annotation, nor put an earlier spec into effect. If the object
+/// had no annotation and its spec stays the same, it is not annotated, and keeps running.
 pub(super) fn annotate_if_updated_by_velero(kind: &str, new: &mut Value, old: &Value, now: Timestamp) {
     let annotations = old.pointer("/metadata/annotations");
     let was_annotated =
@@ -49,7 +52,8 @@ pub(super) fn annotate_if_updated_by_velero(kind: &str, new: &mut Value, old: &V
     }
 }
 
-/// The name of the annotation to set on a restored object; `None` if the object has finished or its kind is harmless.
+/// The name of the annotation to set on a restored object; `None` if the object has finished or its kind starts no drain or
+/// eviction.
 fn annotation(kind: &str, object: &Value) -> Option<&'static str> {
     if kind == nodemaintenance::KIND.kind {
         let is_complete =

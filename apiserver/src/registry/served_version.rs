@@ -45,13 +45,13 @@ pub struct ServedVersion {
 }
 
 impl ServedVersion {
-    /// Whether this version has the shape of the hub.
+    /// Whether objects of this version have the same fields as the stored version (the hub), and so need no conversion.
     #[must_use]
     pub const fn is_hub(&self) -> bool {
         matches!(self.conversion, Conversion::Identity)
     }
 
-    /// An identifier that is unique among the served versions of the kind.
+    /// An identifier that is unique among the served versions of the kind: the version name, or an alias's plural.
     #[must_use]
     pub fn id(&self) -> &'static str {
         self.alias.map_or(self.version, |alias| alias.names.plural)
@@ -79,7 +79,7 @@ impl ServedVersion {
         Ok(object)
     }
 
-    /// Converts a hub to an object of this version.
+    /// Converts an object from the stored version (the hub) to this version.
     pub(super) fn convert_from_hub(&self, mut hub: Value) -> Result<Value, ConversionError> {
         if let Some((_, from_hub)) = self.functions() {
             from_hub(&mut hub)?;
@@ -105,7 +105,7 @@ impl ServedVersion {
         }
     }
 
-    /// How the finalizers of the garbage collector for objects of this version are stored.
+    /// The names under which the garbage collector's `orphan` and `foregroundDeletion` finalizers are stored for this version.
     #[must_use]
     pub fn collection_finalizers(&self) -> CollectionFinalizers {
         self.alias
@@ -132,7 +132,7 @@ fn set_type(object: &mut Value, served_version: &ServedVersion) {
     }
 }
 
-/// Sets a member, unless it has that value already: the common case allocates nothing.
+/// Sets a string field, unless it already has that value, so that the common case allocates nothing.
 fn set_text(object: &mut Value, member: &str, text: &str) {
     if let Some(members) = object.as_object_mut()
         && members.get(member).and_then(Value::as_str) != Some(text)

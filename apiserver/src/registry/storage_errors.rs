@@ -1,4 +1,4 @@
-//! The API error for each error of the storage and the cache.
+//! Converts errors of the storage and of the watch cache to API errors.
 
 use drydock_client::cause::STORE_FULL;
 use drydock_storage::{Limit, StoreError};
@@ -23,7 +23,7 @@ fn retry_seconds(wait: std::time::Duration) -> u32 {
     u32::try_from(wait.as_secs()).unwrap_or(u32::MAX).max(1)
 }
 
-/// Adds the cause by which a client recognizes a full store.
+/// Adds the Status cause by which a client recognizes that the storage is full, and which limit it has reached.
 fn with_full_store(response: ApiError, limit: Option<Limit>, reason: &str) -> ApiError {
     response.causes([StatusCause {
         reason: STORE_FULL.into(),

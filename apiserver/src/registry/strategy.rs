@@ -2,7 +2,7 @@
 //! itself handles what is the same for every kind: system metadata, generation, managed fields, the split between spec and
 //! status, checks of metadata, conflicts and storage.
 //!
-//! The hooks in the order in which a write runs them. Only the `prepare_` hooks may change the object:
+//! The methods of [`Strategy`], in the order in which a write runs them. Only the `prepare_` methods may change the object:
 //!
 //! | | create | update of the object | update of `status` | delete |
 //! | --- | --- | --- | --- | --- |
@@ -10,8 +10,8 @@
 //! | 2 | `validate` | `validate_update` | `validate_status_update` | `refuse_delete` |
 //! | 3 | `warnings_on_create` | `warnings_on_update` | | |
 //!
-//! Managed fields are recorded between 2 and 3. The mutating phase of admission comes before 1, with managed fields recorded
-//! before it if it has something to do; the validating phase comes after 3, and before `refuse_delete`.
+//! Managed fields are recorded between steps 2 and 3. Mutating admission runs before step 1; if it applies to the write, managed
+//! fields are recorded before it instead. Validating admission runs after step 3, and for a delete before `refuse_delete`.
 
 use drydock_machinery::field_error::ErrorList;
 use jiff::Timestamp;
@@ -23,22 +23,23 @@ use super::served_version::ServedVersion;
 /// What a strategy may depend on besides the objects.
 #[derive(Debug, Clone, Copy)]
 pub struct WriteContext {
-    /// The server's clock when the request arrived.
+    /// The server's time at the start of this attempt to write.
     pub now: Timestamp,
-    /// Whether the object's namespace is being deleted or missing. Looked up only if a delete would be refused otherwise.
+    /// Whether the object's namespace is terminating or missing. It is looked up only for a delete that would otherwise be
+    /// refused or blocked, and is false for other writes.
     pub namespace_terminating: bool,
-    /// The version that the client wrote in.
+    /// How the API version that the client used relates to the stored version.
     pub origin: VersionOrigin,
 }
 
-/// How the version of a write relates to the hub.
+/// How the API version of a write relates to the stored version (the hub).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VersionOrigin {
-    /// It has the shape of the hub.
+    /// The version has the same fields as the hub.
     Hub,
-    /// It is another version of the same resource.
+    /// The version belongs to the same resource, but needs conversion.
     OtherVersion,
-    /// It is another resource that shows the same stored objects, as Evacuations show EvictionRequests.
+    /// The version belongs to another resource that shows the same stored objects, as Evacuations show EvictionRequests.
     Alias,
 }
 
@@ -52,7 +53,8 @@ impl VersionOrigin {
     }
 }
 
-/// The rules of one kind. Every object passed in is a hub that fits the schema, with defaults applied.
+/// The rules of one kind. Unless a method says otherwise, its objects are in the stored version, fit the schema and have their
+/// defaults.
 pub trait Strategy: Send + Sync + 'static {
     /// Whether these methods may take many milliseconds even for a small object. If so, writes run off the runtime's worker
     /// threads, like writes of large objects.
@@ -65,7 +67,7 @@ pub trait Strategy: Send + Sync + 'static {
     /// configuration.
     ///
     /// # Errors
-    /// Fields that decoding would reject too.
+    /// Errors for invalid fields. Report only fields that decoding would reject too.
     fn check_sent(&self, _sent: &Value) -> Result<Vec<String>, ErrorList> {
         Ok(Vec::new())
     }
@@ -104,8 +106,8 @@ pub trait Strategy: Send + Sync + 'static {
     /// the object.
     fn validate_status_update(&self, new: &Value, old: &Value, context: &WriteContext) -> ErrorList;
 
-    /// Normalizes an update of the main resource, or an applied configuration, in a version that does not have the shape of
-    /// the hub. Runs before `validate_served_version`. Returns a warning.
+    /// Normalizes an update of the main resource, or an applied configuration, that was sent in a version which needs conversion.
+    /// Runs before `validate_served_version`. May return a warning for the client.
     fn prepare_in_served_version(
         &self,
         _served_version: &ServedVersion,
@@ -115,9 +117,8 @@ pub trait Strategy: Send + Sync + 'static {
         None
     }
 
-    /// All errors of an object in a version that does not have the shape of the hub, by the rules that only this version
-    /// has: `new` and `old` are in that version, and `old` is `None` for a new object. Runs before `new` is converted to
-    /// the hub.
+    /// Validates an object that was sent in a version which needs conversion, by the rules that only that version has. `new` and
+    /// `old` are in that version, and `old` is `None` for a new object. Runs before `new` is converted to the hub.
     fn validate_served_version(
         &self,
         _served_version: &ServedVersion,
@@ -128,13 +129,13 @@ pub trait Strategy: Send + Sync + 'static {
         ErrorList::new()
     }
 
-    /// Whether an update of the main resource stops work or helps a node return to service. A full store still accepts such an
-    /// update.
+    /// Whether an update of the main resource stops an eviction, a drain or a rollout, or helps a node return to service. A full
+    /// store still accepts such an update.
     fn stops_work(&self, _new: &Value, _old: &Value) -> bool {
         false
     }
 
-    /// JSON pointers to the fields that an update which stops work may add or lengthen in a full store.
+    /// JSON pointers to the fields that an update may add or lengthen in a full store, if [`Self::stops_work`] is true for it.
     fn stop_fields(&self) -> &'static [&'static str] {
         &[]
     }

@@ -7,8 +7,8 @@ use serde_json::Value;
 /// A member of an object, such as `spec`, as a Rust type; the default if it is absent or null.
 ///
 /// # Errors
-/// One error if the value does not fit the type. The schema has been checked before, so this is a value that a schema
-/// does not constrain, such as a malformed timestamp.
+/// The value does not fit the type. The schema has already been checked, so the cause is something that the schema does not
+/// constrain, such as a malformed timestamp.
 pub(super) fn part<'a, T: Deserialize<'a> + Default>(object: &'a Value, name: &str) -> Result<T, ErrorList> {
     match object.get(name) {
         None | Some(Value::Null) => Ok(T::default()),

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::registry::view::part;
 
-/// The most pods that the column Slots names.
+/// The most pod names that the Slots column shows. A pod holds a *slot* while the hook is working on its eviction.
 const PODS_NAMED: usize = 3;
 
 pub(super) const COLUMNS: [Column; 10] = [

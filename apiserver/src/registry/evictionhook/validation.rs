@@ -1,4 +1,8 @@
-//! Validation of an eviction hook, field by field. The administrator's limits are checked at admission.
+//! Validates an EvictionHook, field by field. The limits that the administrator configures for hooks are checked at admission.
+//!
+//! An EvictionHook runs an action (a wait, an HTTP call or a Job) before each selected pod is evicted. It takes part in the pod's
+//! EvictionRequest as an *interceptor*, and interceptors run in order of priority. A hook can limit how many pods are evicted at
+//! once: a pod must then wait for one of the hook's *slots*.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +35,7 @@ fn field(name: &str) -> FieldPath {
     FieldPath::new("spec").child(name)
 }
 
-/// All errors of a new hook.
+/// Validates the name and the spec of a new EvictionHook.
 pub(super) fn validate(name: &str, spec: &EvictionHookSpec) -> ErrorList {
     let mut errors = ErrorList::new();
     if name.len() > MAX_NAME_LENGTH {
@@ -50,11 +54,12 @@ pub(super) fn validate(name: &str, spec: &EvictionHookSpec) -> ErrorList {
     errors
 }
 
-/// All errors of a change of the spec.
+/// Validates an update of the spec.
 pub(super) fn validate_change(new: &EvictionHookSpec, old: &EvictionHookSpec) -> ErrorList {
     let mut errors = ErrorList::new();
-    // An EvictionRequest keeps the order of interceptors that it started with. After a change of priority, two requests could
-    // reach two hooks in opposite orders, and each would wait for the other's slot.
+    // Reject a change of priority, which could cause a deadlock. An EvictionRequest keeps the order of interceptors that it
+    // started with, so two requests could reach two hooks in opposite orders, and each would wait for the slot that the other
+    // holds.
     if new.effective_priority() != old.effective_priority() {
         errors.push(FieldError::invalid(
             &field("priority"),
@@ -66,8 +71,8 @@ pub(super) fn validate_change(new: &EvictionHookSpec, old: &EvictionHookSpec) ->
     errors
 }
 
-/// The errors of the fields that may change. Expressions that `old` already has are not compiled again: another release may have
-/// accepted an expression that this release rejects.
+/// Validates the mutable fields. CEL expressions that `old` already has are not compiled again: another release may have accepted
+/// an expression that this release rejects.
 fn mutable_errors(spec: &EvictionHookSpec, old: &EvictionHookSpec) -> ErrorList {
     let mut errors = ErrorList::new();
     match &spec.pod_selector {
@@ -122,7 +127,8 @@ fn mutable_errors(spec: &EvictionHookSpec, old: &EvictionHookSpec) -> ErrorList 
     errors
 }
 
-/// A stored selector above the limit stays valid as long as it does not grow.
+/// Validates a label selector and its size. A stored selector above [`MAX_SELECTOR_ITEMS`] stays valid as long as it does not
+/// grow.
 fn selector_errors(selector: &LabelSelector, old: Option<&LabelSelector>, path: &FieldPath) -> ErrorList {
     let items = |selector: &LabelSelector| {
         let requirements = selector.match_expressions.iter().flatten();
@@ -191,7 +197,7 @@ fn http_errors(http: &HttpAction, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// The error of a port that was sent as a number.
+/// The error for an `http.port` that is a number instead of the name of a container port.
 pub(super) fn port_number_error(number: &Value) -> FieldError {
     FieldError::invalid(&field("http").child("port"), number.clone(), PORT_RULE)
 }
@@ -233,7 +239,7 @@ fn group_errors(group: &Group, old: Option<&Group>, path: &FieldPath) -> ErrorLi
     errors
 }
 
-/// All errors of a status.
+/// Validates the status of an EvictionHook.
 pub(super) fn validate_status(status: &EvictionHookStatus) -> ErrorList {
     let path = FieldPath::new("status");
     let mut errors = validate_conditions(&status.conditions, &path.child("conditions"));

@@ -20,7 +20,7 @@ pub struct EvictionInterceptorStrategy {
 }
 
 impl EvictionInterceptorStrategy {
-    /// Interceptors may use these reserved names.
+    /// Creates the strategy. `names` says which names under the reserved Kubernetes domains interceptors may use.
     #[must_use]
     pub const fn new(names: Arc<AllowedNames>) -> Self {
         Self { names }

@@ -1,4 +1,5 @@
-//! Validation of an eviction interceptor, field by field.
+//! Validates an EvictionInterceptor, field by field. That kind registers an interceptor (a controller that acts before a pod is
+//! evicted) for the pods that it selects.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use drydock_machinery::selector::label::validate_label_selector;
 
 use crate::registry::numbers::range_error;
 
-/// All errors of the interceptor's name and of the object's name, which must be the same with `/` replaced by `.`.
+/// Validates `spec.interceptorName`, and that `metadata.name` equals it with `/` replaced by `.`.
 pub(super) fn validate_names(name: &str, spec: &EvictionInterceptorSpec, names: &AllowedNames) -> ErrorList {
     let path = FieldPath::new("spec").child("interceptorName");
     let mut errors = names.validate(&path, &spec.interceptor_name);
@@ -24,7 +25,7 @@ pub(super) fn validate_names(name: &str, spec: &EvictionInterceptorSpec, names: 
         let detail = format!("names under {INTERCEPTOR_DOMAIN} are reserved for EvictionHooks");
         errors.push(FieldError::forbidden(&path, &detail));
     }
-    // A malformed `metadata.name` is left to the validation of metadata.
+    // Skip the comparison for a malformed `metadata.name`, which the generic metadata validation reports.
     if errors.is_empty() && name != expected && dns_subdomain_errors(name).is_empty() {
         let detail = format!(
             "must be spec.interceptorName with \"/\" written as \".\": {}",
@@ -39,7 +40,7 @@ pub(super) fn validate_names(name: &str, spec: &EvictionInterceptorSpec, names: 
     errors
 }
 
-/// All errors of a change of the spec.
+/// Validates an update of the spec.
 pub(super) fn validate_change(new: &EvictionInterceptorSpec, old: &EvictionInterceptorSpec) -> ErrorList {
     let mut errors = ErrorList::new();
     if new.interceptor_name != old.interceptor_name {
@@ -54,8 +55,8 @@ pub(super) fn validate_change(new: &EvictionInterceptorSpec, old: &EvictionInter
     errors
 }
 
-/// All errors of the spec except those of the name. Expressions that `old` has are not compiled again: another release may
-/// have accepted what this one rejects.
+/// Validates the spec, except for the interceptor's name. CEL expressions that `old` already has are not compiled again, because
+/// another release may have accepted an expression that this release rejects.
 pub(super) fn validate_rule(
     spec: &EvictionInterceptorSpec,
     old: Option<&EvictionInterceptorSpec>,

@@ -1,4 +1,7 @@
 //! The columns of `kubectl get evictionrequests`.
+//!
+//! *Requesters* ask for a pod's eviction, and *interceptors* act on it one at a time, sending heartbeats while they are active.
+//! An Evacuation shows the same stored object in an older API, which calls them instigators and evacuators.
 
 use drydock_client::evictionrequest::{
     BLOCKED, CANCELED, EVICTED, EvictionRequestStatus, IMPERATIVE_EVICTION, INTERCEPTOR_SILENT,
@@ -105,7 +108,7 @@ pub(super) const EVACUATION: Table = Table {
     },
 };
 
-/// The reason of the first of these conditions that is True; empty if there is none.
+/// The reason of the object's first True condition whose type is in `types`; empty if there is none.
 fn reason<'a>(object: &'a Value, types: &[&str]) -> &'a str {
     let conditions = object.pointer("/status/conditions").and_then(Value::as_array);
     let is_true = |condition: &&Value| {
@@ -115,7 +118,7 @@ fn reason<'a>(object: &'a Value, types: &[&str]) -> &'a str {
     found.map_or("", |condition| text(condition, "/reason"))
 }
 
-/// The time until an expected end. It stays at 0s when that time has passed.
+/// The time until `expected`, for the ETA column. It stays at 0s once that time has passed.
 fn time_to(expected: Option<&Value>, now: Timestamp) -> String {
     let expected = expected
         .and_then(Value::as_str)
@@ -189,12 +192,12 @@ enum State {
     Pending,
     /// An interceptor is active.
     Intercepted,
-    /// The active interceptor has not reported within [`UNRESPONSIVE_AFTER`] of its activation, or the condition Blocked calls it
-    /// silent.
+    /// The active interceptor has not reported within [`UNRESPONSIVE_AFTER`] of its activation, or the condition Blocked has the
+    /// reason `InterceptorSilent`.
     Unresponsive,
-    /// The pod's eviction API is called.
+    /// The last step is active, in which the controller evicts the pod through the eviction API.
     Evicting,
-    /// The condition Blocked is True: the pod cannot leave.
+    /// The condition Blocked is True: something keeps the pod from being evicted.
     Blocked,
     /// The condition Evicted is True: the pod does not exist any more.
     Evicted,
@@ -259,7 +262,7 @@ fn retries(status: &EvictionRequestStatus) -> i32 {
         .map_or(0, |status| status.failed_api_eviction_counter)
 }
 
-/// The time until the expected end. It stays at 0s when that time has passed.
+/// The time until the active interceptor expects to finish. It stays at 0s once that time has passed.
 fn expected_finish(status: &EvictionRequestStatus, now: Timestamp) -> String {
     let expected = active_report(status).and_then(|report| report.expected_finish_time.as_ref());
     time_until(expected.map(|expected| expected.0.max(now)), now)

@@ -1,6 +1,9 @@
 //! The rules that only the older served versions have: the `v1alpha1` EvictionRequest, and the Evacuation (the version with an
 //! `alias`). Objects here are in those versions, unless a function says otherwise. All other rules apply to the stored version
 //! (the *hub*).
+//!
+//! *Requesters* ask for a pod's eviction, and *interceptors* act on it one at a time. An Evacuation calls them instigators and
+//! evacuators, and shows each instigator as a finalizer. A request is *final* once its condition Evicted or Canceled is True.
 
 use std::collections::HashSet;
 
@@ -23,7 +26,7 @@ use crate::registry::view::text;
 /// The longest name of a finalizer after its prefix, in bytes.
 const MAX_FINALIZER_NAME: usize = 63;
 
-/// All errors of an object in a version that does not have the shape of the hub.
+/// Validates a `v1alpha1` EvictionRequest or an Evacuation by the rules that only its version has.
 pub(super) fn validate(
     served_version: &ServedVersion,
     part: ObjectPart,
@@ -53,9 +56,10 @@ pub(super) fn validate(
     errors
 }
 
-/// Replaces this version's default deadline in `sent` by the stored deadline, if that is the hub's default. The versions have
-/// different defaults and the field is immutable, so a requester that sends its own version's default could otherwise not join
-/// such a request. Returns a warning if `sent` was changed.
+/// Lets a client that sends its own version's default heartbeat deadline update a request that has the hub's default.
+///
+/// The versions have different defaults and the field is immutable, so such a client could otherwise not add itself as a
+/// requester. This replaces the deadline in `sent` with the stored one, and returns a warning if it did.
 pub(super) fn keep_default_deadline(
     served_version: &ServedVersion,
     sent: &mut Value,
@@ -76,7 +80,7 @@ pub(super) fn keep_default_deadline(
     })
 }
 
-/// Sets or removes the annotation of a stored object from which an Evacuation's `spec.evacuators` is read.
+/// Stores an Evacuation's `spec.evacuators` in an annotation of the stored object, or removes that annotation for `None`.
 pub(crate) fn record_evacuators(hub: &mut Value, evacuators: Option<Value>) {
     let metadata = metadata_mut(hub);
     let mut annotations = match metadata.remove("annotations") {
@@ -92,7 +96,8 @@ pub(crate) fn record_evacuators(hub: &mut Value, evacuators: Option<Value>) {
     }
 }
 
-/// `spec.evacuators` is immutable once it is set, and so is its annotation. Both objects are hubs.
+/// Undoes a change of the annotation that holds `spec.evacuators`, which is immutable once the request has interceptors. Both
+/// objects are in the stored version.
 pub(super) fn keep_evacuators(new: &mut Value, old: &Value) {
     fn recorded(hub: &Value) -> Option<&Value> {
         hub.get("metadata")?
@@ -104,7 +109,7 @@ pub(super) fn keep_evacuators(new: &mut Value, old: &Value) {
     }
 }
 
-/// The path of the cancellation policy, for messages.
+/// The path of the cancellation policy field in the client's version, for error messages.
 pub(super) const fn policy_field(origin: VersionOrigin) -> &'static str {
     match origin {
         VersionOrigin::Alias => "status.evacuationCancellationPolicy",
@@ -112,7 +117,7 @@ pub(super) const fn policy_field(origin: VersionOrigin) -> &'static str {
     }
 }
 
-/// What fields are called in a version.
+/// The names that a version has for the list of interceptors, the active interceptor, and that interceptor's progress fields.
 struct VersionFieldNames {
     interceptors: &'static str,
     active: &'static str,
@@ -230,7 +235,7 @@ fn evacuation_errors(new: &Value, old: Option<&Value>) -> ErrorList {
         if known.contains(&finalizer) || requester_of(&finalizer).is_none() {
             continue;
         }
-        // The part after the only slash.
+        // Take the finalizer's name part, which follows its only slash.
         let name = finalizer.rsplit('/').next().unwrap_or_default();
         if name.len() > MAX_FINALIZER_NAME {
             let detail = format!("name part must be no more than {MAX_FINALIZER_NAME} bytes");

@@ -1,4 +1,7 @@
 //! The strategy of EvictionRequest: which rules run for which write.
+//!
+//! "Request" means EvictionRequest here. *Requesters* ask for a pod's eviction and may withdraw, and *interceptors* act on it one
+//! at a time. An Evacuation is the same stored object in an older API.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -18,7 +21,8 @@ use crate::registry::served_version::ServedVersion;
 use crate::registry::strategy::{Strategy, VersionOrigin, WriteContext};
 use crate::registry::view::{part, text};
 
-/// The annotations that record a withdrawal, an interceptor that gave up, and a request that an uninstall has suspended.
+/// The annotations whose change can stop an eviction, so that even a full store accepts it. They record that a requester
+/// withdrew, that an interceptor gave up, or that an uninstall suspended the request.
 const STOP_ANNOTATIONS: [&str; 4] = [
     "/metadata/annotations/evictionrequest.coordination.k8s.io~1eviction-bridge",
     "/metadata/annotations/evictionrequest.coordination.k8s.io~1gave-up",
@@ -33,7 +37,7 @@ pub struct EvictionRequestStrategy {
 }
 
 impl EvictionRequestStrategy {
-    /// Requesters and interceptors may use these reserved names.
+    /// Creates the strategy. `names` says which names under the reserved Kubernetes domains requesters and interceptors may use.
     #[must_use]
     pub const fn new(names: Arc<AllowedNames>) -> Self {
         Self { names }
@@ -74,7 +78,8 @@ impl EvictionRequestStrategy {
 }
 
 impl Strategy for EvictionRequestStrategy {
-    /// A request that is created as an Evacuation gets a TTL of 0, because its instigators (requesters) wait for its deletion.
+    /// Sets `ttlSecondsAfterFinished` to 0 on a request that is created as an Evacuation, because requesters of that API wait for
+    /// the object's deletion.
     fn prepare_for_create(&self, object: &mut Value, context: &WriteContext) {
         if context.origin == VersionOrigin::Alias
             && let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut)
@@ -145,8 +150,10 @@ impl Strategy for EvictionRequestStrategy {
         served_versions::validate(served_version, part, new, old)
     }
 
-    /// An update stops work if the JSON of the requesters gets shorter: a requester withdraws, or drops its deadlines because it
-    /// may not withdraw. At the same length, a change of one of the `STOP_ANNOTATIONS` counts too.
+    /// Whether an update helps to stop the eviction, so that even a full store accepts it.
+    ///
+    /// It does if the JSON of `spec.requesters` gets shorter: a requester withdraws, or drops its deadlines because it may not
+    /// withdraw. If the length stays the same, a change of one of the `STOP_ANNOTATIONS` counts too.
     fn stops_work(&self, new: &Value, old: &Value) -> bool {
         let length = |object: &Value| {
             object
@@ -166,7 +173,7 @@ impl Strategy for EvictionRequestStrategy {
     }
 
     fn refuse_delete(&self, object: &Value, context: &WriteContext) -> Option<String> {
-        // An object whose status cannot be parsed can be deleted.
+        // Allow the delete if the status cannot be parsed.
         let status = part::<EvictionRequestStatus>(object, "status").ok()?;
         let is_evicted = is_true(&status.conditions, EVICTED);
         if !status.is_cancellation_forbidden() || is_evicted || context.namespace_terminating {

@@ -1,4 +1,5 @@
-//! Which changes of an eviction request are allowed, given the old and the new object.
+//! Validates updates of an EvictionRequest, given the old and the new object. *Requesters* ask for the pod's eviction, and
+//! *interceptors* act on it one at a time.
 //!
 //! Updates of the main resource may change the requesters and little else. Updates of `status` come from the controller and from
 //! every interceptor, so the server checks the parts separately. [`activation`] checks which interceptors are declared, active
@@ -26,7 +27,7 @@ use super::validation::{heartbeat_deadline_seconds, validate_requesters, validat
 use crate::registry::conditions::{is_true, validate_conditions};
 use crate::registry::numbers::counter_error;
 
-/// All errors of a change of the spec. `status` is the stored one.
+/// Validates an update of the spec. `status` is the stored status.
 pub(super) fn validate_spec_change(
     new: &EvictionRequestSpec,
     old: &EvictionRequestSpec,
@@ -108,7 +109,7 @@ fn validate_requesters_change(
     errors
 }
 
-/// All errors of a change of the status.
+/// Validates an update of the status.
 pub(super) fn validate_status_change(
     new: &EvictionRequestStatus,
     old: &EvictionRequestStatus,
@@ -132,7 +133,7 @@ pub(super) fn validate_status_change(
     errors
 }
 
-/// Evicted and Canceled stay True once they are, and exclude each other.
+/// Checks that the conditions Evicted and Canceled stay True once they are, and that they are not both True.
 fn final_condition_errors(new: &[Condition], old: &[Condition]) -> ErrorList {
     let path = FieldPath::new("status").child("conditions");
     let mut errors = ErrorList::new();
@@ -154,7 +155,7 @@ fn final_condition_errors(new: &[Condition], old: &[Condition]) -> ErrorList {
         });
     }
     if is_true(new, EVICTED) && is_true(new, CANCELED) {
-        // The error is reported for the condition that was set later.
+        // Report the error for the condition that became True later.
         let late = if is_true(old, CANCELED) { EVICTED } else { CANCELED };
         let index = new
             .iter()

@@ -1,4 +1,4 @@
-//! Validation of an eviction request, field by field.
+//! Validates an EvictionRequest, field by field. Its *requesters* are the parties that want the target pod evicted.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::registry::numbers::{negative_error, range_error};
 use crate::registry::view::text;
 
-/// The name must be the UID of the target, so that a pod has at most one request.
+/// Checks that the name is the target pod's UID, so that a pod has at most one EvictionRequest.
 pub(super) fn validate_name(object: &Value, spec: &EvictionRequestSpec) -> ErrorList {
     let path = FieldPath::new("metadata");
     let mut errors = ErrorList::new();
@@ -30,7 +30,7 @@ pub(super) fn validate_name(object: &Value, spec: &EvictionRequestSpec) -> Error
     errors
 }
 
-/// All errors of the spec of a new request.
+/// Validates the spec of a new EvictionRequest.
 pub(super) fn validate_spec(spec: &EvictionRequestSpec, names: &AllowedNames) -> ErrorList {
     let path = FieldPath::new("spec");
     let mut errors = ErrorList::new();
@@ -80,8 +80,8 @@ fn validate_target(target: &EvictionTarget, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// All errors of a list of requesters. `known` has the names in the stored object, which are not validated again: a flag of the
-/// server decides which reserved names are allowed, and may have changed since they were stored.
+/// Validates `spec.requesters`. `known` has the names in the stored object, which are not validated again: a flag of the server
+/// decides which reserved names are allowed, and may have changed since they were stored.
 pub(super) fn validate_requesters(
     requesters: &[Requester],
     known: &BTreeSet<&str>,
@@ -104,7 +104,7 @@ pub(super) fn validate_requesters(
     errors
 }
 
-/// All errors of names that must be unique and, unless they are in `known`, allowed.
+/// Checks that requester or interceptor names are unique, and that `allowed` accepts each name that is not in `known`.
 pub(super) fn validate_names<'a>(
     all: impl Iterator<Item = &'a str>,
     known: &BTreeSet<&str>,
@@ -123,7 +123,7 @@ pub(super) fn validate_names<'a>(
     errors
 }
 
-/// The error of ttlSecondsAfterFinished.
+/// Rejects a negative `ttlSecondsAfterFinished`.
 pub(super) fn validate_ttl(spec: &EvictionRequestSpec) -> Option<FieldError> {
     let path = FieldPath::new("spec").child("ttlSecondsAfterFinished");
     negative_error(&path, spec.ttl_seconds_after_finished?)

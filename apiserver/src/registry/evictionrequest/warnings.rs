@@ -1,4 +1,4 @@
-//! Warnings about requests that are valid but will not do what their writer expects.
+//! Warnings about EvictionRequests that are valid but will not do what their writer expects.
 
 use drydock_client::evictionrequest::NODE_MAINTENANCE_REQUESTER;
 use serde_json::Value;

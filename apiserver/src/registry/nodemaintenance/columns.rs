@@ -45,7 +45,7 @@ const REASON: Column = Column::new(
 )
 .wide();
 
-/// How many nodes a row names.
+/// The most node names that a row shows.
 const MAX_NODES_NAMED: usize = 5;
 
 pub(super) const COLUMNS: [Column; 9] = [
@@ -81,7 +81,7 @@ fn pods_left(status: &NodeMaintenanceStatus) -> Option<i64> {
 pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Cell> {
     let status: NodeMaintenanceStatus = part(object, "status").unwrap_or_default();
     let drain = status.drain_status.as_ref();
-    // A count that the controller has not set yet is shown as empty, not as zero.
+    // Show an empty cell, not zero, until the controller has set the count.
     let drained = status
         .selected_nodes
         .map(|nodes| format!("{}/{nodes}", status.drained_nodes.unwrap_or_default()));
@@ -98,7 +98,7 @@ pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Cell> {
     ]
 }
 
-/// The first names of nodes, and how many more are selected.
+/// The names of the first few nodes, followed by the number of other selected nodes.
 fn node_names(status: &NodeMaintenanceStatus) -> String {
     let mut names: Vec<String> = status
         .node_statuses

@@ -1,4 +1,4 @@
-//! Completes, orders and validates drain plans.
+//! Completes, sorts and validates a NodeMaintenance's `spec.drainPlan`, which sets the order in which pods are evicted.
 //!
 //! A plan is a list of steps. A step selects the pods of a type up to a priority, optionally narrowed by a label selector.
 //! Steps are ordered by type (Default, `DaemonSet`, Static), then by ascending priority, those with a selector before
@@ -22,7 +22,7 @@ pub(super) fn add_default_steps(plan: &mut Vec<Value>) {
     }
     let mut steps: Vec<(DrainPlanEntry, Value)> = Vec::with_capacity(plan.len());
     for value in plan.iter() {
-        // Cannot fail: the plan is valid.
+        // No step is skipped here: the plan was validated above, so each step deserializes.
         if let Ok(entry) = DrainPlanEntry::deserialize(value) {
             steps.push((entry, value.clone()));
         }
@@ -63,7 +63,7 @@ pub(super) fn in_order(a: &DrainPlanEntry, b: &DrainPlanEntry) -> Ordering {
     key(a).cmp(&key(b))
 }
 
-/// All errors of a plan, complete or not.
+/// Validates a plan, with or without its default steps.
 pub(super) fn validate(plan: &[Value], path: &FieldPath) -> ErrorList {
     if plan.len() > MAX_PLAN_ENTRIES {
         return FieldError::too_many(path, plan.len(), MAX_PLAN_ENTRIES).into();
@@ -89,7 +89,7 @@ pub(super) fn validate(plan: &[Value], path: &FieldPath) -> ErrorList {
         if let Some(selector) = &entry.pod_selector {
             errors.extend(validate_label_selector(selector, &path.child("podSelector")));
         }
-        // Compared as text: selectors have no hash.
+        // Detect duplicates by their JSON text, because label selectors do not implement `Hash`.
         if !seen.insert(json!(entry).to_string()) {
             errors.push(FieldError::duplicate(&path, value.clone()));
         }

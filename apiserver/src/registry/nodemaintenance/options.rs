@@ -1,4 +1,4 @@
-//! Validation of the options of a drain.
+//! Validates the options in a NodeMaintenance's spec: which pods to drain, timeouts, escalation and load balancers.
 
 use drydock_client::nodemaintenance::{
     DaemonSetPods, LoadBalancers, NodeMaintenanceSpec, NodeSelector, PodPolicy, Stage,
@@ -8,7 +8,7 @@ use drydock_machinery::selector::label::validate_label_selector;
 
 use crate::registry::numbers::negative_error;
 
-/// All errors of the options.
+/// Validates the values of the options.
 pub(super) fn validate(spec: &NodeMaintenanceSpec) -> ErrorList {
     let path = FieldPath::new("spec");
     let mut errors = ErrorList::new();
@@ -77,7 +77,7 @@ pub(super) fn validate(spec: &NodeMaintenanceSpec) -> ErrorList {
     errors
 }
 
-/// The error of `spec.loadBalancers`, which a rollout has too.
+/// Validates `spec.loadBalancers`, of a NodeMaintenance or a NodeRollout.
 pub(in crate::registry) fn load_balancer_error(options: Option<&LoadBalancers>) -> Option<FieldError> {
     let path = FieldPath::new("spec")
         .child("loadBalancers")
@@ -94,7 +94,8 @@ fn names_one_node(selector: &NodeSelector) -> bool {
         .any(|field| field.operator == "In" && field.values.len() == 1)
 }
 
-/// All errors of a change of the options. Which pods a drain covers is fixed once it has started.
+/// Validates an update of the options. `podSelector`, `daemonSetPods` and `loadBalancers` are immutable once the drain has
+/// started.
 pub(super) fn validate_change(new: &NodeMaintenanceSpec, old: &NodeMaintenanceSpec) -> ErrorList {
     let mut errors = validate(new);
     let daemon_set_pods = |spec: &NodeMaintenanceSpec| spec.daemon_set_pods.clone().unwrap_or_default();

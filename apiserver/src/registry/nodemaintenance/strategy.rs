@@ -12,8 +12,10 @@ use crate::registry::strategy::{Strategy, WriteContext};
 use crate::registry::view::{part, text};
 
 const STAGE: &str = "/spec/stage";
-/// The fields that an update may lengthen even in a full store, so that nodes can return to service. They are the stage, and the
-/// annotations that start and end a rollout's action on a drained node: the rollout returns the node only after that action.
+/// The fields that an update may lengthen even in a full store, so that nodes can return to service.
+///
+/// They are the stage, and the annotations that start and end a NodeRollout's action (such as a reboot) on a drained node. A
+/// NodeRollout returns the node to service only after that action.
 const STOP_FIELDS: [&str; 4] = [
     STAGE,
     "/metadata/annotations/noderollout.coordination.k8s.io~1exec",
@@ -43,8 +45,8 @@ impl Strategy for NodeMaintenanceStrategy {
     }
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value, context: &WriteContext) {
-        // A client may resend its manifest's plan without the default steps. With them added, that plan equals the stored,
-        // immutable plan.
+        // Add the default steps to the drain plan, as on create. A client may resend its manifest's plan without them, which
+        // would otherwise count as a change of the immutable plan.
         complete_plan(new);
         restored::annotate_if_updated_by_velero(KIND.kind, new, old, context.now);
     }

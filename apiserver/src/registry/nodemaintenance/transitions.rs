@@ -1,5 +1,7 @@
-//! Which changes of a node maintenance are allowed, given the old and the new object. The stage only moves forward. The
-//! node selector is immutable once the stage is no longer Idle, and the drain plan always.
+//! Validates updates of a NodeMaintenance, given the old and the new object.
+//!
+//! The stage (Idle, Cordon, Drain, Complete) only moves forward. The node selector may change only in the stage Idle, and the
+//! drain plan is immutable.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +20,7 @@ use crate::registry::numbers::negative_error;
 
 const IMMUTABLE: &str = "field is immutable";
 
-/// All errors of a change of the spec. Both drain plans already have their default steps.
+/// Validates an update of the spec. Both drain plans already have their default steps.
 pub(super) fn validate_spec_change(
     new: &NodeMaintenanceSpec,
     old: &NodeMaintenanceSpec,
@@ -56,7 +58,7 @@ fn stage_error(new: &Stage, old: &Stage, path: &FieldPath) -> Option<FieldError>
     })
 }
 
-/// All errors of a change of the status.
+/// Validates an update of the status.
 pub(super) fn validate_status_change(new: &NodeMaintenanceStatus, old: &NodeMaintenanceStatus) -> ErrorList {
     let path = FieldPath::new("status");
     let mut errors = stage_status_errors(
@@ -109,7 +111,7 @@ pub(super) fn validate_status_change(new: &NodeMaintenanceStatus, old: &NodeMain
     errors
 }
 
-/// Stages that have started stay in the list, and their start time is immutable.
+/// Validates `status.stageStatuses`: a stage that has started must stay in the list, and keep its start time.
 fn stage_status_errors(new: &[StageStatus], old: &[StageStatus], path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut seen = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Validation of a node maintenance, field by field.
+//! Validates a NodeMaintenance, field by field.
 
 use drydock_client::nodemaintenance::{MAX_SELECTOR_SIZE, NodeMaintenanceSpec, NodeSelector, Stage};
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use super::{drain_plan, options};
 
-/// All errors of the spec of a new maintenance. The default steps have already been added to `plan`, unless it is invalid.
+/// Validates the spec of a new NodeMaintenance. `plan` is its drain plan, to which the default steps have already been added
+/// unless it is invalid.
 pub(super) fn validate_spec(spec: &NodeMaintenanceSpec, plan: &[Value]) -> ErrorList {
     let mut errors = validate_selector(spec);
     errors.extend(validate_stage(&spec.stage));
@@ -32,7 +33,7 @@ pub(super) fn validate_selector(spec: &NodeMaintenanceSpec) -> ErrorList {
     }
 }
 
-/// The number of terms, requirements and values.
+/// The size of a node selector: the total number of its terms, requirements and values.
 fn size(selector: &NodeSelector) -> usize {
     let terms = selector.node_selector_terms.iter();
     terms

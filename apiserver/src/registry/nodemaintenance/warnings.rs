@@ -1,9 +1,9 @@
-//! Warnings about valid maintenances that are probably mistakes. Warnings that depend on the nodes of the cluster come from
+//! Warnings about valid NodeMaintenances that are probably mistakes. Warnings that depend on the nodes of the cluster come from
 //! admission.
 
 use drydock_client::nodemaintenance::NodeMaintenanceSpec;
 
-/// How many terms are warned about.
+/// The most warnings about empty selector terms for one object.
 const MAX_WARNINGS: usize = 10;
 
 /// Warnings about selector terms that match no node.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::registry::metadata::is_terminating;
 use crate::registry::view::part;
 
-/// How many nodes a row names.
+/// The most node names that a row shows.
 const MAX_NODES_NAMED: usize = 5;
 
 pub(super) const COLUMNS: [Column; 10] = [
@@ -56,7 +56,7 @@ pub(super) const COLUMNS: [Column; 10] = [
 pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Cell> {
     let spec: NodeRolloutSpec = part(object, "spec").unwrap_or_default();
     let status: NodeRolloutStatus = part(object, "status").unwrap_or_default();
-    // Counts that the controller has not set yet are shown as empty, not as zero.
+    // Show empty cells, not zeros, until the controller has written the status.
     let counts = status.observed_generation.map(|_| status.counts);
     let done = counts.map(|counts| {
         let cured = counts

@@ -1,4 +1,4 @@
-//! Validation of the status of a rollout.
+//! Validates the status of a NodeRollout.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::validation::name_errors;
 use crate::registry::conditions::validate_conditions;
 use crate::registry::numbers::negative_error;
 
-/// All errors of a status.
+/// Returns all validation errors of the status.
 pub(super) fn validate(status: &NodeRolloutStatus) -> ErrorList {
     let path = FieldPath::new("status");
     let mut errors = ErrorList::new();

@@ -22,7 +22,7 @@ const SKIPPED_NODES: &str = "/spec/skippedNodes";
 pub struct NodeRolloutStrategy;
 
 impl Strategy for NodeRolloutStrategy {
-    /// Validation compiles the CEL expressions of the gates and the trigger, which can be slow.
+    /// Validation compiles the CEL expressions in `spec.gates` and `spec.trigger`, which can be slow.
     fn is_heavy(&self) -> bool {
         true
     }
@@ -44,7 +44,7 @@ impl Strategy for NodeRolloutStrategy {
     }
 
     fn warnings_on_create(&self, object: &Value) -> Vec<String> {
-        // The node selector has the same path in a NodeMaintenance, so that kind's warnings apply.
+        // Reuse the NodeMaintenance's warnings about the node selector, which is at `spec.nodeSelector` in both kinds.
         let mut warnings = NodeMaintenanceStrategy.warnings_on_create(object);
         let spec: NodeRolloutSpec = part(object, "spec").unwrap_or_default();
         if spec.template.daemon_set_pods == Some(DaemonSetPods::Drain) && spec.action.external.is_none() {
@@ -102,7 +102,7 @@ impl Strategy for NodeRolloutStrategy {
 }
 
 fn complete_spec(object: &mut Value) {
-    // Typed clients send an empty object for an action that is not set.
+    // Default an empty action too: typed clients send `{}` for an action that is not set.
     if let Some(action) = object.pointer_mut("/spec/action")
         && action.as_object().is_some_and(Map::is_empty)
     {

@@ -1,4 +1,5 @@
-//! Validation of the trigger of a rollout, and of its breaker.
+//! Validates a NodeRollout's `spec.trigger` (a CEL expression that says which nodes need the rollout) and `spec.breaker` (a
+//! circuit breaker that stops the rollout from starting too many nodes).
 
 use drydock_client::noderollout::{Breaker, MAX_LISTED_NODES, NodeRolloutSpec};
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
@@ -7,7 +8,7 @@ use serde_json::json;
 
 use crate::registry::numbers::{negative_error, range_error};
 
-/// All errors of `spec.trigger` and `spec.breaker`. An expression that `old` has is not compiled again.
+/// Validates `spec.trigger` and `spec.breaker`. The trigger's expression is compiled only if it differs from that in `old`.
 pub(super) fn validate(spec: &NodeRolloutSpec, old: &NodeRolloutSpec) -> ErrorList {
     let root = FieldPath::new("spec");
     let (path, mut errors) = (root.child("trigger"), ErrorList::new());
@@ -59,8 +60,7 @@ fn breaker_errors(breaker: &Breaker, path: &FieldPath) -> ErrorList {
             &error.to_string(),
         ));
     }
-    // `status.breaker.starts` lists each start that counts towards `maxStarts`, so the limit of that list also bounds
-    // `maxStarts`.
+    // Cap `maxStarts` at the size limit of `status.breaker.starts`, because that list records each start that counts towards it.
     let most_starts = i32::try_from(MAX_LISTED_NODES).unwrap_or(i32::MAX);
     for (name, value, most) in [
         ("maxStarts", breaker.max_starts, most_starts),

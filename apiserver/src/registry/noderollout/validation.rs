@@ -1,4 +1,5 @@
-//! Validation of the spec of a rollout, field by field.
+//! Validates the spec of a NodeRollout, field by field. A NodeRollout takes a pool of nodes through maintenance, and creates a
+//! NodeMaintenance from `spec.template` for each node.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ use crate::registry::nodemaintenance::{NodeMaintenanceStrategy, load_balancer_er
 use crate::registry::numbers::{negative_error, range_error};
 use crate::registry::strategy::{Strategy as _, WriteContext};
 
-/// All errors of a new rollout.
+/// Validates the name and the spec of a new NodeRollout.
 pub(super) fn validate(name: &str, spec: &NodeRolloutSpec, context: &WriteContext) -> ErrorList {
     let mut errors = ErrorList::new();
     if name.len() > MAX_NAME_LENGTH {
@@ -34,7 +35,7 @@ pub(super) fn validate(name: &str, spec: &NodeRolloutSpec, context: &WriteContex
     errors
 }
 
-/// All errors of a change of the spec.
+/// Validates an update of the spec.
 pub(super) fn validate_change(new: &NodeRolloutSpec, old: &NodeRolloutSpec) -> ErrorList {
     let immutable = |spec: &NodeRolloutSpec| {
         [
@@ -57,12 +58,12 @@ fn field(name: &str) -> FieldPath {
     FieldPath::new("spec").child(name)
 }
 
-/// The errors of selector and template, by the rules of a NodeMaintenance.
+/// Validates `spec.nodeSelector` and `spec.template` by building a NodeMaintenance from them and validating that.
 fn maintenance_errors(spec: &NodeRolloutSpec, context: &WriteContext) -> ErrorList {
     let mut maintenance = json!({ "spec": NodeMaintenanceSpec {
         node_selector: spec.node_selector.clone(),
-        // Left out, because this option requires a selector of one node. The rollout's selector may match many nodes, but each
-        // NodeMaintenance that the rollout creates selects one.
+        // Leave this option out, because it requires a selector of one node. The rollout's selector may match many nodes, but
+        // each NodeMaintenance that the rollout creates selects one.
         complete_on_uncordon: None,
         ..child_spec(&spec.template, "")
     }});
@@ -121,8 +122,8 @@ fn action_errors(action: &Action, path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// The errors of the fields that may change. Windows and gates that `old` has are not checked again: another release may have
-/// accepted what this one rejects.
+/// Validates the mutable fields. `spec.windows` and `spec.gates` are checked only if they differ from `old`, because another
+/// release may have accepted values that this release rejects.
 fn mutable_errors(spec: &NodeRolloutSpec, old: &NodeRolloutSpec) -> ErrorList {
     let mut errors = ErrorList::new();
     if let Err(error) = max_unavailable(spec.max_unavailable.as_ref(), 0) {
@@ -195,7 +196,7 @@ fn retry_errors(retries: &[Retry], path: &FieldPath) -> ErrorList {
     errors
 }
 
-/// The errors of a list of distinct nodes. `name_in` gives the path of the name in an item.
+/// Validates a list of node names, which must be distinct. `name_in` maps the path of a list item to the path of its name.
 fn node_list_errors<'a>(
     names: impl ExactSizeIterator<Item = &'a str>,
     path: &FieldPath,

@@ -25,7 +25,7 @@ pub enum Applied {
     Updated(WrittenObject),
 }
 
-/// A configuration that a manager applies.
+/// A server-side apply, as a [`Change`] of the current object.
 struct ApplyChange<'a> {
     config: &'a Value,
     force: bool,
@@ -51,8 +51,8 @@ impl Change for ApplyChange<'_> {
 
     fn apply_converted(&mut self, current: &Value, hub: &Value) -> Result<Value, ApiError> {
         if self.writer.subresource.is_none() {
-            // Normalize the configuration before the merge, which would otherwise report a conflict for this version's default
-            // value.
+            // Let the kind normalize the applied configuration first. Otherwise the merge would report a conflict where an older
+            // API version's default differs from the stored value.
             let mut config = self.config.clone();
             self.request.prepare_in_served_version(&mut config, current);
             return ApplyChange {
@@ -61,8 +61,9 @@ impl Change for ApplyChange<'_> {
             }
             .merge(Some(current));
         }
-        // Conversions need the stored status. Without it, an interceptor's heartbeat would convert to an activation of that
-        // interceptor, and conflict with the fields that the controller owns.
+        // For a status apply, let the version conversions see the stored object. Without its status, an interceptor's heartbeat
+        // on an EvictionRequest would be converted as if it also activated that interceptor, and conflict with the fields that
+        // the controller owns.
         let versions = self.versions.with_stored(hub);
         let target = Target {
             versions: &versions,
@@ -77,8 +78,11 @@ impl Change for ApplyChange<'_> {
 }
 
 impl<S: Store> ResourceStore<S> {
-    /// Applies a configuration to an object, and creates the object if it does not exist. A status is never created.
-    /// `config` is of the kind and version of the endpoint. With `force`, fields are taken from other managers.
+    /// Applies a configuration to an object, and creates the object if it does not exist. An apply to `status` does not create
+    /// it.
+    ///
+    /// `config` is in the API version of `request.endpoint`. With `force`, the caller takes over conflicting fields from other
+    /// field managers.
     ///
     /// # Errors
     /// Every error of an update or a create, and 409 with a cause for each field that another manager owns.

@@ -1,8 +1,8 @@
-//! Limits how much JSON the large writes of a resource hold decoded at the same time.
+//! Limits the memory that concurrent large writes of one resource use for decoded JSON.
 //!
-//! Decoded, a body or an object takes tens of times its size, and a write keeps it while it waits for admission and for the
-//! commit. A write reserves its body first and the stored object second, from separate budgets, so writes cannot deadlock. Flow
-//! control limits how many writes wait, and their deadlines limit how long.
+//! Decoded JSON takes tens of times its encoded size, and a write holds it while waiting for admission and for the commit. A
+//! write reserves memory for its request body first and for the stored object second, from separate budgets, so writes cannot
+//! deadlock. Flow control limits how many writes wait, and their deadlines limit for how long.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 

@@ -1,4 +1,4 @@
-//! Creates of objects.
+//! Creates objects: runs admission, defaulting and validation, and stores the result.
 
 use drydock_machinery::object_meta;
 use drydock_storage::{Entry, Outcome, Store, Transaction};
@@ -15,7 +15,7 @@ use crate::registry::resource::metadata_text;
 use crate::registry::strategy::{VersionOrigin, WriteContext};
 use crate::request::options::parse_revision;
 
-/// How many generated names are tried.
+/// How many names are tried for an object with `generateName` before the create fails.
 const GENERATED_NAME_TRIES: usize = 8;
 
 impl<S: Store> ResourceStore<S> {
@@ -42,8 +42,8 @@ impl<S: Store> ResourceStore<S> {
         self.insert(request, namespace, object, generate).await
     }
 
-    /// Everything before the transaction: both phases of admission, system metadata, the strategy's hooks, managed fields,
-    /// validation and warnings. Returns whether the name was generated.
+    /// Runs all steps of a create before the storage transaction: both phases of admission, system metadata, the kind's
+    /// normalization, managed fields, validation and warnings. Returns whether the name was generated.
     pub(super) async fn before_create(
         &self,
         request: WriteRequest<'_>,
@@ -92,7 +92,7 @@ impl<S: Store> ResourceStore<S> {
         Ok(generate)
     }
 
-    /// A new object as the validating phase sees it.
+    /// The attributes of a create, as the validating phase of admission sees them.
     fn new_attributes<'a>(
         &'a self,
         request: &'a WriteRequest<'a>,
@@ -105,7 +105,7 @@ impl<S: Store> ResourceStore<S> {
             ..self.attributes(request, Operation::Create, namespace, object)
         };
         if !sent_name.is_empty() {
-            // Mutating admission may have changed the object's name, but the attributes keep the name that the client sent.
+            // Keep the name that the client sent in the attributes, even if mutating admission has changed the object's name.
             attributes.name = sent_name;
         }
         attributes
@@ -156,7 +156,7 @@ impl<S: Store> ResourceStore<S> {
         Ok(true)
     }
 
-    /// Sets what the server sets in a new object.
+    /// Sets a new object's system metadata, drops its status if that is a subresource, and lets the kind normalize the object.
     fn prepare_new(&self, object: &mut Value, context: &WriteContext) {
         metadata::set_on_create(object, &uuid::Uuid::new_v4().to_string(), context.now);
         if self.resource.has_status {
@@ -202,7 +202,8 @@ impl<S: Store> ResourceStore<S> {
                     }
                     Outcome::Conflict { current, .. } => match current {
                         Some(existing) => existing,
-                        // The other object was deleted after the conflict was detected: the name is free again.
+                        // Retry: the object that had this name was deleted after the conflict was detected, so the name is free
+                        // again.
                         None => continue,
                     },
                 }

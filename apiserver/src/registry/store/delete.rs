@@ -1,4 +1,7 @@
-//! Deletes of one object, of many objects, and of objects that cannot be read.
+//! Deletes one object, a collection, or an object whose stored value cannot be read.
+//!
+//! A delete is first *planned* (its checks and admission run, and yield a transaction) and then committed. An *alias* is a second
+//! resource that shows the same stored objects, as Evacuations show EvictionRequests.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,10 +26,10 @@ use crate::registry::strategy::{VersionOrigin, WriteContext};
 use crate::request::options::{DeleteOptions, UNSAFE_DELETE};
 use crate::threads::HEAVY_BYTES;
 
-/// How many deletes of a collection are passed to the store together: one batch of its commit thread.
+/// How many deletes of a collection are passed to the store together. This is the batch size of the store's commit thread.
 const DELETE_BATCH: usize = 1024;
 
-/// How many deletes of a collection are planned at a time, webhooks included.
+/// How many deletes of a collection are planned concurrently. Planning includes the calls to admission webhooks.
 const CONCURRENT_DELETE_PLANS: usize = 16;
 
 /// The outcome of a delete.
@@ -46,7 +49,7 @@ pub enum Deleted {
 pub struct DeleteRequest<'a> {
     /// The client.
     pub caller: Caller<'a>,
-    /// The version in which the object is named, and its uid if that is a precondition.
+    /// The API version that the client used. The object's name and a UID precondition are interpreted in that version.
     pub endpoint: &'a Endpoint,
     /// The options of the request.
     pub options: &'a DeleteOptions,
@@ -54,7 +57,7 @@ pub struct DeleteRequest<'a> {
     pub of_collection: bool,
 }
 
-/// What is left to do for a delete.
+/// The result of planning a delete.
 enum DeleteStep {
     /// Nothing has to be stored.
     Done(Deleted),
@@ -162,7 +165,7 @@ impl<S: Store> ResourceStore<S> {
         objects: &[Arc<CachedObject>],
     ) -> Result<(), ApiError> {
         // Large objects are deleted one by one. In a batch, pending deletes are paused while others commit, and a paused delete
-        // must not hold the memory budget.
+        // must not hold the memory budget that a large object needs.
         let is_small = |object: &CachedObject| object.value().bytes.len() < HEAVY_BYTES;
         let runs: Vec<_> = objects
             .chunk_by(|one, next| is_small(one) && is_small(next))
@@ -294,7 +297,8 @@ impl<S: Store> ResourceStore<S> {
         let strategy = &self.resource.strategy;
         let is_blocked = is_blocked_by_alias(endpoint, &object);
         if is_blocked || strategy.refuse_delete(&object, &context).is_some() {
-            // Looked up only if the result matters: the lookup of a missing namespace is a request to kube-apiserver.
+            // Look up the namespace only if the delete would otherwise be blocked or refused, because looking up a missing
+            // namespace costs a call to kube-apiserver.
             context.namespace_terminating = self.admission.is_namespace_terminating(key.namespace()).await;
         }
         if let Some(why) = strategy.refuse_delete(&object, &context) {
@@ -336,7 +340,7 @@ impl<S: Store> ResourceStore<S> {
         Ok(DeleteStep::Commit(transaction))
     }
 
-    /// What the transaction of a delete would return. `entry` stores `object`.
+    /// The result of a dry run: what committing `transaction` would return. `object` is the decoded value of `entry`.
     fn dry_run(&self, transaction: Transaction, object: &Value, entry: &Entry) -> Result<Deleted, ApiError> {
         self.store.check_room(&transaction)?;
         Ok(match transaction.write.into_value() {
@@ -350,7 +354,8 @@ impl<S: Store> ResourceStore<S> {
         })
     }
 
-    /// The inner `Err` is a conflict with a concurrent write, with the current entry; `None` if the object was removed.
+    /// Commits a planned delete. The inner `Err` means a conflict with a concurrent write. It holds the current entry, or `None`
+    /// if the object was removed.
     async fn commit_delete(
         &self,
         transaction: Transaction,
@@ -376,8 +381,8 @@ impl<S: Store> ResourceStore<S> {
     /// Adds the `hold` finalizer of the endpoint's alias resource if `is_blocked`, and otherwise removes every such finalizer.
     /// Returns whether the finalizers changed.
     ///
-    /// An Evacuation shows its requesters as finalizers, which are not stored as such. The `hold` finalizer blocks the removal on
-    /// their behalf, until a delete through another version removes it.
+    /// An Evacuation shows the EvictionRequest's requesters as finalizers, but they are not stored as finalizers. The `hold`
+    /// finalizer blocks the removal on their behalf. A delete through another version removes it.
     fn set_alias_finalizer(&self, endpoint: &Endpoint, object: &mut Value, is_blocked: bool) -> bool {
         let holds: Vec<&str> = self
             .resource
@@ -405,8 +410,8 @@ impl<S: Store> ResourceStore<S> {
 /// Whether this delete must wait for finalizers that only the endpoint's version shows, such as an Evacuation's requesters.
 fn is_blocked_by_alias(endpoint: &Endpoint, object: &Value) -> bool {
     endpoint.served_version().alias.is_some_and(|alias| {
-        // The object is already terminating without the `hold` finalizer. Adding that finalizer now would resume the eviction
-        // that the earlier delete has stopped.
+        // Do not block if the object is already terminating without the `hold` finalizer. Adding that finalizer now would resume
+        // the eviction that the earlier delete has stopped.
         let is_stopped = metadata::is_terminating(object)
             && !metadata::strings(object, "finalizers")
                 .iter()

@@ -1,7 +1,10 @@
-//! How much an object may grow while the store is full. Only updates that help to stop work or to remove objects may grow it.
+//! Decides how much an update may grow an object while the store is full.
 //!
-//! The bounds depend only on the stored object, not on how often it is written. The status, the managed fields and the
-//! fields that stop work get an allowance beyond the rest of the object, which may not grow.
+//! A full store must still let users stop drains and evictions, and delete objects. So it accepts status updates, updates of
+//! terminating objects, and updates that *stop work*, such as pausing a NodeRollout or completing a NodeMaintenance.
+//!
+//! Such an update may use an *allowance*: extra bytes for the status, the managed fields and the fields that stop work. The rest
+//! of the object may not grow. The limits depend only on the stored object, so repeated writes cannot grow it without bound.
 
 use std::io;
 
@@ -15,7 +18,7 @@ use crate::registry::strategy::Strategy;
 
 /// The allowance of a namespaced object in bytes.
 const NAMESPACED_ALLOWANCE: usize = 32 * 1024;
-/// The allowance of a cluster-scoped object in bytes: they are few, and a status may list nodes.
+/// The allowance of a cluster-scoped object in bytes. It is larger because such objects are few, and their status may list nodes.
 const CLUSTER_ALLOWANCE: usize = 1024 * 1024;
 
 /// How many bytes a client may add to a terminating object for each finalizer that it removes, to record its reasons. A
@@ -30,7 +33,7 @@ const BOOKKEEPING: [&str; 3] = ["/status", "/metadata/managedFields", "/metadata
 /// `kubectl apply` repeats each change in this annotation.
 const LAST_APPLIED: &str = "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration";
 
-/// An update that does not remove its object.
+/// The old and the new object of an update, with their sizes. Not used for an update that removes the object.
 pub(super) struct UpdateSizes<'a> {
     pub(super) strategy: &'a dyn Strategy,
     pub(super) scope: Scope,
@@ -49,8 +52,9 @@ impl UpdateSizes<'_> {
             return Growth::None;
         }
         match (self.limit_for_stop(), self.limit_for_removal()) {
-            // Lets nodes return to service even when the store's reserve is used up. That is safe because cluster-scoped objects
-            // are few, and tenants cannot write them.
+            // Treat a small update that stops work on a cluster-scoped object like a deletion, which the store accepts even when
+            // its reserve space is used up. That lets nodes return to service. It is safe because cluster-scoped objects are few,
+            // and tenants cannot write them.
             (Some(limit), _)
                 if self.scope == Scope::Cluster && after <= limit.min(before + Growth::DELETION_BYTES) =>
             {
@@ -60,8 +64,9 @@ impl UpdateSizes<'_> {
         }
     }
 
-    /// Whether the object's total length does not grow, but only because a part with an allowance shrinks while the rest grows.
-    /// Alternating such updates with updates that use the allowance would grow the object without bound.
+    /// Whether the update hides growth: the total length does not grow, but only because a part with an allowance shrinks while
+    /// the rest grows. A full store must reject that, since alternating it with updates that use the allowance would grow the
+    /// object without bound.
     pub(super) fn spends_allowance_elsewhere(&self) -> bool {
         let limit = || self.limit_for_stop().max(self.limit_for_removal());
         self.part == ObjectPart::Main
@@ -77,7 +82,8 @@ impl UpdateSizes<'_> {
         }
     }
 
-    /// The greatest length after a status update or an update of a terminating object; `None` for other updates.
+    /// The size limit for an update that can lead to the object's removal: a status update, or an update of a terminating object
+    /// that stays within its allowance. `None` for other updates.
     fn limit_for_removal(&self) -> Option<usize> {
         let ((old, before), (new, after)) = (self.old, self.new);
         let leads_to_removal = match self.part {
@@ -93,18 +99,18 @@ impl UpdateSizes<'_> {
         leads_to_removal.then(|| length_without_bookkeeping(old, before) + self.allowance())
     }
 
-    /// The greatest length after an update that stops work; `None` for other updates.
+    /// The size limit for an update that stops work; `None` for other updates.
     fn limit_for_stop(&self) -> Option<usize> {
         let ((old, before), (new, _)) = (self.old, self.new);
         if self.part != ObjectPart::Main || !self.strategy.stops_work(new, old) {
             return None;
         }
         if self.grows_elsewhere() {
-            // A namespaced object may still grow up to a fixed size: a requester that withdraws by server-side apply also sends
-            // its pod's labels, which may have changed.
+            // Still let a namespaced object grow, up to a fixed size. A requester that withdraws from an EvictionRequest by
+            // server-side apply also sends its pod's labels, which may have changed.
             return (self.scope == Scope::Namespaced).then_some(NAMESPACED_ALLOWANCE);
         }
-        // The status is counted on top, because it may have used up its own allowance.
+        // Add the length of the stored status, because the status may already have used up the allowance.
         Some(
             length_without_bookkeeping(old, before)
                 + old.get("status").map_or(0, json_length)
@@ -166,7 +172,7 @@ fn length_without_bookkeeping(object: &Value, length: usize) -> usize {
 
 fn json_length(value: &Value) -> usize {
     let mut counter = ByteCounter(0);
-    // Counting cannot fail.
+    // Ignore the result: writing to a `ByteCounter` cannot fail.
     let _counted = serde_json::to_writer(&mut counter, value);
     counter.0
 }

@@ -11,7 +11,7 @@
 //! `into_hub` converts the object to the stored version (the *hub*). `mutate` is the mutating phase of admission. If that phase
 //! applies to the write, managed fields are recorded before it.
 //!
-//! Nothing is written after a commit, and no response is sent before it.
+//! Each write of an object is one storage transaction, and the response is sent only after that has been committed.
 
 mod apply;
 mod budget;
@@ -54,11 +54,11 @@ pub struct WriteRequest<'a> {
     pub caller: Caller<'a>,
     /// The options of the request.
     pub options: &'a WriteOptions,
-    /// The version the object is sent in.
+    /// The resource name and API version in which the client sent the object.
     pub endpoint: &'a Endpoint,
     /// Whether the status or the rest of the object is written.
     pub part: ObjectPart,
-    /// How the managed fields of the new object come about.
+    /// Whether the managed fields of the new object are still to be computed.
     pub ownership: ManagedFieldsSource,
 }
 
@@ -80,7 +80,7 @@ impl<'a> WriteRequest<'a> {
         }
     }
 
-    /// The writer in managed fields entries.
+    /// Describes this write for its entry in `managedFields`.
     fn writer(&self, manager: &'a str, time: &'a str) -> Writer<'a> {
         Writer {
             manager,
@@ -91,10 +91,10 @@ impl<'a> WriteRequest<'a> {
     }
 }
 
-/// How the managed fields of a new object come about.
+/// Whether the managed fields of a written object are still to be computed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ManagedFieldsSource {
-    /// They are recorded: the writer owns the fields that it changes.
+    /// The registry still has to compute them: the writer becomes the owner of the fields that it changes.
     Recorded,
     /// The object already has them, from a server-side apply or because they were recorded before mutating admission.
     Applied,
@@ -103,7 +103,7 @@ pub enum ManagedFieldsSource {
 /// The object after a write.
 #[derive(Debug, Clone)]
 pub struct WrittenObject {
-    /// The stored form.
+    /// The encoded object, as it is stored.
     pub value: drydock_storage::Value,
     /// Its revision; `None` for a create in a dry run.
     pub revision: Option<Revision>,
@@ -122,7 +122,7 @@ impl WrittenObject {
 pub struct ResourceStore<S: Store> {
     /// The resource.
     pub resource: Arc<Resource>,
-    /// The current objects and their recent history.
+    /// The watch cache, with the current objects and their recent history.
     pub cache: WatchCache<S>,
     store: S,
     admission: Arc<dyn Admission>,
@@ -132,7 +132,7 @@ pub struct ResourceStore<S: Store> {
 }
 
 impl<S: Store> ResourceStore<S> {
-    /// The objects of a resource in a store.
+    /// Creates the registry of one resource, which reads from `cache` and writes to `store`.
     #[must_use]
     pub fn new(
         resource: Arc<Resource>,
@@ -187,10 +187,10 @@ impl<S: Store> ResourceStore<S> {
         Ok((key, object))
     }
 
-    /// The object with a key in the cache.
+    /// Reads the object with this storage key from the watch cache.
     ///
     /// # Errors
-    /// Those of the cache.
+    /// The watch cache cannot serve the read.
     pub async fn read(
         &self,
         key: &Key,
@@ -242,7 +242,8 @@ impl<S: Store> ResourceStore<S> {
         }
     }
 
-    /// Validates an object, and only then records its managed fields, which take more memory than the object itself.
+    /// Validates an object, and then records its managed fields. Validation comes first, because computing the managed fields
+    /// takes more memory than the object itself.
     fn validate_and_record(
         &self,
         request: WriteRequest<'_>,
@@ -253,8 +254,8 @@ impl<S: Store> ResourceStore<S> {
         if request.ownership == ManagedFieldsSource::Applied {
             return reject_invalid(request.endpoint, new, validate(new));
         }
-        // The managed fields that the client sent are not validated. They are only an input of the recording, which ignores a
-        // malformed list.
+        // Set aside the managed fields that the client sent, so that they are not validated. They are only an input of
+        // `record_managed_fields`, which ignores a malformed list.
         let sent = metadata_mut(new).remove("managedFields");
         reject_invalid(request.endpoint, new, validate(new))?;
         set_managed_fields(new, sent);
@@ -306,7 +307,7 @@ impl<S: Store> ResourceStore<S> {
         }
     }
 
-    /// Lists and decodes the objects of a scope with a consistent read, for the server's own use.
+    /// Lists and decodes the objects in `scope` with a consistent read, for the server's own use.
     ///
     /// # Errors
     /// The errors of the cache, and 500 for an object that cannot be decoded.
@@ -321,16 +322,16 @@ impl<S: Store> ResourceStore<S> {
         let mut objects = Vec::new();
         for object in self.most_recent(scope).await? {
             objects.push(read(&object)?);
-            // A tenant's objects may be many and large, and other requests share this worker.
+            // Yield after each object: there may be many large ones, and other requests share this worker thread.
             tokio::task::yield_now().await;
         }
         Ok(objects)
     }
 
-    /// The names of the objects of a scope, which are not decoded.
+    /// Lists the names of the objects in `scope`, without decoding the objects.
     ///
     /// # Errors
-    /// They cannot be listed.
+    /// The watch cache cannot serve the list.
     pub async fn names(&self, scope: Scope) -> Result<Vec<String>, ApiError> {
         let objects = self.most_recent(scope).await?;
         Ok(objects

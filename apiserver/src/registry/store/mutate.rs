@@ -18,7 +18,7 @@ impl<S: Store> ResourceStore<S> {
     /// changed.
     ///
     /// # Errors
-    /// Those of the policy, and 400 if it moves the object to another namespace.
+    /// A webhook or policy rejected the write, or moved the object to another namespace (400).
     pub(super) async fn mutate(
         &self,
         request: WriteRequest<'_>,

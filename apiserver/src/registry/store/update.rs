@@ -26,14 +26,15 @@ use crate::request::options::parse_revision;
 
 /// Computes the new object of an update from the current one.
 pub trait Change: Send {
-    /// The complete new object. Both objects are in the version of the endpoint and fit its schema; the current one has
-    /// its resourceVersion. Called again with the newer object after a conflict with a concurrent write.
+    /// Returns the complete new object. Both objects are in the API version that the client used, and fit its schema; the current
+    /// one has its resourceVersion. Called again with the newer object after a conflict with a concurrent write.
     ///
     /// # Errors
     /// The error for the client.
     fn apply(&mut self, current: &Value) -> Result<Value, ApiError>;
 
-    /// Like [`Self::apply`], in a version that does not show all of `hub`, the stored object.
+    /// Like [`Self::apply`], when `current` was converted to an older API version, which may lack fields. `hub` is the complete
+    /// stored object.
     ///
     /// # Errors
     /// The error for the client.
@@ -41,14 +42,14 @@ pub trait Change: Send {
         self.apply(current)
     }
 
-    /// Whether a different uid is a failed precondition (409, as for PUT) or an invalid field (422).
+    /// True if a changed `metadata.uid` is a failed precondition (409, as for PUT), and false if it is an invalid field (422).
     fn uid_is_precondition(&self) -> bool;
 }
 
-/// The outcome of one attempt.
+/// The outcome of one attempt to update an object.
 enum UpdateAttempt {
     Done(WrittenObject),
-    /// A concurrent write was committed first. The current entry; `None` if the object was removed.
+    /// A concurrent write was committed first. Holds the current entry, or `None` if the object was removed.
     Conflict(Option<Entry>),
 }
 
@@ -70,7 +71,7 @@ impl<S: Store> ResourceStore<S> {
         let mut entry = object.entry();
         let mut backoff = Backoff::default();
         loop {
-            // A small patch of a large object costs as much as the object.
+            // Reserve memory by the size of the stored object, because even a small patch decodes the whole object.
             let bytes = entry.value.bytes.len();
             let attempt = pin!(self.try_update(request, &key, entry, change));
             match self.object_budget.run(bytes, attempt).await? {
@@ -118,8 +119,8 @@ impl<S: Store> ResourceStore<S> {
         };
         self.admission.check(&attributes).await?;
         self.admission.validate(&attributes).await?;
-        // An update that changes nothing is still written if the value is encrypted with an old key, so that reading and writing
-        // back every object rotates the key.
+        // Skip the write if nothing changes, unless the stored value is encrypted with an old key. Reading and writing back every
+        // object then rotates the key.
         if is_noop && (request.options.dry_run || !self.is_stale(key, &entry).await?) {
             return Ok(UpdateAttempt::Done(WrittenObject::from_entry(entry)));
         }
@@ -135,8 +136,9 @@ impl<S: Store> ResourceStore<S> {
                 old: (&old, entry.value.bytes.len()),
                 new: (&new, value.bytes.len()),
             };
-            // The store compares only total lengths, so it cannot detect that one part grows while another shrinks. To learn
-            // whether the store is full, check a create: any rejection except for the number of objects means that it is.
+            // If the store is full, reject an update that grows one part of the object while another part shrinks. The store
+            // cannot detect that, because it compares only total lengths. To learn whether it is full, check whether it has room
+            // for a create: any rejection except for the number of objects means that it is full.
             if let Err(full) = self
                 .store
                 .check_room(&Transaction::create(key.clone(), value.clone()))
@@ -212,7 +214,7 @@ impl<S: Store> ResourceStore<S> {
         old: &mut Value,
         change: &mut dyn Change,
     ) -> Result<Value, ApiError> {
-        // The change expects a resourceVersion, which stored objects do not have.
+        // Add the resourceVersion, which `Change::apply` expects but stored objects do not contain.
         let set_revision = |object: &mut Value| {
             metadata_mut(object).insert("resourceVersion".to_owned(), entry.modified.to_string().into());
         };
@@ -269,8 +271,8 @@ impl<S: Store> ResourceStore<S> {
         old: &Value,
         context: &WriteContext,
     ) -> Result<(), ApiError> {
-        // `prepare_update` restores from the stored object what an update may not change. Managed fields that have already been
-        // computed for this write must survive that.
+        // If the managed fields have already been computed for this write, set them aside during `prepare_update`, which may
+        // replace them with the stored ones.
         match request.ownership {
             ManagedFieldsSource::Applied => {
                 let entries = metadata_mut(new).remove("managedFields");
@@ -329,7 +331,7 @@ impl<S: Store> ResourceStore<S> {
         }
     }
 
-    /// Checks the rules that only the version of the request has. Both objects are in that version.
+    /// Checks the rules that are specific to the API version that the client used. Both objects are in that version.
     pub(super) fn validate_in_served_version(
         &self,
         request: WriteRequest<'_>,
@@ -349,7 +351,8 @@ impl<S: Store> ResourceStore<S> {
         Err(ApiError::invalid_fields(endpoint.group_kind(), name, &errors))
     }
 
-    /// Checks the rules of the request's version again after mutating admission. Both objects are in the stored version.
+    /// Repeats [`Self::validate_in_served_version`] after mutating admission has changed the object. Both objects are in the
+    /// stored version.
     pub(super) fn reject_invalid_mutation(
         &self,
         request: WriteRequest<'_>,

@@ -1,6 +1,8 @@
-//! Which interceptors may be declared, active and processed. They are declared once and become active one at a time, in
-//! order. One that stops being active is processed and never becomes active again. After a requester's deadline,
-//! interceptors may be skipped.
+//! Validates how an EvictionRequest's status moves from one interceptor (a controller that acts before the eviction) to the next.
+//!
+//! The interceptors are declared once, in `targetInterceptors`, and become active one at a time, in that order. One that stops
+//! being active is appended to `processedInterceptors`, and does not become active again. Once a deadline in `spec.requesters`
+//! has passed, interceptors may be skipped.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +13,7 @@ use serde_json::json;
 use super::status_rules::{IMMUTABLE, StatusRules, is_final};
 use crate::registry::evictionrequest::validation::validate_names;
 
-/// All errors of targetInterceptors, activeInterceptors and processedInterceptors.
+/// Validates an update of `targetInterceptors`, `activeInterceptors` and `processedInterceptors`.
 pub(super) fn validate(
     new: &EvictionRequestStatus,
     old: &EvictionRequestStatus,
@@ -74,8 +76,8 @@ fn active_errors(
     errors
 }
 
-/// An interceptor may stop being active when it has completed, when it missed the heartbeat deadline, or when the request
-/// is final or past a requester's deadline.
+/// Rejects the deactivation of an interceptor, unless it has completed or missed its heartbeat deadline, or the EvictionRequest
+/// is Evicted, Canceled or past a requester's deadline.
 fn deactivation_error(
     name: &str,
     status: &EvictionRequestStatus,
@@ -96,7 +98,7 @@ fn deactivation_error(
     })
 }
 
-/// Whether more than the deadline has passed since both the activation and the last heartbeat.
+/// Whether the interceptor has missed its heartbeat deadline, counted from the later of its activation and its last heartbeat.
 fn is_overdue(report: &InterceptorStatus, rules: &StatusRules<'_>) -> bool {
     let since = [&report.activation_time, &report.heartbeat_time]
         .into_iter()
@@ -106,7 +108,8 @@ fn is_overdue(report: &InterceptorStatus, rules: &StatusRules<'_>) -> bool {
     since.is_some_and(|since| rules.now.duration_since(since) > rules.deadline)
 }
 
-/// `position` is the index in targetInterceptors of the interceptor that comes next.
+/// Checks that `activated` may become active. `position` is the index in `targetInterceptors` of the interceptor that is due
+/// next.
 fn activation_errors(
     activated: &str,
     position: usize,

@@ -1,5 +1,5 @@
-//! What may be written about calls of the eviction API: the number of failures only grows, and the time of the last call
-//! only advances, to the server's time.
+//! Validates `status.podEvictionStatus`, in which an EvictionRequest records the calls of the eviction API for its pod. The count
+//! of failures may not fall, and the time of the last call may only advance, to about the server's current time.
 
 use drydock_client::evictionrequest::{EvictionRequestStatus, PodEvictionStatus};
 use drydock_machinery::clock::NOT_NOW;
@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::status_rules::{CLOCK_SKEW, StatusRules};
 use crate::registry::numbers::counter_error;
 
-/// All errors of status.podEvictionStatus.
+/// Validates an update of `status.podEvictionStatus`.
 pub(super) fn validate(
     new: &EvictionRequestStatus,
     old: &EvictionRequestStatus,
@@ -61,7 +61,7 @@ fn last_attempt_error(
     Some(FieldError::invalid(path, new.0.to_string(), detail))
 }
 
-/// The next call comes after the last one.
+/// Checks that `nextAttemptTime`, if set, is not before `lastAttemptTime`.
 fn next_attempt_error(new: &PodEvictionStatus, path: &FieldPath) -> Option<FieldError> {
     let next = new.next_attempt_time.as_ref()?;
     let is_after = new

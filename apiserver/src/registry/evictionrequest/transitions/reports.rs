@@ -1,5 +1,6 @@
-//! What interceptors may report, and when. Only the entry of the active interceptor may change, and its times are
-//! compared with the server's clock.
+//! Validates `status.interceptors` of an EvictionRequest, where each interceptor (a controller that acts before the eviction)
+//! reports its heartbeats and its completion. Only the active interceptor's entry may change, and its times are checked against
+//! the server's clock.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ use super::status_rules::{CLOCK_SKEW, IMMUTABLE, StatusRules};
 /// The shortest interval between two heartbeats. It is limited because each heartbeat is a write to the store.
 const HEARTBEAT_INTERVAL: SignedDuration = SignedDuration::from_secs(60);
 
-/// All errors of status.interceptors.
+/// Validates an update of `status.interceptors`.
 pub(super) fn validate(
     new: &EvictionRequestStatus,
     old: &EvictionRequestStatus,
@@ -43,7 +44,7 @@ pub(super) fn validate(
     errors
 }
 
-/// There is one entry for each declared interceptor, and no other.
+/// Checks that `status.interceptors` has exactly one entry for each name in `status.targetInterceptors`.
 fn name_errors(status: &EvictionRequestStatus, path: &FieldPath) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut names = BTreeSet::new();
@@ -131,8 +132,8 @@ fn report_errors(
     errors
 }
 
-/// activationTime is set by the update that activates the interceptor and is immutable: the first heartbeat deadline counts
-/// from it.
+/// Checks that `activationTime` is set by the update that activates the interceptor, and does not change afterwards, because the
+/// first heartbeat deadline counts from it.
 fn activation_error(
     new: &InterceptorStatus,
     old: &InterceptorStatus,
@@ -154,7 +155,7 @@ fn activation_error(
     }
 }
 
-/// A time that must be the current time when it is set, and is immutable afterwards.
+/// Validates a timestamp that must be about the current time when it is first set, and is immutable afterwards.
 fn timestamp_error(
     new: Option<&Time>,
     old: Option<&Time>,
@@ -198,7 +199,7 @@ fn heartbeat_error(
     Some(FieldError::invalid(path, time.0.to_string(), detail))
 }
 
-/// startTime and the first heartbeatTime are set by the same update.
+/// Checks that `startTime` and the first `heartbeatTime` are set by the same update.
 fn start_without_heartbeat_error(
     new: &InterceptorStatus,
     old: &InterceptorStatus,
@@ -230,7 +231,7 @@ fn expected_finish_error(
         .expected_finish_time
         .as_ref()
         .filter(|_| new.expected_finish_time != old.expected_finish_time)?;
-    // Times have whole seconds on the wire.
+    // Compare whole seconds, because serialized times have no fractions.
     (time.0.as_second() < now.as_second())
         .then(|| FieldError::invalid(path, time.0.to_string(), "must not be in the past"))
 }

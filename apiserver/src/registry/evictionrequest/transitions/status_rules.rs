@@ -1,4 +1,4 @@
-//! What the checks of a status update share.
+//! The constants and the context that the checks of an EvictionRequest's status update share.
 
 use drydock_client::evictionrequest::{CANCELED, EVICTED, EvictionRequestSpec, EvictionRequestStatus};
 use drydock_machinery::names::AllowedNames;
@@ -12,22 +12,22 @@ pub(super) const IMMUTABLE: &str = "field is immutable";
 /// The largest accepted difference between a writer's clock and ours.
 pub(super) const CLOCK_SKEW: SignedDuration = SignedDuration::from_secs(10);
 
-/// What the checks depend on besides the old and the new status.
+/// What the checks of a status update need to know besides the old and the new status.
 #[derive(Debug)]
 pub(in crate::registry::evictionrequest) struct StatusRules<'a> {
-    /// The reserved names that interceptors may use.
+    /// Which names under the reserved Kubernetes domains interceptors may use.
     pub(super) names: &'a AllowedNames,
     /// How long the active interceptor may go without a heartbeat.
     pub(super) deadline: SignedDuration,
     pub(super) now: Timestamp,
     /// Whether a requester's deadline has passed, so that interceptors may be skipped.
     pub(super) may_skip: bool,
-    /// Whether heartbeats have a minimum interval. The older versions have none.
+    /// Whether the minimum interval between heartbeats is enforced. It is not for writes through the older API versions.
     pub(super) limits_heartbeats: bool,
 }
 
 impl<'a> StatusRules<'a> {
-    /// The rules for a request with this spec at this time.
+    /// The rules for the write `context` to an EvictionRequest with this spec.
     pub(in crate::registry::evictionrequest) fn new(
         spec: &EvictionRequestSpec,
         names: &'a AllowedNames,
@@ -46,7 +46,7 @@ impl<'a> StatusRules<'a> {
     }
 }
 
-/// Whether the request is finished: Evicted or Canceled is True.
+/// Whether the EvictionRequest is finished: Evicted or Canceled is True.
 pub(super) fn is_final(status: &EvictionRequestStatus) -> bool {
     is_true(&status.conditions, EVICTED) || is_true(&status.conditions, CANCELED)
 }
