@@ -1,4 +1,4 @@
-//! What a request tells the audit log while it is handled.
+//! Collects the data for a request's audit event while the request is handled.
 //!
 //! The audit filter decides the level of a request and makes its [`AuditRecord`]; handlers add the object that was sent, and
 //! authorization and admission add annotations. A record of a request that is not audited costs nothing and keeps nothing.
@@ -14,14 +14,14 @@ use drydock_proto::protobuf::Message;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// Annotation: `allow` or `forbid`, the outcome of authorization.
+/// The audit annotation with the outcome of authorization: `allow` or `forbid`.
 pub const DECISION: &str = "authorization.k8s.io/decision";
-/// Annotation: why, as the authorizer put it.
+/// The audit annotation with the authorizer's reason.
 pub const REASON: &str = "authorization.k8s.io/reason";
-/// Annotation: whether the user had the rights on the pod or the nodes that a write is about.
+/// The audit annotation that says whether the user was authorized for the pod or the nodes that the written object acts on.
 pub const TARGET_AUTHORIZATION: &str = "evictionrequest.coordination.k8s.io/target-authorization";
 
-/// The most bytes of all annotations of a request: they are made from policies and responses of webhooks.
+/// The most bytes of all audit annotations of a request. A limit is needed because admission policies and webhooks supply them.
 const ANNOTATION_BYTES: usize = 256 * 1024;
 
 /// How much of a request is recorded. Each level includes those before it.
@@ -39,7 +39,7 @@ pub enum AuditLevel {
 }
 
 impl AuditLevel {
-    /// The spelling in policies and events.
+    /// The level as audit policies and audit events spell it.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -51,7 +51,7 @@ impl AuditLevel {
     }
 }
 
-/// The record of one request; clones share it. The default records nothing.
+/// Collects the audit data of one request; clones share it. The default value records nothing.
 #[derive(Clone, Default)]
 pub struct AuditRecord(Option<Arc<Record>>);
 
@@ -60,7 +60,7 @@ struct Record {
     contents: Mutex<AuditContents>,
 }
 
-/// What a record holds.
+/// The data that an [`AuditRecord`] has collected.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AuditContents {
     /// Annotations of the event.
@@ -73,7 +73,7 @@ pub struct AuditContents {
     pub uid: String,
     /// `metadata.resourceVersion` of the object that was sent.
     pub resource_version: String,
-    /// What was sent, from [`AuditLevel::Request`] up.
+    /// The request body. Recorded only at [`AuditLevel::Request`] and above.
     pub request: Option<RecordedRequest>,
 }
 
@@ -86,7 +86,7 @@ pub enum RecordedRequest {
     Patch(Bytes),
 }
 
-/// The protobuf message of a response, in the extensions of the response: the audit log records responses as JSON.
+/// The protobuf message type of a response, kept in the response's extensions so that the audit log can convert the body to JSON.
 #[derive(Clone, Copy)]
 pub struct ResponseMessage(pub &'static Message);
 
@@ -110,20 +110,20 @@ impl AuditRecord {
         }))
     }
 
-    /// The level of the request.
+    /// The audit level of the request.
     #[must_use]
     pub fn level(&self) -> AuditLevel {
         self.0.as_ref().map_or(AuditLevel::None, |record| record.level)
     }
 
-    /// Whether the request is audited at this level or above: what is recorded only then need not be computed otherwise.
+    /// Whether the request is audited at this level or above. Callers use this to skip computing data that would not be recorded.
     #[must_use]
     pub fn includes(&self, level: AuditLevel) -> bool {
         self.level() >= level
     }
 
-    /// Adds an annotation to the event of the request. The first value of a key stays; another one is logged and dropped, as
-    /// are annotations above 256 KiB in all.
+    /// Adds an annotation to the request's audit event. A second value for the same key is dropped with a warning in the log, and
+    /// so is an annotation that would take the total above 256 KiB.
     pub fn annotate(&self, key: impl Into<String>, value: impl Into<String>) {
         self.annotate_at(AuditLevel::Metadata, key, value);
     }
@@ -153,7 +153,8 @@ impl AuditRecord {
         });
     }
 
-    /// Records the object, or the options, that the client sent. They complete what the path says of the object.
+    /// Records the object, or the delete options, that the client sent. The object's metadata supplies what the URL lacks for the
+    /// audit event's `objectRef`, such as the name in a create.
     pub fn record_object(&self, object: &Value) {
         if !self.includes(AuditLevel::Metadata) {
             return;
@@ -181,7 +182,7 @@ impl AuditRecord {
         }
     }
 
-    /// Records a configuration that is applied.
+    /// Records the body of a server-side apply.
     pub fn record_apply_configuration(&self, configuration: &Value) {
         if self.includes(AuditLevel::Request) {
             let request = RecordedRequest::Object(configuration.clone());

@@ -19,20 +19,20 @@ pub struct RequestContext {
     pub user: Arc<UserInfo>,
     /// The authenticated user, when impersonating.
     pub impersonator: Option<Arc<UserInfo>>,
-    /// The id that ties log lines and audit events to the response.
+    /// The `Audit-ID`, which ties log lines and audit events to the response.
     pub audit_id: HeaderValue,
     /// What the audit log records of the request.
     pub audit: AuditRecord,
     /// When the request arrived, on the runtime's clock.
     pub received: Instant,
-    /// When the response is due; none for watches.
+    /// When the request times out; `None` for watches.
     pub deadline: Option<Instant>,
     /// Collects `Warning` headers.
     pub warnings: Warnings,
     /// `User-Agent`, empty when absent or unreadable.
     pub user_agent: String,
-    /// The peer.
+    /// The address of the connection's other end: the client, or the front proxy.
     pub remote: SocketAddr,
-    /// Cancelled when streams have to end cleanly because the server shuts down.
+    /// A token that fires when watches must end because the server is shutting down.
     pub ending: CancellationToken,
 }

@@ -1,13 +1,13 @@
-//! The state that a request reads: `resourceVersion` and `resourceVersionMatch`, resolved.
+//! Which state of the store a read must see: the parsed meaning of `resourceVersion` and `resourceVersionMatch`.
 
 use drydock_storage::Revision;
 
-/// How recent a state must be.
+/// How recent the data that a read returns must be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Freshness {
-    /// It contains every write that was acknowledged before the request: a linearizable read.
+    /// The data must contain every write that was acknowledged before the request: a linearizable read.
     MostRecent,
-    /// The newest state in memory, whatever its revision.
+    /// Whatever the watch cache has now, even if it is stale.
     Any,
     /// This revision or a later one.
     NotOlderThan(Revision),
@@ -16,12 +16,12 @@ pub enum Freshness {
 /// Which state a list shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListState {
-    /// The newest state in memory, once it is as recent as required.
+    /// The watch cache's current state, once that is as recent as required.
     Newest(Freshness),
     /// The state right after this revision.
     Exactly(Revision),
-    /// The state of the list's first page, at this revision. It may be kept a little longer than
-    /// [`ListState::Exactly`] allows.
+    /// The state at this revision, which the first page of a paginated list showed. The cache pins that snapshot, so it may stay
+    /// readable a little longer than with [`ListState::Exactly`].
     Continued(Revision),
 }
 
@@ -36,7 +36,7 @@ impl From<Freshness> for ListState {
 pub enum WatchStart {
     /// With the first event after this revision, which may lie in the future.
     After(Revision),
-    /// With an ADDED event for every object of a state, then every later event.
+    /// With an ADDED event for every object that exists at the given freshness, followed by every later event.
     InitialEvents(Freshness),
     /// With the first event after every write that was acknowledged before the request.
     Now,

@@ -30,12 +30,13 @@ pub enum Verb {
     DeleteCollection,
     /// The deprecated `/proxy/` path; nothing serves it.
     Proxy,
-    /// A method without a verb, such as OPTIONS. Only users who may do everything are authorized for it, and get 405.
+    /// An HTTP method that maps to no verb, such as OPTIONS. Only users who may use every verb are authorized for it, and they
+    /// get 405.
     None,
 }
 
 impl Verb {
-    /// The spelling in reviews and messages.
+    /// The verb as access reviews and error messages spell it.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -52,7 +53,7 @@ impl Verb {
         }
     }
 
-    /// Whether the verb changes objects; such requests have their own limit.
+    /// Whether the verb changes objects. Flow control limits such requests separately from reads.
     #[must_use]
     pub const fn is_mutating(self) -> bool {
         !matches!(self, Self::Get | Self::List | Self::Watch)
@@ -89,12 +90,14 @@ pub struct ResourceRequest {
     pub name: String,
     /// Subresource, or empty.
     pub subresource: String,
-    /// Segments after the subresource. Authorization ignores them; routing must respond with 404 if there are any.
+    /// The number of path segments after the subresource. Authorization ignores them, so routing must respond with 404 if there
+    /// are any.
     pub surplus_segments: usize,
-    /// Whether the path has the deprecated `/watch/` prefix: then a name is watched, and selectors are not authorized.
+    /// Whether the path has the deprecated `/watch/` prefix. Such a path may name one object to watch, and its selectors are not
+    /// passed to authorization.
     pub watch_prefix: bool,
-    /// The name in the field selector of a list or watch (`metadata.name=x`). The review uses it; the request is still for
-    /// a collection.
+    /// The name in the field selector of a list or watch (`metadata.name=x`). The access review names that object, but the
+    /// request is still served as one for a collection.
     pub selected_name: Option<String>,
 }
 
@@ -139,7 +142,7 @@ impl RequestInfo {
         }
     }
 
-    /// Whether the limit for writes applies to the request.
+    /// Whether the request counts as a write for flow control and metrics.
     #[must_use]
     pub fn is_mutating(&self) -> bool {
         match &self.resource {
@@ -148,7 +151,7 @@ impl RequestInfo {
         }
     }
 
-    /// The verb for the review: that of the resource, or the lower-case method of a path.
+    /// The verb for the access review: the resource verb, or the lower-case HTTP method for a non-resource path.
     #[must_use]
     pub fn review_verb(&self) -> String {
         match &self.resource {
@@ -246,7 +249,7 @@ fn verb_of(method: &Method, name: &str, query: &Query) -> Verb {
     }
 }
 
-/// The name in `metadata.name=x`, if it can be a path segment.
+/// The name that a field selector requires with `metadata.name=x`, if that name is a valid path segment.
 fn pinned_name(selector: &str) -> Option<&str> {
     let mut pinned = None;
     for term in selector.split(',') {
@@ -270,7 +273,7 @@ pub fn fuzz_parse(bytes: &[u8]) {
         return;
     };
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    // An error is among the expected results.
+    // Ignore errors: the fuzzer looks only for panics.
     std::hint::black_box(RequestInfo::parse(&method, path, &Query::parse(query)).is_ok());
 }
 

@@ -1,4 +1,4 @@
-//! What a client asks for: parsed once, before anything else reads the request.
+//! The parsed form of an HTTP request: its verb, resource, options and user, and the warnings and audit data collected for it.
 
 pub mod audit;
 pub mod context;

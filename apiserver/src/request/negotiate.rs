@@ -1,9 +1,9 @@
 //! Content negotiation: the representation that the client wants.
 //!
-//! An `Accept` header is a list of clauses with weights. The first clause that can be served is used. A clause whose
-//! parameters cannot be served is skipped and not an error, so that the metadata clients of Kubernetes' controllers, which
-//! offer several encodings of the same transform, get one of them. As in kube-apiserver, only the first `Accept` line
-//! counts.
+//! An `Accept` header is a list of weighted clauses. A clause names a media type, and may ask for a *transform* of the object,
+//! such as `as=Table`. The best clause that can be served is used. A clause with unsupported parameters is skipped instead of
+//! rejected, because Kubernetes' metadata clients offer the same transform in several encodings. As in kube-apiserver, only the
+//! first `Accept` line counts.
 
 use http::HeaderMap;
 use http::header::ACCEPT;
@@ -54,7 +54,7 @@ pub const fn object_types(has_protobuf: bool) -> &'static [&'static str] {
 }
 
 impl MediaType {
-    /// The encoding that a media type names, without parameters; JSON for an empty one, as in `Content-Type`.
+    /// The encoding of a request body, given its `Content-Type` without parameters. An empty type means JSON.
     #[must_use]
     pub fn of_body(media_type: &str) -> Option<Self> {
         match media_type {
@@ -77,7 +77,7 @@ impl MediaType {
         }
     }
 
-    /// The value of `Content-Type` of a watch. YAML has no watches.
+    /// The value of `Content-Type` of a watch. Negotiation rejects watches in YAML.
     #[must_use]
     pub const fn watch_content_type(self) -> &'static str {
         match self {
@@ -88,7 +88,7 @@ impl MediaType {
     }
 }
 
-/// The version of `meta.k8s.io` of a transform.
+/// The version of `meta.k8s.io` in which a table or partial object metadata is returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum MetaVersion {
     /// `meta.k8s.io/v1`.
@@ -108,7 +108,7 @@ impl MetaVersion {
     }
 }
 
-/// The shape of a response.
+/// What a response shows of its objects, as chosen by the `as=` parameter of `Accept`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Transform {
     /// Objects as they are.
@@ -176,7 +176,7 @@ impl<'a> AcceptClause<'a> {
         };
         for part in parts {
             match part.split_once('=') {
-                // kube-apiserver skips such parameters too.
+                // Skip a parameter without a value, or with a second `=`, as kube-apiserver does.
                 None | Some((_, "")) => {}
                 Some((_, value)) if value.contains('=') => {}
                 Some((name, value)) if name.trim() == "q" => clause.weight = value.parse().unwrap_or(0.0),
@@ -319,7 +319,8 @@ pub fn negotiate(
     }
 }
 
-/// Whether JSON is indented: by `?pretty=`, by the clause, or because the client is an interactive tool.
+/// Whether to indent JSON. `?pretty=` decides if present. Otherwise JSON is indented if the `Accept` clause has `pretty=1`, or
+/// the client is curl, Wget or a browser.
 fn is_pretty(headers: &HeaderMap, query: &Query, pretty_clause: bool) -> bool {
     if let Some(value) = query.first("pretty") {
         return matches!(value, "1" | "t" | "T" | "true" | "TRUE" | "True");

@@ -22,7 +22,7 @@ pub fn fuzz_parse(bytes: &[u8]) {
         WriteOptions::parse_apply(&query).is_ok(),
         DeleteOptions::parse(&query, None, "example.com/v1").is_ok(),
     ];
-    // Errors are among the expected results.
+    // Ignore errors: the fuzzer looks only for panics.
     std::hint::black_box(results);
 }
 

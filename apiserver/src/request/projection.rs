@@ -19,7 +19,7 @@ impl IncludeObject {
     /// Parses `includeObject`, which applies to tables only.
     ///
     /// # Errors
-    /// 400 for any other value.
+    /// 400 for a value other than `None`, `Metadata` or `Object`.
     pub fn parse(query: &Query, representation: Representation) -> Result<Self, ApiError> {
         if !matches!(representation.transform, Transform::Table(_)) {
             return Ok(Self::Metadata);
@@ -47,7 +47,7 @@ pub enum Projection {
     Table {
         /// The version of `Table`.
         version: MetaVersion,
-        /// What the row carries.
+        /// Which part of the object the row carries besides its cells.
         include: IncludeObject,
         /// Whether the table has column definitions, as in the first event of a stream.
         with_columns: bool,

@@ -31,7 +31,7 @@ impl Query {
         Self(pairs.collect())
     }
 
-    /// The first value of a parameter; the empty string when it has none.
+    /// The first value of a parameter; `None` if the parameter is absent, and the empty string if it is present without a value.
     #[must_use]
     pub fn first(&self, name: &str) -> Option<&str> {
         self.all(name).next()
@@ -51,15 +51,15 @@ impl Query {
         self.first(name).is_some()
     }
 
-    /// A boolean by Kubernetes' rule: absent is unset, `false` in any case and `0` are false, **anything else is true**,
-    /// the empty string too.
+    /// Parses a boolean parameter as Kubernetes does: `0` and `false` (in any letter case) are false, and **anything else is
+    /// true**, even the empty string. `None` if the parameter is absent.
     #[must_use]
     pub fn boolean(&self, name: &str) -> Option<bool> {
         self.first(name)
             .map(|value| value != "0" && !value.eq_ignore_ascii_case("false"))
     }
 
-    /// A signed 64-bit number; absent or empty is unset.
+    /// Parses an integer parameter; `None` if it is absent or empty.
     ///
     /// # Errors
     /// 400 with the text of Go's `strconv.ParseInt`.

@@ -8,7 +8,7 @@ pub const ANONYMOUS: &str = "system:anonymous";
 pub const AUTHENTICATED: &str = "system:authenticated";
 /// Group of anonymous users.
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
-/// Group whose users may do everything without a review.
+/// The group whose members may do everything, without an access review.
 pub const MASTERS: &str = "system:masters";
 
 /// An authenticated (or anonymous) user, as reviews, admission and audit see it.
@@ -47,7 +47,7 @@ impl UserInfo {
         self.name == ANONYMOUS
     }
 
-    /// Adds [`AUTHENTICATED`] unless the user is anonymous or already has one of the two groups.
+    /// Adds [`AUTHENTICATED`] unless the user is anonymous or already has that group or [`UNAUTHENTICATED`].
     pub fn add_authenticated_group(&mut self) {
         if !self.is_anonymous() && !self.in_group(AUTHENTICATED) && !self.in_group(UNAUTHENTICATED) {
             self.groups.push(AUTHENTICATED.to_owned());

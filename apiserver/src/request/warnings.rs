@@ -60,7 +60,7 @@ impl Warnings {
     }
 }
 
-/// Code 299, agent `-`, the text quoted; control characters are dropped.
+/// Formats a header value as `299 - "text"`. The text is truncated to `cut` characters, and its control characters are dropped.
 fn header_text(text: &str, cut: usize) -> String {
     let mut header = String::with_capacity(text.len() + 10);
     header.push_str("299 - \"");

@@ -1,10 +1,10 @@
-//! Errors in options: the causes of a 422.
+//! Builds the 422 response, and its Status causes, for invalid request options.
 
 use crate::error::{ApiError, GroupResource, StatusCause};
 
 const GROUP: &str = "meta.k8s.io";
 
-/// The 422 with these causes; `kind` names the options.
+/// The 422 with these causes; `kind` is the type of the options, such as `ListOptions`.
 pub(super) fn invalid(kind: &'static str, causes: Vec<StatusCause>) -> ApiError {
     ApiError::invalid(
         GroupResource {
@@ -24,7 +24,7 @@ pub(super) fn cause(reason: &'static str, field: &str, message: impl Into<String
     }
 }
 
-/// Whether it is a dry run. `All` is the only value.
+/// Returns whether the `dryRun` values ask for a dry run. Adds a cause if any value is not `All`, the only supported one.
 pub(super) fn check_dry_run<'a>(
     values: impl Iterator<Item = &'a str>,
     causes: &mut Vec<StatusCause>,

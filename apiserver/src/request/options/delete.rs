@@ -31,16 +31,16 @@ pub struct Preconditions {
 pub struct DeleteOptions {
     /// Whether to check everything and remove nothing.
     pub dry_run: bool,
-    /// What happens to dependents; none = the finalizers of the object decide.
+    /// What happens to dependents. If `None`, the object's existing finalizers decide.
     pub propagation: Option<Propagation>,
-    /// Whether the deprecated `orphanDependents: false` was used, which changes the code of the response.
+    /// Whether the deprecated `orphanDependents: false` was used, which changes the HTTP status of the response.
     pub explicitly_not_orphaned: bool,
     /// What must hold for the object.
     pub preconditions: Preconditions,
     /// Grace period in seconds; kinds without graceful deletion ignore it.
     pub grace_period_seconds: Option<i64>,
-    /// Whether to remove an object whose stored value cannot be read, and only such an object, without considering
-    /// finalizers. No other option may be set. It needs a permission of its own and breaks what depends on the object.
+    /// Whether this is an unsafe delete, which removes an object only if its stored value cannot be read, and ignores finalizers.
+    /// It needs its own permission, excludes all other options, and may break whatever depends on the object.
     pub unsafe_delete: bool,
 }
 
@@ -161,7 +161,7 @@ impl DeleteOptions {
     /// Checks that the options are allowed for a deletecollection.
     ///
     /// # Errors
-    /// 422 for an unsafe delete: corrupt objects are removed one by one.
+    /// 422 for an unsafe delete, because corrupt objects must be deleted one by one.
     pub fn check_for_collection(&self) -> Result<(), ApiError> {
         if !self.unsafe_delete {
             return Ok(());

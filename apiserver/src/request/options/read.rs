@@ -14,7 +14,7 @@ use crate::{
 /// Where a list begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListStart {
-    /// At the first object of this state.
+    /// At the first object, reading this state of the store.
     State(ListState),
     /// At the position in this continue token, which is not parsed here.
     Token(String),
@@ -39,7 +39,7 @@ impl ListOptions {
         let matching = query.first("resourceVersionMatch").unwrap_or_default();
         let token = query.first("continue").unwrap_or_default();
         let limit = usize::try_from(query.integer("limit")?.unwrap_or(0)).unwrap_or(0);
-        // Ignored, but must be a number.
+        // A list ignores `timeoutSeconds`, but still rejects a value that is not a number.
         query.integer("timeoutSeconds")?;
 
         let mut causes = Vec::new();
@@ -125,7 +125,7 @@ fn check_list_match(matching: &str, version: &str, token: &str, causes: &mut Vec
 /// Reads the options of get: how recent the object must be.
 ///
 /// # Errors
-/// 500 for a revision that does not parse (as the Go server responds), 400 for `export`.
+/// 500 for a revision that does not parse (as in kube-apiserver), 400 for `export`.
 pub fn get_freshness(query: &Query) -> Result<Freshness, ApiError> {
     if query.boolean("export") == Some(true) {
         return Err(ApiError::bad_request(
@@ -143,7 +143,7 @@ pub fn get_freshness(query: &Query) -> Result<Freshness, ApiError> {
 /// A resourceVersion as a number; `None` when empty.
 ///
 /// # Errors
-/// The text of the field error, as the Go server spells it.
+/// `text` is not an unsigned 64-bit number. The message matches kube-apiserver's.
 pub fn parse_revision(text: &str) -> Result<Option<u64>, String> {
     if text.is_empty() {
         return Ok(None);
@@ -161,11 +161,11 @@ pub fn parse_revision(text: &str) -> Result<Option<u64>, String> {
 /// The options of watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WatchOptions {
-    /// Where it begins.
+    /// Where the watch begins.
     pub start: WatchStart,
     /// Whether the client wants bookmarks.
     pub bookmarks: bool,
-    /// How long it lasts, in seconds; none = the server chooses. A negative value ends the watch at once.
+    /// How long the watch lasts, in seconds. If `None` or 0, the server chooses. A negative value ends the watch at once.
     pub timeout_seconds: Option<i64>,
 }
 

@@ -15,11 +15,11 @@ use crate::{
 pub struct WriteOptions {
     /// Whether to check everything and store nothing.
     pub dry_run: bool,
-    /// The manager of the written fields; none = derived from the User-Agent.
+    /// The field manager of the write. If `None`, it is derived from the `User-Agent`.
     pub field_manager: Option<String>,
     /// See [`FieldValidation`].
     pub field_validation: FieldValidation,
-    /// `fieldValidation` as it was sent, if it was.
+    /// The `fieldValidation` parameter exactly as the client sent it; `None` if it was absent or empty.
     pub sent_field_validation: Option<String>,
 }
 
