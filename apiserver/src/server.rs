@@ -1,9 +1,13 @@
-//! The server: how its parts are put together, and in which order they stop. Start reading here.
+//! Assembles the server from its parts, runs it, and shuts it down in order. Start reading here.
 //!
-//! Start: log, host, storage, caches, filters, listener. The listener opens as soon as the storage is open, so that
-//! probes are answered while the caches load; until they are loaded, reads are answered with 429 and readiness fails.
+//! The *host* is the cluster that the server extends. There are two *modes of serving*: as an aggregated API server of a real
+//! cluster ([`serve`]), and standalone mode, which plays the host itself.
 //!
-//! Stop, in reverse: [`ShutdownStages`] is the order towards clients; then the background tasks end, and the storage closes last.
+//! The parts start in this order: logging, the connection to the host, storage, watch caches, filters, listener. The listener
+//! opens as soon as the storage is open, so that probes are answered while the caches load; until they are loaded, reads are
+//! answered with 429 and readiness fails.
+//!
+//! They stop in reverse. [`ShutdownStages`] drains the clients, then the background tasks end, and the storage closes last.
 
 mod error;
 mod shutdown_trigger;
@@ -57,7 +61,7 @@ use crate::registry::store::ResourceStore;
 use crate::telemetry;
 use crate::telemetry::spans::RequestTracer;
 
-/// The window within which watches end, staggered, when the server stops.
+/// At shutdown, the ends of the watches are spread over this time.
 const WATCH_TERMINATION_WINDOW: Duration = Duration::from_secs(3);
 /// How long closing the storage may take.
 const CLOSE_GRACE: Duration = Duration::from_secs(10);
@@ -99,7 +103,7 @@ pub async fn serve(config: ServeConfig) -> Result<(), RunError> {
     Ok(())
 }
 
-/// Refuses to start if the host serves one of our versions itself: both would serve the same objects.
+/// Fails if kube-apiserver itself serves one of our group-versions, because both servers would then claim the same API.
 async fn fail_if_host_serves_our_versions(host: &dyn Host) -> Result<(), RunError> {
     let local = host.served_locally(GROUP).await.map_err(RunError::Lookup)?;
     let mut versions = KINDS
@@ -112,7 +116,7 @@ async fn fail_if_host_serves_our_versions(host: &dyn Host) -> Result<(), RunErro
     }
 }
 
-/// The resources of our own kinds with their rules.
+/// The resources of Drydock's kinds, each with its validation rules.
 ///
 /// # Errors
 /// A schema that cannot be read.
@@ -120,35 +124,35 @@ pub fn own_resources(config: &ServerConfig) -> Result<Vec<Arc<Resource>>, Unusab
     kinds::resources(&Arc::new(allowed_names(config)))
 }
 
-/// The reserved names that requesters and interceptors may have.
+/// Which names under the reserved Kubernetes domains the requesters and interceptors of an EvictionRequest may use.
 fn allowed_names(config: &ServerConfig) -> AllowedNames {
     let mut names = AllowedNames::default();
     names.extend(config.allowed_reserved_names.iter().cloned());
     names
 }
 
-/// What every mode of serving begins with.
+/// The parts that every mode of serving creates first: the clock, the metrics and the shutdown stages.
 pub struct ServerBase {
     /// The server's clock.
     pub clock: Arc<dyn Clock>,
     /// The server's metrics.
     pub metrics: Metrics,
-    /// The stages of a stop.
+    /// The stages of the graceful shutdown.
     pub stages: ShutdownStages,
     registry: Registry,
 }
 
-/// What differs between the modes of serving.
+/// The parts that each mode of serving supplies in its own way.
 pub struct ServerParts<S: Store> {
-    /// What encrypts the values of the store.
+    /// The configuration of encryption at rest.
     pub encryption: Arc<Encryption>,
-    /// The cluster we serve for.
+    /// The cluster that this server extends.
     pub host: Arc<dyn Host>,
-    /// Everything that is served.
+    /// The resources to serve.
     pub resources: Vec<Arc<Resource>>,
     /// The admission plugins that run, and their configuration.
     pub plugins: AdmissionSettings,
-    /// Called once the listener is bound.
+    /// Creates the mode's additional routes and background task. Called once the listener is bound.
     pub extend: Extend<S>,
 }
 
@@ -159,7 +163,7 @@ pub type Extend<S> = Box<dyn FnOnce(&[Arc<ResourceStore<S>>], SocketAddr) -> Ser
 pub struct ServerAdditions {
     /// Routes beside those of the resources.
     pub extensions: Vec<Box<dyn Extension>>,
-    /// Runs beside the server once its caches are filled; the stop waits for its end.
+    /// A background task that starts once the watch caches are filled. The shutdown waits for it to end.
     pub task: BoxFuture<'static, ()>,
 }
 
@@ -172,7 +176,7 @@ impl Default for ServerAdditions {
     }
 }
 
-/// A server that answers requests, and has no listener. Dropping it ends its background tasks.
+/// A server that is complete except for its listener. Dropping it ends its background tasks.
 pub struct AssembledServer<S: Store> {
     /// The filters and the handlers.
     pub chain: Arc<FilterChain<Api<S>>>,
@@ -181,14 +185,14 @@ pub struct AssembledServer<S: Store> {
     audit_and_tracing: AuditAndTracing,
 }
 
-/// What is recorded of requests, elsewhere than in the log.
+/// The audit log and the exporter of tracing spans, if they are configured.
 struct AuditAndTracing {
     auditor: Option<Arc<Auditor>>,
     spans: Option<Arc<RequestTracer>>,
 }
 
 impl AuditAndTracing {
-    /// Delivers what is recorded so far.
+    /// Flushes the pending audit events and spans.
     async fn close(self) {
         if let Some(auditor) = self.auditor {
             auditor.close().await;
@@ -199,7 +203,7 @@ impl AuditAndTracing {
     }
 }
 
-/// Who may do what, and which writes are admitted.
+/// The components of authentication, authorization and admission.
 struct AccessControl {
     reviews: Arc<Reviews>,
     authorizer: Arc<Authorizer>,
@@ -207,7 +211,7 @@ struct AccessControl {
 }
 
 impl ServerBase {
-    /// With metrics for these resources.
+    /// Creates the base of a server. Only `resources` can appear in the labels of its request metrics.
     #[must_use]
     pub fn new(clock: Arc<dyn Clock>, resources: &[Arc<Resource>]) -> Self {
         let mut registry = Registry::default();
@@ -235,8 +239,8 @@ impl ServerBase {
 
     /// Serves until a signal arrives or the store fails, then stops in order.
     ///
-    /// The server is generic over its backend; this function is not, so that it is compiled once and in this crate,
-    /// whichever mode of serving calls it.
+    /// The server is generic over its storage backend, but this function is not. That way the server is compiled once, in this
+    /// crate, whichever mode of serving calls it.
     ///
     /// # Errors
     /// [`RunError`].
@@ -287,7 +291,7 @@ impl ServerBase {
         ended
     }
 
-    /// Starts everything but the listener, which has this address.
+    /// Starts everything except the listener. `address` is the address that the listener is bound to.
     ///
     /// # Errors
     /// [`RunError`].
@@ -371,7 +375,8 @@ impl ServerBase {
         })
     }
 
-    /// Reports configuration that has no effect. Returns what does so for a reloaded encryption file.
+    /// Warns about admission, audit and encryption settings that have no effect. Returns a callback that repeats the encryption
+    /// warnings after that configuration is reloaded.
     fn report_configuration(
         &mut self,
         resources: &[Arc<Resource>],
@@ -532,7 +537,7 @@ impl ServerBase {
         let health = health
             .check("etcd", HealthCheckScope::Live, move || match store.health() {
                 StoreHealth::Failed(reason) => Err(reason),
-                // A restart would not help.
+                // Pass the liveness check for a read-only or unreachable store too, because a restart would not help.
                 StoreHealth::Ready | StoreHealth::ReadOnly(_) | StoreHealth::Unreachable(_) => Ok(()),
             })
             .check("etcd", HealthCheckScope::Ready, move || {
@@ -575,7 +580,7 @@ fn routes(resources: &[Arc<Resource>]) -> Vec<Route> {
     routes
 }
 
-/// What tells this server from others: the name of its pod, or of its machine.
+/// Identifies this replica in traces: the hostname, which in a cluster is the pod's name.
 fn instance() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }

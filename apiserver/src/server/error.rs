@@ -1,4 +1,4 @@
-//! Why the server ends.
+//! The errors that keep the server from starting, or stop it.
 
 use std::net::SocketAddr;
 
@@ -20,13 +20,13 @@ pub enum RunError {
     /// The log cannot be set up.
     #[error(transparent)]
     Telemetry(#[from] TelemetryError),
-    /// The host cannot be used.
+    /// The server cannot connect to kube-apiserver, or load its authentication settings.
     #[error(transparent)]
     Host(#[from] StartError),
-    /// The group-versions that the host serves cannot be read.
+    /// The group-versions that kube-apiserver serves itself cannot be read.
     #[error("cannot find out which versions of {GROUP} kube-apiserver serves")]
     Lookup(#[source] HostError),
-    /// The host serves a group-version of this server.
+    /// kube-apiserver itself serves one of this server's group-versions.
     #[error(
         "kube-apiserver serves {GROUP}/{version} itself: this server must not claim it. Serve it from one place only: turn \
          it off with --runtime-config={GROUP}/{version}=false on kube-apiserver, or do not run this server"
@@ -50,7 +50,7 @@ pub enum RunError {
     /// The task that feeds a watch cache ended: the cache would never see another change.
     #[error("a watch cache stopped watching the storage")]
     CacheEnded,
-    /// A loop that follows the host ended: certificates and namespaces would be judged by what was true then.
+    /// A watch of kube-apiserver has ended, so the cached CAs, namespaces or other objects would go stale.
     #[error("stopped watching kube-apiserver")]
     HostWatchEnded,
     /// The store did not close.
@@ -74,7 +74,7 @@ pub enum RunError {
         #[source]
         source: std::io::Error,
     },
-    /// The system provides no randomness, or no signals.
+    /// The operating system provides no random bytes, or no signal handlers.
     #[error("the machine lacks {0}")]
     OperatingSystem(&'static str),
 }

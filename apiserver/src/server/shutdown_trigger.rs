@@ -1,4 +1,4 @@
-//! What ends a server.
+//! Waits for a reason to shut the server down.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::host::Host;
 /// How often the health of the storage is checked.
 const HEALTH_PERIOD: Duration = Duration::from_secs(1);
 
-/// Waits for a signal, which is no failure, or for the store, the host or the feeder of a cache to fail.
+/// Returns `Ok` on SIGTERM or SIGINT. Returns an error if the store fails, a watch of kube-apiserver ends, or one of the
+/// `feeders` (the tasks that keep the watch caches current) ends.
 pub(super) async fn wait_for_shutdown<S: Store>(
     store: &S,
     host: &dyn Host,
