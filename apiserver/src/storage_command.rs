@@ -1,6 +1,7 @@
-//! `drydock-apiserver storage`: work on a store while no server runs on it.
+//! `drydock-apiserver storage`: offline maintenance of the server's store, such as backup, restore and verification.
 //!
-//! Export, import, rewrite and mark-restored work with etcd, too; what concerns files is for RocksDB only.
+//! `export`, `import`, `rewrite`, `remove-damaged` and `mark-restored` also work with etcd. The commands that deal with files are
+//! only for the embedded RocksDB store.
 //!
 //! Progress is shown as a bar on standard error; the report is one JSON document on standard output.
 
@@ -43,7 +44,7 @@ pub enum CommandError {
     /// The store cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The work failed.
+    /// An operation on the RocksDB store failed.
     #[error(transparent)]
     Work(#[from] MaintenanceError),
     /// etcd cannot be used.
@@ -60,12 +61,12 @@ pub enum CommandError {
         /// What to do instead.
         instead: &'static str,
     },
-    /// A migration has no destination.
+    /// `storage migrate` was run without an etcd to migrate to.
     #[error(
         "storage migrate moves the store in --data-dir to etcd: pass --storage-backend=etcd and --etcd-servers"
     )]
     NoEtcd,
-    /// etcd has the result of a migration that is not of the directory as it is now.
+    /// etcd holds an earlier migration, either of another store or of an older state of this one.
     #[error(
         "etcd contains an earlier migration, but the store in {path} has served since, or is another one. Nothing was \
          changed. To migrate it again, first remove the store from etcd: docs/operations/migrate-to-etcd.md#going-back"
@@ -85,7 +86,7 @@ pub enum CommandError {
     Undecryptable {
         /// The object.
         key: String,
-        /// Why it does not open.
+        /// Why the object cannot be decrypted.
         reason: String,
     },
     /// The backup to restore does not exist.
@@ -111,7 +112,7 @@ pub enum CommandError {
     /// The report cannot be written.
     #[error("the report cannot be written")]
     Report(#[source] std::io::Error),
-    /// The work panicked.
+    /// The command's task panicked.
     #[error("the command panicked")]
     Panicked(#[source] tokio::task::JoinError),
 }
@@ -169,7 +170,7 @@ fn execute(command: &StorageCommand, encryption: &Encryption) -> Result<(), Comm
             let runtime = tokio::runtime::Handle::current();
             print(&runtime.block_on(async {
                 let report = rewrite(&store, &bar).await?;
-                // Nothing that is kept needs another key then.
+                // Compact the history too, so that no remaining revision needs an old encryption key.
                 store.compact(store.current_revision().await?).await?;
                 Ok::<_, CommandError>(report)
             })?)
@@ -227,7 +228,7 @@ fn etcd_of(command: &StorageCommand, encryption: &Encryption) -> Result<Option<E
     let store = command.store().map(StorageFlags::validated).transpose()?;
     let etcd = store.and_then(|store| store.etcd);
     Ok(etcd.map(|etcd| EtcdOptions {
-        // Work on a store leaves its history alone.
+        // Disable periodic compaction: an offline command must not discard the store's history.
         compaction_interval: Duration::ZERO,
         ..backend::etcd_options(&etcd, encryption)
     }))
@@ -273,7 +274,7 @@ async fn execute_on_etcd(
                     removed: key,
                     revision: revision.0,
                 }),
-                // Somebody else changed it meanwhile.
+                // Another client wrote the key meanwhile, so its value is no longer the corrupt one.
                 Outcome::Conflict { .. } => Err(StoreError::NotDamaged.into()),
             }
         }
@@ -303,7 +304,7 @@ fn remove_damaged<'a>(store: &RocksStore, key: &'a str) -> Result<RemovalReport<
             removed: key,
             revision: revision.0,
         }),
-        // This process holds the lock of the store: there is no concurrent writer.
+        // A conflict is unexpected, because this process holds the store's lock. Report the outcome as unknown.
         Outcome::Conflict { .. } => Err(StoreError::Unknown { source: None }.into()),
     }
 }
@@ -317,10 +318,11 @@ struct RewriteReport {
     rewritten: u64,
 }
 
-/// How many objects are read at once: of the largest objects, 96 MiB.
+/// How many objects are read per page. A page of objects of the maximum size takes 96 MiB.
 const PAGE_SIZE: usize = 64;
 
-/// Writes every stale object again, as it is. One that is written meanwhile is fresh.
+/// Rewrites, unchanged, every object that is not stored with the current encryption key. An object that another client writes
+/// meanwhile already gets that key, and is skipped.
 async fn rewrite<S: Store>(store: &S, bar: &StderrProgressBar) -> Result<RewriteReport, CommandError> {
     update_all(store, bar, async |key, entry| {
         let is_stale = store.is_stale(key, entry.modified).await?;
@@ -339,7 +341,7 @@ async fn mark_restored<S: Store>(store: &S, bar: &StderrProgressBar) -> Result<R
     .await
 }
 
-/// Writes every object for which `change` returns a value. After a conflict it decides again.
+/// Writes every object for which `change` returns a value. After a conflict, calls `change` again with the newer entry.
 async fn update_all<S: Store>(
     store: &S,
     bar: &StderrProgressBar,

@@ -1,8 +1,9 @@
 //! `storage migrate`: moves an embedded store into etcd. It can be killed and repeated at any point, so a pod can run it at
 //! every start.
 //!
-//! The order is: copy and compare, mark the old store as restored, let etcd's store open. So the old store is unchanged until
-//! its copy is verified, and there are never two stores that a server could open and that both hold live orders.
+//! It copies the objects and verifies the copy, annotates the old store's unfinished objects as restored (which pauses them), and
+//! only then lets servers open the copy in etcd. So the old store is unchanged until its copy is verified, and two usable stores
+//! never both hold active drains or evictions.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -15,7 +16,7 @@ use serde_json::json;
 
 use super::{CommandError, StderrProgressBar, mark_restored, print};
 
-/// The objects pass through this file in the data directory, the one place that is known to be writable.
+/// The temporary export file. It is in the data directory, the only place that is known to be writable.
 const EXPORT_FILE: &str = "migration.export";
 
 pub(super) async fn run(
@@ -33,7 +34,7 @@ pub(super) async fn run(
         Err(error) => return Err(error.into()),
     };
     if !has_store(&path) {
-        // The old volume may be deleted once the migration is over.
+        // Succeed without the old store if etcd holds a finished migration, because the old volume may have been deleted since.
         return found.map_or(Err(OpenError::Missing { path }.into()), report_migrated);
     }
     // Lift the size limit, since the objects of a full store must be annotated as restored too.
@@ -76,7 +77,7 @@ fn report_migrated(origin: EtcdOrigin) -> Result<(), CommandError> {
     print(&json!({ "alreadyMigrated": origin.store }))
 }
 
-/// An export that is removed, complete or not: it must not fill the volume of a store that may serve again.
+/// Removes the export file when dropped, complete or not, so that it does not fill the volume of a store that may serve again.
 struct TemporaryExport(PathBuf);
 
 impl Drop for TemporaryExport {
@@ -87,7 +88,7 @@ impl Drop for TemporaryExport {
     }
 }
 
-/// Names each step once on standard error: a pod's log shows no progress bar.
+/// Prints each step's name once to standard error, because a pod's log shows no progress bar.
 #[derive(Default)]
 struct StepPrinter(Mutex<&'static str>);
 

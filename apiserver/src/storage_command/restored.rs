@@ -1,4 +1,4 @@
-//! Annotates the objects of a store that is restored: see [`restored`].
+//! Annotates the unfinished objects of a restored store, which pauses them until a person confirms them. See [`restored`].
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::registry::registration::UnusableSchema;
 use crate::registry::resource::Resource;
 use crate::registry::{kinds, restored};
 
-/// The annotations of one restore.
+/// Annotates the objects of one restore, all with the same time.
 pub(super) struct RestoreAnnotator {
     resources: Vec<Arc<Resource>>,
     now: Timestamp,
@@ -25,7 +25,10 @@ impl RestoreAnnotator {
         })
     }
 
-    /// The object with its annotation, or the record of a namespace without its cluster; `None` if nothing changes.
+    /// Returns the value to store for a restored key, or `None` if it does not change.
+    ///
+    /// An unfinished object gets the `restored` annotation. A record of a namespace's UID loses its cluster UID, so that restored
+    /// objects are kept even if their namespace was recreated after the backup.
     pub(super) fn annotate(&self, key: &Key, value: &Value) -> Result<Option<Value>, ApiError> {
         let prefix = (key.group(), key.resource());
         let Some(resource) = self.resources.iter().find(|one| one.key_prefix() == prefix) else {
