@@ -1,4 +1,4 @@
-//! The log, text or JSON on standard error, and [the spans of requests](spans), which go to a collector if there is one.
+//! Sets up logging, as text or JSON on standard error. [`spans`] exports the traces of requests, if a collector is configured.
 
 mod settings;
 pub mod spans;

@@ -1,4 +1,4 @@
-//! The settings of log and traces, and the file of the latter.
+//! The settings of logging and tracing, and the parser of the `TracingConfiguration` file.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ const MILLION: u32 = 1_000_000;
 /// Settings of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
-    /// Form of a line.
+    /// The format of log lines.
     pub format: LogFormat,
     /// Filter directives, such as `info` or `drydock_apiserver=debug,info`.
     pub level: String,
@@ -29,12 +29,12 @@ pub enum LogFormat {
     Json,
 }
 
-/// Where spans are sent, and of how many requests.
+/// Where tracing spans are sent, and what share of requests is sampled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TracingSettings {
     /// `HOST:PORT` of a collector that speaks OTLP over gRPC without TLS.
     pub endpoint: String,
-    /// Of a million requests without a sampled parent, how many have spans.
+    /// How many out of a million requests are sampled, among those that do not continue a client's trace.
     pub per_million: u32,
 }
 

@@ -1,10 +1,11 @@
 //! Spans of requests, sent over OTLP to a collector.
 //!
-//! A request that is sampled has a span of the name that the reference gives it, and spans inside for its handler, reads from the
-//! cache, calls of webhooks, transactions of the store and the encoding of the response; calls to the host and of webhooks carry
-//! the trace on. Users of `system:masters` and `system:monitoring` continue
-//! the trace that they send; for all others it is a link, so that strangers cannot force sampling. At most 2048 spans wait for
-//! the collector; further spans are dropped, and no request ever waits.
+//! A sampled request gets a span that is named as in kube-apiserver. Its child spans cover the handler, cache reads, webhook
+//! calls, storage transactions and the encoding of the response. Calls to kube-apiserver and to webhooks propagate the trace.
+//!
+//! Only users in `system:masters` or `system:monitoring` continue the trace that they send. Any other user's trace is only
+//! linked, so that untrusted clients cannot force sampling. At most 2048 spans are queued for the collector. Further spans are
+//! dropped, so that no request waits for it.
 
 #[cfg(test)]
 pub(crate) mod collector;
@@ -39,13 +40,13 @@ use crate::request::{RequestInfo, UserInfo};
 const SERVICE: &str = "drydock-apiserver";
 /// Group of users who observe the cluster.
 const MONITORING_GROUP: &str = "system:monitoring";
-/// How many spans wait for the collector.
+/// The most spans that are queued for export.
 const MAX_QUEUED_SPANS: usize = 2048;
-/// How long they wait for others.
+/// How long spans are collected into a batch before they are exported.
 const BATCH_DELAY: Duration = Duration::from_secs(5);
 /// Time limit of an export.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a stop waits for the last export.
+/// How long the shutdown waits for the last export.
 const CLOSE_GRACE: Duration = Duration::from_secs(5);
 
 /// Makes the spans of requests.
@@ -60,11 +61,11 @@ impl fmt::Debug for RequestTracer {
     }
 }
 
-/// The tracer of a request, in its context.
+/// The tracer, stored in a request's trace `Context` so that child spans can be started from there.
 struct CurrentTracer(SdkTracer);
 
 impl RequestTracer {
-    /// Prepares the export to the collector; `instance` tells this server from others. It connects when there are spans.
+    /// Sets up the export to the collector, which connects only once there are spans. `instance` identifies this replica.
     ///
     /// # Errors
     /// [`TelemetryError::Collector`].
@@ -172,7 +173,7 @@ impl Drop for RequestSpan {
     }
 }
 
-/// Runs a future in a span of its own, inside that of the request. Without a request that is sampled it costs nothing.
+/// Runs a future in a child span of the current request. If the request is not sampled, just runs the future.
 pub async fn in_child_span<F: Future>(name: &'static str, future: F) -> F::Output {
     let Some(span) = open(name) else {
         return future.await;
@@ -180,7 +181,7 @@ pub async fn in_child_span<F: Future>(name: &'static str, future: F) -> F::Outpu
     future.with_context(span.0.clone()).await
 }
 
-/// A span inside that of a request. It ends when dropped.
+/// A child span of a request's span. It ends when dropped.
 #[must_use]
 pub struct ChildSpan(Context);
 
@@ -190,7 +191,7 @@ impl Drop for ChildSpan {
     }
 }
 
-/// Begins a span inside that of the request; none without a request that is sampled.
+/// Begins a child span of the current request; `None` if there is no current request, or it is not sampled.
 #[must_use]
 pub fn open(name: &'static str) -> Option<ChildSpan> {
     let current = Context::current();
@@ -201,12 +202,12 @@ pub fn open(name: &'static str) -> Option<ChildSpan> {
     Some(ChildSpan(current.with_span(span)))
 }
 
-/// A future that belongs to the request that is being handled, also in a task of its own.
+/// Attaches the current request's trace context to a future, so that the context survives if the future is spawned as a task.
 pub fn with_trace_context<F: Future>(future: F) -> impl Future<Output = F::Output> {
     future.with_current_context()
 }
 
-/// Carries the trace of the request that is being handled on to a call, in its headers.
+/// Adds the current request's trace context to the headers of an outgoing call.
 pub fn propagate(headers: &mut HeaderMap) {
     let current = Context::current();
     if current.get::<CurrentTracer>().is_some() {
@@ -214,7 +215,7 @@ pub fn propagate(headers: &mut HeaderMap) {
     }
 }
 
-/// The name of a request, with the parts that its path has. Names of objects are not in it.
+/// The name of a request's span: the method and the path, with placeholders for the namespace and the object's name.
 fn name(info: &RequestInfo) -> String {
     let method = &info.method;
     let Some(request) = &info.resource else {
