@@ -10,12 +10,12 @@ use http::{HeaderValue, Response, StatusCode, header};
 
 use crate::request::Query;
 
-/// The paths that a check is part of.
+/// Which of the three health endpoints run a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HealthCheckScope {
-    /// All three: a failure is a reason to restart the process.
+    /// `/healthz`, `/livez` and `/readyz`: a failure is a reason to restart the process.
     All,
-    /// `/healthz` and `/livez` only: the check of this name for `/readyz` is another one.
+    /// `/healthz` and `/livez` only, so that `/readyz` can have a different check of the same name.
     Live,
     /// `/readyz` only: a failure is a reason to send no requests.
     Ready,
@@ -54,8 +54,8 @@ impl HealthBuilder {
             .check("log", HealthCheckScope::All, || Ok(()))
     }
 
-    /// Adds a check. It must return at once, from state in memory. Names that dashboards use: `etcd` (storage), `informer-sync`,
-    /// `etcd-readiness`, `shutdown`, `poststarthook/NAME`.
+    /// Adds a check. `probe` must not block, and may read only state in memory. Dashboards rely on these check names: `etcd`
+    /// (storage), `informer-sync`, `etcd-readiness`, `shutdown`, `poststarthook/NAME`.
     #[must_use]
     pub fn check(
         mut self,
@@ -89,7 +89,7 @@ impl HealthBuilder {
         flag
     }
 
-    /// The finished set.
+    /// Returns the collected checks.
     #[must_use]
     pub fn build(self) -> Health {
         Health(self.0.into())
@@ -103,7 +103,7 @@ pub struct OnceFlag(Arc<OnceLock<()>>);
 impl OnceFlag {
     /// Sets the flag.
     pub fn set(&self) {
-        // Setting it twice has no effect.
+        // Ignore the error, which only means that the flag was already set.
         let _already = self.0.set(());
     }
 
@@ -114,7 +114,7 @@ impl OnceFlag {
     }
 }
 
-/// One of the three paths.
+/// A health endpoint: `/healthz`, `/livez` or `/readyz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum HealthEndpoint {
     Healthz,
@@ -132,7 +132,7 @@ impl HealthEndpoint {
     }
 }
 
-/// Splits `/readyz/etcd` into endpoint and check; none for other paths.
+/// Splits a path such as `/readyz/etcd` into the endpoint and the check's name; `None` if it is not a health path.
 fn endpoint(path: &str) -> Option<(HealthEndpoint, Option<&str>)> {
     for endpoint in [
         HealthEndpoint::Healthz,
@@ -255,7 +255,7 @@ fn lines(report: &[String]) -> String {
     text
 }
 
-/// Whether excluding `name` excludes `check`: the check itself, or the group before its slash.
+/// Whether `?exclude=name` excludes `check`: `name` is the check's name, or a prefix before a slash, such as `poststarthook`.
 fn covers(name: &str, check: &str) -> bool {
     check == name || check.strip_prefix(name).is_some_and(|rest| rest.starts_with('/'))
 }

@@ -1,8 +1,7 @@
-//! Drydock's API server.
+//! Drydock's aggregated API server, which serves EvictionRequests, NodeMaintenances and Drydock's other kinds.
 //!
-//! A request flows `http → filters → handlers → registry → storage`; events flow `storage → cache → handlers`.
-//! [`filters`] has the filter chain, [`request`] the parsed request, [`host`] the cluster that the server belongs to. Start
-//! at [`server`].
+//! A request flows `http → filters → handlers → registry → storage`; watch events flow `storage → cache → handlers`. [`filters`]
+//! has the filter chain, [`request`] the parsed request, [`host`] the cluster that the server belongs to. Start at [`server`].
 
 pub mod admission;
 pub mod audit;

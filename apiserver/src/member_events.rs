@@ -1,7 +1,7 @@
-//! Events at the host about members of etcd: people who look at the cluster see which one is gone, slow or full.
+//! Records Kubernetes Events about the members of this server's etcd, so that operators see which member is down, slow or full.
 //!
-//! They are about the `APIService` of the newest version, since that is what fails when etcd does. A member that comes and goes
-//! causes one event of a kind in a minute; the log has every change.
+//! The Events refer to the `APIService` of our newest API version, since that is what fails when etcd does. A flapping member
+//! causes at most one Event per reason each minute. The log still has every change.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use tokio_util::sync::CancellationToken;
 use crate::backend::{EtcdMemberChange, EtcdNotice};
 use crate::host::{Host, HostEvent};
 
-/// The shortest time between two events of one kind about one member.
+/// The shortest time between two Events with the same reason about the same etcd member.
 const MIN_EVENT_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Records events until `stopped`, or until the store is gone.
+/// Records an Event for each notice that is due, until `stopped` fires or the store is dropped.
 pub(crate) async fn run(mut notices: Receiver<EtcdNotice>, host: Arc<dyn Host>, stopped: CancellationToken) {
     let mut reported = LastReported::default();
     loop {
@@ -38,7 +38,7 @@ pub(crate) async fn run(mut notices: Receiver<EtcdNotice>, host: Arc<dyn Host>, 
     }
 }
 
-/// When what was reported last. Bounded by the number of endpoints.
+/// When an Event was last recorded, by etcd endpoint and reason. The number of endpoints bounds the map's size.
 #[derive(Default)]
 struct LastReported(HashMap<(String, &'static str), Instant>);
 

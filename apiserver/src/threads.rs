@@ -1,10 +1,11 @@
-//! Threads when every core is busy: their priorities, and work that would block the workers.
+//! Keeps the server responsive when every core is busy: sets thread priorities, and moves CPU-heavy work off tokio's workers.
 //!
-//! A commit waits for the disk and then for a core. Among busy threads of equal priority the latter takes a scheduler tick,
-//! many times the time of the disk. So everything that can wait has a lower priority than the commit thread: workers, which
-//! read, decode and encode, by [`WORKER_NICENESS`], and the background work of the storage engine by still more. Priorities
-//! are niceness values, which any thread may raise and none may lower without privilege, and which a thread inherits from
-//! the one that started it. So the commit thread must not be started by a worker: see [`run_on_new_thread`].
+//! The storage's commit thread waits for the disk, and then for a core. Among busy threads of equal priority, waiting for a core
+//! takes a scheduler tick, many times as long as the disk. So other threads get a lower priority: tokio's workers by
+//! [`WORKER_NICENESS`], and the storage engine's background threads by even more.
+//!
+//! Priorities are niceness values. A thread inherits its niceness, and cannot lower it without privilege. So a worker must not
+//! start the commit thread: see [`run_on_new_thread`].
 
 use std::cell::Cell;
 use std::ffi::OsStr;
@@ -21,12 +22,13 @@ use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::block_in_place;
 
-/// Niceness of workers above the thread that creates the runtime: they get a third of its share of a core.
+/// How much nicer the workers are than the thread that creates the runtime. A worker then gets about a third of that thread's CPU
+/// share.
 const WORKER_NICENESS: i32 = 5;
-/// Name of the workers, blocking ones included.
+/// The thread name of tokio's workers, including those of its blocking pool.
 const WORKER: &str = "drydock-worker";
-/// With transparent huge pages, each thread takes several MiB. A worker for each core of a large host would take more
-/// memory than the server requests.
+/// The most workers that are started by default. With transparent huge pages, each thread takes several MiB, so a worker for each
+/// core of a large node would exceed the pod's memory request.
 const MAX_WORKERS: usize = 8;
 /// The environment variable with which tokio lets a user choose the number of workers.
 const WORKERS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
@@ -51,7 +53,8 @@ fn workers(cores: usize, chosen: Option<&OsStr>) -> io::Result<usize> {
 /// # Errors
 /// The system cannot create threads or sockets, or `TOKIO_WORKER_THREADS` is invalid.
 pub fn runtime() -> io::Result<Runtime> {
-    // A worker may start another: computed here, since what that one inherits is already raised.
+    // Compute the absolute niceness once, here. A worker may start another thread, which inherits the raised niceness, so adding
+    // to it in each thread would raise it twice.
     let niceness = getpriority_process(None)? + WORKER_NICENESS;
     let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
     Builder::new_multi_thread()
@@ -66,8 +69,10 @@ pub fn runtime() -> io::Result<Runtime> {
         .build()
 }
 
-/// Runs blocking work on a new thread with the priority of the calling thread, which is not that of a worker if it is the
-/// main thread. Threads that the work starts have this priority too. None if the work panicked.
+/// Runs blocking work on a new thread, and returns its result, or `None` if it panicked.
+///
+/// The new thread, and any thread that it starts, inherits the caller's priority. Call this from the main thread to avoid the
+/// lower priority of the workers.
 ///
 /// # Errors
 /// The system cannot create a thread.
@@ -81,9 +86,9 @@ pub async fn run_on_new_thread<T: Send + 'static>(
     Ok(receiver.await.ok())
 }
 
-/// Bodies and objects from this size on are processed beside the workers, see [`CpuHeavy`]: they take some milliseconds.
+/// Request bodies and objects of at least this size take milliseconds to process, so their writes run in a [`CpuHeavy`].
 pub const HEAVY_BYTES: usize = 64 * 1024;
-/// How many heavy requests compute at the same time, on any number of cores.
+/// How many [`CpuHeavy`] futures may be polled at the same time, whatever the number of cores.
 const HEAVY_AT_ONCE: usize = 4;
 static HEAVY_PERMITS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(HEAVY_AT_ONCE)));
 
@@ -92,7 +97,7 @@ thread_local! {
     static IS_HEAVY: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Marks the thread until dropped, also by a panic.
+/// Sets `IS_HEAVY` for this thread, and clears it when dropped, even during a panic.
 struct HeavyPollGuard;
 
 impl HeavyPollGuard {
@@ -110,11 +115,12 @@ impl Drop for HeavyPollGuard {
 
 /// A future that computes for long between its awaits, such as a write of a large object.
 ///
-/// It is polled beside the workers: tokio starts another worker for the other requests meanwhile, so that health checks
-/// and small requests go on however many large ones there are. At most [`HEAVY_AT_ONCE`] compute at the same time, in the
-/// order of their arrival; one that awaits something lets the next compute. Inside another one it needs no permit of its
-/// own: with a permit each, requests that hold the outer ones would wait for the inner ones for ever. Within a runtime of a
-/// single thread, as in tests, it is polled like any other future.
+/// It is polled in `block_in_place`, so tokio moves the worker's other tasks to another thread. Health checks and small requests
+/// then continue, however many large requests there are.
+///
+/// Each poll takes one of [`HEAVY_AT_ONCE`] permits, in order of arrival, and releases it when the future has to wait. A nested
+/// `CpuHeavy` takes no second permit, since outer futures that hold all permits would deadlock waiting for inner ones. On a
+/// single-threaded runtime, as in tests, `block_in_place` is not used.
 pub struct CpuHeavy<F> {
     inner: Pin<Box<F>>,
     permits: Arc<Semaphore>,
@@ -122,7 +128,7 @@ pub struct CpuHeavy<F> {
 }
 
 impl<F> CpuHeavy<F> {
-    /// Computes `inner` beside the workers.
+    /// Wraps `inner`, so that polling it does not block the runtime's other tasks.
     #[must_use]
     pub fn new(inner: F) -> Self {
         Self::with_permits(inner, &HEAVY_PERMITS)

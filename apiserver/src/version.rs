@@ -1,10 +1,11 @@
-//! The running build: `/version`, with the members that Kubernetes clients parse.
+//! Serves `/version`, which describes the running build in the format that Kubernetes clients parse.
 
 use bytes::Bytes;
 use http::{HeaderValue, Response, header};
 use serde::Serialize;
 
-/// The Kubernetes release whose behaviour this server follows, then its own version; clients parse `vX.Y.Z`.
+/// The Kubernetes release whose behaviour this server follows, with Drydock's version as a suffix. Clients parse the leading
+/// `vX.Y.Z`.
 pub const GIT_VERSION: &str = concat!("v1.37.0-drydock.", env!("CARGO_PKG_VERSION"));
 
 /// Operating system and architecture, as Go names them: `linux/amd64`.
