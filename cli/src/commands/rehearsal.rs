@@ -33,6 +33,7 @@ use crate::connection::CLIENT;
 use crate::controller::CONTROLLER;
 use crate::doctor::rehearsal::{DryRunAttempt, DryRunOutcome, Rehearsal, SurgeWrite};
 use crate::doctor::{Facts, Workload as Component, bridge};
+use crate::error::Error;
 
 const MAX_NAMESPACES: usize = 100;
 /// How many namespaces are tried at a time. Each has its three dry runs in flight at once.
@@ -59,7 +60,7 @@ struct Rehearser<'a> {
 
 pub(super) async fn run(session: &Session, facts: &Facts, settings: SurgeSettings) -> Rehearsal {
     let account = facts.workload(CONTROLLER).and_then(Component::service_account);
-    let (controller, replica_set_controller, namespaces) = tokio::join!(
+    let (controller, replica_set_controller, (namespaces, list_error)) = tokio::join!(
         impersonate(session, &facts.namespace, account.unwrap_or(CONTROLLER)),
         impersonate(session, "kube-system", "replicaset-controller"),
         Box::pin(plan(session, facts, settings)),
@@ -94,6 +95,7 @@ pub(super) async fn run(session: &Session, facts: &Facts, settings: SurgeSetting
         skipped: None,
         attempts,
         untried,
+        list_error,
     }
 }
 
@@ -106,7 +108,7 @@ pub(super) async fn rehearse_request_as_user(session: &Session, facts: &Facts, w
     Rehearsal {
         skipped: Some(why.to_owned()),
         attempts: vec![request(&client, facts, &absent_pod(session.namespace())).await],
-        untried: 0,
+        ..Rehearsal::default()
     }
 }
 
@@ -133,12 +135,14 @@ async fn impersonate(session: &Session, namespace: &str, name: &str) -> Option<C
 }
 
 /// The namespaces in the order in which to try them, each with its workloads that would be surged, the smallest first.
+/// The second value says why no workloads are known, if a list failed. The namespaces are then still tried with an EvictionRequest.
 async fn plan(
     session: &Session,
     facts: &Facts,
     settings: SurgeSettings,
-) -> Vec<(String, Vec<SurgeCandidate>)> {
-    let (rules, candidates) = Box::pin(candidates(session, settings)).await;
+) -> (Vec<(String, Vec<SurgeCandidate>)>, Option<String>) {
+    let listed = Box::pin(candidates(session, settings)).await;
+    let list_error = listed.as_ref().err().map(Error::to_string);
     let live = facts
         .namespaces
         .iter()
@@ -146,11 +150,13 @@ async fn plan(
         .filter(|one| one.metadata.deletion_timestamp.is_none());
     let mut by_name: BTreeMap<String, (&Namespace, Vec<SurgeCandidate>)> =
         live.map(|one| (one.name_any(), (one, Vec::new()))).collect();
-    for candidate in candidates {
-        if let Some((namespace, surged)) = by_name.get_mut(candidate.namespace())
-            && rules.surges(&candidate, namespace)
-        {
-            surged.push(candidate);
+    if let Ok((rules, candidates)) = listed {
+        for candidate in candidates {
+            if let Some((namespace, surged)) = by_name.get_mut(candidate.namespace())
+                && rules.surges(&candidate, namespace)
+            {
+                surged.push(candidate);
+            }
         }
     }
     let mut namespaces: Vec<_> = by_name
@@ -161,15 +167,15 @@ async fn plan(
         surged.sort_by_key(|one| one.replicas);
     }
     namespaces.sort_by_cached_key(|(name, surged)| (surged.is_empty(), bridge::excludes(facts, name)));
-    namespaces
+    (namespaces, list_error)
 }
 
-/// The workloads that might be surged, and the rules that decide whether they are. Returns no workloads if the list of PVCs or of
-/// PDBs fails, since a pod that would never be surged must cause no warning.
+/// The workloads that might be surged, and the rules that decide whether they are. This also fails if only the list of PVCs or
+/// of PDBs fails, since a pod that would never be surged must cause no warning.
 async fn candidates(
     session: &Session,
     (mode, surges_rollouts): SurgeSettings,
-) -> (SurgeRules, Vec<SurgeCandidate>) {
+) -> Result<(SurgeRules, Vec<SurgeCandidate>), Error> {
     let all = ListParams::default();
     let rollouts = async {
         if surges_rollouts {
@@ -188,17 +194,15 @@ async fn candidates(
             .then(|| trim::claim(one))),
         session.list_trimmed(None, &all, |one| surge::never_allows(&one).then_some(one)),
     );
-    let is_complete = claims.is_ok() && budgets.is_ok();
-    let (workloads, mut candidates): (Vec<_>, Vec<_>) = deployments.into_iter().flatten().unzip();
+    let (workloads, mut candidates): (Vec<_>, Vec<_>) = deployments?.into_iter().unzip();
     candidates.extend(rollouts.iter().filter_map(SurgeCandidate::of_rollout));
-    candidates.retain(|_| is_complete);
     let rules = SurgeRules {
         mode,
         workloads: Workloads::join(workloads, &rollouts, &[]),
-        claims: claims.unwrap_or_default(),
-        budgets: budgets.unwrap_or_default(),
+        claims: claims?,
+        budgets: budgets?,
     };
-    (rules, candidates)
+    Ok((rules, candidates))
 }
 
 impl Rehearser<'_> {
@@ -326,5 +330,30 @@ fn attempt(step: SurgeWrite, pod: &ObjectMeta, response: Option<kube::Result<Val
             Some(Err(kube::Error::Api(status))) => DryRunOutcome::of_rejection(step, &status),
             Some(Err(_)) | None => DryRunOutcome::Inconclusive,
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_list_is_not_taken_for_a_cluster_without_workloads() {
+        for failing in [
+            "deployments",
+            "persistentvolumeclaims",
+            "poddisruptionbudgets",
+            "none",
+        ] {
+            let session = crate::mock::session(move |path| {
+                if path.ends_with(failing) {
+                    (403, json!({"code": 403, "message": "forbidden"}))
+                } else {
+                    (200, json!({"metadata": {}, "items": []}))
+                }
+            });
+            let listed = Box::pin(candidates(&session, (SurgeMode::default(), false))).await;
+            assert_eq!(listed.is_ok(), failing == "none", "{failing}");
+        }
     }
 }

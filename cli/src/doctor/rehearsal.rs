@@ -33,6 +33,8 @@ pub(crate) struct Rehearsal {
     pub(crate) attempts: Vec<DryRunAttempt>,
     /// How many namespaces were not tried, because of the limit on namespaces or on time.
     pub(crate) untried: usize,
+    /// Why the workloads could not be listed. Only EvictionRequests were then tried.
+    pub(crate) list_error: Option<String>,
 }
 
 /// A write of a surge.
@@ -216,7 +218,10 @@ fn summary(rehearsal: &Rehearsal) -> Finding {
             counted(inconclusive, "dry run")
         ));
     }
-    if inconclusive == rehearsal.attempts.len() {
+    if let Some(error) = &rehearsal.list_error {
+        sentences.push(format!("No surge was tried, because a list failed: {error}"));
+    }
+    if inconclusive == rehearsal.attempts.len() || rehearsal.list_error.is_some() {
         CHECK.skipped(sentences.join(" "))
     } else {
         CHECK.ok(sentences.join(" "))

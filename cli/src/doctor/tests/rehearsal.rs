@@ -184,7 +184,7 @@ fn a_full_store_fails_also_for_a_user_who_may_not_impersonate() {
                 facts.rehearsal = Some(Rehearsal {
                     skipped,
                     attempts,
-                    untried: 0,
+                    ..Rehearsal::default()
                 });
             });
         }
@@ -192,4 +192,14 @@ fn a_full_store_fails_also_for_a_user_who_may_not_impersonate() {
     let mut facts = rehearsed(vec![denied("shop", SurgeWrite::Request, "not for this user")]);
     facts.rehearsal.as_mut().unwrap().skipped = Some("you may not impersonate".to_owned());
     assert_eq!(diagnose(&facts).status, Status::Ok);
+}
+
+#[test]
+fn a_rehearsal_that_could_not_list_the_workloads_is_skipped_and_keeps_its_denials() {
+    let mut facts = rehearsed(vec![denied("shop", SurgeWrite::Request, "no")]);
+    facts.rehearsal.as_mut().unwrap().list_error = Some("no response in 30 s".to_owned());
+    let found = crate::doctor::rehearsal::check(&facts);
+    let statuses: Vec<_> = found.iter().map(|one| one.status).collect();
+    assert_eq!(statuses, [Warning, Status::Skipped]);
+    assert!(found[1].message.ends_with("no response in 30 s"), "{found:#?}");
 }
