@@ -222,8 +222,8 @@ impl Matcher {
     /// # Errors
     /// 404 for a missing namespace, 500 or 503 if the namespace cannot be looked up, 500 if a selector is invalid.
     pub async fn find(&self, attributes: &AdmissionAttributes<'_>) -> Result<Option<Endpoint>, ApiError> {
-        // Check the rules first, because that needs no lookup. The order changes only one result: a write that matches no rule
-        // cannot fail on the lookup of its namespace.
+        // Check the operation and the resource first, because that needs no lookup. A write that `may_match` rules out therefore
+        // cannot fail on the lookup of its namespace, or on an invalid selector.
         if !self.may_match(attributes.write())
             || !self.matches_namespace(attributes).await?
             || !self.matches_object(attributes)?
