@@ -78,7 +78,7 @@ pub struct KindCache {
 
 impl std::fmt::Debug for KindCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Followed")
+        f.debug_struct("KindCache")
             .field("kind", &self.kind)
             .field("synced", &self.is_synced())
             .finish_non_exhaustive()

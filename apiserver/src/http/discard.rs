@@ -36,7 +36,7 @@ struct RemainingBody {
 
 impl fmt::Debug for DrainOnDropBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Unread").finish_non_exhaustive()
+        f.debug_struct("DrainOnDropBody").finish_non_exhaustive()
     }
 }
 

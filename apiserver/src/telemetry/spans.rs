@@ -57,7 +57,7 @@ pub struct RequestTracer {
 
 impl fmt::Debug for RequestTracer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Spans").finish_non_exhaustive()
+        f.debug_struct("RequestTracer").finish_non_exhaustive()
     }
 }
 

@@ -97,7 +97,7 @@ pub struct OwnPodLookup {
 
 impl std::fmt::Debug for OwnPodLookup {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Lookup")
+        f.write_str("OwnPodLookup")
     }
 }
 
