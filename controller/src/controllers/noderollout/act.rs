@@ -76,7 +76,9 @@ pub(super) async fn execute(
         let (name, version) = (name_of(*node), &node.metadata.resource_version);
         match result {
             Ok(()) => drop(executed.patched.insert(name.to_owned(), version.clone())),
-            Err(error) => executed.record_error(&error, "the marks of rollouts on a node", name),
+            Err(error) => {
+                executed.record_error(&error, "the labels and annotations of rollouts on a node", name)
+            }
         }
     }
     executed

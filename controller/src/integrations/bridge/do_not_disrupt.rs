@@ -78,7 +78,7 @@ impl Bridge {
             && !error.is_conflict()
             && !error.is_not_found()
         {
-            tracing::warn!(namespace = pod.namespace(), pod = pod.name(), %error, "cannot remove the mark for Karpenter");
+            tracing::warn!(namespace = pod.namespace(), pod = pod.name(), %error, "cannot remove the annotation karpenter.sh/do-not-disrupt");
         }
     }
 }
