@@ -29,8 +29,8 @@ pub struct Config {
     pub apiserver_kubeconfig: Option<PathBuf>,
     /// Leader election; `None` acts without a Lease.
     pub election: Option<ElectionConfig>,
-    /// The namespace in which the history of drains is stored if the process has no service account. It is the Lease's namespace.
-    /// `None` turns the history off.
+    /// The namespace of the Lease. A process without a service account stores the history of drains there. `None` turns the
+    /// history off.
     pub history_namespace: Option<String>,
     /// The address of the HTTPS port that serves health checks, metrics and webhooks.
     pub address: SocketAddr,
@@ -40,7 +40,7 @@ pub struct Config {
     pub certificate: Option<CertificateFiles>,
     /// Logging.
     pub log: LogConfig,
-    /// How long the watch of a kind may fail before the leader gives up the Lease.
+    /// How long the watch of an essential kind, such as pods, may fail before the leader gives up the Lease.
     pub watch_failure_deadline: Duration,
     /// The names under `k8s.io` and `kubernetes.io` that interceptors may use.
     pub allowed_names: AllowedNames,

@@ -39,6 +39,7 @@ list! {
     daemonset_gate: integrations::daemonset_gate::register::Flags,
     preemption: integrations::preemption::register::Flags,
     bridge: integrations::bridge::register::Flags,
-    // Register this after the bridge (our eviction webhook), because a default depends on whether the bridge is on.
+    // Register the descheduler integration after the bridge (our eviction webhook), because the default of one of its flags
+    // depends on whether the bridge is on.
     descheduler: integrations::descheduler::register::Flags,
 }

@@ -26,15 +26,15 @@ pub struct Health {
     stores: Stores,
     metrics: Metrics,
     access: Arc<SecurePortAuthorizer>,
-    /// How long the watch of a kind may fail before the process counts as not ready.
+    /// How long the watch of an essential kind, such as pods, may fail before the process counts as not ready.
     grace: ReadyGrace,
     shutdown: CancellationToken,
     controllers: Handle,
 }
 
 impl Health {
-    /// The health of a process that is ready while the stores are synced and no watch has failed for longer than `grace`,
-    /// until `shutdown` is cancelled. It is alive while the runtime of the controllers runs tasks.
+    /// Creates the health checks. The process is ready once the stores are synced, unless an essential watch has failed for
+    /// `grace` or `shutdown` is cancelled. It is alive while the runtime `controllers` runs tasks.
     #[must_use]
     pub fn new(
         stores: Stores,
@@ -63,7 +63,8 @@ impl Health {
             .not_serving(self.grace.get(), self.grace.is_server_down())
     }
 
-    /// Records that kube-apiserver has called one of our webhooks, which proves that kube-apiserver is up.
+    /// Records a call to a route that a controller has registered, such as a webhook. The stores take it as a sign that
+    /// kube-apiserver is up.
     pub(super) fn note_admission_review(&self) {
         self.stores.note_review();
     }

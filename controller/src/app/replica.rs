@@ -1,8 +1,8 @@
 //! The life cycle of a controller replica: it waits for the Lease, leads, and pauses while it cannot renew the Lease.
 //!
-//! Our webhooks fail open, so an eviction would pass unchecked if the Service routed it to a replica that has exited. Every
-//! voluntary exit therefore takes the same steps: the replica stops its work, awaits evictions in flight, releases the Lease,
-//! turns unready, and serves until its pod has left the Service. The next process decides again from the stored objects.
+//! Our webhooks fail open, so an eviction would pass unchecked if the Service routed it to a replica that has exited. A replica
+//! that exits by choice therefore stops its work, awaits evictions in flight, releases the Lease and turns unready. If it has a
+//! webhook, it then keeps serving until its pod has left the Service. The next process decides again from the stored objects.
 
 use std::convert::Infallible;
 use std::sync::Arc;
