@@ -1,4 +1,5 @@
-//! What the cache keeps of a pod's node selector and required affinity. A drain reads them to tell whether the pod can move.
+//! What the cache keeps of a pod's node selector and required affinity. A drain reads both to tell whether the pod can move to
+//! another node.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +36,7 @@ pub(super) fn packed_labels<'de, D: Deserializer<'de>>(labels: D) -> Result<Pack
 pub struct Affinity {
     /// The node for which a DaemonSet created the pod. Until the pod is bound, only its affinity names that node.
     pub pinned_node: Option<Box<str>>,
-    /// Its required affinity to nodes and to pods.
+    /// The pod's required affinity to nodes and to pods.
     pub(super) required: PackedJson,
 }
 

@@ -60,8 +60,8 @@ impl Context {
             .write_once((&request.metadata.uid, key), subject, content);
     }
 
-    /// Publishes a Warning Event if the server rejected a write of the object's status. A retry is unlikely to help, and the
-    /// status itself cannot report the failure.
+    /// Publishes a Warning Event if the server rejected a write of the object's status as invalid, too large or forbidden. A
+    /// retry is unlikely to help, and the status itself cannot report the failure.
     pub fn report_status_write<K: Resource<DynamicType = ()>, T>(
         &self,
         object: &K,

@@ -28,8 +28,8 @@ use crate::runtime::work_queue::Outcome;
 const WORKERS: usize = 8;
 /// The time that an evaluation takes is multiplied by this factor, and added to the namespace's debt. Debt decays in real time.
 const EVALUATION_PRICE: u32 = 10;
-/// Like `EVALUATION_PRICE`, for the time of a reconcile. That time grows with the number of the namespace's pods times the size
-/// of its selectors.
+/// The time for which a reconcile occupies the thread is multiplied by this factor, and added to the namespace's debt. That time
+/// grows with the number of the namespace's pods times the size of its selectors.
 const RECONCILE_PRICE: u32 = 2;
 /// How much debt a namespace may have before it is throttled.
 const CREDIT: Duration = Duration::from_secs(5);

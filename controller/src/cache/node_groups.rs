@@ -5,8 +5,9 @@
 //! zone label, 5,000 untainted nodes in three zones are three groups.
 //!
 //! The nodes of a group agree in their taints, in being schedulable or cordoned, and in each label that the rules read. A value
-//! that only one node has, such as its hostname, would give each node its own group, so it is ignored. Instead, the sample always
-//! has the nodes that a rule names, and the nodes of the pods that a spread or anti-affinity rule counts.
+//! that only one node has, such as its hostname, would give each node its own group, so it is ignored unless it is a number.
+//! Instead, the sample always has the nodes that a rule names, and the nodes of the pods that a spread or anti-affinity rule
+//! counts.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -154,7 +155,7 @@ impl Grouping {
             .collect()
     }
 
-    /// The key of the node's group: a hash of its relevant labels, its taints and whether it is cordoned.
+    /// The key of the node's group: a hash of its relevant labels and taints, and of whether it is schedulable or cordoned.
     fn group(&self, node: &Node) -> u64 {
         let labels = self.read(node).map(|(key, value)| {
             // Leave a label value out of the hash if only this node has it, unless it is a number: the operators `Gt` and `Lt`

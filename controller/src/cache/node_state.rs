@@ -1,8 +1,8 @@
 //! Reads and patches what NodeMaintenances write on a node.
 //!
-//! That is `spec.unschedulable`, the drain taint that keeps DaemonSet pods off the node, labels, the annotations that keep
-//! autoscalers from removing the node, and the node's *record*: an annotation with the state of its drain and its original
-//! schedulability.
+//! Maintenances write `spec.unschedulable`, the drain taint, labels and annotations. The *drain taint* keeps DaemonSet pods off
+//! the node. Some annotations keep autoscalers from removing the node. Another, the node's *record*, stores the state of the
+//! drain and the node's original schedulability.
 
 use drydock_client::nodemaintenance::{
     DRAIN_TAINT, DRAIN_TAINT_EFFECT, HELD_LABEL, RELEASED_ANNOTATION, STATUS_ANNOTATION,
@@ -44,9 +44,9 @@ pub enum NodeAction {
     },
     /// Correct the outdated metadata and change nothing else.
     FixMetadata(OutdatedMetadata),
-    /// Remove record, taint and labels, and restore its schedulability.
+    /// Remove the record, the drain taint and the labels, and restore the node's original schedulability.
     Release {
-        /// Whether it was unschedulable before its first maintenance.
+        /// Whether the node was unschedulable before its first maintenance.
         was_unschedulable: bool,
     },
 }
@@ -89,8 +89,8 @@ pub fn repaired_record<'a>(node: &Node, action: &'a NodeAction) -> Option<&'a No
     is_undone.then_some(after)
 }
 
-/// The annotation changes that protect the node from autoscalers while `record` shows a drain, and remove that protection
-/// otherwise. Empty if the node is up to date.
+/// The annotation changes that protect the node from autoscalers while `record` shows an unfinished drain, and remove that
+/// protection otherwise. Empty if the node is up to date.
 #[must_use]
 pub fn protection_changes(node: &Node, record: Option<&NodeRecord>) -> Map<String, Value> {
     ScaleDownProtector::Maintenance.changes(node, record.is_some_and(NodeRecord::is_draining))

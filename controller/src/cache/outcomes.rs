@@ -19,7 +19,8 @@ use crate::runtime::sync::lock;
 
 /// For how long after the bridge has allowed an eviction the pod's deletion is attributed to that eviction.
 const ADMITTED_WINDOW: SignedDuration = SignedDuration::from_secs(30);
-/// How many evictions that the bridge has allowed are remembered. Further ones are not recorded.
+/// How many allowed evictions are remembered at a time. While that many are within `ADMITTED_WINDOW`, further ones are not
+/// recorded.
 const MAX_ADMITTED: usize = 4096;
 
 #[derive(Debug, Default)]

@@ -22,15 +22,16 @@ use crate::cache::pod_condition::{Disruptor, PodCondition};
 use crate::cache::probe::is_probed;
 use crate::cache::scheduling::{Gates, SentFields};
 
-/// The annotation that tells the descheduler that the pod's eviction takes time, and is only requested by its call.
+/// The annotation that tells the descheduler that evicting this pod takes time, so that an eviction call only starts the
+/// eviction.
 pub const REQUEST_EVICT_ONLY: &str = "descheduler.alpha.kubernetes.io/request-evict-only";
 /// The annotation that tells the descheduler that the pod's eviction is in progress.
 pub const EVICTION_IN_PROGRESS: &str = "descheduler.alpha.kubernetes.io/eviction-in-progress";
-/// The maximum length of an object's name. Kubernetes does not enforce it for references to objects, so `truncate_reference`
-/// does.
+/// The maximum length of an object's name. Kubernetes accepts longer names in references to objects, so `truncate_reference` cuts
+/// them.
 const MAX_NAME_BYTES: usize = 253;
-/// How many bytes of a condition's message are kept. The scheduler quotes names from the pod's spec in it, so it can be very
-/// long.
+/// How many bytes of a condition's message are kept. The scheduler quotes names from the pod's spec in its messages, so they can
+/// be very long.
 const MAX_MESSAGE_BYTES: usize = 4096;
 
 /// A pod, reduced to the fields that controllers read.
@@ -47,7 +48,7 @@ pub struct Pod {
     pub is_placed_by_creator: bool,
     /// Whether the eviction API has accepted its eviction.
     pub is_evicted: bool,
-    /// When it was bound to its node; without the condition `PodScheduled`, when it was created.
+    /// When the pod was bound to its node. If the pod has no condition `PodScheduled`, this is its creation time.
     pub bound_at: Option<jiff::Timestamp>,
 }
 
@@ -198,7 +199,7 @@ pub struct PodSpec {
     /// The tolerations of Drydock's drain taint and of the cordon taint. All tolerations are kept if any has a time limit.
     #[serde(default)]
     pub tolerations: Vec<Toleration>,
-    /// Only its emptyDir, PVC and generic ephemeral volumes.
+    /// The pod's emptyDir, PVC and generic ephemeral volumes. Other volumes are dropped.
     #[serde(default)]
     pub volumes: Vec<Volume>,
     /// Whether its `restartPolicy` lets it run to completion.
@@ -309,11 +310,11 @@ pub struct PodStatus {
     /// Only these conditions: `Ready` if it is True or Drydock has set it to False, `PodScheduled` if it is False, and
     /// `DisruptionTarget` if it is True and the eviction API has not set it.
     pub conditions: Vec<PodCondition>,
-    /// The node on which the scheduler is preempting other pods for it.
+    /// The node on which the scheduler is preempting other pods for this pod.
     pub nominated_node: Option<Box<str>>,
-    /// Whether a container has failed to start.
+    /// Whether a container has failed to start, or keeps crashing.
     pub has_failing_container: bool,
-    /// Whether an init container has failed to start.
+    /// Whether an init container has failed to start, or keeps crashing.
     pub has_failing_init_container: bool,
     /// Whether a container was terminated without a recorded exit, as happens when the node reboots.
     pub has_lost_container: bool,
@@ -448,7 +449,7 @@ impl Pod {
         self.metadata.annotations.as_ref().unwrap_or(&NO_MAP)
     }
 
-    /// Whether all containers ended without a restart: phase Succeeded or Failed.
+    /// Whether the pod's phase is Succeeded or Failed.
     #[must_use]
     pub fn is_terminal(&self) -> bool {
         pods::is_terminal(self.status.phase.as_deref())
@@ -521,7 +522,8 @@ impl Pod {
         pods::is_tolerant_daemon_set_pod(&self.metadata, &self.spec.tolerations)
     }
 
-    /// Why the pod's controller may recreate it on the same node despite a cordon; `None` if the cordon prevents that.
+    /// Why the pod's controller may recreate the pod on the same node despite a cordon. Always `None` for a DaemonSet pod, a
+    /// static pod, or a pod without a controller.
     #[must_use]
     pub fn comes_back(&self) -> Option<CordonBypass> {
         pods::cordon_bypass(&self.metadata, &self.spec.tolerations, self.is_placed_by_creator)

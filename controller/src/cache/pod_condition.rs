@@ -49,7 +49,7 @@ impl PodCondition {
         self.type_ == DISRUPTION_TARGET && self.status == "True"
     }
 
-    /// Whether it says that the pod cannot be scheduled yet.
+    /// Whether this is the condition `PodScheduled` with status False.
     #[must_use]
     pub fn is_unscheduled(&self) -> bool {
         self.type_ == "PodScheduled" && self.status == "False"

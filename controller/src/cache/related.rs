@@ -1,5 +1,4 @@
-//! Indexed lookups of related nodes, pods, PDBs and hooks. A lookup's cost grows with its result, not with the size of the
-//! namespace.
+//! Indexed lookups of related nodes, pods, PDBs and hooks. The indexes spare most lookups a scan of the namespace.
 //!
 //! A *hook* is an EvictionHook. It handles a limited number of pods at a time, and each of them occupies a *slot* in the hook's
 //! status. A *request* is an EvictionRequest.
@@ -32,7 +31,7 @@ const UNLABELED: Term<'static> = Term::Class("unlabeled");
 const RANKS: Term<'static> = Term::Class("ranks");
 /// The index key of a hook that makes an HTTP call or runs a Job, and has at least one occupied slot.
 const HANDS_OVER: Term<'static> = Term::Class("hands over");
-/// The index key of a pod for which the scheduler has found no node.
+/// The index key of a pod whose condition `PodScheduled` is False and has a message.
 const UNSCHEDULABLE: Term<'static> = Term::Everywhere("unschedulable");
 /// See [`Stores::nodes_out_of_service`].
 const OUT_OF_SERVICE: Term<'static> = Term::Class("out of service");
@@ -205,7 +204,7 @@ impl Stores {
         self.budgets.find("", &[Term::Everywhere(CONTROLLER)])
     }
 
-    /// The pods for which the scheduler has found no node.
+    /// The pods that the scheduler has found no node for, or that a scheduling gate blocks.
     #[must_use]
     pub fn unschedulable_pods(&self) -> Vec<Arc<Pod>> {
         self.pods.find("", &[UNSCHEDULABLE])
@@ -274,7 +273,7 @@ impl Stores {
         pods
     }
 
-    /// The PDBs that select the pod, sorted by name, each corrected by [`Self::budget_for`].
+    /// The PDBs that select the pod, sorted by name, each with its count of healthy pods corrected by [`Self::budget_for`].
     #[must_use]
     pub fn budgets_of(&self, pod: &Pod) -> Vec<Arc<PodDisruptionBudget>> {
         let budgets = self.budgets_of_any(pod.namespace(), &[pod]);

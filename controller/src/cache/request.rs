@@ -58,7 +58,7 @@ const OWN_REQUESTERS: [&str; 5] = [
     NOMINATIONS_REQUESTER,
     TAINT_REQUESTER,
 ];
-/// How many of the first requesters are always kept. A later requester is kept only if a decision depends on it.
+/// How many of the first requesters are always kept. Of the later ones, `trim_requesters` keeps only those that decisions need.
 const REQUESTERS_KEPT: usize = 5;
 /// How many of the first finalizers are always kept. Other programs' finalizers are needed only to name them in a message.
 const FINALIZERS_KEPT: usize = 8;

@@ -14,10 +14,11 @@ use crate::runtime::store_index::Term;
 
 /// The label `app.kubernetes.io/name` of the server's pods.
 pub(crate) const SERVER: &str = "drydock-apiserver";
-/// How long the bridge rejects evictions while drydock-apiserver is down, or while the controller's watches fail.
+/// The usual limit on how long the bridge rejects evictions while drydock-apiserver is down, or while the controller's watches
+/// fail.
 pub(crate) const FAIL_OPEN_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
-/// The longer timeout that applies while no controller replica leads, or while drydock-apiserver is starting. The server's volume
-/// may have to move to another node first.
+/// The longer timeout that applies while no controller replica leads, or while the outage is expected to end by itself, as when
+/// drydock-apiserver is starting. The server's volume may have to move to another node first.
 pub(crate) const RECOVERY_FAIL_OPEN_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 const NAME_LABEL: &str = "app.kubernetes.io/name";
 

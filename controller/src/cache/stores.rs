@@ -97,7 +97,7 @@ macro_rules! watched_kinds {
             pub min_ready: Arc<MinReadySeconds>,
         }
 
-        /// What fills the stores. Handlers are added before the informers run.
+        /// The informers that fill the stores. Handlers must be added before the informers run.
         #[derive(Debug)]
         pub struct Informers {
             $($(#[$doc])* pub $field: Informer<$kind>,)*
@@ -245,7 +245,7 @@ impl Stores {
             .is_empty()
     }
 
-    /// Records that kube-apiserver has called one of our webhooks, which proves that it is up.
+    /// Records a call to one of our webhooks or other registered routes. It is taken as a sign that kube-apiserver is up.
     pub fn note_review(&self) {
         self.pods.state().reviewed();
     }
@@ -342,8 +342,8 @@ impl Stores {
 
     /// Why surges and hooks cannot use the cached PDBs; `None` if they can.
     ///
-    /// They keep using the cache for `STALE_BUDGETS_TIMEOUT` of an outage or a relist. kube-apiserver checks no PDB before a
-    /// hook's call, as it does before an eviction, and a surge that was skipped is not tried again.
+    /// During an outage or a relist, the cached PDBs stay usable for `STALE_BUDGETS_TIMEOUT`, because stale PDBs are better than
+    /// none here. kube-apiserver checks no PDB before a hook's call, and a surge that was skipped is not tried again.
     #[must_use]
     pub fn unusable_budgets(&self) -> Option<String> {
         self.unwatched_budgets().filter(|_| {
