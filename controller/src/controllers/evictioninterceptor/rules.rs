@@ -30,7 +30,7 @@ pub struct MatchedInterceptor {
 pub enum RuleMatches {
     /// Every rule could be evaluated, and these interceptors match.
     Known(Vec<MatchedInterceptor>),
-    /// This rule cannot be evaluated for the pod. The pod's eviction waits, so that no interceptor is skipped by mistake.
+    /// A rule cannot be evaluated for the pod. The pod's eviction waits, so that no interceptor is skipped by mistake.
     Unknown(UnusableRule),
 }
 
