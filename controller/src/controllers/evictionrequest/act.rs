@@ -38,11 +38,11 @@ use crate::runtime::events::EventContent;
 /// The result of an eviction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EvictionOutcome {
-    /// The API accepted it.
+    /// kube-apiserver accepted the eviction, or the pod's direct deletion.
     Accepted,
     /// The pod does not exist any more, or has ended.
     PodGone,
-    /// The API refused it, or the call failed.
+    /// kube-apiserver refused the eviction or deletion, or the call failed.
     Refused(Refusal),
 }
 
@@ -179,7 +179,8 @@ impl RequestWriter {
     }
 
     /// Evicts the pod, and publishes the result as an Event. Once the request's `ignoreBudgetsAfter` has passed, deletes the pod
-    /// instead, bypassing its PDBs. The intent must have been written before.
+    /// instead, bypassing its PDBs. A pod that its hook has made unready may be deleted too, if its PDB rejects the eviction. The
+    /// intent must have been written before.
     pub async fn evict(
         &self,
         request: &EvictionRequest,

@@ -119,8 +119,8 @@ impl Announcer<'_> {
     }
 }
 
-/// Logs the deletion of a pod that has a request. This cannot wait until the request finishes, because the pod's node is no
-/// longer known by then.
+/// Logs the deletion of a pod whose request was not canceled. The log line cannot wait until the request finishes, because the
+/// pod's node is no longer known by then.
 pub(super) fn log_deletion(context: &Context, pod: &Pod) {
     let request = context.stores.request_of(pod);
     if let Some(request) = request.filter(|request| !request.is_finished() || request.is_evicted()) {

@@ -5,9 +5,9 @@
 //!
 //! ```text
 //! first attempt ─▶ at once
-//! refused       ─▶ after a back-off from 1 s to 15 min, or what the API requested
+//! refused       ─▶ after a back-off from 1 s to 15 min, or later if the API asks for a longer delay
 //! by a budget   ─▶ the same, or when the budget opens; either way the broker of budgets must admit the attempt
-//! accepted      ─▶ after 30 s without a deletion, then after twice the time that has passed
+//! accepted      ─▶ after 30 s without a deletion, then at intervals that double, up to 15 min
 //! ```
 
 use std::time::Duration;

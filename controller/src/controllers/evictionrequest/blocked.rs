@@ -138,8 +138,8 @@ pub fn by_missing_heartbeat(active: &InterceptorState, now: Timestamp) -> TimedB
     }
 }
 
-/// The condition `Blocked` for a static pod or a DaemonSet pod, which this controller never evicts. A DaemonSet pod gets some
-/// time first, because a NodeMaintenance of its node usually evicts it soon.
+/// The condition `Blocked` for a static pod or a DaemonSet pod, which this controller never evicts. If a NodeMaintenance could
+/// evict the DaemonSet pod, the condition is delayed, because that usually happens soon.
 #[must_use]
 pub fn by_exemption(
     exemption: EvictionExemption,

@@ -17,9 +17,8 @@ pub struct Budget {
     pub is_observed: bool,
     /// Why the disruption controller cannot compute the PDB's status.
     pub sync_failure: Option<String>,
-    /// Whether the eviction API skips this PDB for the pod: the pod is pending, or it is unhealthy and the PDB allows evicting
-    /// such pods.
-    /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go#L172-L254>
+    /// Whether the eviction API skips this PDB for the pod: the pod is not running, or it is unready and the PDB allows evicting
+    /// unready pods. <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/registry/core/pod/storage/eviction.go#L172-L254>
     pub exempts_pod: bool,
 }
 

@@ -4,8 +4,8 @@
 //! A request's interceptors are activated one after the other. The last one, *imperative eviction*, is this controller calling
 //! the eviction API. A *hook* is an interceptor that an EvictionHook defines.
 //!
-//! [`super::observe`] fills its input, [`super::act`] executes the step. After each step the request is observed again, so
-//! a crash between two steps changes nothing.
+//! [`super::observe`] gathers the input, and [`super::act`] executes the step. After each step the request is observed again, so
+//! a crash between two steps is harmless.
 //!
 //! ```text
 //! validate ─▶ copy labels ─▶ initialize, activate the first ─▶ … ─▶ activate the last ─▶ evict, record a refusal, retry
@@ -14,7 +14,8 @@
 //! ```
 //!
 //! An eviction is posted only after the *intent* to evict, which is the time of the attempt, has been written to the request's
-//! status. The write that activates imperative eviction, the last interceptor, also carries the intent, which saves a write.
+//! status. If the pod may be evicted at once, the write that activates imperative eviction also carries the intent, which saves a
+//! write.
 
 mod initialize;
 
@@ -61,15 +62,15 @@ pub enum FinishReason {
 pub enum ActivationReason {
     /// The previous interceptor has completed.
     PreviousCompleted,
-    /// A requester's deadline has passed, so all interceptors before this one are skipped.
+    /// A requester's deadline has passed, so the request skips ahead to the interceptor that evicts the pod.
     DeadlinePassed,
     /// The previous interceptor is skipped, because it does not apply, is turned off, or has missed its heartbeat deadline.
     PreviousSkipped {
         /// Why the interceptor is skipped. This becomes its status message.
         message: String,
-        /// Whether to set the skipped interceptor's completion time. This is needed to skip it before the request's heartbeat
-        /// deadline, because until then drydock-apiserver rejects the next activation unless the previous interceptor has
-        /// completed. The server does not know of a shorter deadline from an EvictionInterceptor.
+        /// Whether to set the skipped interceptor's completion time. Until the request's heartbeat deadline, drydock-apiserver
+        /// accepts the next activation only if the previous interceptor has completed. That holds even if an EvictionInterceptor
+        /// sets a shorter deadline, which the server does not know of.
         complete: bool,
     },
 }
@@ -81,8 +82,8 @@ pub enum Step {
     Wait,
     /// Delete the request, whose TTL has passed.
     DeleteRequest,
-    /// Remove the requesters of a finished request whose deletion waits for a finalizer. They would block the deletion when the
-    /// request is served as an Evacuation, an older form of the API in which requesters appear as finalizers.
+    /// Remove the requesters of a finished request whose deletion waits for a finalizer. In the Evacuation API, an older form of
+    /// this API, requesters appear as finalizers, and so would block the deletion.
     RemoveRequesters,
     /// Set the final condition.
     Finish {
@@ -182,7 +183,8 @@ pub struct Decision {
     pub step: Step,
     /// When to decide again, even if no watched object changes.
     pub next: Option<Timestamp>,
-    /// The PDB that the request waits for. If it allows a disruption before `next`, the request is decided again at once.
+    /// The PDB that the request waits for. If that PDB allows a disruption before `next`, `PdbBroker` may queue the request
+    /// earlier.
     pub budget: Option<String>,
     /// What to report.
     pub warnings: Vec<RequestWarning>,

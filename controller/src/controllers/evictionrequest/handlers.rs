@@ -87,8 +87,8 @@ pub fn add_handlers(
     });
 }
 
-/// Whether a change of an EvictionInterceptor can affect the request. It can if the request's interceptors are not ordered yet,
-/// or if the object names the request's active interceptor, whose heartbeat deadline it can set.
+/// Whether a change of an EvictionInterceptor can affect the request. It affects a request whose interceptors are not ordered
+/// yet. It also affects a request whose active interceptor it names, because it can set that interceptor's heartbeat deadline.
 pub(super) fn affects_request(change: &Change<EvictionInterceptor>, request: &EvictionRequest) -> bool {
     // Ignore an update of only the EvictionInterceptor's status, which changes whenever the number of matching pods does.
     let specs: Vec<_> = change.states().map(|object| &object.spec).collect();

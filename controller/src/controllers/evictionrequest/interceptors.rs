@@ -104,7 +104,7 @@ impl InterceptorOrderer {
         pod: &Pod,
     ) -> Result<(Vec<HookInterceptor>, Option<String>), Error> {
         let (hooks, failure) = match self.clients.get().filter(|_| !stores.hooks.is_synced()) {
-            // Use the cached hooks, even while their watch fails, as it does whenever drydock-apiserver restarts.
+            // Use the cached hooks even while their watch fails, which happens whenever drydock-apiserver restarts.
             None => (stores.hooks_concerning(&[pod]), None),
             // The watch has not synced, perhaps only because of its backoff. List the hooks directly, so that the pod does not
             // bypass them.
@@ -190,7 +190,8 @@ impl InterceptorOrderer {
     }
 
     /// As [`Self::order_of`], for the order that is stored in an EvictionRequest and cannot change later. It also reads the pod's
-    /// owners that are missing from the caches, and returns no order while a workload interceptor would need such an owner.
+    /// owners that are missing from the caches. It returns no order if that read fails, or while a workload interceptor would
+    /// need an owner that is not cached.
     ///
     /// # Errors
     ///

@@ -45,8 +45,8 @@ impl MetricSet for RequestMetrics {
 }
 
 impl RequestMetrics {
-    /// Counts a call of the eviction API by its result: `accepted`, `budget`, `refused`, `throttled`, or `failed` when the call
-    /// ended without a verdict, such as by a timeout.
+    /// Counts an attempt to evict or directly delete a pod, by its result: `accepted`, `budget`, `refused`, `throttled`, or
+    /// `failed` when the call ended without a verdict, such as by a timeout.
     pub fn count_eviction(&self, result: &'static str) {
         self.evictions
             .get_or_create(&[("result", result.to_owned())])
@@ -152,8 +152,8 @@ fn is_in_running_wait(stores: &Stores, request: &EvictionRequest) -> bool {
     };
     let namespace = request.metadata.namespace.as_deref().unwrap_or_default();
     let hook = hook_name(&active.name).and_then(|name| stores.hooks.get(namespace, name));
-    // Also count a wait that had finished, and has resumed just before the eviction. Only the leader remembers that, so detect it
-    // by the status message, which every replica of the controller sees.
+    // Also count a hook's wait that had finished, and has resumed just before the eviction. Only the leader remembers resumed
+    // waits, so detect them by the status message, which every replica of the controller sees.
     let has_begun_again = |hook: &str| {
         let wait = ResumedWait {
             hook: hook.to_owned(),

@@ -84,8 +84,8 @@ pub struct Options {
     pub groups: Arc<PodGroups>,
     /// The checks that run just before each eviction.
     pub last_checks: Arc<LastChecks>,
-    /// If set, a pod whose replacement was started ahead of its eviction (a surge) is marked unready shortly before that
-    /// eviction.
+    /// The settings for taking a pod out of its Services just before its eviction, if its replacement was started first (a
+    /// surge). `None` turns that off.
     pub unready: Option<unready::UnreadySettings>,
 }
 
@@ -357,8 +357,8 @@ impl Controller {
         Ok(StepResult::Next(written))
     }
 
-    /// Handles an eviction that a pre-eviction check has stopped. If the step also activates an interceptor, does only that.
-    /// Otherwise records in the status why the eviction waits.
+    /// Handles an eviction that a pre-eviction check has stopped. If the step also activates an interceptor, writes only the
+    /// activation. Otherwise records in the request why the eviction waits, unless the cause lasts only seconds.
     async fn postpone(
         &self,
         key: &ObjectKey,
@@ -367,8 +367,8 @@ impl Controller {
         step: &Step,
         EvictionBlocked { cause, next }: EvictionBlocked,
     ) -> Result<StepResult, Error> {
-        // Give up the broker's grant, unless the request waits for a rolling update: that would stop the PDB's other requests
-        // too.
+        // Give up the broker's grant, so that another request can use it. Keep it during a wait for a rolling update, because the
+        // update would stop the PDB's other requests too.
         if cause != EvictionBlocker::RollingUpdate {
             self.unready_setter.forget(key);
             self.wake(self.broker.forget(key));

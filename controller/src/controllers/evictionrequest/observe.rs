@@ -61,9 +61,9 @@ pub struct ObservedRequest {
     pub request: Request,
     /// Its pod, reduced to what decisions read.
     pub target: Target,
-    /// The order of the pod's interceptors; `None` once the request's status lists them.
+    /// The order of the pod's interceptors. `None` once the request's status lists them, and whenever `pod` is `None`.
     pub order: Option<Result<InterceptorOrder, OrderError>>,
-    /// The pod, if its UID is that of the request.
+    /// The request's pod. `None` if the pod is gone, or the request is finished or aborted by its deletion.
     pub pod: Option<Arc<Pod>>,
 }
 

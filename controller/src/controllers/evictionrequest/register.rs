@@ -104,9 +104,10 @@ impl Register for Flags {
                 }
             }
         });
-        // Queue an EvictionRequest when its pod's slot, the pod's entry in an EvictionHook's status, changes. The slot decides
-        // who evicts the pod: this controller, or the program that retries its eviction through our webhook. The hook's watch
-        // event can arrive after those of the request and of the pod's readiness.
+        // Queue an EvictionRequest when its pod's slot, the pod's entry in an EvictionHook's status, is new, begins another
+        // attempt, or gets or loses its `handOverTime`. The slot decides who evicts the pod: this controller, or the program that
+        // retries its eviction through our webhook. The hook's watch event can arrive after those of the request and of the pod's
+        // readiness.
         registry.informers.hooks.add_handler({
             let queue = Arc::clone(&queue);
             move |change| {

@@ -1,7 +1,7 @@
 //! The input for the decision about one EvictionRequest ("request"), independent of the API version. [`super::observe`] fills it,
 //! and [`mod@super::decide`] reads it.
 //!
-//! The *bridge* is our eviction webhook. It rejects another program's eviction, and creates a request for the pod instead.
+//! The *bridge* is our eviction webhook. It can reject another program's eviction, and create a request for the pod instead.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub struct Snapshot<'a> {
     pub request: &'a Request,
     /// Its pod.
     pub target: &'a Target,
-    /// The order of the pod's interceptors; `None` once the request's status lists them.
+    /// The order of the pod's interceptors; `None` if no order is needed, as when the request's status already lists them.
     pub order: Option<&'a Result<InterceptorOrder, OrderError>>,
     /// This process's last attempt to evict the pod.
     pub attempt: Option<&'a LastEvictionAttempt>,
@@ -60,7 +60,7 @@ pub struct Request {
     pub missing_annotations: BTreeMap<String, String>,
     /// Whether it has requesters.
     pub has_requesters: bool,
-    /// Whether the active interceptor forbids cancellation.
+    /// Whether the request's cancellation policy is `Forbid`.
     pub is_cancellation_forbidden: bool,
     /// `spec.heartbeatDeadlineSeconds`.
     pub heartbeat_deadline: Duration,
@@ -98,7 +98,8 @@ pub struct Request {
 /// request.
 ///
 /// The caller may have stopped, and the pod must not lose its protection for an eviction that nobody wants. So if the bridge is
-/// the only requester and an interceptor has failed, the request continues only when the caller retries its eviction.
+/// the only requester and the caller is one that retries, some steps wait for its next attempt, for example after an interceptor
+/// has failed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CallerDependency {
     /// Whether the next interceptor has to wait for the caller's next attempt.
@@ -129,8 +130,8 @@ impl Request {
 pub enum Suspension {
     /// The request was restored from a backup, and no user has confirmed it yet.
     Restored,
-    /// The reason for the eviction is gone: a user has released the node from its maintenance by force, the node has lost its
-    /// `NoExecute` taint, or its drain was called off. The only requester is about to withdraw.
+    /// The reason for the eviction is gone, so the request's only requester is about to withdraw. For example, a user has
+    /// released the node from its maintenance by force, or the node has lost its `NoExecute` taint.
     Released,
 }
 
@@ -192,7 +193,7 @@ pub struct TargetPod {
     pub disruption: PodGroupDisruption,
     /// Why this controller must not call the eviction API for the pod.
     pub exemption: Option<EvictionExemption>,
-    /// The PDBs that select it.
+    /// The PDBs that select the pod. Empty for a pending pod, because the eviction API ignores its PDBs.
     pub budgets: Vec<Budget>,
     /// Why PDBs cannot be watched, if they cannot. `budgets` is then empty.
     pub unwatched_budgets: Option<String>,
@@ -225,7 +226,8 @@ pub struct PodDeletion {
 pub enum EvictionExemption {
     /// Its DaemonSet would create it again.
     DaemonSetPod,
-    /// A DaemonSet pod that tolerates the drain taint, so that not even a maintenance of its node evicts it.
+    /// A DaemonSet pod that tolerates the drain taint, and has not opted in to Drydock's scheduling gate. Not even a maintenance
+    /// of its node evicts it.
     TolerantDaemonSetPod,
     /// Only its node's kubelet can end it.
     StaticPod,

@@ -194,8 +194,8 @@ fn deactivate(status: &mut EvictionRequestStatus) {
     end_hook_job(status);
 }
 
-/// Forbids canceling the request while an EvictionHook's Job runs. A condition records that the hook set this policy, so that the
-/// end of the Job never lifts another interceptor's prohibition.
+/// Forbids canceling the request while an EvictionHook's Job runs. A condition records that the hook has forbidden it, so that
+/// the end of the Job never lifts another interceptor's prohibition.
 pub fn begin_hook_job(status: &mut EvictionRequestStatus, job: &str, now: Timestamp) {
     if !status.is_cancellation_forbidden() {
         let message = format!("The request cannot be canceled while Job {job} runs.");
@@ -339,7 +339,7 @@ fn finish(status: &mut EvictionRequestStatus, reason: FinishReason, message: &st
         && is_built_in(&entry.name)
         && entry.completion_time.is_none()
     {
-        // Complete the interceptor that evicted the pod. All other interceptors write their own completion.
+        // Complete the built-in interceptor that evicted the pod, because it does not write its own completion.
         entry.completion_time = Some(now.clone());
         entry.expected_finish_time = None;
         message.clone_into(&mut entry.message);

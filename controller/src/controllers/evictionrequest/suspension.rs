@@ -1,7 +1,8 @@
 //! Suspends the EvictionRequests ("requests") that may no longer be wanted.
 //!
-//! These are requests restored from a backup, requests of a NodeMaintenance from which a user has released the node by force, and
-//! requests made for a `NoExecute` taint that is gone or for another program's drain that was called off.
+//! A request that was restored from a backup is suspended until a user confirms it. A request with a single requester is
+//! suspended, if it may be canceled, once that requester's reason is gone: a maintenance's node was released by force, a
+//! `NoExecute` taint was removed, or another program's drain was called off.
 
 use drydock_client::evictionrequest::{
     EvictionRequest, NODE_MAINTENANCE_REQUESTER, RESTORED_ANNOTATION, TAINT_REQUESTER,

@@ -1,5 +1,5 @@
-//! Takes a pod out of its Services before its eviction, if the pod was *surged*: its replacement was started ahead of the
-//! eviction.
+//! With `--surge-unready-delay`, takes a *surged* pod out of its Services before its eviction. A pod is surged if its replacement
+//! was started ahead of the eviction.
 //!
 //! An application without a preStop hook stops listening at SIGTERM, while kube-proxy still sends it connections. So the
 //! controller first sets the pod's condition Ready to False, and evicts the pod after a delay. The kubelet [resets the
@@ -327,8 +327,8 @@ fn drops_when_unready(service: &Service, pod: &Pod) -> bool {
     keeps_unready != Some(true) && is_backend(service, pod.labels())
 }
 
-/// Whether a node sends the Service's traffic only to its own pods. Without a ready one, kube-proxy falls back to a pod that is
-/// terminating, but never to one that is unready.
+/// Whether a node sends the Service's traffic only to its own pods. If none of them is ready, kube-proxy falls back to a pod that
+/// is terminating, but never to one that is unready.
 fn is_node_local(service: &Service) -> bool {
     service.spec.as_ref().is_some_and(|spec| {
         [&spec.external_traffic_policy, &spec.internal_traffic_policy]

@@ -13,8 +13,8 @@ use crate::last_checks::hand_over::{HandOver, halfway_to_kill};
 use crate::runtime::informer::{ObjectKey, key_of};
 use crate::runtime::sync::lock;
 
-/// The pods whose direct deletion was allowed and that are still cached, by UID. They count as gone, so that two pods cannot each
-/// rely on the other to satisfy the PDB.
+/// By UID: the cached pods whose direct deletion was allowed because they will be killed anyway, as in a node's shutdown. They
+/// count as gone, so that two pods cannot each rely on the other to satisfy the PDB.
 #[derive(Debug, Default)]
 pub(super) struct UnreadyPodDeletions(Mutex<HashMap<String, ObjectKey>>);
 

@@ -69,8 +69,8 @@ pub(super) fn initialize(snapshot: &Snapshot<'_>, pod: &TargetPod) -> Decision {
     }
 }
 
-/// Writes the order, unless one of the pod's declarations of interceptors cannot be parsed. Then the eviction is blocked for the
-/// length of the request's heartbeat deadline, as it would be by an unresponsive interceptor.
+/// Writes the order, unless one of the pod's declarations of interceptors cannot be parsed. Then, unless the pod is terminating,
+/// the eviction is blocked for the length of the request's heartbeat deadline, as it would be by an unresponsive interceptor.
 fn start_if_readable(snapshot: &Snapshot<'_>, pod: &TargetPod, order: &InterceptorOrder) -> Decision {
     let (request, now) = (snapshot.request, snapshot.now);
     let since = request.blocked.as_ref().map_or(now, |stored| stored.since);
