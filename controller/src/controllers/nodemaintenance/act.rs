@@ -101,8 +101,8 @@ impl PlanExecutor {
         self.request_writer.refusals()
     }
 
-    /// Executes the plan. A failed write is retried later, and other writes go on, except the requests for a node whose write
-    /// failed. Returns when to plan again for the writes that are left.
+    /// Executes the plan. A failed write is retried later, and the other writes go on. No eviction is requested for a node whose
+    /// write failed. Returns when to plan again for the writes that are left.
     pub async fn execute(&self, observed: &ObservedCluster, plan: &Plan) -> Option<Timestamp> {
         let begun = self.context.clock.now();
         let round = RoundDeadline {
@@ -517,8 +517,8 @@ impl PlanExecutor {
     }
 }
 
-/// Whether the new status is written at once, bypassing the rate limit on status writes. It is if the stages, `cordonedBefore`,
-/// or a condition's status or reason have changed.
+/// Whether the new status is written at once, bypassing the rate limit on status writes. True for the first status, and for a
+/// change of the stages, of `cordonedBefore`, or of a condition's status or reason.
 fn is_urgent(before: Option<&NodeMaintenanceStatus>, after: &NodeMaintenanceStatus) -> bool {
     let Some(before) = before else { return true };
     let conditions = |status: &NodeMaintenanceStatus| -> Vec<(String, String, String)> {

@@ -3,7 +3,8 @@
 
 use super::model::{Maintenance, NodeBinding, NodeFacts};
 
-/// Removes all other nodes from the selection of each bound maintenance. Sets the binding to `Missing` if its node is not cached.
+/// Restricts each bound maintenance's `nodes` to the node that it is bound to. Sets the binding to `Missing` if that node is not
+/// cached.
 pub(super) fn bind(maintenances: &mut [Maintenance], nodes: &[NodeFacts]) {
     for maintenance in maintenances {
         if maintenance.binding == NodeBinding::Selected && maintenance.nodes.is_empty() {

@@ -84,7 +84,7 @@ pub(super) fn components(
         for node in &maintenance.nodes {
             sets.merge(number, *node);
         }
-        // Also link the nodes in the maintenance's status: it may have changed them, and no longer select them.
+        // Also link the nodes in the maintenance's status: the maintenance may have changed a node that it no longer selects.
         let status = &maintenance.status;
         let listed = status.node_statuses.iter().map(|one| &one.node_ref.name);
         for name in listed.chain(&status.cordoned_before) {

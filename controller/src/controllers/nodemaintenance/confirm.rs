@@ -41,7 +41,7 @@ const CONCURRENT_READS: usize = 32;
 const MAX_ROUND: Duration = Duration::from_secs(5);
 /// The first delay before repeating a read that failed or contradicted the cache.
 const FIRST_RETRY: Duration = Duration::from_millis(500);
-/// The upper limit of the backoff between such reads.
+/// The upper limit of the backoff between reads that fail or contradict the cache.
 const LONGEST_RETRY: Duration = Duration::from_secs(10);
 /// How long a confirmation is kept. In a large drain, one entry of the drain plan can need several rounds of reads.
 const KEPT_FOR: Duration = Duration::from_mins(10);

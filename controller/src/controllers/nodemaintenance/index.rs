@@ -1,8 +1,9 @@
 //! Indexes by node that the informers keep up to date for the planner of NodeMaintenances.
 //!
-//! For each node they have its pods, which of those have an unfinished EvictionRequest ("request") from a maintenance, and the
-//! evictions of pods that may *come back*: their controller can recreate them on the node despite the cordon. Each change that
-//! concerns a node gives the node a new version, so a *round* (one reconciliation) reads only the nodes that have changed.
+//! For each node, the indexes list its pods, and which of them have an unfinished EvictionRequest ("request") from a maintenance.
+//! They also list the evictions of pods that may *come back*, because their controller can recreate them on the node despite the
+//! cordon. Each change that concerns a node gives the node a new version, so a *round* (one reconciliation) reads only the nodes
+//! that have changed.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeSet, HashMap, HashSet};

@@ -39,10 +39,11 @@ const TIME_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Question {
-    /// Whether the pod has an application's interceptor. Asked if a maintenance option set to `Block` would otherwise forbid the
-    /// eviction.
+    /// Whether the pod has an application's interceptor. Asked only when a maintenance option set to `Block` would otherwise
+    /// forbid the eviction.
     ApplicationInterceptor,
-    /// Whether the pod has more interceptors than an EvictionRequest can list. Asked if its requests keep being canceled.
+    /// Whether the pod has more interceptors than an EvictionRequest can list. Asked only when the pod's requests keep being
+    /// canceled.
     TooManyInterceptors,
     /// Whether a hook with `spec.wait` applies to the pod. Asked for a pod with a do-not-evict annotation, because the hook then
     /// decides how long to wait, instead of the maintenance.

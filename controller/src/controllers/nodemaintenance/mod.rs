@@ -83,7 +83,7 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// Reconciles all maintenances.
+    /// Reconciles the maintenances that have changed, or whose next plan is due.
     ///
     /// # Panics
     ///
@@ -144,9 +144,9 @@ impl Controller {
         Some((plan, observation))
     }
 
-    /// Whether the plan may be executed. A plan that reverts another client's change to a node needs drydock-apiserver to be up:
-    /// without the server nobody can end the maintenance, and the change may be what brings the server back. This calls the
-    /// server, because a watch is slow to notice a power cut.
+    /// Whether the plan may be executed. A plan that reverts another client's change to a node needs drydock-apiserver to be up.
+    /// Without the server nobody can end the maintenance, and the other client's change may be what brings the server back. The
+    /// check calls the server, because a watch is slow to notice a power cut.
     async fn may_execute(&self, observed: &ObservedCluster, plan: &Plan) -> bool {
         let reverts = plan.nodes.iter().any(|(index, action)| {
             let node = observed.nodes.get(*index);
@@ -258,10 +258,12 @@ async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
     }
 }
 
-/// The `spec.reason` of the maintenance that drains the pod's node, or its name if the reason is empty. `None` unless the drain
-/// plan has reached the pod.
+/// The `spec.reason` of a maintenance that drains the pod's node, or the maintenance's name if the reason is empty.
 ///
-/// This must agree with the planner, because every pod that a drain waits for must also be evicted.
+/// `None` until the drain plan has reached the pod, and while one of Drydock's own pods is on the node. Also `None` if the drain
+/// omits its taint and does not use the scheduling gate, so that nothing would keep DaemonSet pods off the node.
+///
+/// The result must agree with the planner, because every pod that a drain waits for must also be evicted.
 #[must_use]
 pub fn drain_reason(stores: &Stores, pod: &Pod) -> Option<String> {
     let node = stores.node_of(pod)?;
@@ -302,8 +304,8 @@ pub fn drain_reason_on(stores: &Stores, node: &Node, pod: &Pod) -> Option<String
     )
 }
 
-/// Whether a change of the pod can affect a drain: the pod is on a node under maintenance, may be a replica that one of Drydock's
-/// own pods waits for, or belongs to a pod group.
+/// Whether a change of the pod can affect a drain. True for a pod on a node under maintenance. While any maintenance exists, also
+/// true for a member of a pod group, and for a pod that Drydock itself may need.
 fn affects_drains(stores: &Stores, pod: &Pod) -> bool {
     let node = stores.node_of(pod);
     let may_be_own = pod

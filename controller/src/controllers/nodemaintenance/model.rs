@@ -204,9 +204,9 @@ pub struct NodeFacts {
     pub stale_metadata: OutdatedMetadata,
     /// Whether its condition Ready is not True.
     pub is_unready: bool,
-    /// The volumes that are attached to it and that none of its pods uses.
+    /// The volumes that are attached to it and that none of its unfinished pods uses.
     pub unused_volumes: Vec<String>,
-    /// Its node agent, if the agent is running.
+    /// Its node agent, if the agent's pod is ready.
     pub agent: Option<Agent>,
     /// Why the node may have pods or volumes that the caches lack. While this is set, the node passes no entry of a drain plan,
     /// and does not count as drained.
@@ -358,7 +358,7 @@ pub struct RequestFacts {
     pub created: Timestamp,
     /// Whether node maintenances are among the requesters.
     pub has_maintenance_requester: bool,
-    /// Whether its cancellation is forbidden, so that the requester cannot be removed.
+    /// Whether its cancellation is forbidden, so that the maintenance requester cannot be removed.
     pub is_cancellation_forbidden: bool,
     /// Whether it is finished, and how.
     pub state: RequestState,
@@ -368,7 +368,8 @@ pub struct RequestFacts {
     pub ended: Option<Timestamp>,
     /// How many earlier requests for the same pod were replaced before this one.
     pub replaced: u32,
-    /// Set while the request is being deleted, but finalizers still block the deletion.
+    /// Set while the request is being deleted, but finalizers still block the deletion. Not set if the request's eviction
+    /// continues despite the deletion.
     pub deletion: Option<BlockedDeletion>,
     /// The pod name in the request's `spec.target`, if it is wrong: the pod with the target's UID has another name.
     pub other_pod: Option<String>,
@@ -427,7 +428,7 @@ pub enum RequestState {
     Active,
     /// It was canceled. Its pod stays.
     Canceled,
-    /// It found that its pod is gone.
+    /// Its pod is gone, or has succeeded or failed.
     Evicted,
 }
 
@@ -491,8 +492,8 @@ impl ClusterState {
 pub enum RequestAction {
     /// Create it.
     Create {
-        /// `Some` if the pod's controller may recreate it on the node. The request then gets an annotation with that node and
-        /// controller. The value is true if the pod existed before the node's drain began.
+        /// `Some` if the pod's controller may recreate it on the node, or has created it there during the drain. The request then
+        /// gets an annotation with that node and controller. The value is true if the pod existed before the node's drain began.
         origin: Option<bool>,
     },
     /// Add the maintenance requester to a request that another requester created.
@@ -535,7 +536,7 @@ pub enum MaintenanceAction {
 /// A plan's assumption that a node has no pods besides the cached ones. A consistent read must confirm it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EmptyNodeAssumption {
-    /// Whether the plan also relies on the volumes of its evicted pods being detached.
+    /// Whether the plan also relies on the volumes of the node's evicted pods being detached.
     pub includes_volumes: bool,
 }
 

@@ -9,8 +9,8 @@ use crate::cache::stores::Stores;
 use crate::controllers::nodemaintenance::model::PodFacts;
 use crate::controllers::nodemaintenance::observe::ObservedCluster;
 
-/// Whether the pod still exists, and a maintenance that drained the node at planning time still drains it. False if the spec of
-/// any of those maintenances has changed since, or if a user has released the node from a maintenance by force.
+/// Whether the pod still exists, and a maintenance that drained `node` at planning time still drains it. False if the spec of a
+/// maintenance that drained `node` has changed since then, or if a user has meanwhile released the node by force.
 pub(super) fn is_eviction_still_wanted(
     stores: &Stores,
     observed: &ObservedCluster,

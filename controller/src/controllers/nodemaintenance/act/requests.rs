@@ -1,7 +1,7 @@
 //! Writes the EvictionRequests ("requests") of NodeMaintenances.
 //!
-//! All maintenances share one entry in a request's `spec.requesters`, the *maintenance requester*. It is added and removed by
-//! server-side apply, so that those writes do not touch the entries of other requesters.
+//! All maintenances share one entry in a request's `spec.requesters`, the *maintenance requester*. Where possible, it is added
+//! and removed by server-side apply, so that those writes do not touch the entries of other requesters.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
@@ -39,7 +39,8 @@ pub(super) struct MaintenanceRequestWriter {
     memory: Mutex<Memory>,
 }
 
-/// In-memory state that saves calls and explains failures. Losing it only restarts the count of replaced requests.
+/// In-memory state that saves calls and explains failures. Losing it restarts the count of replaced requests, and the time since
+/// which a write has been rejected.
 #[derive(Debug, Default)]
 struct Memory {
     /// By pod UID: how many finished requests were deleted to make way for a new one. The pod's next request gets this number as
@@ -182,7 +183,7 @@ impl MaintenanceRequestWriter {
     }
 
     /// Changes the grace period and the deadlines in a requester's entry. It uses a merge patch, because an apply would have to
-    /// repeat every other field that this field manager owns.
+    /// repeat every other field that `FIELD_MANAGER` owns.
     async fn amend(
         &self,
         requests: &Api<EvictionRequest>,
@@ -231,7 +232,7 @@ impl MaintenanceRequestWriter {
         pod: &PodFacts,
         request: Option<&RequestFacts>,
     ) -> Result<RequestWriteResult, Error> {
-        // Apply a configuration without the requester: an apply removes the omitted fields that only this field manager owns.
+        // Apply a configuration without the requester: an apply removes the omitted fields that only `FIELD_MANAGER` owns.
         // Include the request's UID, so that the apply cannot recreate a deleted request.
         let with_uid = |mut config: Value| {
             if let (Some(request), Some(metadata)) = (request, config.get_mut("metadata")) {

@@ -24,7 +24,7 @@ pub enum MaintenanceEvent {
     StaticPods {
         /// The maintenance.
         maintenance: String,
-        /// How many.
+        /// How many static pods are left.
         count: usize,
     },
     /// DaemonSet pods that tolerate the drain taint are left on drained nodes.

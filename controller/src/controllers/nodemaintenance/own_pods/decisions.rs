@@ -101,9 +101,9 @@ impl OwnPodDecisions {
     }
 }
 
-/// The verdict for a pod that is being surged, ignoring its replacement. Otherwise the replacement could make the drain withdraw
-/// the pod's EvictionRequest, which would delete the replacement and restart the surge. The surge's interceptor waits for the
-/// replicas instead.
+/// The verdict for a pod that is being surged, ignoring its replacement. If the replacement counted, it could make the drain
+/// withdraw the pod's EvictionRequest, which would delete the replacement and restart the surge. The surge's interceptor waits
+/// for the replicas instead.
 fn verdict_during_surge(pod: &Pod, detachment: &Detachment, placement: &Placement<'_>) -> Verdict {
     let mut pods = placement.pods.to_vec();
     pods.retain(|other| !detachment.is_replacement(&other.metadata));

@@ -7,8 +7,8 @@
 //! because the drain may already have evicted drydock-apiserver.
 //!
 //! While drydock-apiserver ("the server") is down, no replacement can become ready either. A running controller stays ready
-//! during such an outage, although its watches fail. On a draining node it gets the label too, once the outage has lasted long
-//! enough.
+//! during such an outage, although its watches fail. On a draining node it gets the label too, once it would otherwise have
+//! turned unready and our eviction webhook no longer rejects evictions there.
 
 use std::cell::LazyCell;
 use std::collections::HashSet;
@@ -214,7 +214,8 @@ fn can_wait(pod: &Pod, own_namespace: &str) -> bool {
     pod.namespace() != own_namespace && !pod.is_terminating() && !pod.is_daemon_set_pod()
 }
 
-/// The nodes on which a pod of another namespace waits for its interceptors.
+/// The nodes with a pod outside `own_namespace` that has an unfinished EvictionRequest. Terminating pods and DaemonSet pods do
+/// not count.
 fn nodes_with_waiting_pods(stores: &Stores, own_namespace: &str) -> HashSet<String> {
     let node_of = |request: &Arc<EvictionRequest>| {
         let target = request

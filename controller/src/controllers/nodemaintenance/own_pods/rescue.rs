@@ -1,8 +1,9 @@
 //! Helps one of Drydock's own pods that a NodeMaintenance keeps from being scheduled or from starting.
 //!
-//! An unschedulable pod gets tolerations for the cordon and the drain taint. If a pod may be waiting for a CSI or CNI DaemonSet
-//! pod, the drain taint, which keeps DaemonSet pods away, is removed from its node. Every controller replica runs this, without
-//! the Lease and using only kube-apiserver, because no replica can become the leader while drydock-apiserver is down.
+//! A pod is helped only if too few of its replicas are serving. If it is unschedulable, it gets tolerations for the cordon and
+//! the drain taint. If it may be waiting for a CSI or CNI DaemonSet pod, the drain taint, which keeps DaemonSet pods away, is
+//! removed from its node. Every controller replica runs this, without the Lease and using only kube-apiserver, because no replica
+//! can become the leader while drydock-apiserver is down.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -38,7 +39,7 @@ const READINESS_GRACE: SignedDuration = SignedDuration::from_secs(20);
 pub struct RescuedNodes(Mutex<BTreeSet<String>>);
 
 impl RescuedNodes {
-    /// Whether such a pod may be waiting on this node.
+    /// Whether a pod that Drydock needs may be waiting for a DaemonSet pod on this node.
     #[must_use]
     pub fn contains(&self, node: &str) -> bool {
         lock(&self.0).contains(node)
@@ -114,8 +115,8 @@ fn is_in_maintenance(node: &Node) -> bool {
     node_state::is_under_maintenance(node) || node_state::is_tainted(node)
 }
 
-/// Whether Drydock needs the pod: fewer than two of its workload's other pods are serving, or no majority of them is. A drain may
-/// keep a pod that is not needed out of service on purpose.
+/// Whether Drydock needs the pod: fewer than two of its workload's other pods are serving, or no majority of them is. A
+/// terminating pod is never needed. A drain may deliberately keep an unneeded pod out of service.
 fn is_needed(pod: &Pod, placement: &Placement<'_>) -> bool {
     is_needed_beside(pod, placement, |other| is_serving(other, placement))
 }
@@ -165,8 +166,8 @@ pub(super) fn untaint_patch(pod: &Pod, placement: &Placement<'_>) -> Option<(Str
     })
 }
 
-/// Whether tolerations would start a loop: a topology spread could force this spare replica onto a node that another program
-/// drains, and again after each eviction.
+/// Whether tolerations would start a loop of evictions. A topology spread could force the pod onto a node that another program
+/// drains, and each replacement of the pod too.
 fn would_keep_returning(pod: &Pod, placement: &Placement<'_>) -> bool {
     let specs = pod.spec.iter();
     let mut spreads = specs.flat_map(|spec| spec.topology_spread_constraints.iter().flatten());

@@ -316,7 +316,8 @@ fn of_request<'a>(pod: Pod<'_>, request: &'a RequestFacts, timer: &Timer) -> Opt
         return Some((since, OBSTRUCTED, Cow::Owned(message)));
     }
     match (request.state, &request.obstacle) {
-        // Do not report a pod's first canceled request: the planner replaces it with a new request at once.
+        // Do not report a pod's first canceled request, unless its cancellation policy is `Forbid`: the planner replaces it with
+        // a new request.
         (RequestState::Canceled, _) if request.replaced == 0 && !request.is_cancellation_forbidden => None,
         (_, Some(obstacle)) => Some(of_obstacle(obstacle)),
         (RequestState::Evicted, None) => {

@@ -130,8 +130,8 @@ impl<'a> Maintenance<'a> {
 
 impl<'a> Node<'a> {
     /// Continues from the progress in the node's record. A new drain starts from its first entry instead if all earlier drains
-    /// had a `podSelector`. If it continued, it would evict all pods that those drains left out at once, including storage and
-    /// network agents.
+    /// had a `podSelector`. Continuing would then evict, all at once, the pods that the earlier drains left out, including
+    /// storage and network agents.
     fn resume(&mut self) {
         self.drain_start = self
             .drains
@@ -159,7 +159,8 @@ impl<'a> Node<'a> {
         self.resumed?.reached.as_ref()
     }
 
-    /// Since when only PDBs have blocked the node's targeted pods, according to the node's record.
+    /// Since when each of the node's targeted pods has been blocked by a PDB or had its eviction deferred, according to the
+    /// node's record.
     pub(super) fn stalled_since(&self) -> Option<Timestamp> {
         Some(self.resumed?.stalled_since.as_ref()?.0)
     }

@@ -1,10 +1,10 @@
 //! Computes how far each node has advanced through the drain plans of its NodeMaintenances. An *entry* is one step of a drain
 //! plan.
 //!
-//! The entries of all drain plans have a common order ([`PlanPosition`]). A pod is *targeted*, and so evicted, if it matches the
-//! entry that its node has *reached*, or an earlier entry. The reached entry is recorded on the node, and never moves back. A
-//! node has *passed* an entry when it has reached a later entry, or has reached this entry and has no targeted pod left. The
-//! *current* entry of a maintenance is the first entry that not all of its nodes have passed.
+//! The entries of all drain plans have a common order ([`PlanPosition`]). A pod is *targeted*, and so due for eviction, if it
+//! matches the entry that its node has *reached*, or an earlier entry. The reached entry is recorded on the node, and does not
+//! move back during a drain. A node has *passed* an entry when it has reached a later entry, or has nothing left to wait for at
+//! this one. The *current* entry of a maintenance is the first entry that not all of its nodes have passed.
 //!
 //! A node advances to the lowest current entry among the maintenances that drain it, so the slowest plan sets the pace
 //! of a shared node. The maintenances whose current entry a node has reached *limit* the others there.
@@ -29,7 +29,7 @@ pub(super) struct NodeProgress<'a> {
 }
 
 impl NodeProgress<'_> {
-    /// Whether a targeted pod is left.
+    /// Whether the node still waits for a targeted pod, or for a volume to detach.
     pub(super) fn has_targets(&self) -> bool {
         self.remaining.has_targets_at(self.reached)
     }
@@ -39,7 +39,8 @@ impl NodeProgress<'_> {
         self.remaining.is_stalled_at(self.reached)
     }
 
-    /// Whether the node's pods are gone and its volumes are detached, and no consistent read has failed or contradicted that.
+    /// Whether the drain no longer waits for any pod or volume on the node, and no consistent read has failed or contradicted
+    /// that.
     pub(super) fn is_vacated(&self) -> bool {
         self.remaining.is_empty() && self.node.unconfirmed.is_none()
     }
@@ -67,8 +68,8 @@ impl NodeProgress<'_> {
         self.reached > Some(entry) || (self.reached == Some(entry) && is_done)
     }
 
-    /// Whether only PDBs have blocked the node at this entry for `entryTimeoutSeconds`, so that the next Default entry starts
-    /// early.
+    /// Whether the node [has been stalled](Self::is_stalled) at this entry for `entryTimeoutSeconds`, so that a later Default
+    /// entry starts early. False if the plan has no later Default entry.
     fn has_timed_out(&self, rules: &DrainRules, entry: &PlanPosition, timer: &Timer) -> bool {
         let Some(since) = self.node.stalled_since().filter(|_| self.is_stalled()) else {
             return false;
@@ -116,7 +117,7 @@ impl NodeProgress<'_> {
 pub(super) struct EntryProgress<'a> {
     cluster: &'a Cluster<'a>,
     reached: ByNode<Option<&'a PlanPosition>>,
-    /// How many entries all nodes of a maintenance have passed.
+    /// For each maintenance: the number of its entries that every one of its nodes has passed or timed out on.
     passed: ByMaintenance<usize>,
 }
 
@@ -202,7 +203,8 @@ impl<'a> EntryProgress<'a> {
         self.passed[maintenance] > 0
     }
 
-    /// The maintenances that limit the others on this node: those whose current entry the node has reached.
+    /// The maintenances that limit the others on this node: those whose current entry is at or before the entry that the node has
+    /// reached.
     pub(super) fn limiting(&self, node: NodeId) -> BTreeSet<MaintenanceId> {
         let is_reached = |entry| Some(entry) <= self.reached[node];
         let drains = self.cluster.nodes[node].drains.iter();

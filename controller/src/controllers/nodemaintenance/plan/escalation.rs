@@ -15,7 +15,8 @@ use crate::runtime::conditions::whole_seconds;
 pub(super) enum IgnoredPodReason {
     /// It has been terminating for longer than the `ignoreTerminatingAfterSeconds` of all its maintenances.
     Terminating,
-    /// It is a DaemonSet pod under a PDB that cannot be computed, so no eviction of it can succeed.
+    /// It is a DaemonSet pod under a PDB that cannot be computed, so no eviction of it can succeed. This no longer applies once
+    /// the drain bypasses PDBs.
     BudgetNotComputable,
 }
 

@@ -91,7 +91,8 @@ pub(super) fn of_new_blockers(
         .collect()
 }
 
-/// The reason and the text of an Event for each timeout that has expired, and each `spec.escalation` deadline that has passed.
+/// The reason and the text of an Event for each expired timeout for a step of the drain plan, for terminating pods or for
+/// volumes. While pods are left, also for each `spec.escalation` deadline that has passed.
 fn ended_waits(
     progress: &Progress<'_>,
     maintenance: &Maintenance<'_>,

@@ -1,5 +1,5 @@
-//! Plans the eviction of `PodGroup`s that can only be disrupted together: when one member is to be evicted, all are, on whichever
-//! node.
+//! Plans the eviction of `PodGroup`s that can only be disrupted together. When one member is to be evicted, the others are
+//! evicted too, on whichever node they run. If a member must stay, the group's eviction does not begin.
 //!
 //! A pod is *targeted* once the drain has reached it, and *protected* if it blocks the drain instead of being evicted.
 
@@ -141,7 +141,7 @@ fn evicted_with_group(
 }
 
 /// Whether this member may be evicted with its group: the maintenances of `node` would evict it if it ran on `node`, and it is
-/// not protected on its own node.
+/// not protected on its own node. Always false for a DaemonSet pod, a static pod, or one of Drydock's own pods.
 fn may_leave(cluster: &Cluster<'_>, targets: &Targets<'_>, node: &Node<'_>, pod: Pod<'_>) -> bool {
     let profile = pod.profile();
     let mut treatments = node.rules().map(|rules| rules.treat(&profile));

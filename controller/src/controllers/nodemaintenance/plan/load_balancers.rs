@@ -1,5 +1,5 @@
-//! Excludes a drained node from external load balancers, from when its pods are gone until it returns to service. An earlier
-//! exclusion would cut off pods that still serve under `externalTrafficPolicy: Local`.
+//! With `spec.loadBalancers.exclude`, excludes a drained node from external load balancers, from when its pods are gone until it
+//! returns to service. An earlier exclusion would cut off pods that still serve under `externalTrafficPolicy: Local`.
 
 use drydock_client::nodemaintenance::LoadBalancers;
 use drydock_drain::plan::after;
@@ -22,7 +22,8 @@ pub(super) struct Exclusion {
     pub(super) waits_until: Option<Timestamp>,
 }
 
-/// The node's existing exclusion, or the one that begins now. `is_vacated` is whether its pods are confirmed to be gone.
+/// The node's existing exclusion, or the one that begins now. `is_vacated` is whether the drain no longer waits for any pod or
+/// volume on the node.
 pub(super) fn exclusion(node: &Node<'_>, is_vacated: bool, timer: &Timer) -> Option<Exclusion> {
     let options = node
         .rules()

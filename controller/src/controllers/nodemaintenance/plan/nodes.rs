@@ -113,7 +113,8 @@ fn record(
     }
 }
 
-/// Since when only PDBs have blocked the node's drain; `None` unless one of its maintenances sets `entryTimeoutSeconds`.
+/// Since when each pod that is due for eviction on the node has been blocked by a PDB or had its eviction deferred. `None` unless
+/// one of the node's maintenances sets `entryTimeoutSeconds`.
 fn stalled_since(one: NodeProgress<'_>, now: Timestamp) -> Option<Timestamp> {
     let has_timeout = one
         .node

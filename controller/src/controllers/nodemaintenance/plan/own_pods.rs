@@ -53,8 +53,8 @@ impl OwnPods {
     }
 }
 
-/// Whether the pod is evicted, waits or stays. `None` for a pod that is not Drydock's, is not of type `Default`, has ended, or is
-/// no longer waited for, and if no maintenance drains the node.
+/// Whether one of Drydock's own `Default` pods is evicted, waits or stays. `None` for any other pod, and if no maintenance drains
+/// the node. Also `None` once the pod has ended, or the drain no longer waits for it.
 fn decide<'a>(state: &ClusterState, node: &Node<'a>, pod: Pod<'a>, timer: &Timer) -> Option<OwnPodDecision> {
     let decision = state.own_pods.of(&pod.namespace, &pod.labels, &pod.uid)?;
     if !pod.profile().is(&PodType::Default)

@@ -1,8 +1,8 @@
 //! What is left to drain on one node: its pods, its attached volumes, and the traffic of load balancers.
 //!
 //! An *entry* is a step of the drain plan, and a pod is *targeted*, or due for eviction, once the node has reached the pod's
-//! entry. A pod *counts against* `Drained` if the node is not drained while the pod is there. Nothing here depends on the entry
-//! that the node has reached.
+//! entry. A pod *counts against* `Drained` if the node is not drained while the pod is there. `Remaining` is computed before the
+//! planner decides how far the node advances.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +54,8 @@ pub(super) struct Remaining<'a> {
     /// The UIDs of the DaemonSets whose pods the drain excludes, but that could not recreate those pods while the node has the
     /// drain taint.
     pub(super) excluded_daemon_sets: Vec<&'a str>,
-    /// How many pods tolerate the drain taint, by namespace and name of their DaemonSet. They do not count against `Drained`.
+    /// How many DaemonSet pods stay because they tolerate the drain taint, by namespace and name of their DaemonSet. They do not
+    /// count against `Drained`.
     pub(super) tolerant_daemon_sets: BTreeMap<(&'a str, &'a str), usize>,
     /// The controllers that have recreated, or may recreate, evicted pods on this node despite the cordon.
     pub(super) returning: ReturningByController<'a>,

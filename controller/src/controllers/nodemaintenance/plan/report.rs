@@ -3,9 +3,9 @@
 //! An *entry* is a step of a drain plan. When maintenances share a node, the one at the earliest entry sets the pace there, and
 //! *limits* the others. The messages name the limiting maintenances in these cases:
 //!
-//! - A maintenance's message names them if they are older, or if it has not passed its first entry.
-//! - A node's message names them if a limited maintenance is older than one of them, or has passed an entry.
-//! - On a node with no pod to evict at its entry, the message names the maintenances that the limiting ones wait for.
+//! - A maintenance's message names the limiting ones that are older than it. Until it has passed its first entry, it names all.
+//! - A node's message names all limiting ones, if a limited maintenance has passed an entry or is older than a limiting one.
+//! - If a node has no pod to evict at its entry, its message instead names the maintenances that the limiting ones wait for.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -234,8 +234,7 @@ pub(super) fn describe_detach(node: &str, detach: &DetachWait<'_>) -> String {
     }
 }
 
-/// Describes the pods that the drain leaves on the nodes: those that an option or the drain plan excludes, those that it no
-/// longer waits for to terminate, and DaemonSet pods whose PDB cannot be computed.
+/// Describes the pods that the drain excludes or no longer waits for, with one text for each cause.
 fn describe_excluded(nodes: &[NodeProgress<'_>]) -> Vec<String> {
     let mut texts = Vec::new();
     let skipped = format!("pods that the plan leaves out by {DRAIN_LABEL}={SKIP}");
