@@ -1,4 +1,4 @@
-//! The controllers of Drydock's API kinds. Each observes the cluster, decides or plans in a pure function, and then acts.
+//! The controllers of Drydock's API kinds, and the helpers that they share.
 
 pub mod evictioninterceptor;
 pub mod evictionrequest;
