@@ -1,5 +1,5 @@
 //! The limits on replacing EvictionRequests ("requests"). A finished request whose pod still exists blocks a drain, so the drain
-//! deletes it and creates a new one, a bounded number of times.
+//! deletes the request and creates a new one, a bounded number of times.
 
 use std::time::Duration;
 
@@ -7,6 +7,9 @@ pub use crate::cache::request::REPLACED_ANNOTATION;
 use crate::runtime::backoff::backoff;
 
 /// How many requests are replaced one after the other, for one pod during one drain.
+///
+/// Once the drain's deadline for skipping interceptors has passed, a request that was canceled before it skipped them is replaced
+/// regardless of this limit.
 pub const MAX_REPLACEMENTS: u32 = 5;
 /// How long a request may be stuck before it is reported as a blocker: either finalizers block its deletion, or it is finished
 /// and its pod still exists.

@@ -1,9 +1,9 @@
-//! Tracks pods that their controller recreates on a node under maintenance, because they set `nodeName` or tolerate every taint.
+//! Tracks pods that their controller recreates on a node under maintenance, because they set `nodeName` or tolerate the cordon.
 //!
 //! A *successor* is a pod that was created after the drain of its node began. The EvictionRequest ("request") of a successor, or
 //! of an original pod that may get a successor, has an annotation with the pod's node and controller. Recreations are counted
-//! from the requests with this annotation, so the count survives a restart, and other drains cost no additional write. Those
-//! requests are kept for [`KEPT_SECONDS`], whatever the default TTL is, because deleting them would reset the count.
+//! from the requests with this annotation, so the count survives a restart and needs no write of its own. A drain creates such a
+//! request with a TTL of [`KEPT_SECONDS`], whatever the default TTL is, because deleting it would lower the count.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::cache::request::SUCCESSOR_ANNOTATION;
 use crate::runtime::backoff::backoff;
 
-/// How long finished requests of successors are kept, in seconds.
+/// The TTL, in seconds, with which a drain creates the requests that have the successor annotation.
 pub const KEPT_SECONDS: i32 = 86_400;
 /// After this many recreations, a controller is reported as a blocker, and its successors are evicted with a backoff.
 pub const RECREATIONS_UNTIL_BACKOFF: u32 = 3;
@@ -22,7 +22,8 @@ pub const RECREATIONS_UNTIL_BACKOFF: u32 = 3;
 const FIRST_PAUSE: Duration = Duration::from_mins(1);
 /// The upper limit of that backoff.
 const LONGEST_PAUSE: Duration = Duration::from_mins(15);
-/// How long after a successor has ended its node does not count as drained, because another successor may follow.
+/// For how long after an evicted pod has ended its node does not count as drained, if the pod's controller may create a
+/// successor.
 pub const SETTLING_TIME: Duration = Duration::from_secs(15);
 
 /// Where a successor was created, and by which controller.
@@ -40,7 +41,7 @@ pub struct Origin {
     /// Whether the pod existed before the drain began. Such a pod is not a successor, but may get one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_first: bool,
-    /// The Deployment behind the controller.
+    /// The name of the Deployment, if the controller is a Deployment's ReplicaSet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deployment: Option<String>,
     /// For messages: why the cordon does not keep the controller's pods off the node.

@@ -57,11 +57,11 @@ impl Attachments {
     }
 }
 
-/// Whether the watch of attachments is known to have caught up with a node. The API cannot select attachments by node, so
-/// the alternative is to list those of the whole cluster for each drained node.
+/// Tracks whether the watch of attachments is known to have delivered all attachments of a node. The API cannot select
+/// attachments by node, so the alternative is to list those of the whole cluster for each drained node.
 ///
-/// A watch delivers changes in order. Once it shows a detach that began after the node's last pod with a PVC began to terminate,
-/// it has shown all attachments of the node's pods. The detach of that pod's own volume is enough.
+/// A watch delivers changes in order. Once the watch shows any detach that began after the node's last pod with a PVC began to
+/// terminate, it has shown all attachments of the node's pods. The detach of that pod's own volume is such a detach.
 #[derive(Debug, Default)]
 struct AttachmentWatchProgress {
     /// The latest `deletionTimestamp` of an attachment that the watch has delivered.

@@ -1,8 +1,8 @@
 //! Backoff and rate limits for the maintenance controller's writes. Losing this state changes no decision.
 //!
-//! An *item* is a `WriteTarget`. An item whose write failed gets its own exponential backoff. So does a *repair*: a write that
-//! restores our change to a node after another client undid it. A status with only new counts or messages is written at most once
-//! a second.
+//! After a failed write, the next write of the same node, EvictionRequest or maintenance waits for an exponential backoff. A
+//! *repair*, which restores our change to a node after another client undid it, has a backoff even if it succeeds. A status with
+//! only minor changes, such as new counts or messages, is written at most once a second.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,14 +11,14 @@ use jiff::Timestamp;
 
 use crate::runtime::backoff::{backoff, retry_delay};
 
-/// The delay after a first repair. Also the delay after every conflict, which only has to wait for the watch to deliver the newer
-/// object.
+/// The backoff after a node's first repair. It is also the delay after every conflict, when the retry only has to wait for the
+/// watch to deliver the newer object.
 const FIRST_RETRY: Duration = Duration::from_millis(500);
 /// The longest delay before restoring a change that another client keeps undoing.
 const LONGEST_REPAIR_DELAY: Duration = Duration::from_mins(1);
-/// How long an item is remembered after its backoff has ended.
+/// For how long a target's failures are remembered after its backoff has ended.
 const FORGOTTEN_AFTER: Duration = Duration::from_mins(10);
-/// The shortest interval between two writes of a status that differ in counts and messages only.
+/// The shortest interval between a status write and the next one that has only minor changes.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What is written.
@@ -44,7 +44,7 @@ struct TargetBackoff {
     until: Timestamp,
 }
 
-/// The backoffs of all items, and the rate limit of status writes.
+/// The backoffs of all write targets, and the rate limit of status writes.
 #[derive(Debug, Default)]
 pub struct WriteBackoff {
     waiting: HashMap<WriteTarget, TargetBackoff>,
@@ -64,19 +64,19 @@ impl WriteBackoff {
         self.next_status = None;
     }
 
-    /// Whether the item may be written now.
+    /// Whether the target may be written now.
     #[must_use]
     pub fn is_due(&self, item: &WriteTarget, now: Timestamp) -> bool {
         self.waiting.get(item).is_none_or(|waiting| waiting.until <= now)
     }
 
-    /// Clears the item's backoff after a successful write.
+    /// Clears the target's backoff after a successful write.
     pub fn succeeded(&mut self, item: &WriteTarget) {
         self.waiting.remove(item);
     }
 
-    /// Records a repair, and extends the item's backoff. Returns the number of repairs so far, which is reset after
-    /// `FORGOTTEN_AFTER` without any. `jitter` is a random number from 0 to 1.
+    /// Records a repair, and extends the target's backoff. Returns the number of repairs so far, which is reset after
+    /// `FORGOTTEN_AFTER` without a repair. `jitter` is a random number from 0 to 1.
     pub fn repaired(&mut self, item: WriteTarget, now: Timestamp, jitter: f64) -> u32 {
         let before = self.waiting.get(&item).map_or(0, |waiting| waiting.failures);
         let failures = before.saturating_add(1);
@@ -100,7 +100,7 @@ impl WriteBackoff {
         self.waiting.insert(item, TargetBackoff { failures, until });
     }
 
-    /// Whether a status with new counts or messages may be written now. If not, [`WriteBackoff::next`] says when.
+    /// Whether a status with only minor changes may be written now. If not, [`WriteBackoff::next`] says when.
     pub fn may_write_status(&mut self, maintenance: &str, now: Timestamp) -> bool {
         let due = self
             .statuses

@@ -1,7 +1,8 @@
 //! Plans the changes that drains make to their pods' EvictionRequests ("requests").
 //!
 //! All maintenances share one entry in a request's `spec.requesters`, which carries the drain's deadlines. A pod is *targeted*
-//! once the drain plan has reached it. A finished request whose pod still exists blocks a new request, so it is replaced.
+//! once the drain plan has reached it. A pod can have only one request, so the drain replaces a finished request whose pod still
+//! exists.
 
 use drydock_client::nodemaintenance::PodType;
 use jiff::Timestamp;
@@ -92,7 +93,8 @@ fn plan_untargeted(owners: &CordonOwners, pod: Pod<'_>) -> Option<RequestAction>
     (request.deadlines != RequesterDeadlines::default()).then_some(RequestAction::Amend)
 }
 
-/// `Some` if the pod's controller may recreate it on this node. The value says whether the pod existed before the drain began.
+/// `Some` if the pod was created after its node's drain began, or if its controller may recreate it on this node. The value is
+/// true for a pod from before the drain.
 fn origin(node: &Node<'_>, pod: Pod<'_>) -> Option<bool> {
     let is_successor = node.is_successor(pod);
     (is_successor || pod.comes_back.is_some()).then_some(!is_successor)
@@ -133,8 +135,8 @@ fn decide<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Tim
 
 /// Applies the drain's deadlines to a request that the drain may not join, because its cancellation policy is `Forbid`.
 ///
-/// That policy must not defeat the deadlines, so they are written into another requester's entry. Each is written only once it is
-/// due, because nothing removes it from that entry again.
+/// That policy must not defeat the deadlines, so they are written into another requester's entry. Each deadline is written only
+/// once it is due, because the drain could not take it back from that entry.
 fn escalate_without_joining(
     ours: RequesterDeadlines,
     theirs: RequesterDeadlines,
@@ -177,8 +179,8 @@ fn replace<'a>(node: &Node<'a>, pod: Pod<'a>, request: &RequestFacts, timer: &Ti
     let pause = if has_missed_deadline(node, pod, request, timer) {
         replacement_backoff(count.min(1))
     } else if count >= MAX_REPLACEMENTS || (count > 0 && pod.has_too_many_interceptors) {
-        // Stop replacing. If the pod has too many interceptors, the next request would be canceled too, so the remaining
-        // replacements are saved until some interceptors are removed.
+        // Stop replacing. If the pod has too many interceptors, the next request would be canceled too. So keep the remaining
+        // attempts for when a user has removed some interceptors.
         return Decision::Wait(None);
     } else {
         replacement_backoff(count)

@@ -2,8 +2,8 @@
 //! [`successor`](crate::controllers::nodemaintenance::successor).
 //!
 //! After a controller has recreated its pod several times, its successors are evicted with a growing backoff, and keep the
-//! `Drained` condition false meanwhile. After a successor has ended, the node does not count as drained for a short time, because
-//! another may follow.
+//! `Drained` condition false meanwhile. For a short time after an evicted pod of such a controller has ended, the node does not
+//! count as drained, because a successor may follow.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -56,7 +56,8 @@ impl ReturningController<'_> {
 /// The controllers that recreate pods on one node, by the controller's UID.
 pub(super) type ReturningByController<'a> = BTreeMap<&'a str, ReturningController<'a>>;
 
-/// The end of the backoff that delays the pod's eviction; `None` if the pod is not a successor.
+/// The end of the backoff that delays the pod's eviction; `None` if the pod is not a successor, or no eviction of its
+/// controller's pods is recorded.
 pub(super) fn backoff_end(
     node: &Node<'_>,
     returning: &ReturningByController<'_>,

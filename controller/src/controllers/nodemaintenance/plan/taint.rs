@@ -1,8 +1,8 @@
 //! Decides when a node gets the drain taint, which keeps DaemonSets from recreating their evicted pods there.
 //!
-//! The taint keeps the pods of all DaemonSets off the node, including those that a `podSelector` leaves out. So a drain with a
-//! `podSelector` sets the taint only to evict a DaemonSet pod, and removes it while the pod of a DaemonSet that should stay is
-//! missing.
+//! The taint affects every DaemonSet that does not tolerate it, even one that the drain's `podSelector` leaves out. So a drain
+//! with a `podSelector` sets the taint only to evict a DaemonSet pod, and removes it while the pod of a DaemonSet that should
+//! stay is missing.
 //!
 //! If the drain uses the scheduling gate, which our webhook adds to new DaemonSet pods, the taint normally waits until after the
 //! drain plan's last DaemonSet step.

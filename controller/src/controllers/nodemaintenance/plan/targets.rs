@@ -109,8 +109,8 @@ impl OtherDefaultPods {
     }
 }
 
-/// Drydock's own pods to evict now. They go after the other Default pods on all nodes of the same maintenances, and one replica
-/// at a time.
+/// Drydock's own pods to evict now. They go one replica at a time, after the other Default pods on all nodes of the same
+/// maintenances. They do not wait for pods that a PDB blocks.
 fn due_own_pods(
     cluster: &Cluster<'_>,
     remaining: &ByNode<Remaining<'_>>,
