@@ -14,7 +14,7 @@ const MAX_HEARTBEATS: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     needs_round: bool,
-    /// The nodes that no rollout has started, and whose update changed only fields that the cache drops.
+    /// The nodes that no rollout is working on, and whose update changed only fields that the cache drops.
     heartbeats: BTreeSet<String>,
 }
 

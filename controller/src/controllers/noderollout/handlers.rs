@@ -29,8 +29,8 @@ impl Cached for NodeRollout {
     }
 }
 
-/// Which nodes and workloads the rollouts wait for. A change of a rollout updates this before it queues a round, so no later
-/// event is missed.
+/// Which nodes and workloads the rollouts wait for. The handler for rollouts updates this value before it queues a round, so no
+/// later event about those objects is missed.
 #[derive(Debug, Default)]
 struct AwaitedObjects {
     is_running: bool,

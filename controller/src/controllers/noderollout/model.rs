@@ -101,7 +101,8 @@ impl<Message: Into<String>> From<Message> for Explanation {
     }
 }
 
-/// By rollout UID: the rollout's compiled gates, and what they were compiled from. Rollouts without gates are left out.
+/// By rollout UID: the rollout's compiled gates, and what they were compiled from. Complete rollouts, and those without gates,
+/// are left out.
 pub type CompiledGates = HashMap<String, (GateSource, Result<Gates, String>)>;
 /// What compiled gates depend on: the gates, and whether their rollout has a trigger.
 pub type GateSource = (Vec<Gate>, bool);
@@ -165,7 +166,7 @@ pub enum Read {
     Gates(GateSet),
 }
 
-/// The results of [`Read`]s in this round. A failed read has no entry.
+/// The results of [`Read`]s in this round. A failed read has no entry, except in a field that holds the cause of a failure.
 #[derive(Debug, Default)]
 pub struct LiveReads {
     /// All reads that were attempted or given up in this round, including the failed ones.
@@ -271,7 +272,7 @@ impl NodeDetails {
 pub struct Plan<'a> {
     /// What to read before planning again. The plan is complete only if this is empty.
     pub reads: BTreeSet<Read>,
-    /// The plan for each rollout, the oldest rollout first.
+    /// The plan for each rollout. The running rollouts come first, from the oldest to the newest.
     pub rollouts: Vec<RolloutPlan<'a>>,
     /// Merge patches of nodes, the most urgent first.
     pub nodes: Vec<(&'a Node, Value)>,

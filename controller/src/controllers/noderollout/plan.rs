@@ -1,17 +1,19 @@
 //! Plans all rollouts together: a pure function of the caches, live (uncached) reads and the time. Start at [`Planner::plan`].
 //!
-//! For each rollout, `advance` moves the started nodes through their phases, and `admit` chooses the waiting nodes to start, as
-//! far as `trigger` and the circuit `breaker` allow. `effects` derives the writes from the new status, and `report` sets the
-//! conditions. Then `node_metadata` computes the taints and annotations of all nodes.
+//! For each rollout, the module `advance` moves the started nodes through their phases. Then `admit` chooses the waiting nodes to
+//! start, as far as `trigger` and the circuit `breaker` allow. `effects` derives the writes from the new status, and `report`
+//! sets the conditions. Finally `node_metadata` computes the taints and annotations of all nodes.
 //!
-//! A *round* is one reconcile of all rollouts. A *slot* is one of the nodes that `maxUnavailable` allows to be out of service.
+//! A *round* is one reconcile of all rollouts. A rollout has one *slot* for each node that `maxUnavailable` allows to be out of
+//! service.
 //!
 //! # Invariants
 //!
-//! - A node occupies its slot from the status write that starts it until the status write that removes it. Maintenances, Jobs and
+//! - A node takes its slot with the status write that starts it, and only a status write frees that slot. Maintenances, Jobs and
 //!   reboots follow from a stored status, which records their names, so repeating a round repeats no action.
 //! - No node starts or changes its phase on cached data alone. The planner asks for the live reads that it needs.
-//! - A node leaves the status only after its Node object records that it is done, so the status stays small.
+//! - A done node is dropped from the status, to keep the status small, but only after its Node object is annotated as done or is
+//!   deleted.
 
 mod admit;
 mod advance;

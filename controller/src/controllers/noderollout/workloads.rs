@@ -61,7 +61,8 @@ pub fn recorded_owner(pod: &Pod) -> Option<(&str, &str)> {
     }
 }
 
-/// The workload that counts the pod as a replica. Jobs are left out, because a Job does not replace each evicted pod.
+/// The workload that counts the pod as a replica; `None` for a static pod, or a pod that is leaving. Jobs are left out, because a
+/// Job does not replace each evicted pod.
 #[must_use]
 pub fn workload_of(pod: &Pod) -> Option<(&str, &str, &str)> {
     let (kind, name) = recorded_owner(pod)?;

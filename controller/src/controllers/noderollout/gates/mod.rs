@@ -1,8 +1,8 @@
 //! Evaluates the rollout gates that check Kubernetes objects or query Prometheus. A *gate* is a check that must pass (be *open*)
 //! before a node starts or finishes.
 //!
-//! The planner asks for these gates only when a node could otherwise start or finish, and at most once in a *round* (one
-//! reconcile of all rollouts). So the cost does not depend on the number of nodes.
+//! The planner asks for these gates only when a node could otherwise start or finish, and each gate is evaluated at most once in
+//! a *round* (one reconcile of all rollouts). So the cost does not depend on the number of nodes.
 //!
 //! A gate that cannot be evaluated is closed. Only closed results are cached, so an open result always comes from the current
 //! round.

@@ -1,9 +1,9 @@
 //! Decides which waiting nodes of a rollout start their drain now, or why none does.
 //!
 //! The nodes that a rollout processes are the *members* of its *pool*. A started or failed member has an *entry* in
-//! `status.nodes`. A *slot* is one of the nodes that `maxUnavailable` allows to be out of service. A *window* is a maintenance
-//! window from `spec.windows`. A *pass* is one run of the planner, which is repeated once the live reads that it asked for are
-//! made.
+//! `status.nodes`. The rollout has one *slot* for each node that `maxUnavailable` allows to be out of service. A *window* is a
+//! maintenance window from `spec.windows`. A *pass* is one run of the planner, which is repeated once the live reads that it
+//! asked for are made.
 
 use drydock_client::nodeagent::{DUTIES_ANNOTATION, Duty};
 use drydock_client::nodemaintenance::DaemonSetPods;
@@ -34,7 +34,7 @@ use crate::controllers::noderollout::model::Explanation;
 use crate::controllers::noderollout::workloads::{DAEMON_SET, MAX_RECORDED};
 use crate::runtime::conditions::whole_seconds;
 
-/// No further node starts while the workloads recorded in the status take more bytes than this. That keeps the rollout's status
+/// No node is added to the status while the workloads recorded there take more bytes than this. That keeps the rollout's status
 /// below 1 MiB.
 const MAX_WORKLOAD_BYTES: usize = 192 * 1024;
 /// For how many nodes one pass requests the live reads that their checks, such as `spec.gates`, need.
@@ -72,7 +72,7 @@ pub(super) fn describe_failures(failed: &[&RolloutNode]) -> String {
     format!("Nodes have failed; retry or skip them: {}.", first_names(names))
 }
 
-/// When the next window opens; `None` while one is open.
+/// When the next window opens; `None` while one is open, or if the rollout has no windows.
 pub(super) fn next_window(rollout: &NodeRollout, now: Timestamp) -> Result<Option<Timestamp>, String> {
     let windows = Windows::parse(&rollout.spec.windows).map_err(|errors| errors.to_string())?;
     Ok(windows.next_opening(now))
@@ -116,8 +116,8 @@ pub(super) fn admit<'a>(
         pass.poll(POLL);
         return Err(NeedsRead);
     }
-    // Start no node while drydock-apiserver's node is active. That node normally goes last, so the check is needed only if nodes
-    // are ordered by the window since which they have waited.
+    // Start no node while drydock-apiserver's node is active. That node normally goes last, so the check is needed only for a
+    // rollout with a trigger and windows, which orders its nodes by the first window in which each could have started.
     let is_by_window = rollout.spec.trigger.is_some() && !rollout.spec.windows.is_empty();
     if is_by_window
         && active
@@ -129,7 +129,8 @@ pub(super) fn admit<'a>(
     let postponed = pass.index.postponed(rollout);
     let mut waiting = pool.order(&pass.index.own, &postponed);
     waiting.retain(|member| may_start(member));
-    // Nodes are processed one zone at a time. If all active nodes are deleted, their zone is unknown, so start no node.
+    // With a `topologyKey`, nodes are processed one zone at a time. If the Nodes of all active members are deleted, the current
+    // zone is unknown, so start no node.
     let known = active.iter().find(|member| member.node.is_some());
     if known.is_none() && !active.is_empty() && !rollout.spec.topology_key.is_empty() {
         return blocked(None);
@@ -150,9 +151,9 @@ pub(super) fn admit<'a>(
 
 /// The waiting members of each zone that may start nodes now, in order.
 ///
-/// Normally that is only the first zone. If nodes are ordered by the window since which they have waited, it is the first zone
-/// for each such window. Otherwise a node that cannot start would stay the oldest, and its zone would block all other zones for
-/// ever.
+/// Normally that is only the first zone. A rollout with a trigger and windows orders its nodes by the first window in which each
+/// could have started, and then the first zone of each such window may start nodes. Otherwise a node that cannot start would stay
+/// the oldest, and its zone would block all other zones for ever.
 fn next_zones<'w, 'a>(
     pass: &PlannerPass<'a>,
     pool: &RolloutPool<'a>,
@@ -210,8 +211,8 @@ fn choose<'a>(
         if is_replacement || (is_server(member) && follows_others(member, &admission.starts)) {
             continue;
         }
-        // drydock-apiserver's node must be the only active node, so it waits for the others to finish. Start no node behind it,
-        // or the nodes of later windows could keep the slots busy for ever.
+        // drydock-apiserver's node must be the only active node, so it waits for the others to finish. Start no node that comes
+        // later in the order, or the nodes of later windows could keep the slots busy for ever.
         if is_server(member) && active > 0 {
             break;
         }

@@ -105,7 +105,7 @@ fn step(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Result<Step, Need
 /// The step for a Node that was deleted during its drain or its action.
 ///
 /// A Job or an external action may itself be what replaces nodes. The new node then needs no action: a continuous rollout that
-/// processed it would never end.
+/// processed each replacement would never run out of nodes.
 fn deleted(attempt: &NodeAttempt<'_>) -> Result<Step, NeedsRead> {
     let (rollout, entry) = (attempt.rollout, &attempt.entry);
     let is_acting = entry.phase == Phase::Acting;
@@ -159,8 +159,8 @@ fn draining(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
             .boot_id(rollout, node)?
             .clone_into(&mut step.entry.boot_id);
     }
-    // Do not apply the drain's timeout while the drain waits for busy pods, which has its own timeout. Restart it when that wait
-    // ends.
+    // Do not apply the drain's timeout during the wait for busy pods, because that wait has its own timeout. Restart the drain's
+    // timeout when the wait ends.
     if step.entry.reason == BUSY {
         return Ok(step);
     }
@@ -353,7 +353,7 @@ fn action_seconds(attempt: &NodeAttempt<'_>) -> i32 {
 }
 
 /// The step for a node whose maintenance has ended while the node still waits for its action, such as a reboot or a deletion. The
-/// node may be shutting down, so it keeps its slot for a while. If it stays up, it fails and is left in service.
+/// node may be shutting down, so it keeps its slot for a while. If the node stays up, it counts as failed and is left in service.
 fn ended_during_action(attempt: &NodeAttempt<'_>, node: &Node) -> Step {
     let is_external = until(attempt.rollout).is_some();
     if is_external && is_deleting(attempt.rollout) {
@@ -491,8 +491,8 @@ fn failed(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Step {
     if is_settled && is_deleting(rollout) {
         return attempt.enter(Phase::Pending);
     }
-    // In a continuous rollout, forget a deleted node that failed before its action, which therefore cannot have harmed it.
-    // Otherwise such failures would add up over months until `maxFailed` stops the rollout.
+    // In a continuous rollout, forget a deleted node that failed before its action began, since the action cannot have harmed
+    // that node. Otherwise such failures would add up over months until `maxFailed` stops the rollout.
     if is_settled && rollout.spec.continuous == Some(true) && attempt.node.is_none() && !holds_slot(entry) {
         return attempt.enter(Phase::Gone);
     }

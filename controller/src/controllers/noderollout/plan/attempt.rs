@@ -223,8 +223,8 @@ impl<'a> NodeAttempt<'a> {
         step.because(NodeReason::ActionFailed.as_str(), message)
     }
 
-    /// Fails the node and leaves it cordoned. If its maintenance has ended, the entry gets the name of a new maintenance, which
-    /// will cordon the node.
+    /// Fails the node and, unless it is deleted, leaves it cordoned. If its maintenance has ended, the entry gets the name of a
+    /// new maintenance, which will cordon the node.
     pub(super) fn fail(&self, reason: &NodeReason, message: &str) -> Step {
         let mut step = self.enter(Phase::Failed).because(reason.as_str(), message);
         if self.node.is_none() {

@@ -25,7 +25,7 @@ use crate::controllers::noderollout::workloads::recorded_owner;
 /// The cluster's PDBs and hook groups.
 #[derive(Debug, Default)]
 pub(super) struct Budgets {
-    /// The nodes with a pod that would not be surged, and whose PDB allows no disruption.
+    /// The nodes whose drain a PDB would block, according to `BlockedNodes`.
     pub(super) blocked: BTreeSet<String>,
     /// The usage of each PDB and hook group that allows a disruption while all its pods are healthy.
     pub(super) usages: Vec<DisruptionUsage>,
@@ -105,7 +105,7 @@ impl<'a> StartedNodes<'a> {
         started
     }
 
-    /// For each pod whose workload was on an active node, whether that node is draining.
+    /// For each pod whose workload had a pod on an active node: whether any of those nodes is still draining.
     fn uses(&self, selected: &[&Arc<Pod>]) -> Vec<bool> {
         let uses = selected.iter().filter_map(|pod| {
             let (kind, name) = recorded_owner(pod)?;

@@ -58,8 +58,8 @@ pub(super) fn pods(pass: &PlannerPass<'_>, node: &str) -> Result<(), NeedsRead> 
     require_current(states(live.iter()) == states(cached.iter().map(|pod| &**pod)))
 }
 
-/// Each pod's UID and since when it is ready, which is what verification uses. The pods of Jobs are ignored, because they may
-/// come and go all the time.
+/// Each pod's UID and since when it is ready, which is what verification uses. Only static pods and the replicas of workloads are
+/// included, because the pods of Jobs may come and go all the time.
 fn states<'a>(pods: impl Iterator<Item = &'a Pod>) -> BTreeSet<(&'a str, Option<jiff::Timestamp>)> {
     let counted = pods.filter(|pod| workload_of(pod).is_some() || pod.is_mirror());
     counted.map(|pod| (pod.uid(), pod.ready_since())).collect()

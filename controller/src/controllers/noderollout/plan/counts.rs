@@ -21,8 +21,8 @@ fn as_count(count: usize) -> i32 {
 
 /// Updates `status.counts`. `status.nodes` must already be current.
 ///
-/// Gone nodes are counted at the moment they leave `status.nodes`. So are done nodes, because their Node may be deleted later. A
-/// continuous rollout can process a node many times, so it counts the Nodes that are annotated as done instead.
+/// Done nodes are counted at the moment they leave `status.nodes`, because their Node may be deleted later. A continuous rollout
+/// can process a node many times, so it counts the Nodes that are annotated as done instead.
 pub(super) fn update<'a>(
     index: &Index<'a>,
     pool: &RolloutPool<'a>,
@@ -91,7 +91,8 @@ fn done_nodes<'a>(
         .map(|one| one.name)
         .chain(started.map(|one| node_to_verify(&one.entry)))
         .collect();
-    // Also accept an action in the trigger's annotation, which is all that release 0.2 left on a node that it had finished.
+    // Also count a node whose trigger annotation records a past action. Release 0.2 left nothing else on a node that it had
+    // finished.
     let was_done = |node: &Node| {
         RolloutNodeMetadata::is_done(node, uid)
             || RolloutNodeMetadata::is_done(node, &done_values.earlier)

@@ -70,8 +70,8 @@ pub(super) struct NodePods<'a> {
 }
 
 impl<'a> NodePods<'a> {
-    /// Keeps only the pods that were ready when the node's drain started. A status entry from an older release does not record
-    /// those, so all DaemonSet pods are kept.
+    /// Keeps only the DaemonSet pods and static pods that were ready when the node's drain started. A status entry from an older
+    /// release does not record which were ready, so then all DaemonSet pods are kept.
     pub(super) fn of(entry: &'a RolloutNode, mut pods: Vec<Arc<Pod>>) -> Self {
         pods.retain(|pod| match &entry.ready_at_start {
             Some(before) => {

@@ -23,7 +23,7 @@ use crate::controllers::noderollout::workloads::WorkloadKey;
 /// The label of drydock-apiserver's pods, for when the selector of its Service is not known.
 const SERVER_LABEL: (&str, &str) = ("app.kubernetes.io/name", "drydock-apiserver");
 
-/// The values besides its plain UID with which a continuous rollout annotates a node as finished. Each is the UID with a suffix.
+/// A continuous rollout annotates a finished node with its own UID, or with one of these values, which add a suffix to that UID.
 #[derive(Debug)]
 pub(super) struct ContinuousDoneValues {
     /// The node stopped matching the selector or the trigger while the rollout was still working on it.
@@ -189,7 +189,7 @@ impl<'a> Index<'a> {
             .then(|| "The controller cannot read Drydock's own pods.".to_owned())
     }
 
-    /// Why Drydock would lose its store if this node were deleted or retired.
+    /// Why Drydock might lose its store if this node were deleted or retired; `None` if the node can go.
     pub(super) fn pinned(&self, node: &str) -> Option<String> {
         let inventory = self.cluster.own;
         if inventory.failure.is_some() || inventory.is_incomplete {

@@ -1,7 +1,7 @@
 //! Enforces `maxUnavailable` across all rollouts.
 //!
 //! A rollout's *pool* is the nodes that it selects, and it has one *slot* for each node that `maxUnavailable` allows to be out of
-//! service. A node starts only if every rollout that selects it has a free slot.
+//! service. A node that is in service starts only if every running rollout that selects it has a free slot.
 
 use std::collections::BTreeMap;
 

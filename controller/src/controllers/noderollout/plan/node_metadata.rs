@@ -92,8 +92,8 @@ fn protected_nodes<'a>(
 /// Lets a continuous rollout process a node again.
 ///
 /// When a done node stops matching the selector, or its trigger is false, the rollout's UID in the node's annotation is replaced
-/// by the value `earlier`, which keeps the node counted as done. If that happens while the node is still in `status.nodes`, the
-/// value `unmatched` remembers it until the node has left that list.
+/// by the value `earlier`, which keeps the node counted as done. If the node stops matching while it is still in the phase Acting
+/// or Verifying, the value `unmatched` records that until the node has left `status.nodes`.
 fn rearm<'a>(
     pool: &RolloutPool<'_>,
     names: &'a ContinuousDoneValues,

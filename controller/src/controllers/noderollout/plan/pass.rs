@@ -94,8 +94,8 @@ impl<'a> PlannerPass<'a> {
         self.wake(after(self.now, Some(seconds)));
     }
 
-    /// Whether `seconds` have passed since a stored time. One second is added, because stored times are rounded down. If they
-    /// have not passed, plans again when they have.
+    /// Whether `seconds` have passed since a stored time. If not, asks for another plan at that moment. One second is added,
+    /// because stored times are rounded down.
     pub(super) fn has_passed(&self, since: Option<&Time>, seconds: i32) -> bool {
         let due = since.and_then(|since| after(since.0, Some(seconds.saturating_add(1))));
         let has_passed = seconds <= 0 || due.is_none_or(|due| due <= self.now);

@@ -1,8 +1,8 @@
 //! The order in which a rollout tries to start the waiting nodes (*members*) of a zone.
 //!
 //! Among nodes of equal rank, a node is postponed if it shares an exhausted PDB or hook group with a draining node, even one of
-//! another rollout. It would use up one of the `maxUnavailable` *slots* only to wait for the other drain. A *hook group*
-//! (`spec.group` of an EvictionHook) limits disruptions like a PDB.
+//! another rollout. The node would count against `maxUnavailable`, taking a *slot*, only to wait for the other drain. A *hook
+//! group* (`spec.group` of an EvictionHook) limits disruptions like a PDB.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,8 +20,9 @@ struct Priority {
     rank: MemberRank,
     /// How many of the member's PDBs and hook groups allow no further disruption. It only grows while members start.
     full_budgets: usize,
-    /// In how many batches the waiting nodes that share a stateful workload with this member must be drained, for the workload
-    /// that needs the most. More batches go first: left to the end, those nodes would leave slots idle.
+    /// How many batches it takes to drain the waiting nodes that share a stateful workload with this member. With several such
+    /// workloads, it is the highest number. A member with more batches goes first: left to the end, those nodes would leave slots
+    /// idle.
     batches: Reverse<usize>,
     position: usize,
 }

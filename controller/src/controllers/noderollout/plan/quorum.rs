@@ -135,7 +135,8 @@ impl QuorumChecks<'_> {
         Ok(())
     }
 
-    /// A node that runs a member of Drydock's store may go down only if a majority of the members is available on other nodes.
+    /// A node that runs a member of Drydock's store may go down only if a majority of the members is available on other nodes. A
+    /// store with fewer than `MIN_STORE_MEMBERS` members is not checked.
     fn store(&self, store: &WorkloadKey, node: &str) -> Check {
         let (pass, (namespace, kind, name)) = (self.pass, store);
         let (listed, replicas) = (

@@ -48,8 +48,9 @@ impl Report<'_> {
         set_condition(&mut self.status.conditions, condition) && is_true
     }
 
-    /// Sets the conditions of a rollout that is not finished. `admission` is the decision which nodes start, or `None` if none
-    /// could be made. `Blocked` then stays as it was, unless something else decides it.
+    /// Sets the conditions of a rollout that is not finished. `admission` says which nodes start, and is `None` if that could not
+    /// be decided. An idle rollout's `Blocked` condition then stays as it was, unless another cause, such as a failed read,
+    /// blocks the rollout.
     pub(super) fn running(&mut self, admission: Option<&StartDecision>, read_failure: Option<String>) {
         let (rollout, counts) = (self.rollout, self.status.counts);
         let is_continuous = rollout.spec.continuous == Some(true);

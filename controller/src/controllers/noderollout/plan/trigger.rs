@@ -2,7 +2,7 @@
 //! triggered, and when they may start.
 //!
 //! A node becomes a *member*, which the rollout will process, once its annotation records that the trigger is true. Before the
-//! node starts, it is read from kube-apiserver and the trigger is evaluated again.
+//! node starts, the Node is read from kube-apiserver and the trigger is evaluated again.
 
 use drydock_client::noderollout::{BlockedReason, NodeRollout};
 use drydock_drain::rollout::{RolloutMember, RolloutNodeMetadata, RolloutPool, TriggerRecord};

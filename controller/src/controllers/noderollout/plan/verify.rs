@@ -137,7 +137,7 @@ fn not_ready(
 }
 
 /// The node that replaces a deleted node: a new node of the same name, or else the oldest selected node that was created after
-/// the attempt started.
+/// the attempt started. Such a node replaces a control-plane node only if it is in the control plane too.
 pub(super) fn replacement<'a>(attempt: &NodeAttempt<'a>, taken: &HashSet<String>) -> Option<&'a str> {
     let entry = &attempt.entry;
     let is_new = |node: &&Node| {
@@ -225,8 +225,8 @@ fn parts(workload: &Workload) -> (&str, &str, &str) {
     (&workload.namespace, &workload.kind, &workload.name)
 }
 
-/// How many of the workload's pods other started or failed nodes have displaced, counting only pods that `workload.ready`
-/// includes. Such a pod may have nowhere else to run, which must not fail this node.
+/// How many other nodes a rollout has taken out of service with a pod that `workload.ready` still counts. Each of those nodes has
+/// displaced a pod that may have nowhere else to run, which must not fail this node.
 fn displaced(attempt: &NodeAttempt<'_>, workload: &Workload) -> i32 {
     let all = attempt
         .pass
@@ -242,7 +242,8 @@ fn displaced(attempt: &NodeAttempt<'_>, workload: &Workload) -> i32 {
     i32::try_from(included.count()).unwrap_or_default()
 }
 
-/// Checks that each workload has as many ready pods as before the drain, or as many as it wants now.
+/// Checks that each evicted workload, except DaemonSets, has as many ready pods as before the drain, or as many as it wants now.
+/// Unscheduled pods that other nodes have displaced count as ready.
 fn check_workloads(attempt: &NodeAttempt<'_>) -> Check {
     let pass = attempt.pass;
     for workload in attempt
