@@ -52,7 +52,8 @@ impl HistoryConfigMap {
         self.version.as_deref()
     }
 
-    /// Whether somebody else has changed or deleted the `ConfigMap`. A failed read does not count as a change.
+    /// Whether the `ConfigMap` has to be read again: somebody else has changed or deleted it, or its version is unknown. A failed
+    /// check does not count as a change.
     pub(super) async fn is_modified(&mut self) -> bool {
         let found = call(self.api.get_metadata_opt(CONFIG_MAP)).await;
         if found.is_ok_and(|found| found.and_then(|one| one.metadata.resource_version) != self.version) {

@@ -119,7 +119,7 @@ impl DrainedNodes {
         self.unattributed.extend(changes);
     }
 
-    /// The node as last seen during its drain, if it was being drained at the time of a pod's `change`.
+    /// The node as last seen during its drain, if it was being drained at the time of a pod's `change`, or is being drained now.
     pub(super) fn during(&self, node: &str, change: ChangeTime) -> Option<&Arc<Node>> {
         let ended = || self.ended.get(node).into_iter().flatten();
         let by_order = ended().find(|one| one.revisions.contains(&change.revision));

@@ -123,8 +123,8 @@ impl LeavingPod {
         }
     }
 
-    /// The pod's departure from a drained node; `None` if the pod stays, or the node was not being drained. `last_seen` is the node as
-    /// it was last seen in this drain. `is_alone` says that no other pod left the node at that moment.
+    /// The pod's departure from a drained node; `None` if the pod stays, or did not leave as part of a drain. `last_seen` is the
+    /// node as it was last seen in this drain. `is_alone` says that no other pod left the node at that moment.
     pub(super) fn departure(
         &self,
         stores: &Stores,

@@ -1,5 +1,7 @@
-//! Describes *indirect losses* for the history of drains: pods that were preempted, or stopped serving, without leaving a drained
-//! node. Also finds the drains that may be to blame.
+//! Describes *indirect losses* for the history of drains, and finds the drains that may be to blame.
+//!
+//! An indirect loss is a pod that was preempted, or a workload's last ready pod that stopped serving. A pod that left its node as
+//! part of that node's drain is recorded as a departure instead.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeSet, HashMap};
@@ -20,8 +22,8 @@ use crate::cache::stores::{Stores, is_ready};
 const JUST_BOUND: SignedDuration = SignedDuration::from_secs(5);
 /// How many pods are considered as possible preemptors of one victim.
 const MAX_PREEMPTORS: usize = 8;
-/// For how long after one of Drydock's own pods has left a drained node another of its pods counts as the replacement, and so as
-/// caused by that drain.
+/// For this long after one of Drydock's own pods has left a drained node, any other pod of Drydock is taken to be its
+/// replacement. A preemption by that replacement is blamed on the drain.
 const OWN_REPLACEMENT_WINDOW: SignedDuration = SignedDuration::from_mins(10);
 
 /// What one pass over all pods finds.
@@ -119,8 +121,8 @@ impl ClusterSnapshot<'_> {
             Some(found).filter(|found| !found.is_empty())
         };
         let preemptors = is_preempted.then(|| preemptors(Some(name.clone())).or_else(|| preemptors(None)));
-        // Check the node now, to blame it for an unready pod: Kubernetes sets a node's pods to unready right after the node
-        // itself.
+        // Use the node's current state to tell whether the node is to blame for an unready pod. Kubernetes marks a node's pods as
+        // unready right after it marks the node.
         // <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/nodelifecycle/node_lifecycle_controller.go#L746>
         let is_node_down = self
             .stores

@@ -89,7 +89,8 @@ impl ObserverState {
     }
 
     /// Corrects the impact on each workload at the end of a relist, whose changes come in no order. If all ready pods of a
-    /// workload are new, it is unknown whether the workload was down meanwhile, so it counts neither as down nor as served.
+    /// workload are new, it is unknown whether the workload was down meanwhile, so the workload counts neither as down nor as
+    /// served.
     fn end_list_of_pods(&mut self, stores: &Stores) {
         self.revisions = (self.revisions.1, 0);
         if !self.leaving.iter().any(|one| one.is_from_relist) {
