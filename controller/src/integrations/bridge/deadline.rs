@@ -36,7 +36,8 @@ pub(super) struct ReservedTime {
     pub(super) later_tiers: SignedDuration,
     /// Whether the pod waits only for its workload's built-in interceptor, and not for a hook or an application's interceptor.
     pub(super) is_only_surged: bool,
-    /// Whether the pod is the last replica that keeps its workload available.
+    /// Whether the pod is the last replica that keeps its workload available. It is computed only under a shutdown notice, and is
+    /// true otherwise.
     pub(super) is_last_replica: bool,
 }
 
@@ -48,7 +49,8 @@ fn after_start(window: TimeSpan, wait: SignedDuration) -> Timestamp {
     whole_seconds(window.since.checked_add(wait).unwrap_or(Timestamp::MAX)).0
 }
 
-/// When a pod must be evicted so that the drain ends within the drainer's time limit. `reserve` is the time needed afterwards.
+/// When a pod must be evicted so that the drain ends within the drainer's time limit. `reserve` is the time that the drain still
+/// needs after this eviction, such as the pod's grace period.
 pub(super) fn before_limit(limit: TimeSpan, reserve: SignedDuration) -> Timestamp {
     after_start(limit, time_limit::longest_wait(limit.length, reserve))
 }
@@ -61,7 +63,8 @@ pub(super) fn for_job_deletion(limit: TimeSpan, deadline: Timestamp) -> Option<T
         .ok()
 }
 
-/// When a pod must be evicted so that it terminates before its machine is shut down.
+/// When a pod must be evicted so that it terminates before its machine is shut down. `reserve` is the time needed after the
+/// eviction, such as the pod's grace period.
 pub(super) fn before_shutdown(notice: TimeSpan, reserve: SignedDuration) -> Timestamp {
     let wait = notice
         .length
@@ -116,8 +119,8 @@ pub(super) fn drain_deadlines(drain: &NodeDrain, reserved_time: Option<&Reserved
     }
 }
 
-/// Shortens the pod's surge to end by `until`. At that time another pod on the node, the last replica of its workload, stops
-/// waiting for this pod to leave. A longer surge would lengthen that replica's outage.
+/// Shortens the pod's surge to end by `until`, if the pod has a later deadline. At `until` another pod on the node, the last
+/// replica of its workload, stops waiting for this pod to leave. A longer surge would lengthen that replica's outage.
 pub(super) fn end_surge_by(
     mut deadlines: DrainDeadlines,
     reserved_time: &ReservedTime,
@@ -156,8 +159,9 @@ pub(super) fn pdb_batch_time(
 /// The time for the pods on the same node that Karpenter evicts only after `pod` is gone. Karpenter evicts in groups (*tiers*),
 /// so this is the sum of the longest grace period in each later tier.
 pub(super) fn later_tiers_time(pod: &Pod, neighbors: &[Arc<Pod>]) -> SignedDuration {
-    // Leave out pods that tolerate every taint, because Karpenter does not evict a pod that tolerates its taint. The cache drops
-    // a toleration that names only that taint, so time is reserved needlessly for a pod with such a toleration.
+    // Leave out pods that tolerate every taint, because Karpenter does not evict a pod that tolerates its taint. The cache
+    // usually drops a toleration that names only Karpenter's taint, so time may be reserved needlessly for a pod with such a
+    // toleration.
     let tolerates_all = |toleration: &Toleration| {
         toleration.key.as_deref().is_none_or(str::is_empty)
             && toleration.effect.as_deref() != Some("NoExecute")

@@ -7,8 +7,8 @@ use super::drains::BridgedDrain;
 use super::server::ServerOutage;
 use super::verdict::{InterceptorVerdict, InterceptorWait, PassReason};
 
-/// How long evictions in `kube-system` wait for an unreachable drydock-apiserver, because the server may need those pods to move
-/// before it can start. An ordinary restart of the server's pod takes less time.
+/// How long at most evictions in `kube-system` wait for an unreachable drydock-apiserver. The limit is short because the server
+/// may need those pods to move before it can start. An ordinary restart of the server's pod takes less time.
 const KUBE_SYSTEM_FAIL_OPEN_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 
 /// What is known about an eviction.

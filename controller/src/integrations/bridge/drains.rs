@@ -55,7 +55,8 @@ impl Bridge {
     ) -> Option<BridgedDrain> {
         let drainer = drainer_of(node)?;
         let mut evidence = DrainEvidence {
-            // Do not apply the configured deadline to the descheduler, because it stands for the time limit of a node upgrade.
+            // Do not apply the configured deadline to the descheduler's evictions: that deadline stands for the time limit of a
+            // node upgrade.
             deadline: self
                 .options
                 .deadline
@@ -126,8 +127,8 @@ impl Bridge {
         drain
     }
 
-    /// The time by which this pod should have left, because a *pinned* pod on the same node then stops waiting for it and is
-    /// evicted or starts its hook.
+    /// The time by which this pod should have left, because a *pinned* pod on the same node then stops waiting for this pod, and
+    /// is evicted or starts its hook.
     ///
     /// A pinned pod is a last replica that can run on no other node. A last replica that is not pinned will probably start
     /// elsewhere, so its deadline does not justify cutting this pod's surge short.
@@ -199,8 +200,8 @@ impl Bridge {
     }
 
     /// For a DaemonSet pod whose drainer evicts all pods at once: another pod on the node that still waits for its eviction, and
-    /// may need the DaemonSet. Under a shutdown notice the result is `None`, since waiting would cost the DaemonSet pod its grace
-    /// period.
+    /// may need the DaemonSet. After an announced shutdown notice the result is `None`, since waiting would cost the DaemonSet
+    /// pod its grace period.
     pub(super) async fn pod_needing_daemon_set(
         &self,
         pod: &Pod,

@@ -97,8 +97,9 @@ pub const REQUESTER: ExpiringRequester = ExpiringRequester {
 pub const PATH: &str = "/admit/evictions";
 /// The path of the webhook for the evictions of Drydock's own pods.
 pub const OWN_PODS_PATH: &str = "/admit/own-evictions";
-/// How long watches may fail before a replica that serves the bridge reports itself unready, and so leaves the Service. This is
-/// longer than evictions wait for an unavailable drydock-apiserver.
+/// How long watches may fail before a replica that serves the bridge reports itself unready, and so leaves the Service. It
+/// exceeds `FAIL_OPEN_TIMEOUT`, for which evictions wait for a drydock-apiserver that is down. A longer grace applies while that
+/// server is recovering.
 pub const READY_GRACE: Duration = Duration::from_mins(2);
 /// How long a review waits for its writes, counted from its arrival. Unfinished writes continue in the background.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(900);
@@ -224,8 +225,9 @@ impl Bridge {
         if !review.has_valid_names() {
             return Ok(allow(PassReason::Absent));
         }
-        // Only a drainer's review starts the timer after which the bridge fails open. The reviews that the leader makes up on
-        // Karpenter's behalf continue while kube-apiserver is down, and would expire the timer before any drainer has waited.
+        // Only a review from kube-apiserver starts the timer after which the bridge fails open. The reviews that the leader makes
+        // up on Karpenter's behalf continue while kube-apiserver is down, and would expire the timer before any drainer has
+        // waited.
         if !review.is_by_upkeep() {
             self.server.start_fail_open_timer();
         }
@@ -311,7 +313,8 @@ impl Bridge {
             .await;
         let verdict = by_last_checks(verdict, &facts);
         let drain = drain.map(|drain| self.with_deadlines(drain, eviction, &verdict));
-        // After a failed read, reject the eviction only if the drainer retries. A drainer that does not would fail its drain.
+        // After a failed read, reject the eviction, unless the drainer is listed as one that does not retry. A rejection would
+        // fail that drainer's drain.
         let may_retry = drain.as_ref().is_none_or(|drain| drain.unprotected_by.is_none());
         if may_retry && let Some(later) = self.reject_after_failed_read(review, &reads) {
             return Ok(later);

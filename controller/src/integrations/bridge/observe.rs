@@ -107,8 +107,8 @@ impl Bridge {
                 Some(InterceptorVerdict::Pass(_))
             )
         };
-        // Nor for an unready replica: its eviction would pass without waiting for a replacement, but it may have become ready a
-        // moment ago.
+        // Do not trust the cache for an unready replica either: its eviction would pass without waiting for a replacement, but it
+        // may have become ready a moment ago.
         let is_unready_replica = |pod: &Pod| !pod.is_ready() && pod.controller_owner().is_some();
         if let Some(pod) = &cached
             && !is_done(pod)
@@ -123,8 +123,8 @@ impl Bridge {
         read.map_or(cached, |found| found.map(Arc::new))
     }
 
-    /// The pod's node, read from kube-apiserver unless the cache shows a drain. If that drain has in fact ended, it only causes a
-    /// request that is withdrawn again.
+    /// The pod's node, read from kube-apiserver unless the cache shows a drain. If that drain has in fact ended, the stale cache
+    /// only causes a request that the leader withdraws again.
     pub(super) async fn node(&self, pod: &Pod, reads: &mut ReviewReads) -> Option<Arc<Node>> {
         let (name, cached) = (pod.spec.node_name.as_ref()?, self.context.stores.node_of(pod));
         if cached.as_deref().is_some_and(is_being_drained) {
@@ -137,8 +137,8 @@ impl Bridge {
         read.map_or_else(|| self.context.stores.node_of(pod), |found| found.map(Arc::new))
     }
 
-    /// Whether the pod's request must be replaced. Either it approved the eviction in reliance on other replicas that are now
-    /// gone, or it ended as `Evicted` long ago and the pod is alive after all.
+    /// Whether the pod's request must be replaced. Either the request let the pod go without a replacement and the pod has since
+    /// become its workload's last replica, or the request ended as `Evicted` long ago and the pod is alive after all.
     pub(super) fn is_outdated(&self, request: &EvictionRequest, pod: &Arc<Pod>, reads: &ReviewReads) -> bool {
         let (stores, now) = (&self.context.stores, self.context.clock.now());
         // Conclude that the pod is alive only if no read has failed. Then `Self::pod` has just read the supposedly evicted pod
@@ -246,7 +246,8 @@ impl Bridge {
         None
     }
 
-    /// Answers 404 if the caller is retrying the eviction of an earlier pod of this name. Otherwise returns `None`.
+    /// Answers 404 if the caller is retrying the eviction of an earlier pod of this name, unless the caller may now be draining
+    /// the new pod's node. Otherwise returns `None`.
     pub(super) async fn answer_retry(
         &self,
         review: &EvictionReview,

@@ -1,6 +1,6 @@
 //! Keeps Drydock working while another program (a *drainer*) drains its node: if drydock-apiserver (the *server*) has a single
-//! pod, that pod is evicted last. A separate webhook configuration sends that pod's evictions to the bridge, our eviction
-//! webhook.
+//! pod, that pod's eviction waits, for a limited time, for the pods that need the server in order to leave. A separate webhook
+//! configuration sends the server pod's evictions to the bridge, our eviction webhook.
 
 use std::iter::repeat;
 use std::sync::Arc;
@@ -108,8 +108,8 @@ impl Bridge {
                 if is_stuck(stores, &request, &pod, self.context.clock.now()) {
                     continue;
                 }
-                // A pod on another node counts only while its drainer is active. A maintenance there merely pauses while the
-                // server moves, and a drainer that has stopped needs nothing.
+                // A pod on another node counts only if its drainer is active, or is one that does not retry. A maintenance there
+                // merely pauses while the server moves, and a drainer that has stopped needs nothing.
                 let is_under_way =
                     |deadlines: DrainDeadlines| deadlines.asks_once || self.has_recent_attempt(&node);
                 is_server_node || DrainDeadlines::of(&request).is_some_and(is_under_way)

@@ -57,8 +57,9 @@ fn is_finished(stores: &Stores, node: &Node, attempts: &Attempts, now: Timestamp
         })
 }
 
-/// Whether the user has abandoned its drain although pods are left. A pause in its attempts does not show that: some drainers
-/// pause for minutes, and would never reach their deadline if each attempt began a new drain.
+/// Whether the user has abandoned its drain although pods are left: its attempts have paused, and either its time limit is over
+/// or it is a drainer that never pauses. A pause alone is not enough: some drainers pause for minutes, and would never reach
+/// their deadline if each attempt began a new drain.
 fn has_given_up(node: &Node, attempts: &Attempts, evidence: &DrainEvidence, now: Timestamp) -> bool {
     let evidence = DrainEvidence {
         first_attempt: Some(attempts.since),

@@ -1,6 +1,6 @@
 //! Writes the EvictionRequest ("request") for an eviction that the bridge (our eviction webhook) makes wait.
 //!
-//! A write continues after its admission review has been answered, so a slow drydock-apiserver causes no lost writes. The
+//! A write continues after its admission review has been answered, so it can succeed even if drydock-apiserver is slow. The
 //! *caller* is the user who evicts, and each of its tries is an *attempt*.
 
 use std::collections::HashMap;
@@ -112,8 +112,8 @@ pub(super) fn request_update(
         .filter(|_| deadlines.asks_once || attempt == AttemptOutcome::Overdue || was_overdue);
     asked.deadlines = DrainDeadlines {
         asks_once: deadlines.asks_once || before.asks_once || review.is_by_descheduler,
-        // Update this only for a rejected attempt, which confirms that the caller still wants the eviction after an interceptor's
-        // failure. If an admitted attempt counted too, the controller would proceed after the caller has stopped.
+        // Update `asked_after` only for a rejected attempt, which confirms that the caller still wants the eviction after an
+        // interceptor's failure. If an admitted attempt counted too, the controller would proceed after the caller has stopped.
         asked_after: match request.filter(|_| is_rejected) {
             Some(request) => gave_up(request).map(str::to_owned),
             None => before.asked_after,
@@ -191,8 +191,8 @@ impl BridgeRequestWriter {
         lock(&self.unfinished).contains_key(uid)
     }
 
-    /// Starts writing the result of [`request_update`] in the background. With `is_paced`, only one pod of a workload may have a
-    /// request at a time.
+    /// Starts writing the result of [`request_update`] in the background. With `is_paced`, no new request is written while the
+    /// bridge is evicting another pod of the same workload.
     pub(super) fn start(
         self: &Arc<Self>,
         eviction: &ReviewedEviction<'_>,

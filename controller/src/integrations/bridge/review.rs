@@ -22,7 +22,7 @@ const MAX_MESSAGE_BYTES: usize = 1024;
 pub(super) struct EvictionReview {
     /// The identifier of the review, which the answer repeats.
     pub(super) uid: String,
-    /// The user who evicts. kube-apiserver has authenticated and authorized this user.
+    /// The user who evicts. Unless the review is forged, kube-apiserver has authenticated and authorized this user.
     pub(super) user: String,
     /// The namespace of the pod.
     pub(super) namespace: String,
@@ -66,8 +66,8 @@ pub(super) enum Answer {
         /// A warning for the client.
         warning: Option<String>,
     },
-    /// The eviction is rejected with 429. Like a PDB's rejection it has no `Retry-After`, with which client-go would repeat the
-    /// call ten times before its caller sees the message or checks its own timeout.
+    /// The eviction is rejected with 429. Like a PDB's rejection, it has no `Retry-After` header. With that header, client-go
+    /// would repeat the call ten times before its caller sees the message or checks its own timeout.
     RetryLater {
         /// Why, for the client.
         message: String,

@@ -53,8 +53,8 @@ impl SelfTestResult {
             .get_all(WARNING)
             .iter()
             .filter_map(|one| one.to_str().ok());
-        // Also accept the bridge's 404: a replica of an older release answers this probe with it, as it does the probe of
-        // `kubectl drydock doctor`.
+        // Also accept the 404 with which the bridge answers the probe of `kubectl drydock doctor`. A replica of an older release
+        // gives that answer to this probe too.
         let mut causes = details.into_iter().flat_map(|details| &details.causes);
         if warnings.any(|warning| warning.contains(BRIDGE_PROBE_REPLY))
             || causes.any(|cause| cause.reason == BRIDGE_PROBE_CAUSE)

@@ -4,8 +4,8 @@
 //! Once a pod's EvictionRequest ("request") is written, later reviews of its eviction make no calls that could fail. So the
 //! bridge probes the server while evictions wait or a watch fails.
 //!
-//! If an outage lasts too long, the bridge fails open. That timer starts at the first review during the outage, because no
-//! drainer is waiting for the bridge while kube-apiserver is down too.
+//! If an outage lasts too long, the bridge fails open. That timer starts at the first review during the outage, and not at the
+//! outage's start. kube-apiserver may have been down too, and no drainer has waited for the bridge during that time.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -37,7 +37,7 @@ pub(super) struct ServerOutage {
     pub(super) lasting: SignedDuration,
     /// Whether the outage is likely to end by itself: the server is starting or only throttling, or a relist is making progress.
     pub(super) is_recovering: bool,
-    /// Whether the server is running, and so cannot be waiting for a pod of `kube-system` to move.
+    /// Whether the server is known to be running, and so cannot be waiting for a pod of `kube-system` to move.
     pub(super) is_answering: bool,
     pub(super) cause: String,
 }

@@ -1,5 +1,5 @@
 //! Limits the bridge (our eviction webhook) to one pod of a workload at a time, for evictions that are not part of a node's
-//! drain.
+//! drain. The descheduler is exempt.
 //!
 //! Some callers, such as VPA's updater, limit a disruption by counting the evictions that succeed, and try the next pod after a
 //! rejection. The bridge rejects an eviction and carries it out later, so without this limit such a caller would evict every

@@ -2,7 +2,8 @@
 //! request last as long as its drain.
 //!
 //! The leader removes the bridge from a request's requesters when the drain is called off, or when the *caller* (the program that
-//! evicts) has stopped retrying and the request blocks another pod's eviction.
+//! evicts) has stopped retrying and the request blocks another pod's eviction. If the request's cancellation is forbidden, the
+//! bridge stays a requester.
 //!
 //! The leader also repeats Karpenter's eviction attempt for a pod that a *surge* (starting the replacement first) has annotated
 //! `do-not-disrupt`. Karpenter does not retry such a pod, so the request would expire or miss a spot interruption.

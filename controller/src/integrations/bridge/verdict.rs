@@ -19,7 +19,7 @@ use crate::last_checks::{self, EvictionBlocker, Evictor, LastCheckFacts};
 
 /// The words by which the descheduler knows that an eviction is in progress and has not failed.
 pub(super) const IN_PROGRESS: &str = "Eviction triggered evacuation";
-/// Ends each rejection. Some programs repeat an eviction only if its error names a disruption budget.
+/// Ends the message of each 429. Some programs repeat an eviction only if its error names a disruption budget.
 pub(super) const RETRY: &str = "retry as for a disruption budget";
 
 /// Why the bridge admits an eviction.
@@ -38,7 +38,7 @@ pub(super) enum PassReason {
     NotSurged(SurgeResult),
     /// All interceptors are done.
     Done,
-    /// The bridge acts only in drains, and nobody drains the pod's node.
+    /// The bridge runs with `--eviction-bridge-mode=drains`, and the pod's node is not being drained.
     NotDraining,
     /// The pod's deadline has passed: the drainer has no time left to wait for interceptors.
     Deadline,
@@ -72,7 +72,7 @@ pub(super) enum InterceptorVerdict {
     Pass(PassReason),
     /// The eviction waits for these interceptors.
     Wait(InterceptorWait),
-    /// No EvictionRequest can be made for the pod. Holds the reason, as a clause.
+    /// The eviction is rejected, and no EvictionRequest is written for it. Holds the reason, as a clause.
     Reject(String),
 }
 
