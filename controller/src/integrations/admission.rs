@@ -21,8 +21,8 @@ use crate::runtime::listener::Peer;
 const API_VERSION: &str = "admission.k8s.io/v1";
 /// The timeout for answering a review: a little less than the two seconds that kube-apiserver waits.
 const DEADLINE: Duration = Duration::from_millis(1800);
-/// The size limit of a review, which contains a whole pod. A larger review fails, and the webhook's failure policy then admits
-/// the operation.
+/// The size limit of a review, which contains a whole pod. The webhook responds to a larger review with an error, and the
+/// webhook's failure policy then admits the operation.
 const MAX_BODY_BYTES: usize = 1024 * 1024;
 /// How many bodies are received at a time.
 const MAX_BODIES: usize = 32;

@@ -1,5 +1,5 @@
-//! Keeps Cluster Autoscaler from adding nodes while it removes a node: each pod there that waits for its eviction gets the
-//! [longest scale-up delay](scale_up_delay).
+//! Keeps Cluster Autoscaler from adding nodes while it removes a node: each pod there that has an unfinished EvictionRequest,
+//! except a DaemonSet's, gets the [longest scale-up delay](scale_up_delay).
 //!
 //! Even pods that get no replacement before their eviction get the delay, since the autoscaler may fail to find capacity for any
 //! pod of the node.
@@ -24,7 +24,7 @@ use crate::runtime::work_queue::Outcome;
 
 const WORKERS: usize = 4;
 
-/// This integration has no flags: it acts only on nodes that the autoscaler has tainted.
+/// This integration has no flags: it raises delays only on nodes that the autoscaler is removing.
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub struct Flags {}

@@ -1,8 +1,8 @@
 //! A semaphore that shares its permits fairly between client addresses. An address gets another permit as long as it holds fewer
 //! permits than are still free.
 //!
-//! So one address never holds more than half of all permits (rounded up), two never more than three quarters, and each further
-//! address at most half of what is left. Taking all of `n` permits needs about `log2(n)` addresses.
+//! So one address never holds more than half of all permits (rounded up), two addresses about three quarters at most, and each
+//! further address about half of what is left. Taking all of `n` permits needs about `log2(n)` addresses.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

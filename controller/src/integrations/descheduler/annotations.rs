@@ -5,8 +5,8 @@
 //! also has [`EVICTION_IN_PROGRESS`], the descheduler does not evict it again, counts it against its limits, and finds it again
 //! after a restart.
 //!
-//! A pod has both annotations while its EvictionRequest ("request") is unfinished, if the request has interceptors to wait for or
-//! is blocked. Annotations that others have set are left unchanged.
+//! Unless `--descheduler-annotations` is `none`, a pod has both annotations while its EvictionRequest ("request") is unfinished,
+//! if the request has interceptors to wait for or is blocked. Annotations that others have set are left unchanged.
 
 use std::sync::Arc;
 

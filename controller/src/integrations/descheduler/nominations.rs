@@ -60,7 +60,7 @@ const HOUR: Duration = Duration::from_hours(1);
 /// What the requester is configured with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// How many evictions may be in flight.
+    /// The limits on evictions in flight and per hour, and how long a new pod or a pod with a canceled request is left alone.
     pub limits: NominationLimits,
     /// How long a request lives. Requests are not renewed, so an eviction that takes longer is given up.
     pub lifetime: Duration,
@@ -300,7 +300,8 @@ impl NominationRequester {
         in_flight
     }
 
-    /// How many nominated pods got a request within the last hour, including from earlier controller processes.
+    /// How many nominated pods got a request within the last hour. A request from an earlier controller process counts only while
+    /// it is still stored.
     fn recent(&self, now: Timestamp) -> usize {
         let is_recent = |at: Timestamp| now.duration_since(at).as_secs_f64() < HOUR.as_secs_f64();
         let mut memory = lock(&self.memory);

@@ -7,8 +7,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::Serialize;
 
-/// How many evictions may be in flight at a time, and how long a pod is left alone. Evictions by every requester count as in
-/// flight.
+/// The limits within which nominations are accepted. The first three cap the evictions in flight at a time, whoever requested
+/// them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NominationLimits {
     /// On one node.

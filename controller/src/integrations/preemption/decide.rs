@@ -119,7 +119,7 @@ impl Nominee {
     }
 }
 
-/// A DELETE of a victim whose own interceptors have not completed.
+/// A DELETE of a victim whose hooks or application interceptors have not completed.
 #[derive(Debug)]
 pub(super) struct VictimDeletion<'a> {
     pub(super) arrived: Timestamp,

@@ -13,8 +13,8 @@ use crate::cache::pod::Pod;
 use crate::cache::pod_condition::PodCondition;
 use crate::runtime::informer::Change;
 
-/// A pod that the scheduler has not tried for longer than this is blocked by something else, such as a scheduler plugin. The
-/// value exceeds the longest time between two retries of a DELETE.
+/// A pod that the scheduler has not tried for longer than this is assumed to be blocked by something else, such as a scheduler
+/// plugin. The value exceeds the longest time between two retries of a DELETE.
 const LONGEST_QUEUE_TIME: SignedDuration = SignedDuration::from_secs(90);
 
 #[derive(Debug, Default)]

@@ -1,5 +1,6 @@
 //! Runs in the leader, and follows each preemption that our webhook has recorded on a victim's EvictionRequest ("request"). It
-//! stops when the victim is deleted, and withdraws from the request if the preemptor no longer waits.
+//! follows the preemption until the victim is deleted, and removes the webhook from the request's requesters if no preemptor
+//! waits any more.
 
 use std::sync::Arc;
 
@@ -67,8 +68,8 @@ impl Supervisor {
         let (drydock, now) = (&self.context.clients.drydock, self.context.clock.now());
         let target = PodToRequest::of(&victim.metadata, &self.context.labels);
         if preemption.is_withdrawn {
-            // An earlier withdrawal could only clear the deadlines if the request's cancellation was forbidden. Go on to remove
-            // our requester entry only if it is still there, and cancellation is allowed now.
+            // If the request's cancellation was forbidden, the earlier withdrawal has cleared the deadlines but left our
+            // requester entry. Go on to remove that entry only if it is still there, and cancellation is allowed now.
             if !REQUESTER.is_requester(request) || request.is_cancellation_forbidden() {
                 return Ok(());
             }
