@@ -18,9 +18,10 @@ pub(super) const REQUESTER: ExpiringRequester = ExpiringRequester {
     annotation: TAINT_ANNOTATION,
 };
 
-/// The longest notice for a pod that was bound after the taint appeared. The eviction of such a pod is requested only for the
-/// last quarter of its toleration. Its replacement may land on the same node, so immediate requests would evict one pod after the
-/// other.
+/// How long before its deletion, at most, Drydock requests the eviction of a pod that was bound after the taint appeared.
+///
+/// The request comes only in the last quarter of such a pod's toleration. The pod's replacement may land on the same node, so
+/// immediate requests would evict one pod after the other.
 const LONGEST_LATE_NOTICE: SignedDuration = SignedDuration::from_mins(5);
 
 /// A taint on a node, whose key is listed in `--notice-taints`.

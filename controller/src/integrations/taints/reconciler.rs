@@ -24,8 +24,8 @@ use crate::runtime::informer::{Change, ObjectKey};
 use crate::runtime::sync::lock;
 use crate::runtime::work_queue::Outcome;
 
-/// How soon a pod without interceptors is checked again. This needs polling, because a new EvictionHook or interceptor rule does
-/// not queue the pod.
+/// How soon a pod without an interceptor of its application is checked again. This needs polling, because a new EvictionHook or
+/// interceptor rule does not queue the pod.
 const RECHECK: Duration = Duration::from_mins(1);
 
 #[derive(Debug)]

@@ -90,7 +90,8 @@ impl Register for Flags {
     }
 }
 
-/// Queues the pods of a node when its taints change, and a pod of a tainted node when it changes.
+/// Queues each pod that tolerates a taint for a limited time: when its node's taints of `--notice-taints` change, and when the
+/// pod changes while its node has such a taint.
 fn watch_taints(registry: &mut Registry, reconciler: &Arc<Reconciler>, queue: &Arc<WorkQueue<ObjectKey>>) {
     let by_node = Index::<Pod>::default();
     registry.informers.pods.add_handler(by_node.by(node_if_limited));

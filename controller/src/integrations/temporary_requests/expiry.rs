@@ -1,5 +1,5 @@
-//! Withdraws an `ExpiringRequester` from each EvictionRequest (a *request*) once the expiry time in the requester's annotation
-//! has passed. Runs only in the leader.
+//! Withdraws an `ExpiringRequester` from an EvictionRequest (a *request*) once the expiry time in the requester's annotation has
+//! passed, if the request can still be canceled. Runs only in the leader.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -141,7 +141,8 @@ impl ExpiringRequester {
         self.apply(&requests, target, &manifest).await
     }
 
-    /// Removes this requester and its annotation from the request.
+    /// Removes this requester and its annotation from the request. While the request's cancellation is forbidden, the requester's
+    /// name stays in `spec.requesters`.
     ///
     /// # Errors
     ///
@@ -156,8 +157,7 @@ impl ExpiringRequester {
             .await
     }
 
-    /// As [`withdraw`](Self::withdraw), but keeps the annotation, with `note` as its value. While the request's cancellation is
-    /// forbidden, this requester's entry stays in `spec.requesters`, and keeps only its name.
+    /// As [`withdraw`](Self::withdraw), but if `note` is given, the annotation stays and gets that value.
     pub(crate) async fn withdraw_with_annotation(
         self,
         drydock: &Client,
