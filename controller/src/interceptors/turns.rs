@@ -108,8 +108,8 @@ pub fn pod_of(stores: &Stores, turn: &Turn) -> Option<Arc<Pod>> {
 
 /// Adds the interceptor to the request's annotation `gave-up`. Call this before completing a turn that has failed.
 ///
-/// The pod's entry in the drain history then reports the failure. If the bridge (Drydock's eviction webhook) is the only
-/// requester, the pod is then evicted only when the program that called the eviction API retries.
+/// The pod's entry in the drain history then reports the failure. If the only requester is the bridge (Drydock's eviction
+/// webhook), and the program that called the eviction API is one that retries, the eviction then normally waits for that retry.
 pub async fn record_give_up(context: &Context, turn: &Turn) {
     let request = turn.request();
     let names = deadlines::with_give_up(deadlines::gave_up(&request), &turn.interceptor());

@@ -49,8 +49,8 @@ impl LastEvictionCall {
         escalation.map_or(due, |after| after.min(due))
     }
 
-    /// Whether the PDBs have changed so that a new call would succeed, or fail for another reason. A PDB that changes but still
-    /// allows no disruption causes no new call.
+    /// Whether the PDBs have changed so that a new call may succeed, or fail for another reason. A mere change of a PDB's pod
+    /// counts causes no new call while the PDB still rejects the eviction.
     fn is_outdated(&self, budgets: &[Budget]) -> bool {
         match (self.budgets.as_slice(), budgets) {
             ([before], [now]) => {

@@ -184,8 +184,8 @@ impl DaemonSetInterceptor {
         budgets.iter().map(|budget| budget_of(budget, pod)).collect()
     }
 
-    /// Adds the event handlers that queue a turn when its request, pod, node or PDBs change, or any NodeMaintenance. Call this
-    /// after `Turns::watch`, so that a queued turn already shows the changed request.
+    /// Adds the event handlers that queue a turn when something changes that may allow its eviction, such as a PDB or the
+    /// progress of a drain. Call this after `Turns::watch`, so that a queued turn already shows the changed request.
     fn add_handlers(&self, informers: &mut Informers) {
         let this = self.clone();
         informers.requests.add_handler(move |change| {

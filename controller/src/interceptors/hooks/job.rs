@@ -56,7 +56,7 @@ impl JobNodes {
     /// Whether a Job must not run on the node, because the node is drained and may be shut down at any moment.
     ///
     /// A node that is still being drained is ruled out too, since it can be reported as drained just as the scheduler places the
-    /// Job there. That cannot happen while one of the hook's pods must still leave the node.
+    /// Job there. The exception is a node that still has one of the hook's pods, and so cannot be reported as drained yet.
     fn is_ruled_out(&self, node: &Node) -> bool {
         is_drained(node) || (is_draining(node) && !self.hosts.contains(&node.name_any()))
     }

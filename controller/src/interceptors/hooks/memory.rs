@@ -31,8 +31,9 @@ pub(super) struct HookMemory {
     /// The current attempt of each pod, by the pod's UID: an HTTP call in progress, or a Job that this process has just tried to
     /// create.
     pub(super) attempts: HashMap<String, RunningAttempt>,
-    /// The UIDs of the pods whose new slot may be stored, but whose PDB was not found to still allow the disruption after that
-    /// write. No call or Job was started for these pods, and the next decision ignores their slots.
+    /// The UIDs of the pods whose new slot may be stored, but is not confirmed: after the slot's write, the pod's PDB no longer
+    /// allowed the disruption, or was not checked. No call or Job was started for these pods, and the next decision ignores their
+    /// slots.
     pub(super) unconfirmed: HashSet<String>,
     /// For each reserved slot (one that is stored a few seconds before its action starts): since when it is known to be stored,
     /// by the UID of the pod's EvictionRequest. The slot's own timestamp is from before its write, which may have been slow, so a

@@ -21,8 +21,8 @@ use crate::last_checks::EvictionBlocked;
 pub(super) struct View<'a> {
     /// The hook. Its status has the stored slots.
     pub(super) hook: &'a EvictionHook,
-    /// The UIDs of the pods whose stored slots are ignored: after the slot's write, the pod's PDB was not found to allow the
-    /// pod's [`RequiredDisruptions`].
+    /// The UIDs of the pods whose stored slots are ignored. After such a slot was written, the pod's PDB no longer allowed the
+    /// pod's [`RequiredDisruptions`], or was not checked.
     pub(super) unconfirmed: &'a HashSet<String>,
     /// Since when each [reserved](is_reserved) slot is known to be stored, by the UID of its pod's request.
     pub(super) reserved_at: &'a HashMap<String, Timestamp>,
@@ -51,7 +51,7 @@ pub(super) struct HookPod {
     /// The UID of the controller that would replace the pod; empty if none would.
     pub(super) owner: String,
     pub(super) node: String,
-    /// The value of the hook's `group.topologyKey` label on the pod's node; `None` if the pod has no node.
+    /// The value of the hook's `group.topologyKey` label on the pod's node; `None` if the pod has no known node.
     pub(super) zone: Option<String>,
     pub(super) created: Timestamp,
     pub(super) health: MemberHealth,
@@ -59,9 +59,10 @@ pub(super) struct HookPod {
     pub(super) is_stuck: bool,
     pub(super) is_selected: bool,
     pub(super) rank: EvictionRank,
-    /// Whether a surge is adding an extra pod to replace this pod.
+    /// Whether a surge has begun for this pod: the pod was taken from its ReplicaSet, or an HPA's `minReplicas` was raised for
+    /// it.
     pub(super) is_surged: bool,
-    /// Whether a surge has succeeded, so that the pod's replacement is ready.
+    /// Whether the pod's surge has ended with a ready replacement. That replacement may have failed since.
     pub(super) is_replaced: bool,
     /// Whether the pod is a task, such as a Job's pod. A task counts as unavailable only while it has a slot.
     pub(super) is_task: bool,
@@ -71,7 +72,7 @@ pub(super) struct HookPod {
     pub(super) job: Option<String>,
     /// The PDBs that can block the pod's eviction. Empty if the pod has no request.
     pub(super) budgets: Vec<Budget>,
-    /// Whether the pod's PDB also selects ready pods that the hook does not select.
+    /// Whether the pod's PDB also selects ready pods that the hook does not select. Set only during the hook's turn.
     pub(super) shares_budget: bool,
     pub(super) request: HookRequest,
 }
@@ -135,20 +136,20 @@ pub(super) struct HookRequest {
     pub(super) is_evicting: bool,
     /// Whether the request's `ignoreBudgetsAfter` has passed.
     pub(super) is_escalated: bool,
-    /// Set for a pod that will be killed whatever Drydock does, as in a node's shutdown: the time halfway to the request's
-    /// deadline. From then on, the pod no longer waits for other pods of the hook's group.
+    /// For a pod that will be killed whatever Drydock does, as in a node's shutdown: the time halfway to the request's deadline.
+    /// From then on, the pod no longer waits for other pods of the hook's group. Set only during the hook's turn.
     pub(super) halfway_to_kill: Option<Timestamp>,
     /// The latest time at which the pod's pending hooks can start their calls and Jobs, and still get their time before the
-    /// request's deadline.
+    /// request's deadline. Set only during the hook's turn.
     pub(super) latest_hook_start: Option<Timestamp>,
-    /// Why a pre-eviction check blocks the pod, for example because an earlier `wait` hook applies to it again. The hook starts
-    /// no action meanwhile, unless the pod is running out of time.
+    /// Why a pre-eviction check blocks the pod, for example because an earlier `wait` hook applies to the pod again. The pod then
+    /// gets no new slot, unless it is running out of time. `None` also if the checks have not run for this pod.
     pub(super) failed_check: Option<EvictionBlocked>,
-    /// Whether a surge will add a ready pod after this hook. The hook then does not wait for the PDB, which may allow the
-    /// disruption only once that replacement is ready.
+    /// Whether a surge is expected to add a ready pod after this hook. The hook then does not wait for the PDB, which may allow
+    /// the disruption only once that replacement is ready.
     pub(super) will_surge: bool,
-    /// Whether this is a DaemonSet pod whose request is not part of a drain. Drydock evicts such a pod only when its node is
-    /// drained.
+    /// Whether this is a DaemonSet pod that nothing will evict yet: its request is not part of a drain, and its remaining
+    /// interceptors are only hooks and Drydock's own evicting steps. Set only during the hook's turn.
     pub(super) awaits_drain: bool,
     /// Whether a hook has forbidden canceling the request, because its Job is running.
     pub(super) is_cancellation_forbidden: bool,
@@ -207,7 +208,7 @@ pub(super) enum HookVerdict {
         /// If set, the request gets the condition `Blocked` with this reason.
         reason: Option<Reason>,
         message: String,
-        /// When the wait ends at the latest.
+        /// The finish time to report in the request's status, such as the action's timeout or the time of its next retry.
         until: Option<Timestamp>,
     },
     Complete(String),

@@ -52,7 +52,8 @@ use crate::runtime::work_queue::{Outcome, WorkQueue};
 /// How often a hook with turns or slots is reconciled, to notice changes for which no event handler queues it, such as a
 /// scale-down.
 const BUSY_POLL: SignedDuration = SignedDuration::from_secs(5);
-/// How often a Job without a running pod is read. Jobs cannot be watched, since the permission is granted per namespace.
+/// How often a Job is read while it has no pod, or only finished and terminating pods. Jobs cannot be watched, since the
+/// permission is granted per namespace.
 const JOB_POLL: SignedDuration = SignedDuration::from_secs(1);
 /// The shortest interval between status writes that change only `matchedPods` or `waitingPods`.
 const COUNT_INTERVAL: SignedDuration = SignedDuration::from_secs(5);

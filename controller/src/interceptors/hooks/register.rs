@@ -1,4 +1,4 @@
-//! The event handlers and workers that reconcile EvictionHooks (*hooks*). A change in a namespace without hooks costs one lookup.
+//! The event handlers and workers that reconcile EvictionHooks (*hooks*).
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Decides what happens when a *surge* (starting a pod's replacement before the pod is evicted) cannot continue.
 //!
-//! A pod's *turn* is the time in which the interceptor is active for the pod's EvictionRequest. The turn stays open while a PDB
-//! would reject the eviction anyway, so that a denied write or a timeout can be followed by another attempt. [`BlockingPdb`]
+//! A pod's *turn* is the time in which the interceptor is active for the pod's EvictionRequest. After a denied write, a timeout
+//! or a temporary obstacle, the turn stays open for another attempt if a PDB would reject the eviction anyway. [`BlockingPdb`]
 //! decides whether a PDB would reject the eviction.
 
 use std::collections::HashMap;

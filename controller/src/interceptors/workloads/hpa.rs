@@ -30,8 +30,8 @@ use crate::last_checks::hand_over::HandOver;
 use crate::runtime::api::{Error, call};
 
 pub(super) static INTERCEPTOR: WorkloadInterceptor = WorkloadInterceptor {
-    // The priority is below that of the Deployment interceptor, so that one runs first. If that one has replaced the pod, no
-    // raise is needed.
+    // The lower priority makes this interceptor run after the Deployment interceptor. If the Deployment interceptor has replaced
+    // the pod, no raise is needed.
     declaration: RuleSource {
         name: HPA_INTERCEPTOR,
         priority: 9_000,

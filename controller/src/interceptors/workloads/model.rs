@@ -31,8 +31,8 @@ pub(super) const SLOW_AFTER: SignedDuration = SignedDuration::from_secs(2);
 /// How far a pod's request has got, relative to one interceptor.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum WorkloadStage {
-    /// The pod has no request, or its request has ended. Also used for a pod whose eviction waits for a drainer that has stopped
-    /// retrying.
+    /// The pod has no request, or its request has ended. `count_abandoned_as_staying` also sets this stage on some pods whose
+    /// eviction waits for a drainer that has stopped retrying.
     #[default]
     Unrequested,
     /// The interceptor's turn has not begun, or this process has not resumed it yet after a restart.
@@ -88,7 +88,7 @@ impl WorkloadStage {
         }
     }
 
-    /// Whether the interceptor has completed for this pod, so that the eviction can proceed.
+    /// Whether the interceptor has completed for this pod.
     pub(super) const fn is_past(self) -> bool {
         matches!(self, Self::Later | Self::Evicting | Self::Rejected)
     }
@@ -117,9 +117,9 @@ pub(super) struct WorkloadPod {
     pub(super) was_ready: bool,
     /// The scheduler's message, while the pod is unschedulable.
     pub(super) unschedulable: Option<String>,
-    /// Whether it has no node yet.
+    /// Whether the pod has no node yet.
     pub(super) is_unbound: bool,
-    /// Whether preemption or a node autoscaler is providing capacity for the pod.
+    /// Whether the pod is nominated to a node, as in a preemption, or a node autoscaler is believed to be adding a node for it.
     pub(super) is_capacity_coming: bool,
     /// Whether a container has failed to start.
     pub(super) is_failing: bool,
@@ -136,10 +136,11 @@ pub(super) struct WorkloadPod {
     pub(super) is_unready_by_hook: bool,
     /// Whether a hook's call or Job has taken effect on the pod while it was detached, even if the pod is still ready.
     pub(super) has_hook_acted: bool,
-    /// Whether the pod had no do-not-evict annotation when its turn began.
+    /// Whether the pod had no do-not-evict annotation when this process took up the pod's turn.
     pub(super) had_no_do_not_evict: bool,
-    /// The PDB that would reject the pod's eviction now. `None` also if ending the turn could get the pod past the PDB, because a
-    /// later interceptor may help or the request's `ignoreBudgetsAfter` has passed.
+    /// The PDB that would reject the pod's eviction now. Set only during the turn of an interceptor that surges. `None` also if
+    /// ending the turn could get the pod past the PDB, because a later interceptor may help or the request's `ignoreBudgetsAfter`
+    /// has passed.
     pub(super) blocking_pdb: Option<BlockingPdb>,
     /// When the pod's turn was last kept open only because of `blocking_pdb`.
     pub(super) pdb_blocked_at: Timestamp,
@@ -149,14 +150,15 @@ pub(super) struct WorkloadPod {
     /// Whether the interceptor is active for the pod, and somebody still waits for the eviction. False if the only requester is a
     /// drainer that has stopped retrying.
     pub(super) is_wanted: bool,
-    /// Whether the program whose eviction Drydock's webhook is delaying may give up if the delay is long.
+    /// Whether the only requester is Drydock's eviction webhook, acting for a program that may give up after a long delay.
     pub(super) caller_may_time_out: bool,
     /// Whether another workload is down for lack of capacity until a NodeRollout returns this pod's node to service.
     pub(super) prolongs_outage: bool,
     /// The pod's position in the eviction order that hooks set with `group.last`. Lower ranks are evicted first.
     pub(super) rank: EvictionRank,
     /// Until this time, other pods may wait for this pod, because its request is expected to get past an earlier interceptor by
-    /// itself. Afterwards that interceptor may be waiting for one of those pods, which would be a deadlock.
+    /// itself. Afterwards that interceptor may be waiting for one of those pods, which would be a deadlock. Set only at the stage
+    /// `Before`, and only if a hook in the namespace has `group.last`.
     pub(super) progresses_until: Timestamp,
     /// When a pod of the workload last [paused the queue](Self::pauses_queue). This pod's timeout in the queue counts from then.
     pub(super) paused_at: Timestamp,
@@ -260,7 +262,7 @@ impl WorkloadPod {
     }
 }
 
-/// The pods that wait for a verdict, each with the start of its turn: by rank, and then the oldest first.
+/// The pods that wait for a verdict, each with the start of its turn. They are sorted by rank, and then by that start.
 pub(super) fn active(members: &[WorkloadPod]) -> Vec<(&WorkloadPod, Timestamp)> {
     let turns = members.iter().filter_map(|member| match member.stage {
         WorkloadStage::Active(since) => Some((member, since)),
@@ -321,8 +323,8 @@ impl WorkloadVerdict {
         }
     }
 
-    /// Whether this final verdict is a failure, which the request then records. If a drainer is the only requester, the pod is
-    /// then evicted only when the drainer retries.
+    /// Whether this final verdict is a failure, which the request then records. If the only requester is a drainer that retries,
+    /// the eviction then normally waits for that retry.
     pub(super) const fn gives_up(&self) -> bool {
         match self {
             Self::Complete(end, _) => matches!(end, SurgeResult::TimedOut | SurgeResult::Aborted),
@@ -330,7 +332,8 @@ impl WorkloadVerdict {
         }
     }
 
-    /// Whether the turn stays open only because a PDB would reject the eviction. Such a pod delays no other pod.
+    /// Whether the turn stays open only because a PDB would reject the eviction. Pods that come later in the eviction order do
+    /// not wait for such a pod.
     pub(super) fn is_blocked_by_pdb(&self) -> bool {
         matches!(self, Self::Wait(Some(reason), _) if Reason::is_by_budget(reason.as_str()))
     }

@@ -37,7 +37,7 @@ pub(crate) trait WorkloadFacts: Clone + Debug + Default + Send + Sync + 'static 
     fn of(full: Self::Full) -> Self;
 }
 
-/// An object, reduced to its identity, owners, Drydock's annotations and [`WorkloadFacts`].
+/// An object, reduced to its identity, its owners, a few of Drydock's annotations, and its [`WorkloadFacts`].
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Slim<F> {
     pub(crate) metadata: ObjectMeta,

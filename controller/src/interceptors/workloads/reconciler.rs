@@ -400,8 +400,8 @@ impl Reconciler {
     /// This applies only while another pod's eviction is still wanted. If none is, the drainer may merely be slow. Counting its
     /// pods as staying could then release more of them, and the drainer would return to evict them all at once.
     ///
-    /// A detached pod keeps its replacement, and counts as leaving, until its request is withdrawn. So does any pod of an
-    /// interceptor other than the one for Deployments.
+    /// Only the Deployment interceptor does this, and only for pods that are not detached. A detached pod keeps its replacement,
+    /// and counts as leaving, until its request is withdrawn.
     fn count_abandoned_as_staying(&self, pods: &[Arc<Pod>], members: &mut [WorkloadPod]) {
         let (stores, now) = (&self.cluster.context.stores, self.cluster.context.clock.now());
         let may_stay = |member: &WorkloadPod| member.stage.is_past() && member.detachment.is_none();
@@ -523,8 +523,8 @@ impl Reconciler {
         {
             match verdicts.remove(uid) {
                 Some(verdict) if verdict.is_final() => completions.push((pending, verdict)),
-                // Report a wait before the plan's writes. Each of them is preceded by a status write (`Turn::fence`), which then
-                // also carries this message.
+                // Report a wait before the plan's writes are sent. A write that is made for this turn is preceded by a status
+                // write (`Turn::fence`), which then also carries this message.
                 Some(verdict) => pending.report(verdict),
                 None if pod_of(&self.cluster.context.stores, &pending.turn)
                     .is_some_and(|pod| pod.is_terminating()) =>
@@ -566,8 +566,8 @@ impl Reconciler {
         !results.contains(&PlanWriteResult::Failed)
     }
 
-    /// Remembers a do-not-evict annotation that the pod got during its surge. The pre-eviction checks then respect the annotation
-    /// even if the pod is no longer detached, as after an abort.
+    /// Remembers a do-not-evict annotation that the pod got during its surge. The pre-eviction checks then know that the
+    /// annotation is new, even if the pod is no longer detached, as after an abort.
     fn note_new_do_not_evict(&self, workload: &Workload, member: &WorkloadPod, pending: &PendingDecision) {
         let stores = &self.cluster.context.stores;
         let had_no_do_not_evict =

@@ -36,9 +36,9 @@ pub(super) struct Startups {
     leases: HashMap<String, AwaitedLease>,
     /// The UID of the replacement, and when it was first seen past its startup probes.
     running: Option<(String, Timestamp)>,
-    /// No old pod is read before then.
+    /// After a failed read of an old pod's startup times: when to try again.
     next_read: Timestamp,
-    /// No replacement is read before then.
+    /// The earliest time for the next check whether the replacement is waiting for a Lease.
     next_check: Timestamp,
 }
 

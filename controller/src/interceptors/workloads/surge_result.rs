@@ -13,7 +13,7 @@ pub(crate) enum SurgeResult {
     Strategy,
     /// A replacement cannot share a volume.
     Volume,
-    /// A replacement cannot be scheduled while the pod still runs.
+    /// While the pod still runs, a replacement cannot be scheduled, or only against a topology spread.
     Placement,
     /// The pod is not ready, or its node is unreachable, so it needs no replacement first.
     NotReady,

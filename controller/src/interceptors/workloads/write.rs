@@ -59,7 +59,7 @@ impl WorkloadWrite {
         matches!(self.change, WorkloadChange::Surplus(_))
     }
 
-    /// A log message that says how this write added a pod, if it did. `after` is the object's metadata after the write.
+    /// The log message for a write that begins or continues a surge. `after` is the object's metadata after the write.
     pub(super) fn describe_surge(&self, after: &ObjectMeta) -> Option<String> {
         match self.change {
             WorkloadChange::Autoscaler(_) => Some(format!(

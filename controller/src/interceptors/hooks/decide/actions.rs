@@ -234,8 +234,8 @@ impl<'a> HookRound<'a> {
         Some(slot)
     }
 
-    /// Tells the pod by an HTTP DELETE that its eviction was canceled. Tries at least once, and repeats the DELETE until it has a
-    /// result or the slot's deadline has passed.
+    /// Tells the pod by an HTTP DELETE that its eviction was canceled. While the pod keeps running, tries at least once, and
+    /// repeats the DELETE until there is a result or the slot's deadline has passed.
     pub(super) fn cancel_call(&mut self, mut slot: Slot, state: EvictionState<'a>) -> Option<Slot> {
         // Use the call's progress only if the stored slot is already Canceling. Until then, the progress describes the POST, not
         // the DELETE.

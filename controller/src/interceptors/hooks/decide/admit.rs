@@ -1,11 +1,12 @@
 //! Decides which pods of an EvictionHook (a *hook*) get a slot, and in which order.
 //!
-//! A *slot* is an entry in the hook's status, which a pod needs before the hook acts on it. [`HookGroup`] limits how many pods
-//! have one. A *request* is a pod's EvictionRequest. A pod is *active* while the hook is the active interceptor of its request.
-//! The hook's `group.last` selects pods that are *evicted last*. A *surge* starts a pod's replacement before the pod is evicted.
+//! A *slot* is an entry in the hook's status. If the hook has a group, which an HTTP call or a Job implies, a pod needs a slot
+//! before the hook acts on it. [`HookGroup`] limits how many pods have a slot. A *request* is a pod's EvictionRequest. A pod is
+//! *active* while the hook is the active interceptor of its request. The hook's `group.last` selects pods that are *evicted
+//! last*. A *surge* starts a pod's replacement before the pod is evicted.
 //!
-//! Two rules prevent deadlocks. A pod that is evicted last does not wait for a pod that an earlier interceptor may be blocking on
-//! its account. And two requests that have their interceptors in opposite orders do not wait for each other.
+//! Two rules prevent deadlocks. A pod that is evicted last does not wait for another pod whose earlier interceptor may in turn
+//! be waiting for the first pod. And two requests that have their interceptors in opposite orders do not wait for each other.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -138,7 +139,8 @@ impl<'a> HookRound<'a> {
         }
     }
 
-    /// Decides about a pod that belongs to one of the hook's own Jobs. Its eviction waits until that Job has ended.
+    /// Decides about a pod that belongs to one of the hook's own Jobs. The pod's eviction waits while that Job is running for a
+    /// slot, unless the `ignoreBudgetsAfter` of the pod's request has passed.
     fn await_own_job(&mut self, member: &HookPod, job: &str) {
         let mut slots = self.decision.slots.iter();
         match slots.find(|slot| slot.job == job && attempt::is_acting(slot)) {
@@ -157,7 +159,8 @@ impl<'a> HookRound<'a> {
         }
     }
 
-    /// Finds deadlocks between two requests. Returns the UIDs of the queued pods, and of the pods with a slot, that are in one.
+    /// Finds deadlocks between two requests. Returns two sets of UIDs: the deadlocked pods in the queue, and the deadlocked pods
+    /// that have a slot.
     ///
     /// In a deadlock, a pod with a slot is stuck at a later interceptor, which a queued pod has already passed. That interceptor
     /// may be waiting for the queued pod, while the queued pod waits for the slot.
@@ -207,8 +210,8 @@ impl<'a> HookRound<'a> {
         group
     }
 
-    /// Whether the pod no longer waits for other pods of the group: its request's `ignoreBudgetsAfter` has passed, or half of the
-    /// time until the pod is killed, as by a node's shutdown.
+    /// Whether the pod no longer waits for other pods of the group. That is so once its request's `ignoreBudgetsAfter` has
+    /// passed. A pod that is about to be killed, as by a node's shutdown, also stops waiting when half of its time is used up.
     fn skips_queue(&self, member: &HookPod) -> bool {
         let request = &member.request;
         request.is_escalated || request.halfway_to_kill.is_some_and(|at| !self.is_future(at))
@@ -238,7 +241,7 @@ impl<'a> HookRound<'a> {
     /// When a pod that has been active from `since` on stops waiting for a free slot, and may get one beyond the group's limit.
     ///
     /// `None` if the hook declares a `group` or has `onFailure: Block`. Otherwise the wait ends once no slot has progressed for
-    /// the hook's timeout, or when the action needs all the time that is left until the request's deadline.
+    /// at least the hook's timeout, or when the action needs all the time that is left until the request's deadline.
     fn slot_wait_deadline(
         &self,
         admission: &SlotAdmission<'a>,
@@ -431,7 +434,8 @@ impl<'a> HookRound<'a> {
         slot
     }
 
-    /// How many ready pods the ReplicaSet of `member` has, not counting pods that a surge has already replaced.
+    /// How many ready pods the ReplicaSet of `member` has, up to its desired replicas. Pods that a surge has already replaced do
+    /// not count.
     ///
     /// Once the surge of `member` has succeeded, every pod with a surge counts as replaced: its surge may have succeeded too,
     /// although its request does not show that yet.

@@ -38,7 +38,7 @@ pub(super) enum EvictionState<'a> {
     Paused,
     /// The pod is terminating, or its request has moved past this hook.
     Leaving,
-    /// The request was canceled, and the pod stays.
+    /// The slot's request was canceled, deleted or replaced by a new request, and the pod is not terminating.
     Withdrawn,
     Gone,
 }

@@ -1,5 +1,5 @@
 //! Delays the action of an EvictionHook (a *hook*) until the pod's PDB would allow the eviction. Otherwise the action could take
-//! the pod out of service, and the PDB would then keep the pod from being evicted.
+//! the pod out of service, and the PDB would then keep the pod from being evicted. `waits_for_budget` has the exceptions.
 //!
 //! A PDB counts a pod as healthy until the action makes the pod unready. Meanwhile the pod has a reservation (`PdbReservation`)
 //! of one disruption, which all hooks of the namespace respect. A *slot* is a pod's entry in the hook's status.

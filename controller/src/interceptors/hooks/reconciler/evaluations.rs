@@ -1,5 +1,5 @@
-//! The API reads that the decision about an EvictionHook (a *hook*) needs: complete pods for the hook's CEL expressions and,
-//! before an action starts, the pre-eviction checks and the pod's current PDB.
+//! The API reads that the decision about an EvictionHook (a *hook*) needs. The hook's CEL expressions need complete pods. Before
+//! an HTTP call or a Job starts, the pre-eviction checks run, and the pod's PDB is read again.
 //!
 //! A *slot* is a pod's entry in the hook's status. It is *reserved* if it is stored a few seconds before the action starts.
 
@@ -79,8 +79,9 @@ impl ReconcilePass<'_> {
             .collect()
     }
 
-    /// Runs the pre-eviction checks and rereads the PDB for each pod in `uids` that is not yet in `checked`. Returns whether the
-    /// decision must be repeated: a check blocks a pod, or a PDB allows fewer disruptions than the cache says.
+    /// If the hook has an HTTP call or a Job: runs the pre-eviction checks and rereads the PDB for each pod in `uids` that is not
+    /// yet in `checked`. Returns whether the decision must be repeated, because a check blocks a pod, or a PDB allows fewer
+    /// disruptions than the cache says.
     pub(super) async fn recheck(
         &self,
         observed: &ObservedHookPods,

@@ -73,7 +73,7 @@ pub(super) struct Decision<'a> {
     /// updated to name the new request.
     pub(super) resumed: Vec<&'a WorkloadPod>,
     /// Pods that stayed detached after their request was canceled, have no new request, and have stopped waiting for an older
-    /// replica to recover. The interceptor creates a request for each of them itself.
+    /// replica to recover. `stranded::request` decides whether the interceptor now requests their eviction itself.
     pub(super) stranded: Vec<&'a WorkloadPod>,
     /// Pods that hold a Lease which their replacement needs in order to become ready. Their [`Detachment`] must be updated to
     /// name that Lease.
@@ -160,12 +160,13 @@ fn undo<'a>(view: &View<'a>) -> Decision<'a> {
     }
 }
 
-/// The state of the whole Deployment's surge. One abort or timeout applies to all waiting pods.
+/// The state of the whole Deployment's surge. One abort or timeout also applies to the waiting pods that are decided after it.
 enum SurgeState {
     Running,
     /// The replacements cannot start. All waiting pods are released without a replacement, except the last available pod.
     Aborted(WorkloadVerdict),
-    /// The timeout has passed. All waiting pods are released, including the last available pod.
+    /// The timeout has passed. The waiting pods get this verdict, including the last available pod. The reconciler still keeps a
+    /// pod's turn open if a PDB rejects its eviction.
     TimedOut(WorkloadVerdict),
 }
 

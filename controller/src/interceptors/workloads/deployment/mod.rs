@@ -273,7 +273,8 @@ fn method(
     surge::method(consent, &deployment.facts, &facts)
 }
 
-/// Whether the PDBs allow the eviction of a ready pod. A Deployment's pods share their PDBs, so only one pod is checked.
+/// Whether the PDBs allow the eviction of a ready pod. Only one pod is checked, on the assumption that a Deployment's pods share
+/// their PDBs.
 fn budget_allows(cluster: &WorkloadCaches, workload: &Workload) -> bool {
     let turns = active(&workload.members);
     let pod = turns

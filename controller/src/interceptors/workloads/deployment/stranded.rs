@@ -38,8 +38,8 @@ pub(super) fn resume(
 
 /// A request for the stranded pod's eviction. The pod is not simply deleted, so that its hooks and its PDB apply.
 ///
-/// `None` while the pod has a do-not-evict annotation. Also `None` just after a cancellation, because the cancellation of a drain
-/// reaches its pods one by one.
+/// `None` while the pod has a do-not-evict annotation, or the watch of requests fails. Also `None` just after a cancellation,
+/// because the cancellation of a drain reaches its pods one by one.
 pub(super) fn request(stores: &Stores, pod: &Pod, now: Timestamp) -> Option<OwnRequest> {
     let ended = stores.request_of(pod);
     let is_due = ended.as_ref().is_none_or(|request| {

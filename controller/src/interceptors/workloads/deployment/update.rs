@@ -33,9 +33,9 @@ impl<'a> Revision<'a> {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum UpdateState {
-    /// The newest ReplicaSet has all replicas.
+    /// The newest ReplicaSet is scaled to all of the Deployment's replicas. An Argo Rollout does not get this state.
     Complete,
-    /// The Deployment controller is about to delete pods, so the surge detaches no pod.
+    /// A rolling update or a scaling is under way and may be about to delete pods, so the surge detaches no pod.
     Progressing,
     /// The update is paused, makes no progress, or belongs to an Argo Rollout, whose steps can last for days. Each ReplicaSet
     /// keeps its size, and replaces its own pods.

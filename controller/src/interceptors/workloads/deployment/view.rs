@@ -34,7 +34,7 @@ pub(super) struct View<'a> {
     pub(super) timer: SurgeTimer,
 }
 
-/// Why no replacement will start, however long the surge waits.
+/// Why no replacement is expected to start.
 pub(super) struct StuckReplacement {
     /// The cause, as part of a sentence.
     pub(super) cause: String,
@@ -192,10 +192,11 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The unavailable pods that were created before the detachment, and are not replacements.
+    /// The pods that were created before the detachment, are unavailable, and do not count as replacements.
     ///
-    /// These have failed since the detachment, were made unready by a hook, or were already unavailable before. Any other such
-    /// pod is still starting in place of a pod that has left, and counts as a replacement.
+    /// They have failed, were made unready by a hook, or were already unavailable at the detachment. The remaining unavailable
+    /// pods from before the detachment are left out: each is still starting in place of a pod that has left, and so counts as a
+    /// replacement.
     pub(super) fn older_unavailable(&self, detachment: &Detachment) -> Vec<&'a WorkloadPod> {
         let was_ready = |pod: &WorkloadPod| pod.was_ready || pod.is_unready_by_hook;
         let has_failed =
@@ -233,8 +234,8 @@ impl<'a> View<'a> {
         (replacements.copied().collect(), older_unavailable)
     }
 
-    /// Why no replacement will start, or `None` if one still may. `pending` is the result of [`Self::pending`], and includes the
-    /// `replacements`.
+    /// Why no replacement is expected to start, or `None` if one still may. `pending` is the result of [`Self::pending`], and
+    /// includes the `replacements`.
     pub(super) fn stuck_replacement(
         &self,
         pending: &[&WorkloadPod],

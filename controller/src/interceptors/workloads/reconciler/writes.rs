@@ -136,8 +136,9 @@ impl Reconciler {
             let Some(pending) = state.pending_decisions.get(&member.uid) else {
                 continue;
             };
-            // Retry after a lost permission, which may be granted again, just as a policy may be lifted. But do not wait for a
-            // permission that the controller never had: it is withheld on purpose, and waiting would only delay every drain.
+            // Retry after a lost permission, which may be granted again, just as a policy may be lifted. But unless a PDB blocks
+            // the pod anyway, do not wait for a permission that the controller never had: that permission is withheld on purpose,
+            // and waiting would only delay every drain.
             let was_never_allowed = rejection == WriteFailure::Permission
                 && self.cluster.never_allowed_to_patch.load(Ordering::Relaxed)
                 && !pending.turn.is_resumed();
