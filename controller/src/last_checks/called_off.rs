@@ -24,7 +24,8 @@ pub(crate) fn ends_with_its_requester(request: &EvictionRequest) -> bool {
     request.spec.requesters.len() == 1 && !request.is_cancellation_forbidden()
 }
 
-/// Whether the pod's eviction should be canceled, since its drainer has returned the node to service.
+/// Whether the pod's eviction should be canceled, since its drainer has returned the node to service. False if a hook's Job has
+/// left the pod unready, since only the eviction brings that replica back.
 ///
 /// Cluster Autoscaler gives up on a node after two minutes, so a pod whose replacement starts slowly would never leave. For that
 /// drainer, a surge or a hook that has begun continues, unless it fails or the pod loses its replacement.

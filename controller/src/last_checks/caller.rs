@@ -4,12 +4,12 @@
 //! The *bridge* is Drydock's eviction webhook. It rejects an eviction, and makes an EvictionRequest (a *request*) for the pod
 //! instead. A *hook* is an EvictionHook.
 //!
-//! A pod is *left to its caller* if the bridge is its only requester, and an interceptor has failed, the request has a deadline,
-//! or no interceptor has prepared the pod. The caller may have stopped, so only its next attempt evicts the pod.
+//! A pod can be *left to its caller* if the bridge is its only requester, and the caller is a program that retries. That happens
+//! after an interceptor has failed, if the request has a deadline, or if no interceptor has prepared the pod. The caller may have
+//! stopped, so only its next attempt evicts the pod. The exception is a pod that a hook may have made unready.
 //!
 //! Such a pod counts as leaving while its caller keeps retrying. Once the caller has stopped, the pod is *abandoned*, and counts
-//! as staying. If a caller later tries to evict it again, other replicas may have been evicted meanwhile because they counted on
-//! it.
+//! as staying. Other replicas may then be evicted, so an abandoned pod can be the last replica by the time a caller returns.
 
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{BLOCKED, DEPLOYMENT_INTERCEPTOR, EvictionRequest, InterceptorStatus};

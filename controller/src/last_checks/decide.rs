@@ -70,14 +70,14 @@ pub struct LastCheckFacts {
     pub is_dry_run: bool,
     /// Whether an informer cache may still contain objects from before drydock-apiserver's storage was restored from a backup.
     pub is_catching_up: bool,
-    /// Whether the NodeMaintenance that requested the eviction was completed or deleted, and has yet to withdraw from the
-    /// request.
+    /// Whether the request's only requester is a NodeMaintenance that was completed or deleted, and has yet to withdraw.
     pub is_maintenance_over: bool,
-    /// Whether the pod's deadline has passed, or the pod is already terminating.
+    /// Whether the pod's deadline has passed, the pod is terminating, or the bridge has stopped waiting for its interceptors.
     pub is_out_of_time: bool,
     /// Whether the request has reached the time from which it bypasses PDBs.
     pub ignores_budgets: bool,
-    /// Whether the pod will be killed whatever Drydock does, because its node has a shutdown notice or is shutting down.
+    /// Whether the pod will be killed whatever Drydock does: its node is shutting down, or has a shutdown notice or a taint of
+    /// `--notice-taints`.
     pub is_killed_anyway: bool,
     /// Whether drydock-apiserver has been unavailable for so long that the cached slots of hooks cannot be trusted.
     pub are_slots_stale: bool,
@@ -85,20 +85,20 @@ pub struct LastCheckFacts {
     pub unstarted_job_until: Option<Timestamp>,
     /// A `wait` hook that had completed for the pod but applies again, as when an idle worker takes a new task.
     pub resumed_wait: Option<ResumedWait>,
-    /// A do-not-evict annotation or label that was added while the pod was waiting.
+    /// A do-not-evict annotation or label that was added while the pod was waiting, if the pod's drainer respects it.
     pub new_do_not_evict: Option<DoNotEvict>,
-    /// If the pod had got a replacement before its eviction, but is now the last ready replica again: until when it waits for
-    /// another replacement.
+    /// If the pod's replacement had been ready, but now no other replica can stand in for the pod: until when the pod waits for
+    /// another replacement. A replica stands in if it is available and has not been replaced itself.
     pub unreplaced_until: Option<Timestamp>,
     /// The interceptor whose wait began again after it had completed, and has now timed out. Set only if the bridge's caller must
     /// retry its eviction after such a failure, to confirm that it still wants the eviction.
     pub unconfirmed_failure: Option<String>,
     /// Why other pods on the node must be evicted before this pod.
     pub leaves_last: Option<LeavesLast>,
-    /// Whether a rolling update is under way, and the pod's PDB has only just begun to allow a disruption, which the update may
-    /// be about to use.
+    /// Whether the pod's PDB has only just begun to allow a disruption, and selects pods of several revisions. A rolling update
+    /// may then be about to use that disruption.
     pub races_update: bool,
-    /// The pod's PDB, if a hand-over is under way in the pod's namespace.
+    /// The pod's PDB, if the eviction needs one of its disruptions, and a hand-over in the namespace may have reserved it.
     pub budget: Option<SharedBudget>,
 }
 
@@ -147,9 +147,9 @@ pub struct ResumedWait {
 pub struct SharedBudget {
     pub(super) name: String,
     pub(super) desired_healthy: usize,
-    /// How many healthy pods have no slot of an `http` or `job` hook.
+    /// How many of the PDB's other pods are healthy and not in `reserving_pods`.
     pub(super) healthy: usize,
-    /// The pods that have a slot of an `http` or `job` hook, and so have reserved a disruption.
+    /// The pods that have reserved a disruption through a slot of an `http` or `job` hook.
     pub(super) reserving_pods: Vec<ReservingPod>,
 }
 
@@ -176,12 +176,13 @@ pub enum EvictionBlocker {
     ResumedWait(ResumedWait),
     /// The pod has a new do-not-evict annotation or label.
     NewDoNotEvict(DoNotEvict),
-    /// The pod is the last ready replica again, and waits for another replacement until this time.
+    /// The pod's replacement had been ready, but now no other replica can stand in for the pod. The pod waits for another
+    /// replacement until this time.
     LostReplacement(Timestamp),
     /// The wait of this interceptor began again, and has timed out. Once the request records that failure, only the next attempt
     /// of the bridge's caller evicts the pod.
     UnconfirmedFailure(String),
-    /// The eviction will take the pod's workload down, and another pod on the node is still waiting to be evicted.
+    /// The eviction may take the pod's workload down, and another pod on the node is still waiting to be evicted.
     LeavesLast(LeavesLast),
     /// Another pod's hand-over has reserved the disruption that the PDB allows.
     PdbReserved(ReservedDisruption),
@@ -200,7 +201,7 @@ pub struct ReservedDisruption {
 }
 
 impl EvictionBlocker {
-    /// Whether the cause lasts only seconds, and so is not worth a status update.
+    /// Whether the cause normally lasts only seconds, and so is not worth a status update.
     #[must_use]
     pub const fn is_brief(&self) -> bool {
         matches!(

@@ -143,7 +143,8 @@ pub fn has_become_last(
     // Require that something has changed since the surge ended. Otherwise every new request would be replaced by yet another, and
     // the pod would never be evicted.
     let has_changed = match ending {
-        // A surge never ends this way for the last replica, so if the pod is the last replica now, that is a change.
+        // A surge normally ends as `NotReplaced` only while another replica serves. So if the pod is the last replica now, that
+        // is a change.
         InterceptorOutcome::NotReplaced => true,
         // The surge may have been skipped because the pod was unready. It counts as a change if the pod has become ready since.
         InterceptorOutcome::Skipped => {

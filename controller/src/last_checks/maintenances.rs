@@ -145,8 +145,8 @@ fn profile(pod: &Pod) -> PodProfile<'_> {
 
 /// Whether waiting for this pod's replacement prolongs another workload's outage.
 ///
-/// That is so if this pod is a last replica whose replacement has no node yet, so that it keeps a NodeRollout from returning its
-/// node to service, while a workload that the drain has already evicted is down for lack of capacity.
+/// That needs two things. This pod is a last replica whose replacement has no node yet, so it keeps a NodeRollout from returning
+/// the pod's node to service. And a workload that the drain has already evicted is down for lack of capacity.
 ///
 /// A request does not name its pod's node, so a workload that was evicted from another node meanwhile counts too. That workload
 /// needs the capacity just as much.
@@ -156,7 +156,7 @@ pub fn prolongs_outage(stores: &Stores, request: &EvictionRequest, pod: &Pod, no
         return false;
     }
     let drains = drains(stores, pod, now);
-    // Require that each maintenance belongs to a NodeRollout, which is sure to return the node to service. Any other maintenance
+    // Require that each maintenance belongs to a NodeRollout, which plans to return the node to service. Any other maintenance
     // may keep the node out of service for good.
     let returns = drains.iter().all(|(one, _)| one.labels().contains_key(UID_LABEL));
     let Some(start) = drains

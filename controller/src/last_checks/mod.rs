@@ -1,5 +1,5 @@
-//! The last checks before a pod is evicted, or its EvictionHook (*hook*) is started. Start at [`decide()`], which has every rule
-//! and every exemption.
+//! The last checks before a pod is evicted, or its EvictionHook (*hook*) is started. Start at [`decide()`], which lists the
+//! checks, and who is exempt from each.
 //!
 //! The earlier interceptors of the pod's EvictionRequest (its *request*) are done, but the conditions under which they completed
 //! may no longer hold. Every [`Evictor`] runs these checks just before it takes a pod out of service.
@@ -127,7 +127,7 @@ impl LastChecks {
     /// Gathers the facts about a pod, except the reservations of its PDB, which [`Self::admit`] adds.
     ///
     /// This makes an API call only for a pod that has passed a `wait` hook, to evaluate the hook's expressions again. While that
-    /// hook blocks the pod, the call is repeated only when the pod or the hook changes.
+    /// hook blocks the pod, a successful evaluation is reused until the pod or the hook changes.
     pub async fn observe(
         &self,
         context: &Context,
@@ -165,8 +165,9 @@ impl LastChecks {
         facts
     }
 
-    /// Decides whether the pod may be taken out of service now, and if so counts it as gone for its PDB. This holds a lock, so
-    /// that two pods cannot both take the PDB's last allowed disruption.
+    /// Decides whether the pod may be taken out of service now. If so, and if a hand-over may compete with the eviction for the
+    /// pod's PDB, the pod then counts as gone. This holds a lock, so that two pods cannot both take the PDB's last allowed
+    /// disruption.
     ///
     /// # Errors
     ///

@@ -1,9 +1,9 @@
 //! Reserves a PDB's allowed disruption for a pod whose EvictionHook (*hook*) has started.
 //!
-//! A hook starts its HTTP call or Job (a *hand-over*) only if the pod's PDB allows a disruption. But the PDB counts the pod as
-//! healthy until the hand-over makes it unready, and would meanwhile give the same disruption to another eviction. The two
-//! disruptions together can cost a quorum. So the controller's evictions of other pods wait, as do those that pass Drydock's
-//! eviction webhook.
+//! A hook normally starts its HTTP call or Job (a *hand-over*) only if the pod's PDB allows a disruption. But the PDB counts the
+//! pod as healthy until the hand-over makes it unready, and would meanwhile give the same disruption to another eviction. The two
+//! disruptions together can cost a quorum. So an eviction that needs the reserved disruption waits, whether the controller makes
+//! it or it passes Drydock's eviction webhook.
 //!
 //! The reservation is the pod's *slot*: its entry in the hook's status.
 

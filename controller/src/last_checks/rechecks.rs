@@ -72,8 +72,8 @@ impl Rechecks {
     }
 }
 
-/// Records in `facts` that a wait which began again has timed out. That counts as a failure of `interceptor`, like a timeout
-/// while it is active, so a drainer must retry before the pod is evicted.
+/// Records in `facts` that a wait which began again has timed out, if the request's only requester is a drainer that retries. The
+/// timeout counts as a failure of `interceptor`, so that drainer must retry before the pod is evicted.
 fn note_expiry(request: &EvictionRequest, interceptor: String, facts: &mut LastCheckFacts) {
     if deadlines::has_retrying_caller(request) && !deadlines::has_given_up(request, &interceptor) {
         facts.unconfirmed_failure = Some(interceptor);
@@ -264,8 +264,8 @@ fn new_do_not_evict(
     })
 }
 
-/// If a pod whose surge had succeeded is the only available pod of its ReplicaSet again: until when its eviction waits for
-/// another replacement.
+/// If the pod's surge had succeeded, but now no other pod of its controller can stand in for it: until when its eviction waits
+/// for another replacement. A pod stands in if it is available and has not been replaced itself.
 fn unreplaced_until(
     memory: &Rechecks,
     stores: &Stores,
