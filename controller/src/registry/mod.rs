@@ -41,7 +41,7 @@ pub trait Register: clap::Args {
         Ok(())
     }
 
-    /// Adds the controller to the process. A disabled controller adds no watch.
+    /// Adds the controller to the process. A disabled controller should add no watch.
     fn register(self, registry: &mut Registry);
 }
 
