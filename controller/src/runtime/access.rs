@@ -1,9 +1,9 @@
-//! Authorizes HTTP requests to the controller's HTTPS port, as Kubernetes' own controllers do. The health endpoints are open to
-//! all. Metrics need a token that kube-apiserver authenticates, of a user who may `get` the path.
+//! Authorizes HTTP requests to the controller's HTTPS port, as Kubernetes' own controllers do. By default the health endpoints
+//! are open to all. Metrics need a token that kube-apiserver authenticates, of a user who may `get` the path.
 //!
-//! Each request with a token causes a `TokenReview` and then a `SubjectAccessReview`. Scrapers ask only a few times a minute, so
-//! the results are not cached. A rate limit keeps unauthenticated clients from making this process flood kube-apiserver with
-//! reviews.
+//! A request for a protected path causes a `TokenReview` and, if its token is valid, a `SubjectAccessReview`. Scrapers ask only a
+//! few times a minute, so the results are not cached. A rate limit keeps unauthenticated clients from making this process flood
+//! kube-apiserver with reviews.
 
 use std::fmt::{self, Debug};
 use std::sync::Arc;

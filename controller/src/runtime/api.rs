@@ -17,7 +17,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use crate::runtime::transport::SERVED_BY_DRYDOCK;
 
-/// The deadline of one call. Watches have none.
+/// The deadline of one call, except for a write to kube-apiserver. Watches have none.
 pub const CALL_DEADLINE: Duration = Duration::from_secs(15);
 
 /// The deadline of a write to kube-apiserver. It is long enough that kube-apiserver, with its default settings, gives up first:

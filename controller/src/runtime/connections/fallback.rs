@@ -1,8 +1,8 @@
 //! Sends calls to drydock-apiserver through kube-apiserver's aggregator while the direct route to drydock-apiserver fails. The
 //! direct route needs cluster DNS, whose pods a drain may evict.
 //!
-//! An HTTP request that gets no response switches all clients to the aggregator, and a background probe switches them back. A
-//! watch changes its route when it reconnects.
+//! An HTTP request whose connection fails or breaks before the response switches all clients to the aggregator, and a background
+//! probe switches them back. A watch changes its route when it reconnects.
 
 use std::error::Error;
 use std::sync::{Arc, Mutex, Weak};
