@@ -210,8 +210,8 @@ pub(super) fn on_node(cluster: &IndexedCluster<'_>, pod: &Pod) -> Vec<Finding> {
             .volumes
             .get(&claim)
             .and_then(|volume| volume.spec.as_ref());
-        // Skip a volume with node affinity: the scheduler respects the affinity, so the replacement stays Pending, which has its
-        // own finding.
+        // Skip a volume with node affinity: the scheduler respects the affinity, so no replacement starts without the data. A
+        // replacement that stays Pending has its own finding.
         if spec.is_some_and(|spec| {
             spec.node_affinity.is_none() && (spec.host_path.is_some() || spec.local.is_some())
         }) {
@@ -226,8 +226,8 @@ pub(super) fn on_node(cluster: &IndexedCluster<'_>, pod: &Pod) -> Vec<Finding> {
             );
         }
     }
-    // Skip DaemonSet pods, operators' pods and pods that are tied to their node: their `hostPath` data concerns only the node
-    // that they run on.
+    // Skip DaemonSet pods, operators' pods and pods that are tied to their node: their `hostPath` data is assumed to concern only
+    // the node that they run on.
     let moves = || {
         !pods::is_daemon_set_pod(&pod.metadata)
             && operators::of_pod(&pod.metadata).is_none()
@@ -246,8 +246,9 @@ pub(super) fn on_node(cluster: &IndexedCluster<'_>, pod: &Pod) -> Vec<Finding> {
     findings
 }
 
-/// Warns that the surge of a single replica adds a second writer to a shared claim, which the application may never have had. The
-/// controller reads only the template, so it does not see a claim that a webhook has added to the pod.
+/// Warns that the surge of a single replica adds a second writer to a `ReadWriteMany` claim, which the application may not
+/// support. This reads the pod's claims, because the controller reads only the template, and so surges the pod even if a webhook
+/// has added such a claim.
 pub(super) fn shared_claim(cluster: &IndexedCluster<'_>, pod: &Pod) -> Option<Finding> {
     let claim = written_claims(pod).find(|claim| {
         cluster

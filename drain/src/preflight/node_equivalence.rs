@@ -1,7 +1,8 @@
 //! Which nodes the scheduler's filters cannot distinguish for a pod.
 //!
-//! Nodes form a group if they have the same taints, and agree in the labels that the pod and its volumes select on. Label values
-//! that identify one node, such as its hostname, are ignored: they matter only to a pod or volume that names such a value.
+//! Nodes form a group if they agree in their taints, in being schedulable, and in the labels that the pod and its volumes select
+//! on. Label values that identify one node, such as its hostname, are ignored: they matter only to a pod or volume that names
+//! such a value.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::rc::Rc;
@@ -83,8 +84,8 @@ impl<'a> NodeEquivalence<'a> {
 
     pub(super) fn groups(&self, criteria: &NodeCriteria<'_>) -> Rc<NodeGroups> {
         self.groupings.get_or_insert_with(criteria.keys(), || {
-            // Ignore the keys of taints that are only `PreferNoSchedule`. They rule out no node, and would split the groups:
-            // Cluster Autoscaler's have a time as their value.
+            // Ignore taint keys that occur only with the effect `PreferNoSchedule`. Such taints rule out no node, and would split
+            // the groups: Cluster Autoscaler's taint has a time as its value.
             let all = self.nodes.iter().flat_map(|node| taints(node));
             let hard: HashSet<_> = all
                 .filter(|one| one.effect != "PreferNoSchedule")

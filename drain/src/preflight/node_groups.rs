@@ -1,15 +1,15 @@
 //! Groups nodes that a pod's scheduling rules cannot tell apart, so that the simulated scheduler need try only a few of each
 //! group.
 //!
-//! A node is known by its position in the list of all nodes. Those that differ from their group for one pod or in one drain are
-//! *special*, and stand only for themselves.
+//! A node is identified by its position in the list of all nodes. A node is *special* if it differs from its group for one pod or
+//! in one drain. A special node cannot represent its group.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::memo::LruMemo;
 
-/// A pod's resource requests as a cache key. Two pods have equal keys if every node has capacity for both, or lacks the same
+/// A pod's resource requests as a cache key. If two pods have equal keys, each node has capacity for both, or lacks the same
 /// resource for both.
 #[derive(PartialEq, Eq)]
 pub(super) struct RequestsKey {

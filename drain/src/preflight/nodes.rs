@@ -46,8 +46,8 @@ pub(super) fn own_pod(pod: &Pod, placement: &Placement<'_>) -> Finding {
     Warns.finding(check, format!("Drydock needs this pod. {message}"))
 }
 
-/// The findings about one node: Drydock's controller is down, another NodeMaintenance covers the node, or the node is cordoned or
-/// being deleted.
+/// The findings about the node itself, such as an existing cordon or NodeMaintenance. Includes a finding if Drydock's controller
+/// is down.
 pub(super) fn state(facts: &ClusterFacts, name: &str, node: Option<&Node>) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some(why) = &facts.controller_down {

@@ -38,7 +38,7 @@ pub enum UpgradeOutcome {
     Down,
     /// Whether the workload goes down depends on the scheduler, or on an assumption.
     MayGoDown,
-    /// It neither blocks nor goes down.
+    /// The workload neither blocks a drain nor goes down.
     Unharmed,
 }
 
@@ -181,7 +181,7 @@ impl<'a> OutcomePredictor<'a> {
             // Only a risk, because the hook decides how many pods of its group are evicted at once.
             Check::AllReplicas if step.is_some_and(|step| step.has_group) => UpgradeOutcome::MayGoDown,
             Check::Unprotected | Check::EvictionWebhook => UpgradeOutcome::MayGoDown,
-            // The replacement starts without the `hostPath` data, and may be useless without it.
+            // The outage is possible despite the surge: the replacement starts without the `hostPath` data, and may be useless.
             Check::HostPathData
                 if is_only_replica() && step.is_some_and(|step| step.surge_outcome.is_surged()) =>
             {
@@ -302,8 +302,8 @@ impl<'a> OutcomePredictor<'a> {
         Some(finding.because(format!("no PDB keeps a replica running, and {why}")))
     }
 
-    /// Whether a rollout may evict all `ready` replicas together. Of the scheduling rules, only anti-affinity is trusted to keep
-    /// the replicas in different zones.
+    /// Whether a rollout may evict all `ready` replicas together. With a topology key, a rollout drains one zone at a time, but
+    /// only anti-affinity is trusted to keep the replicas in different zones.
     fn may_evict_all_at_once(&self, step: &SimulatedEviction<'_>, ready: usize) -> bool {
         let has_own_zone = || {
             let mut zone = Node::default();

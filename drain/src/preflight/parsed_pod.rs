@@ -19,7 +19,8 @@ use crate::trim;
 pub struct ParsedPod {
     /// The pod without the large fields that no rule reads.
     pub pod: Pod,
-    /// The whole pod, except for the field lists in `managedFields`. Kept as text: parsed, it would take ten times the memory.
+    /// The pod's JSON, with most field lists in `managedFields` emptied. Kept as text: parsed, it would take ten times the
+    /// memory.
     pub(super) json: String,
     newer: NewerSpec,
 }

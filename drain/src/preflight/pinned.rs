@@ -1,5 +1,5 @@
-//! Predicts which pods are [evicted after the others on their node](crate::leaves_last). That is done for a workload's last
-//! replica, to keep its outage short.
+//! Predicts which pods are [evicted after the others on their node](crate::leaves_last). A drain delays a workload's last replica
+//! in this way to keep the workload's outage short.
 //!
 //! A pod is *pinned* if it cannot run on another node. A *surge* starts a pod's replacement before the eviction. A *hook* is an
 //! EvictionHook.

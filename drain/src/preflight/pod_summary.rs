@@ -19,7 +19,7 @@ use crate::scheduling_gate::GATE;
 use crate::surge::{self, DETACHED_KEY};
 use crate::{busy, pod_fields, trim};
 
-/// The summary of a pod that matters for the eviction of other pods: its resource requests, its labels, its owner and its health.
+/// The facts about a pod that affect the eviction of other pods: its resource requests, its labels, its owner and its health.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct PodSummary {
@@ -27,8 +27,8 @@ pub struct PodSummary {
     pub name: Box<str>,
     /// The name of its node; empty before the pod is scheduled.
     pub node: Box<str>,
-    /// Its namespace, labels and owners, and whether it is terminating, static, or detached from its ReplicaSet by a surge.
-    /// Replicas share one allocation.
+    /// The pod's namespace, labels and owners, and whether it is terminating, static, or detached from its ReplicaSet by a surge.
+    /// Consecutive pods with equal metadata share one allocation.
     pub metadata: Arc<ObjectMeta>,
     /// Whether it has ended.
     pub is_terminal: bool,

@@ -50,8 +50,8 @@ impl<'a> NodeBoundPods<'a> {
         }
     }
 
-    /// The findings for one node-bound pod when the nodes are replaced. `group_limit` is how many pods of its group an
-    /// EvictionHook allows to be unavailable.
+    /// The findings for one node-bound pod when the nodes are replaced. `group_limit` is how many pods of this pod's EvictionHook
+    /// group may be unavailable at once.
     pub(super) fn outcomes<'p>(
         &self,
         cluster: &IndexedCluster<'_>,
@@ -67,8 +67,8 @@ impl<'a> NodeBoundPods<'a> {
         let is_down = key.is_some_and(|key| cluster.ready.get(&key) == Some(&lost)) && !is_member;
         let outcome = match operators::custom_ancestor(&pod.metadata, &cluster.facts.workloads) {
             _ if !is_down => UpgradeOutcome::Unharmed,
-            // The outage is not certain under an operator: it may rebuild a lost member, and a member without a PVC has no data
-            // to lose.
+            // Under an operator the outage is not certain if several members are affected, since the operator may rebuild each in
+            // turn, or if the pod has no PVC, and so no data to lose.
             Some(_) if lost > 1 || claims(pod).next().is_none() => UpgradeOutcome::MayGoDown,
             _ => UpgradeOutcome::Down,
         };

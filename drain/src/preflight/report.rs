@@ -27,13 +27,13 @@ pub enum Severity {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Finding {
-    /// How much it matters.
+    /// How much the finding matters.
     pub severity: Severity,
     /// The kind of finding.
     pub check: Check,
-    /// The node that it is about.
+    /// The node that the finding is about.
     pub node: String,
-    /// The pods that it is about, as `NAMESPACE/NAME`.
+    /// The pods that the finding is about, as `NAMESPACE/NAME`.
     pub pods: Vec<String>,
     /// The description for the user.
     pub message: String,

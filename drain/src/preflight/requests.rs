@@ -137,7 +137,7 @@ impl<'a> RequestIndex<'a> {
             R::HookJobPending => (Warns, Check::HookJobPending),
             R::ReplacementUnschedulable => (Warns, Check::ReplacementUnschedulable),
             R::ReplacementNotReady => (Warns, Check::ReplacementNotReady),
-            // No finding here: the simulation predicts these reasons by itself, or they never appear on a request.
+            // No finding for these reasons: the simulation predicts them by itself, or they never appear on an EvictionRequest.
             R::Budget
             | R::MultipleBudgets
             | R::BudgetNotObserved

@@ -298,7 +298,7 @@ impl<'a> ReplacementScheduler<'a> {
             .insert((pod_fields::namespace(pod), pod_fields::name(pod)), None);
     }
 
-    /// Records that the replacement of the pod runs on this node.
+    /// Records that the pod's replacement runs at `destination`. Does nothing unless that is an existing or a spare node.
     pub(super) fn put(&mut self, pod: &'a Pod, destination: Destination<'_>) {
         let Destination::Node(node) = destination else {
             return;
@@ -402,7 +402,8 @@ impl<'a> ReplacementScheduler<'a> {
         Err(closest)
     }
 
-    /// A resource that the node lacks for the pod. Adds it to `scarce` if only other workloads' replacements have taken it.
+    /// A resource that the node lacks for the pod. With the order `InTurn`, also adds the resource to `scarce` if it would
+    /// suffice without other workloads' replacements.
     fn lacks<'n>(
         &self,
         open: &SchedulableNode<'_>,

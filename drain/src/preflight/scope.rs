@@ -19,7 +19,7 @@ pub(super) enum SchedulingOrder<'a> {
     InTurn,
     /// The best case for every workload: other workloads' replacements have taken no capacity yet.
     First,
-    /// The worst case for every workload: other workloads' replacements have used up these resources.
+    /// The worst case for every workload: other workloads' replacements have used up the given resource on each given node.
     Last(&'a ContendedResources),
 }
 
@@ -42,7 +42,7 @@ impl SimulatedDrain<'_> {
     }
 
     /// Whether the drain's escalation eventually skips interceptors or ignores PDBs. Either step also keeps an EvictionHook from
-    /// blocking the eviction any longer.
+    /// blocking the eviction indefinitely.
     pub(super) fn escalates(&self) -> bool {
         let steps = self.escalation();
         steps.skip_interceptors_after_seconds.is_some() || steps.ignore_budgets_after_seconds.is_some()

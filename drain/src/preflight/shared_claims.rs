@@ -22,7 +22,8 @@ use crate::{budgets, pod_fields, shell};
 const REMEDY: &str = "Give each replica a claim of its own, or use a ReadWriteMany volume. Otherwise let all of these pods be \
     evicted together, and accept downtime.";
 
-/// For pods that share a claim in this way, replaces the finding that their workload stays up with a warning.
+/// For each pod that gets a warning about a shared `ReadWriteOnce` claim, replaces the finding that its workload stays up with
+/// that warning.
 pub(super) fn correct(
     cluster: &IndexedCluster<'_>,
     evictions: &[SimulatedEviction<'_>],
@@ -40,7 +41,8 @@ pub(super) fn correct(
     }
 }
 
-/// The warning for each pod that shares a claim in this way, by the pod's memory address.
+/// A warning for each pod that shares a `ReadWriteOnce` claim on its node, if not all pods of the claim may be evicted at once.
+/// The key is the pod's memory address.
 fn findings(
     cluster: &IndexedCluster<'_>,
     evictions: &[SimulatedEviction<'_>],

@@ -272,7 +272,7 @@ impl<'a> Simulation<'a> {
         Some(finding)
     }
 
-    /// Records that the pod is evicted, and that no replacement runs. `needs_node` says whether a further node would change that.
+    /// Records that the pod is evicted, and that no replacement runs. `needs_node` says whether an extra node would let one run.
     fn record_unreplaced(&mut self, pod: &'a Pod, cause: String, needs_node: bool) {
         self.disruptions.record_unreplaced(pod, needs_node);
         self.hooks.record_unreplaced(pod);

@@ -34,7 +34,7 @@ const ONLY_DEPLOYMENTS: &str = "only Deployments and Argo Rollouts get a replace
 /// What a workload interceptor does for a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum SurgeOutcome {
-    /// The interceptor starts a replacement and waits for it, perhaps in spite of a scheduling obstacle.
+    /// The interceptor starts a replacement and waits for it. The field is a scheduling obstacle that the surge disregards.
     Surged(Option<SchedulingObstacle>),
     /// The interceptor raises `minReplicas` of the HPA, and waits for the extra pod.
     Raised,
@@ -189,7 +189,7 @@ pub(super) struct SimulatedReplicas {
     pub(super) ready: usize,
     /// How many replicas were evicted and got no running replacement.
     pub(super) lost: usize,
-    /// Why the last of them got none.
+    /// Why the last replica in `lost` got no running replacement.
     pub(super) cause: String,
 }
 

@@ -57,7 +57,7 @@ pub struct UpgradeEffect {
     /// Advice on how to remove the cause.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<&'static str>,
-    /// The PDBs that it is about.
+    /// The PDBs that the effect is about.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pdbs: Vec<String>,
     /// The nodes whose drains have the effect.
@@ -102,9 +102,9 @@ pub struct WorkloadPrediction {
     pub namespace: String,
     /// As kubectl names it: `deployment/web`, or `pod/NAME` for a pod without a controller.
     pub name: String,
-    /// The worst outcome of plain evictions.
+    /// The worst outcome without Drydock, among the effects that the user has not accepted.
     pub kubectl_drain: UpgradeOutcome,
-    /// The worst outcome with Drydock.
+    /// The worst outcome with Drydock, among the effects that the user has not accepted.
     pub drydock: UpgradeOutcome,
     /// The effects on the workload, sorted by who drains, and then with the worst outcome first.
     pub findings: Vec<UpgradeEffect>,

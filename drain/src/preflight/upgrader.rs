@@ -186,8 +186,8 @@ impl FindingComparison<'_> {
         }
     }
 
-    /// Copies the findings about PDBs that allow no disruption into `with_drydock`, if the upgrader refuses, or may refuse, to
-    /// drain such a node. Without an eviction attempt, no surge starts that could satisfy the PDB.
+    /// Copies the findings about PDBs that allow no disruption into `with_drydock`, if such a PDB may keep the upgrader from
+    /// beginning the drain. Without an eviction attempt, no surge starts that could satisfy the PDB.
     fn restore_blocking_pdb_findings(&mut self, cluster: &IndexedCluster<'_>, rule: OnBlockingPdb) {
         let known = self.pods_with(|judged| judged.finding.check.is_blocking_budget());
         let is_opened = |judged: &&mut FindingOutcome<'_>| {
@@ -236,8 +236,8 @@ fn after_deadline<'a>(
             );
             finding.remedy = Some(MORE_TIME);
             // Report the outage as certain if the pod's startup time is known: another pod shortens the wait, so even an ordinary
-            // startup is too slow. A measured startup that exceeds the whole deadline is not trusted in this way, because it may
-            // really be a later loss of readiness.
+            // startup is too slow. If instead the measured startup exceeds the whole deadline, the outage stays uncertain,
+            // because the measurement may really show a later loss of readiness.
             if plain.outcome == UpgradeOutcome::Down && surge.needs.is_some() {
                 outcome = UpgradeOutcome::Down;
             }
@@ -297,8 +297,8 @@ pub(super) fn never_cordoned<'a>(
     all.filter_map(|found| judged(&found.pod)).collect()
 }
 
-/// Findings for a node's pods that need a device (a `ResourceClaim`) and outnumber their PDB's allowed disruptions. They can be
-/// evicted only after an earlier pod's replacement has found a device.
+/// Findings for a node's pods that need a device (a `ResourceClaim`), beyond as many as their PDB allows to be disrupted. Each of
+/// those pods can be evicted only after an earlier pod's replacement has found a device.
 pub(super) fn awaiting_devices<'a>(
     cluster: &IndexedCluster<'_>,
     found: &[&'a ParsedPod],

@@ -52,7 +52,8 @@ pub(super) fn walk<'a>(cluster: &'a IndexedCluster<'a>, drain: &'a SimulatedDrai
         .unwrap_or_default();
     let mut simulation = Simulation::new(cluster, drain);
     let (mut report, mut leaving, mut steps) = (Vec::new(), Vec::new(), Vec::new());
-    // The index of the last plan entry that the drain reaches. A blocked pod keeps later entries from starting.
+    // The index of the last plan entry that the drain reaches. A blocked pod keeps later entries from starting. With an entry
+    // timeout, a pod that only a PDB blocks still lets the drain reach `last_default`.
     let mut reached = usize::MAX;
     for target in targets(cluster, drain, &mut report) {
         let pod = &target.found.pod;
