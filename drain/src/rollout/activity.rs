@@ -17,13 +17,13 @@ use super::state::{NodeSelection, entries, holds_slot, name_of, node_to_verify};
 pub enum UnavailableReason<'a> {
     /// The node is in the phase `Draining`, `Acting` or `Verifying` of the rollout with this name.
     Active(&'a str),
-    /// It has failed in the rollout of this name.
+    /// The node has failed in the rollout with this name.
     Failed(&'a str),
-    /// It is not ready.
+    /// The node is not ready.
     NotReady,
-    /// A maintenance has cordoned it, or is about to.
+    /// A maintenance has cordoned the node, or is about to.
     Maintenance,
-    /// Somebody else has cordoned it.
+    /// The node is cordoned, but not by a maintenance.
     Cordoned,
 }
 
@@ -51,7 +51,7 @@ impl<'a> UnavailableReason<'a> {
     }
 }
 
-/// What rollouts and maintenances are doing to nodes, where the Node does not show it yet or has been deleted.
+/// What rollouts and maintenances are doing to nodes. This adds what a Node object does not show yet, and covers deleted Nodes.
 #[derive(Debug, Clone, Default)]
 pub struct NodeActivity<'a> {
     /// The nodes that hold a slot of a rollout.

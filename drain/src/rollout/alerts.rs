@@ -1,5 +1,5 @@
-//! The Prometheus alerts that a NodeRollout's alert gate (a check that must pass before a node starts) ignores. These alerts are
-//! pending or firing because a rollout runs or waits, so the rollout would otherwise block itself.
+//! The Prometheus alerts that a NodeRollout's alert gate (a check that must pass before a node's drain starts) ignores. A running
+//! or waiting rollout can cause these alerts, and would otherwise block itself.
 
 /// The label matcher that excludes those alerts.
 pub const OTHER_ALERTS: &str = r#"alertname!~"DrydockRollout.*|DrydockDrainStuck""#;

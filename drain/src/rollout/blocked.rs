@@ -21,7 +21,7 @@ pub struct PdbPod<'a> {
     pub health: EvictionHealth,
 }
 
-/// The nodes with a pod whose PDB allows no disruption, and that a surge would not unblock.
+/// The nodes with a pod that has several PDBs, or whose PDB allows no disruption even after a surge.
 #[derive(Debug, Default)]
 pub struct BlockedNodes {
     /// Their names.
@@ -34,7 +34,8 @@ impl BlockedNodes {
     /// Adds the nodes that this PDB blocks. `selected` are the PDB's pods, and `is_surged` says whether the pod at an index gets
     /// a surge.
     ///
-    /// `is_in_use` says that a node in progress is using the PDB's allowed disruptions, which come back when that node is done.
+    /// `is_in_use` says that a node in progress had pods of the PDB's workloads. An exhausted PDB then does not count as
+    /// blocking, since its disruptions should come back when that node is done.
     pub fn add(
         &mut self,
         budget: &PodDisruptionBudget,

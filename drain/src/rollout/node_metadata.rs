@@ -1,7 +1,7 @@
 //! What NodeRollouts ("rollouts") write on a Node.
 //!
-//! That is a taint while the node is pending, annotations that keep autoscalers from removing it while it is out of service, an
-//! annotation for each rollout that is done with it, and one for each rollout whose `spec.trigger` has been true for it.
+//! A taint marks a node that awaits a rollout's action. Annotations keep autoscalers from removing a node that is to return to
+//! service. Further annotations record which rollouts are done with the node, and the state of each rollout's `spec.trigger`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,11 +18,11 @@ use crate::scale_down::ScaleDownProtector;
 /// The taint and the annotations that rollouts keep on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RolloutNodeMetadata<'a> {
-    /// Whether the node has the taint that marks it as pending in a rollout.
+    /// Whether the node has the pending taint, which it keeps from the start of its wait in a rollout until its action has ended.
     pub is_pending: bool,
-    /// Whether a rollout protects it from autoscalers.
+    /// Whether a rollout protects the node from autoscalers.
     pub is_protected: bool,
-    /// The UIDs of the rollouts that are done with it.
+    /// The UIDs of the rollouts that are done with the node.
     pub finished: BTreeSet<&'a str>,
     /// Each `TriggerRecord` as JSON, by the UID of its rollout.
     pub triggers: BTreeMap<&'a str, Cow<'a, str>>,

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 /// The nodes that a NodeRollout ("rollout") treats specially, because Drydock's own pods run there.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OwnNodes {
-    /// The nodes that run drydock-apiserver. A rollout drains them last.
+    /// The nodes that run drydock-apiserver. A rollout prefers to drain them last.
     pub servers: BTreeSet<String>,
     /// The nodes with a pod of drydock-apiserver or of its store that cannot move, each with the reason. A rollout does not
     /// delete these nodes, or leave them drained for good.

@@ -195,8 +195,8 @@ impl<'a> RolloutPool<'a> {
     /// For each waiting member, by name, the start of the first maintenance window in which it could have started. Empty if the
     /// rollout has no trigger or no windows.
     ///
-    /// Nodes that are retried get the earliest time of all, so that they stay at the front. So do control plane nodes that run no
-    /// server, unless the rollout only reboots, which changes no Kubernetes version.
+    /// Nodes that are retried get the earliest time of all, so that they stay at the front. Control plane nodes that run no
+    /// server get that time too, unless the rollout only reboots, which changes no Kubernetes version.
     #[must_use]
     pub fn first_windows(&self, own: &OwnNodes) -> HashMap<&'a str, Timestamp> {
         let spec = &self.rollout.spec;
@@ -271,8 +271,8 @@ impl<'a> RolloutPool<'a> {
         order
     }
 
-    /// The names of the nodes that do not count against `maxUnavailable`: those that are skipped, and those that the rollout has
-    /// retired (left drained for good).
+    /// The names of the nodes that are skipped, or that the rollout has left drained for good. They do not count against
+    /// `maxUnavailable`, unless they are active in some rollout.
     #[must_use]
     pub fn exempt(&self) -> HashSet<&'a str> {
         let is_retiring = until(self.rollout) == Some(Until::Drained);

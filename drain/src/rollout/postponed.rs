@@ -19,8 +19,8 @@ pub struct PostponedNodes {
     /// The nodes with a pod that [`is_stateful`]. If they were drained first, the pod could move to a node that has yet to be
     /// drained, and so move twice. This only breaks ties.
     pub stateful: BTreeSet<String>,
-    /// The nodes with a pod whose PDB allows no disruption, and that a surge would not unblock. They would stall the rollout, or
-    /// occupy a slot of `maxUnavailable`.
+    /// The nodes with a pod whose PDBs would reject its eviction even after a surge. They would stall the rollout, or occupy a
+    /// slot of `maxUnavailable`.
     pub blocked: BTreeSet<String>,
     /// The nodes with a busy pod, which may finish meanwhile. They come after the blocked nodes.
     pub busy: BTreeSet<String>,
@@ -28,7 +28,8 @@ pub struct PostponedNodes {
     pub last: BTreeSet<String>,
 }
 
-/// Whether a drain evicts the pod, and its replacement cannot start first: the pod has a PVC, or belongs to a StatefulSet.
+/// Whether the pod has a PVC or belongs to a StatefulSet, so that its replacement usually cannot start first. False for DaemonSet
+/// pods and static pods, which do not move.
 #[must_use]
 pub fn is_stateful(pod: &ObjectMeta, has_claim: bool) -> bool {
     let is_member = pods::controller(pod).is_some_and(|owner| owner.kind == "StatefulSet");

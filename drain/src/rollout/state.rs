@@ -82,8 +82,8 @@ pub fn until(rollout: &NodeRollout) -> Option<Until> {
     (action.job.is_none() && action.reboot.is_none()).then(|| until.unwrap_or_default())
 }
 
-/// Whether the node counts against `maxUnavailable`, whatever its Node shows. A node that failed before its action does not,
-/// since it is back in service.
+/// Whether the node counts against `maxUnavailable`, whatever its Node shows. A node that failed because its drain timed out or
+/// its NodeMaintenance was ended does not count, since it is back in service.
 #[must_use]
 pub fn holds_slot(entry: &RolloutNode) -> bool {
     let returned = [NodeReason::DrainTimeout, NodeReason::MaintenanceEnded];

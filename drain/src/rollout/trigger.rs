@@ -25,7 +25,7 @@ pub struct TriggerRecord {
     /// When the rollout was last done with the node.
     #[serde(skip_serializing_if = "Option::is_none")]
     done: Option<Time>,
-    /// How many actions have followed each other within [`BACKOFF_RESET`].
+    /// How many actions the node has had in a row, each less than [`BACKOFF_RESET`] after the previous one.
     #[serde(skip_serializing_if = "Option::is_none")]
     actions: Option<u32>,
 }
