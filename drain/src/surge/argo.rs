@@ -35,7 +35,7 @@ impl ArgoRollout {
         }
     }
 
-    /// Whether its ReplicaSets get different traffic, so that a pod of one cannot stand in for a pod of another.
+    /// Whether the Rollout's ReplicaSets get different traffic, so that a pod of one cannot stand in for a pod of another.
     pub(super) fn splits_traffic(&self) -> bool {
         // A stable Service splits traffic even without a router, because Argo restricts it to the stable ReplicaSet.
         let stable_service: Option<&str> = self.spec("/strategy/canary/stableService");

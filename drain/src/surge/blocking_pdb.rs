@@ -1,9 +1,9 @@
 //! Decides when the interceptor that does a *surge* (starting a pod's replacement before the eviction) stays active on an
 //! EvictionRequest, although it cannot surge the pod now.
 //!
-//! It stays active while the pod's PDB rejects the eviction. Completing would gain nothing then, and an interceptor that has
-//! completed cannot become active again. That would give up the surge, which may be the only way to make the PDB allow a
-//! disruption.
+//! The interceptor stays active while the pod's PDB rejects the eviction, unless a later interceptor may help or the request
+//! bypasses PDBs by now. An interceptor that has completed cannot become active again. So completing would give up the surge,
+//! which may be the only way to make the PDB allow a disruption.
 
 use drydock_client::reason::Reason;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -33,7 +33,7 @@ impl NoSurgeReason {
 pub struct Peers {
     /// How many are not terminating, the pod itself included.
     pub all: usize,
-    /// How many of those are ready.
+    /// How many of `all` are ready.
     pub ready: usize,
     /// How many other ready pods are about to be evicted, or detached from their ReplicaSet by a surge. Each will use one of the
     /// PDB's allowed disruptions.
@@ -50,7 +50,8 @@ pub struct BlockingPdb {
 }
 
 impl BlockingPdb {
-    /// The PDB that blocks the pod, among the PDBs `selecting` it. `None` if the eviction API would allow the eviction.
+    /// The PDB that blocks the pod, among the PDBs `selecting` it. `None` if the eviction API would allow the eviction, both now
+    /// and once the PDB's status has caught up with `peers`.
     #[must_use]
     pub fn of(health: EvictionHealth, selecting: &[&PodDisruptionBudget], peers: Peers) -> Option<Self> {
         let first = selecting.iter().min_by_key(|budget| budgets::name(budget))?;

@@ -119,7 +119,7 @@ impl Constraints {
         criteria
     }
 
-    /// Whether other pods affect where this pod is scheduled, in any way other than by using resources.
+    /// Whether there is a topology spread, a required anti-affinity or a host port, so that the placement depends on other pods.
     #[must_use]
     pub const fn depend_on_pods(&self) -> bool {
         self.has_spread()
@@ -134,7 +134,8 @@ impl Constraints {
         AntiAffinity::new(&self.anti_affinity, pod)
     }
 
-    /// Whether one of the `schedulable` nodes meets the rules. `hosts` are the nodes where the pods run now.
+    /// Whether one of the `schedulable` nodes suits the node selector, the node affinity and the tolerations. `hosts` are the
+    /// nodes where the replicas run now.
     pub fn allow_any<'a>(
         &self,
         schedulable: impl IntoIterator<Item = &'a Node>,

@@ -21,9 +21,9 @@ pub fn is_available(ready_since: Option<Timestamp>, min_ready_seconds: i32, now:
 pub struct ReplicaCounts {
     /// The desired replicas of the pod's ReplicaSet.
     pub wanted: usize,
-    /// The available pods of that ReplicaSet, detached ones included.
+    /// The available pods of the pod's ReplicaSet, detached ones included.
     pub available: usize,
-    /// The available pods of all ReplicaSets that get the same traffic.
+    /// The available pods of all ReplicaSets that get the same traffic as the pod's.
     pub serving: usize,
 }
 
@@ -47,8 +47,8 @@ impl ReplicaCounts {
     /// Whether enough replicas are available for the pod to count as replaced. `excused` is how many may be missing.
     ///
     /// The surge, the bridge (our eviction webhook) during an outage of drydock-apiserver, and the drain prediction all use this
-    /// rule. The last check before an eviction uses only [`Self::is_last`], because a drain should not wait for a replica that
-    /// fails after the surge.
+    /// rule. The last check before an eviction does not, because a drain should not wait for a replica that fails after the
+    /// surge.
     #[must_use]
     pub fn is_replaced(self, excused: usize) -> bool {
         self.available >= self.wanted.saturating_sub(excused).max(1)

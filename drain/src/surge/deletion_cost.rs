@@ -1,4 +1,5 @@
-//! Gives a pod whose eviction is requested the lowest deletion cost, so that a scale-down of its ReplicaSet deletes it first.
+//! Gives a pod whose eviction is requested the lowest deletion cost, so that a scale-down of its ReplicaSet prefers to delete
+//! that pod.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

@@ -50,7 +50,7 @@ pub struct Deployment {
     pub has_own_timeout: bool,
     /// Whether the workload's own `max-surge` annotation has set `max_surge`.
     pub has_own_max_surge: bool,
-    /// Whether its ReplicaSets get different traffic, so that a pod of one cannot stand in for a pod of another.
+    /// Whether the workload's ReplicaSets get different traffic, so that a pod of one cannot stand in for a pod of another.
     pub splits_traffic: bool,
     /// The template hash of a canary behind a traffic router.
     pub routed_canary: Option<String>,
@@ -401,7 +401,8 @@ pub struct PodFacts<'a> {
     pub is_terminating: bool,
     /// Whether its node is ready.
     pub is_node_ready: bool,
-    /// Whether any node is ready, is not cordoned, and meets the [`Constraints`](super::Constraints).
+    /// Whether any node is ready, is not cordoned, and suits the node selector, node affinity and tolerations in the
+    /// [`Constraints`](super::Constraints).
     pub has_schedulable_node: bool,
     /// Whether its node belongs to a [Karpenter pool](crate::karpenter::node_pool), which can add a node.
     pub is_in_pool: bool,

@@ -1,7 +1,8 @@
 //! Detaches a pod from its ReplicaSet, and reattaches it. That is how a *surge* starts the replacement before the eviction.
 //!
-//! A detached pod is owned by its Deployment or Argo Rollout instead of its ReplicaSet, which therefore replaces it while it
-//! keeps serving. All state is on the pod. The patches are strategic merge patches, so the pod's other owner references stay.
+//! A detached pod is owned by its Deployment or Argo Rollout instead of its ReplicaSet. The ReplicaSet therefore creates a
+//! replacement, while the detached pod keeps serving. All state is on the pod. The patches are strategic merge patches, so the
+//! pod's other owner references stay.
 
 use std::borrow::Cow;
 
@@ -44,14 +45,14 @@ pub struct Detachment {
     pub request_uid: String,
     /// When the pod was detached.
     pub time: Timestamp,
-    /// How many replicas were unavailable at that time.
+    /// How many replicas were unavailable when the pod was detached.
     #[serde(default)]
     pub unavailable: usize,
     /// The name of the Lease that this pod holds, once the replacement is known to need that Lease to become ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<String>,
-    /// Whether the pod had no do-not-evict annotation or label when the interceptor became active. If so, any that it has now was
-    /// added during the surge.
+    /// Whether the pod had no do-not-evict annotation or label when the surge's interceptor became active. If so, such an
+    /// annotation or label on the pod was added during the surge.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_unmarked: bool,
 }

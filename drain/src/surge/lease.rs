@@ -1,8 +1,8 @@
 //! Detects a replacement that cannot become ready while the old pod holds a Lease, as when only the leader reports ready.
 //!
-//! A *surge* starts the replacement first, and evicts the old pod once the replacement is ready, so it would wait in vain. But
-//! ending the surge early evicts what may be the last replica. So the old pod stays as long as a slow start could also explain
-//! why the replacement is not ready.
+//! A *surge* starts the replacement first, and evicts the old pod once the replacement is ready. With such a Lease, the surge
+//! would wait in vain. But ending the surge early evicts what may be the last replica. So the old pod stays as long as a slow
+//! start could also explain why the replacement is not ready.
 
 use std::time::Duration;
 
@@ -66,8 +66,8 @@ pub fn needed_for_readiness<'a>(
         all.filter(|lease| is_held_by(lease, pod, now)).collect()
     };
     let (own, ready) = (held(pod_fields::name(old)), startup::ready_since(old)?);
-    // Leases do not explain the unready replacement if it holds as many as the old pod, since some applications give each pod a
-    // Lease. Nor do they if a peer is ready without one.
+    // No Lease explains the unready replacement if the replacement holds as many Leases as the old pod (some applications give
+    // each pod a Lease), or if a peer is ready without a Lease.
     let lacks_none = held(replacement).len() >= own.len();
     if lacks_none || ready_peers.iter().any(|peer| held(peer).is_empty()) {
         return None;

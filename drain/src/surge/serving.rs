@@ -19,7 +19,8 @@ const fn has_probe(container: &Container) -> bool {
     container.readiness_probe.is_some() || container.startup_probe.is_some()
 }
 
-/// Whether the pod counts as ready as soon as its containers start. The probe of a sidecar does not cover the application.
+/// Whether the pod may count as ready before it listens: no container has a readiness or startup probe, or one with ports has
+/// neither. A sidecar's probe does not cover the application. False if the pod has a readiness gate.
 #[must_use]
 pub fn lacks_readiness_probe(pod: &Pod) -> bool {
     let has_gate = pod

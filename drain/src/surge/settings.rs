@@ -13,7 +13,7 @@ use super::annotation;
 pub const SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge";
 /// Overrides `--surge-timeout` for one workload or HPA. The leader also publishes the flag's value under this key on its Lease.
 pub const TIMEOUT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-timeout";
-/// A [`MaxSurge`], on a Deployment or a Namespace.
+/// A [`MaxSurge`], on a Deployment, an Argo Rollout or a Namespace.
 pub const MAX_SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/max-surge";
 /// The annotations that are read on a workload, and not on its pods.
 pub const WORKLOAD_ANNOTATIONS: [&str; 3] = [SURGE_ANNOTATION, TIMEOUT_ANNOTATION, MAX_SURGE_ANNOTATION];
@@ -30,10 +30,10 @@ const MAX_QUOTED: usize = 64;
 pub enum SurgeMode {
     /// No pod is surged: Drydock's built-in interceptors for workloads are off.
     Off,
-    /// Only Deployments that opt in are surged.
+    /// A Deployment's pods are surged only after an opt-in: on the Deployment, on its Namespace, or by the pod.
     #[default]
     Annotated,
-    /// All Deployments are surged, unless they opt out.
+    /// Deployments need no opt-in to be surged, but can opt out.
     All,
 }
 

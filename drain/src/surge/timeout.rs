@@ -31,8 +31,8 @@ pub struct SurgeTimeout {
 }
 
 impl SurgeTimeout {
-    /// The workload's `own` timeout. Without one, the longest of the flag, the startup probe's allowance, and twice the time
-    /// that the `old` pod took.
+    /// The workload's `own` timeout. Without one, the longest of the flag, the startup probe's allowance, and twice the time that
+    /// the `old` pod took. The last two are capped at 45 minutes, which is also assumed if `old` is `None`.
     #[must_use]
     pub fn of(own: Option<Duration>, flag: Duration, old: Option<StartupTimes>) -> Self {
         let (needed, basis) = match old {

@@ -3,11 +3,11 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-/// How long a replacement may make no progress before the surge is aborted.
+/// How long a replacement may make no progress before the surge is aborted, unless a [`FullTimeoutReason`] applies.
 pub const ABORT_AFTER: SignedDuration = SignedDuration::from_secs(30);
 
-/// How long a last replica waits for an unschedulable replacement when no capacity is on its way, if the program that evicts it
-/// [may give up soon](crate::node_drain::deadlines::caller_may_time_out).
+/// The shortened wait of a last replica for an unschedulable replacement when no capacity is on its way. It can apply, for
+/// example, if the program that evicts the pod [may give up soon](crate::node_drain::deadlines::caller_may_time_out).
 pub const CAPACITY_WAIT: SignedDuration = SignedDuration::from_secs(60);
 
 /// The words in a surge's message that precede the time at which its wait ends.
