@@ -12,7 +12,7 @@ pub const BOOT_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/agent-boo
 /// What blocks a reboot by the agent, as a phrase without a final period, such as
 /// `shutdown inhibitor "APT" (PID 412): APT is installing or removing packages`.
 ///
-/// Like the agent's other annotations, this one remains if the agent crashes, so it can be stale.
+/// The agent's annotations remain if the agent crashes, so the result can be stale.
 #[must_use]
 pub fn blocker(node: &Node) -> Option<&str> {
     annotation(node, BLOCKED_ANNOTATION).filter(|text| !text.is_empty())

@@ -116,7 +116,8 @@ impl SurgeCandidate {
     }
 }
 
-/// What decides whether the pods of a [`SurgeCandidate`] are surged, apart from the state of the nodes.
+/// The settings and objects that decide whether the pods of a [`SurgeCandidate`] are surged. The state of the nodes is not
+/// considered.
 #[derive(Debug)]
 pub struct SurgeRules {
     /// The controller's `--surge`.

@@ -35,7 +35,7 @@ pub const NOMINATIONS_MANAGER: &str = "drydock-descheduling-requester";
 pub const PREEMPTION_MANAGER: &str = "drydock-preemption";
 /// The field managers of the kubectl plugin and of its earlier releases.
 const PLUGIN_MANAGERS: [&str; 2] = ["kubectl.drydock", "kubectl-drydock"];
-/// All field managers that copy the labels of pods into requests.
+/// The controller's field managers that are recognized in `managedFields`. The one for `NoExecute` taints is not among them.
 const MANAGERS: [&str; 4] = [MANAGER, PREEMPTION_MANAGER, BRIDGE_MANAGER, NOMINATIONS_MANAGER];
 
 /// Labels by key.
@@ -116,8 +116,8 @@ pub fn missing_annotations(present: Option<&BTreeMap<String, String>>) -> BTreeM
         .collect()
 }
 
-/// Whether Drydock has ever requested this eviction. Drydock writes requests by server-side apply, and its field manager still
-/// owns `spec.target` after Drydock has withdrawn as a requester.
+/// Whether the plugin or one of the controller's `MANAGERS` has ever requested this eviction. They write requests by server-side
+/// apply, and a field manager still owns `spec.target` after it has withdrawn as a requester.
 #[must_use]
 pub fn was_requested_by_us(managers: &[ManagedFieldsEntry]) -> bool {
     managers
@@ -127,7 +127,7 @@ pub fn was_requested_by_us(managers: &[ManagedFieldsEntry]) -> bool {
         .any(|manager| PLUGIN_MANAGERS.contains(&manager) || MANAGERS.contains(&manager))
 }
 
-/// The keys of the labels that, according to `managedFields`, only the controller's field managers own.
+/// The keys of the labels that, according to `managedFields`, only the controller's `MANAGERS` own.
 #[must_use]
 pub fn set_by_us_alone(managers: &[ManagedFieldsEntry]) -> BTreeSet<String> {
     let keys = |is_ours: bool| -> BTreeSet<String> {

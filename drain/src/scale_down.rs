@@ -17,7 +17,7 @@ const ANNOTATIONS: [&str; 2] = [
 pub enum ScaleDownProtector {
     /// A NodeMaintenance, until the node is drained.
     Maintenance,
-    /// A NodeRollout, while the node is out of service.
+    /// A NodeRollout, while the node is out of service, unless the node is to be deleted or to stay drained.
     Rollout,
 }
 
@@ -39,7 +39,7 @@ impl ScaleDownProtector {
         }
     }
 
-    /// Whether it protects the node.
+    /// Whether this protector currently protects the node.
     #[must_use]
     pub fn protects(self, node: &Node) -> bool {
         annotation(node, self.record_key()).is_some()

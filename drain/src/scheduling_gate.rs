@@ -8,14 +8,15 @@ use serde_json::{Value, json};
 
 /// The name of the gate.
 pub const GATE: &str = "nodemaintenance.coordination.k8s.io/drain";
-/// A pod annotation. With the value `true`, a DaemonSet pod is drained although it tolerates the drain taint.
+/// A pod annotation. With the value `true`, and if the gate is in use, a DaemonSet pod is drained although it tolerates the drain
+/// taint.
 pub const DRAIN_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/drain";
 /// The annotation of the controller's Lease that says whether the leader uses the gate: `true` or `false`.
 pub const LEASE_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/daemonset-gate";
 /// The field selector of the pods that have no node, which includes all gated pods.
 pub const UNBOUND: &str = "spec.nodeName=";
 
-/// Whether the pod is one of Drydock's, which never get the gate.
+/// Whether the pod is labeled as a part of Drydock. Such a pod never gets the gate.
 #[must_use]
 pub fn is_exempt(pod: &ObjectMeta) -> bool {
     let label = pod.labels.as_ref().and_then(|all| all.get(PART_OF.0));

@@ -1,5 +1,5 @@
 //! The content of a temporary EvictionRequest ("request"). The controller writes one on behalf of another program, such as
-//! `kubectl drain`, and it expires unless that program retries its eviction.
+//! `kubectl drain`, or because of a taint or a preemption. An annotation says until when the eviction is wanted.
 //!
 //! `kubectl drydock doctor` sends the same content as a dry run.
 
@@ -90,10 +90,10 @@ impl PodToRequest {
 /// Who last asked for the eviction, and when that expires. Stored as JSON in an annotation of the request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EvictionAttempt {
-    /// The user.
+    /// The user who asked. For a request that a taint has caused, the taint's key.
     #[serde(rename = "by")]
     pub user: String,
-    /// When the requester is withdrawn from the request, unless somebody retries the eviction.
+    /// Until when the eviction is wanted. For the bridge (our eviction webhook), a retry of the eviction can extend this time.
     pub until: Timestamp,
     /// The users whose evictions have no UID precondition, so that a retry can hit a new pod of the same name.
     #[serde(rename = "byName", default, skip_serializing_if = "Vec::is_empty")]
@@ -145,8 +145,8 @@ impl EvictionAttempt {
         }
     }
 
-    /// Whether at least two thirds of the lifetime remain. The record is not renewed before then, so that frequent retries cause
-    /// few writes.
+    /// Whether at least two thirds of the lifetime remain. The bridge does not rewrite a fresh record merely to extend it, so
+    /// that frequent retries cause few writes.
     #[must_use]
     pub fn is_fresh(&self, now: Timestamp, lifetime: Duration) -> bool {
         self.until.duration_since(now).as_secs_f64() * 3.0 >= lifetime.as_secs_f64() * 2.0

@@ -27,8 +27,11 @@ pub fn margin(limit: SignedDuration) -> SignedDuration {
     (limit / 10).clamp(MIN_MARGIN, MAX_MARGIN)
 }
 
-/// How long a pod's eviction may be delayed, if `reserve` has to fit between the eviction and the limit. The result is at least
-/// the [`margin`], so that a surge has time to start its replacements, which is also the fastest way to satisfy a PDB.
+/// How long after a drain's start a pod's eviction may be delayed. `reserve` is the time that the drain still needs after that
+/// eviction, such as the pod's grace period.
+///
+/// The result is at least the [`margin`], so that a surge has time to start its replacements, which is also the fastest way to
+/// satisfy a PDB.
 #[must_use]
 pub fn longest_wait(limit: SignedDuration, reserve: SignedDuration) -> SignedDuration {
     limit

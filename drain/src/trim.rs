@@ -33,8 +33,8 @@ struct SkimmedManager<'a> {
     fields_v1: Option<&'a RawValue>,
 }
 
-/// Empties each `fieldsV1` in the `managedFields` of an object's JSON. They are half of its text, and most of its memory once
-/// parsed. Only those that show who set a pod's node, or who cordoned a node, are kept.
+/// Empties the `fieldsV1` lists in the `managedFields` of an object's JSON, except those that show who set a pod's node or who
+/// cordoned a node. The lists are about half of an object's text, and most of its memory once parsed.
 #[must_use]
 pub fn json(json: &str) -> Cow<'_, str> {
     let shorten = || {

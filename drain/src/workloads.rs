@@ -95,11 +95,11 @@ pub struct WorkloadSummary {
 struct Autoscaler {
     name: String,
     has_opted_in: bool,
-    /// Why Drydock must not raise its `minReplicas`.
+    /// Why Drydock must not raise the HPA's `minReplicas`.
     obstacle: Option<surge::NoSurgeReason>,
     max_replicas: i32,
     is_meant_to_scale_out: bool,
-    /// Who would revert a change of it.
+    /// Who would revert a manual change of the HPA.
     owner: Option<String>,
 }
 
@@ -151,7 +151,7 @@ impl WorkloadSummary {
         }
     }
 
-    /// Who would revert a change of its replicas.
+    /// Who would revert a manual change of the workload's replica count.
     pub(crate) fn scaled_by(&self) -> Option<String> {
         let autoscaler = self.autoscaler.as_ref();
         autoscaler
@@ -179,7 +179,7 @@ impl WorkloadSummary {
 
     /// Whether adding a replica seems safe.
     ///
-    /// It is not for a StatefulSet, whose pods may be separate databases or the fixed members of a quorum. The pods of a
+    /// A StatefulSet never counts as safe: its pods may be separate databases or the fixed members of a quorum. The pods of a
     /// Deployment with a PVC would write to the same volume, and a second pod of a data store would answer from data of its own.
     fn can_grow(&self) -> bool {
         let has_opted_out = surge::opt_in(&self.metadata) == Ok(Some(false));
@@ -252,7 +252,7 @@ impl WorkloadSummary {
         (more > 0 && self.can_grow()).then(|| self.replicas.saturating_add(more))
     }
 
-    /// Whether its HPA is meant to allow this many replicas.
+    /// Whether the workload supports several replicas, and has an HPA whose `maxReplicas` is at least `replicas`.
     pub(crate) fn autoscales_to(&self, replicas: i32) -> bool {
         self.autoscaler
             .as_ref()
