@@ -32,8 +32,8 @@ use crate::output::{print, print_as};
 use crate::terminal::{Colour, Terminal, note, printable};
 use crate::unread::{UnreadReason, UnreadResource};
 
-/// What `deploy/chart/recommended.yaml` installs: the chart's `surge.mode`, `surge.argoRollouts` and `bridge.deadline`. Its
-/// bridge excludes no namespace.
+/// What `deploy/chart/recommended.yaml` installs: the chart's `surge.mode`, `surge.argoRollouts` and `bridge.deadline`. That file
+/// also leaves `bridge.excludedNamespaces` empty.
 const RECOMMENDED: (SurgeMode, bool, DeadlineSetting) = (SurgeMode::All, true, DeadlineSetting::Auto);
 
 /// What is checked.

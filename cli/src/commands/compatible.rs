@@ -187,8 +187,8 @@ impl CompatibleDrain<'_> {
         result
     }
 
-    /// Creates the maintenance that drains a node. An earlier maintenance of that name is replaced, since its flags may have
-    /// differed.
+    /// Creates the maintenance that drains a node. An earlier maintenance of the same name is replaced, since its flags may have
+    /// differed. Fails if that maintenance has not ended and seems to be somebody else's.
     async fn start(&mut self, node: &str, uid: Option<String>) -> Result<String, Error> {
         let name = match &self.flags.name {
             Some(name) if self.flags.nodes.names().len() == 1 => name.clone(),

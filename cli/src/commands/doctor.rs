@@ -459,8 +459,8 @@ async fn probe_cordon(session: &Session, facts: &Facts) -> Option<String> {
     }
 }
 
-/// Finds Drydock's namespace from the `APIService`, or else `given`, or else the server's `ClusterRoleBinding`. No tenant can
-/// write those objects.
+/// Finds Drydock's namespace from the `APIService`, or else `given`, or else the server's `ClusterRoleBinding`. Both objects are
+/// cluster-scoped, so a tenant cannot forge them.
 async fn namespace(session: &Session, given: Option<&str>) -> Read<Option<String>> {
     match (installation::service(session).await, given) {
         (Ok(Some((namespace, _))), _) => Ok(Some(namespace)),

@@ -160,7 +160,7 @@ fn changes(
         return Err("has a different drain plan, which cannot change");
     }
     // Refuse a maintenance that selects other pods, so that a drain of only some pods does not pass for a drain of the whole
-    // node. If the user names the maintenance with `--name`, only a flag that contradicts it is refused.
+    // node. With `--name`, refuse only if an explicit `--only-pods` or `--daemonset-pods` differs from the maintenance.
     let daemon_sets = |spec: &NodeMaintenanceSpec| spec.daemon_set_pods.clone().unwrap_or_default();
     if (found.pod_selector != given.pod_selector && (given.pod_selector.is_some() || !is_named))
         || (daemon_sets(found) != daemon_sets(given) && (given.daemon_set_pods.is_some() || !is_named))

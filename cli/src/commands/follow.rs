@@ -178,8 +178,9 @@ struct DrainFollower<'a> {
 impl DrainFollower<'_> {
     /// Reads the drain. For a user who may not read nodes or pods, the maintenance's stored status is enough to show progress.
     ///
-    /// Once that status says drained, fails with [`ObservedDrain::denied`] if it is set: the status may be stale, and after the
-    /// wait a script may reboot the nodes. A large drain whose controller is not down is exempt, and ends on the status alone.
+    /// Once that status says drained, such a user gets the error [`ObservedDrain::denied`]: the status may be stale, and after
+    /// the wait a script may reboot the nodes. A large drain whose controller is not down is exempt, and ends on the status
+    /// alone.
     async fn observe(&self, is_first: bool) -> Result<Option<(NodeMaintenance, DrainSnapshot)>, Error> {
         let Some(mut observed) = observe_permitted(self.session, self.name, self.clock).await? else {
             return Ok(None);
@@ -269,7 +270,8 @@ impl DrainFollower<'_> {
 pub(super) struct ObservedDrain {
     maintenance: NodeMaintenance,
     pub(super) snapshot: DrainSnapshot,
-    /// The error if the user may not read nodes or pods. `snapshot` then shows only the stored status.
+    /// The error if reading the nodes or pods was forbidden. `snapshot` then shows only the stored status. For a large drain,
+    /// this is set only if the controller is down.
     pub(super) denied: Option<Error>,
 }
 
@@ -286,7 +288,8 @@ pub(super) fn warn_of_stored_status(denied: &Error) {
     ));
 }
 
-/// Reads a maintenance, its nodes and their pods; `None` when it does not exist.
+/// Reads a maintenance, its nodes and their pods; `None` if the maintenance does not exist. For a large drain, the stored status
+/// stands in for the nodes and pods until it says drained.
 pub(super) async fn observe(
     session: &Session,
     name: &str,

@@ -108,8 +108,8 @@ pub(super) enum BridgeStatus {
     Unknown,
 }
 
-/// Determines the bridge's state from the flags of the controller's pods, the leader's self-test, and the webhook configuration,
-/// which few users may read.
+/// Determines the bridge's state from the flags of the controller's pods, the leader's self-test, and the webhook configuration.
+/// The last is optional, since few users may read it.
 pub(super) async fn bridge(session: &Session) -> BridgeStatus {
     let own = service(session).await.ok().flatten();
     let own = own.map_or_else(|| DEFAULT_NAMESPACE.to_owned(), |(namespace, _)| namespace);

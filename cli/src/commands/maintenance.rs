@@ -73,7 +73,7 @@ pub(super) async fn create(
         status: None,
     });
     // A server that is too old for the drain options drops them with a warning, and would evict the pods that they protect. So
-    // validate strictly if any is set.
+    // validate strictly if the spec has any field beyond those copied here.
     let without_options = NodeMaintenanceSpec {
         node_selector: spec.node_selector.clone(),
         stage: spec.stage.clone(),

@@ -119,7 +119,8 @@ async fn dispatch(session: &Session, program: &ParsedArgs) -> Result<(), Error> 
     }
 }
 
-/// Whether the command waits for a result, so that exit code 0 promises that the pods are gone or the rollout is complete.
+/// Whether the command waits for evictions or for a rollout, so that exit code 0 promises that the pods are gone or the rollout
+/// is complete.
 fn waits(command: &Command) -> bool {
     match command {
         Command::Drain(flags) => flags.wait == Some(true),
