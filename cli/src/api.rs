@@ -19,16 +19,16 @@ use crate::error::Error;
 use crate::same_cluster::SameCluster;
 use crate::transport::Transport;
 
-/// The field manager of every write.
+/// The field manager of the creates and patches that this module builds.
 const FIELD_MANAGER: &str = "kubectl-drydock";
-/// How many objects a page of a list has.
+/// The default number of objects in a page of a list.
 const PAGE: u32 = 500;
 /// How many objects are parsed before the task yields, so that the single-threaded runtime can download the next page.
 const ITEMS_PER_TURN: usize = 16;
 /// The path of Drydock's API.
 pub(crate) const DRYDOCK: &str = "/apis/coordination.k8s.io/v1alpha3";
 
-/// A kind of Kubernetes or of Drydock.
+/// An API kind, either built into Kubernetes or served by Drydock.
 pub(crate) trait ApiKind: kube::Resource<DynamicType = ()> + DeserializeOwned {}
 
 impl<K: kube::Resource<DynamicType = ()> + DeserializeOwned> ApiKind for K {}
@@ -75,7 +75,7 @@ pub struct Session {
     same_cluster: SameCluster,
     /// How many objects a page of a list has; 0 for all.
     pub(crate) chunk_size: u32,
-    /// Applies to every write.
+    /// The value of `--dry-run`. `patch_status`, `patch_object`, `post_path` and `try_patch` ignore it.
     pub(crate) dry_run: DryRun,
 }
 
@@ -128,7 +128,7 @@ impl Session {
         &self.transport
     }
 
-    /// Makes this session retry, a few times, each read that fails with a 5xx.
+    /// Makes this session retry, a few times, each read that fails with 500, 502, 503 or 504.
     pub(crate) fn retry_reads(&self) {
         self.transport.retry_reads();
     }

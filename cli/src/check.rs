@@ -59,7 +59,7 @@ const ONLY_WITH: OutcomeCase = (false, true);
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Forecast {
     pub(crate) installation: InstallationState,
-    /// The namespaces of workloads that the bridge excludes.
+    /// The workloads' namespaces in which evictions bypass the bridge, because its webhook excludes them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) unbridged_namespaces: BTreeSet<String>,
     /// The failure of the controller's self-test, if kube-apiserver does not reach the bridge.
@@ -77,7 +77,7 @@ pub(crate) struct Forecast {
 /// How much a summary says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Detail {
-    /// Only the workloads that block or go down even with Drydock. Printed before a rollout starts.
+    /// Like `Brief`, but without the sections on outcomes that Drydock prevents. Printed before a rollout starts.
     Rollout,
     /// About one screen.
     Brief,

@@ -26,7 +26,7 @@ pub enum Format {
     Name,
 }
 
-/// The formats of a command that prints no objects.
+/// The parser of `-o` for a command that prints a report. It does not offer `name`, since a report has no objects to name.
 pub(super) fn report_format() -> impl TypedValueParser<Value = Format> {
     let formats = [Format::Json, Format::Yaml, Format::Wide];
     PossibleValuesParser::new(formats.iter().filter_map(ValueEnum::to_possible_value))

@@ -22,7 +22,8 @@ const BUSY_POD_TIMEOUT_SECONDS: i32 = 45 * 60;
 /// The default `--entry-timeout` of a compatible drain. kubectl evicts all pods at once, so a storage pod that waits for its
 /// clients to leave never blocks `kubectl drain`. A drain plan evicts in steps, so it needs this timeout to start the next step.
 const COMPATIBLE_ENTRY_TIMEOUT_SECONDS: i32 = 30;
-/// Completed maintenances are deleted after this time, because scripts that were written for kubectl never delete them.
+/// How long the maintenances of `cordon` and of a compatible drain are kept after they complete. Scripts that were written for
+/// kubectl never delete them.
 pub(crate) const COMPATIBLE_TTL_SECONDS: i32 = 600;
 
 /// The options of a drain.
@@ -63,7 +64,7 @@ pub struct DrainOptions {
     /// --timeout or --kubectl-compatible].
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     busy_pod_timeout: Option<i32>,
-    /// Whether the command has a `--timeout`.
+    /// Whether the command has a `--timeout` other than 0.
     #[arg(skip)]
     pub(super) has_timeout: bool,
     /// Take each node out of external load balancers once its pods are gone, until it returns to service.

@@ -58,8 +58,9 @@ impl TriggerFlags {
         (breaker != Breaker::default()).then_some(breaker)
     }
 
-    /// The breaker with default limits added if the trigger is a condition or a taint, since those report faults that a whole
-    /// fleet can have at once. `reboot-required` gets no defaults, since an update is expected to trigger every node.
+    /// The breaker, with default limits added if the trigger is a condition or a taint and `--no-breaker` is not set. Such a
+    /// trigger reports a fault that a whole fleet can have at once. `reboot-required` gets no defaults, since an update is
+    /// expected to trigger every node.
     pub(super) fn breaker_with_defaults(&self) -> Option<Breaker> {
         let short = short_form(&self.when.as_ref()?.expression);
         if self.removes_breaker() || short.is_none_or(|short| short == REBOOT_REQUIRED) {
