@@ -1,4 +1,4 @@
-//! Tests for `doctor` whether a surge can work, by sending its writes as dry runs.
+//! Sends the writes of a surge as dry runs, so that `doctor` can tell whether a surge would work.
 //!
 //! A surge starts a pod's replacement before the eviction. It takes three writes: creating the pod's EvictionRequest, detaching
 //! the pod from its ReplicaSet, and creating the replacement. Each dry run impersonates the service account that makes the write
@@ -36,7 +36,7 @@ use crate::doctor::{Facts, Workload as Component, bridge};
 use crate::error::Error;
 
 const MAX_NAMESPACES: usize = 100;
-/// How many namespaces are tried at a time. Each has its three dry runs in flight at once.
+/// How many namespaces are tried at a time. Each has up to three dry runs in flight.
 const CONCURRENCY: usize = MOST_CALLS / 3;
 /// How many workloads of a namespace are searched for a ready pod.
 const MAX_WORKLOADS: usize = 3;
@@ -170,8 +170,8 @@ async fn plan(
     (namespaces, list_error)
 }
 
-/// The workloads that might be surged, and the rules that decide whether they are. This also fails if only the list of PVCs or
-/// of PDBs fails, since a pod that would never be surged must cause no warning.
+/// The workloads that might be surged, and the rules that decide whether they are. Fails if PVCs or PDBs cannot be listed: they
+/// can rule out a surge, and `doctor` must not warn about a pod that would never be surged.
 async fn candidates(
     session: &Session,
     (mode, surges_rollouts): SurgeSettings,
@@ -206,8 +206,8 @@ async fn candidates(
 }
 
 impl Rehearser<'_> {
-    /// Sends the dry runs of a surge in this namespace. If no pod would be surged, tries only an EvictionRequest for any running
-    /// pod, since EvictionHooks need an EvictionRequest too.
+    /// Sends the dry runs of a surge in this namespace. If it finds no pod to surge in the first [`MAX_WORKLOADS`] candidates, it
+    /// tries only an EvictionRequest for any running pod, since EvictionHooks need an EvictionRequest too.
     async fn namespace(&self, namespace: &str, candidates: &[SurgeCandidate]) -> Vec<DryRunAttempt> {
         for candidate in candidates.iter().take(MAX_WORKLOADS) {
             let pods = self.running_pods(namespace, &candidate.selector, MAX_PODS).await;
@@ -279,8 +279,8 @@ impl Rehearser<'_> {
     }
 }
 
-/// The metadata of a pod that does not exist. That suffices for a dry run, since Drydock's server does not look up the pod that
-/// an EvictionRequest names.
+/// The metadata of a pod that does not exist. That suffices for a dry run, since Drydock's server checks that an
+/// EvictionRequest's pod exists only in the older API versions, which the plugin does not use here.
 fn absent_pod(namespace: &str) -> ObjectMeta {
     ObjectMeta {
         namespace: Some(namespace.to_owned()),

@@ -19,8 +19,8 @@ use super::tolerant_reader::TolerantReader;
 use crate::api::Session;
 use crate::error::Error;
 
-/// Whether a hook is among the pod's interceptors, may override the pod's do-not-evict annotation or label, or may have created
-/// the pod's Job.
+/// Whether the advice for the pod needs the hooks of its namespace. That is so if a hook is among the pod's interceptors. It is
+/// also so if the pod has a do-not-evict annotation or label, which a hook can override, or looks like a pod of a hook's Job.
 fn depends_on_hooks(facts: &Facts<'_>) -> bool {
     let is_awaited = |pod: PodProfile<'_>| pod.busy.is_some() || pod.is_hook_job();
     facts.pod.map(PodProfile::of).is_some_and(is_awaited)
@@ -89,7 +89,7 @@ pub(super) async fn related_objects(
     })
 }
 
-/// The Warning Events in the namespaces of the pods that the blocked pods wait for.
+/// The Warning Events about pods, from each namespace in which a blocked pod waits for an unready pod.
 async fn warnings(session: &Session, shown: &[Facts<'_>], neighbours: &[Pod]) -> Vec<Event> {
     let awaited = shown
         .iter()
@@ -97,8 +97,9 @@ async fn warnings(session: &Session, shown: &[Facts<'_>], neighbours: &[Pod]) ->
     pod_warnings(session, awaited.map(pod_fields::namespace).collect()).await
 }
 
-/// Lists the EvictionRequests of other pods, if a shown pod is nominated to a node or leaves last. The `bool` says whether the
-/// list covers all namespaces: a user who may not list them all gets only the namespaces of those shown pods.
+/// Lists the cluster's unfinished EvictionRequests, if a shown pod is nominated to a node or leaves last. A user who may not list
+/// them cluster-wide gets all EvictionRequests in the namespaces of such pods instead. The `bool` is true for a cluster-wide
+/// list.
 async fn other_requests(
     session: &Session,
     shown: &[Facts<'_>],

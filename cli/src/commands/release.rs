@@ -197,8 +197,8 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
 /// Deletes the DaemonSet pods that Drydock's scheduling gate keeps off this node, so that their DaemonSets recreate them without
 /// the gate.
 ///
-/// They are not patched, because the role `drydock-node-admin` may not patch pods. A running controller removes the gates itself,
-/// so a failure is only a warning.
+/// The pods are deleted instead of patched, because the role `drydock-node-admin` may not patch pods. A running controller
+/// removes the gates itself, so a failure is only a warning.
 async fn remove_gates(session: &Session, node: &str) {
     let removed = async {
         let pods: Vec<Pod> = session

@@ -164,8 +164,8 @@ async fn read(session: &Session, clock: &dyn Clock) -> Result<HistoryReading, Er
         .0)
 }
 
-/// Reads the history once the recorder has caught up with the time of this call, or after a timeout. The report then includes a
-/// drain that a script has just run.
+/// Reads the history once the recorder has caught up with the time of this call, so that the report includes a drain that a
+/// script has just run. Gives up waiting after a timeout, or if the recorder has stopped.
 async fn read_current(session: &Session, clock: &dyn Clock) -> Result<HistoryReading, Error> {
     let (namespace, began) = (history_namespace(session).await?, Instant::now());
     let (mut called, mut has_seen_watermark) = (None, false);
@@ -191,7 +191,7 @@ async fn read_current(session: &Session, clock: &dyn Clock) -> Result<HistoryRea
     }
 }
 
-/// Reads the history. Also returns whether the recorder's Lease has a watermark, which says how far the recorder has got.
+/// Reads the history. Also returns whether the recorder's Lease is current and has a watermark.
 async fn read_in(
     session: &Session,
     namespace: &str,

@@ -180,7 +180,8 @@ async fn missing_nodes(session: &Session, maintenance: &NodeMaintenance) -> Opti
     MissingNodes::among(maintenance, &nodes)
 }
 
-/// One paragraph for each kind of object that Drydock's server has lost, and for each maintenance whose nodes do not all exist.
+/// One paragraph for each warning: about lost hooks, about nodes whose maintenances no longer exist, and about each maintenance
+/// with missing nodes.
 fn warnings(
     session: &Session,
     loss: Option<&StoreLoss>,
@@ -222,8 +223,8 @@ async fn warn_if_lost(session: &Session) {
 
 /// The nodes that are cordoned or labeled as being drained. There are none for a user who may not list nodes.
 async fn cordoned_or_draining_nodes(session: &Session) -> Vec<Node> {
-    // Avoid listing all nodes, since `--watch` repeats this. No selector can match the drain's taint, so select by
-    // `CORDONED_LABEL` instead.
+    // Avoid listing all nodes, since `--watch` repeats this. Some programs taint a node instead of cordoning it. No selector can
+    // match a taint, so select by `CORDONED_LABEL`, which the controller puts on such nodes.
     let labeled = ListParams::default().labels(CORDONED_LABEL);
     let cordoned = ListParams::default().fields("spec.unschedulable=true");
     let lists = each([&labeled, &cordoned], |params| list_nodes(session, params)).await;

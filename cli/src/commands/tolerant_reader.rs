@@ -116,8 +116,8 @@ impl<'a> TolerantReader<'a> {
             .await
     }
 
-    /// Like `within`, but collects what `keep` returns for each object. Uses one cluster-wide list only if that costs less than a
-    /// call for each namespace.
+    /// Like `within`, but collects what `keep` returns for each object. Uses one cluster-wide list only if that is estimated to
+    /// cost less than a call for each namespace.
     pub(super) async fn within_as<K: ApiKind, T>(
         &self,
         what: impl Into<UnreadResource>,
@@ -170,8 +170,8 @@ impl<'a> TolerantReader<'a> {
         ))
     }
 
-    /// The admission webhooks other than Drydock's eviction webhook. Few users may read them, so a failed read is recorded only
-    /// if `matter` is true.
+    /// The admission webhooks other than Drydock's eviction webhook. Most users lack the permission to read them, so a failed
+    /// read is recorded only if `matter` is true.
     pub(super) async fn webhooks(&self, matter: bool) -> Vec<Webhook> {
         #[derive(Deserialize)]
         struct Configuration {
@@ -213,12 +213,13 @@ impl<'a> TolerantReader<'a> {
             Ok(discovery) if is_served::<ArgoRollout>(&discovery) => {
                 self.within("Argo Rollouts", namespaces).await
             }
-            // Do not record this as unread: the report itself names each Argo Rollout that it needs and could not read.
+            // Do not record Argo Rollouts as unread: the report itself names each Argo Rollout that it needs and could not read.
             Ok(_) | Err(_) => Ok(Vec::new()),
         }
     }
 
-    /// The leading controller's `--surge`, `--daemonset-gate` and `--surge-argo-rollouts`, as published on its Lease.
+    /// The leading controller's `--surge`, `--daemonset-gate` and `--surge-argo-rollouts`, as published on its Lease. If they
+    /// cannot be read, assumes `default_surge`, and that the other two are off.
     pub(super) async fn controller_settings(&self) -> (SurgeMode, bool, bool) {
         let service = installation::service(self.session).await.ok().flatten();
         // If Drydock's namespace is unknown, also try `default`, where standalone mode keeps the controller's Lease.

@@ -49,7 +49,7 @@ impl PollFailure {
 
     const fn max_pause(self) -> Duration {
         match self {
-            // Poll often: Drydock's server is evicted last, so the drain is often over when the server returns.
+            // Poll often: the drain is often over by the time that Drydock's server returns.
             Self::Server => MIN_PAUSE,
             // Poll rarely: each 401 runs the credential plugin again.
             Self::Rejected(401) => Duration::from_secs(30),
@@ -106,7 +106,7 @@ impl Outage {
 }
 
 /// Runs the polls of one wait. By default, it waits indefinitely for an unreachable cluster, but only for [`TOLERANCE`] if the
-/// cluster rejects calls.
+/// cluster rejects calls, or if the login fails while the cluster is reachable.
 pub(super) struct Poller<'a> {
     session: &'a Session,
     /// The message for when the wait gives up: what continues in the cluster, and how to resume the wait.
@@ -146,7 +146,8 @@ impl<'a> Poller<'a> {
         !self.outage.reported.is_empty()
     }
 
-    /// Runs one poll. After a failure that may be transient, it pauses and returns `None`, and the caller polls again.
+    /// Runs one poll. After a failure that may be transient, it pauses and returns `None`, and the caller polls again. Fails once
+    /// [`TOLERANCE`] is used up.
     pub(super) async fn poll<T>(
         &mut self,
         poll: impl Future<Output = Result<T, Error>>,

@@ -125,8 +125,8 @@ fn trip_time(rollout: &NodeRollout) -> Option<Timestamp> {
     timestamp(rollout.status.as_ref()?.breaker.as_ref()?.trip_time.as_ref())
 }
 
-/// The spec patch of `rollout resume`. It resets the breaker only if the breaker has tripped: ending a pause says nothing about
-/// the nodes that match the trigger, so an untripped breaker keeps counting.
+/// The spec patch of `rollout resume`. It resets the breaker only if the breaker has tripped. A user who merely ends a pause has
+/// not approved draining more nodes than the breaker allows.
 fn resumption(rollout: &NodeRollout, now: Timestamp) -> Value {
     match trip_time(rollout) {
         // Never set the reset time before the trip time, which comes from the controller's clock and may be ahead of `now`.

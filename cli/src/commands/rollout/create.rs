@@ -87,7 +87,7 @@ fn reboots(action: &Action) -> bool {
 }
 
 /// Whether a load balancer may send traffic to the nodes. Services of type `NodePort` count too, because the load balancer of an
-/// Ingress or a Gateway, or one outside the cluster, reaches the nodes through them.
+/// Ingress or a Gateway, or one outside the cluster, reaches the nodes through such Services. False if Services cannot be listed.
 async fn has_load_balancers(session: &Session) -> bool {
     for type_ in ["LoadBalancer", "NodePort"] {
         let query = ListParams::default().fields(&format!("spec.type={type_}"));

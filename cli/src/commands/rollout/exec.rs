@@ -1,8 +1,9 @@
 //! `rollout start --exec`: runs a local command for each node that a NodeRollout has drained, at most once per attempt.
 //!
 //! The rollout creates one NodeMaintenance for each attempt on a node. Before this process starts the command, it reserves that
-//! maintenance by annotating it with a conditional write. It records the outcome there too. No other process takes over a
-//! reservation: if this process dies, the node stays cordoned, and fails when the rollout's action times out.
+//! maintenance by annotating it with a conditional write. The process later records the command's outcome in an annotation of the
+//! same maintenance. No other process takes over a reservation: if this process dies, the node stays cordoned, and fails when the
+//! rollout's action times out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Command, Stdio};
@@ -83,8 +84,8 @@ fn acting(rollout: &NodeRollout) -> impl Iterator<Item = &RolloutNode> {
     nodes.filter(|node| node.phase == Phase::Acting && !node.maintenance.is_empty())
 }
 
-/// The merge patch that records the command's outcome. Success also completes the maintenance, but only if the rollout still waits
-/// for that: a node that has failed meanwhile stays cordoned.
+/// The merge patch that records the command's outcome. Success also completes the maintenance, but only if the rollout still
+/// waits for the maintenance to be completed: a node that has failed meanwhile stays cordoned.
 fn outcome(rollout: Option<&NodeRollout>, maintenance: &NodeMaintenance, failure: Option<&str>) -> Value {
     let (key, value) = failure.map_or((EXEC_ANNOTATION, SUCCEEDED), |why| (FAILED_ANNOTATION, why));
     let metadata = json!({"uid": maintenance.metadata.uid, "annotations": {key: value}});
@@ -137,8 +138,8 @@ impl<'a> ExecRunner<'a> {
         Ok(())
     }
 
-    /// Completes the maintenances of a canceled rollout whose command has not started. The rollout would otherwise wait for
-    /// commands that nobody starts, and then leave their nodes cordoned.
+    /// For a canceled rollout: completes the maintenance of each node on which no command has started, except retried nodes. The
+    /// rollout would otherwise wait for commands that nobody starts, and then leave their nodes cordoned.
     async fn complete_unstarted_maintenances(&self, rollout: &NodeRollout) -> Result<(), Error> {
         // Leave retried nodes cordoned: an earlier attempt has failed on them, so they may be unfit for service.
         let is_untouched = |node: &&RolloutNode| {

@@ -17,7 +17,7 @@ use crate::rollout::progress::RolloutState;
 use crate::rollout::text;
 use crate::terminal::Terminal;
 
-/// Runs `explain` for any kind. A name without `nr/` means a rollout only if no object of another kind has that name.
+/// Runs `explain` for any kind. A name without `nr/` means a rollout only if no object of another kind is found under that name.
 pub(in crate::commands) async fn explain_any(
     session: &Session,
     flags: &ExplainFlags,
@@ -63,7 +63,7 @@ async fn run(session: &Session, name: &str, flags: &ExplainFlags, clock: &dyn Cl
 async fn explain(session: &Session, name: &str, clock: &dyn Clock) -> Result<RolloutExplanation, Error> {
     let (rollout, progress) = observe(session, name, clock).await?;
     let mut skippable = SkippableNodes::default();
-    // Read the nodes only if the rollout is waiting, because only the advice to skip a node needs them.
+    // List the nodes only for a waiting rollout, whose advice may be to skip nodes or to raise `maxUnavailable`.
     if progress.state == RolloutState::Waiting
         && let Ok(nodes) = list_nodes(session, &ListParams::default()).await
     {

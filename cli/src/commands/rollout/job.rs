@@ -1,6 +1,7 @@
 //! Checks whether a NodeRollout's action, a Job created from a CronJob's template, can run on the rollout's nodes.
 //!
-//! The controller checks its own permission and the CronJob before it drains a node, but it never sees a dry run.
+//! The controller checks its own permission and the CronJob before it drains a node. The plugin checks them too, because the
+//! controller never sees a dry run.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +93,8 @@ async fn may_create_jobs(session: &Session, namespace: &str) -> Option<bool> {
         &attributes,
     ))
     .ok()?;
-    // Bypass `session.create`, which sends no POST in a dry run. That is safe, because an access review stores nothing.
+    // Bypass `session.create`, which would skip the POST in a client-side dry run. Sending it is safe, because an access review
+    // stores nothing.
     let reviews = Api::<SubjectAccessReview>::all(session.client());
     let reviewed = reviews.create(&PostParams::default(), &review).await.ok()?;
     Some(reviewed.status?.allowed)

@@ -1,7 +1,7 @@
 //! Cluster reads that the `rollout` commands share.
 //!
-//! A busy pod has a do-not-evict annotation or label. A surge starts a pod's replacement before the eviction. A hook is an
-//! EvictionHook.
+//! A busy pod runs to completion, and has a do-not-evict annotation or label. A surge starts a pod's replacement before the
+//! eviction. A hook is an EvictionHook.
 
 use std::collections::BTreeSet;
 
@@ -130,8 +130,8 @@ pub(super) async fn postponed(
     postponed
 }
 
-/// Replaces the error with `NoRollouts` if Drydock's server is too old for rollouts. Such a server responds with 404, or
-/// kube-apiserver with 403 under the old roles, and neither names the cause.
+/// Replaces the error with `NoRollouts` if Drydock's server is too old for rollouts. The original error does not name that cause:
+/// it is the old server's 404, or a 403 because the old roles do not cover NodeRollouts.
 pub(super) async fn explain_old_server(session: &Session, result: Result<(), Error>) -> Result<(), Error> {
     if matches!(
         result,

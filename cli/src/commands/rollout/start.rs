@@ -1,7 +1,7 @@
 //! `rollout start`: creates a NodeRollout, or updates and follows the unfinished one of the same name.
 //!
 //! A rollout's trigger is a condition that a node must match to be drained. Its circuit breaker stops it when too many nodes
-//! match or have started. Its gates are checks on the node, on other objects or on Prometheus alerts that must pass.
+//! match or have started. Its gates are checks that must pass. A gate examines the node, other objects, or Prometheus alerts.
 
 use std::collections::BTreeSet;
 
@@ -231,9 +231,9 @@ fn changes(
     }
     let mut spec = given.clone();
     if !given.gates.is_empty() {
-        // Any new gate on the node replaces the old gates on the node with the same `when`, except the guards that stop older
-        // releases. Other gates are replaced only by name, so that adding a gate for a change freeze does not drop the gate on
-        // alerts.
+        // A new gate on the node replaces the old gates on the node with the same `when`. It does not replace guards, which are
+        // gates that keep older releases of Drydock from running the rollout. Other gates are replaced only by name, so that
+        // adding a gate for a change freeze does not drop the gate on alerts.
         let replaces = |new: &Gate, old: &Gate| {
             new.name == old.name
                 || (new.is_on_node() && old.is_on_node() && new.when == old.when && !old.is_guard())
