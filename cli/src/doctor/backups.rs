@@ -30,7 +30,7 @@ pub(super) fn check(facts: &Facts) -> Option<Finding> {
         .filter_map(|event| Some((event.event_time.as_ref()?.0, event)))
         .max_by_key(|(at, _)| *at)?;
     // Ignore Events from before the server's start: a restore restarts the server, which reports again if its backups still fail.
-    // If the start time is unknown, trust the Event only while the API responds, since it may come from an earlier server.
+    // If the start time is unknown, trust the Event only while the API responds, since the Event may come from an earlier server.
     let is_current = server_start(facts).map_or(facts.api.is_ok(), |start| at >= start);
     (latest.reason.as_deref() == Some(FAILED) && is_current).then(|| {
         let (age, cause) = (ago(Some(at), facts.now), latest.message.as_deref().unwrap_or_default());

@@ -272,8 +272,8 @@ fn self_test(facts: &Facts) -> Option<Finding> {
     Some(CHECK.warning(failure.to_string(), fix).leaves_unprotected(true))
 }
 
-/// Lists the namespaces that the webhook excludes. This is not a warning: an exclusion is the administrator's choice, and Drydock's
-/// own namespace is always excluded.
+/// Lists the namespaces that the webhook excludes. This is not a warning: an exclusion is the administrator's choice, and the
+/// manifests themselves exclude Drydock's own namespace.
 fn exclusions(facts: &Facts) -> Option<Finding> {
     let selector = selector(facts);
     let excluded = facts

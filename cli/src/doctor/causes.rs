@@ -1,4 +1,4 @@
-//! Shortens `doctor`'s report to the root causes. While Drydock's server is down, half of all checks fail as a consequence.
+//! Shortens `doctor`'s report to the root causes. While Drydock's server is down, many other checks fail as a consequence.
 
 use super::workloads::{ETCD_CHECK, SERVER_CHECK};
 use super::{Facts, Finding, FindingOrigin, Report, SERVER, Status, network, registration};
@@ -15,7 +15,8 @@ pub(crate) fn keep_causes(report: &mut Report, facts: &Facts) {
         let mut of_api = later.iter_mut().filter(|one| one.check == registration::CHECK.0);
         if let Some(effect) = of_api.find(|one| one.origin == FindingOrigin::Outage) {
             if cause.check == SERVER_CHECK.0 && registration::ready(facts, SERVER).next().is_some() {
-                // A server pod is ready, so a firewall may be the real cause. Keep the `APIService` finding, which has that fix.
+                // A server pod is ready, so a firewall may be the real cause. Keep the `APIService` finding, whose fix mentions
+                // firewalls.
                 effect.origin = FindingOrigin::Own;
             } else {
                 // The `APIService` finding is dropped below, so append its text to the cause. The text says whether namespaces
@@ -29,7 +30,7 @@ pub(crate) fn keep_causes(report: &mut Report, facts: &Facts) {
     report.findings = all;
 }
 
-/// Merges the findings about pods with the same fault into one, and joins the commands of their fixes.
+/// Merges consecutive findings about pods with the same fault into one, and joins the commands of their fixes.
 fn without_repeats(mut all: Vec<Finding>) -> Vec<Finding> {
     fn command(finding: &mut Finding) -> Option<&mut String> {
         finding.fix.as_mut()?.command.as_mut()

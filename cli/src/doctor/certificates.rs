@@ -20,7 +20,7 @@ use crate::terminal::quoted;
 const CHECK: Check = Check("Certificates");
 /// The longest time before a certificate's expiry at which `doctor` warns. Short-lived certificates get a shorter period.
 const EXPIRY_WARNING_PERIOD: SignedDuration = SignedDuration::from_hours(30 * 24);
-/// How far issuers backdate a certificate. They do not count this time when they schedule the renewal.
+/// How far Drydock's installer backdates a certificate. The installer does not count this time when it schedules the renewal.
 const BACKDATED: SignedDuration = SignedDuration::from_hours(1);
 
 /// A `caBundle`.
@@ -154,7 +154,8 @@ fn expiry(what: &str, dates: Option<(Timestamp, Timestamp)>, now: Timestamp, fix
         None => CHECK.failed(format!("{what} contains no certificate."), fix),
         Some((_, end)) if end < now => CHECK.failed(format!("{what} expired at {end}."), fix),
         Some((start, _)) if start > now => CHECK.failed(format!("{what} is not valid before {start}."), fix),
-        // Warn no earlier than in the last quarter of the lifetime: the installer and cert-manager renew before that.
+        // Warn no earlier than in the last quarter of the lifetime: the installer renews before that, and by default so does
+        // cert-manager.
         Some((start, end))
             if end.duration_since(now)
                 < EXPIRY_WARNING_PERIOD.min((end.duration_since(start) - BACKDATED) / 4) =>

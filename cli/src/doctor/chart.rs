@@ -66,8 +66,8 @@ fn files(facts: &Facts) -> Vec<&'static str> {
     let version = facts.host_version.as_deref().unwrap_or_default();
     let any_node = |is: &dyn Fn(&Node) -> bool| facts.nodes.iter().flatten().any(is);
     let has_label = |key: &str| any_node(&|node| node.labels().contains_key(key));
-    // DaemonSets are read only before the install, so a Helm upgrade never selects `eks-overlay`. That is harmless: the upgrade
-    // reuses the installed values, and those of `eks-overlay` include those of `eks`.
+    // `doctor` lists DaemonSets only if Drydock is not installed, so a Helm upgrade never selects `eks-overlay`. That is
+    // harmless: the upgrade reuses the installed values, and those of `eks-overlay` include those of `eks`.
     let runs = |name: &str| {
         facts
             .prerequisites

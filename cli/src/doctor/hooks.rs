@@ -12,7 +12,7 @@ use crate::output::counted;
 use crate::terminal::quoted;
 
 const CHECK: Check = Check("Hooks");
-/// How many hooks get a finding of their own.
+/// How many faults get a finding of their own.
 const MOST_HOOKS: usize = 20;
 /// How long the controller may take to write a new hook's first status.
 const FIRST_STATUS_TIMEOUT: SignedDuration = SignedDuration::from_mins(1);

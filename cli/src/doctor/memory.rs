@@ -23,8 +23,8 @@ fn requested_mib(pod: &Pod) -> Option<usize> {
     levels.into_iter().flatten().find_map(memory)
 }
 
-/// Warns if the controller requests less than half of its estimated memory use. The memory request is read from the running pods,
-/// since a vertical autoscaler does not change the pod template.
+/// Warns if the controller requests less than half of its estimated memory use, and that estimate exceeds [`DEFAULT_MIB`]. The
+/// memory request is read from the running pods, since a vertical autoscaler does not change the pod template.
 pub(super) fn check(facts: &Facts) -> Option<Finding> {
     let pods = facts.pod_count?;
     let used = BASE_MIB + pods.saturating_mul(KIB_PER_POD) / 1024;

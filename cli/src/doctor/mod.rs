@@ -98,7 +98,8 @@ pub(crate) struct Facts {
     pub(crate) has_etcd_client: Read<bool>,
     pub(crate) controller: ControllerLiveness,
     pub(crate) webhook: Read<Option<ValidatingWebhookConfiguration>>,
-    /// Whether a dry run of an eviction has reached the bridge; `None` if there is no namespace to send one in.
+    /// Whether a dry run of an eviction has reached the bridge; `None` if the webhook is missing or unreadable, or there is no
+    /// namespace to send the dry run in.
     pub(crate) is_bridge_reached: Read<Option<bool>>,
     /// The failure that the leading controller records on its Lease while its own test of the bridge fails.
     pub(crate) self_test: Option<BridgeFailure>,
@@ -107,7 +108,8 @@ pub(crate) struct Facts {
     pub(crate) rehearsal: Option<rehearsal::Rehearsal>,
     /// The `ConfigMap` [`AUTHENTICATION`].
     pub(crate) authentication: Read<Option<ConfigMap>>,
-    /// The results of testing whether kube-apiserver can connect to Drydock's pods; `None` if there is nothing to test.
+    /// The results of testing whether kube-apiserver can connect to Drydock's pods; `None` if the test was skipped. Without
+    /// network policies, it is skipped while the API is down or there is no pod to probe.
     pub(crate) network: Read<Option<network::NetworkFacts>>,
     /// The optional webhooks that intercept preemptions, and that add a scheduling gate to new DaemonSet pods.
     pub(crate) scheduling: Vec<(WebhookFeature, Read<Option<AnyWebhookConfig>>)>,
@@ -117,7 +119,7 @@ pub(crate) struct Facts {
     pub(crate) user: Option<String>,
     /// The permissions that the user lacks.
     pub(crate) denied_to_user: Read<Vec<String>>,
-    /// The permissions that each component lacks.
+    /// The permissions that each component lacks, among those that `doctor` checks.
     pub(crate) denied: Vec<(&'static str, Read<Vec<String>>)>,
     pub(crate) nodes: Read<Vec<Node>>,
     /// How many pods the cluster has, if the user may list them.
@@ -131,14 +133,14 @@ pub(crate) struct Facts {
     pub(crate) hooks: Read<Vec<EvictionHook>>,
     /// The pods that wait for a hook that has failed.
     pub(crate) hook_failures: Read<Vec<HookFailure>>,
-    /// The facts that decide whether Drydock can be installed. They are read only if Drydock [is absent](Self::is_absent).
+    /// The facts that decide whether Drydock can be installed. They are gathered only if Drydock [is absent](Self::is_absent).
     pub(crate) prerequisites: Option<Prerequisites>,
     pub(crate) history: Read<History>,
     /// The Events about Drydock's main `APIService`, in which the server reports failed backups.
     pub(crate) server_events: Read<Vec<Event>>,
 }
 
-/// The facts that are read only if Drydock is not installed yet.
+/// The facts that are gathered only if Drydock is not installed yet.
 pub(crate) struct Prerequisites {
     /// Whether the user has every permission, which is required to create Drydock's roles.
     pub(crate) is_administrator: Read<bool>,
@@ -259,7 +261,7 @@ impl Facts {
         self.api.is_ok() && self.api_services.iter().all(|(_, read)| matches!(read, Ok(None)))
     }
 
-    /// Whether the cluster has no part of Drydock.
+    /// Whether Drydock's API, its `APIService` objects, its workloads and its eviction webhook are all known to be missing.
     pub(crate) fn is_absent(&self) -> bool {
         matches!(self.api, Err(Error::NotInstalled))
             && self.api_services.iter().all(|(_, read)| matches!(read, Ok(None)))
@@ -352,7 +354,7 @@ pub(crate) enum Status {
     /// The check does not apply to this installation, or it is optional and could not be made.
     Skipped,
     Ok,
-    /// Drydock works, but something needs attention.
+    /// The check has not failed, but something needs attention.
     Warning,
     /// A fact could not be read.
     NotChecked,
@@ -491,7 +493,8 @@ pub(crate) fn rejected_login(namespace: &str, error: &Error) -> Report {
     }
 }
 
-/// Runs every check, and orders the findings so that causes come before their effects.
+/// Runs the checks of an installation, or of its prerequisites if Drydock is absent. Orders the findings so that causes come
+/// before their effects.
 pub(crate) fn diagnose(facts: &Facts) -> Report {
     let mut findings = Vec::new();
     let mut prerequisites = None;
@@ -521,8 +524,9 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
             SERVER,
             is_server_silent && !network::blocks_server(facts),
         ));
-        // The installer is ready only while the server is, so its findings follow the server's. They come first if the installer
-        // may be the cause: it does not run, or a certificate check has failed.
+        // If the server has failed or cannot be reached, list the installer's findings after the server's, since the installer is
+        // ready only while the server is. Keep the installer first if it may be the cause: it does not run, or a certificate
+        // check has failed.
         if (has_failed(&api) || network::blocks_server(facts))
             && !has_failed(&certificates)
             && workloads::is_running(facts, INSTALLER)

@@ -2,8 +2,8 @@
 //!
 //! Open connections survive a wrong rule, so a working API proves nothing. `doctor` therefore probes each pod through
 //! kube-apiserver's `pods/proxy`. That proxy also reuses connections, except for a request with `Connection: Upgrade`, so the
-//! probe sends that header. It names no protocol, so the pod responds with 200. kube-apiserver reports that as an invalid
-//! upgrade, which proves that it has connected. See `tryUpgrade` in
+//! probe sends that header. The probe names no protocol to upgrade to, so the pod responds with 200. kube-apiserver reports that
+//! as an invalid upgrade, which proves that kube-apiserver has reached the pod. See `tryUpgrade` in
 //! <https://github.com/kubernetes/apimachinery/blob/v0.34.3/pkg/util/proxy/upgradeaware.go>.
 
 use std::collections::BTreeSet;
@@ -240,7 +240,8 @@ fn egress(network: &NetworkFacts) -> Option<Finding> {
     })
 }
 
-/// Whether an egress rule allows this port to an address that is not a pod's, as kube-apiserver's usually is not.
+/// Whether an egress rule allows this port to any destination or to an `ipBlock`. Pod selectors do not count, since
+/// kube-apiserver usually has no pod address.
 fn allows(rule: &NetworkPolicyEgressRule, port: i32) -> bool {
     let peers = rule.to.as_deref().unwrap_or_default();
     let ports = rule.ports.as_deref().unwrap_or_default();

@@ -1,8 +1,8 @@
 //! Checks that kube-apiserver forwards requests to Drydock's server, from the `APIService` objects and from a real call of the
 //! API.
 //!
-//! The installer is the component that registers the `APIService`. While the server is down, the installer points the
-//! `APIService` at its own endpoint, the stand-in, so that namespaces can still be deleted.
+//! The installer is the component that registers the `APIService`. The stand-in is an optional endpoint of the installer. While
+//! the server is down, the installer points the `APIService` at the stand-in, so that namespaces can still be deleted.
 
 use drydock_drain::{pod_fields, stand_in};
 use k8s_openapi::api::core::v1::Pod;
@@ -70,8 +70,8 @@ pub(super) fn api(facts: &Facts) -> Vec<Finding> {
     findings.into_iter().map(with_origin).collect()
 }
 
-/// Whether Drydock's server responds to kube-apiserver with 401, or will because `--requestheader-username-headers` lacks the
-/// expected header.
+/// Whether Drydock's server responds to kube-apiserver with 401. Also true if kube-apiserver's `--requestheader-username-headers`
+/// lacks the expected header, which leads to a 401.
 fn rejects_front_proxy(facts: &Facts) -> bool {
     let mut registered = facts
         .api_services
@@ -86,8 +86,9 @@ fn rejects_front_proxy(facts: &Facts) -> bool {
         || aggregation::lacks_user_header(facts)
 }
 
-/// Whether requests would fail even with a healthy server: its Service is gone, the `APIService` points at the installer's stand-in
-/// and no installer runs to switch it back, or the server cannot authenticate kube-apiserver.
+/// Whether requests would fail even with a healthy server. They would if the server's Service is gone, or if the server cannot
+/// authenticate kube-apiserver. They also would if the `APIService` points at the stand-in, and no installer runs to switch it
+/// back.
 pub(super) fn fails_even_with_healthy_server(facts: &Facts) -> bool {
     let registered = facts.api_services.iter();
     rejects_front_proxy(facts)

@@ -59,7 +59,7 @@ pub(crate) struct DryRunAttempt {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum DryRunOutcome {
     Allowed,
-    /// The response says nothing about a real surge: there was a race, a rate limit, a full quota or no response.
+    /// The response says nothing about a real surge, as after a race, a rate limit, a full quota or a timeout.
     Inconclusive,
     Denied(String),
     /// Drydock's store is full. `limit` names the limit that was reached, and comes from the `field` of the status cause.

@@ -97,7 +97,7 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: boo
     vec![check.ok(count)]
 }
 
-/// Whether a component's missing workload is a failure. It need not be: the server and the controller can run outside the
+/// Whether a component's missing workload is a failure. That is not always so: the server and the controller can run outside the
 /// cluster.
 fn should_have_workload(facts: &Facts, component: &str) -> bool {
     match component {
