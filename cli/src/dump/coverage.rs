@@ -1,7 +1,7 @@
 //! Checks that a dump (saved kubectl output) has the pods and nodes that its other objects refer to.
 //!
-//! kubectl lists the kinds one after another, so a few objects may be missing. If most are, the dump was made with a filter, or
-//! without `-A`.
+//! kubectl lists the kinds one after another, so a few objects may be missing. If most are missing, the dump was probably made
+//! with a filter, or without `-A`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -166,8 +166,8 @@ fn missing_pods(objects: &Objects, pods: &[PackedPod], namespace: Option<&str>) 
     ))
 }
 
-/// Detects a PDB that allows no disruption and has no pod in the dump. Its pods would block a drain, so the result is wrong
-/// without them, however few they are.
+/// Detects a PDB whose status counts pods and allows no disruption, while the dump has none of its pods. Those pods would block a
+/// drain, so the result is wrong without them, however few they are.
 fn missing_blockers(objects: &Objects, pods: &[PackedPod], namespace: Option<&str>) -> Option<String> {
     let all = objects.get("poddisruptionbudgets")?.iter();
     let closed = all.filter_map(|((within, name), json)| {

@@ -20,8 +20,8 @@ enum ObjectOrigin {
     Stored,
 }
 
-/// Whether a status has any value other than zeros and empty fields. Those prove nothing, since `kubectl create --dry-run` writes
-/// them too.
+/// Whether a status has any value other than zeros and empty fields. A status of zeros does not prove that the object was stored,
+/// since `kubectl create --dry-run` writes one too.
 fn has_nonzero_value(value: &Value) -> bool {
     match value {
         Value::Object(fields) => fields.values().any(has_nonzero_value),

@@ -88,11 +88,12 @@ pub(crate) struct Dump {
     has_stored_pods: bool,
     bytes: u64,
     count: usize,
-    /// The latest timestamp that Kubernetes has written into any object. It estimates when the dump was made.
+    /// The latest timestamp found in the pods, the nodes and the trusted Leases. It estimates when the dump was made.
     time: Option<Timestamp>,
     /// Whether the dump has a kind of list that `kubectl cluster-info dump` writes, and `kubectl get` does not.
     is_cluster_info: bool,
-    /// For each kind that the dump has as a typed list, such as a `PodList`: whether the dump includes the list's last page.
+    /// For each known kind that the dump has as a typed list, such as a `PodList`: whether the dump includes the list's last
+    /// page.
     has_last_page: BTreeMap<String, bool>,
 }
 
@@ -101,7 +102,7 @@ pub(crate) struct OpenedDump {
     pub(crate) session: Session,
     /// All pods. They are handed over directly, because they are too large to list through the session.
     pub(crate) pods: Vec<PackedPod>,
-    /// The kinds of which the dump has no object. The cluster may have some.
+    /// The kinds that the report names as absent from the dump. The cluster may have objects of them.
     pub(crate) absent_kinds: Vec<&'static str>,
     /// What the dump is known to omit, each with the evidence.
     pub(crate) missing_subjects: Vec<(UnreadResource, String)>,
@@ -219,7 +220,7 @@ impl Dump {
         let json: Cow<'_, str> = if api_version == resource.api_version {
             json.into()
         } else {
-            // Rewrite the apiVersion to the expected one. That is safe, since the fields that are read are the same in all
+            // Rewrite the apiVersion to the expected one. This assumes that the fields that `check` reads are the same in all
             // versions.
             let mut object: serde_json::Map<String, Value> = parse(json, line)?;
             object.insert("apiVersion".to_owned(), resource.api_version.as_str().into());
@@ -414,8 +415,8 @@ impl ObjectTimes {
                     .filter_map(|condition| time(condition.get("lastHeartbeatTime")))
                     .max()
             }
-            // Trust only the Leases of nodes and of Drydock's controller, because a tenant can write any time into its own
-            // Leases.
+            // Trust only the Leases of nodes, and Leases with the name of Drydock's controller, because a tenant can write any
+            // time into its own Leases.
             "Lease" if self.metadata.namespace == "kube-node-lease" || self.metadata.name == CONTROLLER => {
                 time(self.spec.get("renewTime"))
             }
@@ -467,7 +468,8 @@ fn dumps_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let path = entry.path();
-        // Include compressed files, so that reading them fails. Skipping them would make a partial dump look complete.
+        // Include a compressed dump that has no unpacked copy, so that reading it fails. Skipping it would make a partial dump
+        // look complete.
         let unpacked = path.with_extension("");
         let is_packed = has_extension(&path, &["gz", "zip", "zst", "xz", "bz2"]) && !unpacked.exists();
         let is_dump = has_extension(

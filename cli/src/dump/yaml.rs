@@ -11,17 +11,17 @@ use super::text::{DumpText, Sink, utf8};
 #[derive(Default)]
 struct Block {
     text: Vec<u8>,
-    /// The number of its first line.
+    /// The number of the block's first line.
     line: usize,
-    /// The indentation of its keys, once one is read.
+    /// The indentation of the block's keys, once the first key is read.
     indent: Option<usize>,
-    /// The value of its key `kind`.
+    /// The value of the block's key `kind`.
     kind: Option<String>,
 }
 
 #[derive(Default)]
 struct Document {
-    /// Everything but its items.
+    /// The document without its list items.
     rest: Block,
     has_version: bool,
     has_items: bool,
