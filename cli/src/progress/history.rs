@@ -14,7 +14,7 @@ const MAX_MEASUREMENTS: usize = 600;
 /// What has been observed since the command began to follow the drain.
 #[derive(Debug, Clone, Default)]
 pub struct ProgressHistory {
-    /// The most pods that were seen on each node.
+    /// For each node, the highest number of pods that still had to leave it.
     peaks: BTreeMap<String, usize>,
     /// The number of pods left, with the time of each change: the changes within the window, and the last one before it.
     measurements: VecDeque<(Timestamp, usize)>,
@@ -72,7 +72,7 @@ impl ProgressHistory {
         self.observations > 1
     }
 
-    /// The most pods that were seen on a node.
+    /// The highest number of pods that still had to leave this node, over all snapshots.
     #[must_use]
     pub fn peak(&self, node: &str) -> usize {
         self.peaks.get(node).copied().unwrap_or_default()

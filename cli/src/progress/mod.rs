@@ -57,7 +57,7 @@ pub struct DrainSnapshot {
     pub is_ending: bool,
     /// When the maintenance was created.
     pub since: Option<Timestamp>,
-    /// The nodes, those with pods first.
+    /// The nodes. Those that pods must still leave come first.
     pub nodes: Vec<NodeProgress>,
     /// The number of selected nodes. It can exceed the length of `nodes` if the snapshot comes from the status alone.
     pub selected_nodes: usize,
@@ -97,8 +97,8 @@ pub struct ActiveInterceptor {
 }
 
 impl ActiveInterceptor {
-    /// The active interceptor of the pod's EvictionRequest. `None` if there is none, or if it is a built-in one that only evicts
-    /// the pod, unless the controller has postponed that eviction.
+    /// The active interceptor of the pod's EvictionRequest. A built-in interceptor that only evicts the pod counts only while the
+    /// controller has postponed that eviction.
     #[must_use]
     pub fn of(pod: &Pod, request: &EvictionRequest) -> Option<Self> {
         let status = request.status.as_ref().filter(|status| !status.is_finished())?;
@@ -139,13 +139,13 @@ fn stage_text<S: serde::Serializer>(stage: &Stage, serializer: S) -> Result<S::O
 pub struct NodeProgress {
     /// The node's name.
     pub name: String,
-    /// The pods that have to leave and are still there.
+    /// How many pods must still leave the node.
     pub left: usize,
-    /// How many of them are terminating.
+    /// How many of the pods in `left` are terminating.
     pub terminating: usize,
-    /// The pods that drains leave alone.
+    /// How many pods the drain leaves on the node.
     pub left_alone: usize,
-    /// Whether the node is unschedulable.
+    /// Whether the node is unschedulable. Assumed to be true if the snapshot comes from the status alone.
     pub is_cordoned: bool,
     /// The controller's message about the node's drain.
     pub message: String,
@@ -206,7 +206,7 @@ impl DrainSnapshot {
         let status = maintenance.status.as_ref().unwrap_or(&empty);
         let reported = Self::with_nodes(maintenance, Vec::new());
         // The status lists at most `MAX_BLOCKERS` blockers. A full list may omit pods that the controller has left on their nodes
-        // on purpose.
+        // on purpose, so the check of `Drained` below then excuses pods that may be among them.
         let is_cut = reported.is_drained && status.blockers.len() >= MAX_BLOCKERS;
         let rules = DrainRules::of(&maintenance.spec).with_gate(nodes.iter().any(node_record::uses_gate));
         // Judge terminating pods as of the `Drained` condition's last transition, because the controller's clock decided when to
@@ -281,7 +281,8 @@ impl DrainSnapshot {
         snapshot
     }
 
-    /// If the controller is down, adds that as the first blocker. Also notes whether the controller is changing its leader.
+    /// Adds a first blocker if the controller is or may be down, and notes whether the controller is changing its leader. Does
+    /// neither for an idle or finished maintenance.
     #[must_use]
     pub fn with_controller(
         mut self,
@@ -310,8 +311,8 @@ impl DrainSnapshot {
         self
     }
 
-    /// Lines that name Drydock's own pods that stay, and give advice on blockers that concern Drydock itself, missing nodes and
-    /// hooks.
+    /// Lines that name Drydock's own pods that stay on their nodes, followed by advice. The advice covers missing nodes, hooks,
+    /// and the blockers that concern Drydock itself.
     #[must_use]
     pub fn hints(&self, columns: usize) -> Vec<String> {
         let mut lines = Vec::new();

@@ -18,7 +18,7 @@ const WIDEST_NAME: usize = 40;
 /// The most blockers that are shown.
 const MOST_BLOCKERS: usize = 5;
 
-/// The lines of a screen, each at most `columns` wide, at most `rows` of them. Commands are never cut.
+/// At most `rows` lines of a screen. Lines are cut or wrapped at `columns`, except those with a command.
 #[must_use]
 pub fn render(
     snapshot: &DrainSnapshot,
