@@ -85,7 +85,7 @@ pub(crate) struct Report {
     is_stale: bool,
     #[serde(skip)]
     is_behind: bool,
-    /// How many workloads had a pod that left a drained node.
+    /// How many workloads had a pod that left a drained node. A report on one namespace counts only disrupted workloads.
     #[serde(skip)]
     departed: usize,
     /// The operator-managed workloads that lost a pod, and whose leader may therefore have changed. `None` if there are none.
@@ -163,7 +163,7 @@ pub(crate) struct DisruptionRow {
     pub(crate) node: String,
     drainer: String,
     pub(crate) since: Timestamp,
-    /// When the disruption ended. Absent while the workload is still down.
+    /// When the workload's outage ended. Absent if the workload is still down, or was never down.
     #[serde(skip_serializing_if = "Option::is_none")]
     until: Option<Timestamp>,
     /// For how long the workload had no ready pod. Absent unless it was down.

@@ -18,7 +18,7 @@ use crate::terminal::{Colour, TextStyle, printable, wrap};
 
 /// How many gaps in the recording a report lists without `-o wide`.
 const MAX_GAPS: usize = 3;
-/// How many drains that the eviction bridge has delayed are described without `-o wide`.
+/// How many drains whose drainer gave up because of the eviction bridge are described without `-o wide`.
 const MAX_DELAYED_DRAINS: usize = 2;
 /// How many drainers the heading names.
 const MAX_DRAINERS: usize = 4;
@@ -31,7 +31,7 @@ pub(crate) struct Summary {
     heading: String,
     sections: Vec<Section>,
     totals: Vec<String>,
-    /// What the report does not know.
+    /// Warnings, such as nodes that were not drained, and gaps in what the report knows.
     notes: Vec<String>,
 }
 
@@ -125,7 +125,8 @@ impl Report {
             .collect()
     }
 
-    /// A note for each of the latest drains that the eviction bridge has delayed.
+    /// A note for each of the latest drains whose drainer gave up, or may have, because the eviction bridge delayed its
+    /// evictions.
     fn stops(&self, limit: usize) -> Vec<String> {
         let mut emptied = BTreeSet::new();
         let described = |drain: &NodeRow| {
