@@ -213,7 +213,8 @@ struct Details<'a> {
 }
 
 impl<'a> Details<'a> {
-    /// Takes the cause and the gate from the status fields. Parses the message only if the controller is too old to set them.
+    /// Takes the cause and the gate from the status fields. Falls back to parsing the message if a field is unset, as it is with
+    /// an older controller.
     fn of(cause: Option<&Cause>, gate: &'a str, message: &'a str) -> Self {
         Self {
             cause: cause.cloned().or_else(|| legacy_messages::cause(message)),
@@ -473,7 +474,8 @@ impl RolloutAdviser<'_> {
             .take(MOST_NODES)
         {
             let name = &node.name;
-            // No maintenance means that the Node was deleted: the controller then clears that field of a failed node.
+            // An empty `maintenance` means that the Node was deleted: the controller clears that field if a failed node no longer
+            // exists.
             if node.maintenance.is_empty() {
                 advice.extend(self.logs(node));
                 advice.push(with_command(

@@ -233,8 +233,8 @@ impl<'a> Preview<'a> {
         })
     }
 
-    /// Warns of `After` gates whose expression fails to evaluate on the rollout's first node. A typo would otherwise show only
-    /// after the first action.
+    /// Warns of `After` gates on the node whose expression fails to evaluate for one sample node of the rollout. A typo would
+    /// otherwise show only after the first action.
     fn faulty_gates(&self) -> Vec<String> {
         let Some(node) = self.pool().members.iter().find_map(|member| member.node) else {
             return Vec::new();

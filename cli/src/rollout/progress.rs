@@ -84,7 +84,8 @@ impl RolloutProgress {
         }
     }
 
-    /// If the controller is down, shows the rollout as blocked for that reason, since its stored status is then stale.
+    /// If the controller is or may be down, shows an unfinished rollout as blocked for that reason, since its stored status is
+    /// then stale.
     pub(crate) fn with_controller(
         mut self,
         rollout: &NodeRollout,

@@ -1,7 +1,7 @@
 //! Advice on overriding a NodeRollout's safeguards: its time windows, circuit breaker, `maxUnavailable` and gates (checks that
 //! must pass).
 //!
-//! Each override is offered after the harmless option, and says what it risks and how to undo it.
+//! Each override is offered after the harmless option, and says what it risks.
 
 use drydock_client::noderollout::{Gate, Phase};
 use drydock_drain::explain::{Advice, LONG_WAIT, patch, text_only, with_command};
