@@ -35,7 +35,7 @@ pub(crate) struct Cache {
     pub(crate) rollouts: Store<Lean<NodeRollout>>,
     pub(crate) requests: Store<Lean<EvictionRequest>>,
     pub(crate) health: Health,
-    /// The drains from the controller's history. Only they tell how many pods were removed before the page was opened.
+    /// The drains from the controller's history. They tell how many pods were removed, even before the page was opened.
     pub(crate) drains: Vec<DrainRecord>,
     pub(crate) left_by_others: PodsLeft,
 }
@@ -88,7 +88,7 @@ impl<K: Cached> Store<K> {
         self.objects.values()
     }
 
-    /// Applies a watch event. Returns whether anything that the page shows has changed.
+    /// Applies a watch event. Returns whether anything that the page shows may have changed.
     pub(crate) fn apply(&mut self, event: Event<K>) -> bool {
         let key = |object: &K| (object.namespace(), object.name_any());
         match event {

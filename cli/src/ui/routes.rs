@@ -96,7 +96,8 @@ pub(super) fn route<B>(request: &Request<B>, token: &str) -> Route {
     })
 }
 
-/// Stops DNS rebinding. Any port is accepted, because an SSH tunnel can change it.
+/// Whether the `Host` header names loopback. This check stops DNS rebinding. Any port is accepted, because an SSH tunnel can
+/// change it.
 fn is_for_loopback<B>(request: &Request<B>) -> bool {
     let mut hosts = request
         .headers()

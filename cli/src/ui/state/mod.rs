@@ -23,7 +23,7 @@ use crate::restored;
 use crate::rollout::advice::RolloutExplanation;
 use crate::same_cluster::SameCluster;
 
-/// How many blockers, and how many evictions, are sent to the browser.
+/// How many rows of each list are sent to the browser: of blockers, of evictions, and of other programs' drains.
 const MAX_ROWS: usize = 200;
 
 #[derive(Serialize)]
@@ -176,8 +176,8 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Times
     }
 }
 
-/// Takes each blocker's start time from the pod's EvictionRequest, where it covers the whole wait. The time in the maintenance's
-/// status restarts with each retry of an EvictionHook.
+/// Takes a blocker's start time from the pod's EvictionRequest, if that is blocked for the same reason. The EvictionRequest's
+/// time covers the whole wait, whereas the time in the maintenance's status restarts with each retry of an EvictionHook.
 fn date_by_requests(blockers: &mut [DrainBlocker], cache: &Cache) {
     let requests = cache.requests.values();
     let blocked: BTreeMap<_, _> = requests

@@ -18,7 +18,7 @@ pub(super) struct OtherDrain<'a> {
     drainer: &'a str,
     /// When the node was cordoned or tainted, if that time is known.
     pub(super) since: Option<Timestamp>,
-    /// Whether evictions have begun, and the node is not known to be empty.
+    /// Whether the drain is under way, and the node is not known to be empty.
     pub(super) is_draining: bool,
     /// How many pods must still leave the node; 0 if its pods were not read.
     pub(super) pods_left: usize,
