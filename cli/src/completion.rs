@@ -45,7 +45,7 @@ enum Completions {
     File,
 }
 
-/// Prints the completions of the last of `words`. If the cluster cannot be read, there are none.
+/// Prints the completions of the last of `words`. Offers no object names if the cluster cannot be read.
 pub(crate) async fn run(words: &[String]) -> Result<(), Error> {
     let (last, before) = words
         .split_last()

@@ -4,7 +4,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::error::Error;
 
-/// How many API calls a command may have in flight, not counting open watches.
+/// How many API calls a session may have in flight through its transport, not counting open watches.
 pub(crate) const MOST_CALLS: usize = 16;
 
 /// The result of `read` for each item, in the order of the items.

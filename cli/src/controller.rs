@@ -23,7 +23,7 @@ const FIRST_STATUS_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
 pub enum ControllerLiveness {
     /// A controller is active.
     Running(String),
-    /// The Lease is released or overdue, and another replica is about to acquire it.
+    /// The Lease is released or overdue, but not for long, so another replica is expected to acquire it.
     Handover,
     /// No controller is active.
     Down(String),
@@ -60,8 +60,8 @@ impl ControllerLiveness {
                 "its leader election Lease was last renewed {:.0}",
                 renewed.0
             )),
-            // Assume a change of leader if the last renewal is older than a third of the Lease's duration: a healthy leader
-            // renews several times within that third.
+            // Assume a change of leader if the last renewal is older than a third of the Lease's duration: with the default
+            // timing, a healthy leader renews more often than that.
             Some(renewed) if holder.is_empty() || now.duration_since(renewed.0) > duration / 3 => {
                 Self::Handover
             }
@@ -69,8 +69,8 @@ impl ControllerLiveness {
         }
     }
 
-    /// A message if the controller is or may be down. If the Lease is missing or unreadable, the evidence is an object that has had
-    /// no status since `unseen_since`.
+    /// A message if the controller is or may be down. If the Lease is missing or unreadable, the controller is suspected once an
+    /// object has waited too long for its first status. `unseen_since` is that object's creation time.
     #[must_use]
     pub fn problem(&self, unseen_since: Option<Timestamp>, now: Timestamp) -> Option<&str> {
         match self {

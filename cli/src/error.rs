@@ -115,7 +115,7 @@ pub enum Error {
     /// An object does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// The user may not do this.
+    /// The user lacks a permission.
     #[error("{0}")]
     Forbidden(String),
     /// A dump lacks objects that the verdict depends on.
@@ -129,7 +129,7 @@ pub enum Error {
     /// The credential has expired, and no new one was issued.
     #[error("the login failed: {0}")]
     LoginFailed(String),
-    /// A 403, or a 404 that names no object, that a poll gets for a write, or for a read that has succeeded before.
+    /// During a poll, a write or a previously successful read got a 403, or a 404 that names no object.
     ///
     /// kube-apiserver responds like that while it restarts. This is a variant of its own because commands tolerate
     /// [`Self::Forbidden`] and [`Self::NotFound`] by continuing without the data, whereas this poll must be repeated.
@@ -143,7 +143,7 @@ pub enum Error {
     /// A wait, such as `drain --wait`, has given up after repeated failures.
     #[error("{cause}\n{advice}")]
     WaitEnded {
-        /// Why its last poll failed.
+        /// Why the wait's last poll failed.
         cause: Box<Self>,
         /// What continues, and how to resume the wait.
         advice: String,
@@ -278,8 +278,8 @@ impl Error {
         }
     }
 
-    /// Like `with_advice`, for `check` and `preflight`. It omits the outage advice after a timeout, which says nothing about
-    /// Drydock or any node.
+    /// Like `with_advice`, for `check` and `preflight`. It omits the outage advice after a timeout, because a timeout of these
+    /// commands does not show that Drydock is down.
     pub(crate) fn with_advice_for_prediction(&self, same_cluster: &SameCluster) -> String {
         match self {
             Self::NoResponse(_) => self.to_string(),

@@ -15,10 +15,12 @@ use kube::ResourceExt as _;
 use crate::output::counted;
 use crate::terminal::printable;
 
-/// The pods that a drain would still have to remove, as `NAMESPACE/POD`, by node. A node that was not read is absent.
+/// The pods that a drain would still have to remove, as `NAMESPACE/POD`, by node. DaemonSet pods and static pods do not count. A
+/// node that was not read is absent.
 pub(crate) type PodsLeft = BTreeMap<String, Vec<String>>;
 
-/// Whether another program has begun to evict the node's pods. A cordon alone does not show that.
+/// Whether another program's drain of the node is under way: Drydock's eviction webhook has annotated the node, or the drainer is
+/// an autoscaler. A cordon alone is not enough.
 pub(crate) fn is_under_way(node: &Node) -> bool {
     node_drain::is_drained_by_other(node)
         && (node.annotations().contains_key(BRIDGED_DRAIN_ANNOTATION)

@@ -46,7 +46,7 @@ pub(crate) fn print_as(format: Option<Format>, data: &impl Serialize) -> Result<
     Ok(true)
 }
 
-/// A line `KIND.GROUP/NAME` for an object, or for each of a `List`.
+/// A line `KIND.GROUP/NAME` for an object, or for each item of a `List`.
 fn names(object: &Value) -> String {
     if let Some(Value::Array(items)) = object.get("items") {
         return items.iter().map(names).collect();

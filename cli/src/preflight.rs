@@ -11,7 +11,8 @@ use crate::unread::{UnreadResource, UnreadResources};
 
 /// How many pods a finding names.
 const MOST_NAMES: usize = 5;
-/// If more findings than this have the same cause, they are printed as one.
+/// If more findings than this have the same cause, they are printed as one, unless they block the drain or one of them names no
+/// pods.
 const MAX_SAME_CAUSE: usize = 3;
 /// Where the text of a finding begins.
 const INDENT: usize = 10;
@@ -141,7 +142,8 @@ impl PreflightResult {
         }
     }
 
-    /// The lines that `drain` prints before it starts: one for each blocker or warning on any node, with the [`LOSSES`] first.
+    /// The lines that `drain` prints before it starts: the findings of the [`LOSSES`] checks, then the other blockers and
+    /// warnings. Equal findings share a line, and at most [`MOST_WARNINGS`] are shown.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut merged: BTreeMap<_, Vec<String>> = BTreeMap::new();
         for one in &self.prediction.findings {
@@ -159,7 +161,7 @@ impl PreflightResult {
         let shown = merged.iter().take(MOST_WARNINGS);
         let mut lines: Vec<String> = shown
             .map(|((.., check, message), pods)| {
-                // Only a note, since every cluster upgrade has to drain the node of Drydock's server.
+                // Label this finding as a note, since every cluster upgrade has to drain the node of Drydock's server.
                 let label = if *check == Check::OwnServer {
                     "Note"
                 } else {

@@ -34,7 +34,7 @@ pub(crate) fn add_restored_blockers<'a>(
         .map(Node::name_any)
         .collect();
     let blockers = &mut maintenance.status.get_or_insert_default().blockers;
-    // Change nothing if the status already has a `Restored` blocker, because the controller has then updated it.
+    // Change nothing if the status already has a `Restored` blocker, because the controller has then updated the status.
     if blockers.iter().any(|one| one.reason == RESTORED) {
         skipped.clear();
     }

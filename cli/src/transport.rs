@@ -1,5 +1,5 @@
-//! The layer under every API call. It adds what kubectl does and kube-rs does not: a deadline, compression, retries of a 429, and
-//! printing the server's warnings.
+//! The layer under a session's API calls. Some probes of `doctor` use their own clients, and bypass it. The layer adds what
+//! kubectl does and kube-rs does not: a deadline, compression, retries of a 429, and printing the server's warnings.
 //!
 //! A "login" is a run of the kubeconfig's credential plugin.
 
@@ -41,7 +41,8 @@ const MAX_REPEATS: usize = 5;
 /// The longest pause before a retry after a 429, whatever `Retry-After` says.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
-/// The pauses before the retries of a read that has failed with a 5xx, as when an API server or its load balancer restarts.
+/// The pauses before the retries of a read that has failed with a 5xx, as when an API server or its load balancer restarts. Used
+/// only after `Transport::retry_reads`.
 const READ_PAUSES: [Duration; 3] = [
     Duration::from_millis(200),
     Duration::from_millis(600),
@@ -141,8 +142,8 @@ impl Transport {
         Client::new(service, namespace)
     }
 
-    /// Turns on retries of reads after a 5xx, for a command that makes many reads and has nothing to show if one fails. Other
-    /// commands report an outage at once.
+    /// Turns on retries of reads after a 5xx, for a command that makes many reads and has nothing to show if one fails. By
+    /// default, a 5xx is returned to the caller at once.
     pub(crate) fn retry_reads(&self) {
         self.retries_reads.store(true, Ordering::Relaxed);
     }

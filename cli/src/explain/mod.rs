@@ -19,7 +19,7 @@ const INDENT: usize = 13;
 /// The prefix of lines that may begin with text written by users, so that such text cannot be mistaken for the plugin's advice.
 const QUOTE: &str = "| ";
 
-/// The explanation as lines of at most `columns`, except for commands, which are never broken.
+/// The explanation as text, with its sentences wrapped at `columns`. The heading and commands are never wrapped.
 #[must_use]
 pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour: Colour) -> String {
     let mut text = FieldWriter {

@@ -23,8 +23,8 @@ pub(super) struct ServedReads {
 }
 
 impl ServedReads {
-    /// Remembers a read that was served. During a poll, a 403 or a 404 that names no object fails with [`Error::NoLongerServed`] if
-    /// the call is a write or a remembered read.
+    /// Remembers a read that was served. During a poll, fails with [`Error::NoLongerServed`] if a write or a remembered read gets
+    /// a 403, or a 404 that names no object.
     pub(super) fn check(
         &mut self,
         method: &Method,
