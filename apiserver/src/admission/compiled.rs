@@ -1,4 +1,5 @@
-//! Caches the compiled form of a plugin's configuration objects. An object is compiled again only after it has changed.
+//! Caches the compiled form of a plugin's configuration objects. An object is compiled again only after the watch cache has
+//! replaced it.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -42,7 +43,8 @@ pub struct CompiledCache<T> {
 }
 
 impl<T> CompiledCache<T> {
-    /// Creates a cache that compiles objects on first use. `compile` is called once for each revision of an object.
+    /// Creates a cache that compiles objects on first use. `compile` runs again for an object only after the watch cache has
+    /// replaced that object.
     #[must_use]
     pub fn new(
         source_cache: Arc<KindCache>,

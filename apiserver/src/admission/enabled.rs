@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// A plugin. The order is the one in which they run.
+/// An admission plugin that the flags can enable or disable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum PluginName {
     /// Rejects new objects in namespaces that are missing or being deleted.

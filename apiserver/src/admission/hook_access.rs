@@ -1,8 +1,8 @@
 //! Authorizes writes of EvictionHooks, and enforces the administrator's limits on them.
 //!
-//! A hook's action is a Job or an HTTP call that the controller runs, with its own permissions, before it evicts a pod. So the
-//! hook's author needs the permissions to run that action by hand. Every change of the spec is checked, since a new selector or
-//! condition points the action at other pods.
+//! A hook's action can be a Job or an HTTP call, which the controller runs, with its own permissions, before it evicts a pod. So
+//! the hook's author needs the permissions to run that action by hand. Every change of the spec is checked, since a new selector
+//! or condition points the action at other pods.
 
 use std::sync::Arc;
 
@@ -40,8 +40,8 @@ pub(super) struct HookAccess {
 }
 
 impl HookAccess {
-    /// Checks the author's permissions and the limits. `stored` lists the existing hooks. It is `None` until the server has
-    /// opened its stores, and the number of hooks is then not checked.
+    /// Checks the author's permissions and the limits. `stored` lists the existing hooks. Until the server has opened its stores,
+    /// `stored` is `None`, and the number of hooks is not checked.
     pub(super) async fn check(
         &self,
         write: &WriteAttributes<'_>,
