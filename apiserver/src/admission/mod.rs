@@ -11,20 +11,21 @@
 //!
 //! [`cluster_policy`] runs the plugins ([`plugin`]): [`policy`] for CEL policies, and [`webhook`] for webhooks. A plugin reads
 //! the write through [`attributes`], and uses [`matching`] to decide whether it applies. Its configuration objects come from
-//! kube-apiserver, and [`compiled`] caches their compiled form. The built-in rules, except the first, run on the final object:
+//! kube-apiserver, and [`compiled`] caches their compiled form. The built-in rules, except `namespace_lifecycle`, run after the
+//! mutating phase:
 //!
 //! - [`namespace_lifecycle`]: no new objects in a namespace that is missing or being deleted;
 //! - [`namespace_records`]: a recreated namespace inherits no objects from the deleted namespace of the same name;
 //! - [`agent_access`]: a node agent writes only what concerns its own node;
-//! - [`target_access`]: writing an EvictionRequest requires permission to delete its pod;
+//! - [`target_access`]: writing an EvictionRequest, except its status, requires permission to delete its pod;
 //! - [`status_access`]: writing an EvictionRequest's status requires the RBAC verb `intercept` or `coordinate`;
 //! - [`owner_references`], if enabled: changing owner references requires the same permissions as in kube-apiserver;
 //! - [`node_access`]: changing the spec of a NodeMaintenance requires permission to maintain nodes;
-//! - [`rollout_access`]: so does writing a NodeRollout, which also requires the permissions for its template and its Jobs;
+//! - [`rollout_access`]: changing the spec of a NodeRollout requires the permissions to do the rollout's work by hand;
 //! - [`topology_keys`]: warns about a `topologyKey` that is not a label of any node;
 //! - [`hook_access`]: an EvictionHook requires the permissions for its action, and stays within the administrator's limits;
-//! - [`target_lookup`], last: an EvictionRequest or Evacuation that is created in `v1alpha1` names an existing pod, and gets
-//!   its interceptors ([`pod_interceptors`], from [`stored_rules`]).
+//! - [`target_lookup`], last: an EvictionRequest that is created in an older API version, or as an Evacuation, must name an
+//!   existing pod, and gets its interceptors ([`pod_interceptors`], from [`stored_rules`]).
 
 mod agent_access;
 pub mod attributes;

@@ -1,8 +1,8 @@
 //! Removes the objects of namespaces that were deleted while Kubernetes could not reach this server.
 //!
-//! For each namespace with objects, the store has a record of the namespace's UID and the cluster's UID. If the namespace is gone
-//! or has another UID, its objects are removed regardless of finalizers. Objects are kept if there is no record (earlier releases
-//! wrote none), or if the record is from another cluster. Such objects belong to the next namespace of that name.
+//! For each namespace with objects, this module stores a record of the namespace's UID and the cluster's UID. If the namespace is
+//! gone or has another UID, its objects are removed regardless of finalizers. Objects are kept if there is no record (earlier
+//! releases wrote none), or if the record is from another cluster. Such objects belong to the next namespace of that name.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -71,7 +71,8 @@ pub fn restored_record(key: &Key, value: &Value) -> Option<Value> {
 
 /// The part of [`NamespaceRecords`] that admission uses, without the store's type parameter.
 pub trait NamespaceGuard: Send + Sync {
-    /// Removes the objects left by a deleted namespace of the same name, before the write can conflict with or update them.
+    /// Before a create, or an update of an EvictionHook, removes the objects left by a deleted namespace of the same name. The
+    /// write could otherwise conflict with those objects, or update them. Does nothing for a dry run.
     ///
     /// # Errors
     /// A call to kube-apiserver fails, or the store cannot be read or written.
@@ -160,7 +161,8 @@ impl<S: Store> NamespaceRecords<S> {
         result
     }
 
-    /// Brings a namespace's record up to date. If the recorded namespace was deleted or recreated, first removes its objects.
+    /// Brings a namespace's record up to date. If the record is from this cluster, and the namespace was deleted or recreated
+    /// since, first removes the namespace's old objects.
     async fn reconcile_namespace(&self, cluster: &str, namespace: &str) -> Result<(), ApiError> {
         let key = Key::new(GROUP, RECORDS_RESOURCE, "", namespace)
             .map_err(|error| ApiError::internal("the namespace has no valid key").because(error))?;
@@ -205,7 +207,7 @@ impl<S: Store> NamespaceRecords<S> {
     }
 
     /// Removes the namespace's objects that existed at revision `until`. Newer objects stay, because the server that accepted
-    /// them had already reconciled the namespace.
+    /// them had already reconciled the namespace. In a recreated namespace, EvictionRequests whose pod exists stay too.
     async fn remove_objects(
         &self,
         namespace: &str,

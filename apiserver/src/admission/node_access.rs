@@ -6,11 +6,11 @@
 //!
 //! These writes do not need that permission:
 //!
-//! - changing labels, annotations or finalizers;
+//! - changing labels, finalizers, or annotations other than the two named below;
 //! - completing a maintenance that is being deleted: the deletion was already authorized, and the controller that completes it
 //!   may lack `maintain`;
-//! - completing a maintenance with `completeOnUncordon`, which needs only `patch` on its nodes, like the uncordon that would
-//!   complete it anyway;
+//! - completing a maintenance with `completeOnUncordon`, which needs only `patch` on nodes, like the uncordon that would complete
+//!   it anyway (`patch` on one node is enough if the selector names only that node);
 //! - deleting a completed maintenance with a TTL, which would be deleted anyway.
 //!
 //! `NODE_UID_ANNOTATION`, which binds a maintenance to one Node object, counts as part of the spec: it decides which node is
@@ -292,8 +292,8 @@ impl NodeAccess {
         Ok(false)
     }
 
-    /// Warns about a selector that is probably a mistake. This leaks nothing, since the user is already authorized for these
-    /// nodes.
+    /// Warns about a selector that is probably a mistake. Call this after the permission check, because the warnings reveal which
+    /// nodes match.
     async fn warn(&self, write: &WriteAttributes<'_>) {
         let before = write.old.and_then(selector);
         let Some(selector) = write

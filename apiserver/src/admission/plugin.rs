@@ -51,7 +51,7 @@ pub trait ValidatingPlugin: Send + Sync {
 /// `reinvocationPolicy` of a mutating webhook or policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reinvocation {
-    /// It runs once.
+    /// The webhook or policy is not run a second time.
     Never,
     /// The webhook or policy runs a second time if the object was changed after its first run.
     IfNeeded,

@@ -1,8 +1,7 @@
 //! Computes a pod's interceptors, in the controller's order, when an EvictionRequest is created in an older API version.
 //!
-//! The order is left to the controller in the cases where the controller would not store one, or where this server cannot compute
-//! it: a pod in a Workload or `PodGroup`, too many interceptors, unreadable annotations, or a rule that cannot be evaluated. A
-//! "rule" is the selectors and `matchConditions` of an EvictionInterceptor.
+//! The order is left to the controller if the pod is in a Workload or `PodGroup`, has too many interceptors or has unreadable
+//! annotations, or if a rule cannot be evaluated. A "rule" is the selectors and `matchConditions` of an EvictionInterceptor.
 
 mod compiled;
 
@@ -25,10 +24,11 @@ use super::namespace_lifecycle::{namespace_not_read, read_namespace};
 use crate::error::ApiError;
 use crate::host::{Host, HostEvent, Namespace};
 
-/// Limits how many creates evaluate CEL conditions at once. An evaluation keeps running, and keeps its permit, after its HTTP
-/// request ends.
+/// Limits how many creates evaluate CEL conditions at once. An evaluation keeps running, and keeps its permit, even if its HTTP
+/// request is canceled.
 static EVALUATION_PERMITS: Semaphore = Semaphore::const_new(4);
-/// Caches the compiled EvictionInterceptors for evaluating `matchConditions`. A pod seldom matches more than fit here.
+/// Caches the compiled EvictionInterceptors for evaluating `matchConditions`. One pod seldom matches more EvictionInterceptors
+/// than the cache holds.
 static COMPILED_RULES: CompiledRules = CompiledRules::new(256);
 
 /// Gives access to the EvictionInterceptors and EvictionHooks, and to the names that interceptors may use.

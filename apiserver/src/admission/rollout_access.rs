@@ -1,12 +1,19 @@
-//! Writing a NodeRollout requires the permissions that the user would need to do the rollout's work by hand.
+//! Checks the permissions for creating or deleting a NodeRollout, and for changing its spec.
 //!
-//! The reason is that the controller does that work with its own permissions. The user needs those of [`super::node_access`] for
-//! the NodeMaintenances, `create` on Jobs for a Job action, and `list` on the objects that a new or changed gate (a check in
-//! `spec.gates`) reads. Pausing and deleting start nothing, so they require only the permission for the nodes.
+//! The controller does a rollout's work with its own permissions, so the user must be allowed to do the same work by hand:
 //!
-//! The labels and annotations that tie a maintenance to a rollout can reboot a node and exempt pods from drains, and the
-//! controller drains the nodes that a rollout's status lists. So writing these labels, annotations or status fields requires the
-//! controller's own permissions: [`ROLLOUT_CONTROLLER_PERMISSIONS`].
+//! - `maintain` or `delete` on the selected nodes, as in [`super::node_access`];
+//! - `delete` on pods in all namespaces, if `spec.template` sets a grace period or an escalation;
+//! - `create` on Jobs, if `spec.action.job` is set;
+//! - `list` on the objects that a new or changed gate (a check in `spec.gates`) reads.
+//!
+//! Pausing or deleting a rollout starts no work, and so requires only the first of these permissions.
+//!
+//! Two other kinds of writes require the controller's own permissions, [`ROLLOUT_CONTROLLER_PERMISSIONS`]:
+//!
+//! - setting a key of `ROLLOUT_METADATA_KEYS` on a NodeMaintenance, because these keys can reboot a node or exempt pods from
+//!   drains;
+//! - changing `nodes`, `jobTemplateHash` or `breaker` in a rollout's status, because the controller acts on these fields.
 
 use drydock_client::noderollout::{
     Gate, JOB_ANNOTATION, NAME_LABEL, NodeRolloutSpec, REBOOT_ANNOTATION, UID_LABEL,

@@ -2,9 +2,9 @@
 //!
 //! The additional permissions are modeled on the `signers` permissions of certificate signing requests. They depend on the field:
 //!
-//! - What interceptor X reports (start, heartbeats, expected finish), and the cancellation policy while X is active, require the
-//!   verb `intercept` on `evictioninterceptors`. The resource name is X with `/` written as `.`; all EvictionHooks share one
-//!   name.
+//! - The start, heartbeats and expected finish of interceptor X require the verb `intercept` on `evictioninterceptors`. So does
+//!   the cancellation policy while X is active. The RBAC resource name is X with `/` written as `.`, except that all
+//!   EvictionHooks share one name.
 //! - The fields that the controller manages (the order of the interceptors, which one is active and since when, the conditions
 //!   `Evicted`, `Canceled` and `Blocked`, counters) require the verb `coordinate` on `evictionrequests`.
 //! - X's message and completion time accept either verb, because the controller also sets them when X stops responding.
@@ -45,7 +45,7 @@ struct RequiredPermissions<'a> {
     intercept: BTreeSet<&'a str>,
     /// The interceptors for each of which `intercept` or else `coordinate` is required.
     either: BTreeSet<&'a str>,
-    /// Whether `coordinate` or else `intercept` for any interceptor of the request is required.
+    /// Whether the user needs either `coordinate`, or `intercept` for at least one of the EvictionRequest's interceptors.
     any: bool,
 }
 

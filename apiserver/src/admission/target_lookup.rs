@@ -1,5 +1,6 @@
-//! Looks up the pod when an EvictionRequest is created in an older API version. Those versions guarantee that the pod exists, and
-//! that the EvictionRequest lists the pod's interceptors from the start.
+//! Looks up the pod when an EvictionRequest is created in an older API version. In those versions, the create fails if the pod
+//! does not exist. The new EvictionRequest lists the pod's interceptors from the start, unless only the controller can determine
+//! them.
 //!
 //! This runs after the permission checks, including [`super::target_access`], so the response reveals nothing to a user who may
 //! not delete the pod.

@@ -438,8 +438,8 @@ impl ValidatingPlugin for ValidatingWebhooks {
             let mut calls = Vec::new();
             for hook in hooks {
                 if let Some(endpoint) = self.0.matched_endpoint(hook, attributes).await? {
-                    // The index in audit annotations counts only the matching webhooks. For mutating webhooks, it counts all of
-                    // them.
+                    // A validating webhook's index in audit annotations counts only the webhooks that match. A mutating webhook's
+                    // index also counts those that do not.
                     calls.push(self.validate_by(hook, attributes, endpoint, calls.len()));
                 }
             }

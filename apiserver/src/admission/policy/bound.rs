@@ -1,7 +1,7 @@
 //! Joins admission policies with their bindings, and finds the pairs that apply to a write.
 //!
-//! A misconfigured policy or binding is never skipped silently. It becomes a [`PolicyMisconfiguration`], and the policy's
-//! `failurePolicy` decides whether the write is rejected.
+//! A policy that matches a write, but is misconfigured or has a misconfigured binding, becomes a [`PolicyMisconfiguration`]. The
+//! policy's `failurePolicy` then decides whether the write is rejected.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(super) fn truncate_annotation(text: &mut String) {
 /// A policy object from kube-apiserver, with its parsed definition.
 pub(super) type Policy<P> = CompiledObject<PolicyDefinition<P>>;
 
-/// A policy, and those of its bindings that exist.
+/// A policy and its bindings.
 type WithBindings<P> = (Arc<Policy<P>>, Vec<Arc<CompiledObject<Binding>>>);
 
 /// A kind to watch in kube-apiserver, and the function that parses its objects.
@@ -106,7 +106,7 @@ impl<P> PolicyMisconfiguration<P> {
     }
 }
 
-/// The policies that were skipped for a write because of `failurePolicy: Ignore`, each with all its errors.
+/// The misconfigured policies that were skipped for a write because of `failurePolicy: Ignore`, each with its errors.
 pub(super) struct FailedOpen {
     /// The prefix of the audit annotation keys. A mutating and a validating policy may have the same name, so their prefixes
     /// differ.

@@ -31,7 +31,7 @@ pub(super) enum ConditionsOutcome {
 /// The results of one validating policy for a write.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct PolicyResults {
-    /// One for each validation, or a single failure of the whole policy.
+    /// One outcome for each validation, or a single failure of the whole policy. Empty if the policy was skipped.
     pub(super) validations: Vec<ValidationOutcome>,
     pub(super) annotations: Vec<(String, Result<String, String>)>,
 }
@@ -141,7 +141,8 @@ async fn answer_authorizer_check(
     }
 }
 
-/// Evaluates `matchConditions`. A false condition gives `NotMet`, even if another condition cannot be evaluated.
+/// Evaluates `matchConditions`. A false condition gives `NotMet`, even if another condition returns an error, unless the cost
+/// budget has already run out.
 pub(super) fn conditions(
     programs: &[Program],
     composed: &[Composed],

@@ -15,8 +15,7 @@ impl EvaluationPool {
         Self(Arc::new(Semaphore::new(THREADS)))
     }
 
-    /// The pool of a single policy: permits for half of the threads, so that a slow policy delays only the writes that it
-    /// matches.
+    /// The pool of a single policy: permits for half of the threads, so that one slow policy cannot occupy all threads.
     pub(super) fn for_one_policy() -> Self {
         Self(Arc::new(Semaphore::new(THREADS / 2)))
     }

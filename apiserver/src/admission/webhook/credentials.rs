@@ -45,7 +45,7 @@ pub enum KubeconfigProblem {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: std::io::Error,
     },
     /// The file cannot be parsed as a kubeconfig.
@@ -61,7 +61,7 @@ pub enum KubeconfigProblem {
     User {
         /// The user's name.
         user: String,
-        /// Why.
+        /// What is wrong with the user.
         problem: UserProblem,
     },
 }
@@ -155,14 +155,15 @@ impl WebhookCredentials {
         Ok(Self { users, current })
     }
 
-    /// Warnings about a kubeconfig that has no credentials, or has users that match no webhook.
+    /// Warnings about a kubeconfig that has no credentials, or has users whose names cannot match any webhook.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.users.is_empty() {
             warnings.push("kubeConfigFile is not set, or has no users".to_owned());
         }
         let is_empty = |one: &Arc<Credential>| one.certificate.is_none() && one.authorization.is_none();
-        // Warn about users without credentials only if no user has any: one such user may exempt a webhook from a wildcard.
+        // Warn about users without credentials only if no user has any: an empty user is a valid way to keep a wildcard user's
+        // credentials from one webhook.
         let are_all_empty = self.users.values().all(is_empty);
         for name in self.users.keys() {
             let host = name.strip_prefix("*.").unwrap_or(name);

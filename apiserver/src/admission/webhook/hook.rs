@@ -23,7 +23,7 @@ const DEFAULT_PORT: u16 = 443;
 /// Where a webhook is called.
 pub(super) struct WebhookAddress {
     pub(super) target: CallTarget,
-    /// `host:port` as the configuration names it, for messages.
+    /// `host:port`, or only the host if the webhook's `url` has no port. For messages.
     authority: String,
     /// The URL path. It begins with a slash.
     path: String,
@@ -56,7 +56,7 @@ pub(super) struct CompiledWebhook {
     /// Whether the request continues if the call fails: `failurePolicy: Ignore`.
     pub(super) fails_open: bool,
     pub(super) timeout: Duration,
-    /// Whether it may be called for a dry run.
+    /// Whether the webhook's `sideEffects` allows calling it for a dry run.
     pub(super) allows_dry_run: bool,
     pub(super) reinvocation: Reinvocation,
     pub(super) matcher: Matcher,
