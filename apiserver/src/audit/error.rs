@@ -10,7 +10,7 @@ pub enum AuditError {
     ReadPolicy {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
@@ -27,7 +27,7 @@ pub enum AuditError {
     LogFile {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
@@ -36,7 +36,7 @@ pub enum AuditError {
     Webhook {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },

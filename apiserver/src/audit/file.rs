@@ -133,7 +133,7 @@ impl LogFile {
         }
     }
 
-    /// Starts the thread that compresses and removes rotated files, now and after each rotation.
+    /// Starts the thread that compresses and removes rotated files. The thread does so at once, and again after each rotation.
     fn start_housekeeping(&mut self) -> io::Result<()> {
         let (replaced, additions) = sync_channel(1);
         let (settings, clock) = (self.settings.clone(), Arc::clone(&self.clock));

@@ -144,7 +144,7 @@ impl AuditPolicy {
         })
     }
 
-    /// Parses a policy. The error lists everything that is wrong, on one line.
+    /// Parses a policy. The error is one line: why the file cannot be decoded, or else all validation errors.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let one_line = |error: String| error.lines().next().unwrap_or_default().to_owned();
         let value: Value = serde_saphyr::from_str(text).map_err(|error| one_line(error.to_string()))?;

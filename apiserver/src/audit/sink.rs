@@ -1,5 +1,5 @@
-//! A destination for audit events. Its mode decides whether a request waits for its event, and whether a lost event rejects the
-//! request.
+//! A destination for audit events. Its mode decides whether a request waits for its event, and whether the request is rejected if
+//! its first event is lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most events in flight to one destination in the blocking modes. Further events are dropped and counted as lost.
 pub(super) const MAX_IN_FLIGHT: usize = 1000;
 
-/// The event was not stored, and its request has to be rejected.
+/// A destination in mode `blocking-strict` did not store the event.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct NotStored;
 
@@ -38,7 +38,7 @@ pub(super) struct Sink {
     name: &'static str,
     /// The size limit for an event, in bytes; `None` for no limit.
     pub(super) max_event_bytes: Option<usize>,
-    /// Whether events need [`EncodedEvent::legacy`].
+    /// Whether this destination is a log with `--audit-log-format=legacy`, so that events must also be encoded as text lines.
     pub(super) needs_legacy: bool,
     output: Arc<dyn AuditOutput>,
     delivery_mode: DeliveryMode,

@@ -346,7 +346,7 @@ impl Drop for AuditTrail {
     }
 }
 
-/// The event could not be stored, and the request has to be rejected.
+/// An audit event could not be stored. If it is the `RequestReceived` event, the audit filter rejects the request.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to store audit event")]
 pub struct StoreFailed;

@@ -1,7 +1,7 @@
 //! The audit webhook: posts audit events as an `EventList` to the server that a kubeconfig names.
 //!
-//! Each attempt times out after 30 s. As in kube-apiserver, a list is tried five times with backoff, whatever the error, because
-//! hardly any error justifies dropping audit events.
+//! Each attempt times out after 30 s. As in kube-apiserver, a list is tried up to five times with backoff, whatever the error,
+//! because hardly any error justifies dropping audit events.
 
 use std::sync::Arc;
 use std::time::Duration;
