@@ -10,10 +10,10 @@ use futures_util::future::join_all;
 
 use super::watch_cache::WatchCache;
 
-/// How often the store's health is polled. This misses no outage, because the etcd members are probed only once a second.
+/// How often the store's health is polled. This is well below the one second between the probes of etcd that update the health.
 const PERIOD: Duration = Duration::from_millis(200);
 
-/// Whether the caches may be behind because the store was unreachable. Clones share it.
+/// Whether the caches may be behind because the store was unreachable. Clones share the flag.
 #[derive(Debug, Clone, Default)]
 pub struct CatchUp {
     is_behind: Arc<AtomicBool>,

@@ -11,7 +11,7 @@ use super::object::Extract;
 pub struct CacheConfig {
     /// The API group of the stored objects.
     pub group: String,
-    /// Their plural resource.
+    /// The plural name of the resource.
     pub resource: String,
     /// Reads the labels and selectable fields of a stored object.
     pub extract: Arc<Extract>,
@@ -33,8 +33,8 @@ pub struct CacheLimits {
     pub window: Duration,
     /// How long a read waits for the cache to reach a revision, or for a permit to read from the store.
     pub read_wait: Duration,
-    /// How many watches may read old events from the store at the same time, one buffer at a time. The same number of store
-    /// streams is kept open for watches whose clients are slow.
+    /// How many watches may read old events from the store at the same time, one buffer at a time. Up to the same number of store
+    /// streams are kept open for watches whose clients are slow.
     pub replays: usize,
     /// How many snapshots of past revisions may be loaded from the store at the same time. Each holds all objects of the
     /// resource.

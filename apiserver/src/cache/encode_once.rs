@@ -43,7 +43,7 @@ pub struct EncoderId {
 pub struct EncodeError {
     /// The object's key.
     pub key: String,
-    /// Why.
+    /// The underlying error.
     #[source]
     pub source: Arc<dyn std::error::Error + Send + Sync>,
 }

@@ -23,12 +23,12 @@ pub enum ReadError {
         /// How long the client should wait before retrying.
         retry_after: Duration,
     },
-    /// The revision was not reached within 3 s: 504 with cause `ResourceVersionTooLarge`, retry after 1 s.
+    /// The requested revision was not reached in time: 504 with cause `ResourceVersionTooLarge`, retry after 1 s.
     #[error("Too large resource version: {requested}, current: {current}")]
     TooLargeResourceVersion {
         /// The requested revision.
         requested: Revision,
-        /// The cache's revision.
+        /// The cache's revision, or the store's while the cache has not been filled.
         current: Revision,
     },
     /// The requested revision has been compacted: 410.

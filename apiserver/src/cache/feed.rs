@@ -39,7 +39,8 @@ pub struct Feeder<S: Store> {
     deferred_wakes: Vec<Arc<WatchClass>>,
     /// When to wake the watches of the classes in `deferred_wakes`.
     next_wake_at: Option<Instant>,
-    /// The cache was found to differ from the store and has not been reloaded since.
+    /// Set until the next reload, which then expires the open watches: the cache differs from the store, or lacks objects that
+    /// can now be decrypted.
     differs_from_store: bool,
     /// The task that checks whether undecryptable values can be decrypted by now. It runs apart from the feed, because with etcd
     /// a read may wait for a key management service.
@@ -366,7 +367,8 @@ impl<S: Store> Feeder<S> {
         Err(EventContradictsCache)
     }
 
-    /// Reads the keys that were reported as unreadable from the store, and publishes a root that records those that really are.
+    /// Rereads the keys that other tasks have reported as unreadable. Publishes a new root if the store cannot read some of them,
+    /// and the root does not record that yet.
     async fn check_suspects(&self, root: &mut Root) {
         let before = root.unreadable.len();
         for key in self.cache.repairs.take_suspects() {

@@ -1,8 +1,8 @@
 //! The event history: recent events, for watches that are behind and for lists at past revisions.
 //!
 //! The events are ordered by revision, and addressed by *position*, a sequence number within this cache. The history is bounded
-//! in bytes and in time; the oldest events are dropped first. The store keeps events longer. A *frame* is a watch event in its
-//! wire format.
+//! in bytes and in time; the oldest events are dropped first. A watch that needs a dropped event tries the store. A *frame* is a
+//! watch event in its wire format.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -1,8 +1,8 @@
 //! An index of the labels and selectable fields of cached objects. It finds candidates for a selector that requires an equality.
 //!
 //! Clients choose the number of labels, so an object may have index entries only in proportion to its stored size, which the
-//! storage limit already bounds. An object with more labels gets the single entry [`IndexKey::ANY`], and is a candidate for every
-//! selector.
+//! storage limit already bounds. An object with too many labels for its size gets the single entry [`IndexKey::ANY`], and is a
+//! candidate for every selector.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -13,12 +13,12 @@ use drydock_storage::Key;
 use super::object::{CachedObject, IndexKey};
 use super::tree::{Builder, Cursor, Item, Tree};
 
-/// An object is indexed if it has at least this many stored bytes per label, within the two bounds below. An index entry takes
-/// about a quarter of that size.
+/// An object is indexed if it has at least this many stored bytes per label, subject to `MIN_LABELS` and `MAX_LABELS`. An index
+/// entry takes about a quarter as many bytes.
 const BYTES_PER_LABEL: usize = 128;
 /// Objects with up to this many labels are always indexed.
 const MIN_LABELS: usize = 2;
-/// Objects with more labels are never indexed, which bounds the work for one write.
+/// Objects with more labels than this are never indexed, which bounds the work for one write.
 const MAX_LABELS: usize = 64;
 
 /// An index entry: the object under `key` has the label or field value `index_key`. The entry holds the key instead of the object, so

@@ -7,7 +7,7 @@
 //!   slow client;
 //! - an event is in all logs before the root (the snapshot of all objects) that contains the event is published;
 //! - all logs identify an event by its position in the event history;
-//! - each revision has exactly one event, so a watch that has sent an event has sent its whole revision.
+//! - each revision has at most one event, so a watch that has sent an event has sent its whole revision.
 
 mod bookmark;
 mod catch_up;

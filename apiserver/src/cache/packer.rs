@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-/// Frames are packed into buffers of this size; only a single larger frame makes a larger one.
+/// The target size of a buffer of frames. A buffer may exceed this size by at most one frame.
 pub(super) const BUFFER_BYTES: usize = 64 << 10;
 
 /// Joins frames. A single frame is passed on without a copy.

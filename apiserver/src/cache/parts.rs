@@ -49,7 +49,7 @@ impl<S: Store> CacheParts<S> {
         }
     }
 
-    /// Ends all watches, spread over `window`, each with a last bookmark. Watches that begin later end too.
+    /// Ends all watches, spread over `window`. Watches that begin later end too.
     pub(super) fn end_watches(&self, window: std::time::Duration) {
         self.termination.shut_down(window);
         self.logs.wake_all();

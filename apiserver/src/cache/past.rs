@@ -1,6 +1,7 @@
 //! Keeps past *roots* (snapshots of all objects) for lists at older revisions.
 //!
-//! The older the roots, the fewer are kept. The revisions between them are rebuilt from the event history.
+//! Only some published roots are kept (*sampled*): the older, the fewer. The revisions between them are rebuilt from the event
+//! history.
 //!
 //! Two more kinds of roots are kept: those that a paginated list was read from (*pinned*), so that its next pages show the same
 //! revision, and those that were read from the store (*loaded*). A kept root prevents freeing the objects that were replaced
@@ -34,7 +35,7 @@ pub(super) struct PastRoots {
     window: Duration,
     /// The sampled roots, oldest first, each with the time at which it was published.
     roots: VecDeque<(Instant, Arc<Root>)>,
-    /// In the order they were pinned.
+    /// The roots kept for the next pages of lists, in the order in which they were pinned.
     pinned: VecDeque<(Instant, Arc<Root>)>,
     loaded: VecDeque<(Instant, Arc<Root>)>,
 }
@@ -95,7 +96,7 @@ impl PastRoots {
             .map(|(_, root)| Arc::clone(root))
     }
 
-    /// The newest root at or before `revision`, and the oldest after it.
+    /// Among the sampled and pinned roots: the newest at or before `revision`, and the oldest after `revision`.
     pub(super) fn around(&self, revision: Revision) -> (Option<Arc<Root>>, Option<Arc<Root>>) {
         let all = || self.roots.iter().chain(&self.pinned).map(|(_, root)| root);
         let before = all()

@@ -1,7 +1,7 @@
 //! The *roots* (immutable snapshots of all objects) that readers see: the newest root, its revision, and past roots.
 //!
-//! Only the feeder (the task that applies the store's events) publishes roots. Readers take a root with one atomic load and then
-//! hold no lock.
+//! Only the feeder (the task that applies the store's events) publishes roots. Readers take the newest root with one atomic load
+//! and then hold no lock.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -128,7 +128,7 @@ impl<S: Store> CacheReader<S> {
         reached
     }
 
-    /// The state right after `revision`.
+    /// The state at exactly `revision`.
     ///
     /// # Errors
     /// As [`CacheReader::not_older_than`]; [`ReadError::Expired`] when the state is not kept any more;

@@ -221,7 +221,7 @@ enum ObjectWalk {
     Name {
         objects: Tree<Arc<CachedObject>>,
         name: String,
-        /// The start of the next namespace, or the first key that may match.
+        /// The key from which to search for the next namespace.
         start: String,
         selection: Selection,
     },

@@ -1,8 +1,9 @@
 //! Decides when watches must end before their timeout.
 //!
-//! There are two cases. When the server shuts down, all watches end, spread over a time window, each with a last bookmark. When
-//! the cache is reloaded, watches that cannot recover the missed events expire, spread over [`CacheLimits::stagger`], so that
-//! their clients do not all list at once. Each watch has a random offset in these windows, its *stagger*, from 0 to 1.
+//! There are two cases. When the server shuts down, all watches end, spread over a time window; a watch that has caught up may
+//! send a last bookmark. When the cache is reloaded, watches that cannot recover the missed events expire, spread over
+//! [`CacheLimits::stagger`], so that their clients do not all list at once. Each watch has a random offset in these windows, its
+//! *stagger*, from 0 to 1.
 //!
 //! A cache that was found to differ from the store starts a new *generation*: what watches of an older generation
 //! have sent may be wrong, so they expire and must not resume.
@@ -55,7 +56,8 @@ impl WatchTermination {
         *lock(&self.reloaded) = at;
     }
 
-    /// When to end an expired watch: now, or shortly after a reload at its offset `stagger` within the window.
+    /// When to end an expired watch. If the cache was reloaded less than `window` ago, the watch ends at its offset `stagger`
+    /// within that window; otherwise it ends now.
     pub(super) fn expire_at(&self, stagger: f64) -> Instant {
         let now = Instant::now();
         let reloaded = *lock(&self.reloaded);

@@ -1,8 +1,8 @@
 //! A copy-on-write B-tree: readers hold a consistent version while one writer changes its own.
 //!
-//! Versions of a tree share nodes. Cloning a tree increments a reference count. A change copies only the nodes on one
-//! path, and only those that another version still holds. Each branch knows how many items and bytes are below it, so
-//! counting a range does not walk it.
+//! Versions of a tree share nodes. Cloning a tree increments a reference count. A change copies only the nodes that it modifies
+//! and that another version still holds. Each branch knows how many items and bytes are below it, so counting a range does not
+//! walk it.
 //!
 //! ```text
 //! old root ──┐           ┌── new root
@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// The most items of a leaf, and the most children of a branch.
 pub(super) const FAN_OUT: usize = 48;
 
-/// A node with fewer items or children than this is merged with a sibling.
+/// A node that a removal leaves with fewer items or children than this is merged with a sibling.
 const MIN_FILL: usize = FAN_OUT / 3;
 
 /// The capacity added to a full vector, instead of doubling it.
@@ -61,7 +61,7 @@ enum Node<T: Item> {
 }
 
 /// A child node, with the number and total size of its items. The separator is at or before its first item, and after the last
-/// item of the child before. The separator of the first child is never read.
+/// item of the child before. A search ignores the separator of a branch's first child.
 #[derive(Clone)]
 struct Child<T: Item> {
     separator: T::Separator,

@@ -26,7 +26,7 @@ use super::snapshot::{ListQuery, Page};
 use super::watcher::{WatchRequest, Watcher};
 use crate::request::freshness::{Freshness, ListState};
 
-/// The cache of one resource. Clones share it.
+/// The cache of one resource. Clones refer to the same cache.
 pub struct WatchCache<S: Store> {
     pub(super) reads: Arc<CacheReader<S>>,
 }
@@ -86,7 +86,8 @@ impl<S: Store> WatchCache<S> {
     /// # Errors
     /// - [`ReadError::Store`] with [`drydock_storage::StoreError::Corrupt`] when the value of a key that may match is
     ///   corrupt;
-    /// - [`ReadError::NotReady`] for other lists while the cache has not been filled;
+    /// - [`ReadError::NotReady`] for a list with selectors or without a limit, while the cache has not been filled;
+    /// - [`ReadError::Undecryptable`] when the value of a key that may match cannot be decrypted;
     /// - [`ReadError::TooLargeResourceVersion`] when the revision is not reached in time;
     /// - [`ReadError::Expired`] when the revision has been compacted;
     /// - [`ReadError::Busy`] when the cache does not catch up, or too many past revisions are being loaded from the store.
@@ -114,13 +115,13 @@ impl<S: Store> WatchCache<S> {
     /// Begins a watch.
     ///
     /// # Errors
-    /// Only the errors that reject the request before streaming begins: [`ReadError::NotReady`], [`ReadError::Busy`] and the
-    /// store's errors. The [`Watcher`] returns the errors that are sent as an ERROR event.
+    /// Only the errors that reject the request before streaming begins: [`ReadError::NotReady`], [`ReadError::Busy`],
+    /// [`ReadError::Undecryptable`] and the store's errors. The [`Watcher`] returns the errors that are sent as an ERROR event.
     pub async fn subscribe(&self, request: WatchRequest) -> Result<Watcher<S>, ReadError> {
         Watcher::begin(&self.reads, request).await
     }
 
-    /// Ends all watches, spread over `window`, each with a last bookmark. Watches that begin later end too.
+    /// Ends all watches, spread over `window`. Watches that begin later end too.
     pub fn end_watches(&self, window: Duration) {
         self.parts().end_watches(window);
     }

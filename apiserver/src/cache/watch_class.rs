@@ -1,9 +1,10 @@
 //! Finds the watches that an event concerns.
 //!
-//! Watches with the same scope and selectors form a *class*: a thousand identical informers are one class. Each event is matched
-//! once per class, through indexes, and recorded in the log of every class that it concerns. A log entry has 16 bytes: the
-//! event's *position* (its sequence number in the event history), and its watch event type for that class. Each watch is a cursor
-//! into its class's log. The watches of a class also share *packed buffers* of encoded events (*frames*).
+//! Watches with the same scope and selectors form a *class*: a thousand identical informers are one class. Indexes find the
+//! classes that an event may concern. The event is matched once for each of them, and recorded in the logs of those that it does
+//! concern. A log entry has 16 bytes: the event's *position* (its sequence number in the event history), and its watch event type
+//! for that class. Each watch is a cursor into its class's log. The watches of a class also share *packed buffers* of encoded
+//! events (*frames*).
 //!
 //! A class log is complete from position `covered_from` on. A watch at an earlier position reads the event history instead. Both
 //! logs use the same positions, so a watch that switches between them neither skips nor repeats an event.

@@ -1,5 +1,5 @@
-//! One watch: every event that matches its selection, exactly once, at its client's speed. A *frame* is a watch event in its wire
-//! format.
+//! Serves one watch: sends each event that matches the watch's selection once, as fast as the client reads. A *frame* is a watch
+//! event in its wire format.
 //!
 //! A watcher is a cursor and has no queue. Its unsent events are in the log of its *class* (the watches with the same selection)
 //! or in the event history, and later only in the store. So a slow client blocks neither the updates of the cache nor other
@@ -213,8 +213,8 @@ impl<S: Store> Watcher<S> {
         true
     }
 
-    /// The 410 to end the watch with, if the store has compacted the event after `seen` too, or if the events sent so far may be
-    /// wrong.
+    /// The 410 to end the watch with, if the store has compacted the next event that the watch needs, or if the events sent so
+    /// far may be wrong.
     fn expiry_error(&self) -> Option<WatchEnd> {
         if let Some(end) = self.outdated_error() {
             return Some(end);
@@ -332,8 +332,8 @@ impl<S: Store> Watcher<S> {
         (end <= now).then_some(end)
     }
 
-    /// The frames to send after the watch has ended. At a shutdown, these are the pending events and a bookmark, so that the
-    /// client can resume. After a timeout there are none.
+    /// The frames to send after the watch has ended. At a shutdown, a watch that reads from memory still sends its pending
+    /// events, and then a bookmark if the client wants bookmarks. After a timeout there are no frames.
     fn last_frames(&mut self, encoder: &dyn EventEncoder, ended_at: Instant) -> Option<Bytes> {
         let is_live = matches!(self.state, State::Live);
         let now = Instant::now();
@@ -506,8 +506,8 @@ impl<S: Store> Watcher<S> {
         let selection = &self.class.selection;
         let ReplayBuffer { frames, end } =
             replay.fill(signal, &self.parts, selection, &mut self.progress, encoder);
-        // The client may be slow to read the frames, so hand the store stream to the replay limiter until then. Other watches can
-        // use the permit meanwhile.
+        // The client may be slow to read the frames, so let the replay limiter keep the store stream meanwhile. The permit is
+        // released on return, for other watches.
         if !frames.is_empty()
             && end.is_none()
             && let Some(stream) = replay.take_stream()
