@@ -97,7 +97,7 @@ pub struct EtcdFiles {
     pub ca: Option<PathBuf>,
     /// The client certificate.
     pub certificate: Option<PathBuf>,
-    /// Its private key.
+    /// The private key of the client certificate.
     pub key: Option<PathBuf>,
 }
 
@@ -114,7 +114,8 @@ pub struct StorageConfig {
     pub durability: Durability,
     /// How long past revisions can be read and watched from.
     pub history_window: Duration,
-    /// The total size of all objects, in bytes, at which writes that add data are rejected; 0 = no limit.
+    /// The total size of all objects, in bytes, at which creates, and most updates that enlarge an object, are rejected; 0 = no
+    /// limit.
     pub object_bytes_limit: u64,
     /// Whether to accept file systems that cannot guarantee that a synced write is on disk.
     pub any_file_system: bool,
