@@ -152,7 +152,7 @@ fn decode_base64(text: &str) -> Option<Zeroizing<Vec<u8>>> {
     LENIENT.decode(one_line.as_bytes()).map(Zeroizing::new).ok()
 }
 
-/// An entry of a rule's `resources`: `RESOURCE.GROUP`, where either part may be the wildcard `*`.
+/// An entry of a rule's `resources`: `RESOURCE.GROUP`, or one of the wildcards `*.GROUP` and `*.*`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Pattern<'a> {
     resource: &'a str,

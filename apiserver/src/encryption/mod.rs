@@ -38,7 +38,7 @@ pub enum EncryptionError {
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
@@ -69,7 +69,7 @@ pub enum EncryptionError {
     Service {
         /// The plugin's name.
         name: String,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
