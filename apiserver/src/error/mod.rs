@@ -1,9 +1,9 @@
 //! API errors: the response for the client, and the cause for the log.
 //!
 //! [`ApiError`] contains a `metav1.Status` (or, for a few outer filters, plain text), and chooses the HTTP code of each error.
-//! Clients depend on the reasons, codes and many of the messages, so there is a constructor for each error that Kubernetes knows:
-//! errors about objects and permissions in `objects`, about the request in `requests`, about the state of the server in `server`.
-//! The underlying error (see [`ApiError::because`]) is logged and never sent, unlike the Status's `details.causes`.
+//! Clients depend on the reasons, codes and many of the messages, so each error has its own constructor: errors about objects and
+//! permissions in `objects`, about the request in `requests`, about the state of the server in `server`. The underlying error
+//! (see [`ApiError::because`]) is logged and never sent, unlike the Status's `details.causes`.
 //!
 //! Whatever a client sent, a response has at most 100 `details.causes` and about 64 KiB: this module truncates longer messages,
 //! names and causes. Code that formats many or long values truncates them earlier, so that the long text is never built.
@@ -171,7 +171,7 @@ impl ApiError {
         self.0.nosniff
     }
 
-    /// Seconds after which the client should retry; `None` if it should not.
+    /// Seconds after which the client should retry; `None` if the error names no delay.
     #[must_use]
     pub fn retry_after_seconds(&self) -> Option<u32> {
         let details = self.0.status.details.as_ref()?;

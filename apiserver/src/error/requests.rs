@@ -22,8 +22,7 @@ impl ApiError {
         Self::new(Reason::BadRequest, message)
     }
 
-    /// 422 for a patch whose operations cannot be applied to the object. The message is generic, because clients check only the
-    /// code.
+    /// 422 for a patch whose operations cannot be applied to the object. The message does not name the operation.
     #[must_use]
     pub fn unprocessable() -> Self {
         Self::new(

@@ -15,7 +15,7 @@ impl ApiError {
         Self::new(Reason::TooManyRequests, message).retry_after(retry_after_seconds)
     }
 
-    /// 429 as text: the limit of requests in flight is reached.
+    /// 429 as text: a concurrency limit is reached, such as that on requests, access reviews or WebSocket watches.
     #[must_use]
     pub fn overloaded() -> Self {
         Self::text(
@@ -131,13 +131,13 @@ impl ApiError {
         Self::from_status(Status::failure(StatusCode::INTERNAL_SERVER_ERROR, None, message))
     }
 
-    /// 500: a stored object cannot be decoded.
+    /// 500: a stored object cannot be read, for example because it is corrupt or cannot be decrypted.
     #[must_use]
     pub fn storage_read(message: impl Into<Cow<'static, str>>) -> Self {
         Self::new(Reason::StorageReadError, message)
     }
 
-    /// 500 as text: an authorization or authentication dependency failed. `uri` is the request's path and query.
+    /// 500 as text: an access review failed, or an audit event could not be stored. `uri` is the request's path and query.
     #[must_use]
     pub fn dependency_failed(uri: &str, error: impl fmt::Display) -> Self {
         let message = format!("Internal Server Error: {}: {error}\n", quoted(uri));

@@ -42,7 +42,7 @@ pub enum Reason {
     ServiceUnavailable,
     /// An error of the server.
     InternalError,
-    /// A stored object cannot be decoded.
+    /// A stored object cannot be read, for example because it is corrupt or cannot be decrypted.
     StorageReadError,
 }
 
@@ -139,7 +139,7 @@ pub struct StatusDetails {
     /// API group.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub group: String,
-    /// The plural resource name, or the Kind if the reason is `Invalid`.
+    /// The plural resource name; in most errors with the reason `Invalid`, the Kind instead.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub kind: String,
     /// `metadata.uid` of the object.
@@ -148,7 +148,7 @@ pub struct StatusDetails {
     /// One entry for each error.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub causes: Vec<StatusCause>,
-    /// Seconds to wait before a retry; 0 (omitted) if the client should not retry.
+    /// Seconds to wait before a retry; 0 (omitted) if the error names no delay.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub retry_after_seconds: u32,
 }
