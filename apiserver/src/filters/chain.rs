@@ -208,12 +208,13 @@ impl<H: Handler> FilterChain<H> {
         deadlines: Deadlines,
     ) -> Result<Response<ResponseBody>, ApiError> {
         let (metrics, authorizer) = (&self.metrics, &*self.authorizer);
-        // Reject direct anonymous requests with 403 first, before anything that causes a review or takes a flow control seat.
+        // Reject direct anonymous requests with 403, except those for open paths. Do so before anything that causes a review or
+        // takes a flow control seat.
         if found.is_direct_anonymous() && self.anonymous == AnonymousAccess::OpenPaths {
             authorization::reject_direct_anonymous(authorizer, state, &found.user)?;
         }
-        // Rely on the front proxy's authorization only without impersonation: the proxy authorized the user in its headers, not a
-        // user that is impersonated here.
+        // Tell the authorizer that the front proxy has already authorized the request, unless the request impersonates another
+        // user: the proxy authorized only the user that it named in its headers.
         let earlier = if found.by_front_proxy && !impersonation::is_requested(request.headers()) {
             AuthorizedBy::FrontProxy
         } else {
@@ -244,7 +245,7 @@ impl<H: Handler> FilterChain<H> {
             .then(|| self.websockets.open(&identity.user))
             .transpose()?;
         let context = self.context(state, identity, connection, &request, deadlines.earliest());
-        // Run the handler under the write timeout, which applies only to the handler.
+        // Run the handler. A write of one object gets 504 if its write deadline passes first.
         let handled = pin!(self.handler.handle(context, request));
         let response = deadlines.limit_handler(handled).await?;
         Ok(match socket {
@@ -300,15 +301,16 @@ impl<H: Handler> Service for FilterChain<H> {
             parsed?;
             // Reject protocol upgrades, except of watches to WebSocket.
             upgrade::check(&state.info, request.headers())?;
-            // Check for shutdown before authentication, which may cause a review. From here on, the request counts as in flight.
+            // Check for shutdown before authentication, which may cause a review. From here on, the shutdown waits for the
+            // request, unless it is a watch.
             let in_flight = shutdown::admit(&self.stages, &state.info, request.headers(), connection)?;
             // All later filters and the handler share the request's timeout, which also covers the body.
             let deadlines = Deadlines::of(state, self.request_timeout)?;
             let admitted = pin!(async {
                 // Authentication (may reject with 401): before anything that reveals what is served or stored.
                 let found = self.authenticate(connection, &mut request, state).await?;
-                // Start the span after authentication, because only `system:masters` and `system:monitoring` may continue a trace
-                // that they started.
+                // Start the span after authentication, because only users in the groups `system:masters` and `system:monitoring`
+                // may make the span part of their own trace.
                 let span = self.span(state, &request, &found.user);
                 let served = pin!(self.serve_user(found, connection, request, state, deadlines));
                 match span {
@@ -320,7 +322,7 @@ impl<H: Handler> Service for FilterChain<H> {
             Ok(shutdown::keep_in_flight(response, in_flight))
         });
         let responded = async { filtered.await.unwrap_or_else(ApiError::into_response) };
-        // Catch panics in everything above, so that a bug fails only one request, whose response is still counted.
+        // Catch panics in the filters of `filtered` and in the handler, so that a bug fails only one request, with 500.
         let response = panic::catch_panic(log.in_span(responded), state, metrics).await;
         // Until all routes are installed, replace a 404 with 503. Do so before the response is audited and counted.
         let response = routes_installed::check(response, &self.routes_installed, &state.info);

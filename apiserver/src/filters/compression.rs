@@ -1,4 +1,4 @@
-//! Compresses responses over 128 KiB with gzip for clients that accept it; never watches.
+//! Compresses responses over 128 KiB with gzip for clients that accept gzip. Watch streams are not compressed.
 //!
 //! A list is compressed while it is sent, so that it needs only a small buffer and not a second copy of the list.
 

@@ -13,7 +13,7 @@ use crate::{
     request::{RequestInfo, Verb},
 };
 
-/// Time limit of a create, update, patch or delete inside its handler.
+/// How long after the request's arrival the handler of a create, update, patch or delete must finish.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(34);
 
 /// The time limits of one request.

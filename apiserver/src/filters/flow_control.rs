@@ -2,7 +2,7 @@
 //!
 //! This is a small version of Kubernetes' API Priority and Fairness, with fixed priority levels. A *seat* is the right to run one
 //! request. Each level has its own seats, so that no level can starve another, and shares them fairly between its users. Reads
-//! and writes have separate seats. A request holds one seat until its handler returns.
+//! and writes have separate seats. A request that is not exempt holds one seat until its handler returns.
 
 mod queues;
 
@@ -52,7 +52,7 @@ enum PriorityLevel {
     /// Needs no seat: non-resource paths such as health and discovery, watches, and `system:masters`, which includes the
     /// aggregator's availability checks.
     Exempt,
-    /// The cluster's own components and controllers.
+    /// The cluster's own components: members of `SYSTEM_GROUPS`, and users named `system:…` that are not service accounts.
     System,
     /// All other authenticated users.
     Workload,

@@ -1,4 +1,4 @@
-//! Adds the headers that every response has: warnings, audit id, Cache-Control.
+//! Adds the common headers to each response: the audit ID, `Cache-Control` and any warnings.
 
 use http::{HeaderValue, Response, header};
 

@@ -1,4 +1,5 @@
-//! Replaces 404 by 503 until every route is installed. A wrong 404 would make the garbage collector delete objects.
+//! Replaces 404 by 503 until every route is installed, except on the health paths. A wrong 404 would make the garbage collector
+//! delete objects.
 
 use http::{Response, StatusCode};
 

@@ -17,8 +17,9 @@ use crate::{
 /// because the shutdown ends watches itself.
 ///
 /// # Errors
-/// 429 once the listener is closed, so that the client tries another server, and 503 from the stage of the shutdown that ends the
-/// watches.
+/// - 429 once the listener is closed, so that the client tries another server. Health checks, `/metrics` and kube-apiserver's own
+///   requests are exempt.
+/// - Otherwise 503, once the shutdown has begun to end the watches.
 pub(super) fn admit(
     stages: &ShutdownStages,
     info: &RequestInfo,

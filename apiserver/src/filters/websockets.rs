@@ -1,7 +1,7 @@
 //! Limits how many WebSocket watches each user may have open.
 //!
-//! Other watches share the connections from the front proxy (kube-apiserver). Each WebSocket watch occupies one of this server's
-//! connections, and the front proxy opens as many as its users ask for.
+//! Ordinary HTTP watches share the connections from the front proxy (kube-apiserver). Each WebSocket watch occupies one of this
+//! server's connections, and the front proxy opens as many as its users ask for.
 
 use std::{
     collections::HashMap,

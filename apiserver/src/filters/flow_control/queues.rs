@@ -1,8 +1,9 @@
 //! The seats of one priority level, and fair queues for the requests that wait for one. A *seat* is the right to run one request.
 //!
-//! The hash of a user selects a few queues (the user's *hand*), and a request goes to the shortest of them (shuffle sharding).
-//! Two users rarely have the same hand, so a user who fills all their queues still leaves other users a free one. A free seat
-//! goes to the queue with the fewest running requests, and among those to the one that was served longest ago.
+//! The hash of a user selects a few queues (the user's *hand*), and a request goes to the one of them with the fewest waiting and
+//! running requests (shuffle sharding). With many queues, two users rarely have the same hand, so one busy user seldom fills all
+//! queues of another. A free seat goes to the queue with the fewest running requests, and among those to the one that was served
+//! longest ago.
 
 use std::{
     collections::VecDeque,
@@ -30,7 +31,7 @@ pub(super) struct LevelSizes {
 /// Why a request gets no seat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SeatRejection {
-    /// The shortest of the user's queues is full.
+    /// The least busy of the user's queues is full.
     QueueFull,
     /// The request has waited too long.
     TimeOut,
