@@ -1,8 +1,8 @@
 //! Decides whether a user may do something. The authorization filter, the impersonation filter and admission all use this module.
 //!
 //! In this order: `system:masters` may do everything, paths in the always-allow list are open to all, and a `SubjectAccessReview`
-//! ("review") sent to kube-apiserver decides the rest. If the review fails, the request is never allowed: it fails with 500, or
-//! with 429 if too many reviews are waiting.
+//! ("review") sent to kube-apiserver decides the rest. If the review fails, the request is rejected: with 429 if too many reviews
+//! are waiting, and otherwise with an error that the caller chooses.
 
 mod selectors;
 
@@ -21,8 +21,8 @@ use crate::{
 /// The paths that need no authorization by default.
 pub const DEFAULT_ALWAYS_ALLOW: [&str; 3] = ["/healthz", "/readyz", "/livez"];
 
-/// A selector that exceeds either limit is left out of the review, which then asks about all objects. This keeps clients from
-/// making this server send arbitrarily large reviews to kube-apiserver.
+/// A selector with more bytes than this, or more terms than `MAX_SELECTOR_TERMS`, is left out of the review, which then asks
+/// about all objects. This keeps clients from making this server send arbitrarily large reviews to kube-apiserver.
 const MAX_SELECTOR_BYTES: usize = 4096;
 const MAX_SELECTOR_TERMS: usize = 100;
 

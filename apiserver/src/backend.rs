@@ -1,7 +1,7 @@
 //! Opens the storage backend, and defines what the server needs from a store beyond the [`Store`] trait: metrics and backups.
 //!
-//! RocksDB or etcd is chosen here and nowhere else in the server; [`crate::storage_command`] works on a store while no
-//! server runs. Another backend implements [`Backend`] and is opened in [`open`].
+//! [`open`] chooses RocksDB or etcd for a server; the commands in [`crate::storage_command`] open the store themselves. To add a
+//! backend, implement [`Backend`] and extend [`open`].
 
 mod chosen;
 

@@ -3,11 +3,12 @@
 //! The path is not a resource: RBAC rules for non-resource URLs decide who may post to it. A full backup is written below the
 //! data directory, where files can be hard-linked instead of copied, and is verified by reading it back. With `?incremental=true`
 //! the backup goes to `--incremental-backup-dir` instead, which may be on another volume: only missing files are copied. A backup
-//! continues when the client disconnects; only one runs at a time.
+//! continues when the client disconnects. Until it ends, further requests get 429.
 //!
 //! If the user also has the verb `delete` on the path, older backups are removed: all but the newest three, or as many as
-//! `?keep=` says. For other users nothing is removed, and the request is rejected once [`MAX_BACKUPS`] backups exist. With a
-//! [`BackupScheduler`], its retention is the default for incremental backups, and is added to that limit.
+//! `?keep=` says. For other users nothing is removed, and the request is rejected once [`MAX_BACKUPS`] backups exist. If a
+//! [`BackupScheduler`] runs, then for incremental backups `--backup-keep` is the default of `?keep=`, and is added to
+//! [`MAX_BACKUPS`].
 
 mod schedule;
 
@@ -30,9 +31,10 @@ use crate::request::{Query, RequestContext, ResourceRequest, UserInfo};
 const PATH: &str = "/storage/backups";
 /// The directory for full backups, below the data directory.
 const FOLDER: &str = "backups";
-/// How many backups are kept without `?keep=`.
+/// How many backups are kept without `?keep=`. For incremental backups, `--backup-keep` applies instead if backups are scheduled.
 const DEFAULT_KEEP: usize = 3;
-/// Once this many backups exist, a user who may not remove backups cannot take another.
+/// Once this many backups exist, a user who may not remove backups cannot take another. For incremental backups, `--backup-keep`
+/// is added to this limit if backups are scheduled.
 const MAX_BACKUPS: usize = 10;
 
 /// Takes backups of a store.
@@ -43,7 +45,7 @@ pub(crate) struct Backups<S> {
     /// How many incremental backups the schedule keeps.
     scheduled_keep: Option<usize>,
     authorizer: Arc<Authorizer>,
-    /// One permit: backups run one at a time.
+    /// One permit, so that requested backups run one at a time.
     permit: Arc<Semaphore>,
 }
 

@@ -1,7 +1,7 @@
 //! Turns the command line, the environment and the configuration file into validated settings.
 //!
-//! Flags are named as in kube-apiserver. Each flag can also be an environment variable (`DRYDOCK_` and the flag in upper case) or
-//! a field of the file named by `--config`. A flag overrides the environment, which overrides the file, which overrides the
+//! Flags are named as in kube-apiserver. Most flags can also be an environment variable (`DRYDOCK_` and the flag in upper case)
+//! or a field of the file named by `--config`. A flag overrides the environment, which overrides the file, which overrides the
 //! default. The binary defines its own subcommands, and passes their type to [`parse`].
 
 mod admission;
