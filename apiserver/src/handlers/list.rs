@@ -1,7 +1,7 @@
 //! GET of a collection.
 //!
 //! A list is a cursor over a snapshot. Objects are encoded into buffers of 64 KiB at the rate at which the client reads. A list
-//! holds no lock, and its memory does not depend on the number of objects.
+//! holds no lock. In JSON and YAML, encoding needs no memory per object; protobuf and CBOR need a pointer to each.
 
 use bytes::{Bytes, BytesMut};
 use drydock_machinery::codec;
@@ -28,7 +28,7 @@ use crate::request::options::{ListOptions, ListStart};
 use crate::request::projection::IncludeObject;
 use crate::telemetry::spans::{self, ChildSpan};
 
-/// The size of an encoded buffer.
+/// Objects are encoded into a buffer until it holds at least this many bytes.
 const BUFFER_BYTES: usize = 64 * 1024;
 
 pub(super) async fn list<S: Store>(call: &ResourceCall<'_, S>) -> Result<Response<ResponseBody>, ApiError> {

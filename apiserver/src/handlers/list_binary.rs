@@ -1,8 +1,8 @@
 //! Lists in protobuf and CBOR.
 //!
-//! Both begin with the size of what follows: CBOR with the number of objects, protobuf with the length of the encoded list.
-//! For protobuf every object is therefore encoded twice, so that a list still needs no more memory than a buffer and a
-//! pointer for each object.
+//! Both encodings put a size before the objects: CBOR the number of objects, protobuf the length of the encoded list. For
+//! protobuf every object is therefore encoded twice, so that a list still needs no more memory than a buffer and a pointer for
+//! each object.
 
 use std::sync::Arc;
 

@@ -99,7 +99,7 @@ impl BinaryFormat {
         })
     }
 
-    /// The version of `meta.k8s.io`, if only metadata is shown.
+    /// The requested version of `meta.k8s.io`, if the client asked for metadata only.
     pub(super) const fn metadata_version(&self) -> Option<MetaVersion> {
         match self.representation.transform {
             Transform::PartialObject(version) | Transform::PartialObjectList(version) => Some(version),
@@ -246,6 +246,7 @@ pub(super) fn status(
 }
 
 /// The response for an error, in the negotiated encoding; in indented JSON if the client accepts no encoding that we support.
+/// Plain-text errors stay plain text.
 #[must_use]
 pub(super) fn error(error: ApiError, representation: Option<Representation>) -> Response<ResponseBody> {
     let encoded = match representation {

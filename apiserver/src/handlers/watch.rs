@@ -106,7 +106,7 @@ fn timeout(seconds: Option<i64>) -> Duration {
     }
 }
 
-/// The frames of a watch until it ends. If it ends with an error, that is the last frame.
+/// The encoded events of a watch. If the watch ends with an error, the last frame is an ERROR event.
 fn frames<S: Store>(
     watcher: Watcher<S>,
     encoder: Box<dyn EventEncoder>,
