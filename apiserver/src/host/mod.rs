@@ -48,7 +48,7 @@ pub enum HostError {
     /// Too many token or access reviews are already waiting to be sent to kube-apiserver.
     #[error("too many reviews are waiting for kube-apiserver")]
     Overloaded,
-    /// No connection, or it broke.
+    /// The call failed without an error response: there was no connection, it broke, or the response could not be decoded.
     #[error("cannot reach kube-apiserver: {0}")]
     Unreachable(#[source] Arc<dyn std::error::Error + Send + Sync>),
     /// The watch cache for the named resource has not synced yet.
@@ -257,7 +257,8 @@ impl HostEvent {
 
 /// The cluster that this server belongs to.
 ///
-/// The implementation limits the time of every call. Reviews go through [`reviews::Reviews`], which caches them.
+/// An implementation must limit the time of its calls to kube-apiserver. Reviews go through [`reviews::Reviews`], which caches
+/// them.
 pub trait Host: Send + Sync + 'static {
     /// The authentication settings and their changes.
     fn authentication(&self) -> watch::Receiver<Arc<AuthenticationConfig>>;
@@ -274,12 +275,13 @@ pub trait Host: Send + Sync + 'static {
     /// Looks up the state of a namespace. Must also find a namespace that was created so recently that a cache would miss it.
     fn namespace<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Namespace, HostError>>;
 
-    /// The UID of a namespace, from the cache. Always `None` if the host cannot delete a namespace while this server is down.
+    /// The UID of a namespace, from the cache. `None` if the cache lacks it, and always in standalone mode, where no namespace
+    /// can be deleted while this server is down.
     fn namespace_uid(&self, _name: &str) -> Option<String> {
         None
     }
 
-    /// Reads a pod without a cache, including fields that this server does not know; `None` if the pod does not exist.
+    /// Reads the current pod, including fields that this server does not know; `None` if the pod does not exist.
     fn pod<'a>(
         &'a self,
         namespace: &'a str,
@@ -289,7 +291,7 @@ pub trait Host: Send + Sync + 'static {
     /// The name and labels of every node. Fails if the node cache has not synced, instead of returning a partial list.
     fn nodes(&self) -> BoxFuture<'_, Result<Arc<[NodeMetadata]>, HostError>>;
 
-    /// Versions of an API group that the host serves itself, which this server must not serve.
+    /// The versions of an API group that the host serves itself, without an aggregated API server.
     fn served_locally<'a>(&'a self, group: &'a str) -> BoxFuture<'a, Result<Vec<String>, HostError>>;
 
     /// The resources of a kind; none if the host does not serve the kind in this version.
@@ -307,7 +309,7 @@ pub trait Host: Send + Sync + 'static {
     /// Whether the namespace and node caches are synced and still being watched. Backs the readiness check `informer-sync`.
     fn is_synced(&self) -> bool;
 
-    /// The resource of a kind that the host serves; `None` if it does not serve it.
+    /// The plural and scope of a kind; `None` if the host does not serve the kind in this version.
     fn served_kind<'a>(
         &'a self,
         _group: &'a str,
@@ -328,7 +330,8 @@ pub trait Host: Send + Sync + 'static {
         std::future::ready(Ok(None)).boxed()
     }
 
-    /// Starts a watch cache of a kind, which runs until it is dropped. `None` if the host has no admission webhooks or policies.
+    /// Starts a watch cache of a kind, which runs until it is dropped. `None` if the host supports no such caches, as in
+    /// standalone mode.
     fn follow(&self, _kind: HostKind) -> Option<Arc<KindCache>> {
         None
     }

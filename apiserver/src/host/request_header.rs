@@ -21,7 +21,7 @@ pub struct RequestHeaderConfig {
     pub allowed_names: Option<Vec<String>>,
     /// Headers with the user name; the first non-empty one counts.
     pub username_headers: Vec<HeaderName>,
-    /// Headers with the UID. Empty unless kube-apiserver publishes them, which shows that it strips them from client requests.
+    /// Headers with the UID. There is no default, because kube-apiserver strips only its configured headers from client requests.
     pub uid_headers: Vec<HeaderName>,
     /// Headers with the user's groups. Each header line holds one group.
     pub group_headers: Vec<HeaderName>,
@@ -130,7 +130,7 @@ fn utf8(bytes: &[u8]) -> Result<&str, NotUtf8> {
     std::str::from_utf8(bytes).map_err(|_| NotUtf8)
 }
 
-/// The first value of the first header whose first value is not empty. A second line of a header is ignored.
+/// The value of the first header in `names` that is not empty. Only the first line of each header counts.
 fn first_non_empty(headers: &HeaderMap, names: &[HeaderName]) -> Result<Option<String>, NotUtf8> {
     for name in names {
         if let Some(value) = headers.get(name) {

@@ -1,8 +1,11 @@
 //! Caches the results of the `TokenReview` and `SubjectAccessReview` calls that this server makes to kube-apiserver (the *host*).
 //!
-//! Results are cached for about 10 s. Identical concurrent reviews share one call, which continues if a caller is canceled.
-//! Errors are not cached, and never allow a request. An access review includes the object's name, but for [bulk
-//! users](Reviews::with_bulk_users) and [proxied requests](Reviews::access_of_proxied) a review for all objects is tried first.
+//! Results are cached for 10 s by default, except for rejected tokens. Identical concurrent reviews share one call, which
+//! continues if a caller is canceled. Errors are not cached, and never allow a request.
+//!
+//! An access review includes the object's name. For [bulk users](Reviews::with_bulk_users) and [proxied
+//! requests](Reviews::access_of_proxied), a review for all objects may be tried first.
+//!
 //! Cache keys are HMACs of the token or review, so a user with many groups or extras takes no more memory than others. [`pools`]
 //! limits the calls to kube-apiserver.
 
@@ -157,10 +160,11 @@ impl Reviews {
             .await
     }
 
-    /// Like [`Self::access`], but only for the user, verb and object of a request that the front proxy has forwarded.
+    /// Like [`Self::access`], but tries a review for all objects first, for any user. Call this only with the user, verb and
+    /// object of a request that kube-apiserver's aggregator (the front proxy) has forwarded.
     ///
-    /// kube-apiserver has authorized exactly those, by name: its [proxy] runs inside its [handler chain], and keeps the
-    /// method and the path. So a permission for all objects suffices here.
+    /// kube-apiserver has already authorized that request for the named object: its [proxy] runs inside its [handler chain], and
+    /// keeps the method and the path. So a permission for all objects suffices here.
     ///
     /// [proxy]: https://github.com/kubernetes/kube-aggregator/blob/master/pkg/apiserver/handler_proxy.go
     /// [handler chain]: https://github.com/kubernetes/apiserver/blob/master/pkg/server/config.go

@@ -22,7 +22,7 @@ pub enum TrustError {
     /// The text is not PEM.
     #[error("the CA bundle is not PEM")]
     Pem(#[source] rustls_pki_types::pem::Error),
-    /// There is no certificate in it.
+    /// The bundle has no certificate.
     #[error("the CA bundle contains no certificate")]
     Empty,
     /// The bundle has a certificate that cannot be used as a CA.
@@ -50,7 +50,7 @@ impl TrustBundle {
     /// Reads every certificate of a PEM bundle; other PEM sections are skipped.
     ///
     /// # Errors
-    /// [`TrustError`]; a bundle with one invalid certificate is rejected as a whole, so that the last valid one stays in use.
+    /// [`TrustError`]; a bundle with one invalid certificate is rejected as a whole, so that the last valid bundle stays in use.
     pub fn from_pem(pem: &str) -> Result<Self, TrustError> {
         let bundle: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes())
             .collect::<Result<_, _>>()

@@ -31,7 +31,7 @@ const EVENTS_AT_ONCE: usize = 1_000;
 /// The pause after a failed discovery.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// Keeps the cache `followed` up to date until it is dropped.
+/// Keeps the cache `followed` up to date, and returns once the cache has been dropped.
 pub(super) async fn follow(client: Client, followed: Weak<KindCache>) {
     loop {
         let Some(kind) = followed.upgrade().map(|followed| followed.kind().clone()) else {
@@ -142,8 +142,8 @@ pub(super) async fn read(
     let version = kind.versions.iter().next().unwrap_or_default();
     let group = path(&kind.group, version);
     let resource = &kind.resource;
-    // The namespace and name come unescaped from an admission policy's binding. Real object names need no escaping, so treat any
-    // other name as not found.
+    // The namespace and name come unescaped from an admission policy's binding. Report the object as not found if either has a
+    // character that would change the URL's meaning.
     if [namespace, name]
         .iter()
         .any(|part| part.contains(['/', '?', '#', '%']))
