@@ -1,8 +1,8 @@
 //! The bodies of requests and responses.
 //!
-//! A response body is empty, one buffer, several shared buffers (lists assembled from encoded items) or a stream (watches and
-//! large lists). A stream has no Content-Length, so kube-apiserver's aggregator flushes every frame to the client. A handler
-//! notices that the client has disconnected because its stream is dropped.
+//! A response body is empty, one buffer, several buffers or a stream (such as a watch or a large list). A stream has no
+//! Content-Length, so kube-apiserver's aggregator flushes every frame to the client. A handler notices that the client has
+//! disconnected because its stream is dropped.
 
 use std::{
     any::Any,
@@ -86,7 +86,7 @@ impl ResponseBody {
         })
     }
 
-    /// Several buffers in order, which other responses may share; sent with a Content-Length.
+    /// Several buffers in order, sent with a Content-Length.
     #[must_use]
     pub fn chunks(chunks: impl IntoIterator<Item = Bytes>) -> Self {
         let chunks: VecDeque<Bytes> = chunks.into_iter().filter(|chunk| !chunk.is_empty()).collect();

@@ -1,6 +1,6 @@
 //! The client that calls admission webhooks: POST over HTTP/1.1 and TLS, with a pool of keep-alive connections.
 //!
-//! Redirects are not followed, bodies are limited, and every call ends at its deadline. Error messages match those of Go's HTTP
+//! Redirects are not followed, bodies are limited, and every call ends at its deadline. Error messages imitate those of Go's HTTP
 //! client, because users see them in admission errors.
 
 mod credential;
@@ -29,7 +29,7 @@ use self::lookups::Lookups;
 pub use self::lookups::{LookupError, Resolver, SystemResolver};
 pub use self::trust::{ClientTlsConfig, TrustProblem};
 
-/// How long an unused connection is kept.
+/// How long an idle connection may be reused.
 const IDLE_TIME: Duration = Duration::from_secs(90);
 /// How many idle connections are kept per [`CallTarget`].
 const IDLE_CONNECTIONS: usize = 16;

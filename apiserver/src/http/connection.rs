@@ -49,10 +49,10 @@ const HEADER_LIST_BYTES: u32 = 1_048_896;
 /// The most lines of an HTTP/1.1 header block. The front proxy sends a line for each group and extra attribute of a user, so this
 /// is as high as the `http` crate's `HeaderMap` allows.
 const HEADER_LINES: usize = 24_576;
-/// Time limit for a client to send a header block.
+/// Time limit for an HTTP/1.1 client to send a header block.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(32);
-/// How long a connection may be idle. This exceeds the 90 s after which Go clients close idle connections themselves, because
-/// they do not retry a write that races with our closing the connection.
+/// How long a connection may be idle. This exceeds the 90 s after which Go clients close idle connections themselves, because a
+/// Go client does not retry a POST or PUT that it sends just as we close the connection.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 /// How often a connection is checked for being slow or idle.
 const TICK: Duration = Duration::from_secs(4);
@@ -158,7 +158,7 @@ pub trait Service: Send + Sync + 'static {
     }
 }
 
-/// Serves a connection until it ends, is idle or too slow, or `closed` is cancelled.
+/// Serves a connection until it ends, or is idle or too slow. Once `closed` fires, it closes after the responses in flight.
 pub async fn serve<T, S>(stream: T, connection: Connection, service: Arc<S>, closed: CancellationToken)
 where
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -287,8 +287,8 @@ where
     }
 }
 
-/// Wraps the request's body so that it is received to its end even if no handler reads it. The connection counts as busy until
-/// then.
+/// Wraps the request's body so that it is drained, within limits, even if no handler reads it. The connection counts as busy
+/// until the body has ended.
 fn with_body(request: Request<Incoming>, activity: &Arc<ConnectionActivity>) -> Request<RequestBody> {
     // Do not drain the body of a request with `Expect: 100-continue`: reading would tell the waiting client to send the body.
     let is_awaited = request.headers().contains_key(header::EXPECT);

@@ -176,8 +176,8 @@ impl ConnectionPermit {
         &self.priority
     }
 
-    /// Records what the peer's certificate has proved. False if the peer has no trusted certificate, and the listener is above its
-    /// limit: the reserve is only for trusted peers.
+    /// Records the kind of peer after the TLS handshake. Returns false if the connection must be closed: the peer has no trusted
+    /// certificate, and more than `ConnectionLimits::connections` are open.
     pub(super) fn record_peer_kind(&self, peer: PeerKind) -> bool {
         match peer {
             PeerKind::FrontProxy => {

@@ -20,12 +20,14 @@ use tokio::{runtime::Handle, time::timeout};
 
 use crate::error::BODY_LIMIT;
 
-/// How much of a body is dropped, in bytes. A client that sends more may get a broken connection instead of the response.
+/// The most bytes of a body that are read and discarded. A client that sends more may get a broken connection instead of the
+/// response.
 const MAX_DISCARDED_BYTES: u64 = 4 * BODY_LIMIT as u64;
 /// How long to wait for the rest of a body that is being discarded.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 
-/// The body of a request on a connection. What nobody has read when it is dropped is read and discarded.
+/// The body of a request on a connection. When it is dropped, the unread rest is read and discarded, within limits of size and
+/// time.
 pub(super) struct DrainOnDropBody(Option<RemainingBody>);
 
 struct RemainingBody {

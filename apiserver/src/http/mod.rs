@@ -1,7 +1,7 @@
 //! The HTTP server: accepts connections, hands requests to the filters and sends their responses.
 //!
-//! `listener → tls → connection (over socket) → Service → body (through outgoing)`. No other module names `hyper`. Start at
-//! [`listener`].
+//! `listener → tls → connection (over socket) → Service → body (through outgoing)`. `hyper` is used only in this module and its
+//! children. Start at [`listener`].
 
 mod activity;
 pub mod body;

@@ -80,7 +80,8 @@ impl Tls {
 }
 
 impl Reloader {
-    /// Reads the files once, and replaces the configuration if their content changed and is valid. Returns whether it did.
+    /// Rereads the certificate and key files, and replaces the TLS configuration if they changed and are valid. Returns whether
+    /// it was replaced.
     ///
     /// # Errors
     /// [`TlsError`]. The current certificate and key then stay in use.

@@ -1,4 +1,4 @@
-//! The TLS configuration of the webhook client, and its TLS error messages, which match those of Go's HTTP client.
+//! The TLS configuration of the webhook client, and its TLS error messages, which imitate those of Go's HTTP client.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::credential::ClientCertificate;
 /// Why a bundle cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustProblem {
-    /// There is no certificate in it.
+    /// The bundle has no usable certificate.
     #[error("unable to load root certificates: unable to parse bytes as PEM block")]
     NoCertificate,
     /// TLS cannot be set up.
