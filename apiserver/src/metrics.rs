@@ -1,7 +1,7 @@
 //! The metrics of the HTTP side of the server.
 //!
-//! Names and labels are those of Kubernetes API servers, so that existing dashboards work. Label values come from fixed sets,
-//! such as the served resources, and not from free text in a request, so that clients cannot create series at will.
+//! Names and labels follow those of Kubernetes API servers, so that existing dashboards work. Label values come from the served
+//! resources, the configuration or fixed sets, and not from free text in a request, so that clients cannot create series at will.
 
 pub mod admission;
 mod audit;
@@ -200,7 +200,7 @@ impl Metrics {
         InFlight(gauge)
     }
 
-    /// Counts a request that was rejected or aborted with `code`.
+    /// Counts a request that flow control rejected, or that timed out, with its status `code`.
     pub fn terminated(&self, labels: &RequestLabels, code: u16) {
         let labels = labels.plain_with_code(code);
         self.terminations.get_or_create(&labels).inc();

@@ -70,10 +70,10 @@ struct ConditionLabels {
     operation: &'static str,
 }
 
-/// Identifies a call of a webhook or an evaluation of a policy, for the labels of its metrics.
+/// Identifies a call of a webhook, for the labels of its metrics.
 #[derive(Clone, Copy, Debug)]
 pub struct AdmissionCall<'a> {
-    /// The name of the webhook, or of the policy.
+    /// The name of the webhook.
     pub name: &'a str,
     /// The phase of admission: `admit` (mutating) or `validating`.
     pub step: &'static str,
@@ -181,7 +181,8 @@ impl AdmissionMetrics {
         self.requests.get_or_create(&labels).inc();
     }
 
-    /// Counts a request that is rejected because of a webhook; `code` is 0 unless the webhook denied it.
+    /// Counts a request that is rejected because of a webhook; `code` is the HTTP status of the rejection, or 0 for
+    /// [`RejectedBy::Internal`].
     pub fn rejected(&self, call: AdmissionCall<'_>, by: RejectedBy, code: u16) {
         let labels = RejectionLabels {
             name: call.name.to_owned(),
@@ -206,7 +207,7 @@ impl AdmissionMetrics {
         self.fail_open.get_or_create(&labels).inc();
     }
 
-    /// Records an evaluation of match conditions; `kind` is `webhook` or `policy`.
+    /// Records an evaluation of match conditions; `kind` is the type of their owner, such as `webhook`.
     pub fn conditions(
         &self,
         call: AdmissionCall<'_>,

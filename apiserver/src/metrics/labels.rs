@@ -115,7 +115,7 @@ impl BuildLabels {
 pub enum AuthResult {
     /// Authenticated.
     Success,
-    /// No credential.
+    /// The user is anonymous.
     Failure,
     /// The credential is invalid, or kube-apiserver could not be asked.
     Error,
