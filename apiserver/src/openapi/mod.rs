@@ -104,7 +104,7 @@ impl OpenApi {
         }
     }
 
-    /// The response to a path below `/openapi`, or `None` for other paths.
+    /// The response to `/openapi/v2`, `/openapi/v3` and the paths below the latter; `None` for other paths.
     #[must_use]
     pub fn respond(
         &self,
