@@ -54,7 +54,7 @@ pub struct WriteAttributes<'a> {
     pub part: ObjectPart,
     /// The namespace; empty for cluster-scoped objects.
     pub namespace: &'a str,
-    /// The name; empty for a create with `generateName` before the name is generated.
+    /// The name. Until the name of a create with `generateName` is generated, it is empty, or the prefix in `check_namespace`.
     pub name: &'a str,
     /// The object as it will be stored, or in the mutating phase as the client wrote it; `None` for a delete.
     pub object: Option<&'a Value>,
@@ -96,8 +96,8 @@ impl WriteAttributes<'_> {
         outcome
     }
 
-    /// Whether an update changes only managed fields and the resourceVersion. Such an update needs no permission on the target:
-    /// storage migration tools send them, and have no such permission.
+    /// Whether an update changes only managed fields and the resourceVersion. Such an update of an EvictionRequest needs no
+    /// permission on its pod, because storage migration tools send these updates without having that permission.
     #[must_use]
     pub fn changes_nothing(&self) -> bool {
         let (Some(new), Some(old)) = (self.object, self.old) else {
@@ -118,8 +118,8 @@ fn without<'a>(
     members.filter(|(name, _)| !names.contains(&name.as_str()))
 }
 
-/// Changes writes, and decides whether they are allowed. Both phases run again for each attempt to commit, and for dry runs
-/// too. A write is rejected if the decision cannot be made.
+/// Changes writes, and decides whether they are allowed. The mutating and validating phases run for dry runs too, and again when
+/// an update or delete is retried after a conflict.
 pub trait Admission: Send + Sync {
     /// Whether the mutating phase applies to this write. If not, the registry skips the phase and its preparation. The answer
     /// must not depend on `write.object` or `write.old`.
@@ -133,14 +133,15 @@ pub trait Admission: Send + Sync {
     fn mutate<'a>(&'a self, write: &'a WriteAttributes<'a>)
     -> BoxFuture<'a, Result<Option<Value>, ApiError>>;
 
-    /// Checks that the namespace accepts a new object. Runs before the mutating phase; `object` is `None`.
+    /// Checks that the namespace accepts a new object, unless that check is disabled. Runs before the mutating phase; `object` is
+    /// `None`.
     ///
     /// # Errors
     /// 403 if the namespace is terminating, 404 if it does not exist, 500 if kube-apiserver cannot be reached.
     fn check_namespace<'a>(&'a self, write: &'a WriteAttributes<'a>) -> BoxFuture<'a, Result<(), ApiError>>;
 
-    /// Checks Drydock's own admission rules, after the validation of the kind. Returns the object with the values that the server
-    /// derives from other objects, or `None` if there are none to add.
+    /// Checks Drydock's own admission rules, after the validation of the kind. For a create, may return the object with added
+    /// values, such as the interceptors of an EvictionRequest's pod.
     ///
     /// # Errors
     /// 403, 404 or 422 for a problem with something that the object refers to, such as its target. 500 if kube-apiserver cannot

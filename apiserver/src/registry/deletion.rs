@@ -10,7 +10,7 @@ use crate::request::options::{DeleteOptions, Propagation};
 /// The effect of a delete on an object.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Deletion {
-    /// The object is removed: it has no finalizers and no grace period is left.
+    /// The object is removed: no finalizer blocks the removal, and no grace period is left.
     Remove,
     /// The object stays, with a deletion timestamp. Holds the updated object to store.
     SetTimestamp(Value),

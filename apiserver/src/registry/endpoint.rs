@@ -232,7 +232,7 @@ impl Endpoint {
     /// Converts the `apiVersion` of a managed fields entry from how an alias shows it to how it is stored; `None` if it stays the
     /// same.
     ///
-    /// Two resources in `coordination.k8s.io/v1alpha1` show the same objects, so that `apiVersion` alone does not say which one a
+    /// Two resources in `coordination.k8s.io/v1alpha1` show the same objects, so `apiVersion` alone does not say which one a
     /// manager wrote to. The entries written through the alias are therefore stored with its plural as a prefix, as in
     /// `evacuations.coordination.k8s.io/v1alpha1`.
     fn stored_manager_api_version(&self, version: &str) -> Option<String> {
@@ -361,7 +361,7 @@ impl<'a> ManagedFieldsConverter<'a> {
         }
     }
 
-    /// Returns a converter that fills in the fields which the endpoint's version lacks from the stored object `hub`.
+    /// Returns a converter that uses the stored object `hub` to fill in the fields that an older version lacks.
     pub(super) fn with_stored(&self, hub: &'a Value) -> Self {
         Self {
             endpoint: self.endpoint,

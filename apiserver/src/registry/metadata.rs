@@ -111,8 +111,10 @@ pub fn set_on_create(object: &mut Value, uid: &str, now: Timestamp) {
     metadata.insert("generation".to_owned(), json!(1));
 }
 
-/// Copies the system metadata that an update cannot change from `old` to `new`, and removes `selfLink` and `resourceVersion`,
-/// which are not stored.
+/// Restores system metadata from `old`, and removes `selfLink` and `resourceVersion`, which are not stored.
+///
+/// The UID, name, namespace and deletion grace period are copied only if `new` omits them, so that a change of them can be
+/// rejected.
 pub fn restore_immutable(new: &mut Value, old: &Value) {
     let empty = Map::new();
     let stored = old.get("metadata").and_then(Value::as_object).unwrap_or(&empty);

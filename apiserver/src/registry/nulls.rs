@@ -4,13 +4,13 @@
 use drydock_machinery::excerpt;
 use serde_json::Value;
 
-/// This annotation is searched too: `kubectl apply` removes nulls from the object that it sends, but not from this copy of the
-/// manifest.
+/// This annotation is searched for nulls, besides the spec: `kubectl apply` removes nulls from the object that it sends, but not
+/// from this copy of the manifest.
 const LAST_APPLIED: &str = "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration";
 const MAX_WARNINGS: usize = 10;
 const MAX_PATH_BYTES: usize = 128;
 
-/// Returns a warning for each null in the spec, given the object as the client sent it.
+/// Warns about up to `MAX_WARNINGS` null fields in the spec, given the object as the client sent it.
 pub(super) fn warnings(sent: &Value) -> Vec<String> {
     let applied = sent.pointer(LAST_APPLIED).and_then(Value::as_str);
     let applied: Option<Value> = applied.and_then(|text| serde_json::from_str(text).ok());

@@ -13,7 +13,8 @@ use super::metadata::{metadata_mut, time_text};
 /// The label of every object that a Velero restore creates.
 const VELERO_LABEL: &str = "/metadata/labels/velero.io~1restore-name";
 
-/// Adds the `restored` annotation, unless the object has finished or its kind starts no work. Returns whether it was added.
+/// Adds the `restored` annotation, unless the object has finished or its kind starts no drain or eviction. Returns whether it was
+/// added.
 pub fn annotate_restored(kind: &str, object: &mut Value, now: Timestamp) -> bool {
     let Some(name) = annotation(kind, object) else {
         return false;

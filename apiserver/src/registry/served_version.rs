@@ -34,7 +34,7 @@ pub struct ServedVersion {
     pub alias: Option<&'static Alias>,
     /// The fields an object may have, with their defaults.
     pub schema: Arc<Structural>,
-    /// The protobuf message of objects; if `None`, they are not served as protobuf, and a body in protobuf is rejected with 415.
+    /// The protobuf message of objects; if `None`, they are not served as protobuf.
     pub message: Option<&'static Message>,
     /// The columns of `kubectl get`.
     pub table: Table,

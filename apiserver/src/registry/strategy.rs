@@ -2,7 +2,7 @@
 //! itself handles what is the same for every kind: system metadata, generation, managed fields, the split between spec and
 //! status, checks of metadata, conflicts and storage.
 //!
-//! The methods of [`Strategy`], in the order in which a write runs them. Only the `prepare_` methods may change the object:
+//! The main methods of [`Strategy`], in the order in which a write runs them. Only the `prepare_` methods may change the object:
 //!
 //! | | create | update of the object | update of `status` | delete |
 //! | --- | --- | --- | --- | --- |
@@ -76,7 +76,7 @@ pub trait Strategy: Send + Sync + 'static {
     /// and the system metadata set. May change everything but system metadata.
     fn prepare_for_create(&self, _object: &mut Value, _context: &WriteContext) {}
 
-    /// All errors of a new object except those of its metadata, which the store checks. Runs after
+    /// The errors of a new object. The metadata rules that all kinds share are checked separately. Runs after
     /// `prepare_for_create`; may not change the object.
     fn validate(&self, object: &Value, context: &WriteContext) -> ErrorList;
 
@@ -90,8 +90,8 @@ pub trait Strategy: Send + Sync + 'static {
     /// status.
     fn prepare_for_update(&self, _new: &mut Value, _old: &Value, _context: &WriteContext) {}
 
-    /// All errors of an update of the main resource except those of its metadata. Runs after `prepare_for_update`; may
-    /// not change the object.
+    /// The errors of an update of the main resource, apart from the metadata rules that all kinds share. Runs after
+    /// `prepare_for_update`; may not change the object.
     fn validate_update(&self, new: &Value, old: &Value, context: &WriteContext) -> ErrorList;
 
     /// Warnings for a valid update of the main resource. Runs after `validate_update`.
@@ -129,8 +129,8 @@ pub trait Strategy: Send + Sync + 'static {
         ErrorList::new()
     }
 
-    /// Whether an update of the main resource stops an eviction, a drain or a rollout, or helps a node return to service. A full
-    /// store still accepts such an update.
+    /// Whether an update of the main resource stops an eviction, a drain or a rollout, or helps a node return to service. Such an
+    /// update may grow the object, within limits, even in a full store.
     fn stops_work(&self, _new: &Value, _old: &Value) -> bool {
         false
     }

@@ -1,6 +1,6 @@
 //! Validates an EvictionHook, field by field. The limits that the administrator configures for hooks are checked at admission.
 //!
-//! An EvictionHook runs an action (a wait, an HTTP call or a Job) before each selected pod is evicted. It takes part in the pod's
+//! An EvictionHook can run an action (a wait, an HTTP call or a Job) before a selected pod is evicted. It takes part in the pod's
 //! EvictionRequest as an *interceptor*, and interceptors run in order of priority. A hook can limit how many pods are evicted at
 //! once: a pod must then wait for one of the hook's *slots*.
 

@@ -188,7 +188,7 @@ pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Cell> {
 /// The value of the column State.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// No interceptor is active yet.
+    /// No interceptor is active.
     Pending,
     /// An interceptor is active.
     Intercepted,
@@ -199,9 +199,9 @@ enum State {
     Evicting,
     /// The condition Blocked is True: something keeps the pod from being evicted.
     Blocked,
-    /// The condition Evicted is True: the pod does not exist any more.
+    /// The condition Evicted is True: the pod was deleted, or its phase is Succeeded or Failed.
     Evicted,
-    /// The condition Canceled is True: no requester is left, or the request cannot be carried out.
+    /// The condition Canceled is True: no requester is left, or the request is not valid.
     Canceled,
 }
 
@@ -243,7 +243,7 @@ fn state(status: &EvictionRequestStatus, now: Timestamp) -> State {
     }
 }
 
-/// Whether the interceptor has reported nothing for [`UNRESPONSIVE_AFTER`] since its activation.
+/// Whether the interceptor was activated more than [`UNRESPONSIVE_AFTER`] ago, and has reported no heartbeat or completion.
 fn is_unresponsive(report: &InterceptorStatus, now: Timestamp) -> bool {
     let has_reported = report.heartbeat_time.is_some() || report.completion_time.is_some();
     let activated = report.activation_time.as_ref();

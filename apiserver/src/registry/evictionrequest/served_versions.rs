@@ -56,7 +56,7 @@ pub(super) fn validate(
     errors
 }
 
-/// Lets a client that sends its own version's default heartbeat deadline update a request that has the hub's default.
+/// Keeps the stored heartbeat deadline if it is the hub's default, and the client sent the default of its own, older version.
 ///
 /// The versions have different defaults and the field is immutable, so such a client could otherwise not add itself as a
 /// requester. This replaces the deadline in `sent` with the stored one, and returns a warning if it did.
@@ -144,8 +144,8 @@ const EVACUATION: VersionFieldNames = VersionFieldNames {
     ],
 };
 
-/// Rejects a client that sets or changes the interceptors. The controller determines them from the pod, so that all requesters
-/// get the same interceptors.
+/// Rejects a client that sets or changes the interceptors. Drydock determines them from the pod, so that all requesters get the
+/// same interceptors.
 fn interceptors_error(new: &Value, old: Option<&Value>, field: &str) -> Option<FieldError> {
     let list = |object: &Value| {
         let list = object.get("spec").and_then(|spec| spec.get(field));

@@ -21,8 +21,8 @@ use crate::registry::served_version::ServedVersion;
 use crate::registry::strategy::{Strategy, VersionOrigin, WriteContext};
 use crate::registry::view::{part, text};
 
-/// The annotations whose change can stop an eviction, so that even a full store accepts it. They record that a requester
-/// withdrew, that an interceptor gave up, or that an uninstall suspended the request.
+/// The annotations whose change can stop an eviction, so that even a full store accepts it. For example, `gave-up` records that
+/// an interceptor gave up, and `restored` suspends the request during an uninstall.
 const STOP_ANNOTATIONS: [&str; 4] = [
     "/metadata/annotations/evictionrequest.coordination.k8s.io~1eviction-bridge",
     "/metadata/annotations/evictionrequest.coordination.k8s.io~1gave-up",
@@ -150,10 +150,10 @@ impl Strategy for EvictionRequestStrategy {
         served_versions::validate(served_version, part, new, old)
     }
 
-    /// Whether an update helps to stop the eviction, so that even a full store accepts it.
+    /// Whether an update helps to stop the eviction. Such an update may grow the object, within limits, even in a full store.
     ///
-    /// It does if the JSON of `spec.requesters` gets shorter: a requester withdraws, or drops its deadlines because it may not
-    /// withdraw. If the length stays the same, a change of one of the `STOP_ANNOTATIONS` counts too.
+    /// True if the JSON of `spec.requesters` gets shorter, as when a requester withdraws or drops its deadlines. Also true if
+    /// that length stays the same and one of the `STOP_ANNOTATIONS` changes.
     fn stops_work(&self, new: &Value, old: &Value) -> bool {
         let length = |object: &Value| {
             object

@@ -1,10 +1,12 @@
 //! Validates updates of an EvictionRequest, given the old and the new object. *Requesters* ask for the pod's eviction, and
 //! *interceptors* act on it one at a time.
 //!
-//! Updates of the main resource may change the requesters and little else. Updates of `status` come from the controller and from
-//! every interceptor, so the server checks the parts separately. [`activation`] checks which interceptors are declared, active
-//! and processed, [`reports`] checks what an interceptor reports, and [`attempts`] checks the record of calls of the eviction
-//! API.
+//! Of the spec, only the requesters and `ttlSecondsAfterFinished` may change. The status is written by the controller and by the
+//! interceptors, and its parts are checked separately:
+//!
+//! - [`activation`]: which interceptors are declared, active and processed;
+//! - [`reports`]: what an interceptor reports;
+//! - [`attempts`]: the record of calls of the eviction API.
 
 mod activation;
 mod attempts;

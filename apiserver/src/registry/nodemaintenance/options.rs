@@ -94,8 +94,8 @@ fn names_one_node(selector: &NodeSelector) -> bool {
         .any(|field| field.operator == "In" && field.values.len() == 1)
 }
 
-/// Validates an update of the options. `podSelector`, `daemonSetPods` and `loadBalancers` are immutable once the drain has
-/// started.
+/// Validates an update of the options. `podSelector`, `daemonSetPods` and `loadBalancers` may change only while the stored stage
+/// is Idle or Cordon.
 pub(super) fn validate_change(new: &NodeMaintenanceSpec, old: &NodeMaintenanceSpec) -> ErrorList {
     let mut errors = validate(new);
     let daemon_set_pods = |spec: &NodeMaintenanceSpec| spec.daemon_set_pods.clone().unwrap_or_default();

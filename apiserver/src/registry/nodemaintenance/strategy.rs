@@ -14,8 +14,8 @@ use crate::registry::view::{part, text};
 const STAGE: &str = "/spec/stage";
 /// The fields that an update may lengthen even in a full store, so that nodes can return to service.
 ///
-/// They are the stage, and the annotations that start and end a NodeRollout's action (such as a reboot) on a drained node. A
-/// NodeRollout returns the node to service only after that action.
+/// They are the stage, when it changes to Complete, and the annotations that record the start or failure of a NodeRollout's
+/// action (such as a reboot) on a drained node. A NodeRollout returns the node to service only after that action.
 const STOP_FIELDS: [&str; 4] = [
     STAGE,
     "/metadata/annotations/noderollout.coordination.k8s.io~1exec",

@@ -6,7 +6,7 @@ use drydock_client::nodemaintenance::NodeMaintenanceSpec;
 /// The most warnings about empty selector terms for one object.
 const MAX_WARNINGS: usize = 10;
 
-/// Warnings about selector terms that match no node.
+/// Warnings about empty selector terms, which match no node.
 pub(super) fn empty_term_warnings(spec: &NodeMaintenanceSpec) -> Vec<String> {
     let terms = spec
         .node_selector

@@ -118,8 +118,8 @@ impl<S: Store> ResourceStore<S> {
             }
             match self.create_applied(request, namespace, name, &application).await {
                 Ok(written) => return Ok(Applied::Created(written)),
-                // Another client created the object meanwhile, so retry the update. Not for an alias resource such as
-                // Evacuations: it may show the existing object under another name, so the update would never find it.
+                // Another client created the object meanwhile, so retry the update. Do not retry for an alias resource such as
+                // Evacuations: the alias may show the existing object under another name, so the update would never find it.
                 Err(error)
                     if error.is(Reason::AlreadyExists)
                         && request.endpoint.served_version().alias.is_none() => {}

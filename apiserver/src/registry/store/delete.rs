@@ -26,7 +26,7 @@ use crate::registry::strategy::{VersionOrigin, WriteContext};
 use crate::request::options::{DeleteOptions, UNSAFE_DELETE};
 use crate::threads::HEAVY_BYTES;
 
-/// How many deletes of a collection are passed to the store together. This is the batch size of the store's commit thread.
+/// The most deletes of a collection that are passed to the store together: the batch size of the RocksDB store's commit thread.
 const DELETE_BATCH: usize = 1024;
 
 /// How many deletes of a collection are planned concurrently. Planning includes the calls to admission webhooks.
@@ -158,7 +158,7 @@ impl<S: Store> ResourceStore<S> {
     /// have been removed concurrently are skipped.
     ///
     /// # Errors
-    /// The first error. The objects before it have been deleted.
+    /// The first error. Some of the objects may have been deleted by then.
     pub async fn delete_many(
         &self,
         request: DeleteRequest<'_>,

@@ -1,10 +1,11 @@
 //! Decides how much an update may grow an object while the store is full.
 //!
-//! A full store must still let users stop drains and evictions, and delete objects. So it accepts status updates, updates of
-//! terminating objects, and updates that *stop work*, such as pausing a NodeRollout or completing a NodeMaintenance.
+//! A full store must still let users stop drains and evictions, and delete objects. So, within limits, it accepts status updates,
+//! updates of terminating objects, and updates that *stop work*, such as pausing a NodeRollout or completing a NodeMaintenance.
 //!
 //! Such an update may use an *allowance*: extra bytes for the status, the managed fields and the fields that stop work. The rest
-//! of the object may not grow. The limits depend only on the stored object, so repeated writes cannot grow it without bound.
+//! of the object may not grow, except when a finalizer is removed or work on a namespaced object is stopped. The limits depend
+//! only on the stored object, so repeated writes cannot grow it without bound.
 
 use std::io;
 
@@ -52,9 +53,9 @@ impl UpdateSizes<'_> {
             return Growth::None;
         }
         match (self.limit_for_stop(), self.limit_for_removal()) {
-            // Treat a small update that stops work on a cluster-scoped object like a deletion, which the store accepts even when
-            // its reserve space is used up. That lets nodes return to service. It is safe because cluster-scoped objects are few,
-            // and tenants cannot write them.
+            // Treat a small update that stops work on a cluster-scoped object like a deletion, which the store accepts even after
+            // the extra space that it keeps for allowances is used up. That lets nodes return to service. It is safe because
+            // cluster-scoped objects are few, and tenants normally cannot write them.
             (Some(limit), _)
                 if self.scope == Scope::Cluster && after <= limit.min(before + Growth::DELETION_BYTES) =>
             {

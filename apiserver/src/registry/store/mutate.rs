@@ -1,7 +1,7 @@
 //! The mutating phase of a write, in which the cluster's admission webhooks and policies may change the object.
 //!
-//! Admission sees the object with the managed fields that it would be stored with. Fields that admission changes belong to no
-//! field manager. The server sets its own fields afterwards, so admission cannot change them.
+//! Admission sees the object with the managed fields that it would be stored with. Admission does not become the field manager of
+//! the fields that it changes. The server sets its own fields afterwards, so admission cannot change them.
 
 use drydock_machinery::apply::managed_fields;
 use drydock_machinery::object_meta;

@@ -119,8 +119,8 @@ impl<S: Store> ResourceStore<S> {
         };
         self.admission.check(&attributes).await?;
         self.admission.validate(&attributes).await?;
-        // Skip the write if nothing changes, unless the stored value is encrypted with an old key. Reading and writing back every
-        // object then rotates the key.
+        // Skip the write if nothing changes, unless the stored value is encrypted with an old key. That exception lets an
+        // administrator rotate the key by reading and writing back every object.
         if is_noop && (request.options.dry_run || !self.is_stale(key, &entry).await?) {
             return Ok(UpdateAttempt::Done(WrittenObject::from_entry(entry)));
         }
@@ -137,8 +137,8 @@ impl<S: Store> ResourceStore<S> {
                 new: (&new, value.bytes.len()),
             };
             // If the store is full, reject an update that grows one part of the object while another part shrinks. The store
-            // cannot detect that, because it compares only total lengths. To learn whether it is full, check whether it has room
-            // for a create: any rejection except for the number of objects means that it is full.
+            // cannot detect that, because it compares only total lengths. The store counts as full if it would reject a create
+            // for any reason except the number of objects.
             if let Err(full) = self
                 .store
                 .check_room(&Transaction::create(key.clone(), value.clone()))

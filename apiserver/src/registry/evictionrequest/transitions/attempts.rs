@@ -61,7 +61,7 @@ fn last_attempt_error(
     Some(FieldError::invalid(path, new.0.to_string(), detail))
 }
 
-/// Checks that `nextAttemptTime`, if set, is not before `lastAttemptTime`.
+/// If `nextAttemptTime` is set, checks that `lastAttemptTime` is set too, and is not later.
 fn next_attempt_error(new: &PodEvictionStatus, path: &FieldPath) -> Option<FieldError> {
     let next = new.next_attempt_time.as_ref()?;
     let is_after = new

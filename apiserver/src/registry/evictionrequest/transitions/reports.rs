@@ -1,6 +1,6 @@
 //! Validates `status.interceptors` of an EvictionRequest, where each interceptor (a controller that acts before the eviction)
-//! reports its heartbeats and its completion. Only the active interceptor's entry may change, and its times are checked against
-//! the server's clock.
+//! reports its heartbeats and its completion. An entry may change only if its interceptor is active before or after the update,
+//! and its times are checked against the server's clock.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::status_rules::{CLOCK_SKEW, IMMUTABLE, StatusRules};
 
-/// The shortest interval between two heartbeats. It is limited because each heartbeat is a write to the store.
+/// The shortest interval between two heartbeats. The limit exists because each heartbeat is a write to the store. It does not
+/// apply to the older API versions, or to the update that sets `completionTime`.
 const HEARTBEAT_INTERVAL: SignedDuration = SignedDuration::from_secs(60);
 
 /// Validates an update of `status.interceptors`.

@@ -20,7 +20,7 @@ pub(in crate::registry::evictionrequest) struct StatusRules<'a> {
     /// How long the active interceptor may go without a heartbeat.
     pub(super) deadline: SignedDuration,
     pub(super) now: Timestamp,
-    /// Whether a requester's deadline has passed, so that interceptors may be skipped.
+    /// Whether interceptors may be skipped: a requester's deadline has passed, or is at most `CLOCK_SKEW` away.
     pub(super) may_skip: bool,
     /// Whether the minimum interval between heartbeats is enforced. It is not for writes through the older API versions.
     pub(super) limits_heartbeats: bool,
