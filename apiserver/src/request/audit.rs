@@ -122,8 +122,8 @@ impl AuditRecord {
         self.level() >= level
     }
 
-    /// Adds an annotation to the request's audit event. A second value for the same key is dropped with a warning in the log, and
-    /// so is an annotation that would take the total above 256 KiB.
+    /// Adds an annotation to the request's audit event. A different value for an existing key is dropped with a warning in the
+    /// log, and so is an annotation that would take the total above 256 KiB.
     pub fn annotate(&self, key: impl Into<String>, value: impl Into<String>) {
         self.annotate_at(AuditLevel::Metadata, key, value);
     }

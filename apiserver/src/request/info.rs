@@ -53,7 +53,7 @@ impl Verb {
         }
     }
 
-    /// Whether the verb changes objects. Flow control limits such requests separately from reads.
+    /// Whether the verb is anything but get, list and watch. Flow control limits such requests separately from reads.
     #[must_use]
     pub const fn is_mutating(self) -> bool {
         !matches!(self, Self::Get | Self::List | Self::Watch)
@@ -133,7 +133,7 @@ impl RequestInfo {
         })
     }
 
-    /// Whether the response has no time limit: watches, and profiles.
+    /// Whether the response has no time limit: true for watches, and for the `/proxy/` and `/debug/pprof/` paths.
     #[must_use]
     pub fn is_long_running(&self) -> bool {
         match &self.resource {

@@ -139,7 +139,7 @@ pub enum ResponseKind {
 pub struct Representation {
     /// The encoding.
     pub media_type: MediaType,
-    /// The shape.
+    /// Whether the response shows whole objects, a table, or metadata.
     pub transform: Transform,
     /// Whether JSON is indented by two spaces.
     pub pretty: bool,

@@ -8,7 +8,7 @@ pub const ANONYMOUS: &str = "system:anonymous";
 pub const AUTHENTICATED: &str = "system:authenticated";
 /// Group of anonymous users.
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
-/// The group whose members may do everything, without an access review.
+/// The group whose members are authorized for everything, without an access review.
 pub const MASTERS: &str = "system:masters";
 
 /// An authenticated (or anonymous) user, as reviews, admission and audit see it.
@@ -41,7 +41,7 @@ impl UserInfo {
         self.groups.iter().any(|own| own == group)
     }
 
-    /// Whether the request had no credential.
+    /// Whether this is the user [`ANONYMOUS`].
     #[must_use]
     pub fn is_anonymous(&self) -> bool {
         self.name == ANONYMOUS

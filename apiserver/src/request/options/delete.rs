@@ -8,11 +8,11 @@ use crate::{error::ApiError, request::query::Query};
 /// What happens to the dependents of a deleted object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Propagation {
-    /// They are deleted afterwards.
+    /// The dependents are deleted after the object.
     Background,
-    /// They are deleted first.
+    /// The dependents are deleted before the object.
     Foreground,
-    /// They stay.
+    /// The dependents stay.
     Orphan,
 }
 
@@ -20,9 +20,9 @@ pub enum Propagation {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Preconditions {
-    /// Its uid.
+    /// The UID that the object must have.
     pub uid: Option<String>,
-    /// Its resourceVersion.
+    /// The resourceVersion that the object must have.
     pub resource_version: Option<String>,
 }
 
@@ -33,7 +33,8 @@ pub struct DeleteOptions {
     pub dry_run: bool,
     /// What happens to dependents. If `None`, the object's existing finalizers decide.
     pub propagation: Option<Propagation>,
-    /// Whether the deprecated `orphanDependents: false` was used, which changes the HTTP status of the response.
+    /// Whether the deprecated `orphanDependents: false` was used. If so, a delete that leaves the object terminating is answered
+    /// with 202 instead of 200.
     pub explicitly_not_orphaned: bool,
     /// What must hold for the object.
     pub preconditions: Preconditions,
