@@ -1,9 +1,9 @@
 //! `storage migrate`: moves an embedded store into etcd. It can be killed and repeated at any point, so a pod can run it at
 //! every start.
 //!
-//! It copies the objects and verifies the copy, annotates the old store's unfinished objects as restored (which pauses them), and
-//! only then lets servers open the copy in etcd. So the old store is unchanged until its copy is verified, and two usable stores
-//! never both hold active drains or evictions.
+//! It first copies the objects and verifies the copy. Next it annotates the old store's unfinished objects as restored, which
+//! pauses them. Only then may servers open the copy in etcd. So the old store is unchanged until its copy is verified, and two
+//! usable stores never both hold active drains or evictions.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
