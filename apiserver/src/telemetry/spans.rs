@@ -1,11 +1,12 @@
 //! Spans of requests, sent over OTLP to a collector.
 //!
 //! A sampled request gets a span that is named as in kube-apiserver. Its child spans cover the handler, cache reads, webhook
-//! calls, storage transactions and the encoding of the response. Calls to kube-apiserver and to webhooks propagate the trace.
+//! calls, storage transactions and the encoding of the response. Token reviews, access reviews and calls to admission webhooks
+//! propagate the trace.
 //!
 //! Only users in `system:masters` or `system:monitoring` continue the trace that they send. Any other user's trace is only
 //! linked, so that untrusted clients cannot force sampling. At most 2048 spans are queued for the collector. Further spans are
-//! dropped, so that no request waits for it.
+//! dropped, so that no request waits for the collector.
 
 #[cfg(test)]
 pub(crate) mod collector;
@@ -65,7 +66,8 @@ impl fmt::Debug for RequestTracer {
 struct CurrentTracer(SdkTracer);
 
 impl RequestTracer {
-    /// Sets up the export to the collector, which connects only once there are spans. `instance` identifies this replica.
+    /// Sets up the export of spans. No connection to the collector is made until there are spans. `instance` identifies this
+    /// replica.
     ///
     /// # Errors
     /// [`TelemetryError::Collector`].
