@@ -4,10 +4,10 @@
 //! cluster ([`serve`]), and standalone mode, which plays the host itself.
 //!
 //! The parts start in this order: logging, the connection to the host, storage, watch caches, filters, listener. The listener
-//! opens as soon as the storage is open, so that probes are answered while the caches load; until they are loaded, reads are
-//! answered with 429 and readiness fails.
+//! does not wait for the caches to load, so that probes are answered meanwhile. Until they are loaded, most reads are answered
+//! with 429 and readiness fails.
 //!
-//! They stop in reverse. [`ShutdownStages`] drains the clients, then the background tasks end, and the storage closes last.
+//! At shutdown, [`ShutdownStages`] drains the clients, then the background tasks end, and the storage closes last.
 
 mod error;
 mod shutdown_trigger;
@@ -68,7 +68,7 @@ const CLOSE_GRACE: Duration = Duration::from_secs(10);
 /// The environment variable that names the node of this pod.
 const NODE_NAME: &str = "NODE_NAME";
 
-/// Serves as an aggregated API server of a cluster until a signal arrives.
+/// Serves as an aggregated API server of a cluster, until a signal arrives or a part of the server fails.
 ///
 /// # Errors
 /// [`RunError`].
@@ -237,7 +237,7 @@ impl ServerBase {
         }
     }
 
-    /// Serves until a signal arrives or the store fails, then stops in order.
+    /// Serves until a signal arrives, or the store, a watch cache or a watch of kube-apiserver fails. Then stops in order.
     ///
     /// The server is generic over its storage backend, but this function is not. That way the server is compiled once, in this
     /// crate, whichever mode of serving calls it.
