@@ -71,8 +71,8 @@ pub struct Flags {
         value_name = "DURATION"
     )]
     descheduling_request_lifetime: GoDuration,
-    /// Reject nominations of a pod for this long after the pod was created, and after an EvictionRequest for the pod has
-    /// ended.
+    /// Reject nominations of a pod for this long after the pod was created, and after an EvictionRequest for the pod was
+    /// canceled.
     #[arg(
         long,
         env = "DRYDOCK_DESCHEDULING_PAUSE",
