@@ -8,12 +8,12 @@
 //! ```
 //!
 //! A term is one unbroken tenure of a leader, identified by the Lease's UID, holder and `leaseTransitions`. While the term is
-//! unchanged no other replica has acted, so a paused leader's in-memory state is still valid. A process that could not act, for
-//! example because its caches are stale, neither acquires the Lease nor resumes leading.
+//! unchanged no other replica has acted, so a paused leader's in-memory state is still valid. A process that is unfit to lead,
+//! for example because its caches are stale, neither acquires the Lease nor resumes leading.
 //!
 //! A follower measures the expiry of the Lease from when it observed the last change: clocks of different machines are never
-//! compared. All durations are monotonic, so setting a clock changes nothing. Each renewal opens the [`LeaseFence`], which lets
-//! this process send writes, for the renew deadline, counted from before the renewal was sent.
+//! compared. All durations are monotonic, so setting a clock changes nothing. The [`LeaseFence`] lets this process send writes. A
+//! renewal opens the fence for the length of the renew deadline, counted from before the renewal was sent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +56,7 @@ pub enum Leadership {
     Leading,
     /// This candidate has created the Lease, but waits because the holder of a deleted Lease may still act.
     Waiting,
-    /// Another candidate holds it.
+    /// Another candidate holds the Lease.
     Following {
         /// The identity of the holder.
         leader: String,
@@ -114,9 +114,9 @@ pub struct Election {
     clock: Arc<dyn Clock>,
     fence: Arc<LeaseFence>,
     observed: Option<ObservedLease>,
-    /// Whether the last call was answered with the Lease.
+    /// Whether the last read or write of the Lease succeeded. A read that finds no Lease counts as a success.
     last_call_succeeded: bool,
-    /// How long this candidate waits before it acts, after it has found no Lease.
+    /// How long this candidate waits before it acts, if it finds no Lease and knows of no other holder.
     first_wait: Duration,
     acts_from: Instant,
     annotations: watch::Receiver<Vec<(String, String)>>,
@@ -125,8 +125,8 @@ pub struct Election {
 impl Election {
     /// A candidate for the Lease in this namespace of the host cluster. `identity` must be unique among the replicas.
     ///
-    /// `fence` is open while the candidate holds the Lease. The client `host` must bypass the fence, or it could not acquire the
-    /// Lease.
+    /// The election opens `fence` while this candidate may act as the leader. The client `host` must bypass the fence, or the
+    /// candidate could not acquire the Lease.
     #[must_use]
     pub fn new(
         host: Client,
@@ -163,7 +163,8 @@ impl Election {
         self.first_wait = self.timing.renew_deadline;
     }
 
-    /// Each renewal sets the latest of these annotations. An empty value removes one, also if an earlier leader has set it.
+    /// Makes each renewal write the current `annotations` to the Lease. An empty value removes an annotation, even one that an
+    /// earlier leader has set.
     #[must_use]
     pub fn with_annotations(self, annotations: watch::Receiver<Vec<(String, String)>>) -> Self {
         Self { annotations, ..self }
@@ -240,8 +241,8 @@ impl Election {
         if let Some(lease) = stored.clone().or_else(deleted) {
             self.observe(lease);
         }
-        // After an outage, give the leader one more renew deadline. It has probably had the same outage, and if it resumes, no
-        // replica has to restart.
+        // If the Lease has expired during an outage, give the leader one more renew deadline. The leader has probably had the
+        // same outage, and if the leader resumes, no replica has to restart.
         if let Some(observed) = self
             .observed
             .as_mut()

@@ -80,8 +80,8 @@ impl LeaseFence {
         *lock(&self.other_leader) = Some(Instant::now());
     }
 
-    /// How long no replica is known to have been the leader, at most the time since this process started. A healthy follower sees
-    /// its leader's renewal once per retry period.
+    /// The time since any replica was last known to be the leader, or else since this process started. A healthy follower sees
+    /// its leader's renewal about once per retry period.
     #[must_use]
     pub fn leaderless_for(&self) -> Duration {
         let (own, other) = (*self.until.borrow(), *lock(&self.other_leader));

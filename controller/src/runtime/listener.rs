@@ -34,8 +34,10 @@ use tokio_util::sync::CancellationToken;
 pub use self::files::{CertificateFiles, TlsFiles};
 use crate::runtime::sync::lock;
 
-/// How many connections are served at a time; beyond that, old ones are closed. kube-apiserver calls webhooks over HTTP/1.1, so it
-/// needs a connection for each eviction in flight. If that connection is closed, the webhook fails open.
+/// The connection limit, unless the limit on open files requires a lower one. At the limit, old connections are closed.
+///
+/// kube-apiserver calls webhooks over HTTP/1.1, so it needs a connection for each eviction in flight. If that connection is
+/// closed, the webhook fails open.
 const MAX_CONNECTIONS: usize = 2048;
 /// How many requests of one connection are served at a time, over HTTP/2.
 const MAX_STREAMS: u32 = 250;
@@ -99,8 +101,8 @@ pub trait Respond: Send + Sync + 'static {
         peer: &Peer,
     ) -> impl Future<Output = Response<Full<Bytes>>> + Send;
 
-    /// Whether this replica is an endpoint of its Service. If not, clients are asked to reconnect, because a Service routes only
-    /// new connections to another replica.
+    /// Whether this replica is an endpoint of its Service. If not, HTTP/1.1 clients are asked to reconnect, because a Service
+    /// routes only new connections to another replica.
     fn is_in_service(&self) -> bool {
         true
     }
@@ -185,8 +187,8 @@ struct OpenConnection {
     is_trusted: Arc<Mutex<bool>>,
 }
 
-/// At the limit, closes the oldest connection of the address that has the most, but never one with a client certificate. The
-/// kubelet's probes use few connections and are answered at once, so they always get through.
+/// At the limit, closes the oldest connection of the address that has the most connections. That protects the kubelet's probes,
+/// which use few. Connections with a client certificate are neither closed nor counted for an address.
 fn close_oldest_if_full(open: &mut VecDeque<OpenConnection>, limit: usize) {
     open.retain(|one| !one.connection.is_finished());
     if open.len() < limit {
@@ -241,7 +243,7 @@ async fn serve_connection(
         .keep_alive_interval(Duration::from_secs(30))
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
-    // At shutdown or at the maximum age, close with a GOAWAY. It tells the client which requests to repeat, so none is lost.
+    // At shutdown or at the maximum age, close with a GOAWAY, which tells the client which requests to repeat.
     tokio::select! {
         served = connection.as_mut() => return Ok(served?),
         _ = tokio::time::timeout_at(old_at, cancel.cancelled()) => connection.as_mut().graceful_shutdown(),

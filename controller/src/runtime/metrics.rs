@@ -1,7 +1,7 @@
 //! The metrics of the process, under the names of KEP-4563, of KEP-4212 and of Kubernetes' work queues.
 //!
-//! Label values are names of interceptors, requesters, stages, queues and nodes that are being drained: they do not
-//! grow with the pods of a cluster. Each controller adds its own as a [`MetricSet`].
+//! Label values are names of such things as interceptors, queues and nodes that are being drained, so the number of series does
+//! not grow with the number of pods. Each controller adds its own metrics as a [`MetricSet`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -141,8 +141,7 @@ pub fn expose<M>(family: &Family<Label, M>, label: &'static str, values: &[&str]
     }
 }
 
-/// Histograms with the buckets of Kubernetes' work queues: powers of ten from a microsecond to ten seconds. They also suit the
-/// durations of admission reviews.
+/// Histograms whose buckets are the powers of ten from a microsecond to ten seconds. They suit work queues and admission reviews.
 #[must_use]
 pub fn durations() -> Family<Label, Histogram, fn() -> Histogram> {
     Family::new_with_constructor(|| Histogram::new((-6..=1).map(|exponent| 10_f64.powi(exponent))))

@@ -86,7 +86,8 @@ impl ServerRecovery {
         lock(&self.state).expired_at.get_or_insert_with(Instant::now);
     }
 
-    /// For how long the caches have been catching up with the server after a 410; `None` if each kind that can be read is current.
+    /// For how long the caches have been catching up with the server after a 410. `None` once no watch is listing or failing. An
+    /// optional watch that fails is awaited only for `READY_GRACE`.
     #[must_use]
     pub fn catching_up(&self) -> Option<Duration> {
         let mut state = lock(&self.state);

@@ -1,5 +1,5 @@
-//! The time of drydock-apiserver, learned from the `Date` header of its responses. That server accepts only timestamps close to
-//! its own time, so the controller takes the timestamps that it writes from this clock.
+//! The time of drydock-apiserver, learned from the `Date` header of its responses. That server rejects some timestamps, such as
+//! heartbeats, if they are far from its own time. So the controller takes the timestamps that it writes from this clock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -61,8 +61,8 @@ pub(super) fn insert<K: Resource>(objects: &mut Objects<K>, object: Arc<K>) -> O
 }
 
 impl<K> Store<K> {
-    /// The object, if it exists. The namespace of cluster-scoped objects is empty. While the watch is not current, the object may
-    /// come from a direct read by [`Watch::fetch`].
+    /// The cached object of this name. The namespace of cluster-scoped objects is empty. While the watch is not current, the
+    /// object may come from a direct read by [`Watch::fetch`].
     #[must_use]
     pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
         let fetched = || {
@@ -192,8 +192,8 @@ pub trait Watch: Debug + Send + Sync {
     fn kind(&self) -> Cow<'static, str>;
     /// The metadata of an object that the watch has delivered.
     fn metadata(&self, namespace: &str, name: &str) -> Option<ObjectMeta>;
-    /// Reads from the server an object that the watch has not delivered. Only [`Store::get`] finds the object afterwards: it is not
-    /// indexed, and no handler is called.
+    /// Reads from the server an object that the watch has not delivered. [`Store::get`] then finds the object while the watch is
+    /// not current. The object is not indexed, and no handler is called.
     fn fetch<'a>(
         &'a self,
         client: &'a Client,

@@ -20,7 +20,7 @@ pub enum Term<'a> {
     Label(&'a str, &'a str),
     /// The UID of an owner.
     Owner(&'a str),
-    /// The UID of a pod.
+    /// The UID of a pod that the object refers to.
     Pod(&'a str),
     /// The name of a node. It finds objects of every namespace.
     Node(&'a str),
@@ -40,7 +40,7 @@ pub trait Indexed: Resource + 'static {
 
 type IndexFn<K> = fn(&K, &mut dyn FnMut(Term<'_>));
 
-/// The index of one store, once it is built, and its views.
+/// One store's index, which is built on first use, and that store's views.
 #[derive(Debug)]
 pub(super) struct LazyIndex<K> {
     built: Mutex<Option<Index<K>>>,

@@ -1,5 +1,5 @@
-//! Middleware of the controllers' API clients. It refuses writes unless the Lease is held, and learns the time of drydock-apiserver
-//! from that server's responses.
+//! Middleware of the controllers' API clients. It refuses writes while this process may not act as the leader, and learns the
+//! time of drydock-apiserver from that server's responses.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -15,7 +15,7 @@ use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::server_time::ServerClock;
 
-/// The paths that drydock-apiserver serves, also behind the aggregator.
+/// The common prefix of the API paths that drydock-apiserver serves, whether directly or through the aggregator.
 pub(super) const SERVED_BY_DRYDOCK: &str = "/apis/coordination.k8s.io/v1alpha";
 
 /// Why a call was not sent.
@@ -26,7 +26,7 @@ pub struct NotLeading;
 /// A tower layer that adds this middleware to an API client.
 #[derive(Debug, Clone)]
 pub struct TransportLayer {
-    /// Says whether this process may write, which it may while it holds the leader Lease.
+    /// Says whether this process may write, which depends on a recent renewal of the leader Lease.
     pub fence: Arc<LeaseFence>,
     /// The clock that learns the server's time.
     pub clock: Arc<ServerClock>,

@@ -17,12 +17,11 @@ use tokio::time::Instant;
 use crate::runtime::api::CALL_DEADLINE;
 use crate::runtime::sync::lock;
 
-/// How long a watch may fail before the process counts as not ready, and stops competing for the leader Lease. A restart of an
-/// API server takes less time.
+/// How long a watch may fail before its cache counts as stale. A restart of an API server usually takes less time.
 pub const READY_GRACE: Duration = Duration::from_secs(10);
 /// How long a watch must be open without an error to count as working although nothing was delivered.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
-/// How long an open watch takes to deliver what it has missed, or to end with 410.
+/// How long an open watch is assumed to need to deliver what it has missed, or to end with 410.
 pub(super) const RESUME_TIME: Duration = Duration::from_secs(1);
 /// The longest pause of a watch whose server is unavailable.
 pub(super) const LONGEST_PAUSE_IN_OUTAGE: Duration = Duration::from_secs(10);
@@ -55,7 +54,7 @@ pub struct WatchFailure {
 #[derive(Debug, Default)]
 pub struct WatchHealth(Mutex<State>);
 
-/// Whether an error with this status code, or without a response, means that the server is unavailable to all clients.
+/// Whether an error with this status code, or without a response, counts as an outage of the server.
 pub(super) fn is_unavailable(code: Option<u16>) -> bool {
     code.is_none_or(|code| code == 429 || code >= 500)
 }
@@ -162,7 +161,7 @@ impl WatchHealth {
         list.received = Some(0);
     }
 
-    /// The list in progress has delivered an object.
+    /// Records that the list in progress has delivered an object.
     pub fn received(&self) {
         let mut state = lock(&self.0);
         state.answered();
@@ -246,7 +245,7 @@ impl WatchHealth {
         lock(&self.0).was_delivered
     }
 
-    /// A list or a watch failed.
+    /// Records that a list or a watch has failed.
     pub fn failed(&self, cause: String) {
         self.fail(cause, READY_GRACE);
     }
@@ -266,7 +265,7 @@ impl WatchHealth {
         }
     }
 
-    /// A list or a watch failed with this status code, or without a response.
+    /// Records that a list or a watch has failed with this status code, or without a response.
     pub fn failed_with(&self, code: Option<u16>, cause: String) {
         let grace = match code {
             Some(403 | 404) => Duration::ZERO,

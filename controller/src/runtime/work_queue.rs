@@ -33,7 +33,7 @@ use crate::runtime::sync::lock;
 const LONGEST_SLEEP: Duration = Duration::from_secs(30);
 /// The longest delay of [`Outcome::Batch`].
 const LONGEST_DELAY: Duration = Duration::from_secs(15);
-/// While no worker runs, the keys of deleted objects are dropped only once this many keys are ready.
+/// While no worker runs, the keys of deleted objects are kept until at least this many keys are ready.
 const FORGET_FROM: usize = 1024;
 
 /// When a key is reconciled again.
@@ -41,7 +41,8 @@ const FORGET_FROM: usize = 1024;
 pub enum Outcome {
     /// At the next change, or at this time.
     Wait(Option<Timestamp>),
-    /// Like `Wait`, but no sooner than after this delay. The worker handles other keys meanwhile.
+    /// Like `Wait`, but no sooner than after this delay, which is capped at `LONGEST_DELAY`. The worker handles other keys
+    /// meanwhile.
     Batch(Option<Timestamp>, Duration),
     /// After a delay that grows with each consecutive failure.
     Retry,
@@ -104,12 +105,12 @@ impl<K: Ord + Hash + Clone> State<K> {
 /// What is known of a key.
 #[derive(Debug, Clone, Copy, Default)]
 struct KeyState {
-    /// Since when it is ready.
+    /// Since when the key has been ready.
     ready_since: Option<Timestamp>,
-    /// Since when a worker processes it.
+    /// Since when a worker has been processing the key.
     processed_since: Option<Timestamp>,
     is_delayed: bool,
-    /// Whether it was added while a worker processes it, or while it is delayed.
+    /// Whether the key was added while it was being processed or delayed.
     is_dirty: bool,
     /// Consecutive failures.
     failures: u32,
@@ -417,7 +418,7 @@ pub async fn run_with_grace<K, F, R>(
 ///
 /// # Panics
 ///
-/// Cancels the others and resumes the panic of a task.
+/// If a task panics, this fires `cancel` and resumes that panic.
 pub async fn join_all(mut tasks: JoinSet<()>, cancel: &CancellationToken) {
     while let Some(ended) = tasks.join_next().await {
         if let Err(error) = ended

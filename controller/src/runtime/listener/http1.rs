@@ -1,8 +1,8 @@
-//! Serves one HTTP/1.1 connection, the kind that kube-apiserver opens to a webhook behind a Service. The server leaves it to the
-//! client to close the connection.
+//! Serves one HTTP/1.1 connection, the kind that kube-apiserver opens to a webhook behind a Service. The server normally lets the
+//! client close the connection.
 //!
-//! Go's HTTP client does not retry a POST that it has sent on a connection that the server was closing, and the webhook then fails
-//! open. So the server ends a connection only by `Connection: close` on a response, or long after Go's own idle timeout.
+//! Go's HTTP client does not retry a POST that it has sent on a connection that the server was closing, and the webhook then
+//! fails open. So the server announces a close by `Connection: close` on a response, and its idle timeout is longer than Go's.
 
 use std::convert::Infallible;
 use std::io;
