@@ -99,8 +99,8 @@ impl PodAdviser<'_> {
             .collect()
     }
 
-    /// Returns `first`, and the option to skip interceptors. Skipping can do harm, so it is offered only once something is wrong or
-    /// the wait is long.
+    /// Returns `first`, and the option to skip interceptors. Skipping can do harm, so a wait without a known fault gets that
+    /// option only once it has lasted for `LONG_WAIT`.
     fn or_skip(&self, first: Advice) -> Vec<Advice> {
         let blocked = self.explanation.blocked.as_ref();
         let is_healthy = blocked.is_none_or(|one| {
@@ -426,7 +426,7 @@ impl PodAdviser<'_> {
         }]
     }
 
-    /// Whether a drain of its node is yet to request the pod's eviction.
+    /// Whether a NodeMaintenance that drains the pod's node is yet to request the pod's eviction.
     fn awaits_drain(&self) -> bool {
         self.facts.draining().next().is_some() && self.facts.concerns_drain()
     }
@@ -525,7 +525,8 @@ impl PodAdviser<'_> {
         ))
     }
 
-    /// The command that shows the unready replacement, or else the ReplicaSet that has not created one.
+    /// The command that shows the unready replacement, or else the ReplicaSet that has not created one. If the surge has not
+    /// detached the pod from its ReplicaSet, the command lists the namespace's pods.
     fn see_replacement(&self) -> String {
         let namespace = &self.explanation.namespace;
         let Some(detachment) = self.facts.pod.and_then(|pod| Detachment::of(&pod.metadata)) else {

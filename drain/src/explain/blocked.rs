@@ -52,7 +52,7 @@ pub(super) fn blocked(facts: &Facts<'_>, state: PodEvictionState) -> Option<Bloc
             should still be evicted.";
         return Some(found(RESTORED, None, message));
     }
-    // Only the maintenance reports these two reasons, so the request's condition must not hide them.
+    // Prefer the maintenance's `ComesBack` or `RequestObstructed` to the request's condition, which never has those reasons.
     if let Some(Reason::ComesBack | Reason::RequestObstructed) =
         reported.as_ref().and_then(|one| Reason::parse(&one.reason))
     {
@@ -82,8 +82,8 @@ pub(super) fn blocked(facts: &Facts<'_>, state: PodEvictionState) -> Option<Bloc
     })
 }
 
-/// Whether the request was restored from a backup, and every maintenance that drains the node is itself restored and unconfirmed.
-/// The request's status may then be as old as the backup.
+/// Whether the request was restored from a backup, and no confirmed maintenance drains the node. A maintenance is unconfirmed
+/// while it reports the blocker `Restored` for the node. The request's status may then be as old as the backup.
 fn is_restored(facts: &Facts<'_>) -> bool {
     let node = facts.pod.map(pod_fields::node);
     let mut annotations = facts.request.iter().flat_map(|one| &one.metadata.annotations);

@@ -47,7 +47,7 @@ pub(super) fn advice(facts: &Facts<'_>, reason: Reason) -> Vec<Advice> {
 }
 
 /// Advice for a pod with several PDBs: keep the PDB that lets the fewest pods be unavailable, since it may guard a quorum, and
-/// disable the others.
+/// make the others stop selecting the pod.
 fn overlapping(facts: &Facts<'_>, pod: &Pod, all: &mut [&PodDisruptionBudget]) -> Vec<Advice> {
     let counts = |budget: &PodDisruptionBudget| {
         let status = budget.status.as_ref()?;
@@ -107,7 +107,7 @@ fn selected_pods<'a>(facts: &Facts<'a>, budget: &PodDisruptionBudget) -> Vec<&'a
     selected.collect()
 }
 
-/// Whether the pod's PDB is about to count one more healthy pod.
+/// Whether the pod's only PDB seems about to count one more healthy pod.
 pub(super) fn is_recovering(facts: &Facts<'_>) -> bool {
     facts
         .pod
@@ -235,8 +235,8 @@ fn advice_for_single_pdb(
         }
         verdict @ (PdbVerdict::Never { .. } | PdbVerdict::Exhausted { .. }) => {
             advice.extend(shortfall_advice(facts, pod, &unready));
-            // Do not advise scaling up after a failed surge: a further replica would fail like the replacement, as under a full
-            // quota.
+            // Do not advise scaling up if a surge was tried and has not completed. Whatever holds up its replacement, such as a
+            // full quota, would hold up a further replica too.
             if let (PdbVerdict::Never { .. }, [], false) =
                 (verdict, unready.as_slice(), has_tried_surge(facts))
             {

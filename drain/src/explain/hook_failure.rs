@@ -23,7 +23,7 @@ pub struct HookFailure {
     pub pod: String,
     /// When the pod began to wait for the hook.
     pub since: Timestamp,
-    /// When the wait ends at the latest.
+    /// When a requester stops waiting for the hook: the earlier of the request's deadline and its `ignoreBudgetsAfter`.
     end: Option<Timestamp>,
     /// Whether the hook is known to have `onFailure: Block`.
     blocks: bool,
@@ -48,7 +48,8 @@ pub fn blocked_since(status: &EvictionRequestStatus, blocked: &Condition) -> Tim
 }
 
 impl HookFailure {
-    /// The failure of the request's hook; `None` unless the hook's last attempt has failed, or the current one is a retry.
+    /// The failure of the request's hook. `None` unless the request is blocked with `HookFailed`, or the hook is being retried
+    /// under `onFailure: Block`.
     #[must_use]
     pub fn of(request: &EvictionRequest, all: &[EvictionHook]) -> Option<Self> {
         let status = request.status.as_ref().filter(|status| !status.is_finished())?;
@@ -84,8 +85,10 @@ impl HookFailure {
         })
     }
 
-    /// Sentences that name the hook, how long the pod has waited, and when the wait ends. Without `now` they give the start time
-    /// instead of a duration, so that the text does not change while the pod waits.
+    /// Sentences that name the hook and say how long the pod has waited. Under `onFailure: Block` they also say when the wait
+    /// ends.
+    ///
+    /// Without `now`, they give the start time instead of a duration, so that the text does not change while the pod waits.
     #[must_use]
     pub fn describe(&self, now: Option<Timestamp>) -> String {
         let Self {

@@ -1,5 +1,5 @@
-//! Advice for a pod that waits for an EvictionHook. A hook has *slots*: each pod that the hook is handling occupies one, and
-//! other pods of the same group wait for a free one.
+//! Advice for a pod that waits for an EvictionHook. A hook can limit how many of its pods are disrupted at once: each such pod
+//! then occupies a *slot*, and the other pods wait for a free one.
 
 use std::collections::HashSet;
 

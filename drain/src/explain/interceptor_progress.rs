@@ -21,13 +21,13 @@ pub enum InterceptorPhase {
     Waiting,
     /// The interceptor is active.
     Active,
-    /// It has completed.
+    /// The interceptor has completed.
     Done,
-    /// It has ended without success, and the eviction went on.
+    /// The interceptor has ended without success, and the eviction went on.
     Failed,
     /// The interceptor was skipped: it missed its heartbeat deadline, or a requester's deadline had passed.
     PassedOver,
-    /// The request was canceled while it was active.
+    /// The request was canceled while the interceptor was active.
     Canceled,
 }
 
@@ -45,16 +45,17 @@ pub struct InterceptorProgress {
     /// When the interceptor was activated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
-    /// When it ended.
+    /// When the interceptor ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended: Option<Timestamp>,
     /// The last heartbeat.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub heartbeat: Option<Timestamp>,
-    /// When it expects to be done.
+    /// When the active interceptor expects to be done.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expected_finish: Option<Timestamp>,
-    /// When the interceptor is skipped: at a requester's deadline, or earlier if it misses its heartbeat and is not a hook.
+    /// When the active interceptor will be skipped: at a requester's deadline, or earlier if it is not a hook and sends no
+    /// further heartbeat.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Timestamp>,
     /// The interceptor's latest message.

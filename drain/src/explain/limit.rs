@@ -32,8 +32,8 @@ fn limit(facts: &Facts<'_>, explanation: &Explanation) -> Option<(Option<Timesta
         .as_ref()
         .and_then(|one| Reason::parse(&one.reason));
     let (deadline, left) = (deadlines::deadline(request), |at| until(at, facts.now));
-    // Ignore the heartbeat deadline of a built-in interceptor, unless it is reported as silent: it sends heartbeats until its own
-    // timeout.
+    // Ignore the heartbeat deadline of a built-in interceptor, unless the blocker is `InterceptorSilent`. Such an interceptor
+    // keeps sending heartbeats until its own timeout.
     let is_built_in =
         plain_names::built_in(&turn.name).is_some() && reason != Some(Reason::InterceptorSilent);
     if !is_built_in && !turn.is_hook {
@@ -60,9 +60,9 @@ fn limit(facts: &Facts<'_>, explanation: &Explanation) -> Option<(Option<Timesta
         deadline
     };
     let own = if turn.is_hook {
-        // Use the hook's expected finish as the end of the wait, except in two cases: under `onFailure: Block` the pod stays
-        // after the timeout, and a pod that is queued for the hook (`HookSlot`) may still have to run the hook's action
-        // afterwards.
+        // Use the hook's expected finish as the end of the wait only if the eviction then continues. Under `onFailure: Block`,
+        // the pod stays after the timeout. A pod that is queued for the hook (`HookSlot`) may still have to run the hook's
+        // action.
         let continues = hooks::active(facts).is_some_and(|hook| !hook.spec.blocks_on_failure());
         turn.expected_finish
             .filter(|_| continues && reason != Some(Reason::HookSlot))

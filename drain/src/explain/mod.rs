@@ -60,13 +60,13 @@ use crate::{pod_fields, pods, taints};
 pub struct Facts<'a> {
     /// The pod; `None` when it is gone.
     pub pod: Option<&'a Pod>,
-    /// Its eviction request.
+    /// The pod's EvictionRequest.
     pub request: Option<&'a EvictionRequest>,
-    /// The node that it runs on.
+    /// The pod's node.
     pub node: Option<&'a Node>,
     /// The PDBs of the pod's namespace.
     pub budgets: &'a [PodDisruptionBudget],
-    /// The maintenances that select its node.
+    /// The maintenances that select the pod's node.
     pub maintenances: &'a [&'a NodeMaintenance],
     /// The related objects, which mainly the advice needs.
     pub surroundings: &'a RelatedObjects,
@@ -100,26 +100,28 @@ impl Facts<'_> {
     }
 }
 
-/// The other objects that a pod's explanation uses, as far as the user may read them.
+/// The other objects that a pod's explanation uses, as far as the user may read them. The caller may leave a field empty if no
+/// explained pod needs it.
 #[derive(Debug, Clone, Default)]
 pub struct RelatedObjects {
     /// The pods of the pod's namespace, or at least those that pass [`neighbour_filter`].
     pub neighbours: Vec<Pod>,
-    /// The pods on its node, or on all nodes of the drain.
+    /// The unfinished pods on the nodes of all explained pods.
     pub on_nodes: Vec<Pod>,
     /// All nodes.
     pub nodes: Vec<Node>,
-    /// The workloads of its namespace.
+    /// The workloads of the pod's namespace.
     pub workloads: Workloads,
-    /// The PVCs of the pod's namespace. Read only if the pod writes to a volume that a replacement would share.
+    /// The PVCs of the pod's namespace. Needed only if the pod has a volume that a replacement would share.
     pub claims: Vec<PersistentVolumeClaim>,
-    /// Whether the controller is known to run with `--surge=off`. Looked up only if the pod writes to a shared volume.
+    /// Whether the controller is known to run with `--surge=off`. Looked up only if an explained pod has a volume that a
+    /// replacement would share.
     pub is_surge_off: bool,
-    /// The Events of the unready pod that this pod waits for; see [`awaited_pod`].
+    /// Warning Events, including those of the unready pod that this pod waits for; see [`awaited_pod`].
     pub events: Vec<Event>,
     /// The EvictionHooks of the pod's namespace.
     pub hooks: Vec<EvictionHook>,
-    /// The requests of other pods. Needed for a pod that preempts others, or that must be the last to leave its node.
+    /// The EvictionRequests of any pods. Needed for a pod that preempts others, or that must be the last to leave its node.
     pub requests: Vec<EvictionRequest>,
     /// Whether `requests` covers all namespaces.
     pub has_all_requests: bool,
@@ -128,7 +130,7 @@ pub struct RelatedObjects {
 /// How far a pod's eviction has progressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub enum PodEvictionState {
-    /// Nobody has asked for its eviction.
+    /// Nobody has requested the pod's eviction.
     NotRequested,
     /// The eviction is requested, and no interceptor is active yet.
     Pending,
@@ -136,11 +138,11 @@ pub enum PodEvictionState {
     Intercepted,
     /// The interceptors are done, and the eviction itself is due.
     Evicting,
-    /// It is being deleted.
+    /// The pod is being deleted.
     Terminating,
-    /// It is gone, or has ended.
+    /// The pod is gone or has ended, or its request reports the eviction.
     Evicted,
-    /// Its request was canceled.
+    /// The pod's request was canceled.
     Canceled,
     /// Drains neither evict the pod nor wait for it.
     LeftAlone,
@@ -152,13 +154,13 @@ pub enum PodEvictionState {
 pub struct RequesterSummary {
     /// The name of the requester.
     pub name: String,
-    /// For node maintenances: their names and reasons.
+    /// If NodeMaintenances are the requester: their names and reasons.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub maintenances: Vec<String>,
-    /// For the bridge: the user who last tried to evict the pod.
+    /// If the bridge is the requester: the user who last tried to evict the pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// For a taint or a preemption: which taint, or which pod.
+    /// If a taint or a preemption is the cause: a phrase that names the taint or the preempting pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
     /// When the taint or the preemption deletes the pod, regardless of its interceptors and PDBs.
@@ -174,25 +176,25 @@ pub struct Explanation {
     pub namespace: String,
     /// The name of the pod.
     pub pod: String,
-    /// The node that it runs on.
+    /// The pod's node.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub node: String,
-    /// What created it, such as `deployment/web`.
+    /// The pod's workload, such as `deployment/web`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workload: Option<String>,
-    /// How far its eviction has progressed.
+    /// How far the pod's eviction has progressed.
     pub state: PodEvictionState,
-    /// The name of its request.
+    /// The name of the pod's request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request: Option<String>,
-    /// Since when its eviction is requested.
+    /// When the pod's request was created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requested_at: Option<Timestamp>,
     /// The requesters of the eviction.
     pub asked_by: Vec<RequesterSummary>,
     /// The progress of each of the pod's interceptors, in order.
     pub turns: Vec<InterceptorProgress>,
-    /// What blocks it.
+    /// What blocks the pod's eviction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked: Option<Blocked>,
     /// Whether Drydock is waiting for the drainer to retry the eviction.
@@ -202,16 +204,16 @@ pub struct Explanation {
     /// reason, and other pods may still have to go first.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stays_because: Option<String>,
-    /// Whether the active interceptor forbids the cancellation of the request.
+    /// Whether an interceptor forbids the cancellation of the request.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cancellation_forbidden: bool,
     /// Why the request cannot be canceled, and what follows, as a sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cancellation_note: Option<&'static str>,
-    /// From when the pod is deleted instead of evicted, which bypasses its PDBs.
+    /// From when Drydock may bypass the pod's PDBs by deleting the pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ignore_budgets_after: Option<Timestamp>,
-    /// How often the eviction API has rejected the eviction.
+    /// How many of the controller's calls to the eviction API have failed.
     pub failed_attempts: i32,
     /// When the eviction API is called again.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -436,7 +438,8 @@ fn last_reason_to_leave_last(facts: &Facts<'_>) -> Option<String> {
     deadlines::DrainDeadlines::of(request)?.stays_because
 }
 
-/// Whether Drydock may still be moving a pod of another workload off the node. True if the pods or requests could not be read.
+/// Whether Drydock may still be moving a pod of another workload off the node. Also true in doubt, as when the node's pods could
+/// not be read.
 fn has_pod_ahead(facts: &Facts<'_>) -> bool {
     let Some(pod) = facts.pod else { return false };
     let around = facts.surroundings;

@@ -1,7 +1,7 @@
 //! Explains why a pod gets no surge, that is, why Drydock does not start its replacement before the eviction.
 //!
-//! The bridge (our eviction webhook) does not activate the surge's interceptor for such a pod, so no interceptor's message gives
-//! the reason.
+//! The EvictionRequest of such a pod, if there is one, may lack the surge's interceptor, whose message would otherwise give the
+//! reason.
 
 use drydock_client::reason::Reason;
 use drydock_machinery::interceptors::Declarations;
@@ -14,7 +14,7 @@ use crate::workloads::owner;
 use crate::{budgets, pod_fields, shell};
 
 /// The surge method that the pod's Deployment or Argo Rollout allows, or why it allows none. `None` if the pod has no such
-/// workload, a surge is already under way, or surges are turned off.
+/// workload, the workload has opted out, a surge is already under way, or surges are turned off.
 fn method(facts: &Facts<'_>) -> Option<Result<SurgeMethod, NoSurgeReason>> {
     if facts.surroundings.is_surge_off {
         return None;

@@ -51,7 +51,8 @@ pub(crate) fn why_it_stays(
     })
 }
 
-/// Why no drain of the pod's node waits for the pod. If the node is not being drained, a drain with default options is assumed.
+/// Why no NodeMaintenance that drains the pod's node waits for the pod. If none drains the node, one with default options is
+/// assumed.
 pub(super) fn stays(facts: &Facts<'_>) -> Option<(&'static str, &'static str)> {
     let pod = facts.pod?;
     let has_agent = agent::stops(pod, facts.node, &facts.surroundings.on_nodes)

@@ -1,7 +1,7 @@
 //! Explains a PDB that rejects the evictions of a *drainer*: another program that drains the node, such as `kubectl drain`.
 //!
-//! No EvictionRequest records that rejection, because the bridge (our eviction webhook) allows an eviction when it has nothing to
-//! wait for. A *surge* starts a pod's replacement before the eviction.
+//! The bridge (our eviction webhook) allows an eviction when it has nothing to wait for. If the PDB then rejects the eviction, no
+//! EvictionRequest records that. A *surge* starts a pod's replacement before the eviction.
 
 use drydock_client::reason::Reason;
 

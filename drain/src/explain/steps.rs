@@ -17,7 +17,7 @@ pub const LONG_WAIT: SignedDuration = SignedDuration::from_mins(5);
 pub struct Advice {
     /// A sentence.
     pub text: String,
-    /// The command that does it.
+    /// The command for this step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
     /// Whether the step removes a protection or data, or undoes such a step.

@@ -10,7 +10,7 @@ use crate::{pod_fields, shell};
 /// How many victims the advice names at most.
 const MAX_VICTIMS: usize = 5;
 
-/// A step for each victim; `None` unless the pod is nominated to a node.
+/// A step for each victim, up to `MAX_VICTIMS`; `None` unless the pod is nominated to a node.
 pub(super) fn advice(facts: &Facts<'_>) -> Option<Vec<Advice>> {
     let pod = facts.pod?;
     let node = shell::quoted(nominated_node(pod)?);
