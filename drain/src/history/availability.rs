@@ -19,23 +19,23 @@ pub struct LivePod<'a> {
     pub metadata: &'a ObjectMeta,
     /// Whether the pod counts towards its workload's availability; see [`is_replica`](super::is_replica).
     pub is_replica: bool,
-    /// Since when it has been ready.
+    /// Since when the pod has been ready; `None` if it is not ready.
     pub ready_since: Option<Timestamp>,
 }
 
 /// The pod counts of one workload, and when they changed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct WorkloadAvailability {
-    /// How many are neither terminating nor finished.
+    /// How many of the workload's replicas are neither terminating nor finished.
     pub pods: u32,
-    /// How many of them are ready.
+    /// How many of the workload's replicas are ready.
     pub ready: u32,
     /// When the workload last went from no ready pod to one.
     pub up_since: Timestamp,
     /// When the workload's last ready pod went out of service, and the hash of that pod's UID. Cleared when that pod leaves, or
     /// when any pod becomes ready.
     lost: Option<(Timestamp, u64)>,
-    /// Whether a drain was known to be the cause when `lost` was set.
+    /// Whether the pod in `lost` went out of service by leaving, or was already known then to be unready because of a drain.
     was_disrupted: bool,
     /// When a pod was last added or removed, or changed its readiness.
     changed: Timestamp,

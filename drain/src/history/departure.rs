@@ -51,22 +51,22 @@ pub struct PodDeparture {
     pub is_task: bool,
     /// Whether an operator manages the pod; see [`has_operator`](super::has_operator).
     pub has_operator: bool,
-    /// Whether it has ended by itself while the drain waited.
+    /// Whether the pod has ended by itself while the drain waited.
     pub has_finished: bool,
     /// Whether the pod is a task that a hook with the action `wait` selects.
     pub has_wait: bool,
-    /// Whether it left through the eviction API.
+    /// Whether the pod left through the eviction API.
     pub is_evicted: bool,
     /// Whether Kubernetes stopped the pod, as in a preemption, as opposed to the pod's owner deleting it.
     pub was_stopped: bool,
-    /// Whether the node is merely cordoned, and no other pod left it at the same moment. That suggests that no drain is going on,
-    /// since a drainer would remove several pods together.
+    /// Whether no other pod left at the same moment, and the node shows only a cordon by kubectl or an unknown program. That
+    /// suggests that no drain is going on, since a drainer would remove several pods together.
     pub is_isolated: bool,
-    /// Whether it had started.
+    /// Whether the pod had started. False for a task that is merely missing from a relist, since that task may have finished.
     pub was_running: bool,
     /// What the departure means for the workload's availability.
     pub impact: WorkloadImpact,
-    /// How it left.
+    /// How the pod left.
     pub outcome: PodOutcome,
 }
 
@@ -77,8 +77,8 @@ impl PodDeparture {
         self.outcome.outcome == Outcome::Deleted && !self.was_stopped && self.workload.kind != JOB
     }
 
-    /// What the departure did to the workload. `None` if nothing was lost: the pod had not started, its workload was already
-    /// down, or its owner deleted it.
+    /// What the departure did to the workload. `None` if nothing was lost, as when the pod had not started, its workload was
+    /// already down, or it was a task that its owner deleted.
     fn effect(&self) -> Option<WorkloadEffect> {
         let PodOutcome { outcome, hook, .. } = self.outcome;
         if self.has_finished {
@@ -89,7 +89,8 @@ impl PodDeparture {
         }
         if self.is_task {
             let may_be_done = self.may_be_done();
-            // Count the task as finished: the drain was still waiting for the hook, so the pod's owner must have deleted the pod.
+            // Count the task as finished: the drain was still waiting for the hook, so the pod's owner has presumably deleted the
+            // pod.
             if may_be_done && self.has_wait && hook == HookResult::Unfinished {
                 return Some(WorkloadEffect::Finished);
             }
@@ -118,7 +119,7 @@ impl PodDeparture {
 /// What a replica of the controller has seen of a pod.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PodObservation {
-    /// It has left a drained node.
+    /// The pod has left a node that is being drained.
     Departure(PodDeparture),
     /// The pod was preempted, or has stopped serving without leaving a drained node.
     Loss(IndirectLoss),
@@ -131,7 +132,7 @@ impl From<PodDeparture> for PodObservation {
 }
 
 impl PodObservation {
-    /// When it was seen.
+    /// When the change of the pod was observed.
     #[must_use]
     pub const fn at(&self) -> Timestamp {
         match self {
@@ -162,7 +163,7 @@ impl PodObservation {
 pub enum WantsReplicas {
     /// The spec asks for at least one replica.
     Yes,
-    /// It was deleted, or scaled to zero.
+    /// The workload was deleted, or scaled to zero.
     No,
     /// The workload's object cannot be read.
     Unknown,

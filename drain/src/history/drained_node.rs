@@ -21,7 +21,7 @@ pub struct DrainedNode {
     pub drainer: String,
     /// When the node was cordoned, tainted or deleted for this drain, if that is known.
     pub signaled_at: Option<Timestamp>,
-    /// The maintenances that drain it.
+    /// The maintenances that drain the node, up to `MAX_MAINTENANCES`.
     pub maintenances: BTreeSet<String>,
     /// The rollout that created one of those maintenances.
     pub rollout: Option<String>,

@@ -37,7 +37,7 @@ pub struct HarmEvent {
     pub regarding: ObjectReference,
     /// The Event's reason.
     pub reason: &'static str,
-    /// Its text.
+    /// The Event's message.
     pub note: String,
 }
 

@@ -17,7 +17,7 @@ use super::record::{Harm, History};
 pub const MAX_BYTES: usize = 512 * 1024;
 /// How long drains and gaps in the recording are kept.
 pub const RETENTION: SignedDuration = SignedDuration::from_hours(7 * 24);
-/// The period that `kubectl drydock report` covers by default. The harms of this period are removed last.
+/// The period that `kubectl drydock report` covers by default. The size limit removes older harms before those of this period.
 pub const DEFAULT_PERIOD: SignedDuration = SignedDuration::from_hours(24);
 /// How many drains are kept. Without their harms, they take half to three quarters of [`MAX_BYTES`].
 pub(super) const MAX_DRAINS: usize = 1000;
@@ -50,7 +50,8 @@ impl History {
                 return text;
             }
             let excess = text.len() - limit + RESERVED_BYTES.min(limit / 16);
-            // Whole drains are removed only as a last resort, which takes very long names of nodes and NodeMaintenances.
+            // Remove whole drains only as a last resort. That becomes necessary only if nodes and NodeMaintenances have very long
+            // names.
             let has_cut = self.cut_ids(excess)
                 || self.cut_operated(excess)
                 || self.cut_harms(excess, is_old)

@@ -13,7 +13,7 @@ const EMPTY_NODE_RETENTION: SignedDuration = SignedDuration::from_mins(5);
 pub struct PodOnNode<'a> {
     /// Its node.
     pub node: &'a str,
-    /// Whether its deletion has begun.
+    /// Whether the pod's deletion has begun.
     pub is_terminating: bool,
 }
 

@@ -107,10 +107,11 @@ impl Outcome {
 /// The result of a pod's hooks, and of the interceptors that its application runs. The variants are ordered from best to worst.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum HookResult {
-    /// The pod has no hooks, or its hooks had nothing to do.
+    /// The pod has no hooks, or its hooks had nothing to do. Also used if the pod left while its application's own interceptor
+    /// was working.
     #[default]
     None,
-    /// All hooks have completed.
+    /// At least one hook has completed, and the others have too or had nothing to do.
     Completed,
     /// A hook did not begin.
     NotRun,
@@ -164,15 +165,16 @@ impl HookResult {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PodOutcome {
-    /// How it left.
+    /// How the pod left.
     pub outcome: Outcome,
-    /// What became of its hooks.
+    /// What became of the pod's hooks.
     #[serde(skip_serializing_if = "HookResult::is_none")]
     pub hook: HookResult,
     /// Whether `hook` describes another program's interceptor, and not an EvictionHook.
     #[serde(rename = "isInterceptor", skip_serializing_if = "std::ops::Not::not")]
     pub is_interceptor: bool,
-    /// The last message of the interceptor that failed, or else of the surge. Users can write this text, so it is untrusted.
+    /// Further detail, usually the last message of a failed hook or of a surge that did not replace the pod. Users can write such
+    /// messages, so the text is untrusted.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
@@ -229,7 +231,8 @@ impl PodOutcome {
         };
         let surged = completed(DEPLOYMENT_INTERCEPTOR);
         let surge = surged.map(|report| match surge {
-            // Do not count it as a failure if the surge ended because the replacement waits for a Lease that the old pod holds.
+            // Do not count a surge as failed if it chose to end without a replacement, as when the replacement waits for a Lease
+            // that the old pod holds.
             Some(Outcome::NotSurged)
                 if InterceptorOutcome::of(report) == Some(InterceptorOutcome::NotReplaced) =>
             {

@@ -18,7 +18,8 @@ use crate::node_drain::drainers::{Drainer, UNKNOWN};
 use crate::node_drain::{Attempts, deadlines, drainer_of};
 use crate::times::timestamp;
 
-/// How long a drain counts as under way after its last activity. Without the bridge, rejected evictions leave no trace.
+/// How long a drain counts as under way after its last activity. The time is long because a drainer may still be retrying unseen:
+/// only the bridge records rejected evictions.
 const IDLE_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 
 /// The present state of a node that is being drained.
@@ -28,9 +29,10 @@ pub struct NodeDrainProgress {
     pub(super) drainer: &'static Drainer,
     /// The eviction attempts of the user who tried most recently.
     pub(super) attempts: Option<Attempts>,
-    /// When the oldest unfinished request for a pod on the node was created.
+    /// When the oldest unfinished request of this drain was created.
     requested: Option<Timestamp>,
-    /// The creation time of the oldest request that makes the bridge reject the drainer's evictions.
+    /// The creation time of the oldest request for which the bridge delays a retrying drainer. A request that a PDB blocks does
+    /// not count, and neither does any request in an autoscaler's drain.
     pub(super) delayed_since: Option<Timestamp>,
     /// Whether any request that counts for `delayed_since` has a deadline.
     pub(super) has_deadline: bool,

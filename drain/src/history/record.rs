@@ -37,7 +37,7 @@ pub struct History {
     /// The periods in which no controller was recording, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gaps: Vec<RecordingGap>,
-    /// The drains, in the order in which they began.
+    /// The drains, in the order in which they were first seen.
     #[serde(default)]
     pub drains: Vec<DrainRecord>,
     /// What was removed for the size limit.
@@ -61,7 +61,7 @@ pub struct RecordingGap {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SizeLimitCuts {
-    /// The namespaces that most recently had harms removed, each with the end of the latest drain that lost one.
+    /// The namespaces that most recently had harms removed, each with the end of the latest drain from which a harm was removed.
     pub namespaces: BTreeMap<String, Timestamp>,
     /// The end of the latest drain that was removed.
     pub drains_until: Option<Timestamp>,
@@ -73,7 +73,7 @@ pub struct SizeLimitCuts {
 pub struct DrainRecord {
     /// The node.
     pub node: String,
-    /// Who drained it.
+    /// The name of the program that drained the node.
     pub drainer: String,
     /// The maintenances that drained the node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -81,7 +81,7 @@ pub struct DrainRecord {
     /// The rollout that created one of those maintenances.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<String>,
-    /// When the first pod's eviction was requested, or the first pod left.
+    /// When the drain began: when it was first seen, or when a pod's eviction was requested, if that was earlier.
     pub started: Timestamp,
     /// When the last pod left. Until a pod has left, when the drain was first seen.
     pub ended: Timestamp,
@@ -96,8 +96,8 @@ pub struct DrainRecord {
     /// The workloads that suffered.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub harms: Vec<Harm>,
-    /// The workloads with [`WorkloadEffect::Finished`]. They are kept out of `tallies`, because release 0.4 cannot parse that
-    /// key.
+    /// The workloads with [`WorkloadEffect::Finished`]. They have a field of their own, because release 0.4 could not parse the
+    /// history if `tallies` had an entry for that effect.
     #[serde(default, skip_serializing_if = "is_default")]
     pub finished: WorkloadTally,
     /// The operator-managed workloads that lost a pod and kept a ready one, as `NAMESPACE/NAME`. Their leader may have changed.
@@ -106,7 +106,7 @@ pub struct DrainRecord {
     /// Whether names were removed from `operated` for the size limit.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_more_operated: bool,
-    /// Whether pods are left on the node, or were when the drain was given up.
+    /// Whether the drain has not been seen to empty the node. Such a drain is still under way, or was given up.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_unfinished: bool,
     /// When the drain was last seen to be under way.
@@ -123,7 +123,7 @@ pub struct DrainRecord {
 pub enum WorkloadEffect {
     /// The workload had no ready pod.
     Down,
-    /// The pod's hook did not complete, or the pod was a task or had no controller.
+    /// A hook of the pod did not complete, or a task or a pod without a controller was stopped without a completed hook.
     Interrupted,
     /// The pod's surge failed or the pod was preempted, but other replicas kept serving.
     Degraded,
@@ -164,7 +164,7 @@ pub struct Harm {
     /// The workload.
     #[serde(flatten)]
     pub workload: WorkloadRef,
-    /// The pod that left.
+    /// The pod whose loss caused the harm.
     pub pod: String,
     /// What the pod's loss did to the workload.
     pub effect: WorkloadEffect,
@@ -186,7 +186,7 @@ pub struct Harm {
     /// out, the workload does not count as down.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_unconfirmed: bool,
-    /// The object for the Event about this harm. Cleared when the Event is published.
+    /// The object for the Event about this harm. `None` if the harm gets no Event, or the Event was already taken for publishing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regarding: Option<Box<ObjectReference>>,
 }

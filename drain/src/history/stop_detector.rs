@@ -16,7 +16,7 @@ use super::stop::DrainerStop;
 use crate::node_drain::drainers::RetryBehavior;
 
 /// After this long without a recorded attempt, a drainer that retries promptly counts as stopped. The bridge records an attempt
-/// only if the last record is 10 s old, so such a drainer's records are up to 20 s apart.
+/// only if the last record is at least 10 s old, so such a drainer's records are up to 20 s apart.
 const STOPPED_AFTER: SignedDuration = SignedDuration::from_secs(25);
 /// The timeout that many drainers have for a node. A drainer that is not known to retry promptly may pause for almost as long.
 const COMMON_DRAINER_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);

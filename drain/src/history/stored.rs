@@ -23,8 +23,8 @@ pub const WATERMARK_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/reco
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Watermark {
-    /// The Lease holder that set this watermark. It can differ from the current holder, since release 0.4 leaves the annotation
-    /// as it is.
+    /// The Lease holder that set this watermark. The current holder may be another one, because a holder of release 0.4 does not
+    /// update the annotation.
     pub holder: String,
     /// The resource version of the `ConfigMap`.
     pub resource_version: String,

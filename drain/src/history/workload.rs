@@ -38,8 +38,8 @@ pub(super) fn names(pod: &ObjectMeta) -> (&str, &str, &str) {
     (pod.namespace.as_deref().unwrap_or_default(), kind, name)
 }
 
-/// Whether the pod counts towards the availability of its workload. The loss of any other pod is recorded as an interruption,
-/// never as an outage. `can_finish` and `serves` are passed to `role::is_task`, which recognizes run-to-completion pods.
+/// Whether the pod counts towards the availability of its workload. The loss of any other pod is never recorded as an outage.
+/// `can_finish` and `serves` are passed to `role::is_task`, which recognizes run-to-completion pods.
 #[must_use]
 pub fn is_replica(pod: &ObjectMeta, can_finish: bool, serves: bool) -> bool {
     names(pod).1 != POD && !role::is_task(pod, can_finish, || serves)
