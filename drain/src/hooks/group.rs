@@ -32,14 +32,14 @@ const NOT_REPLACING: [&str; 3] = ["Job", "DaemonSet", "Node"];
 /// The state of a member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum MemberHealth {
-    /// It has not started.
+    /// The pod has not started.
     Pending,
-    /// It runs and is not ready.
+    /// The pod runs and is not ready.
     Unready,
-    /// It is ready.
+    /// The pod is ready.
     #[default]
     Ready,
-    /// It is being deleted.
+    /// The pod is being deleted.
     Terminating,
 }
 
@@ -72,17 +72,17 @@ pub struct HookGroupMember<'a> {
     pub owner: Cow<'a, str>,
     /// The member's [`zone`]; `None` if the pod is not scheduled yet.
     pub zone: Option<&'a str>,
-    /// When it was created.
+    /// When the pod was created.
     pub created: Timestamp,
     /// Its state.
     pub health: MemberHealth,
-    /// Whether the hook selects it.
+    /// Whether the hook selects the pod.
     pub is_selected: bool,
     /// Whether all the pod's interceptors are done, so that it is about to be evicted.
     pub is_evicting: bool,
     /// Whether a surge has added an extra pod to replace this one.
     pub is_surged: bool,
-    /// Whether it [is a task](is_task).
+    /// Whether the pod [is a task](is_task).
     pub is_task: bool,
     /// See [`is_ungrouped_replica`].
     pub is_ungrouped_replica: bool,

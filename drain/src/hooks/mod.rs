@@ -1,7 +1,7 @@
 //! The rules of EvictionHooks that the controller and the plugin share, and the sentences that describe a hook in reports.
 //!
-//! A *hook* is an EvictionHook: before a pod is evicted, it waits, calls the pod or runs a Job. Each pod that a hook is handling
-//! occupies a *slot* in the hook's status, which limits how many pods are disrupted at once.
+//! A *hook* is an EvictionHook: before a pod is evicted, it waits, calls the pod or runs a Job. A hook can limit how many of its
+//! pods are disrupted at once. Each such pod then occupies a *slot*, an entry in the hook's status.
 
 mod evaluation;
 mod expression_budget;

@@ -1,7 +1,7 @@
 //! Ranks pods by the `group.last` selectors of EvictionHooks, which name the pods to evict last, such as a database's leader.
 //!
-//! The first interceptor that lets only some of the pods proceed fixes their order for good. So every hook and every built-in
-//! workload interceptor follows the `group.last` of all hooks.
+//! Once an interceptor has let some pods proceed ahead of others, a later interceptor cannot correct that order. So each hook,
+//! and the built-in interceptor that paces a workload's evictions, follows the `group.last` of all hooks in the namespace.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -58,7 +58,7 @@ impl EvictionRanking {
         Self(compiled.collect())
     }
 
-    /// Whether all pods have the same rank.
+    /// Whether no hook takes part in the ranking, so that all pods have the same rank.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -15,7 +15,7 @@ pub enum TargetError {
     /// No container has a TCP port of this name.
     #[error("it has no TCP container port named {0}")]
     NoPort(String),
-    /// It has no address yet.
+    /// The pod has no IP address yet.
     #[error("it has no IP address")]
     NoAddress,
     /// The pod's IP cannot belong to a pod. The text says what kind of address it is.

@@ -47,8 +47,8 @@ impl WaitState {
             HookEvaluation::Applies => format!("Timed out after {:#} waiting for {awaited}.", timeout(spec)),
             HookEvaluation::Error(cause) => format!("The hook cannot be evaluated: {cause}."),
         };
-        // After an evaluation error, keep waiting until the timeout. A typo or a label that is not set yet must not trigger an
-        // eviction, which cannot be undone.
+        // After an evaluation error, keep waiting until the timeout or an escalation. A typo or a label that is not set yet must
+        // not trigger an eviction, which cannot be undone.
         if !is_overdue && !is_escalated {
             return Self::Faulty(failure);
         }
