@@ -30,8 +30,9 @@ pub struct Attempts {
     /// The UID of the pod that the last recorded attempt was for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<String>,
-    /// The first attempt after a pause, if more than AWS's spot interruption notice period had passed since the attempts began or
-    /// last resumed. The machine has then survived any earlier notice, so a new notice may have caused this attempt.
+    /// When the user last resumed after a pause. A resumption counts only if it comes at least AWS's spot notice period after
+    /// `since`, or after the previous `resumed`. The machine has then outlived any earlier interruption notice, so a new notice
+    /// may be the cause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resumed: Option<Timestamp>,
 }

@@ -16,14 +16,15 @@ use serde::{Deserialize, Serialize};
 
 use super::drainers::KARPENTER;
 
-/// The timeout that many drainers have for a node. Drydock assumes it for a drainer whose limit it does not know.
+/// The timeout that many drainers have for a node. A drainer that is known to wait longer is not expected to time out during a
+/// surge.
 pub const USUAL_DRAINER_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 
 /// The annotation on a request that lists the interceptors that ended without success, separated by commas.
 pub const GAVE_UP_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/gave-up";
 
-/// The deadlines and retry behavior of the program whose eviction the bridge has rejected. Release 0.3 stored none of these
-/// fields.
+/// The deadlines and retry behavior of the program whose eviction the bridge has rejected. Every field has a default, because the
+/// annotation that release 0.3 wrote has none of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct DrainDeadlines {
@@ -45,26 +46,27 @@ pub struct DrainDeadlines {
     /// Whether the drainer is known to wait for more than [`USUAL_DRAINER_TIMEOUT`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_long_limit: bool,
-    /// Whether the caller may never retry its eviction, so that the controller has to evict the pod itself.
+    /// Whether the caller might not retry its eviction, so that the controller has to evict the pod itself.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub asks_once: bool,
-    /// The value of [`GAVE_UP_ANNOTATION`] at the caller's last eviction attempt. If the annotation differs now, an interceptor
-    /// has failed since.
+    /// The value of [`GAVE_UP_ANNOTATION`] when the bridge last rejected the caller's eviction. If the annotation differs now, an
+    /// interceptor has failed since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asked_after: Option<String>,
-    /// Set if the pod has had to [leave its node last](crate::leaves_last) in this drain. Holds the start of the drain, or the
-    /// end of the last outage of drydock-apiserver, whichever is later.
+    /// Set if the pod has had to [leave its node last](crate::leaves_last) in this drain. Holds the time of the drain's first
+    /// eviction attempt, or the end of the last outage of drydock-apiserver, whichever is later.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leaves_last_since: Option<Timestamp>,
-    /// Whether the pod had to leave last without being [pinned](crate::leaves_last::NodePin) to its node. In release 0.6, only
-    /// pinned pods left last.
+    /// Whether the pod had to leave last without being known to be [pinned](crate::leaves_last::NodePin) to its node. In release
+    /// 0.6, only pinned pods left last.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_unpinned: bool,
     /// Why the pod leaves last, as a clause, if it was still waiting for other pods at the caller's last attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stays_because: Option<String>,
     /// When another pod, which cannot move off this node and so leaves last, stops waiting for this pod. This pod's surge ends
-    /// then, even if that other pod is already gone.
+    /// then, even if that other pod is already gone. Set only if that time precedes the deadline that this pod would otherwise
+    /// have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaited_until: Option<Timestamp>,
 }
@@ -165,9 +167,11 @@ pub fn awaits_caller(request: &EvictionRequest) -> bool {
 
 /// Whether the controller must not evict the pod itself, and leaves the eviction to the caller's next attempt.
 ///
-/// This is true for a retrying caller in three cases: an interceptor has failed since the caller's last attempt, a requester has
-/// set a deadline (which skips interceptors), or no interceptor has prepared the pod for its eviction. A surge counts as
-/// preparation only while the pod is detached.
+/// This is true for a retrying caller in each of these cases:
+///
+/// - An interceptor has failed since the caller's last attempt.
+/// - A requester has set a deadline, which skips interceptors.
+/// - The request has no interceptor that prepares the pod for its eviction. A surge counts only while the pod is detached.
 #[must_use]
 pub fn is_left_to_caller(request: &EvictionRequest, is_detached: bool) -> bool {
     let mut order = request

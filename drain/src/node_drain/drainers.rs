@@ -14,13 +14,14 @@ pub struct Drainer {
     pub(super) timeout: DrainerTimeout,
     /// Whether this drainer's drains are always planned, which rules out that a spot instance is being reclaimed.
     pub(super) is_voluntary: bool,
-    /// How it repeats an eviction that was rejected.
+    /// How the drainer repeats an eviction that was rejected.
     pub retries: RetryBehavior,
-    /// When it evicts the pods of DaemonSets.
+    /// When the drainer evicts the pods of DaemonSets.
     pub order: DaemonSetOrder,
-    /// What it does about a node with a pod whose PDB allows no disruption.
+    /// What the drainer does about a node with a pod whose PDB allows no disruption.
     pub on_blocking_pdb: OnBlockingPdb,
-    /// Whether it keeps listing the node's pods until none is left, so that a pod that returns to the node fails the drain.
+    /// Whether the drainer keeps listing the node's pods until none is left, so that a pod that returns to the node fails the
+    /// drain.
     pub awaits_empty_node: bool,
 }
 
@@ -61,7 +62,7 @@ pub(super) enum DrainerTimeout {
     Configured(Option<SignedDuration>),
     /// The node's Karpenter `NodeClaim` sets the timeout.
     NodeClaim,
-    /// After this time the drainer keeps the node and tries again later, which does no harm.
+    /// After this time the drainer gives up on removing the node for now, and tries again later. That does no harm.
     Postpones(SignedDuration),
 }
 
@@ -79,9 +80,9 @@ pub enum RetryBehavior {
 /// When a drainer evicts DaemonSet pods, relative to the other pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DaemonSetOrder {
-    /// It leaves the pods of DaemonSets alone.
+    /// The drainer does not evict DaemonSet pods.
     SkipsDaemonSets,
-    /// It evicts them together with all others.
+    /// The drainer evicts DaemonSet pods together with all other pods.
     AllAtOnce,
     /// In four tiers: ordinary pods, DaemonSet pods, critical pods, critical DaemonSet pods. Each tier begins when the one before
     /// is gone.
@@ -97,8 +98,8 @@ impl Drainer {
     }
 }
 
-/// Karpenter 1.15: see `Terminator.Drain`, and `IsEvictable` in its eviction queue. Releases before 1.0 use the second taint. A
-/// repair by reboot drains the node with only the third taint.
+/// Karpenter 1.15: see `Terminator.Drain`, and `IsEvictable` in its eviction queue. Releases before 1.0 use the taint
+/// `karpenter.sh/disruption`. A repair by reboot drains the node with only `karpenter.sh/rebooting`.
 pub const KARPENTER: Drainer = Drainer {
     name: "karpenter",
     signs: &[
@@ -114,7 +115,7 @@ pub const KARPENTER: Drainer = Drainer {
     awaits_empty_node: false,
 };
 
-/// Cluster Autoscaler, with the default of `--max-pod-eviction-time`.
+/// Cluster Autoscaler. The timeout is the default of its `--max-pod-eviction-time`.
 pub const CLUSTER_AUTOSCALER: Drainer = Drainer {
     name: "cluster-autoscaler",
     signs: &[DrainSign::Taint(crate::nodes::AUTOSCALER_TAINT, None)],
@@ -134,7 +135,7 @@ pub const DRYDOCK: Drainer = Drainer {
     ..UNKNOWN
 };
 
-/// Any program that cordons or deletes a node.
+/// Any other program that cordons or deletes a node.
 pub const UNKNOWN: Drainer = Drainer {
     name: "unknown",
     signs: &[DrainSign::Cordon, DrainSign::Deletion],
@@ -155,8 +156,8 @@ const fn upgrade(name: &'static str, signs: &'static [DrainSign], minutes: i64) 
     }
 }
 
-/// aws-node-termination-handler. Its lifecycle hook, as its README sets it up, ends the machine after five minutes. It repeats a
-/// drain that has timed out, so a pause does not mean that it has stopped.
+/// aws-node-termination-handler. With the lifecycle hook that its README sets up, AWS ends the machine after five minutes. The
+/// handler repeats a drain that has timed out, so a pause does not mean that the handler has stopped.
 pub(super) const TERMINATION_HANDLER: Drainer =
     upgrade(HANDLER_NAME, &[DrainSign::CordonBy(HANDLER_NAME)], 5);
 /// The field manager of aws-node-termination-handler, which is also part of the name of its service account.
@@ -268,7 +269,7 @@ pub(super) const AZURE_NOTICE: SignedDuration = SignedDuration::from_secs(30);
 
 /// The taint that aws-node-termination-handler adds at a spot interruption notice, if configured to. By default it only cordons.
 pub(super) const AWS_NOTICE_TAINT: &str = "aws-node-termination-handler/spot-itn";
-/// The reason of the Event that Karpenter's AWS provider publishes on the node.
+/// The reason of the Event that Karpenter's AWS provider publishes on a node whose spot instance is being reclaimed.
 pub const SPOT_INTERRUPTED: &str = "SpotInterrupted";
 /// The conditions in which AKS reports scheduled events.
 pub(super) const AZURE_NOTICE_CONDITIONS: [&str; 2] = ["VMEventScheduled", "PreemptionScheduled"];

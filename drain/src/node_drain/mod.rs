@@ -1,8 +1,8 @@
 //! Describes the drain of a node: whether there is one, who runs it (the *drainer*), since when, until when, and whether the
 //! machine is about to be shut down.
 //!
-//! [`NodeDrain::of`] derives this from the Node, and from [`DrainEvidence`] that is found elsewhere. The table in [`drainers`] has all
-//! that Drydock knows about other programs. [`deadlines`] has the resulting deadlines for one pod's EvictionRequest.
+//! [`NodeDrain::of`] derives the drain from the Node, and from [`DrainEvidence`] that the caller looks up. The table in
+//! [`drainers`] describes the known drainers. [`deadlines`] has the resulting deadlines for one pod's EvictionRequest.
 //!
 //! A *notice* is a cloud provider's warning before it reclaims a spot instance. The *bridge* is our eviction webhook.
 
@@ -81,14 +81,14 @@ impl DeadlineSetting {
         }
     }
 
-    /// The time limit that would apply if the cloud provider drained this node for an upgrade. The node is still in service.
+    /// The time limit that would apply if the cloud provider began to drain this node for an upgrade.
     #[must_use]
     pub fn for_upgrade_of(self, node: &Node) -> Option<SignedDuration> {
         self.for_drainer(upgrader_of(node).unwrap_or(&UNKNOWN))
     }
 }
 
-/// Facts about a drain that do not come from the Node's own state. By default none is known.
+/// Facts about a drain that the caller of [`NodeDrain::of`] has to look up. By default none is known.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DrainEvidence {
     /// The configured `bridge.deadline`.
@@ -122,27 +122,27 @@ impl TimeSpan {
     }
 }
 
-/// The time until a machine is shut down.
+/// The notice period before a machine is expected to be shut down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShutdownNotice {
     /// The cloud provider has announced the shutdown.
     Announced(TimeSpan),
-    /// A shutdown is assumed, because a spot instance is being drained for no known reason.
+    /// A shutdown is assumed, because an AWS spot instance is being drained for no known reason.
     Guessed(TimeSpan),
 }
 
 /// The drain of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeDrain {
-    /// Who drains it.
+    /// Who drains the node.
     pub drainer: &'static Drainer,
     /// When the drainer cordoned, tainted or deleted the node; else when it first attempted an eviction; else now.
     pub since: Timestamp,
-    /// When this span ends, the drain fails or the remaining pods are deleted.
+    /// The drain's time limit, if one is known. At its end, the drain fails or the drainer deletes the remaining pods.
     pub limit: Option<TimeSpan>,
-    /// When this span ends, the drainer keeps the node and tries again later.
+    /// How long the drainer waits before it gives up on removing the node for now. Set only for a drainer that tries again later.
     pub postponement: Option<TimeSpan>,
-    /// When this span ends, the machine is shut down.
+    /// Set if the cloud provider has announced that it will shut down the machine, or Drydock guesses so.
     pub notice: Option<ShutdownNotice>,
 }
 
@@ -261,7 +261,8 @@ pub fn drainer_of(node: &Node) -> Option<&'static Drainer> {
     signaled.or_else(|| announcement(node, None).map(|_| &UNKNOWN))
 }
 
-/// Who will replace or upgrade a node that is still in service, as far as its labels show: Karpenter, or its provider.
+/// The program that would drain this node to replace or upgrade it, as far as the node's labels show: Karpenter, or else the
+/// node's managed Kubernetes service (EKS, AKS or GKE).
 #[must_use]
 pub fn upgrader_of(node: &Node) -> Option<&'static Drainer> {
     if crate::karpenter::node_pool(node).is_some() {

@@ -114,7 +114,8 @@ pub fn is_cordoned_or_tainted_after(node: &Node, created: Option<Timestamp>) -> 
         || (taint(node, AUTOSCALER_TAINT).is_some() && is_later(scale_down_time(node)))
 }
 
-/// The condition in which AKS says that the node's spot instance is being reclaimed.
+/// The condition in which AKS says that the node's spot instance is being reclaimed. A scheduled event of an unknown type counts
+/// too.
 #[must_use]
 pub fn preemption_condition(node: &Node) -> Option<&NodeCondition> {
     let mut conditions = node.status.as_ref()?.conditions.as_ref()?.iter();
@@ -132,7 +133,7 @@ pub fn preemption_condition(node: &Node) -> Option<&NodeCondition> {
     })
 }
 
-/// Whether the node's labels say that it is a spot instance of AWS.
+/// Whether the node is presumably an AWS spot instance: it has a spot label, and no label of AKS or GKE.
 pub(super) fn is_aws_spot(node: &Node) -> bool {
     let has = |(key, value)| label(node, key).is_some_and(|own| own.eq_ignore_ascii_case(value));
     SPOT_LABELS.into_iter().any(has) && OTHER_CLOUDS.iter().all(|key| label(node, key).is_none())
