@@ -38,9 +38,9 @@ pub enum PodTreatment {
 /// Why a pod is not evicted unless the maintenance's spec allows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protection {
-    /// No controller would recreate it.
+    /// No controller would recreate the pod.
     Unmanaged,
-    /// Its emptyDir data would be lost.
+    /// The pod's emptyDir data would be lost.
     EmptyDir,
 }
 
@@ -76,7 +76,7 @@ pub enum CompletionWait {
     },
     /// The pod belongs to the Job of a hook, which has a timeout of its own.
     HookJob {
-        /// When the first step of `spec.escalation` ends the wait.
+        /// When `spec.escalation` ends the wait, by skipping interceptors or by ignoring PDBs.
         until: Option<Timestamp>,
     },
 }
@@ -125,13 +125,13 @@ impl CompletionWait {
 /// Why a drain leaves a pod alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Exemption {
-    /// Its phase is Succeeded or Failed.
+    /// The pod's phase is Succeeded or Failed.
     Finished,
-    /// It does not match `spec.podSelector`.
+    /// The pod does not match `spec.podSelector`.
     NotSelected,
-    /// It is a DaemonSet pod or a static pod, and `spec.daemonSetPods` is `Ignore`.
+    /// The pod is a DaemonSet pod or a static pod, and `spec.daemonSetPods` is `Ignore`.
     Ignored,
-    /// It is a DaemonSet pod that tolerates the drain taint.
+    /// The pod is a DaemonSet pod that tolerates the drain taint, and Drydock's scheduling gate does not apply to it.
     Tolerant,
     /// The plan leaves the pod out because of Cluster API's [`DRAIN_LABEL`].
     Skipped,
@@ -261,8 +261,8 @@ impl DrainRules {
     /// How this drain waits for a busy pod or a hook's Job to finish. The wait may already be over. `start` is when the drain
     /// began.
     ///
-    /// Either step of `spec.escalation` ends the wait, so a pod that only poses as a hook's Job blocks no longer than a PDB
-    /// could.
+    /// The wait ends when `spec.escalation` skips interceptors or ignores PDBs. So a pod that only poses as a hook's Job blocks
+    /// no longer than a PDB could.
     fn wait(&self, pod: &PodProfile<'_>, start: Timestamp) -> Option<CompletionWait> {
         if pod.deleted.is_some() || !pod.is(&PodType::Default) {
             return None;
@@ -346,7 +346,7 @@ pub fn busy_until(
     Some(others.fold(after(start, seconds)?, Timestamp::min))
 }
 
-/// When the first step of the escalation takes effect.
+/// When the escalation skips interceptors or ignores PDBs, whichever comes first.
 fn escalation(spec: &NodeMaintenanceSpec, start: Timestamp) -> Option<Timestamp> {
     let steps = spec.escalation.as_ref()?;
     let steps = [
