@@ -28,7 +28,7 @@ pub struct Ignore {
 /// The error for a text that is not a valid [`Ignore`].
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidIgnore {
-    /// The text has no `/`, or ends in `:CHECK`, but names no known check.
+    /// The `CHECK` part names no known check. A text without a `/` is read as a `CHECK`.
     #[error("{0}. To name a workload, write NAMESPACE/NAME, or NAMESPACE/* for all workloads of a namespace")]
     Check(#[from] UnknownCheck),
     /// The namespace or the workload is empty.

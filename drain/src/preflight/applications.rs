@@ -20,8 +20,8 @@ fn owner<'a>(pod: &'a ObjectMeta, reference: &'a OwnerReference) -> Owner<'a> {
     (namespace(pod), &reference.kind, &reference.name)
 }
 
-/// The key of the pod's application: the name of its PDB, and the custom resource that owns all its members. `None` without an
-/// operator.
+/// The key of the pod's application: the name of the pod's PDB, and the custom resource or custom kind that the members share.
+/// `None` without an operator.
 fn application<'a>(
     facts: &'a ClusterFacts,
     pod: &'a ObjectMeta,
@@ -41,8 +41,8 @@ fn application<'a>(
     Some((budgets::name(budget), shared))
 }
 
-/// The objects that may own other instances of the pod's application: its workload, and the custom resources above it or its
-/// PDBs.
+/// The objects that may own other instances of the pod's application: the pod's workload, and the custom resources that own the
+/// pod, its workload or its PDBs.
 fn owners<'a>(
     facts: &'a ClusterFacts,
     pod: &'a ObjectMeta,

@@ -33,8 +33,8 @@ pub enum Assumption {
     OtherScheduler,
     /// Some replacements that a drain waits for have `ResourceClaims`.
     Devices,
-    /// Some pods have a do-not-evict annotation. Drydock's own drains wait for such pods, but the drains of other programs do
-    /// not.
+    /// Some pods have a do-not-evict annotation. Drydock's own drains can wait for such pods, but our eviction webhook does not
+    /// make other programs wait for them.
     DoNotEvictNeedsOwnDrain,
     /// Some pods wait for EvictionHooks, and the upgrade has this time limit.
     Deadline(SignedDuration),

@@ -25,25 +25,25 @@ use crate::{budgets, operators, pods};
 pub(super) struct SimulatedEviction<'a> {
     pub(super) pod: &'a Pod,
     pub(super) surge_outcome: SurgeOutcome,
-    /// The PDB that limits its eviction.
+    /// The PDB that limits the pod's eviction.
     pub(super) budget: Option<&'a PodDisruptionBudget>,
     /// Whether a PDB blocks the drain at this pod.
     pub(super) is_blocked_by_budget: bool,
     /// Whether a hook limits how many of the pods that it selects, this one included, are evicted at a time.
     pub(super) has_group: bool,
-    /// That limit and the hook's name, if the limit holds for the whole drain.
+    /// How many pods a hook lets be unavailable at once, and that hook's name, if the limit holds for the whole drain.
     pub(super) group_limit: Option<(usize, &'a str)>,
     /// Whether a hook blocks the eviction for as long as its expression fails or the pod is broken.
     pub(super) may_stay_for_hook: bool,
     pub(super) work: WorkOutcome,
-    /// Whether the pod's PDB blocks the eviction until an operator relaxes the PDB.
+    /// Whether the pod's PDB blocks the eviction, but an operator may relax that PDB.
     pub(super) is_up_to_operator: bool,
     /// Whether the predicted surge, or its absence, depends on a guess at the controller's `--surge` flag, which could not be
     /// read.
     pub(super) is_assumed: bool,
 }
 
-/// For each pod, the finding about its workload.
+/// For each evicted pod that serves in a workload, the finding about that workload.
 pub(super) fn findings<'a>(
     cluster: &IndexedCluster<'a>,
     evictions: &[SimulatedEviction<'a>],
@@ -110,7 +110,7 @@ pub(super) fn with_opt_in(
     )
 }
 
-/// The cause of a finding: `state`, followed by why no replacement starts before the eviction. It names no objects.
+/// The cause of a finding: `state`, followed by why no replacement starts before the eviction.
 fn cause(state: &str, last: &SimulatedEviction<'_>) -> String {
     let kind = pods::workload(&last.pod.metadata).map(|(kind, _)| kind);
     let why = match (&last.surge_outcome, kind) {

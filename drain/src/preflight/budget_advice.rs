@@ -28,8 +28,9 @@ pub(super) fn operator_that_may_relax<'a>(
     pod: &'a Pod,
     budget: &'a PodDisruptionBudget,
 ) -> Option<Operator<'a>> {
-    // An operator can relax the PDB if it has another instance to fail over to, or a webhook that decides about evictions. A pod
-    // that runs to completion, such as a workflow's step, needs neither: its PDB is deleted when the pod ends.
+    // Assume that an operator can relax the PDB if it has another instance to fail over to, or a webhook that decides about
+    // evictions. A pod that runs to completion, such as a workflow's step, needs neither: its PDB stops mattering when the pod
+    // ends.
     let can_be_evicted = || {
         !cluster.applications.is_sole_instance(pod, budget)
             || cluster.webhooks.deciding(pod).is_some()

@@ -1,8 +1,8 @@
 //! Predicts an upgrade for `kubectl drydock check`: a drain of each node in turn, each starting from the cluster's present state.
 //!
-//! Each drain is simulated twice, with plain evictions and with Drydock. These are the two *columns* of the summary. Both results
-//! are then adjusted for the behavior of the program that upgrades the node, such as Karpenter, and the findings are merged by
-//! workload.
+//! Each drain is simulated twice, with plain evictions and with Drydock. These are the two *columns* of the summary. Unless the
+//! upgrade is a NodeRollout, the results are adjusted for the behavior of the program that upgrades the node, such as Karpenter.
+//! The findings are then merged by workload.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

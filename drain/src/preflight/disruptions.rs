@@ -140,7 +140,8 @@ pub(super) fn allowed(budget: &PodDisruptionBudget) -> usize {
     usize::try_from(allowed.unwrap_or_default()).unwrap_or_default()
 }
 
-/// Whether the pod has no controller with a scale subresource, which `maxUnavailable` in a PDB needs.
+/// Whether the pod has no controller, or belongs to a DaemonSet or a Job. There is then no scale subresource, which
+/// `maxUnavailable` in a PDB needs.
 fn lacks_scale(pod: &Pod) -> bool {
     pods::workload(&pod.metadata).is_none_or(|(kind, _)| ["DaemonSet", "Job"].contains(&kind))
 }
@@ -279,8 +280,8 @@ impl<'a> SimulatedDisruptions<'a> {
         }
     }
 
-    /// What the pod's PDBs do to its eviction: block it, delay it (a warning), or make the drain leave a DaemonSet pod on the node
-    /// (a note). `None` if they allow the eviction.
+    /// Why the pod's PDBs reject its eviction; `None` if they allow it. The finding is a warning if the PDBs only delay the
+    /// eviction, and a note if the drain leaves a DaemonSet pod on the node instead.
     pub(super) fn check(&self, pod: &Pod, is_surged: bool) -> Option<PdbRejection> {
         let (health, namespace) = (EvictionHealth::of(pod), pod_fields::namespace(pod));
         let selecting = self.of(pod);

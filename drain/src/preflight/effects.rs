@@ -35,8 +35,8 @@ pub(super) struct EffectCollector<'a> {
     all: BTreeMap<Key, BTreeMap<Box<UpgradeEffect>, BTreeSet<String>>>,
     /// By workload, how many of its pods an EvictionHook allows to be unavailable at once.
     group_limits: BTreeMap<Key, usize>,
-    /// The workloads that are predicted to stay up, but have neither a Service nor a readiness probe to show that a started pod
-    /// works.
+    /// The workloads that some finding expects to stay up, but that have neither a Service nor a readiness probe to show that a
+    /// started pod works.
     unprobed: BTreeSet<Key>,
     pub(super) assumptions: BTreeSet<Assumption>,
 }
@@ -79,7 +79,8 @@ impl<'a> EffectCollector<'a> {
         }
     }
 
-    /// Adds the findings of one drain, and a warning for each pod whose `check-ignore` annotations name an unknown check.
+    /// Adds the findings of one drain. A pod with a finding in the drain with Drydock also gets a warning if its `check-ignore`
+    /// annotations name an unknown check.
     pub(super) fn add(&mut self, columns: FindingComparison<'_>) {
         let faults = columns.with_drydock.iter().filter_map(|judged| {
             let fault = accepted::annotated(self.cluster.facts, judged.pod).find_map(Result::err)?;

@@ -41,9 +41,9 @@ pub struct ClusterFacts {
     pub spec: NodeMaintenanceSpec,
     /// The names of the nodes to drain.
     pub nodes: Vec<String>,
-    /// Every pod on these nodes.
+    /// Every pod on the nodes to drain.
     pub pods: Vec<PackedPod>,
-    /// Every pod of the cluster, or at least of the namespaces of those pods. Those in `pods` need not be repeated.
+    /// Every pod of the cluster, or at least every pod in the namespaces of `pods`. The entries of `pods` need not be repeated.
     pub all_pods: Vec<PodSummary>,
     /// All nodes; empty if they cannot be listed.
     pub all_nodes: Vec<Node>,
@@ -71,7 +71,7 @@ pub struct ClusterFacts {
     pub requests: Vec<EvictionRequest>,
     /// All maintenances.
     pub maintenances: Vec<NodeMaintenance>,
-    /// The admission webhooks of other programs.
+    /// The admission webhooks, without Drydock's eviction webhook.
     pub webhooks: Vec<Webhook>,
     /// The unfinished pods that Drydock needs, on any node.
     pub own_pods: Vec<Pod>,

@@ -1,8 +1,8 @@
 //! Simulates an EvictionHook's limit on unavailable pods during a drain.
 //!
-//! The hook's pods are the *members* of its *group*. Each takes a *slot* before it is evicted, and frees the slot only if its
-//! replacement can run. [`HookGroup`] decides who gets a slot, as it does in the controller. A *surge* starts a pod's replacement
-//! before the eviction.
+//! The hook's pods are the *members* of its *group*. Each takes a *slot* before it is evicted. If the member needs a replacement,
+//! the slot is freed only if that replacement can run. [`HookGroup`] decides who gets a slot, as it does in the controller. A
+//! *surge* starts a pod's replacement before the eviction.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -98,7 +98,7 @@ impl<'a> Owners<'a> {
 pub(super) struct HookGroupPods<'a> {
     /// The pods that the hook selects, and that have not ended.
     pub(super) selected: Vec<&'a PodSummary>,
-    /// The other pods of their owners.
+    /// The pods that the hook does not select, but that have the same owner as a selected pod or a slot.
     siblings: Vec<&'a PodSummary>,
     slots: Vec<&'a Slot>,
     replicas: HashMap<String, usize>,
