@@ -13,8 +13,8 @@ pub const BALANCE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/balanc
 /// The pod annotation that holds a copy of the deletion cost that Drydock has set. A cost that differs from the copy was set by
 /// somebody else.
 pub const OWN_COST: &str = "evictionrequest.coordination.k8s.io/balance-cost";
-/// The node label to balance by when a template has no spread constraint. The scheduler spreads by it by default. See
-/// `systemDefaultConstraints` in
+/// The node label to balance by when a template has no spread constraint. By default, the scheduler spreads pods by that label
+/// too. See `systemDefaultConstraints` in
 /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/scheduler/framework/plugins/podtopologyspread/plugin.go>.
 pub const DEFAULT_TOPOLOGY_KEY: &str = "topology.kubernetes.io/zone";
 
@@ -27,7 +27,8 @@ pub fn has_opted_in(workload: &ObjectMeta) -> Result<bool, InvalidAnnotation> {
     Ok(boolean_annotation(workload, BALANCE_ANNOTATION)? == Some(true))
 }
 
-/// The node label of the first spread constraint with `DoNotSchedule`, or else of the first one.
+/// The topology key of the first spread constraint that has `DoNotSchedule`. Without one, that of the template's first
+/// constraint.
 #[must_use]
 pub fn topology_key(template: &PodSpec) -> Option<&str> {
     let spreads = template.topology_spread_constraints.as_deref()?;
@@ -56,14 +57,15 @@ pub fn has_foreign_cost(pod: &ObjectMeta) -> bool {
     deletion_cost::unlowered(pod).is_some_and(|cost| annotation(pod, OWN_COST) != Some(cost))
 }
 
-/// The merge patch that sets the cost, unless the pod has changed.
+/// The merge patch that sets the deletion cost. The patch fails if the pod has changed since it was read.
 #[must_use]
 pub fn set_cost(pod: &ObjectMeta, cost: i32) -> Value {
     let cost = cost.to_string();
     patch(pod, &json!({COST: cost, OWN_COST: cost}))
 }
 
-/// The merge patch that removes Drydock's cost, unless the pod has changed. Somebody else's cost stays.
+/// The merge patch that removes Drydock's deletion cost, but keeps a cost that somebody else has set. The patch fails if the pod
+/// has changed since it was read.
 #[must_use]
 pub fn remove_cost(pod: &ObjectMeta) -> Value {
     let is_own = |key| has_cost_record(pod) && annotation(pod, key) == annotation(pod, OWN_COST);

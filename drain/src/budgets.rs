@@ -36,9 +36,9 @@ pub fn is_shortfall_message(message: &str) -> bool {
 /// What a budget means for an eviction now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PdbVerdict {
-    /// It allows some disruptions.
+    /// The PDB allows this many disruptions.
     Allows(i32),
-    /// It allows none now, and may allow one later.
+    /// The PDB allows no disruption now, but may allow one later.
     Exhausted {
         /// Healthy pods.
         healthy: i32,
@@ -47,7 +47,7 @@ pub enum PdbVerdict {
     },
     /// The PDB can never allow a disruption: all of its pods must be healthy, or it counts none of the pods that it selects.
     Never {
-        /// How many pods it counts, all of which must stay healthy. Pods without a controller may not count.
+        /// How many pods the PDB counts, all of which must stay healthy. Pods without a controller may not count.
         expected: i32,
     },
     /// The disruption controller has not yet observed the PDB's current generation.
@@ -146,14 +146,16 @@ pub fn exempts(budget: &PodDisruptionBudget, health: EvictionHealth) -> bool {
     }
 }
 
-/// Whether the PDB requires no healthy pod. It then allows the eviction of its last ready pod, but not of that pod once it is
-/// unready. In every other case, the eviction API treats an unready pod no worse than if it were still ready.
+/// Whether the PDB requires no healthy pod.
+///
+/// Such a PDB allows the eviction of its last ready pod, but by default no longer once that pod is unready. With any other PDB,
+/// the eviction API treats an unready pod no worse than if it were still ready.
 #[must_use]
 pub fn requires_no_pod(budget: &PodDisruptionBudget) -> bool {
     requires_at_most(budget, 0)
 }
 
-/// Whether the PDB's status is current, and requires no more than `healthy` healthy pods.
+/// Whether the PDB's status is current, counts at least one pod, and requires no more than `healthy` healthy pods.
 #[must_use]
 pub fn requires_at_most(budget: &PodDisruptionBudget, healthy: i32) -> bool {
     let is_computed = !matches!(
@@ -214,8 +216,8 @@ pub fn verdict(budget: &PodDisruptionBudget) -> PdbVerdict {
     PdbVerdict::Exhausted { healthy, wanted }
 }
 
-/// How many replicas would let the PDB allow one disruption. `None` if more replicas do not help, as with `maxUnavailable` or a
-/// `minAvailable` of 100%.
+/// How many replicas would let the PDB allow one disruption. `None` if the PDB allows one already, or if more replicas do not
+/// help, as with `maxUnavailable` or a `minAvailable` of 100%.
 #[must_use]
 pub fn replicas_for_one_disruption(budget: &PodDisruptionBudget) -> Option<i32> {
     let (PdbVerdict::Never { expected: 1.. } | PdbVerdict::Exhausted { .. }) = verdict(budget) else {

@@ -38,8 +38,8 @@ fn is_never_disrupted(pod: &ObjectMeta) -> bool {
 }
 
 impl DoNotEvict {
-    /// The longest-lasting do-not-evict annotation or label of a pod that [can finish](can_finish). `started` is the pod's
-    /// `status.startTime`.
+    /// The pod's longest-lasting do-not-evict annotation or label; `None` for a terminating pod. The caller checks that the pod
+    /// [can finish](can_finish). `started` is the pod's `status.startTime`.
     #[must_use]
     pub fn of(pod: &ObjectMeta, started: Option<Timestamp>) -> Option<Self> {
         let annotation = pod.annotations.as_ref().and_then(|all| all.get(SAFE_TO_EVICT));
@@ -58,7 +58,7 @@ impl DoNotEvict {
         }
     }
 
-    /// The pod's `do-not-disrupt` annotation. Karpenter reads only that, even if another annotation or label lasts longer.
+    /// Like [`Self::of`], but reads only the `do-not-disrupt` annotation, as Karpenter does.
     #[must_use]
     pub fn for_karpenter(pod: &ObjectMeta, started: Option<Timestamp>) -> Option<Self> {
         let until = if is_never_disrupted(pod) {

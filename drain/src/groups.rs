@@ -11,7 +11,7 @@ pub const VERSIONS: [&str; 4] = ["v1", "v1beta1", "v1alpha3", "v1alpha2"];
 pub fn is_disrupted_together(spec: &Value) -> bool {
     match spec.get("disruptionMode") {
         None | Some(Value::Null) => false,
-        // v1alpha2 has a string, later versions a union.
+        // In v1alpha2, `disruptionMode` is a string. In later versions it is an object with one member set.
         Some(mode) => mode != "Pod" && mode.get("single").is_none(),
     }
 }

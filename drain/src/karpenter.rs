@@ -1,7 +1,7 @@
 //! Karpenter's node pools, and the `do-not-disrupt` annotation that Drydock sets on the old pod during a *surge*. A surge
 //! detaches a pod from its ReplicaSet, so that the replacement starts before the eviction.
 //!
-//! Without the annotation, Karpenter adds a node for the old pod as well as for its replacement, or evicts the old pod.
+//! Without the annotation, Karpenter may add a node for the old pod as well as for its replacement, or evict the old pod.
 //!
 //! The annotation's value is a duration that the controller keeps extending, so that it blocks Karpenter for only minutes if the
 //! controller is down.

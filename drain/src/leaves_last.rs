@@ -5,8 +5,8 @@
 //! those after the last replica's eviction lengthens its outage, and they may even need that workload in order to finish.
 //!
 //! A last replica is *pinned* if it cannot run on another node ([`NodePin`]). It then waits for the surges and hooks of other
-//! pods. A last replica without a pin may still find no capacity, no quota or no node that it tolerates, so it waits for their
-//! surges only.
+//! pods. The replacement of an unpinned last replica may still fail to start, for lack of capacity, quota or a node that it
+//! tolerates. So an unpinned last replica waits too, but only for the surges of other pods.
 
 use std::{fmt, slice};
 
@@ -115,7 +115,7 @@ pub enum DelayReason {
     Surge,
     /// The pod waits for a hook, for another interceptor of its application, or to finish its work.
     HookOrWork,
-    /// The pod's interceptors or its readiness cannot be read.
+    /// The pod's interceptors cannot be read, or its cached readiness may be out of date.
     Unknown,
 }
 
@@ -124,12 +124,12 @@ pub enum DelayReason {
 pub struct DelayedNeighbor {
     /// Why its eviction is delayed.
     pub delay: DelayReason,
-    /// Its pin, if it is a last replica too.
+    /// The neighbor's pin, if the neighbor is a last replica too.
     pub pin: Option<NodePin>,
     /// Whether the neighbor has a surge that does not depend on where other pods run: it has no [required
-    /// affinity](has_required_affinity).
+    /// affinity](has_required_affinity). The caller may also set this to false if the last replica must not wait for surges.
     pub has_independent_surge: bool,
-    /// Whether its replacement can run only beside a pinned pod of this node.
+    /// Whether the neighbor's replacement can run only beside a pinned pod of this node.
     pub is_tied: bool,
 }
 

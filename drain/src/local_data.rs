@@ -1,12 +1,12 @@
-//! Guesses whether a pod keeps data on its node, which an eviction would lose. Only the names and paths of volumes distinguish
-//! data from a cache.
+//! Guesses whether a pod keeps data on its node, which an eviction would lose. The guess relies mostly on the names and paths of
+//! volumes.
 
 use std::collections::HashMap;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, Volume};
 
-/// Words in a volume's name or path that rule out user data. `config`, `home`, `certs` and `logs` are not listed, because
+/// Words in a volume's name or path that suggest disposable content. `config`, `home`, `certs` and `logs` are not listed, because
 /// applications keep settings, keys and transaction logs there.
 const DISPOSABLE_WORDS: [&str; 14] = [
     "cache", "caches", "dshm", "pid", "scratch", "shm", "sock", "socket", "sockets", "temp", "tempdir",
@@ -14,7 +14,8 @@ const DISPOSABLE_WORDS: [&str; 14] = [
 ];
 /// The standard directories for runtime files and diagnostic logs.
 const DISPOSABLE_DIRECTORIES: [&str; 3] = ["/run", "/var/log", "/var/run"];
-/// The name prefixes of the volumes that service meshes inject. They hold no data, since the proxy fills them at each start.
+/// The name prefixes of the volumes that service meshes inject. Those volumes hold no data, since the proxy fills them at each
+/// start.
 const MESH_VOLUME_PREFIXES: [&str; 3] = ["envoy-", "istio-", "linkerd-"];
 /// Words in a volume's name or path that suggest user data.
 const DATA_WORDS: [&str; 26] = [

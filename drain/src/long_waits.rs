@@ -22,9 +22,9 @@ const MAX_WARNINGS: usize = 5;
 /// The timeouts of one pod's surge and hooks.
 struct PodWaits<'a> {
     surge: Option<SurgeTimeout>,
-    /// How many pods of its workload are replaced at a time.
+    /// How many pods of the pod's workload are replaced at a time.
     at_once: usize,
-    /// The timeouts of its hooks, by name.
+    /// The timeouts of the pod's hooks, by name.
     hooks: Vec<(&'a str, Duration)>,
 }
 

@@ -1,5 +1,5 @@
-//! The node labels and names that a pod's scheduling rules read. Nodes that agree in all of them are equivalent for that pod, so
-//! a few of those nodes can represent the rest.
+//! The node labels and names that a pod's scheduling rules read. Those rules cannot tell apart nodes that agree in all of them,
+//! so a few such nodes can represent the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
 //! The Node annotation in which the controller records the state of the node's NodeMaintenances (*maintenances*). It is stored
 //! data: what a release has written must stay readable.
 //!
-//! [`drydock_machinery::node_release`] parses three of the record's fields on its own, because it must be able to return a node
-//! to service even if the record is incomplete, and it cannot depend on this crate.
+//! [`drydock_machinery::node_release`] parses some of the record's fields on its own, because it must be able to return a node to
+//! service even if the record is incomplete, and it cannot depend on this crate.
 
 use std::collections::BTreeMap;
 
@@ -18,27 +18,30 @@ use crate::plan::{DRAINED_MESSAGE, PlanPosition};
 #[serde(rename_all = "camelCase")]
 #[expect(clippy::struct_excessive_bools, reason = "a stored format")]
 pub struct NodeRecord {
-    /// The active maintenances that select the node, the oldest first.
+    /// The active maintenances that select the node, the oldest first. Those in `vanished` stay listed.
     #[serde(default)]
     pub maintenances: Vec<RecordedMaintenance>,
-    /// The drain plan entries that select the pods to evict. The set of targeted pods only grows.
+    /// The drain plan entries that select the pods to evict. The set of targeted pods only grows, except for the reset that
+    /// `is_selective` describes.
     #[serde(default)]
     pub targets: Vec<DrainPlanEntry>,
     /// The state of the drain, as a message for users.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
-    /// Whether the node was unschedulable before its first maintenance. This is only a copy: the controller itself reads
-    /// `status.cordonedBefore` of the maintenances.
+    /// Whether the node was unschedulable before its first maintenance. The controller also treats the node that way if one of
+    /// its maintenances lists it in `status.cordonedBefore`.
     #[serde(default)]
     pub was_unschedulable: bool,
     /// The names of those `maintenances` that no longer exist, but were never completed. The node stays as it is until this
     /// annotation is removed from it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub vanished: Vec<String>,
-    /// The last plan entry that the drain has reached. It never moves back.
+    /// The last plan entry that the drain has reached. The position does not move back, except for the reset that `is_selective`
+    /// describes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reached: Option<PlanPosition>,
-    /// Whether a pod that Drydock itself needs is on the node. While one is, the node's DaemonSet pods are not evicted.
+    /// Whether a pod that Drydock itself needs is on the node, or may be about to be recreated there. Meanwhile the node's
+    /// DaemonSet pods are not evicted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_own_pods: bool,
     /// The UIDs of Drydock's own pods that tolerate the cordon, but were on the node before it was cordoned.
@@ -55,18 +58,19 @@ pub struct NodeRecord {
     /// its DaemonSet step.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub omits_taint: bool,
-    /// Whether Drydock's scheduling gate keeps evicted DaemonSet pods from returning, so that the drain taint is not needed.
+    /// Whether the drain uses Drydock's scheduling gate to keep evicted DaemonSet pods from returning. The drain may still fall
+    /// back on the drain taint.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub uses_gate: bool,
     /// Set once a drain with a `podSelector` needs the drain taint. Holds the UIDs of the DaemonSets that the drain leaves out,
-    /// each with the time since which its pod has been missing. The taint stays off while any is listed, so that those pods can
-    /// be recreated.
+    /// each with the time since which its pod has been missing, if it is. While such a pod is missing, the taint stays off for a
+    /// while, so that the pod can be recreated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spared_daemon_sets: Option<BTreeMap<String, Option<Time>>>,
-    /// Since when nothing but PDBs has blocked the targeted pods.
+    /// Since when nothing but PDBs has blocked the targeted pods. Recorded only if a maintenance sets `entryTimeoutSeconds`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stalled_since: Option<Time>,
-    /// Whether the drain had to remove a pod with a PVC.
+    /// Whether the drain had to remove a pod with a PVC. Recorded only if a maintenance waits for volumes to detach.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_claims: bool,
     /// Since when the drain waits for volumes to detach.

@@ -52,7 +52,7 @@ pub(crate) fn of_pod(pod: &ObjectMeta) -> Option<&OwnerReference> {
     }
 }
 
-/// The custom resource that has created the pod, or its workload.
+/// The custom resource that owns the pod, or that owns the pod's workload.
 pub(crate) fn custom_ancestor<'a>(
     pod: &'a ObjectMeta,
     workloads: &'a Workloads,

@@ -30,7 +30,7 @@ pub fn interceptor(name: &str) -> String {
     }
 }
 
-/// A readable name for a built-in requester. Any other requester keeps its name.
+/// A readable name for the requester of NodeMaintenances or of our eviction webhook. Any other requester keeps its name.
 #[must_use]
 pub fn requester(name: &str) -> &str {
     match name {

@@ -77,20 +77,20 @@ pub(crate) fn condition<'a>(pod: &'a Pod, type_: &str) -> Option<&'a PodConditio
         .find(|one| one.type_ == type_)
 }
 
-/// Whether it is ready and not terminating.
+/// Whether the pod is ready and not terminating.
 #[must_use]
 pub fn is_ready(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_none()
         && condition(pod, "Ready").is_some_and(|one| one.status == "True")
 }
 
-/// Whether it has ended: phase Succeeded or Failed.
+/// Whether the pod has ended: phase Succeeded or Failed.
 #[must_use]
 pub fn is_terminal(pod: &Pod) -> bool {
     pods::is_terminal(Some(phase(pod)))
 }
 
-/// The scheduler's message, if it found no node for the pod.
+/// The message of the pod's `PodScheduled` condition if that is False, as when the scheduler found no node.
 pub(crate) fn unschedulable(pod: &Pod) -> Option<&str> {
     let condition = condition(pod, "PodScheduled").filter(|one| one.status == "False")?;
     Some(condition.message.as_deref().unwrap_or_default())

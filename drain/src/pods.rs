@@ -62,13 +62,13 @@ pub struct PodProfile<'a> {
     pub is_tolerant_daemon_set_pod: bool,
     /// Whether the pod has opted in to Drydock's scheduling gate for DaemonSet pods; see [`has_opted_in`].
     pub has_opted_in: bool,
-    /// Whether a controller owns it.
+    /// Whether a controller owns the pod.
     pub has_controller: bool,
-    /// Whether it has an emptyDir volume.
+    /// Whether the pod has an emptyDir volume.
     pub has_empty_dir: bool,
     /// Whether the pod has an interceptor that [comes with its application](is_application_interceptor).
     pub has_application_interceptor: bool,
-    /// Whether a Job controls it.
+    /// Whether a Job controls the pod.
     pub is_of_job: bool,
     /// The pod's do-not-evict annotation or label, if the pod runs to completion and its containers are [not
     /// stuck](ContainerActivity).
@@ -189,7 +189,7 @@ pub fn workload(pod: &ObjectMeta) -> Option<(&str, &str)> {
     Some(above.unwrap_or(own))
 }
 
-/// Whether it is a mirror pod. Only the node's kubelet can end the static pod behind it.
+/// Whether this is a mirror pod. Only the node's kubelet can end the static pod behind a mirror pod.
 ///
 /// Only the mirror annotation is checked, not the owner, since whoever creates a pod chooses its owners. The annotation is safe
 /// to trust: it can be set only together with a node and never changed, and a kubelet deletes mirror pods that mirror nothing.
@@ -202,13 +202,13 @@ pub fn is_static(pod: &ObjectMeta) -> bool {
         .any(|all| all.contains_key(MIRROR_ANNOTATION))
 }
 
-/// Whether a DaemonSet controls it.
+/// Whether a DaemonSet controls the pod.
 #[must_use]
 pub fn is_daemon_set_pod(pod: &ObjectMeta) -> bool {
     controller(pod).is_some_and(|owner| owner.kind == "DaemonSet")
 }
 
-/// Its type in a drain plan.
+/// The pod's type in a drain plan.
 #[must_use]
 pub fn pod_type(pod: &ObjectMeta) -> PodType {
     if is_static(pod) {
@@ -220,8 +220,8 @@ pub fn pod_type(pod: &ObjectMeta) -> PodType {
     }
 }
 
-/// Whether a DaemonSet controls the pod and would recreate it despite the drain taint. NodeMaintenances do not evict such pods,
-/// unless they opt in to the [scheduling gate](crate::scheduling_gate).
+/// Whether a DaemonSet controls the pod and would recreate it despite the drain taint. NodeMaintenances do not evict such a pod,
+/// unless the [scheduling gate](crate::scheduling_gate) is enabled and the pod has opted in to it.
 #[must_use]
 pub fn is_tolerant_daemon_set_pod(pod: &ObjectMeta, tolerations: &[Toleration]) -> bool {
     pod_type(pod) == PodType::DaemonSet && tolerations.iter().any(tolerates_drain_taint)
