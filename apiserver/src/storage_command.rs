@@ -1,7 +1,7 @@
 //! `drydock-apiserver storage`: offline maintenance of the server's store, such as backup, restore and verification.
 //!
 //! `export`, `import`, `rewrite`, `remove-damaged` and `mark-restored` also work with etcd. `backup`, `list-backups`, `restore`,
-//! `verify` and `recover` are only for the embedded RocksDB store.
+//! `verify` and `recover` are only for the embedded RocksDB store. `migrate` moves the objects from one store to another.
 //!
 //! Progress is shown as a bar on standard error; the report is one JSON document on standard output.
 

@@ -84,8 +84,8 @@ pub struct NodeRecord {
     /// counts from this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub excluded_since: Option<Time>,
-    /// Whether Drydock has labeled the node to exclude it from load balancers. It labels neither the last eligible node nor a
-    /// node that somebody else has labeled.
+    /// Whether Drydock has labeled the node to exclude it from load balancers. It labels neither the last node that load
+    /// balancers can use, nor a node that somebody else has labeled.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_excluded: bool,
 }

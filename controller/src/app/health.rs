@@ -34,7 +34,8 @@ pub struct Health {
 
 impl Health {
     /// Creates the health checks. The process is ready once the stores are synced, unless an essential watch has failed for
-    /// `grace` or `shutdown` is cancelled. It is alive while the runtime `controllers` runs tasks.
+    /// `grace` or `shutdown` is cancelled. A watch whose API server is down does not count as failing. The process is alive while
+    /// the runtime `controllers` runs tasks.
     #[must_use]
     pub fn new(
         stores: Stores,

@@ -54,8 +54,9 @@ pub struct InterceptorProgress {
     /// When the active interceptor expects to be done.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expected_finish: Option<Timestamp>,
-    /// When the active interceptor will be skipped: at a requester's deadline, or earlier if it is not a hook and sends no
-    /// further heartbeat.
+    /// When the active interceptor is skipped at the latest: at a requester's deadline, or at the request's heartbeat deadline if
+    /// the interceptor is not a hook and sends no further heartbeat. An EvictionInterceptor may set a shorter heartbeat deadline,
+    /// which the controller applies but this time does not reflect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Timestamp>,
     /// The interceptor's latest message.

@@ -388,8 +388,8 @@ impl ReconcilePass<'_> {
     }
 
     /// Ignores the request of a pod that still exists long after the request reported it as evicted, as after a restore of the
-    /// cluster. The pod then counts for the hook again. The cache may merely lag, so a consistent read confirms that the pod
-    /// exists.
+    /// cluster. The hook then treats the pod as one without a request. The cache may merely lag, so a consistent read confirms
+    /// that the pod exists.
     async fn confirm_returned_pods(&self, observed: &mut ObservedHookPods) -> Result<(), Error> {
         let context = &self.reconciler.runner.context;
         let now = context.clock.now();

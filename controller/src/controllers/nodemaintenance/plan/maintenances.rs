@@ -93,9 +93,9 @@ fn expiry(maintenance: &Maintenance<'_>) -> Option<Timestamp> {
     .filter(|_| maintenance.stage == Stage::Complete && !maintenance.is_deleting)
 }
 
-/// Whether the maintenance's work is undone: no node's status annotation names it, and no pod on its nodes has an unfinished
-/// EvictionRequest from a maintenance. Pods are not checked on nodes that another maintenance still drains, is about to cordon,
-/// or has left cordoned by vanishing.
+/// Whether the cleanup after the maintenance is finished: no node's status annotation names it, and no pod on its nodes has an
+/// unfinished EvictionRequest from any maintenance. A node's pods are not checked if another maintenance still drains the node,
+/// is about to cordon it, or has disappeared without releasing it.
 fn is_completed(
     cluster: &Cluster<'_>,
     cordon_owners: &ByNode<CordonOwners>,

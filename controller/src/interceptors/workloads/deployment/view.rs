@@ -100,9 +100,9 @@ impl<'a> View<'a> {
             let is_wanted = self.deployment.replicas > 0 && self.scaled_up.contains_key(member.source());
             let is_of_source = member.source() == self.source.uid;
             let has_shrunk = is_of_source && is_short && detachment.replicas > Some(self.source.replicas);
-            // Once the interceptor has completed for a pod, an update is no reason to reattach it, unless its ReplicaSet is
-            // scaled to zero (`is_wanted`). The ReplicaSet would delete a pod without running its hooks, or in addition to the
-            // eviction.
+            // Once this interceptor has completed for a pod, a rolling update is no reason to reattach the pod. Reattaching it
+            // would make the ReplicaSet delete a pod, either before that pod's hooks have run or in addition to the eviction. A
+            // pod whose ReplicaSet is scaled to zero is still reattached, by `!is_wanted` below.
             let is_outdated = match member.stage {
                 WorkloadStage::Later | WorkloadStage::Evicting => false,
                 WorkloadStage::Rejected => has_shrunk,
