@@ -128,7 +128,7 @@ export async function populate() {
     kubectl wait -n shop --timeout=2m --for=create serviceaccount/default`);
   const items = [
     ...[..."abc"].flatMap((zone) => Array.from({ length: 12 }, (_, index) => node(zone, index + 1))),
-    interceptor("backup.example.com", ["postgres"]),
+    interceptor("backup.example.com", ["postgres", "ledger"]),
     interceptor("rebalance.example.com", ["kafka"]),
     postgres,
     pod("web-0", "worker-a01"),
