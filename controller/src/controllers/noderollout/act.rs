@@ -77,7 +77,7 @@ pub(super) async fn execute(
         match result {
             Ok(()) => drop(executed.patched.insert(name.to_owned(), version.clone())),
             Err(error) => {
-                executed.record_error(&error, "the labels and annotations of rollouts on a node", name)
+                executed.record_error(&error, "the labels and annotations of rollouts on a node", name);
             }
         }
     }

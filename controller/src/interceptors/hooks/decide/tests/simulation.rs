@@ -146,7 +146,7 @@ impl Run {
         match (self.rng.u8(..100), pod) {
             (..15, Some(pod)) if pod.turn.is_none() => self.world.request(&place.0),
             (15..18, Some(pod)) if !pod.member.request.is_cancellation_forbidden => {
-                self.world.cancel(&place.0)
+                self.world.cancel(&place.0);
             }
             (18..24, Some(_)) => {
                 let error = HookEvaluation::Error("no such key".to_owned());
