@@ -29,7 +29,7 @@ pub enum AuditStage {
     RequestReceived,
     /// The response headers are ready. Used only for long-running requests such as watches, and for failed authentications.
     ResponseStarted,
-    /// The response is complete.
+    /// The response is complete, or the connection has closed early.
     ResponseComplete,
     /// The request ended in a panic.
     Panic,

@@ -8,7 +8,7 @@ use std::time::Duration;
 pub struct AuditSettings {
     /// The audit policy file.
     pub policy: PathBuf,
-    /// The log on disk, if any.
+    /// The log, if any: a file or standard output.
     pub log: Option<LogSettings>,
     /// The webhook, if any.
     pub webhook: Option<WebhookSettings>,

@@ -55,7 +55,7 @@ pub enum WatchEnd {
     /// compacted, or the cache was found to differ from the store.
     #[error("too old resource version: {since} ({})", oldest.0.saturating_sub(1))]
     Expired {
-        /// Every event up to this revision was sent.
+        /// The revision that the watch had reached.
         since: Revision,
         /// The oldest revision from which events can still be sent.
         oldest: Revision,

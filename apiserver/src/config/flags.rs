@@ -108,7 +108,7 @@ struct HostFlags {
     requestheader_extra_headers_prefix: Vec<String>,
 }
 
-/// Flags of everything that serves.
+/// Flags common to `serve` and `standalone`.
 #[derive(Debug, Args)]
 pub struct ServerFlags {
     /// YAML file with flags as fields, in camelCase: `securePort: 6443`.

@@ -16,7 +16,7 @@ const DEFAULT_DATA_DIR: &str = "/var/lib/drydock";
 /// Flags of the store, common to the server and the `storage` commands.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct StorageFlags {
-    /// Which backend, and etcd.
+    /// The flags that choose the backend, and those of etcd.
     #[command(flatten)]
     etcd: Box<EtcdFlags>,
     /// File that configures encryption at rest: an `EncryptionConfiguration` of apiserver.config.k8s.io/v1, see

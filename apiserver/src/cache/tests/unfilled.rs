@@ -48,7 +48,7 @@ async fn an_unfilled_cache_serves_gets_from_the_store_and_refuses_unlimited_list
     ));
 }
 
-/// All pages have the revision of the first one.
+/// A page that continues a list has the revision of the first page, even after a write.
 #[tokio::test(start_paused = true)]
 async fn an_unfilled_cache_serves_pages_of_lists_from_the_store() {
     let (store, cache, feeder) = unfilled().await;
