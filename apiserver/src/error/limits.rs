@@ -7,7 +7,7 @@ use drydock_machinery::field_error::MAX_ERRORS;
 
 use super::StatusCause;
 
-/// The maximum length of a message in bytes.
+/// The length in bytes at which a message is cut. The `...` that marks the cut is not counted.
 pub(super) const MAX_MESSAGE_BYTES: usize = 28 * 1024;
 /// The maximum total length of the messages and field paths in `details.causes`, in bytes.
 const MAX_CAUSES_BYTES: usize = 28 * 1024;

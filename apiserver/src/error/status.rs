@@ -20,7 +20,7 @@ pub enum Reason {
     Invalid,
     /// The request is not allowed, for example by authorization or admission.
     Forbidden,
-    /// The client is not authenticated.
+    /// The client is not authenticated, or an admission policy rejected the request with this reason.
     Unauthorized,
     /// The request is malformed.
     BadRequest,

@@ -39,7 +39,7 @@ pub enum HostError {
     Status {
         /// HTTP status.
         code: u16,
-        /// The message of kube-apiserver's response.
+        /// The host's error message.
         message: String,
     },
     /// The call timed out, or the task that ran a review panicked.

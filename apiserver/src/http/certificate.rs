@@ -37,7 +37,7 @@ pub struct PeerCertificates {
 pub struct Leaf {
     /// The last common name of the subject, or empty.
     pub common_name: String,
-    /// Every organization of the subject.
+    /// The subject's organizations. A value of an unsupported string type, such as `BMPString`, is skipped.
     pub organizations: Vec<String>,
     /// The uid attribute of the subject, or empty.
     pub uid: String,

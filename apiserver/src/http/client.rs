@@ -106,7 +106,7 @@ pub enum CallError {
     /// The TLS handshake failed.
     #[error("{}", trust::handshake_text(.0))]
     Tls(#[source] io::Error),
-    /// The connection broke.
+    /// The connection broke, or the response is not valid HTTP.
     #[error("{}", trust::broken_text(.0))]
     Broken(#[source] hyper::Error),
     /// The response is too large.

@@ -151,7 +151,7 @@ mod tests {
                 drop(cancellations.begin());
             }
             assert!(!cancellations.flooded().is_cancelled(), "{peer:?}");
-            // Cancelling at the allowed rate never trips the limit.
+            // Ten more seconds of cancelling at the allowed rate do not trip the limit.
             for _ in 0..10 {
                 tokio::time::advance(Duration::from_secs(1)).await;
                 for _ in 0..limits.cancelled_per_second {

@@ -7,7 +7,7 @@ use super::{definition_name, group_version_kind, root};
 use crate::registry::catalog::Catalog;
 use crate::registry::resource::Resource;
 
-/// Media types of request bodies.
+/// Media types of responses, and of request bodies other than patches.
 const BODY_TYPES: &[&str] = &[
     "application/json",
     "application/yaml",
