@@ -106,7 +106,7 @@ impl Session {
         self.same_cluster.command(command)
     }
 
-    /// The flags that chose the cluster.
+    /// The user's `--kubeconfig` and `--context`, for suggested commands.
     pub(crate) const fn same_cluster(&self) -> &SameCluster {
         &self.same_cluster
     }
@@ -123,7 +123,7 @@ impl Session {
         self.transport.received().date.unwrap_or_else(|| clock.now())
     }
 
-    /// The HTTP layer that all calls go through.
+    /// The HTTP layer that calls go through, except those of the `http1` client.
     pub(crate) fn transport(&self) -> &Transport {
         &self.transport
     }

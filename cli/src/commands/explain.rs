@@ -52,7 +52,7 @@ pub(super) enum ExplainTarget {
     Workload(WorkloadRef),
 }
 
-/// Everything that `explain` prints.
+/// What `explain` prints about anything but a rollout.
 #[derive(Default, Serialize)]
 pub(super) struct ExplainOutput {
     pub(super) explanations: Vec<Explanation>,

@@ -191,7 +191,7 @@ async fn check(
     Ok((facts, PreflightResult { prediction, unread }))
 }
 
-/// The namespaces of the pods to drain.
+/// The namespaces of `facts.pods`, including pods that the drain leaves on their nodes.
 pub(super) fn namespaces_of(facts: &ClusterFacts) -> BTreeSet<String> {
     let names = facts.pods.iter().map(|pod| pod.summary.namespace());
     names.map(str::to_owned).collect()

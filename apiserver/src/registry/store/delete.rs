@@ -35,7 +35,7 @@ const CONCURRENT_DELETE_PLANS: usize = 16;
 /// The outcome of a delete.
 #[derive(Debug, Clone)]
 pub enum Deleted {
-    /// The object has been removed.
+    /// The object has been removed or, in a dry run, would be.
     Removed {
         /// Its `metadata.uid`; empty if the object could not be read.
         uid: String,
