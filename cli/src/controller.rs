@@ -29,7 +29,7 @@ pub enum ControllerLiveness {
     Down(String),
     /// No Lease was found, as when the controller runs without leader election, keeps its Lease elsewhere, or has never started.
     NoLease,
-    /// The Lease cannot be read.
+    /// The Lease cannot be read, or Drydock's namespace is unknown and the likely namespaces have no Lease.
     Unknown(String),
 }
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use drydock_drain::shell::{quoted, words};
 
-/// The flags that chose the cluster.
+/// The user's `--kubeconfig` and `--context`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SameCluster {
     pub(crate) kubeconfig: Option<PathBuf>,

@@ -29,7 +29,7 @@ use crate::ui::watch::watch;
 
 const HEALTH_INTERVAL: Duration = Duration::from_secs(10);
 const PODS_INTERVAL: Duration = Duration::from_secs(3);
-/// How many pods of a node are explained.
+/// At most this many pods of a node are explained.
 const MAX_PODS: usize = 250;
 /// How many rows each section of the report on past drains has at most.
 const MAX_HARMS: usize = 20;

@@ -94,7 +94,7 @@ pub struct DrainSnapshot {
 pub struct ActiveInterceptor {
     /// The waiting pod and the interceptor's message. The field `reason` holds the interceptor's name.
     pub held: DrainBlocker,
-    /// When the interceptor expects to be done.
+    /// When the interceptor expects to be done. For a hook, this is usually the time at which it times out.
     pub expected_finish: Option<Timestamp>,
 }
 

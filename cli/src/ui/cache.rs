@@ -189,7 +189,7 @@ impl Cached for Lean<NodeRollout> {
     }
 }
 
-/// An EvictionRequest that has not finished.
+/// A pod's eviction in progress: an unfinished EvictionRequest, or a blocker that is a normal wait.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct Eviction {
     /// `NAMESPACE/POD`.

@@ -44,7 +44,7 @@ pub enum ExitReason {
         kind: String,
         /// For how long the watch had been failing.
         lasting: Duration,
-        /// The last error.
+        /// The last error, or a note that the watch's list makes no progress.
         cause: String,
     },
     /// A background task ended before shutdown.

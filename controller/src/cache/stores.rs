@@ -185,7 +185,7 @@ impl Stores {
         self.min_ready.is_available(pod, now)
     }
 
-    /// Every watched kind.
+    /// The resource name of every watched kind, such as `pods`.
     #[must_use]
     pub fn kinds(&self) -> BTreeSet<String> {
         BTreeSet::from_iter(self.collect(|watch, _| Some(watch.resource().into_owned())))

@@ -23,7 +23,7 @@ use crate::runtime::informer::Change;
 use crate::runtime::work_queue::{Outcome, WorkQueue};
 use rules::{InterceptorRuleCache, Rule, blocking};
 
-/// How often matched pods are counted.
+/// How often matched pods are counted for a rule without CEL conditions.
 const COUNT_INTERVAL: Duration = Duration::from_mins(1);
 /// How often matched pods are counted for a rule with CEL conditions. Such a count has to list the pods from kube-apiserver,
 /// because the cached pods lack most fields.
