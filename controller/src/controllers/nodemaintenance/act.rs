@@ -58,7 +58,7 @@ const REPAIRS_UNTIL_WARNING: u32 = 3;
 /// The delay before planning again, if a plan has left writes for the next one.
 const PARTIAL_PLAN_DELAY: Duration = Duration::from_millis(500);
 
-/// The time limit for executing one plan.
+/// The time limit for starting one plan's writes to nodes and requests.
 #[derive(Debug)]
 struct RoundDeadline {
     until: Timestamp,

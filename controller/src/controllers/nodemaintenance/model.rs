@@ -291,7 +291,7 @@ pub struct PodProperties {
     pub is_terminal: bool,
     /// When it was created.
     pub created: Option<Timestamp>,
-    /// The controller that owns it.
+    /// Its controller. For a pod that was detached from its ReplicaSet to start a replacement early, it is that ReplicaSet.
     pub controller: Option<PodController>,
     /// Whether its DaemonSet would recreate it despite the drain taint. Such a pod is evicted only if Drydock's scheduling gate
     /// keeps its replacement off the node.
@@ -446,7 +446,7 @@ pub struct ClusterState {
     pub maintenances: Vec<Maintenance>,
     /// The nodes to plan for.
     pub nodes: Vec<NodeFacts>,
-    /// The pods of these nodes.
+    /// The pods of these nodes, except those of the Jobs that NodeRollouts run there.
     pub pods: Vec<PodFacts>,
     /// Requests by the UID of their pod. The map may include requests for pods that are not in `pods`.
     pub requests: CowArc<HashMap<String, CowArc<RequestFacts>>>,
@@ -475,7 +475,7 @@ impl ClusterState {
         self.nodes.get(pod.node)?.agent.as_ref()
     }
 
-    /// Whether it is the pod of a node agent.
+    /// Whether it is the ready pod of a node agent.
     pub(super) fn is_agent(&self, pod: &PodFacts) -> bool {
         pod.is_tolerant_daemon_set_pod
             && self

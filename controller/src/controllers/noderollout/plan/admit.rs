@@ -289,7 +289,7 @@ fn recorded_bytes(entry: &RolloutNode) -> usize {
         .sum()
 }
 
-/// Whether the member may start.
+/// Looks for an obstacle to the member's start. The caller checks the gates that query Prometheus or test other objects.
 fn check(
     pass: &PlannerPass<'_>,
     limits: &Limits<'_>,

@@ -54,7 +54,7 @@ enum Operation {
     RemovePod(usize),
     /// Adds a pod to the node with this index, with this priority.
     AddPod(usize, i32),
-    /// Completes the maintenance with this index.
+    /// Completes the maintenance with this index, unless it is idle.
     Complete(usize),
     /// Starts the maintenance with this index, if it is idle.
     Start(usize),

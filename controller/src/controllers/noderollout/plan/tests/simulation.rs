@@ -25,7 +25,7 @@ const ETCD_ROLE: &str = "node-role.kubernetes.io/etcd";
 const NODES: usize = 8;
 const CHAOS_STEPS: usize = 150;
 const CALM_STEPS: usize = 600;
-/// How many steps a cache may lag.
+/// How many steps the caches of nodes and maintenances may lag.
 const MAX_LAG: usize = 6;
 
 struct Simulation {
