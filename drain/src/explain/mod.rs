@@ -64,7 +64,7 @@ pub struct Facts<'a> {
     pub request: Option<&'a EvictionRequest>,
     /// The pod's node.
     pub node: Option<&'a Node>,
-    /// The PDBs of the pod's namespace.
+    /// The PDBs of the pod's namespace, and possibly of other namespaces.
     pub budgets: &'a [PodDisruptionBudget],
     /// The maintenances that select the pod's node.
     pub maintenances: &'a [&'a NodeMaintenance],
@@ -111,7 +111,7 @@ pub struct RelatedObjects {
     pub on_nodes: Vec<Pod>,
     /// All nodes.
     pub nodes: Vec<Node>,
-    /// The workloads of the pod's namespace.
+    /// The workloads of the pod's namespace, and possibly of other namespaces.
     pub workloads: Workloads,
     /// The PVCs of the pod's namespace. Needed only if the pod has a volume that a replacement would share.
     pub claims: Vec<PersistentVolumeClaim>,
@@ -120,7 +120,7 @@ pub struct RelatedObjects {
     pub is_surge_off: bool,
     /// Warning Events, including those of the unready pod that this pod waits for; see [`awaited_pod`].
     pub events: Vec<Event>,
-    /// The EvictionHooks of the pod's namespace.
+    /// The EvictionHooks of the pod's namespace, and possibly of other namespaces.
     pub hooks: Vec<EvictionHook>,
     /// The EvictionRequests of other pods. Needed for a pod that preempts others, or that must be the last to leave its node.
     pub requests: Vec<EvictionRequest>,

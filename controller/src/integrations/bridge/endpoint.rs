@@ -24,7 +24,7 @@ pub(super) const MAX_BODIES: usize = 512;
 /// How many reviews may call kube-apiserver at a time. If a review gets no permit in time, its reads count as timed out.
 pub(super) const MAX_READERS: usize = 512;
 
-/// What a client has done wrong.
+/// Why the endpoint did not get a valid review from a client's HTTP request.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BadRequest {
     #[error("a client certificate is required")]

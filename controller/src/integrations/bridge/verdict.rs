@@ -70,7 +70,7 @@ impl PassReason {
 /// Whether an eviction may proceed, must wait, or is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum InterceptorVerdict {
-    /// The eviction waits for nothing.
+    /// The eviction waits for no interceptor. Another check can still delay it.
     Pass(PassReason),
     /// The eviction waits for these interceptors.
     Wait(InterceptorWait),

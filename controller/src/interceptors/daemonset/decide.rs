@@ -17,9 +17,9 @@ const MAX_BACKOFF: Duration = Duration::from_mins(15);
 /// backoff.
 #[derive(Debug, Clone)]
 pub(super) struct LastEvictionCall {
-    /// The number of calls so far.
+    /// The number of calls since the backoff was last reset.
     pub(super) count: u32,
-    /// When the API responded.
+    /// When the call ended.
     pub(super) at: Timestamp,
     /// The PDBs of the pod before the call.
     pub(super) budgets: Vec<Budget>,

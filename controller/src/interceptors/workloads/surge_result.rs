@@ -9,7 +9,8 @@ pub(crate) enum SurgeResult {
     Surged,
     Aborted,
     TimedOut,
-    /// The workload's strategy allows no extra pod, or an extra canary pod would shift an Argo Rollout's traffic weights.
+    /// The workload's strategy or a `max-surge` annotation allows no extra pod, or an extra canary pod would shift an Argo
+    /// Rollout's traffic weights.
     Strategy,
     /// The pod has a volume that it cannot share with a replacement.
     Volume,
