@@ -115,7 +115,7 @@ impl NodePin {
 /// Why Drydock delays a pod's eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DelayReason {
-    /// The pod waits only for its replacement.
+    /// The pod waits for a replacement: its own or, as in a StatefulSet, that of another pod.
     Surge,
     /// The pod waits for a hook, for another interceptor of its application, or to finish its work.
     HookOrWork,

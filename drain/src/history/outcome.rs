@@ -20,7 +20,7 @@ const MAX_MESSAGE_BYTES: usize = 200;
 /// Declares [`Outcome`] from rows of the form `Variant: metric labels, phrase;`.
 macro_rules! outcomes {
     ($($(#[$attribute:meta])* $name:ident: $labels:expr, $phrase:literal;)*) => {
-        /// How a pod left.
+        /// How a pod left its node, or why it stopped serving.
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
         pub enum Outcome {
             $(#[doc = $phrase] $(#[$attribute])* $name,)*
@@ -166,7 +166,7 @@ impl HookResult {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PodOutcome {
-    /// How the pod left.
+    /// How the pod left its node, or why it stopped serving.
     pub outcome: Outcome,
     /// What became of the pod's hooks.
     #[serde(skip_serializing_if = "HookResult::is_none")]

@@ -179,7 +179,7 @@ pub struct Harm {
     /// When a workload that was down had a ready pod again, or was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Timestamp>,
-    /// How the pod left.
+    /// How the pod left its node, or why it stopped serving.
     #[serde(flatten)]
     pub pod_outcome: PodOutcome,
     /// Whether the pod was a task or had no controller. Release 0.4 did not store this field.

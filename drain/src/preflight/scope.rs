@@ -27,7 +27,7 @@ pub(super) enum SchedulingOrder<'a> {
 pub(super) struct SimulatedDrain<'a> {
     pub(super) rules: &'a DrainRules,
     pub(super) nodes: BTreeSet<&'a str>,
-    /// The pods on `nodes`.
+    /// The pods to simulate: some or all of the pods on `nodes`.
     pub(super) pods: &'a [&'a ParsedPod],
     /// The nodes that an upgrade adds for this drain. At first they run only the DaemonSets of the drained node.
     pub(super) spares: &'a [Node],

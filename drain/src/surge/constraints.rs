@@ -102,7 +102,7 @@ impl Constraints {
         spreads.filter_map(|one| one.label_selector.as_ref())
     }
 
-    /// The terms of its required anti-affinity.
+    /// The terms of the required pod anti-affinity.
     #[must_use]
     pub fn anti_affinity_terms(&self) -> &[PodAffinityTerm] {
         &self.anti_affinity
