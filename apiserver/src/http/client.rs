@@ -57,7 +57,7 @@ impl CallTarget {
         (self.host.clone(), self.port, self.trust.id())
     }
 
-    /// The `host:port` of a URL.
+    /// The target's `host:port` as written in a URL, with an IPv6 address in brackets.
     #[must_use]
     pub fn authority(&self) -> String {
         if self.host.contains(':') {

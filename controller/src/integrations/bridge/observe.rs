@@ -143,8 +143,8 @@ impl Bridge {
     /// ended as `Evicted` long ago, but the pod is alive, as after a restore from a backup.
     pub(super) fn is_outdated(&self, request: &EvictionRequest, pod: &Arc<Pod>, reads: &ReviewReads) -> bool {
         let (stores, now) = (&self.context.stores, self.context.clock.now());
-        // Conclude that the pod is alive only if no read has failed. Then `Self::pod` has just read the supposedly evicted pod
-        // from kube-apiserver.
+        // `Self::pod` reads a supposedly evicted pod from kube-apiserver, but falls back to the cache if that fails. So the pod
+        // is known to be alive only if no read has failed.
         let has_returned = reads.failed_read.is_none() && was_evicted_long_ago(request, now);
         request.aborted_at().is_none()
             && (has_returned

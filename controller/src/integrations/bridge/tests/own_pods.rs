@@ -3,7 +3,7 @@
 use super::drains::{all, at, budget, cordoned, cordoned_by, on_node, recorded, replica, tainted};
 use super::*;
 
-/// A ready pod of Drydock on the node `one`, which was created at this second and tolerates a cordon.
+/// A ready Drydock pod on the node `one`. The pod tolerates a cordon, and `created` is its creation time in seconds.
 fn own_pod(component: &str, created: i64) -> Value {
     let own = json!({
         "metadata": {
