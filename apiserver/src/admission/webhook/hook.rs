@@ -13,7 +13,7 @@ use super::review::ReviewVersion;
 use crate::admission::conditions::{CompiledConditions, ConditionCompiler};
 use crate::admission::matching::Matcher;
 use crate::admission::plugin::Reinvocation;
-use crate::http::client::{CallTarget, ClientCertificate, ClientTlsConfig, TrustProblem};
+use crate::http::client::{CallTarget, ClientCertificate, ClientTlsConfig, TrustProblem, host_and_port};
 
 /// Kubernetes' default for `timeoutSeconds`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -154,12 +154,7 @@ impl WebhookCompiler {
             (None, None) => return Err("it has neither a service nor a url".to_owned()),
         };
         let slash = if path.starts_with('/') { "" } else { "/" };
-        let host_and_port = if host.contains(':') {
-            format!("[{host}]:{port}")
-        } else {
-            format!("{host}:{port}")
-        };
-        let credential = self.credentials.of(&host_and_port);
+        let credential = self.credentials.of(&host_and_port(&host, port));
         let certificate = credential.and_then(|credential| credential.certificate.as_ref());
         let trust = self.trust(bundle, certificate);
         Ok(WebhookAddress {
