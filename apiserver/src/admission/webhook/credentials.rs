@@ -315,7 +315,7 @@ mod tests {
             ),
             (
                 "{token: \"secret\\n.\"}",
-                "a token or password has characters that cannot be sent",
+                "the token has characters that are not allowed in an HTTP header",
             ),
             (
                 "{tokenFile: absent}",

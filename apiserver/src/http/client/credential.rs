@@ -33,7 +33,7 @@ pub enum CredentialProblem {
     #[error(transparent)]
     Rejected(drydock_connect::tls::Rejected),
     /// A bearer token has characters that are not allowed in an HTTP header.
-    #[error("a token or password has characters that cannot be sent")]
+    #[error("the token has characters that are not allowed in an HTTP header")]
     Text,
 }
 
