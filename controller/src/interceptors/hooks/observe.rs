@@ -204,9 +204,16 @@ impl ObservedHookPods {
     }
 }
 
-/// The key of `HookPodBuilder::surges`: the interceptor's name, the pod's owner, the pod's node, whether the pod is ready, and
-/// whether a surge has taken it from its ReplicaSet.
-type SurgeKey = (&'static str, String, Option<String>, bool, bool);
+/// The key of `HookPodBuilder::surges`. Pods with the same key are assumed to get the same prediction.
+#[derive(PartialEq, Eq, Hash)]
+struct SurgeKey {
+    interceptor: &'static str,
+    owner: String,
+    node: Option<String>,
+    is_ready: bool,
+    /// Whether a surge has taken the pod from its ReplicaSet.
+    is_detached: bool,
+}
 
 /// Builds a `HookPod` from each cached pod.
 struct HookPodBuilder<'a> {
@@ -224,7 +231,7 @@ struct HookPodBuilder<'a> {
     has_turns: bool,
     /// The UIDs of the pods for which a surge has raised an HPA's `minReplicas`.
     raised: HashSet<String>,
-    /// Caches whether an interceptor would surge a pod, on the assumption that the answer is the same for pods with the same key.
+    /// Caches whether an interceptor would surge a pod.
     surges: HashMap<SurgeKey, bool>,
     now: Timestamp,
 }
@@ -393,16 +400,16 @@ impl HookPodBuilder<'_> {
         }
         let mut surges = SURGES.into_iter().filter(|name| to_come.contains(name));
         surges.any(|name| {
-            let kind = (
-                name,
-                owner(pod).unwrap_or_default().into_owned(),
-                pod.spec.node_name.clone(),
-                pod.is_ready(),
-                detachment.is_some(),
-            );
+            let key = SurgeKey {
+                interceptor: name,
+                owner: owner(pod).unwrap_or_default().into_owned(),
+                node: pod.spec.node_name.clone(),
+                is_ready: pod.is_ready(),
+                is_detached: detachment.is_some(),
+            };
             *self
                 .surges
-                .entry(kind)
+                .entry(key)
                 .or_insert_with(|| self.replicas.would_surge(name, pod))
         })
     }
