@@ -46,6 +46,22 @@ pub(crate) fn print_as(format: Option<Format>, data: &impl Serialize) -> Result<
     Ok(true)
 }
 
+/// Prints `data` as JSON, YAML or names or, for the text formats, the result of `text`.
+///
+/// # Errors
+///
+/// As [`print_as`].
+pub(crate) fn print_as_or(
+    format: Option<Format>,
+    data: &impl Serialize,
+    text: impl FnOnce() -> String,
+) -> Result<(), Error> {
+    if print_as(format, data)? {
+        return Ok(());
+    }
+    print(&text())
+}
+
 /// A line `KIND.GROUP/NAME` for an object, or for each item of a `List`.
 fn names(object: &Value) -> String {
     if let Some(Value::Array(items)) = object.get("items") {

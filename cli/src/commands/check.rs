@@ -28,7 +28,7 @@ use crate::check::{Detail, Forecast, InstallationState};
 use crate::connection::ConnectionFlags;
 use crate::dump::Dump;
 use crate::error::Error;
-use crate::output::{print, print_as};
+use crate::output::print_as_or;
 use crate::terminal::{Colour, Terminal, note, printable};
 use crate::unread::{UnreadReason, UnreadResource};
 
@@ -68,20 +68,15 @@ pub(super) async fn run_on_dump(
 }
 
 fn report(forecast: &Forecast, flags: &CheckFlags) -> Result<(), Error> {
-    let printed = match print_as(flags.output, forecast) {
-        Ok(false) => {
-            let (detail, columns) = match flags.output {
-                Some(Format::Wide) => (Detail::Wide, usize::MAX / 2),
-                _ => (Detail::Brief, Terminal::size().0),
-            };
-            print(
-                &forecast
-                    .summary(detail)
-                    .render(columns, Terminal::detect().colour),
-            )
-        }
-        printed => printed.map(drop),
-    };
+    let printed = print_as_or(flags.output, forecast, || {
+        let (detail, columns) = match flags.output {
+            Some(Format::Wide) => (Detail::Wide, usize::MAX / 2),
+            _ => (Detail::Brief, Terminal::size().0),
+        };
+        forecast
+            .summary(detail)
+            .render(columns, Terminal::detect().colour)
+    });
     for ignore in flags
         .ignore
         .iter()

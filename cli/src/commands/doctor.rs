@@ -45,7 +45,7 @@ use crate::doctor::{
     keep_causes, rejected_login, text,
 };
 use crate::error::{Error, has_cause};
-use crate::output::{print, print_as};
+use crate::output::print_as_or;
 use crate::terminal::Terminal;
 
 /// The timeout of a network probe. kube-apiserver itself waits much longer for a pod whose packets are dropped.
@@ -85,19 +85,16 @@ pub(super) async fn run(
     for command in fixes.flat_map(|fix| &mut fix.command) {
         *command = session.for_same_cluster(command);
     }
-    let printed = print_as(flags.output, &report).and_then(|is_printed| {
-        if is_printed {
-            return Ok(());
-        }
+    if let (None, Some(facts)) = (flags.output, &facts) {
+        keep_causes(&mut report, facts);
+    }
+    let printed = print_as_or(flags.output, &report, || {
         let columns = if flags.output == Some(Format::Wide) {
             usize::MAX
         } else {
-            if let Some(facts) = &facts {
-                keep_causes(&mut report, facts);
-            }
             Terminal::size().0
         };
-        print(&text::render(&report, columns, Terminal::detect().colour))
+        text::render(&report, columns, Terminal::detect().colour)
     });
     // The verdict takes precedence over an output error: a closed pipe, as with `head`, must not hide a failure.
     match report.status {

@@ -18,7 +18,7 @@ use crate::args::{EndFlags, node_name};
 use crate::concurrent::{each, try_each, try_flat};
 use crate::error::Error;
 use crate::node_state;
-use crate::output::{abridged, list, print, print_as};
+use crate::output::{abridged, list, print_as_or};
 use crate::selectors;
 use crate::terminal::{note, printable};
 
@@ -49,8 +49,8 @@ pub(super) async fn run(
         objects.push(object);
         lines.push(format!("nodemaintenance/{} {done}\n", one.name_any()));
     }
-    if !found.is_empty() && !print_as(flags.output, &list(objects))? {
-        print(&lines.concat())?;
+    if !found.is_empty() {
+        print_as_or(flags.output, &list(objects), || lines.concat())?;
     }
     if let Some(error) = missing {
         return Err(error);

@@ -20,7 +20,7 @@ use super::tolerant_reader::TolerantReader;
 use crate::api::Session;
 use crate::args::{Format, PodFlags};
 use crate::error::Error;
-use crate::output::{counted, print, print_as};
+use crate::output::{counted, print_as_or};
 use crate::table::table;
 use crate::terminal::{note, printable};
 
@@ -59,9 +59,9 @@ pub(super) async fn run(session: &Session, flags: &PodFlags, clock: &dyn Clock) 
             row
         })
         .collect();
-    if !print_as(flags.output, &data)? {
-        print(&render(&found, now, flags.output == Some(Format::Wide)))?;
-    }
+    print_as_or(flags.output, &data, || {
+        render(&found, now, flags.output == Some(Format::Wide))
+    })?;
     for line in &found.notes {
         note(&printable(line));
     }

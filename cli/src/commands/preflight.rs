@@ -21,7 +21,7 @@ use crate::args::{Format, PreflightFlags};
 use crate::controller::ControllerLiveness;
 use crate::error::Error;
 use crate::kubectl_filter::filter;
-use crate::output::{print, print_as};
+use crate::output::print_as_or;
 use crate::preflight::PreflightResult;
 use crate::restored;
 use crate::terminal::{Terminal, note};
@@ -67,15 +67,14 @@ pub(super) async fn run(session: &Session, flags: &PreflightFlags, clock: &dyn C
         .await;
     }
     let checked = check().await?;
-    let printed = match print_as(output, &checked.prediction.findings) {
-        Ok(false) if output == Some(Format::Wide) => print(&checked.render_by_node(usize::MAX / 2, colour)),
-        Ok(false) => print(&checked.render(Terminal::size().0, colour)),
-        Ok(true) if !checked.unread.is_empty() => {
-            note(&format!("not checked: {}", checked.unread));
-            Ok(())
-        }
-        printed => printed.map(drop),
-    };
+    let printed = print_as_or(output, &checked.prediction.findings, || match output {
+        Some(Format::Wide) => checked.render_by_node(usize::MAX / 2, colour),
+        _ => checked.render(Terminal::size().0, colour),
+    });
+    // The text formats already say what was not checked.
+    if !matches!(output, None | Some(Format::Wide)) && !checked.unread.is_empty() {
+        note(&format!("not checked: {}", checked.unread));
+    }
     // The verdict takes precedence over an output error: a closed pipe, as with `head`, must not hide a blocked drain.
     if blocks(&checked)? {
         return Err(Error::Blocked);

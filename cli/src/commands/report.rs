@@ -27,7 +27,7 @@ use crate::args::{Format, ReportFlags};
 use crate::controller::{ControllerLiveness, DOCTOR};
 use crate::doctor::DEFAULT_NAMESPACE;
 use crate::error::Error;
-use crate::output::{print, print_as};
+use crate::output::print_as_or;
 use crate::report::{HistoryReading, Report, ReportScope, ReportSubject, text};
 use crate::terminal::{Terminal, note, printable};
 
@@ -69,16 +69,10 @@ pub(super) async fn run(
             printable(name)
         )));
     }
-    if print_as(flags.output, &report)? {
-        return Ok(());
-    }
-    let is_wide = flags.output == Some(Format::Wide);
-    print(&text::render(
-        &report,
-        is_wide,
-        Terminal::size().0,
-        Terminal::detect().colour,
-    ))
+    print_as_or(flags.output, &report, || {
+        let is_wide = flags.output == Some(Format::Wide);
+        text::render(&report, is_wide, Terminal::size().0, Terminal::detect().colour)
+    })
 }
 
 /// Builds a report from the history as it is now, without waiting for the recorder to catch up.

@@ -23,7 +23,7 @@ use crate::commands::read;
 use crate::concurrent::try_each;
 use crate::error::Error;
 use crate::node_state;
-use crate::output::{abridged, print, print_as};
+use crate::output::{abridged, print_as_or};
 use crate::rollout::progress::{RolloutProgress, RolloutState};
 use crate::rollout::settings::uses_exec;
 use crate::terminal::{note, printable, quoted};
@@ -71,13 +71,9 @@ pub(super) async fn update(
 }
 
 fn report(target: &RolloutTarget, object: &Value, done: &str) -> Result<(), Error> {
-    if print_as(target.output, object)? {
-        return Ok(());
-    }
-    print(&format!(
-        "noderollout/{} {done}\n",
-        strip_kind_prefix(&target.name)
-    ))
+    print_as_or(target.output, object, || {
+        format!("noderollout/{} {done}\n", strip_kind_prefix(&target.name))
+    })
 }
 
 /// Prints the result of a change that may let the rollout start more nodes. Also prints [`exec_reminder`], if it applies.

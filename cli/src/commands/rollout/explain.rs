@@ -11,7 +11,7 @@ use crate::args::ExplainFlags;
 use crate::commands::read::list_nodes;
 use crate::commands::repeat::{WatchState, repeat};
 use crate::error::Error;
-use crate::output::{print, print_as};
+use crate::output::print_as_or;
 use crate::rollout::advice::{RolloutExplanation, SkippableNodes};
 use crate::rollout::progress::RolloutState;
 use crate::rollout::text;
@@ -54,10 +54,7 @@ async fn run(session: &Session, name: &str, flags: &ExplainFlags, clock: &dyn Cl
         .await;
     }
     let explained = explain(session, name, clock).await?;
-    if print_as(flags.output, &explained)? {
-        return Ok(());
-    }
-    print(&render(&explained))
+    print_as_or(flags.output, &explained, || render(&explained))
 }
 
 async fn explain(session: &Session, name: &str, clock: &dyn Clock) -> Result<RolloutExplanation, Error> {
