@@ -24,6 +24,19 @@ pub(crate) fn print(text: &str) -> Result<(), Error> {
         .map_err(|error| Error::io("standard output", error))
 }
 
+/// Like [`print()`], but a closed pipe is not an error. It is for a command that prints between its writes to the cluster, and
+/// that must not stop halfway because a reader such as `head` has exited.
+///
+/// # Errors
+///
+/// [`Error::Io`].
+pub(crate) fn print_step(text: &str) -> Result<(), Error> {
+    match print(text) {
+        Err(Error::OutputClosed) => Ok(()),
+        printed => printed,
+    }
+}
+
 /// Prints `data` as JSON, YAML or names. For the text formats, prints nothing and returns false.
 ///
 /// # Errors

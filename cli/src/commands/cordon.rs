@@ -14,7 +14,7 @@ use crate::api::{DryRun, Session};
 use crate::args::{COMPATIBLE_TTL_SECONDS, CordonFlags, Format, NodesFlags};
 use crate::error::Error;
 use crate::node_state;
-use crate::output::{list, print, print_as};
+use crate::output::{list, print_as, print_step};
 use crate::selectors;
 use crate::terminal::note;
 
@@ -23,7 +23,7 @@ use crate::terminal::note;
 pub(super) fn report(session: &Session, flags: &NodesFlags, line: &str) -> Result<(), Error> {
     let line = format!("{line}{}", session.dry_run.suffix());
     if matches!(flags.output, None | Some(Format::Wide)) {
-        return print(&(line + "\n"));
+        return print_step(&(line + "\n"));
     }
     note(&line);
     Ok(())

@@ -49,12 +49,13 @@ pub(super) async fn run(
         objects.push(object);
         lines.push(format!("nodemaintenance/{} {done}\n", one.name_any()));
     }
-    if !found.is_empty() {
-        print_as_or(flags.output, &list(objects), || lines.concat())?;
-    }
-    if let Some(error) = missing {
-        return Err(error);
-    }
+    let printed = if found.is_empty() {
+        Ok(())
+    } else {
+        print_as_or(flags.output, &list(objects), || lines.concat())
+    };
+    // A closed pipe, as with `head`, must not hide that a maintenance was not found.
+    missing.map_or(printed, Err)?;
     for one in &found {
         maintenance::note_forbidden_cancellations(session, one).await;
         if flags.wait.wait {

@@ -77,8 +77,8 @@ pub(crate) async fn run(program: &ParsedArgs) -> Result<(), Error> {
             "{why}\nThis command needs {}.",
             roles(command)
         ))),
-        Err(Error::OutputClosed) if prints_before_it_is_done(command) => Err(Error::Io {
-            what: "stopped early, since standard output was closed".to_owned(),
+        Err(Error::OutputClosed) if waits_for_goal(command) => Err(Error::Io {
+            what: "stopped waiting, since standard output was closed".to_owned(),
             source: std::io::ErrorKind::BrokenPipe.into(),
         }),
         result => result,
@@ -119,12 +119,11 @@ async fn dispatch(session: &Session, program: &ParsedArgs) -> Result<(), Error> 
     }
 }
 
-/// Whether a closed standard output must fail the command. These commands print between two changes to the cluster, or while they
-/// wait for a goal such as drained nodes. A failed print stops them early, so exit code 0 would wrongly report success.
-fn prints_before_it_is_done(command: &Command) -> bool {
+/// Whether the command waits for a goal, such as drained nodes, and stops waiting when its standard output is closed. It must
+/// then fail, because exit code 0 would wrongly say that the goal is reached.
+fn waits_for_goal(command: &Command) -> bool {
     match command {
-        Command::Drain(flags) => flags.wait == Some(true) || command.is_compatible(),
-        Command::Cordon { .. } | Command::Uncordon(_) | Command::Release(_) => true,
+        Command::Drain(flags) => flags.wait == Some(true),
         Command::Status(flags) => flags.watch && flags.name.is_some(),
         Command::Complete(flags) | Command::Cancel(flags) => flags.wait.wait,
         Command::Evict(flags) => flags.wait.wait,
@@ -226,18 +225,14 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_output_fails_commands_that_it_leaves_unfinished() {
-        for (line, is_unfinished) in [
+    fn a_closed_output_fails_every_wait_that_has_a_goal() {
+        for (line, has_goal) in [
             ("d drain a --wait", true),
             ("d status m --watch", true),
             ("d complete m --wait", true),
             ("d cancel m --wait", true),
             ("d preflight a --watch", true),
             ("d rollout cancel r --wait", true),
-            ("d drain a --ignore-daemonsets", true),
-            ("d cordon a b", true),
-            ("d uncordon a b", true),
-            ("d release a b", true),
             ("d drain a", false),
             ("d status m", false),
             ("d status --watch", false),
@@ -245,7 +240,7 @@ mod tests {
             ("d rollout cancel r", false),
         ] {
             let command = ParsedArgs::parse_from(line.split(' ')).command;
-            assert_eq!(prints_before_it_is_done(&command), is_unfinished, "{line}");
+            assert_eq!(waits_for_goal(&command), has_goal, "{line}");
         }
     }
 

@@ -21,7 +21,7 @@ use crate::api::{Session, merged, typed};
 use crate::args::{ReleaseFlags, node_name};
 use crate::error::Error;
 use crate::node_state;
-use crate::output::print;
+use crate::output::print_step;
 use crate::terminal::{note, printable, quoted};
 
 /// How many times a write is tried if it conflicts with other writers.
@@ -78,7 +78,7 @@ async fn reattach_pods(session: &Session, node: &str) -> Result<bool, Error> {
         match retry_on_conflict(async || reattach(session, pod).await).await {
             Ok(()) => {
                 has_reattached = true;
-                print(&format!("pod {name} reattached to its ReplicaSet\n"))?;
+                print_step(&format!("pod {name} reattached to its ReplicaSet\n"))?;
             }
             Err(Error::NotFound(_)) => {}
             Err(error) => {
@@ -137,13 +137,13 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
     let Some(release) = node_release::release(&node, if is_forced { Mark::Set } else { Mark::Keep }) else {
         if is_forced && let Some(patch) = rollout_metadata_removal(&node) {
             session.patch::<Node>(name, &patch).await?;
-            return print(&format!(
+            return print_step(&format!(
                 "node/{name} untainted; an unfinished rollout will still drain it\n"
             ));
         }
         if is_forced && released_from(&node).next().is_some() {
             remove_gates(session, name).await;
-            return print(&format!("node/{name} is released already\n"));
+            return print_step(&format!("node/{name} is released already\n"));
         }
         return Err(Error::NotFound(format!(
             "no maintenance is recorded on node {name}, so there is nothing to release. If it was cordoned by hand: \
@@ -177,9 +177,9 @@ async fn release(session: &Session, name: &str, is_forced: bool) -> Result<(), E
         note(
             "The node had no readable record of its maintenances, so a maintenance that selects the node can cordon and drain it again.",
         );
-        return print(&format!("node/{name} released{outcome}\n"));
+        return print_step(&format!("node/{name} released{outcome}\n"));
     }
-    print(&format!(
+    print_step(&format!(
         "node/{name} released from {}{outcome}\n",
         printable(&release.maintenances.join(", "))
     ))?;

@@ -166,6 +166,10 @@ async fn drains_are_repeated_and_ended_by_node_or_selector(cluster: &Cluster, pl
         ],
     )
     .await?;
+    // The first node's line cannot be printed, and the second node must be uncordoned all the same.
+    for line in ["cordon @-0 @-1", "uncordon @-0 @-1"] {
+        plugin.ends_without_reader(&pool.expand(line), 0).await?;
+    }
     pool.returns_to_service().await?;
     pool.remove().await
 }
