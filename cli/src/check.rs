@@ -365,9 +365,7 @@ impl Forecast {
         let mut assumptions: Vec<String> = self.upgrade.assumptions.iter().map(ToString::to_string).collect();
         if detail != Detail::Wide && assumptions.len() > MOST_CAUSES {
             let rest = counted(assumptions.split_off(MOST_CAUSES).len(), "more assumption");
-            assumptions.push(format!(
-                "{rest}: kubectl drydock check -o wide lists all assumptions."
-            ));
+            assumptions.push(format!("{rest}: -o wide lists all assumptions."));
         }
         lines.extend(assumptions);
         if let Some(kinds) = self.absent_kinds.as_ref().filter(|kinds| !kinds.is_empty()) {
@@ -469,7 +467,7 @@ fn section(
         let rest = groups.split_off(MOST_CAUSES).len();
         groups.push(CauseGroup {
             cause: counted(rest, "more cause"),
-            names: "kubectl drydock check -o wide lists all causes".to_owned(),
+            names: "-o wide lists all causes".to_owned(),
             remedy: None,
             details: Vec::new(),
         });
