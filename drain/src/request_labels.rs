@@ -33,11 +33,18 @@ pub const BRIDGE_MANAGER: &str = "drydock-eviction-bridge";
 pub const NOMINATIONS_MANAGER: &str = "drydock-descheduling-requester";
 /// The field manager of the requests for preempted pods.
 pub const PREEMPTION_MANAGER: &str = "drydock-preemption";
+/// The field manager of the requests for pods that tolerate a `NoExecute` taint for a limited time.
+pub const TAINTS_MANAGER: &str = "drydock-taints";
 /// The field managers that the kubectl plugin uses.
 const PLUGIN_MANAGERS: [&str; 2] = ["kubectl.drydock", "kubectl-drydock"];
-/// The controller's field managers that this module recognizes in a request's `managedFields`. The list is incomplete: for
-/// example, it lacks `drydock-taints`, which writes the requests for pods on nodes with a `NoExecute` taint.
-const MANAGERS: [&str; 4] = [MANAGER, PREEMPTION_MANAGER, BRIDGE_MANAGER, NOMINATIONS_MANAGER];
+/// The controller's field managers, as they appear in a request's `managedFields`.
+const MANAGERS: [&str; 5] = [
+    MANAGER,
+    PREEMPTION_MANAGER,
+    BRIDGE_MANAGER,
+    NOMINATIONS_MANAGER,
+    TAINTS_MANAGER,
+];
 
 /// Labels by key.
 type Labels = BTreeMap<String, String>;
@@ -217,6 +224,14 @@ mod tests {
             ["argocd.argoproj.io/compare-options"]
         );
         assert_eq!(missing_annotations(None).len(), 2);
+    }
+
+    #[test]
+    fn a_request_for_a_taint_counts_as_ours() {
+        for (manager, is_ours) in [("drydock-taints", true), ("descheduler", false)] {
+            let entry = typed(json!({"manager": manager, "operation": "Apply"}));
+            assert_eq!(was_requested_by_us(&[entry]), is_ours, "{manager}");
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! A *request* is a pod's EvictionRequest. A *notice* is the time for which the pod tolerates the taint.
 
 use drydock_client::evictionrequest::{EvictionRequest, TAINT_REQUESTER};
+use drydock_drain::request_labels::TAINTS_MANAGER;
 use drydock_drain::returned_pods::was_evicted_long_ago;
 use drydock_drain::taints::{TAINT_ANNOTATION, no_execute};
 use drydock_machinery::placement::matches_taint;
@@ -14,7 +15,7 @@ use crate::integrations::temporary_requests::{EvictionAttempt, ExpiringRequester
 
 pub(super) const REQUESTER: ExpiringRequester = ExpiringRequester {
     name: TAINT_REQUESTER,
-    manager: "drydock-taints",
+    manager: TAINTS_MANAGER,
     annotation: TAINT_ANNOTATION,
 };
 
