@@ -99,8 +99,7 @@ pub(super) fn is_tied(cluster: &IndexedCluster<'_>, drain: &SimulatedDrain<'_>, 
                 && needed.all(|other| pin(cluster, drain, other).is_some_and(|pin| pin.lasts_for_drain(node)))
                 && cluster
                     .facts
-                    .all_pods
-                    .iter()
+                    .pod_summaries()
                     .filter(|other| {
                         !other.is_terminal && is_met_by(term, &pod.metadata, &other.metadata, node)
                     })

@@ -254,6 +254,34 @@ fn a_last_replica_that_cannot_move_leaves_after_the_surges_of_its_entry() {
 }
 
 #[test]
+fn affinity_ties_no_pod_if_another_drained_node_meets_it() {
+    let local = json!({"matchExpressions": [{"key": "host", "operator": "In", "values": ["a"]}]});
+    let term = json!({"topologyKey": "host", "labelSelector": {"matchLabels": {"app": "db"}}});
+    let beside = json!({"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
+    let three = surged("aab");
+    let [a, b] = [0, 1].map(|index| &three.0["nodes"][index]);
+    let databases = three
+        .with("nodes", json!([a, b, b]))
+        .with("nodes.2.metadata", json!({"name": "c", "labels": {"host": "c"}}))
+        .volume(&json!({"nodeAffinity": {"required": {"nodeSelectorTerms": [local]}}}))
+        .with("drain", json!(["a", "b"]))
+        .with("deployment.spec", json!({"replicas": 1}))
+        .with("pods.0.metadata.ownerReferences.0.kind", "StatefulSet")
+        .with("pods.2.metadata.ownerReferences.0.kind", "StatefulSet")
+        .with("pods.0.metadata.labels", json!({"app": "db"}))
+        .with("pods.1.spec.affinity", beside);
+    for (app_on_b, expected) in [("db", false), ("other", true)] {
+        let scene = databases.with("pods.2.metadata.labels", json!({"app": app_on_b}));
+        // The command `check` leaves the pods that it evicts out of `all_pods`.
+        let mut facts = scene.facts();
+        facts.all_pods.clear();
+        let prediction = crate::preflight::predict(&facts, NOW.parse().unwrap());
+        let is_tied = format!("{prediction:?}").contains(crate::leaves_last::TIED);
+        assert_eq!(is_tied, expected, "{prediction:#?}");
+    }
+}
+
+#[test]
 fn a_last_replica_without_a_pin_stays_only_for_independent_surges() {
     let both = surged("aa")
         .with("deployment.spec.replicas", 1)
