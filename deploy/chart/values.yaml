@@ -118,8 +118,8 @@ balance:
   # Keeps the pods of annotated Deployments and ReplicaSets spread over their topology when they scale down. See docs/concepts/disruptions.md.
   enabled: false
 
-# The keys of NoExecute taints that announce the loss of a node. If a pod tolerates such a taint for a limited time, Drydock runs the pod's surge,
-# hooks and other interceptors during that time. See docs/concepts/disruptions.md.
+# The keys of NoExecute taints that announce the loss of a node. If a pod tolerates such a taint for a limited time, and has a hook or another
+# interceptor of its application, Drydock runs the pod's interceptors during that time. See docs/concepts/disruptions.md.
 noticeTaints: []
 
 rollouts:
