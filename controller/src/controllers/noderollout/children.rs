@@ -35,8 +35,8 @@ pub fn rollout_of(object: &impl Resource) -> Option<&str> {
     object.meta().labels.as_ref()?.get(UID_LABEL).map(String::as_str)
 }
 
-/// Generates a name for a new maintenance or Job, which the caller stores in the entry. The result differs for each attempt at
-/// the node, and for each phase.
+/// Generates a name for a new maintenance or Job, which the caller stores in the entry. The name depends on the entry's start
+/// time and phase, so a node that the rollout retries gets a new name.
 ///
 /// The name must be a valid label value, because Kubernetes copies a Job's name into a label of its pods.
 /// <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/registry/batch/job/strategy.go>

@@ -102,8 +102,8 @@ pub(super) fn running<'a>(state: &ClusterState, node: &Node<'a>) -> Vec<Pod<'a>>
     own
 }
 
-/// Whether this pod of Drydock was already on its node when the node was cordoned. Call it only for a pod that can bypass a
-/// cordon, because the node's annotation records the answer only for those pods.
+/// Whether this pod of Drydock was already on its node when a maintenance first cordoned the node. Call it only for a pod that
+/// can bypass a cordon, because the node's annotation records the answer only for those pods.
 ///
 /// The drain's start time cannot answer the question: a node can begin to match the maintenance's node selector long after the
 /// drain began.
