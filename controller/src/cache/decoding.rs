@@ -31,8 +31,8 @@ pub trait Cached: Object {
         Self::deserialize(object)
     }
 
-    /// Drops the fields that no controller reads before the object is cached. Only watches added with `Registry::watch` call
-    /// this.
+    /// Called before the object is cached, to drop the fields that no controller reads. Only watches added with `Registry::watch`
+    /// call this.
     fn trim(&mut self) {}
 }
 

@@ -64,7 +64,7 @@ impl MessageLimiter {
     }
 }
 
-/// The turns of one interceptor.
+/// The turns of the interceptors that a `Feed` selects: one by its name, or all whose names have a given suffix.
 #[derive(Debug)]
 pub struct Turns(Feed);
 

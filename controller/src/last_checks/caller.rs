@@ -4,8 +4,9 @@
 //! The *bridge* is Drydock's eviction webhook. It rejects an eviction, and makes an EvictionRequest (a *request*) for the pod
 //! instead. A *hook* is an EvictionHook.
 //!
-//! The controller does not evict a pod that is *left to its caller*. The caller may have stopped, so only its next attempt evicts
-//! the pod. A pod is left to its caller if the bridge is the only requester, the caller retries, and one of these holds:
+//! The controller does not evict a pod that is *left to its caller*. A caller that has stopped may no longer want the eviction,
+//! so only its next attempt evicts the pod. A pod is left to its caller if the bridge is the only requester, the caller is a
+//! program that retries rejected evictions, and one of these holds:
 //!
 //! - An interceptor has failed since the caller's last attempt.
 //! - The request's spec has a deadline.
@@ -13,9 +14,9 @@
 //!
 //! A pod that a hook may have made unready is normally not left to its caller: see `is_out_of_service`.
 //!
-//! A pod that is left to its caller counts as leaving while the caller keeps retrying. Once the caller has stopped, the pod is
-//! *abandoned*, and normally counts as staying. Other replicas may then be evicted, so an abandoned pod can be the last replica
-//! by the time a caller returns.
+//! When Drydock decides whether another replica may be evicted, a pod that is left to its caller counts as leaving while the
+//! caller's attempts keep arriving. Once they stop, the pod is *abandoned*, and normally counts as staying. Other replicas may
+//! then be evicted, so an abandoned pod can be the last replica by the time a caller returns.
 
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{BLOCKED, DEPLOYMENT_INTERCEPTOR, EvictionRequest, InterceptorStatus};

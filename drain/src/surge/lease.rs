@@ -19,8 +19,8 @@ pub const SUSPECT_AFTER: SignedDuration = SignedDuration::from_secs(30);
 /// If a pod had been ready for longer than this when it acquired a Lease, its readiness does not depend on that Lease.
 const READY_WITHOUT_LEASE: SignedDuration = SignedDuration::from_secs(5);
 
-/// The time since which all containers of the pod have been running. `None` if a container is not running, or has not passed its
-/// startup probe.
+/// The time since which all of the pod's `spec.containers` have been running. `None` if one of them is not running, or has not
+/// passed its startup probe. Sidecars in `initContainers` are ignored.
 #[must_use]
 pub fn running_since(pod: &Pod) -> Option<Timestamp> {
     let starts = containers(pod).map(|container| {
