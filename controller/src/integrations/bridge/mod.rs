@@ -74,7 +74,7 @@ use self::observe::ReviewReads;
 use self::record::AttemptRecords;
 use self::requests::{AttemptOutcome, BridgeRequestWriter, RequestWriteStatus};
 use self::retries::ExpectedRetries;
-use self::review::{Answer, EvictionReview};
+use self::review::{Answer, EvictionReview, retry_later};
 use self::server::ServerMonitor;
 use self::verdict::{InterceptorVerdict, InterceptorWait, PassReason, by_last_checks, passes_anyway};
 use crate::cache::context::Context;
@@ -505,11 +505,6 @@ fn name_of(pod: &Pod) -> String {
 
 const fn allow(pass: PassReason) -> Reply {
     (pass.outcome(), Answer::Allow { warning: None })
-}
-
-fn retry_later(message: &str) -> Answer {
-    let message = format!("{message}; {}", verdict::RETRY);
-    Answer::RetryLater { message }
 }
 
 fn cannot_request(pod: &str, cause: &str) -> Answer {

@@ -20,9 +20,9 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 use tokio::time::{Instant, timeout_at};
 
-use super::review::{Answer, EvictionReview};
+use super::review::{Answer, EvictionReview, retry_later};
 use super::verdict::{InterceptorVerdict, by_prediction, by_request, passes_anyway};
-use super::{Bridge, FAIL_OPEN_TIMEOUT, Reply, retry_later};
+use super::{Bridge, FAIL_OPEN_TIMEOUT, Reply};
 use crate::cache::pod::Pod;
 use crate::integrations::lookup::PredictedInterceptors;
 use crate::last_checks::last_replica::has_become_last;

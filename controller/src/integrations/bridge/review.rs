@@ -14,8 +14,10 @@ use crate::integrations::admission::{self, InvalidReview};
 const REQUESTED_BY: &str = "requested-by";
 /// The value of that annotation.
 const DESCHEDULER: &str = "sigs.k8s.io/descheduler";
-/// After how many bytes the message of an answer is cut.
+/// After how many bytes a warning, or the cause of a rejection, is cut.
 const MAX_MESSAGE_BYTES: usize = 1024;
+/// Ends the message of each 429. Some programs retry an eviction only if the error message mentions a disruption budget.
+const RETRY: &str = "retry as for a disruption budget";
 
 /// An eviction that kube-apiserver asks the bridge to admit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -84,6 +86,12 @@ pub(super) enum Answer {
     Probed,
 }
 
+/// A 429 with this cause. A long cause is cut here, so that the message still ends with `RETRY`.
+pub(super) fn retry_later(cause: &str) -> Answer {
+    let message = format!("{}; {RETRY}", cut(cause, MAX_MESSAGE_BYTES));
+    Answer::RetryLater { message }
+}
+
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", default)]
 struct WireEviction {
@@ -146,7 +154,7 @@ pub(super) fn decode(body: &[u8]) -> Result<EvictionReview, InvalidReview> {
 /// Writes the answer to the review with this identifier.
 pub(super) fn encode(uid: &str, answer: &Answer) -> String {
     let rejection = |code: u16, reason: &str, message: &str| {
-        let status = json!({ "status": "Failure", "code": code, "reason": reason, "message": cut(message, MAX_MESSAGE_BYTES) });
+        let status = json!({ "status": "Failure", "code": code, "reason": reason, "message": message });
         json!({ "allowed": false, "status": status })
     };
     let response = match answer {
@@ -157,7 +165,7 @@ pub(super) fn encode(uid: &str, answer: &Answer) -> String {
             json!({ "allowed": true, "warnings": [cut(warning, MAX_MESSAGE_BYTES)] })
         }
         Answer::RetryLater { message } => rejection(429, "TooManyRequests", message),
-        Answer::Gone { message } => rejection(404, "NotFound", message),
+        Answer::Gone { message } => rejection(404, "NotFound", &cut(message, MAX_MESSAGE_BYTES)),
         Answer::Probed => {
             let status = json!({ "status": "Failure", "code": 404, "reason": "NotFound", "message": BRIDGE_PROBE_REPLY,
                 "details": { "causes": [{ "reason": BRIDGE_PROBE_CAUSE }] } });
@@ -273,9 +281,7 @@ pub(crate) mod tests {
             written(&allow(Some("careful"))),
             json!({"uid": "u", "allowed": true, "warnings": ["careful"]})
         );
-        let later = written(&Answer::RetryLater {
-            message: "ä".repeat(1000),
-        });
+        let later = written(&retry_later(&"ä".repeat(1000)));
         assert_eq!(
             (
                 &later["allowed"],
@@ -285,7 +291,10 @@ pub(crate) mod tests {
             (&json!(false), &json!(429), &json!("TooManyRequests"))
         );
         assert_eq!(later["status"]["details"], Value::Null, "no Retry-After");
-        assert_eq!(later["status"]["message"], json!("ä".repeat(512) + "..."));
+        assert_eq!(
+            later["status"]["message"],
+            json!("ä".repeat(512) + "...; retry as for a disruption budget")
+        );
         let gone = written(&Answer::Gone {
             message: "gone".to_owned(),
         });

@@ -10,7 +10,7 @@ use drydock_client::reason::Reason;
 use drydock_drain::node_drain::deadlines::delays_eviction;
 use drydock_drain::pods::is_application_interceptor;
 
-use super::review::Answer;
+use super::review::{Answer, retry_later};
 use crate::cache::pod::Pod;
 use crate::integrations::lookup::PredictedInterceptors;
 use crate::interceptors::workloads::surge_result::SurgeResult;
@@ -19,8 +19,6 @@ use crate::last_checks::{self, EvictionBlocker, Evictor, LastCheckFacts};
 
 /// The descheduler looks for these words in a 429. They tell it that the eviction is in progress and has not failed.
 pub(super) const IN_PROGRESS: &str = "Eviction triggered evacuation";
-/// Ends the message of each 429. Some programs retry an eviction only if the error message mentions a disruption budget.
-pub(super) const RETRY: &str = "retry as for a disruption budget";
 
 /// Why the bridge admits an eviction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -206,8 +204,7 @@ impl InterceptorWait {
     /// The 429 that says that the eviction is in progress. The descheduler might not retry after this response, so send it only
     /// if the pod's request is stored, or is presumed to be.
     pub(super) fn answer(&self) -> Answer {
-        let message = format!("{IN_PROGRESS}: {}; {RETRY}", self.clause());
-        Answer::RetryLater { message }
+        retry_later(&format!("{IN_PROGRESS}: {}", self.clause()))
     }
 
     /// What the pod waits for now. The text is short, since a drainer prints it after the pod's name at every attempt.
