@@ -43,7 +43,8 @@ pub enum EvictionOutcome {
     Accepted,
     /// The pod does not exist any more, or has ended.
     PodGone,
-    /// kube-apiserver refused the eviction or deletion, or the call failed.
+    /// kube-apiserver refused the eviction or deletion, or the call failed. Also used if the controller posts no eviction,
+    /// because its own check has found that a PDB cannot spare the pod.
     Refused(Refusal),
 }
 

@@ -38,9 +38,10 @@ pub enum NextAttempt {
     Now,
     /// Now, if the broker grants the request an attempt against the PDB of this name.
     ByBudget(String),
-    /// At the given time, or earlier if the named PDB begins to allow a disruption.
+    /// Not yet. Decide again at the given time, or earlier if the named PDB begins to allow a disruption.
     At {
-        /// The time of the next attempt.
+        /// When the next attempt is due. While the PDB watch is down, this can be the earlier time of the next check of that
+        /// watch.
         at: Timestamp,
         /// The name of the PDB to wait for. Set only if a PDB rejected the last attempt, and exactly one PDB protects the pod.
         budget: Option<String>,

@@ -1,8 +1,8 @@
 //! Computes the condition `Blocked` of an EvictionRequest ("request"): what blocks the pod's eviction, and since when. Pure
 //! functions.
 //!
-//! To save writes, the condition's message changes only when its cause does. So a PDB's numbers in the message are those of the
-//! last eviction attempt, and may be outdated.
+//! To save writes, the message about a rejected eviction is not refreshed between attempts. So a PDB's numbers in that message
+//! are those of the last attempt, and may be outdated.
 
 use std::time::Duration;
 
@@ -220,8 +220,8 @@ pub fn by_rule(rule: &UnusableRule, stored: Option<&StoredCondition>, now: Times
     })
 }
 
-/// The condition `Blocked` for a pod that declares an interceptor in a way that cannot be parsed. The eviction waits for a
-/// correction from `since` to `until`.
+/// The condition `Blocked` for a pod that declares an interceptor in a way that cannot be parsed. Between `since` and
+/// `until`, the eviction waits for a user to correct the declaration.
 #[must_use]
 pub fn by_annotation(faults: &[String], since: Timestamp, until: Timestamp) -> BlockedUpdate {
     BlockedUpdate::Set(Blocked {
