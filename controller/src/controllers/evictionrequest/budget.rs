@@ -9,7 +9,8 @@ pub struct Budget {
     pub version: String,
     /// `status.disruptionsAllowed`.
     pub disruptions_allowed: i32,
-    /// `status.currentHealthy`.
+    /// How many of its pods are healthy. Normally `status.currentHealthy`, but that number lags, so `Stores::budget_for` and
+    /// `unready::shortfall` can replace it with their own count.
     pub healthy: i32,
     /// `status.desiredHealthy`.
     pub desired_healthy: i32,

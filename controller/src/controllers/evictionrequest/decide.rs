@@ -1,5 +1,5 @@
-//! Decides the next step of one EvictionRequest ("request"): a pure function of the stored request, the state of its pod, and the
-//! time.
+//! Decides the next step of one EvictionRequest ("request"): a pure function of the stored request, the state of its pod, this
+//! process's last attempt to evict the pod, and the time.
 //!
 //! A request's interceptors are activated one after the other. The last one is normally *imperative eviction*: this controller
 //! calling the eviction API. A *hook* is an interceptor that an EvictionHook defines.
@@ -522,8 +522,8 @@ fn decide_eviction(
         let delay = attempts::delay_after(&refusal, snapshot);
         return DecisionWithBlocked::step(Step::RecordRefusal { refusal, delay });
     }
-    // If no refusal of the last attempt is stored, the pod should be terminating, so report an overdue deletion. For example, the
-    // eviction was accepted, or the controller restarted before it could store the refusal.
+    // If no refusal of the last attempt is stored, treat that attempt as accepted, and report `Blocked` once the pod's deletion
+    // is overdue. The attempt may in fact have been refused, if the controller restarted before it could store the refusal.
     let update = match (snapshot.last_attempt_at(), request.next_attempt_at) {
         (Some(last), None) => blocked::by_missing_deletion(last, request.blocked.as_ref(), now).0,
         _ => BlockedUpdate::Keep,
