@@ -33,7 +33,7 @@ const WORKLOAD_INTERCEPTORS: [&str; 4] = [
     REPLICA_SET_INTERCEPTOR,
 ];
 
-/// An interceptor that is built into the controller, and can apply to pods that do not declare it.
+/// An interceptor that is built into Drydock's controller or its node agent, and can apply to pods that do not declare it.
 pub trait BuiltInInterceptor: Send + Sync + Debug {
     /// Its name, priority and role.
     fn declaration(&self) -> RuleSource<'static>;
@@ -57,8 +57,9 @@ pub struct InterceptorOrder {
     pub warnings: Vec<String>,
     /// Declarations that cannot be parsed, so that an interceptor may be missing from `names`.
     pub unreadable: Vec<String>,
-    /// The value for `EVACUATORS_ANNOTATION`, if the pod declares an *evacuator*, as the older Evacuation API calls an
-    /// interceptor. It lists the evacuators' priorities and roles.
+    /// The value for `EVACUATORS_ANNOTATION`: all interceptors in `names`, with their priorities and roles. `None` unless the pod
+    /// has an annotation `evacuation.coordination.k8s.io/priority_NAME`, which is how the older Evacuation API declares an
+    /// interceptor (an *evacuator*).
     pub evacuators: Option<String>,
 }
 
@@ -98,7 +99,7 @@ impl InterceptorOrderer {
         self.clients.get_or_init(|| clients);
     }
 
-    /// The pod's hooks, and a warning if some may be missing.
+    /// The pod's hooks, and a warning if the controller is forbidden to list hooks.
     async fn hooks(
         &self,
         stores: &Stores,
