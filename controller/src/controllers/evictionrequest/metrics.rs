@@ -138,6 +138,9 @@ pub(super) fn counts(stores: &Stores) -> Vec<Counts> {
 
 /// Whether an EvictionHook with `spec.wait` is giving the pod time to finish its work. False while the request is `Blocked`, as
 /// it is if the hook has failed or is at its limit of concurrent pods.
+///
+/// If the wait resumed just before the eviction, this stays true while the pod terminates, because an accepted eviction does not
+/// clear the status message that reports the wait.
 fn is_in_running_wait(stores: &Stores, request: &EvictionRequest) -> bool {
     let Some(status) = request
         .status

@@ -1,8 +1,8 @@
 //! The controller of EvictionRequests ("requests"). It activates each request's interceptors in order, and then evicts the pod.
 //! Start at [`Controller::reconcile`]; the rules are in [`mod@decide`].
 //!
-//! The *broker* shares each PDB's allowed disruptions among the requests that wait for it; a *grant* is its permission to attempt
-//! an eviction. The *intent* to evict is the time of the attempt, written to the request's status before the eviction is posted.
+//! The *broker* shares each PDB's allowed disruptions among the requests that wait for it; a *grant* lets one request attempt its
+//! eviction. The *intent* to evict is the time of the attempt, written to the request's status before the eviction is posted.
 //!
 //! ```text
 //! requests, pods, budgets, interceptors ──changes──▶ queue ──key──▶ observe ──▶ decide ──▶ act

@@ -74,7 +74,7 @@ pub struct Observer {
     rules: Arc<InterceptorRuleCache>,
     options: Options,
     gone_pods: Arc<GonePods>,
-    /// The requests that have labels which their pod lacks, and which this controller must not remove.
+    /// The requests with foreign labels: labels that are not copied from the pod, but that this controller must not remove.
     ///
     /// An entry has the hashes of the request's labels and of the labels to copy from the pod. While both are unchanged, the
     /// request's metadata need not be read again.

@@ -16,12 +16,13 @@ use crate::runtime::api::Error;
 /// webhook blocks.
 const MAX_CAUSE_BYTES: usize = 1024;
 
-/// A refusal by the eviction API, or a failure of the call.
+/// Why a pod was not evicted or deleted: kube-apiserver refused, an API call failed, or the controller's own check found that a
+/// PDB cannot spare the pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     /// The reason for the EvictionRequest's condition `Blocked`.
     pub reason: Reason,
-    /// The message of the condition `Blocked`, with names and numbers.
+    /// The message of the condition `Blocked`. It can say more than `cause`, such as how many healthy pods a PDB requires.
     pub message: String,
     /// The short cause that [`Self::interceptor_message`] quotes.
     pub cause: String,
@@ -140,8 +141,8 @@ impl Refusal {
                     ),
                 ),
                 // The PDB has more healthy pods than it requires, so its numbers would not explain the rejection. This happens,
-                // for example, if it selects only pods without a controller, or if its healthy count does not reflect a recent
-                // eviction yet.
+                // for example, if its healthy count does not reflect a recent eviction yet, or if it uses `maxUnavailable` or a
+                // percentage but selects only pods without a controller.
                 None if budget.healthy > budget.desired_healthy => (
                     Reason::Budget,
                     format!("PodDisruptionBudget {} allows no disruption.", budget.name),
