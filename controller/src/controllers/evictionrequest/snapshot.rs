@@ -76,9 +76,9 @@ pub struct Request {
     pub active: Option<usize>,
     /// How many interceptors have been active and are no longer: the length of `status.processedInterceptors`.
     pub processed: usize,
-    /// How many eviction attempts were rejected or failed.
+    /// How many of this controller's eviction attempts were rejected or failed.
     pub failed_evictions: u32,
-    /// When the eviction API was last called, or was about to be called.
+    /// When this controller last began an attempt to evict the pod. The DaemonSet interceptor's attempts are not recorded here.
     pub last_attempt_at: Option<Timestamp>,
     /// When the backoff after a rejected or failed call of the eviction API ends. `None` if no refusal of the last call is
     /// stored, as after an accepted eviction.
@@ -105,8 +105,8 @@ pub struct Request {
 /// program that retries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CallerDependency {
-    /// Whether the next interceptor has to wait for the caller's next attempt. The DaemonSet interceptor and the final
-    /// interceptor, which only evict the pod, are activated regardless.
+    /// Whether the next interceptor has to wait for the caller's next attempt. `DAEMON_SET_INTERCEPTOR` and
+    /// `IMPERATIVE_EVICTION`, which only evict the pod, are activated regardless.
     pub is_awaited: bool,
     /// Whether only the caller's next attempt may evict the pod, so that the controller must not.
     pub evicts: bool,
@@ -261,7 +261,7 @@ pub struct LastEvictionAttempt {
     /// The pod's PDBs at the time of the attempt. After a rejection by a PDB, a change of these PDBs can allow a retry before the
     /// backoff ends.
     pub budgets: Vec<Budget>,
-    /// The eviction API's refusal, until it has been written to the request's status.
+    /// Why the attempt was rejected or failed. Cleared once the controller has written this to the request's status.
     pub unwritten_refusal: Option<Refusal>,
     /// Whether `ignoreBudgetsAfter` had passed, so that the attempt was a deletion instead of an eviction.
     pub ignored_budgets: bool,
