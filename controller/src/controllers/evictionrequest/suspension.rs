@@ -2,9 +2,9 @@
 //!
 //! A request that was restored from a backup is suspended until a user confirms it.
 //!
-//! A request is also suspended while its only requester is about to withdraw, unless canceling is forbidden. That is the case
-//! after a user has released the node from its maintenance by force, the node has lost its `NoExecute` taint, or another program
-//! has called off its drain.
+//! A request is also suspended while its only requester is about to withdraw, unless canceling is forbidden. A withdrawal is
+//! expected after a user has released the node from its maintenance by force, the node has lost its `NoExecute` taint, or another
+//! program has called off its drain.
 //!
 //! No request is suspended while a NodeMaintenance is among its requesters and still drains the pod's node.
 

@@ -56,7 +56,8 @@ impl UndeliveredWrites {
         }
     }
 
-    /// Records that the watch has delivered the request. Returns whether that version is this controller's last write.
+    /// Records that the watch has delivered the request. Returns whether that version is this controller's last write, as far as
+    /// is known here: the result is false if the watch delivers a write before `written` has recorded it.
     pub fn delivered(&self, key: &ObjectKey, request: &EvictionRequest) -> bool {
         let mut writes = lock(&self.0);
         let Some(written) = writes.get(key).filter(|written| !written.supersedes(request)) else {

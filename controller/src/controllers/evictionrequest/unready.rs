@@ -3,7 +3,8 @@
 //!
 //! An application without a preStop hook may stop listening at SIGTERM, while kube-proxy still sends it connections. So the
 //! controller first sets the pod's condition Ready to False, and evicts the pod after a delay. The kubelet [resets the
-//! condition][reset] within about ten seconds, so the pod also becomes ready again after a cancellation or a crash.
+//! condition][reset] within about ten seconds, so the pod becomes ready again if the eviction is canceled or the controller
+//! crashes.
 //!
 //! The eviction API [can evict an unready pod][unready] without using one of its PDB's allowed disruptions. The PDB is therefore
 //! checked here, by consistent reads, before the pod is set unready and again before the eviction.
@@ -41,7 +42,7 @@ use crate::runtime::sync::lock;
 
 /// The reason of the condition Ready on a pod that the controller has set unready.
 const REASON: &str = "EvictionPending";
-/// How many times at most one pod is set unready, if its kubelet keeps resetting the condition.
+/// The limit on how often a pod is set unready before one eviction attempt, if its kubelet keeps resetting the condition.
 const MAX_UNREADY_WRITES: u8 = 3;
 
 impl Indexed for Service {
@@ -110,14 +111,14 @@ struct UnreadyPod {
 enum Readiness {
     Ready,
     MadeUnready,
-    /// The kubelet reports the pod as unready, or the pod is terminating.
+    /// The pod is terminating, or is unready for a reason other than `REASON`.
     Unready,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NextStep {
     /// Evict without checking the PDB here. The eviction API's own check is enough, because the pod is terminating, or because
-    /// the kubelet and not this controller has last set its condition Ready.
+    /// the pod's condition Ready does not come from this controller.
     Evict,
     SetUnready,
     Wait(Timestamp),
