@@ -26,7 +26,8 @@ use crate::registry::Registry;
 
 impl Bridge {
     /// Why the pod must wait until other pods have left its node; `None` if it need not. Also records the result in
-    /// `drain.deadlines`, which is stored on the request and tells the controller that this drain can wait.
+    /// `drain.deadlines`, which is stored on the request and tells the controller that its own eviction of the pod may have to
+    /// wait too.
     pub(super) async fn leaves_last(
         &self,
         eviction: &ReviewedEviction<'_>,

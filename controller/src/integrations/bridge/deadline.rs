@@ -160,8 +160,8 @@ pub(super) fn pdb_batch_time(
 /// The time for the pods on the same node that Karpenter evicts only after `pod` is gone. Karpenter evicts in groups (*tiers*),
 /// so this is the sum of the longest grace period in each later tier.
 pub(super) fn later_tiers_time(pod: &Pod, neighbors: &[Arc<Pod>]) -> SignedDuration {
-    // Leave out pods that tolerate every taint, because Karpenter does not evict a pod that tolerates its taint. A pod that
-    // tolerates only that taint still counts, needlessly, since the cache usually drops such a toleration.
+    // Leave out pods that tolerate every taint, because Karpenter does not evict a pod that tolerates Karpenter's own taint. The
+    // cache usually drops a toleration for that taint alone, so a pod with such a toleration is counted needlessly.
     let tolerates_all = |toleration: &Toleration| {
         toleration.key.as_deref().is_none_or(str::is_empty)
             && toleration.effect.as_deref() != Some("NoExecute")

@@ -128,8 +128,9 @@ impl Bridge {
         drain
     }
 
-    /// The time by which this pod should have left, if a *pinned* pod on the same node is waiting for it. At that time the pinned
-    /// pod stops waiting, and is evicted or starts its hook.
+    /// The time by which this pod should have left, if a *pinned* pod on the same node has had to wait for other pods in this
+    /// drain. By that time the pinned pod stops waiting, and is evicted or starts its hook. Once this pod's request stores the
+    /// time, the time applies even after the pinned pod is gone.
     ///
     /// A pinned pod is the last replica of its workload, and can run on no other node. A last replica that is not pinned will
     /// probably start elsewhere, so its deadline does not justify cutting this pod's surge short.

@@ -21,7 +21,8 @@ const BODY_TIMEOUT: Duration = Duration::from_millis(1800);
 const MAX_BODY_BYTES: usize = 128 * 1024;
 /// How many request bodies are received at a time. Further clients wait for a permit until `BODY_TIMEOUT` is over.
 pub(super) const MAX_BODIES: usize = 512;
-/// How many reviews may call kube-apiserver at a time. If a review gets no permit in time, its reads count as timed out.
+/// How many reviews may wait for reads from kube-apiserver at a time. If a review gets no permit in time, its reads count as
+/// timed out, but it can still start calls that run in the background.
 pub(super) const MAX_READERS: usize = 512;
 
 /// Why the endpoint did not get a valid review from a client's HTTP request.
