@@ -97,7 +97,7 @@ pub const REQUESTER: ExpiringRequester = ExpiringRequester {
 };
 /// The path that the webhook configuration names.
 pub const PATH: &str = "/admit/evictions";
-/// The path of the webhook for the evictions of Drydock's own pods.
+/// The path of the webhook for Drydock's own pods. As shipped, it gets only the evictions of drydock-apiserver's pods.
 pub const OWN_PODS_PATH: &str = "/admit/own-evictions";
 /// How long a watch that the controller depends on may fail before a replica that serves the bridge reports itself unready, and
 /// so leaves the Service.
@@ -124,8 +124,8 @@ struct Options {
     deadline: Option<DeadlineSetting>,
     /// The field managers of cordons whose drainer does not retry a rejected eviction.
     unprotected_managers: Vec<String>,
-    /// The common names of client certificates that may post reviews. An empty list allows every certificate from the client CA.
-    /// `None` allows clients without a certificate.
+    /// The common names of client certificates that may post reviews. An empty list allows any name, but the certificate must
+    /// still have a common name and come from the client CA. `None` allows clients without a certificate.
     client_names: Option<Vec<String>>,
     /// How long a request lives after the eviction attempt that created or last renewed it.
     lifetime: Duration,

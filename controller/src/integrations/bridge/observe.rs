@@ -36,11 +36,12 @@ pub(super) const READ_TIMEOUT: Duration = Duration::from_millis(700);
 /// How far a healthy watch is assumed to lag at most.
 const WATCH_LAG: SignedDuration = SignedDuration::from_secs(4);
 
-/// The deadline for the reads of one review, and whether one of them has failed.
+/// The deadline for the reads of one review, and a failed read for which the eviction may have to be rejected.
 #[derive(Debug)]
 pub(super) struct ReviewReads {
     pub(super) until: Instant,
-    /// The error message of the last read that failed.
+    /// The error message of the last failed read of the pod or its node, or of a timeout while reading the node's `NodeClaim`.
+    /// Other reads, such as those of the pod's owners and interceptors, handle their own failures.
     pub(super) failed_read: Option<String>,
 }
 
@@ -75,8 +76,8 @@ pub(super) async fn read_node(host: &Client, name: &str) -> Result<Option<Node>,
 }
 
 impl Bridge {
-    /// Rejects the eviction if one of the review's reads from kube-apiserver has failed. Once the reads for this pod have been
-    /// failing for long enough, this returns `None`, and the bridge decides from its caches instead.
+    /// Rejects the eviction if `reads` records a failed read from kube-apiserver. Once the reads for this pod have been failing
+    /// for long enough, this returns `None`, and the bridge decides from its caches instead.
     pub(super) fn reject_after_failed_read(
         &self,
         review: &EvictionReview,
@@ -157,7 +158,7 @@ impl Bridge {
                 ))
     }
 
-    /// Whether the eviction has to wait for the pod's interceptors, regardless of the drain of its node.
+    /// Whether the eviction has to wait for the pod's interceptors. This does not consider the drain of the pod's node.
     pub(super) async fn verdict(
         &self,
         pod: &Arc<Pod>,
@@ -213,8 +214,8 @@ impl Bridge {
             .and_then(Result::ok)
             .unwrap_or(PredictedInterceptors::Unknown);
         let verdict = by_prediction(declared, |name| self.workloads.skip(name, pod));
-        // Do not let a ReplicaSet's pod pass while a kind whose CRD was just installed is still being listed. The ReplicaSet may
-        // belong to that kind, whose pods get a replacement before their eviction.
+        // Do not let a ReplicaSet's pod pass while a kind whose CRD was just installed is still being listed. The ReplicaSet's
+        // owner may be of that kind, such as an Argo Rollout, and the pod may then need a replacement before its eviction.
         let may_be_surged = pod
             .controller_owner()
             .is_some_and(|(kind, _)| kind == "ReplicaSet");
