@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
-/// Whether a surge has detached the pod from its ReplicaSet, and the workload has enough available replicas without the pod.
+/// Whether a surge has detached the pod from its ReplicaSet, and that ReplicaSet has enough available replicas without the pod.
 /// Other detached pods count as replicas only if they were detached later, so that no two pods rely on each other.
 pub(super) fn is_replaced(stores: &Stores, pod: &Pod, now: Timestamp) -> bool {
     let Some(own) = Detachment::of(&pod.metadata) else {

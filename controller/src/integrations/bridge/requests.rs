@@ -99,8 +99,9 @@ pub(super) fn request_update(
         .map(|stored| stored.deadlines.clone())
         .unwrap_or_default();
     let deadlines = drain.map(|drain| drain.deadlines.clone()).unwrap_or_default();
-    // Keep the stored deadlines if this attempt has nothing better. No deadlines are computed for a pod that waits for nothing,
-    // and the descheduler's attempt ignores the drain's time limit from `--eviction-bridge-deadline`.
+    // Keep the stored deadlines if this attempt is admitted and has no deadline: none is computed for a pod that waits for
+    // nothing. Also keep a drain's deadlines if the caller is the descheduler, whose deadlines ignore the time limit from
+    // `--eviction-bridge-deadline`.
     let replaces_deadlines = (is_rejected || deadlines.deadline.is_some())
         && !(review.is_by_descheduler && before.drainer.is_some());
     let deadlines = if replaces_deadlines {
