@@ -90,7 +90,7 @@ impl ServerMonitor {
         self.own_user.get().is_some_and(|own| own == user)
     }
 
-    /// Whether there is an outage, or the next probe may find one.
+    /// Whether there is an outage, or the watch of requests is failing, which may be the first sign of one.
     fn is_failing(&self) -> bool {
         let stores = &self.context.stores;
         lock(&self.unavailable_since).is_some()
