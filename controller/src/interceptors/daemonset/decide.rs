@@ -49,8 +49,8 @@ impl LastEvictionCall {
         escalation.map_or(due, |after| after.min(due))
     }
 
-    /// Whether the PDBs have changed so that a new call may succeed, or fail for another reason. A change of only a PDB's pod
-    /// counts is ignored while that PDB would still reject the eviction.
+    /// Whether the PDBs have changed so that a new call may succeed, or fail for another reason. While a PDB would still reject
+    /// the eviction, a mere change in its numbers of healthy and required pods is ignored.
     fn is_outdated(&self, budgets: &[Budget]) -> bool {
         match (self.budgets.as_slice(), budgets) {
             ([before], [now]) => {

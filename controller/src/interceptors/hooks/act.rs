@@ -37,7 +37,8 @@ const FIRST_POD_AFTER: SignedDuration = SignedDuration::from_secs(3);
 pub(super) const PERMISSION_HINT: &str = "If the controller lacks permission, bind the ClusterRole drydock-job-runner to its \
                                  ServiceAccount by a RoleBinding in this namespace.";
 
-/// The latest progress of an HTTP call to a pod, which the call's background task shares with the reconciler.
+/// The latest progress of an HTTP call to a pod, which the call's background task shares with the reconciler. For a Job
+/// that could not be created, it carries the failure to the next reconcile.
 pub(super) type SharedProgress = Arc<Mutex<Option<ActionProgress>>>;
 
 #[derive(Debug)]
