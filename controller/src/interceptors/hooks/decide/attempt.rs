@@ -71,7 +71,8 @@ pub(super) fn since(slot: &Slot) -> Timestamp {
 }
 
 impl<'a> HookRound<'a> {
-    /// Advances one stored slot. Returns the updated slot, or `None` if the slot is freed.
+    /// Advances one stored slot. Returns the updated slot, or `None` if the slot is freed. Also returns `None` if the pod is
+    /// active and its slot is only reserved (`is_reserved`): `admit` then decides whether the pod keeps that slot.
     pub(super) fn advance(&mut self, slot: Slot) -> Option<Slot> {
         let state = self.eviction_state(&slot);
         if !state.needs_hook() {

@@ -21,7 +21,7 @@ const MESSAGE: &str =
 
 impl<'a> HookRound<'a> {
     /// As [`Self::start`], for the first attempt of a pod that needs a disruption of its PDB. If that PDB is shared with pods
-    /// outside the hook, reserves the slot first, and starts `DELAY` after the slot was stored.
+    /// outside the hook, reserves the slot first, and starts the attempt only once the slot has been stored for `DELAY`.
     pub(super) fn reserve_or_start(&mut self, mut slot: Slot, member: &'a HookPod) -> Option<Slot> {
         let (slot, stored_at) = match self.reserved.remove(&member.uid) {
             Some(reserved) => (reserved, self.view.reserved_at.get(&member.request.uid)),
