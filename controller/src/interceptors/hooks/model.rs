@@ -150,7 +150,7 @@ pub(super) struct HookRequest {
     /// checks have not run for this pod.
     pub(super) failed_check: Option<EvictionBlocked>,
     /// Whether a surge is expected to add a ready replacement once this hook is done. The hook then does not wait for the PDB,
-    /// which may allow the disruption only once that replacement is ready.
+    /// which may allow the disruption only once that replacement is ready. Always false while `stage` is `Before`.
     pub(super) will_surge: bool,
     /// Whether this is a DaemonSet pod that Drydock will not evict yet: its request is not part of a drain, and each remaining
     /// interceptor is a hook or one of the built-in interceptors that evict pods. Set only during the hook's turn.
@@ -165,7 +165,7 @@ pub(super) enum HookStage {
     /// The pod has no request, or this hook is not among the request's interceptors.
     #[default]
     Unrequested,
-    /// The hook's turn has not begun, or this process has not resumed it yet after a restart.
+    /// The hook's turn has not begun, or this process is not running it, as after a restart or a restore from a backup.
     Before,
     /// The hook has been the active interceptor since this time.
     Active(Timestamp),
