@@ -50,7 +50,8 @@ pub(super) struct ObservedHookPods {
     pub(super) selected: HashSet<String>,
     /// The PDBs that select any pod in `selected`.
     pub(super) budgets: Vec<(Arc<PodDisruptionBudget>, Arc<Selector>)>,
-    /// Which pods of the namespace are evicted last, according to the `group.last` of its hooks.
+    /// Which pods of the namespace are evicted last, according to the `group.last` of its hooks. Empty unless this hook needs the
+    /// order: it has a `group.last` itself, or it has turns and limits how many of its pods are unavailable.
     pub(super) ranking: EvictionRanking,
 }
 
@@ -187,7 +188,7 @@ impl ObservedHookPods {
             .chain(gated)
             .map(|pod| observer.member(pod, turns.contains_key(pod.uid())));
         let mut members: Vec<_> = members.collect();
-        // A slot's pod may be missing from the cache only because the cache is behind. So treat that pod as terminating while its
+        // If a slot's pod is missing from the cache, the cache may just be behind. So treat that pod as terminating while its
         // request is unfinished. A request reports its pod as gone only once kube-apiserver has confirmed that.
         let is_uncached = |slot: &&Slot| {
             let request = self.requests.get(&slot.uid);
