@@ -165,8 +165,8 @@ fn pod_changed(reconciler: &Reconciler, change: &Change<Pod>) {
         if !is_concerned {
             continue;
         }
-        // A hook that is not acting on any pod only reports on the pods that it selects. So queue such a hook only if the pod was
-        // created, deleted or relabeled, or has finished.
+        // A hook without slots or waiting EvictionRequests has only its status to update, which depends on the pods that it
+        // selects. So queue such a hook only if the pod was created, deleted or relabeled, or has finished.
         let changes_count = match (&change.old, &change.new) {
             (Some(old), Some(new)) => old.labels() != new.labels() || old.is_terminal() != new.is_terminal(),
             _ => true,

@@ -41,8 +41,10 @@ impl WorkloadPod {
             .is_none_or(|attempt| attempt.retry_at <= now)
     }
 
-    /// The verdict for a pod whose surge timed out while a PDB rejected its eviction. `None` if there was no such timeout, or if
-    /// another attempt is due.
+    /// The verdict for a pod whose surge timed out while a PDB rejected its eviction. `None` if there was no such timeout.
+    ///
+    /// If the pod no longer has a `blocking_pdb`, the verdict ends the turn. Otherwise the pod waits, and the result is `None`
+    /// once the next attempt is due.
     pub(super) fn after_timeout(&self, now: Timestamp) -> Option<WorkloadVerdict> {
         let Some(FailedSurgeAttempt {
             failure: SurgeFailure::TimedOut(message),
@@ -98,8 +100,8 @@ impl WorkloadPod {
     }
 }
 
-/// The PDB that would reject the pod's eviction now, if any. `is_unready_by_hook` says whether an EvictionHook has made the pod
-/// unready.
+/// The PDB that would reject the pod's eviction, either now or once the PDB's status has caught up with the counts in `peers`.
+/// `is_unready_by_hook` says whether an EvictionHook has made the pod unready.
 pub(super) fn blocking_pdb(
     cluster: &WorkloadCaches,
     pod: &Pod,
