@@ -566,8 +566,8 @@ fn replicas_of(cluster: &WorkloadCaches, workload: &Workload, member: &WorkloadP
     )
 }
 
-/// The writes that reattach `members`. Their ReplicaSet may then have too many pods. If `surplus::surplus` chooses which pods it
-/// should delete, as after a cancellation, the list starts with writes that lower their deletion cost.
+/// The writes that reattach `members`. Their ReplicaSet may then have too many pods. If `surplus::surplus` chooses pods for the
+/// ReplicaSet to delete, as after a cancellation, the first writes lower the deletion cost of the chosen pods.
 ///
 /// The writes also reattach any detached pod that has finished. And they remove a detachment's label and annotation from any pod
 /// that no longer counts as detached, as after somebody else changed the pod's owner.

@@ -41,8 +41,8 @@ pub(super) fn resume(
 /// `None` while a do-not-evict annotation or label still protects the pod, or the watch of requests fails. Also `None` until the
 /// pod's previous request is gone, or was canceled `PAUSE_AFTER_CANCELLATION` ago.
 ///
-/// The pause avoids a needless eviction. This pod may be due only because another pod waits for it to leave. A drain's requests
-/// are canceled one by one, so that other pod may be about to stop waiting.
+/// The pause avoids a needless eviction. Sometimes the only reason to evict this pod is that another pod waits for it to leave. A
+/// drain's requests are canceled one by one, so the other pod may be about to stop waiting.
 pub(super) fn request(stores: &Stores, pod: &Pod, now: Timestamp) -> Option<OwnRequest> {
     let ended = stores.request_of(pod);
     let is_due = ended.as_ref().is_none_or(|request| {
