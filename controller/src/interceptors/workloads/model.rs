@@ -1,9 +1,10 @@
 //! The input and output of the decisions of the interceptors for Deployments, StatefulSets, HPAs and ReplicaSets.
 //!
 //! A *request* is a pod's EvictionRequest. A pod's *turn* is the time in which the interceptor is active for the pod's request. A
-//! *surge* starts a pod's replacement before the pod is evicted. It *detaches* the pod from its ReplicaSet, which then creates
-//! the replacement. During its turn, a pod that is not detached is *queued*. A *hook* is an EvictionHook. A *drainer* is a
-//! program that drains a node, such as `kubectl drain`.
+//! *surge* starts a pod's replacement before the pod is evicted. The Deployment interceptor *detaches* the pod from its
+//! ReplicaSet, which then creates the replacement. The HPA interceptor raises the HPA's `minReplicas` instead. During its turn, a
+//! pod that is not detached is *queued*. A *hook* is an EvictionHook. A *drainer* is a program that drains a node, such as
+//! `kubectl drain`.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -256,7 +257,8 @@ impl WorkloadPod {
         }
     }
 
-    /// The time from which the timeout of a queued pod counts, given that its turn began at `since`.
+    /// The time from which the timeout of a queued pod counts, unless the workload has made progress after that time. `since` is
+    /// the start of the pod's turn.
     pub(super) fn queued_since(&self, since: Timestamp) -> Timestamp {
         since.max(self.paused_at).max(self.pdb_blocked_at)
     }
