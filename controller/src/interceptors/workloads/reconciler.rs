@@ -2,9 +2,9 @@
 //! and reports its verdicts in the pods' requests.
 //!
 //! A *request* is a pod's EvictionRequest. A pod's *turn* is the time in which the interceptor is active for the pod's request. A
-//! `PendingDecision` keeps one turn in memory until its final verdict. A *surge* starts a pod's replacement before the pod is
-//! evicted. For a Deployment, the surge *detaches* the pod from its ReplicaSet, which then creates the replacement. A *hook* is
-//! an EvictionHook. A *drainer* is a program that drains a node, such as `kubectl drain`.
+//! `PendingDecision` keeps one turn in memory until the cache shows that the turn has ended. A *surge* starts a pod's replacement
+//! before the pod is evicted. For a Deployment, the surge *detaches* the pod from its ReplicaSet, which then creates the
+//! replacement. A *hook* is an EvictionHook. A *drainer* is a program that drains a node, such as `kubectl drain`.
 
 #[cfg(test)]
 mod tests;
@@ -127,8 +127,8 @@ struct WorkloadState {
     startups: Startups,
     /// When a pod was last at a step that [the other pods have to wait for](WorkloadPod::pauses_queue).
     paused_at: Timestamp,
-    /// The UIDs of the detached pods on which a hook has acted. They are remembered here, because the hook removes its own record
-    /// of the action when the request is canceled.
+    /// The UIDs of the pods on which a hook has acted, and that are or were detached. They are remembered here, because the
+    /// hook removes its own record of the action when the request is canceled.
     hook_acted_on: HashSet<String>,
     /// The UIDs of the pods that have been seen ready. They are remembered, because an unready pod's status does not say whether
     /// it is still starting, or was ready and has failed.

@@ -157,7 +157,7 @@ impl WorkloadLookup {
     }
 
     /// All pods of this pod's Deployment, if a surge would delay this pod's eviction when it is the last available replica.
-    /// Otherwise `None`.
+    /// `None` otherwise, or if a surge has already detached the pod from its ReplicaSet.
     pub(crate) fn protected_replicas(&self, pod: &Arc<Pod>) -> Option<Vec<Arc<Pod>>> {
         deployment::protected_replicas(self.0.get()?, pod)
     }
