@@ -43,7 +43,7 @@ pub(super) struct Startups {
 }
 
 impl Startups {
-    /// Copies the startup times and Leases that have been read to the workload's pods.
+    /// Sets the fields `startup` and `lease` of the workload's pods from what has been read so far.
     pub(super) fn annotate(&self, members: &mut [WorkloadPod]) {
         let is_current = self.running.as_ref().is_some_and(|(uid, _)| {
             let mut all = members.iter();

@@ -1,8 +1,8 @@
 //! The writes of the workload interceptors to pods and HPAs. Each is conditional on the resource version on which the decision
 //! was based.
 //!
-//! A *surge* starts a pod's replacement before the pod is evicted. It *detaches* the pod from its ReplicaSet, which then creates
-//! the replacement. To *reattach* the pod is to give it back to that ReplicaSet.
+//! A *surge* starts a pod's replacement before the pod is evicted. It either raises an HPA's `minReplicas`, or *detaches* the pod
+//! from its ReplicaSet, which then creates the replacement. To *reattach* the pod is to give it back to that ReplicaSet.
 
 use drydock_drain::karpenter::retry_without_do_not_disrupt;
 use drydock_drain::surge::{Detachment, reattach};
@@ -45,7 +45,7 @@ impl WorkloadWrite {
         }
     }
 
-    /// Whether the surge continues even if this write fails.
+    /// Whether the rest of the plan proceeds even if this write fails. A conflict or a missing pod still requires a new plan.
     pub(super) const fn is_optional(&self) -> bool {
         matches!(
             self.change,
