@@ -1,7 +1,7 @@
 //! Decides whether a pod may be evicted, or its hook started, right now. A pure function of who acts and of the observed
 //! [`LastCheckFacts`].
 //!
-//! A *request* is a pod's EvictionRequest. A *hook* is an EvictionHook, and a *slot* is a pod's entry in its status. A
+//! A *request* is a pod's EvictionRequest. A *hook* is an EvictionHook, and a *slot* is a pod's entry in a hook's status. A
 //! *hand-over* is a hook's HTTP call or Job, which may take the pod out of service for good. The *bridge* is Drydock's eviction
 //! webhook, and its *caller* is the program whose eviction it reviews. A *drainer* is a program that drains a node, such as
 //! `kubectl drain`.
@@ -11,7 +11,8 @@
 //! - The eviction API [trusts the PDB's status][eviction], which [counts a pod as healthy while it is ready][healthy]. The status
 //!   cannot show that a hook is about to make a pod unready, so `pdb_reservation` reserves that disruption.
 //! - A rolling update [scales the old ReplicaSet down as soon as enough pods are available][update], and the ReplicaSet
-//!   [deletes pods without the eviction API][delete]. So `rolling_update` gives that deletion time to show in the PDB's status.
+//!   [deletes pods without the eviction API][delete]. So `rolling_update` waits a few seconds, to let the PDB's status show
+//!   that deletion.
 //!
 //! [eviction]: https://github.com/kubernetes/kubernetes/blob/v1.34.0/pkg/registry/core/pod/storage/eviction.go#L424-L465
 //! [healthy]: https://github.com/kubernetes/kubernetes/blob/v1.34.0/pkg/controller/disruption/disruption.go#L914-L930
@@ -73,7 +74,7 @@ pub struct LastCheckFacts {
     pub is_catching_up: bool,
     /// Whether the request's only requester is a NodeMaintenance that was completed or deleted, and has yet to withdraw.
     pub is_maintenance_over: bool,
-    /// Whether the pod's deadline has passed, the pod is terminating, or the bridge has stopped waiting for its interceptors.
+    /// Whether the pod's deadline has passed, the pod is terminating, or the bridge no longer waits for the pod's interceptors.
     pub is_out_of_time: bool,
     /// Whether the request has reached the time from which it bypasses PDBs.
     pub ignores_budgets: bool,
