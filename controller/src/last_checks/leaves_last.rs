@@ -5,7 +5,7 @@
 //! EvictionRequest. A replica that can run on no other node is *pinned*.
 //!
 //! This module gathers the facts about each of the other pods, and two pure functions decide:
-//! [`NeighborProgress::is_worth_waiting`] and [`stays_for`]. Reading a volume needs an API call, so volumes are read only once
+//! [`NeighborProgress::is_worth_waiting`] and [`stays_for`]. Reading a volume needs an API call, so volumes are not read until
 //! another pod is found to be worth waiting for.
 
 mod drain;

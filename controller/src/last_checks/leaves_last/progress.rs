@@ -149,8 +149,8 @@ fn may_await(stores: &Stores, theirs: &EvictionRequest, pod: &Pod) -> bool {
         return !stores.hooks_with_slot_for(pod).is_empty()
             || hooks.any(|hook| EvictionRanking::includes(&hook));
     }
-    // Also assume a wait if both pods have a custom interceptor (neither built in nor a hook), and it is active in `theirs`. That
-    // interceptor may belong to an operator that moves its pods one at a time.
+    // Also assume a wait if both pods have the same custom interceptor (neither built in nor a hook), and it is active in
+    // `theirs`. That interceptor may belong to an operator that moves its pods one at a time.
     let mut foreign =
         interceptor_names(&own).filter(|name| is_application_interceptor(name) && hook_name(name).is_none());
     foreign.any(|name| status.active_interceptors.iter().any(|active| active == name))
