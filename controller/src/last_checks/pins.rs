@@ -100,7 +100,7 @@ impl NodePins {
     }
 
     /// Whether required pod affinity ties the pod's replacement to the current node, because it must run beside pods of other
-    /// workloads that are pinned there. Such a pod counts as pinned only if `counts` accepts its `NodePin`.
+    /// workloads that are pinned there. Each of those other pods counts as pinned only if `counts` accepts its `NodePin`.
     pub(super) async fn is_tied(
         &self,
         context: &Context,

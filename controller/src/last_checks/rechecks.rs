@@ -246,7 +246,7 @@ fn new_do_not_evict(
         // Without a NodeMaintenance, honor the annotation only if the drainer is Karpenter, which would not evict the pod now
         // either. Cluster Autoscaler, by contrast, checks its annotation only before it begins to evict.
         let is_karpenters = node_drain::drainer_of(&node) == Some(&node_drain::drainers::KARPENTER);
-        // If Karpenter is the only drainer, the annotation must be new, since Karpenter does not try to evict an annotated pod.
+        // If Karpenter is the only drainer, count the annotation as new, since Karpenter does not try to evict an annotated pod.
         // Karpenter does not cordon, so a cordon shows a second drainer. That drainer may have tried to evict an annotated pod,
         // and must not be blocked for ever.
         let drains_alone = request.spec.requesters.len() == 1 && !node_state::is_unschedulable(&node);
