@@ -106,7 +106,8 @@ impl HookGroupMember<'_> {
 /// Whether the pod belongs to a ReplicaSet, and the hook has no explicit `group`. A pod that a surge has taken out of its
 /// ReplicaSet counts too.
 ///
-/// Such a pod counts as unavailable only while it has a slot. Otherwise a rollout that is stuck for days would block every drain.
+/// An ungrouped replica counts as unavailable only while it has a slot. Otherwise a rollout that is stuck for days would block
+/// every drain.
 #[must_use]
 pub fn is_ungrouped_replica(spec: &EvictionHookSpec, pod: &ObjectMeta) -> bool {
     spec.group.is_none() && controller_of(pod).is_some_and(|owner| owner.kind == "ReplicaSet")
@@ -115,8 +116,8 @@ pub fn is_ungrouped_replica(spec: &EvictionHookSpec, pod: &ObjectMeta) -> bool {
 /// Whether the pod is a task: it runs to completion, and counts as unavailable only while it has a slot. A task may be Pending
 /// for hours, or wait for the very node that is being drained.
 ///
-/// A Job's pod is always a task. Any other pod is a task if its `restartPolicy` lets it finish, it has no readiness probe, and
-/// the hook has no explicit `group`. A probe or an explicit group suggests that the pod is a server.
+/// A Job's pod is always a task. Any other pod is a task if its `restartPolicy` lets it finish, its first container has no
+/// readiness probe, and the hook has no explicit `group`. A probe or an explicit group suggests that the pod is a server.
 #[must_use]
 pub fn is_task(spec: &EvictionHookSpec, pod: &ObjectMeta, can_finish: bool, is_probed: bool) -> bool {
     controller_of(pod).is_some_and(|owner| owner.kind == "Job")
