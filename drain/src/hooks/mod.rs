@@ -1,7 +1,7 @@
 //! The rules of EvictionHooks that the controller and the plugin share, and the sentences that describe a hook in reports.
 //!
-//! A *hook* is an EvictionHook: before a pod is evicted, it can wait, call the pod or run a Job. A hook can also limit how many
-//! of its pods are disrupted at once. Each such pod then occupies a *slot*, an entry in the hook's status.
+//! A *hook* is an EvictionHook. Before a pod is evicted, a hook can wait, call the pod or run a Job. A hook can also limit how
+//! many of its pods are disrupted at once. Each such pod then occupies a *slot*, an entry in the hook's status.
 
 mod evaluation;
 mod expression_budget;

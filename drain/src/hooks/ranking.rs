@@ -12,8 +12,8 @@ use drydock_client::evictionhook::EvictionHook;
 use drydock_machinery::interceptors::hook::Selection;
 use jiff::SignedDuration;
 
-/// How long a pod waits if a pod that must be evicted before it has no EvictionRequest yet. The wait is needed because the
-/// requests of one drain arrive in any order.
+/// How long a pod waits for another pod that must be evicted first, if that other pod has no EvictionRequest yet. The wait is
+/// needed because the requests of one drain arrive in any order.
 pub const REQUEST_ARRIVAL_WAIT: SignedDuration = SignedDuration::from_secs(2);
 
 type Labels = BTreeMap<String, String>;
@@ -28,7 +28,10 @@ impl EvictionRank {
     pub const FIRST: Self = Self(0);
 }
 
-/// The names and selectors of one namespace's hooks that have `group.last`, in the order in which the hooks run.
+/// The names and selectors of one namespace's hooks that have `group.last`, normally in the order in which the hooks run.
+///
+/// The highest priority comes first. At equal priority, hooks with an HTTP call or a Job come last. The hooks' names break any
+/// remaining tie.
 #[derive(Debug, Default)]
 pub struct EvictionRanking(Vec<(String, Arc<Selection>)>);
 
@@ -65,7 +68,7 @@ impl EvictionRanking {
         self.0.is_empty()
     }
 
-    /// The rank of a pod with these labels. Where hooks disagree, the hook that runs first wins.
+    /// The rank of a pod with these labels. Where hooks disagree, the hook that comes first in this ranking wins.
     #[must_use]
     pub fn rank(&self, labels: &Labels) -> EvictionRank {
         let bits = self.0.iter().zip((0..u128::BITS).rev());
