@@ -33,8 +33,9 @@ pub struct Attempts {
     pub pod: Option<String>,
     /// When the user last resumed its attempts after a pause, perhaps because AWS has announced a spot interruption.
     ///
-    /// A resumption counts only if it comes at least AWS's notice period (two minutes) after `since`, or after the previous
-    /// `resumed`. If a notice had caused the earlier attempts, the machine would be gone by then, so any notice must be new.
+    /// A resumption counts only if AWS's notice period (two minutes) has passed both since the first attempt and since the last
+    /// resumption that counted. If a notice had caused the earlier attempts, the machine would be gone by then, so any notice
+    /// must be new.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resumed: Option<Timestamp>,
 }

@@ -269,7 +269,8 @@ const GKE_LABEL: &str = "cloud.google.com/gke-nodepool";
 pub(super) const AWS_NOTICE: SignedDuration = SignedDuration::from_secs(120);
 pub(super) const AZURE_NOTICE: SignedDuration = SignedDuration::from_secs(30);
 
-/// The taint that aws-node-termination-handler adds at a spot interruption notice, if configured to. By default it only cordons.
+/// The taint that aws-node-termination-handler adds at a spot interruption notice, if configured to. By default the handler
+/// cordons and drains the node without tainting it.
 pub(super) const AWS_NOTICE_TAINT: &str = "aws-node-termination-handler/spot-itn";
 /// The reason of the Event that Karpenter's AWS provider publishes on a node whose spot instance is being reclaimed.
 pub const SPOT_INTERRUPTED: &str = "SpotInterrupted";
