@@ -38,7 +38,7 @@ impl NodeClaim {
             .then_some(owner.name.as_str())
     }
 
-    /// Parses a `NodeClaim`. A field that cannot be read counts as absent.
+    /// Parses a `NodeClaim`. A field that cannot be read counts as absent, and so does a duration that is not positive.
     #[must_use]
     pub fn of(claim: &Value) -> Self {
         let text = |path| claim.pointer(path).and_then(Value::as_str);
