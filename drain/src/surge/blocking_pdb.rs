@@ -36,7 +36,7 @@ impl NoSurgeReason {
 /// With the default, in which all counts are 0, that status alone decides.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Peers {
-    /// How many are not terminating, the pod itself included.
+    /// How many are neither terminating nor finished, the pod itself included.
     pub all: usize,
     /// How many of `all` are ready.
     pub ready: usize,

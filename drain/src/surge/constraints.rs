@@ -13,7 +13,8 @@ use crate::node_criteria::NodeCriteria;
 
 pub(super) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 
-/// The scheduling rules of a pod template.
+/// The scheduling rules of a pod template that Drydock evaluates: the node selector, node affinity, tolerations, topology
+/// spreads, required pod anti-affinity, and the host ports of `containers` (but not those of sidecars in `initContainers`).
 ///
 /// A `ScheduleAnyway` topology spread by hostname is left out, because it does not affect whether a pod is better evicted before
 /// its replacement starts.
