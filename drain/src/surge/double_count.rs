@@ -20,7 +20,7 @@ pub struct DoubleCount {
     pub expected: usize,
     /// How many more pods the PDB expects during the surge.
     pub extra: usize,
-    /// How many of the PDB's pods are healthy now. The controller also counts those that an EvictionHook has made unready.
+    /// How many of the PDB's pods are healthy now. Drydock's controller also counts those that an EvictionHook has made unready.
     pub healthy: usize,
 }
 

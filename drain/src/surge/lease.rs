@@ -2,7 +2,7 @@
 //!
 //! A *surge* starts the replacement first, and evicts the old pod once the replacement is ready. With such a Lease, the surge
 //! would wait in vain. But ending the surge early evicts what may be the last replica. So the old pod stays, up to the
-//! surge's timeout, while a slow start could also explain why the replacement is not ready.
+//! surge's timeout, for as long as a slow start could also explain why the replacement is not ready.
 
 use std::time::Duration;
 

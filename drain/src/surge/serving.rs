@@ -1,4 +1,6 @@
 //! Finds pods that may drop network traffic when they are replaced, because they lack a preStop hook or a readiness probe.
+//!
+//! Only the pod's `spec.containers` are checked. Sidecars in `initContainers` are ignored.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +46,7 @@ pub fn describe_missing_probe(pod: &Pod) -> String {
     describe_missing(pod, "readiness probe", has_probe)
 }
 
-/// Says that `what` is missing. Names the containers that lack it only if some other container has it.
+/// Says that `what` is missing. If some container has it, also names the containers that declare ports and lack it.
 fn describe_missing(pod: &Pod, what: &str, has: fn(&Container) -> bool) -> String {
     if !containers(pod).any(has) {
         return format!("no {what}");

@@ -29,7 +29,7 @@ const MAX_QUOTED: usize = 64;
 /// The value of `--surge`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum SurgeMode {
-    /// No pod is surged: Drydock's built-in interceptors for workloads are off.
+    /// No pod is surged: the built-in interceptors for Deployments, ReplicaSets, StatefulSets and HPAs are off.
     Off,
     /// The Deployment interceptor surges a pod only if the workload or its Namespace opts in with [`SURGE_ANNOTATION`], or the
     /// pod names that interceptor.
