@@ -29,8 +29,8 @@ pub struct Config {
     pub apiserver_kubeconfig: Option<PathBuf>,
     /// Leader election; `None` acts without a Lease.
     pub election: Option<ElectionConfig>,
-    /// The namespace of the Lease, in which a process with `--kubeconfig` stores the history of drains. A process without that
-    /// flag stores the history in its service account's namespace instead. `None` turns the history off in both cases.
+    /// The namespace of the Lease. A process with `--kubeconfig` stores the history of drains in this namespace. A process
+    /// without that flag stores the history in its service account's namespace. `None` turns the history off in both cases.
     pub history_namespace: Option<String>,
     /// The address of the HTTPS port that serves health checks, metrics and webhooks.
     pub address: SocketAddr,
@@ -81,7 +81,8 @@ pub enum LogFormat {
 /// Why the configuration was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The command line is invalid, or requests help.
+    /// clap cannot parse a flag from the command line, the environment or the `--config` file. `--help` and `--version` return
+    /// this variant too.
     #[error("{0}")]
     Arguments(#[source] clap::Error),
     /// The `--config` file cannot be read.
