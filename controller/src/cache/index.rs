@@ -52,7 +52,8 @@ type Groups<K> = HashMap<Key, BTreeMap<String, Arc<K>>>;
 pub(crate) struct Index<K>(Arc<Mutex<Groups<K>>>);
 
 impl<K: Resource> Index<K> {
-    /// The informer handler that fills the index. Objects without a key are left out.
+    /// The informer handler that fills the index. Objects without a key are left out. Objects with the same key and the same name
+    /// replace each other, even if they are in different namespaces.
     pub(crate) fn by(&self, key: fn(&K) -> Option<Key>) -> impl Fn(&Change<K>) + use<K> {
         let groups = Arc::clone(&self.0);
         move |change| {

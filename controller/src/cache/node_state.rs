@@ -75,8 +75,8 @@ pub fn is_tainted(node: &Node) -> bool {
     taints(node).iter().any(is_drain_taint)
 }
 
-/// The action's record, if the action restores something that was removed from the node, such as its record, cordon or drain
-/// taint.
+/// The action's record, if the action is a `Cordon` that repairs the node. A repair restores a lost record or cordon, or corrects
+/// the drain taint or a label while the record stays the same.
 #[must_use]
 pub fn repaired_record<'a>(node: &Node, action: &'a NodeAction) -> Option<&'a NodeRecord> {
     let NodeAction::Cordon {
