@@ -17,7 +17,7 @@ use kube::ResourceExt as _;
 use super::pod::Pod;
 use crate::runtime::sync::lock;
 
-/// For how long after the bridge has allowed an eviction the pod's deletion is attributed to that eviction.
+/// If a pod is deleted within this time after the bridge has allowed its eviction, the deletion is attributed to that eviction.
 const ADMITTED_WINDOW: SignedDuration = SignedDuration::from_secs(30);
 /// How many allowed evictions are remembered at a time. While that many are within `ADMITTED_WINDOW`, further ones are not
 /// recorded.

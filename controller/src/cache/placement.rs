@@ -44,6 +44,8 @@ impl Stores {
 
     /// How other pods constrain the placement of the pod's replacement, by topology spread, anti-affinity and host ports. The
     /// result is computed from a sample of nodes, and is valid only for questions about the nodes on which `replicas` run.
+    ///
+    /// A host port counts as taken only by the pods that have this pod's `pod-template-hash`.
     pub fn topology<'a>(
         &self,
         constraints: &Constraints,
@@ -91,8 +93,8 @@ impl Stores {
         Topology::new(constraints, &pod.metadata, &layout)
     }
 
-    /// The pods that matter for the replacement's placement, each once: those of the same pod template, and those that a topology
-    /// spread or an anti-affinity term may select.
+    /// The pods that matter for the replacement's placement, each once: those that a topology spread or an anti-affinity term may
+    /// select, and those with the pod's `pod-template-hash`. The pods of an Argo Rollout do not have that label.
     fn counted_pods(&self, constraints: &Constraints, pod: &Pod) -> Vec<Arc<Pod>> {
         let template = pod
             .labels()

@@ -316,9 +316,10 @@ pub struct PodStatus {
     /// `status.nominatedNodeName`: where the scheduler expects to place the pod, for example after it has preempted other pods
     /// there.
     pub nominated_node: Option<Box<str>>,
-    /// Whether a container other than an init container has failed to start, or keeps crashing.
+    /// Whether a container other than an init container waits for a reason that `is_start_failure` accepts: a backoff such as
+    /// `CrashLoopBackOff`, or a mistake such as an invalid image name.
     pub has_failing_container: bool,
-    /// Whether an init container has failed to start, or keeps crashing.
+    /// As `has_failing_container`, but for the init containers.
     pub has_failing_init_container: bool,
     /// Whether a container was terminated without a recorded exit, as happens when the node reboots.
     pub has_lost_container: bool,
@@ -535,7 +536,7 @@ impl Pod {
     }
 
     /// As [`Self::do_not_evict`], but `None` unless the pod's `restartPolicy` lets it run to completion. A pod for which this
-    /// returns `Some` is called *busy*.
+    /// returns `Some` is called *busy* until its protection expires. This function does not check the expiry.
     #[must_use]
     pub fn busy(&self) -> Option<DoNotEvict> {
         if self.spec.can_finish {
