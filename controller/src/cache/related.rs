@@ -1,7 +1,7 @@
 //! Indexed lookups of related nodes, pods, PDBs and hooks. With the indexes, most lookups do not scan the namespace.
 //!
-//! A *hook* is an EvictionHook. It handles a limited number of pods at a time, and each of them occupies a *slot* in the hook's
-//! status. A *request* is an EvictionRequest.
+//! A *hook* is an EvictionHook. It may limit how many pods it handles at a time. Each of those pods then occupies a *slot* in
+//! the hook's status. A *request* is an EvictionRequest.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -25,8 +25,8 @@ use super::pod::Pod;
 use super::stores::Stores;
 use crate::runtime::store_index::{Indexed, Term};
 
-/// The index key of a PDB or hook whose selector names no label value that a pod must have. Such a selector is checked against
-/// every pod.
+/// The index key of a PDB or hook whose selector has no `matchLabels` entry and no `In` expression with values. Such a selector
+/// is checked against every pod of its namespace.
 const ANY_LABELS: Term<'static> = Term::Class("unlabeled");
 /// The index key of a hook with `spec.group.last`, which selects the pods to evict last.
 const RANKING_HOOK: Term<'static> = Term::Class("ranks");
@@ -347,8 +347,8 @@ impl Stores {
     }
 
     /// The hooks that may apply to a pod, given one or more versions of it (`states`). These are the hooks whose selector may
-    /// match any version's labels, the hook that the pod's `NAME_LABEL` names, and the hooks with a slot for the pod or for
-    /// another pod of its owner.
+    /// match any version's labels, the hook that the pod's `NAME_LABEL` names, and the hooks with a slot that names the pod or
+    /// the pod's controller.
     #[must_use]
     pub fn hooks_concerning(&self, states: &[&Pod]) -> Vec<Arc<EvictionHook>> {
         let Some(pod) = states.last().filter(|pod| self.hooks.len_in(pod.namespace()) > 0) else {

@@ -24,7 +24,7 @@ use kube::ResourceExt;
 /// An annotation on a pod's request, whose JSON value names the pod's node and controller. A drain uses it to notice when that
 /// controller recreates pods on the node that is being drained.
 pub const SUCCESSOR_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/successor";
-/// The annotation that counts the earlier requests for the same pod that a maintenance has deleted and created again.
+/// The annotation that counts how many times a drain has deleted the pod's finished request and created a new one.
 pub const REPLACED_ANNOTATION: &str = "nodemaintenance.coordination.k8s.io/replaced-requests";
 /// The annotation that says which user nominated the pod for eviction through `POST /descheduling/nominations`, and until when.
 pub const NOMINATIONS_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/descheduling";

@@ -69,7 +69,7 @@ impl Selectors {
             .get(&budget.metadata, || selector_of(budget).map(Arc::new))
     }
 
-    /// Whether the PDB selects a pod of its namespace.
+    /// Whether the PDB selects this pod. The caller must compare the namespaces.
     #[must_use]
     pub fn budget_selects(&self, budget: &PodDisruptionBudget, pod: &Pod) -> bool {
         let label = |key: &str| pod.labels().get(key).map(String::as_str);
