@@ -53,8 +53,9 @@ impl Stores {
         !pods.is_empty() && pods.iter().all(|pod| may_be_unreachable(pod, now))
     }
 
-    /// Whether a pod of drydock-apiserver is starting, without a failure so far, on a ready node that is not being drained. A pod
-    /// that became ready only recently still counts as starting.
+    /// Whether a pod of drydock-apiserver is starting on a ready node that is not being drained. A pod that became ready only
+    /// recently still counts as starting. A pod does not count while one of its containers waits for a reason such as
+    /// `CrashLoopBackOff` or `InvalidImageName`.
     pub(crate) fn is_server_starting(&self, namespace: &str, now: Timestamp) -> bool {
         self.server_pods(namespace).iter().any(|pod| {
             let node = self.node_of(pod);

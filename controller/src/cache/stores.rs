@@ -50,8 +50,8 @@ const FAILURE_POLL: Duration = Duration::from_secs(1);
 /// After a list has made no progress for this long, `Stores::is_listing` ignores it. So does `Stores::is_current`, if the kind is
 /// optional.
 const LIST_STALL_TIMEOUT: Duration = Duration::from_mins(1);
-/// How long hooks and the Deployment interceptor use the cached PDBs while the PDB watch makes no progress. A stale PDB that
-/// allows no disruption must not block a hook for ever.
+/// How long hooks and the Deployment interceptor use the cached PDBs while kube-apiserver is up but the PDB watch makes no
+/// progress. A stale PDB that allows no disruption must not block a hook for ever.
 const STALE_BUDGETS_TIMEOUT: Duration = Duration::from_mins(5);
 /// Annotations of a node that controllers read. `trim_node` keeps these and a few others.
 const NODE_ANNOTATIONS: [&str; 7] = [
@@ -354,9 +354,9 @@ impl Stores {
 
     /// Why hooks and the Deployment interceptor cannot use the cached PDBs; `None` if they can.
     ///
-    /// During an outage or a relist, the cached PDBs stay usable for `STALE_BUDGETS_TIMEOUT`, because stale PDBs are better than
-    /// none. Without PDBs, a Deployment's surge cannot proceed, and a hook takes its pod out of service unchecked: kube-apiserver
-    /// enforces PDBs only at the eviction.
+    /// Once listed, the cached PDBs stay usable until their watch has made no progress for `STALE_BUDGETS_TIMEOUT` while
+    /// kube-apiserver was up. Stale PDBs are better than none. Without PDBs, a Deployment's surge cannot proceed, and a hook
+    /// takes its pod out of service unchecked: kube-apiserver enforces PDBs only at the eviction.
     #[must_use]
     pub fn unusable_budgets(&self) -> Option<String> {
         self.unwatched_budgets().filter(|_| {
