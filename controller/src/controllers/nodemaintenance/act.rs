@@ -471,7 +471,8 @@ impl PlanExecutor {
         }
     }
 
-    /// Whether the maintenance's finalizer may be removed, because a consistent read shows that it has released all its nodes.
+    /// Whether the maintenance's finalizer may be removed, because a consistent read shows that each of its nodes has been
+    /// released or left to other maintenances.
     async fn may_complete(&self, maintenance: &NodeMaintenance) -> Result<bool, Error> {
         // Skip the read for a maintenance in the stage Idle, which has changed no node.
         if maintenance.spec.stage == Stage::Idle {

@@ -1,4 +1,5 @@
-//! Finds the nodes that a NodeMaintenance has yet to release. To *release* a node is to return it to its earlier state.
+//! Finds the nodes that a NodeMaintenance has yet to release. To *release* a node is to return it to its earlier state, or to
+//! leave it to the other maintenances that still keep it cordoned.
 //!
 //! The maintenance keeps its finalizer until all its nodes are released. The check needs a consistent read, because the cache may
 //! not show that a node was just cordoned. Removing the finalizer too early would leave that node cordoned for a maintenance that

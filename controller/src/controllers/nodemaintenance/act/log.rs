@@ -46,8 +46,8 @@ pub(super) fn node_change(node: &Node, action: &NodeAction) {
     action_log::write(subject, &content);
 }
 
-/// Logs the blockers in the maintenance's status that no EvictionRequest reports, such as a pod with a do-not-evict annotation or
-/// an attached volume.
+/// Logs the blockers in the maintenance's status that no EvictionRequest reports, such as a volume that is still attached, or a
+/// pod with a do-not-evict annotation.
 pub(super) fn blockers(log: &ActionLog, maintenance: &NodeMaintenance, status: &NodeMaintenanceStatus) {
     for blocker in &status.blockers {
         let is_reason_of_request =

@@ -257,8 +257,8 @@ impl MaintenanceRequestWriter {
             names.any(|requester| requester.name == NODE_MAINTENANCE_REQUESTER)
         };
         if is_listed(&left) && !left.is_finished() {
-            // Remove the maintenance requester by a merge patch. The apply has kept it because it has a second owner in
-            // `managedFields`, such as a merge patch from `amend` or the field manager of an earlier release.
+            // Remove the maintenance requester by a merge patch. The apply has kept the entry because another field manager
+            // owns it, such as that of an earlier release.
             left.spec
                 .requesters
                 .retain(|requester| requester.name != NODE_MAINTENANCE_REQUESTER);
