@@ -1,4 +1,4 @@
-//! Indexes by node that the informers keep up to date for the planner of NodeMaintenances.
+//! Per-node indexes for the planner of NodeMaintenances. The informers keep them up to date.
 //!
 //! For each node, the indexes list its pods, and which of them have an unfinished EvictionRequest ("request") from a maintenance.
 //! The indexes also list the evictions of pods that may *come back*: their controller can recreate them on the node despite the
@@ -344,7 +344,7 @@ impl ClusterIndex {
         index
     }
 
-    /// The contents of the indexes without their versions, sorted so that tests can compare them.
+    /// The entries of `Indexes::nodes` without their versions, sorted so that tests can compare them.
     pub(crate) fn dump(&self) -> Vec<DumpedNode> {
         fn sorted<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
             let mut items: Vec<T> = items.collect();

@@ -95,7 +95,7 @@ impl InterceptorLookups {
     }
 
     /// Answers each `Question` that can change what a drain does with a pod, and writes the answers into the pods of `state`.
-    /// Returns when the next lookup is due.
+    /// Returns the time at which the next lookup is due.
     pub(super) async fn resolve(&self, state: &mut ClusterState, now: Timestamp) -> Option<Timestamp> {
         let queries = self.queries(state);
         let mut due = queries.clone();
@@ -184,7 +184,8 @@ impl InterceptorLookups {
             Question::WaitHook => self.has_wait_hook(pod).await,
         };
         let mut answers = lock(&self.answers);
-        // Keep the last answer if the lookup failed, so that an outage neither starts nor cancels an eviction.
+        // If the lookup failed, keep the last answer, because changing it during an outage could start or cancel an eviction. If
+        // there is no last answer, as after a restart, the answer is no.
         let is_yes = found.unwrap_or_else(|| answers.get(&query.key()).is_some_and(|last| last.is_yes));
         let answer = Answer {
             pod: Arc::clone(pod),
