@@ -475,7 +475,7 @@ impl ClusterState {
         self.nodes.get(pod.node)?.agent.as_ref()
     }
 
-    /// Whether it is the ready pod of a node agent.
+    /// Whether the pod is its node's agent, and is ready.
     pub(super) fn is_agent(&self, pod: &PodFacts) -> bool {
         pod.is_tolerant_daemon_set_pod
             && self
@@ -483,7 +483,7 @@ impl ClusterState {
                 .is_some_and(|agent| agent.is(&pod.namespace, &pod.name))
     }
 
-    /// Whether it is a static pod that no node agent is going to stop.
+    /// Whether the pod is a static pod that no node agent is going to stop.
     pub(super) fn is_unstoppable_static_pod(&self, pod: &PodFacts) -> bool {
         pod.profile().is(&PodType::Static)
             && (self
@@ -501,7 +501,8 @@ impl ClusterState {
 pub enum RequestAction {
     /// Create it.
     Create {
-        /// With `Some`, the request gets an annotation that names the pod's node and controller.
+        /// If this is `Some` and the pod has a controller, the request gets an annotation that names the pod's node and
+        /// controller.
         ///
         /// `Some(false)` for a pod that was created after its node's drain began. `Some(true)` for an older pod that its
         /// controller may recreate on the node despite the cordon.
