@@ -45,15 +45,14 @@ impl Key {
     }
 }
 
-/// The indexed objects, by the [`Key`] under which they are indexed, and then by their own name.
-type Groups<K> = HashMap<Key, BTreeMap<String, Arc<K>>>;
+/// The indexed objects, by the [`Key`] under which they are indexed, and then by their own namespace and name.
+type Groups<K> = HashMap<Key, BTreeMap<(Option<String>, String), Arc<K>>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Index<K>(Arc<Mutex<Groups<K>>>);
 
 impl<K: Resource> Index<K> {
-    /// The informer handler that fills the index. Objects without a key are left out. Objects with the same key and the same name
-    /// replace each other, even if they are in different namespaces.
+    /// The informer handler that fills the index. Objects without a key are left out.
     pub(crate) fn by(&self, key: fn(&K) -> Option<Key>) -> impl Fn(&Change<K>) + use<K> {
         let groups = Arc::clone(&self.0);
         move |change| {
@@ -62,7 +61,7 @@ impl<K: Resource> Index<K> {
                 && let Some(key) = key(old)
                 && let Some(group) = groups.get_mut(&key)
             {
-                group.remove(&old.name_any());
+                group.remove(&(old.namespace(), old.name_any()));
                 if group.is_empty() {
                     groups.remove(&key);
                 }
@@ -73,7 +72,7 @@ impl<K: Resource> Index<K> {
                 groups
                     .entry(key)
                     .or_default()
-                    .insert(new.name_any(), Arc::clone(new));
+                    .insert((new.namespace(), new.name_any()), Arc::clone(new));
             }
         }
     }
@@ -84,5 +83,39 @@ impl<K: Resource> Index<K> {
         let groups = lock(&self.0);
         let found = keys.into_iter().filter_map(|key| groups.get(key));
         found.flat_map(BTreeMap::values).cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::Pod;
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn pods_with_one_name_in_two_namespaces_share_the_key_of_their_node() {
+        let index = Index::<Pod>::default();
+        let handler = index.by(|_| Some(Key::new("", "Node", "a")));
+        let pod = |namespace: &str| {
+            let pod = json!({"metadata": {"name": "db-0", "namespace": namespace}});
+            Some(Arc::new(from_value::<Pod>(pod).unwrap()))
+        };
+        let namespaces = || -> Vec<String> {
+            let found = index.get([&Key::new("", "Node", "a")]);
+            found.iter().filter_map(|pod| pod.namespace()).collect()
+        };
+        for namespace in ["one", "two"] {
+            handler(&Change {
+                old: None,
+                new: pod(namespace),
+            });
+        }
+        assert_eq!(namespaces(), ["one", "two"]);
+        handler(&Change {
+            old: pod("one"),
+            new: None,
+        });
+        assert_eq!(namespaces(), ["two"]);
     }
 }
