@@ -297,6 +297,8 @@ fn from_file(
         }
         let value = match value {
             serde_json::Value::String(text) => text,
+            // Skip the flag, because clap would read `--FLAG=` as a list of one empty string.
+            serde_json::Value::Array(items) if items.is_empty() && is_list_without_default(&flag) => continue,
             serde_json::Value::Array(items) => {
                 let items: Vec<_> = items
                     .iter()
@@ -313,6 +315,16 @@ fn from_file(
         arguments.push(format!("--{flag}={value}").into());
     }
     Ok(arguments)
+}
+
+fn is_list_without_default(flag: &str) -> bool {
+    <Flags as clap::CommandFactory>::command()
+        .get_arguments()
+        .any(|argument| {
+            argument.get_long() == Some(flag)
+                && argument.get_value_delimiter().is_some()
+                && argument.get_default_values().is_empty()
+        })
 }
 
 /// Whether the command line has `--FLAG` or `--FLAG=VALUE`.
@@ -531,6 +543,15 @@ mod tests {
             open_paths(&[joined.as_str(), FLAG, "/readyz"]),
             ["/livez", "/readyz"]
         );
+    }
+
+    #[test]
+    fn an_empty_list_in_the_file_is_accepted_and_replaces_a_default() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        file.write_all(b"excluded-label-prefixes: []\nallowed-reserved-names: []\nauthorization-always-allow-paths: []\n")
+            .unwrap();
+        let config = parse(&[], &[("DRYDOCK_CONFIG", file.path().to_str().unwrap())]).unwrap();
+        assert_eq!(config.open_paths.concat(), "");
     }
 
     #[test]
