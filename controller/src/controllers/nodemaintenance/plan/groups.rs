@@ -23,9 +23,9 @@ const UNREAD_RETRY_SECONDS: i32 = 1;
 /// The groups whose eviction has begun.
 #[derive(Debug)]
 pub(super) struct GroupEvictions {
-    /// For each node, the groups that its drain evicts. They are stored in the node's annotation. Each group has the creation
-    /// time of its youngest member. Pods created after that time count as replacements, and are not evicted just for being
-    /// members.
+    /// For each node, the groups that its drain evicts. They are stored in the node's annotation. Each group maps to the creation
+    /// time of the member that was youngest when the group's eviction began. Members created later count as replacements, and are
+    /// not evicted just for being members.
     pub(super) begun: ByNode<BTreeMap<String, Time>>,
     /// For each pod that is evicted only because of its group: the node whose drain causes the eviction.
     pub(super) causing_nodes: BTreeMap<PodId, NodeId>,
