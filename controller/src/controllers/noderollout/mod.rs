@@ -56,9 +56,9 @@ use crate::runtime::work_queue::Outcome;
 const DEBOUNCE: Duration = Duration::from_millis(100);
 /// The pause between rounds grows by this much per node, because a round visits every node. `DEBOUNCE` is the minimum.
 const DEBOUNCE_PER_NODE: Duration = Duration::from_micros(200);
-/// The delay after a round that had a write conflict, or left reads or writes undone.
+/// The timer that a round sets if it had a write conflict, or left reads or writes undone.
 const CONFLICT_RETRY: Duration = Duration::from_millis(250);
-/// The delay after a round with a failed call.
+/// The timer that a round sets to retry a failed call. A change or another timer can start the next round sooner.
 const RETRY: Duration = Duration::from_secs(3);
 /// How many batches of reads a round makes at most. Further reads wait for the next round, so that checking the gates of many
 /// waiting nodes does not delay the nodes that are already in progress.

@@ -31,7 +31,8 @@ use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodInventory;
 use crate::runtime::events::EventContent;
 use crate::runtime::informer::Store;
 
-/// The rollouts and the cached cluster state at the start of a round.
+/// The rollouts and the cached cluster state that a round plans with. `rollouts`, `nodes` and `maintenances` are copies from the
+/// start of the round. The stores, `pods` and `workloads` keep following the watches during the round.
 #[derive(Debug)]
 pub struct Cluster<'a> {
     /// All rollouts, as the server listed them in this round.
