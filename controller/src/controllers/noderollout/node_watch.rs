@@ -5,7 +5,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-/// For how long after it was sent a write can prove that the cache is current.
+/// A write that was sent longer ago than this no longer proves that the cache is current.
 const MAX_AGE: SignedDuration = SignedDuration::from_secs(1);
 
 /// The recent writes that annotated a node as done.
