@@ -139,7 +139,8 @@ fn delete(child: &NodeMaintenance) -> Option<Write> {
         })
 }
 
-/// Deletes the completed maintenances and the Jobs of nodes that have left the status. Returns whether none is left.
+/// Deletes the completed maintenances of nodes that have left the status, and the rollout's Jobs that no entry names. Returns
+/// whether none is left.
 ///
 /// A maintenance that is not completed is kept, so that its node stays cordoned. That is meant for a retired node
 /// (`until: Drained`), for a failed node that was skipped, and for a failed node of a deleted rollout.
