@@ -249,8 +249,11 @@ fn displaced(attempt: &NodeAttempt<'_>, workload: &Workload) -> i32 {
     i32::try_from(included.count()).unwrap_or_default()
 }
 
-/// Checks that each evicted workload, except DaemonSets, has as many ready pods as before the drain, or as many as it wants now.
-/// Unscheduled pods that the drains of other nodes may have displaced count as ready.
+/// Checks that each evicted workload, except DaemonSets, has as many ready pods as before the drain. Unscheduled pods that the
+/// drains of other nodes may have displaced count as ready.
+///
+/// A workload with fewer pods also passes if all of them are ready, and it wants no more replicas. If its desired replicas are
+/// unknown, the check assumes after `CREATION_GRACE` that it wants no more.
 fn check_workloads(attempt: &NodeAttempt<'_>) -> Check {
     let pass = attempt.pass;
     for workload in attempt
