@@ -54,7 +54,8 @@ pub(super) struct Recorder<'a> {
     /// The observations that were taken from the observer and are not written yet. They go back to the observer when this replica
     /// gives up the Lease.
     unsaved: Vec<PodObservation>,
-    /// The time since which `unsaved` is complete. It may lack earlier changes of the history, even unwritten ones.
+    /// The time since which `unsaved` is complete. An earlier change of the history may be neither written nor in `unsaved`,
+    /// because `unsaved` is cleared when it is full, and cannot hold a drainer's stop.
     unsaved_since: Timestamp,
     /// When the last write was tried, and how long after that the next may follow.
     written: (Timestamp, SignedDuration),
