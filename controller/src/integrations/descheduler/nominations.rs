@@ -63,8 +63,8 @@ const HOUR: Duration = Duration::from_hours(1);
 pub struct Options {
     /// The limits within which nominations are accepted.
     pub limits: NominationLimits,
-    /// How long after a nomination [`REQUESTER`] is withdrawn from the pod's request. Nominating the pod again does not extend
-    /// this time.
+    /// The time from a nomination until Drydock withdraws [`REQUESTER`] from the pod's request. Nominating the pod again does not
+    /// extend this time.
     pub lifetime: Duration,
 }
 
