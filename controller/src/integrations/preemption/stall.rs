@@ -20,7 +20,7 @@ const LONGEST_QUEUE_TIME: SignedDuration = SignedDuration::from_secs(90);
 
 #[derive(Debug, Default)]
 struct SchedulerQueue {
-    /// When each pod appeared that the scheduler has not tried yet, by UID.
+    /// The pods that the scheduler has not tried yet, by UID. Each has the time at which this process first saw it untried.
     untried: HashMap<String, Timestamp>,
     /// When the scheduler last tried to schedule a pod from `untried`.
     progress: Option<Timestamp>,

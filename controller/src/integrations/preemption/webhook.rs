@@ -31,8 +31,9 @@ pub(super) const PATH: &str = "/admit/preemptions";
 /// How long a review waits for the preemptor's nomination. A scheduler that preempts synchronously writes the nomination only
 /// after the deletion, and so is delayed by this long.
 const NOMINATION_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a review waits for the scheduler to try another queued pod. If it tries none, the scheduler counts as stalled by this
-/// deletion, and the webhook allows the deletion. This is also how long a review retries a write that has conflicted.
+/// If other pods are in the scheduler's queue, how long a review waits for the scheduler to try one of them. A scheduler that
+/// tries none counts as stalled by this deletion, and the webhook allows the deletion. This is also how long a review retries a
+/// write that has conflicted.
 const STALL_TIMEOUT: Duration = Duration::from_millis(1400);
 const POLL: Duration = Duration::from_millis(20);
 /// The time limit of a review, from its arrival. It leaves time to send the response.
