@@ -1,4 +1,5 @@
-//! Calls to the Kubernetes API. Every call has a deadline, and errors are classified by what the caller does next.
+//! Calls to the Kubernetes API. Every call has a deadline. The methods of `Error` recognize the failures that callers handle
+//! specially, such as a conflict or a missing object.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
