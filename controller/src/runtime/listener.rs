@@ -64,7 +64,7 @@ pub enum ListenerError {
     /// The TLS library supports none of its own default protocol versions.
     #[error("cannot set up TLS")]
     Protocols(#[source] rustls::Error),
-    /// The certificate and key cannot be read, or were rejected.
+    /// A certificate, key or CA file cannot be read, or the serving certificate or its key was rejected.
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The CA bundle for client certificates is invalid.
