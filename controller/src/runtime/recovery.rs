@@ -45,7 +45,7 @@ impl std::fmt::Debug for ServerRecovery {
 struct State {
     is_unavailable: bool,
     returned_at: Option<Instant>,
-    /// When a watch first got `410 Gone`. Cleared once the caches have caught up.
+    /// When a watch first got `410 Gone`. Cleared when `catching_up` finds that the caches have caught up.
     expired_at: Option<Instant>,
     watches: Vec<(Arc<WatchHealth>, WatchImportance)>,
 }
