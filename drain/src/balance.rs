@@ -64,8 +64,8 @@ pub fn set_cost(pod: &ObjectMeta, cost: i32) -> Value {
     patch(pod, &json!({COST: cost, OWN_COST: cost}))
 }
 
-/// The merge patch that removes Drydock's deletion cost, but keeps a cost that somebody else has set. The patch fails if the pod
-/// has changed since it was read.
+/// The merge patch that removes the deletion cost that Drydock has set for balancing. It keeps any other cost, including one that
+/// an eviction interceptor has lowered. The patch fails if the pod has changed since it was read.
 #[must_use]
 pub fn remove_cost(pod: &ObjectMeta) -> Value {
     let is_own = |key| has_cost_record(pod) && annotation(pod, key) == annotation(pod, OWN_COST);

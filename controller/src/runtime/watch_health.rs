@@ -28,8 +28,8 @@ const STABLE_AFTER: Duration = Duration::from_secs(5);
 pub(super) const RESUME_TIME: Duration = Duration::from_secs(1);
 /// The longest pause between two attempts to list or watch while the server is unavailable.
 pub(super) const LONGEST_PAUSE_IN_OUTAGE: Duration = Duration::from_secs(10);
-/// How long after an error of an unavailable server it takes to know whether a retry has worked. This covers the longest pause
-/// before the retry, and the time until the new watch counts as working.
+/// How long it takes to know whether a retry has worked, after a watch has found the server unavailable. This covers the longest
+/// pause before the retry, and the time until the new watch counts as working.
 pub(crate) const RETRY_WINDOW: Duration =
     Duration::from_secs(LONGEST_PAUSE_IN_OUTAGE.as_secs() + STABLE_AFTER.as_secs() + 1);
 /// How long a server may take to send the response headers of a list or a new watch. A resumed watch gets [`CALL_DEADLINE`].
@@ -80,7 +80,7 @@ struct State {
     list: Option<ListProgress>,
     last_error: Option<Instant>,
     server: ServerContact,
-    /// When `WatchHealth::reviewed` was first called during the watch's failure.
+    /// When `WatchHealth::reviewed` was first called after the watch began to fail, or after its list last made progress.
     reviewed_at: Option<Instant>,
 }
 
@@ -227,7 +227,8 @@ impl WatchHealth {
         }
     }
 
-    /// The time since `reviewed` was first called during the watch's current failure.
+    /// The time since `reviewed` was first called during the watch's current failure. During a list, whether or not the watch is
+    /// failing, the first call after the list's last progress counts instead.
     #[must_use]
     pub fn reviewed_for(&self) -> Option<Duration> {
         let state = lock(&self.0);
