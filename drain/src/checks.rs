@@ -27,7 +27,7 @@ macro_rules! checks {
     };
 }
 
-// Findings of one severity are listed in this order.
+// `preflight` sorts findings of the same severity in this order.
 checks! {
     AllReplicas, Annotated, BudgetExhausted, BudgetIgnored, BudgetNever, BudgetNotComputable,
     BudgetNotObserved, BudgetUsedUp, BusyPod, ClockSkew, ComesBack, ControllerDown, Cordoned,
@@ -60,8 +60,8 @@ impl Check {
         )
     }
 
-    /// Whether the finding is about a broken EvictionHook or EvictionInterceptor, or about a hook whose concurrency limit (its
-    /// `group`) allows no disruption. If that makes the pod wait, a requester's deadline ends the wait.
+    /// Whether the finding is about a broken EvictionHook or EvictionInterceptor, or predicts that a hook's concurrency limit
+    /// (its `group`) blocks the eviction. If that makes the pod wait, a requester's deadline ends the wait.
     #[must_use]
     pub const fn is_about_interceptors(self) -> bool {
         matches!(

@@ -5,7 +5,7 @@
 //! data as [risky](Advice::risky).
 //!
 //! A *request* is an EvictionRequest. A *surge* starts a pod's replacement before the eviction. A *hook* is an EvictionHook, and
-//! its *slots* limit for how many pods it runs at a time. The *bridge* is our eviction webhook.
+//! its *slots* limit how many pods it handles at a time. The *bridge* is our eviction webhook.
 
 use drydock_client::evictionhook::NAME_LABEL;
 use drydock_client::evictionrequest::RESTORED_ANNOTATION;
