@@ -215,7 +215,7 @@ pub struct Explanation {
     /// From when Drydock may bypass the pod's PDBs by deleting the pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ignore_budgets_after: Option<Timestamp>,
-    /// How many of the controller's attempts to evict the pod have failed.
+    /// How many of the controller's attempts to evict the pod have failed. The DaemonSet interceptor's attempts are not counted.
     pub failed_attempts: i32,
     /// When the eviction API is called again.
     #[serde(skip_serializing_if = "Option::is_none")]
