@@ -48,7 +48,8 @@ pub(super) fn with_warning(facts: &Facts<'_>, mut blocked: Blocked) -> Blocked {
     else {
         return blocked;
     };
-    // Skip `FailedScheduling`: it is obsolete once the pod has a node, and until then the surge's message already quotes it.
+    // Skip `FailedScheduling`: it is obsolete once the unready pod has a node. Until then, a surge's message already quotes the
+    // scheduler, although the message about a hook's slot does not.
     let warnings = related.events.iter().filter(|event| {
         event.involved_object.uid == awaited.metadata.uid
             && event.type_.as_deref() == Some("Warning")

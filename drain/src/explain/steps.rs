@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use crate::shell::quoted;
 use crate::workloads::owner;
 
-/// Once a wait without a known fault has lasted this long, the advice offers risky ways to end it.
+/// How long a wait without a known fault counts as normal. Some risky advice, such as to skip the interceptors, is omitted until
+/// then.
 pub const LONG_WAIT: SignedDuration = SignedDuration::from_mins(5);
 
 /// Something that a person can do.
