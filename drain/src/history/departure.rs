@@ -59,8 +59,8 @@ pub struct PodDeparture {
     pub has_wait: bool,
     /// Whether the pod left through the eviction API.
     pub is_evicted: bool,
-    /// Whether something other than an eviction or the pod's owner has stopped the pod, such as a preemption, the kubelet or a
-    /// taint.
+    /// Whether a disruption other than an eviction has stopped the pod, such as a preemption, a taint or a node's shutdown. A
+    /// plain deletion does not count, whoever made it.
     pub was_stopped: bool,
     /// Whether no other pod left the node at the same moment, and the node is merely cordoned, by kubectl or by an unknown
     /// program. That suggests that no drain is going on, since a drainer would remove several pods together.

@@ -21,9 +21,10 @@ const MAX_INDIRECT_OUTAGES: usize = 3;
 pub struct AffectedWorkload {
     /// The workload.
     pub workload: WorkloadRef,
-    /// A node that is being drained, and that has or recently had a pod of the workload.
+    /// A node with a current or recent drain. The node has or recently had a pod of the workload.
     pub drained_node: Option<DrainedNode>,
-    /// When the workload last stopped being stable.
+    /// When the workload last stopped being stable. If its availability is not tracked, as for a Job or Drydock's own pods, this
+    /// is the time of the loss.
     pub unstable_since: Timestamp,
 }
 
@@ -69,8 +70,8 @@ impl AffectedWorkload {
 }
 
 impl History {
-    /// Records the loss if it is a new harm to the pod's workload, and a drain has affected that workload or the workload of a
-    /// possible preemptor. Returns whether the loss was recorded.
+    /// Records the loss if it is a new harm to the pod's workload, and a drain has affected the workload of a possible preemptor.
+    /// If a drain has affected only the pod's own workload, records only a new outage. Returns whether the loss was recorded.
     pub(super) fn add_loss(&mut self, loss: IndirectLoss) -> bool {
         let mut candidates = loss.preemptors.iter().chain([&loss.victim]);
         let found = candidates.find_map(|affected| {
