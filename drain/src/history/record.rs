@@ -92,7 +92,8 @@ pub struct DrainRecord {
     pub last: String,
     /// How many pods left.
     pub pods: usize,
-    /// The workloads that are counted but not listed in `harms`, by effect.
+    /// The workloads that are counted without their names, by effect. A workload that lost several pods can be counted under
+    /// several effects, and be in `harms` too.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tallies: BTreeMap<WorkloadEffect, WorkloadTally>,
     /// The workloads that suffered.
@@ -185,7 +186,7 @@ pub struct Harm {
     /// Whether the pod was a task or had no controller. Release 0.4 did not store this field.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_task: bool,
-    /// Whether the pod left through the eviction API.
+    /// Whether the pod left the drained node through the eviction API. False for a pod that was evicted from another node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_evicted: bool,
     /// Whether the outage is still unconfirmed, because the workload may have been deleted or scaled to zero on purpose. Until

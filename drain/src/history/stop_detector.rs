@@ -85,7 +85,8 @@ impl DelayedDrainerRun {
     }
 
     /// Whether the drainer has probably timed out while it waited for pods to terminate, after the bridge had delayed their
-    /// eviction. Its timeout is assumed to be `COMMON_DRAINER_TIMEOUT`, unless it made an attempt after that time.
+    /// eviction. The drainer's timeout is assumed to be `COMMON_DRAINER_TIMEOUT`. So the result is false if the drainer made an
+    /// attempt after that time, or if the bridge had a deadline for the drain.
     fn is_overdue(&self, now: Timestamp) -> bool {
         !self.has_deadline
             && now.duration_since(self.since) >= COMMON_DRAINER_TIMEOUT
