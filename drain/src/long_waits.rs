@@ -116,8 +116,9 @@ fn wait<'a>(facts: &'a ClusterFacts, found: &ParsedPod, budgets: &[&PodDisruptio
     }
 }
 
-/// Whether the Deployment interceptor is expected to make the pod wait for a replacement when its node is drained. This follows
-/// from specs, such as the workload's and its PDBs', and not from the cluster's present health or capacity.
+/// Whether the Deployment interceptor is expected to surge the pod in a drain or, if `maxSurge` is 0, to limit how many of the
+/// workload's pods leave at a time. This follows from specs, such as the workload's and its PDBs', and not from the cluster's
+/// present health or capacity.
 fn awaits_replacement(facts: &ClusterFacts, found: &ParsedPod, budgets: &[&PodDisruptionBudget]) -> bool {
     let surging = facts
         .workloads
