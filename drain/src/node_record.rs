@@ -133,7 +133,7 @@ impl NodeRecord {
 pub struct RecordedMaintenance {
     /// Its name.
     pub name: String,
-    /// Its UID; empty in records of earlier releases.
+    /// Its UID; empty if the annotation lacks it. Every release of Drydock records the UID.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub uid: String,
     /// Its stage.
