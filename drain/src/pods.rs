@@ -72,6 +72,9 @@ pub struct PodProfile<'a> {
     pub is_of_job: bool,
     /// The pod's do-not-evict annotation or label, if the pod runs to completion, is not terminating, and its containers are [not
     /// stuck](ContainerActivity).
+    ///
+    /// Callers that decide how long a drain waits reset this to `None` if a hook with `spec.wait` applies to the pod. That hook
+    /// then decides how long to wait, instead of the maintenance.
     pub busy: Option<DoNotEvict>,
 }
 
@@ -193,7 +196,9 @@ pub fn workload(pod: &ObjectMeta) -> Option<(&str, &str)> {
 /// Whether this is a mirror pod. Only the node's kubelet can end the static pod behind a mirror pod.
 ///
 /// Only the mirror annotation is checked, not the owner, since whoever creates a pod chooses its owners. The annotation is safe
-/// to trust: it can be set only together with a node and never changed, and a kubelet deletes mirror pods that mirror nothing.
+/// to trust. kube-apiserver accepts it only on a pod that is created with `spec.nodeName`, and never lets it change. That node's
+/// kubelet deletes a mirror pod that has no static pod.
+///
 /// See <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/apis/core/validation/validation.go> and
 /// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/kubelet/kubelet_pods.go>.
 #[must_use]
