@@ -67,8 +67,8 @@ pub struct ClusterFacts {
     pub rules: Vec<EvictionInterceptor>,
     /// The EvictionHooks in the namespaces of `pods`.
     pub hooks: Vec<EvictionHook>,
-    /// The EvictionRequests. `check` may read only those in the namespaces of `pods`. In a large cluster, the prediction before
-    /// `kubectl drydock drain` reads none.
+    /// The EvictionRequests. For `check`, those outside the namespaces of `pods` may be missing. In a large cluster, the
+    /// prediction before `kubectl drydock drain` reads none.
     pub requests: Vec<EvictionRequest>,
     /// All NodeMaintenances.
     pub maintenances: Vec<NodeMaintenance>,
