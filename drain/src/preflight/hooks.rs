@@ -344,7 +344,8 @@ impl<'a> SimulatedHooks<'a> {
         findings
     }
 
-    /// Whether a hook calls the pod or runs a Job for it. A hook that only waits does not count.
+    /// Whether a hook is meant to call the pod or run a Job for it, even if that hook would fail. A hook that only waits does not
+    /// count.
     pub(super) fn prepares(&self, found: &ParsedPod) -> bool {
         self.of(&found.pod).into_iter().any(|indexed| {
             hooks::calls_or_runs_job(&indexed.hook.spec)
