@@ -274,7 +274,8 @@ impl<'a> OutcomePredictor<'a> {
     }
 
     /// The finding for a workload that survives this drain, but can go down in a later or a concurrent one because nothing limits
-    /// its evictions. `is_pending` says that the evicted pod's replacement cannot start.
+    /// its evictions. `is_pending` says that the evicted pod's replacement cannot start, or starts without the data of its
+    /// volume.
     fn risk_in_later_drain(&self, step: &SimulatedEviction<'_>, is_pending: bool) -> Option<Finding> {
         let key = serving_workload(step.pod)?;
         let goes_at_once = self

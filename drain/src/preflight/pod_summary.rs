@@ -77,7 +77,8 @@ pub(super) fn is_probed(pod: &Pod) -> bool {
     first.is_some_and(|one| one.readiness_probe.is_some())
 }
 
-/// A pod on a node to drain. Its JSON is kept beside the summary, because CEL expressions may read any field.
+/// A pod that can be unpacked to simulate its eviction. Its JSON is kept beside the summary, because CEL expressions may read any
+/// field.
 #[derive(Debug, Clone)]
 pub struct PackedPod {
     /// The facts that can be read without [`Self::unpack`].
@@ -109,7 +110,7 @@ pub struct PodPacker {
 }
 
 impl PodPacker {
-    /// Packs a pod on a node to drain: its summary and its JSON.
+    /// Packs the pod's summary and its JSON, so that its eviction can be simulated.
     pub fn pack(&mut self, found: &ParsedPod) -> PackedPod {
         PackedPod {
             summary: self.summarize(&found.pod),

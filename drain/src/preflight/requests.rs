@@ -44,8 +44,9 @@ impl<'a> RequestIndex<'a> {
         }
     }
 
-    /// The finding for a pod that a surge has detached from its ReplicaSet to start a replacement, if nothing continues that
-    /// surge: the controller is down, or the pod has no unfinished request.
+    /// The finding for a pod that a surge has detached from its ReplicaSet to start a replacement, if nothing seems to continue
+    /// that surge: the controller is down, or no unfinished request is known for the pod. None is known if the requests were not
+    /// read.
     pub(super) fn left_detached(&self, pod: &Pod) -> Option<Finding> {
         let is_continued =
             self.facts.controller_down.is_none() && self.open.contains_key(pod_fields::uid(pod));
