@@ -123,8 +123,8 @@ impl<'a> Simulation<'a> {
         let is_evicted = unless_blocked(&by_hooks, end) == EvictionResult::Gone;
         findings.extend(by_hooks);
         let replacement = self.replace(pod, is_evicted, surge_outcome.is_surged());
-        // In a drain with Drydock, Drydock's own pods get neither the findings below nor an entry in `evictions`. The advice in
-        // those findings is meant for applications, and Drydock's pods get a separate finding.
+        // In a drain with Drydock, Drydock's own pods get neither this block's findings nor an entry in `evictions`. The advice
+        // in those findings is meant for applications, and Drydock's pods get a separate finding.
         if drain.is_plain || !facts.is_own(pod) {
             findings.extend(replacement);
             let (costs, work) = self.costs(found, &surge_outcome);

@@ -64,7 +64,7 @@ impl SurgeOutcome {
     /// Whether the interceptor delays some of the workload's evictions to wait for a new pod.
     ///
     /// An interceptor that only limits how many pods are evicted at a time causes such a delay, unless the limit covers all
-    /// replicas.
+    /// replicas. A StatefulSet's limit is assumed to be 1, whatever its `maxUnavailable`.
     pub(super) fn awaits_replacement(&self, workload: Option<&WorkloadSummary>) -> bool {
         match self {
             Self::Skipped(_) | Self::None(_) | Self::WithoutDrydock => false,
@@ -284,6 +284,8 @@ impl SurgeContext<'_, '_> {
     }
 
     /// What the interceptor for the pod's Deployment, Argo Rollout or StatefulSet does. The HPA interceptor is not considered.
+    ///
+    /// A StatefulSet is assumed to have the update strategy `RollingUpdate`. With `OnDelete`, the real interceptor skips the pod.
     fn of_workload_interceptor(&self, found: &ParsedPod, declared: &DeclaredInterceptors) -> SurgeOutcome {
         let (facts, pod) = (self.facts, &found.pod);
         let has = |name: &str| declared.interceptors.iter().any(|one| one.name == name);
