@@ -85,7 +85,7 @@ impl RequestLabels {
             .collect()
     }
 
-    /// The keys of the request's labels that would not be copied from the pod as it is now.
+    /// The keys of the request's labels that `of_pod` does not return for the pod's current labels.
     #[must_use]
     pub fn extra(&self, pod: &Labels, request: Option<&Labels>) -> BTreeSet<String> {
         let keys = request.into_iter().flat_map(BTreeMap::keys);
