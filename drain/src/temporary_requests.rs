@@ -1,5 +1,6 @@
 //! The content of a temporary EvictionRequest ("request"). The controller writes one on behalf of another program, such as
-//! `kubectl drain`, or because of a taint or a preemption. An annotation says until when the eviction is wanted.
+//! `kubectl drain`, or because of a taint or a preemption. An annotation, the `EvictionAttempt`, says until when the eviction is
+//! wanted. A preemption has its own annotation instead, and wants the eviction for as long as the preemptor waits for the node.
 //!
 //! `kubectl drydock doctor` sends such a request too, as a dry run.
 
