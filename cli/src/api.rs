@@ -144,7 +144,8 @@ impl Session {
         self.transport.received().warnings.len()
     }
 
-    /// The API of kind `K`. It is untyped, because output and interceptors need fields that this version's types do not have.
+    /// The API of kind `K`. It is untyped, so that no field that `K` lacks is lost. The plugin needs such fields to print whole
+    /// objects, and to read a pod's `spec.evictionInterceptors`.
     fn api<K: ApiKind>(&self, namespace: Option<&str>) -> Api<DynamicObject> {
         let resource = ApiResource::erase::<K>(&());
         match namespace {
@@ -257,8 +258,8 @@ impl Session {
             .await
     }
 
-    /// Counts the objects of all namespaces by listing one item and reading `remainingItemCount`. `None` if the server does not
-    /// report that count.
+    /// Counts the objects of all namespaces by listing one item and reading `remainingItemCount`. `None` if more items remain
+    /// and the server does not say how many.
     pub(crate) async fn count<K: ApiKind>(&self) -> Result<Option<usize>, Error> {
         let text = self.page::<K>(None, &ListParams::default().limit(1)).await?;
         let page: Page<'_> = decoded(serde_json::from_str(&text))?;
