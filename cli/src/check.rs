@@ -25,6 +25,7 @@ use crate::unread::{UnreadResource, UnreadResources};
 /// `-o wide`, nor to a section on workloads that block the upgrade.
 const MOST_CAUSES: usize = 8;
 /// If more workloads than this may block a drain with their PDBs, all for one cause, the summary names only their namespaces.
+/// With `-o wide`, it still names each workload.
 const MAX_MAY_BLOCK_NAMES: usize = 3;
 /// The prefix of each continuation line of a finding. A finding can contain text that tenants wrote, which without the prefix
 /// could pass for a remedy or a command.

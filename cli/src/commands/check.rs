@@ -338,7 +338,8 @@ fn require_namespace(facts: &ClusterFacts, name: &str) -> Result<(), Error> {
     Err(Error::NotFound(format!("{what} namespace {}", printable(name))))
 }
 
-/// Reads Drydock's objects and settings. If Drydock is not installed or its server is down, assumes the [`RECOMMENDED`] settings.
+/// Reads Drydock's objects and settings. If Drydock is not installed, assumes the [`RECOMMENDED`] settings. If its server is
+/// down, assumes the recommended surge settings, but no working bridge.
 async fn read_installation(
     session: &Session,
     read: &TolerantReader<'_>,
