@@ -44,6 +44,8 @@ const MAX_WORKLOADS: usize = 3;
 /// How many pods of a workload are read.
 const MAX_PODS: u32 = 10;
 /// The deadline of a dry run. It outlasts the 30 s for which a server may wait for a webhook, so that the server's error arrives.
+///
+/// A dry run without impersonation can time out sooner: it uses the session's client, which by default waits only 30 s.
 const CALL_DEADLINE: Duration = Duration::from_secs(35);
 /// No further namespace is begun after this time, since an unreachable webhook can delay the dry runs of every namespace.
 const TIME_LIMIT: Duration = Duration::from_secs(20);
@@ -284,8 +286,8 @@ impl Rehearser<'_> {
     }
 }
 
-/// The metadata of a pod that does not exist. That suffices for a dry run, since Drydock's server checks that an
-/// EvictionRequest's pod exists only in the older API versions, which the plugin does not use here.
+/// The metadata of a pod that does not exist. That suffices for a dry run: only the older API versions of an EvictionRequest
+/// require an existing pod, and the plugin does not use those versions here.
 fn absent_pod(namespace: &str) -> ObjectMeta {
     ObjectMeta {
         namespace: Some(namespace.to_owned()),
