@@ -43,7 +43,7 @@ pub(super) struct ExecRunner<'a> {
     process_token: String,
     /// The commands whose outcome is not recorded yet, by node.
     runs: BTreeMap<String, CommandRun>,
-    /// The UIDs of the maintenances that need nothing more from this process.
+    /// The UIDs of the maintenances for which this process has already tried to start the command, or has decided not to.
     handled: BTreeSet<String>,
 }
 
@@ -144,7 +144,8 @@ impl<'a> ExecRunner<'a> {
     /// Once a node is drained, the rollout would otherwise wait for a command that nobody starts, and then leave the node
     /// cordoned.
     async fn complete_unstarted_maintenances(&self, rollout: &NodeRollout) -> Result<(), Error> {
-        // Leave retried nodes cordoned: an earlier attempt has failed on them, so they may be unfit for service.
+        // Leave the nodes in `spec.retries` cordoned: an earlier attempt has failed on them, so they may be unfit for service.
+        // That list can lack a retried node, because each `rollout retry` drops the retries that have already started.
         let is_untouched = |node: &&RolloutNode| {
             matches!(node.phase, Phase::Draining | Phase::Acting)
                 && !node.maintenance.is_empty()
