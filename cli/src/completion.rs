@@ -23,7 +23,7 @@ pub(crate) const COMMAND: &str = "__complete";
 const NO_FILES: &str = ":4";
 /// The directive that tells the shell to complete file names.
 const FILES: &str = ":0";
-/// The longest that a completion may take.
+/// How long a completion waits for object names from the cluster.
 const DEADLINE: Duration = Duration::from_secs(3);
 
 /// A resource whose names are completed.

@@ -45,7 +45,8 @@ pub(super) struct TolerantReader<'a> {
     unread: RefCell<UnreadResources>,
     /// What is assumed if the controller's `--surge` cannot be read.
     pub(super) default_surge: SurgeMode,
-    /// Whether the report is about all pods. A cluster-wide list then returns little that the report does not need.
+    /// Whether the report is about all pods of a live cluster (not a dump). A cluster-wide list then saves round trips, and
+    /// returns little that the report does not need.
     pub(super) covers_cluster: bool,
     /// Whether `--surge` could not be read, so that `default_surge` was assumed.
     pub(super) is_surge_assumed: Cell<bool>,

@@ -1,4 +1,5 @@
-//! `rollout start`: creates a NodeRollout, or updates and follows the unfinished one of the same name.
+//! `rollout start`: creates a NodeRollout, or updates the unfinished one of the same name. With `--wait` or `--exec`, the
+//! command then follows the rollout.
 //!
 //! A rollout's trigger is a condition that a node must match to be drained. Its circuit breaker stops the rollout if too many
 //! nodes match, or too many drains start within a period. Its gates are checks that must pass before a node's drain, or after the
