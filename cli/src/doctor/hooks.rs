@@ -58,7 +58,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// One finding for each failing hook, which names the pod that has waited longest for that hook.
+/// One finding for each failing hook. The finding names the pod that has waited longest for that hook.
 fn failing(facts: &Facts) -> Vec<Finding> {
     let mut all: Vec<&HookFailure> = match &facts.hook_failures {
         Ok(all) => all.iter().collect(),
