@@ -192,7 +192,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// What the controller needs this optional permission for. `None` if the permission is not one of the optional ones.
+/// What the controller needs this permission for. `None` unless the permission is in `OPTIONAL`, `FOR_SURGE` or `FOR_ARGO`.
 fn purpose(permission: &str) -> Option<&'static str> {
     let has_it = |rules| reviews(rules, "").iter().any(|(words, _)| words == permission);
     OPTIONAL
