@@ -60,8 +60,8 @@ pub(super) fn api(facts: &Facts) -> Vec<Finding> {
         Err(Error::NoResponse(_)) => CHECK.failed("The API does not respond.", repair(facts)),
         Err(error) => CHECK.failed(format!("The API fails: {error}"), repair(facts)),
     });
-    // Mark the failures as effects of the server's outage, unless `fails_even_with_healthy_server` finds a fault that needs
-    // its own repair, such as a missing Service.
+    // Mark the failures as effects of the server's outage, unless the server's workload was not found, or
+    // `fails_even_with_healthy_server` finds a fault that needs its own repair, such as a missing Service.
     let needs_only_server = !fails_even_with_healthy_server(facts) && facts.workload(SERVER).is_some();
     let with_origin = |one: Finding| {
         let has_failed = one.status == Status::Failed;
