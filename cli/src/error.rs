@@ -104,7 +104,7 @@ pub enum Error {
     /// The cluster does not serve Drydock's kinds.
     #[error("Drydock is not installed in this cluster: it does not serve coordination.k8s.io/v1alpha3")]
     NotInstalled,
-    /// Drydock's API is registered, but a call to it got a 503, as when its server is down.
+    /// Drydock's API is registered, but its server is unavailable: a call got a 503, or discovery came from the stand-in.
     #[error("Drydock is installed, and its server is not available: {0}")]
     NotAvailable(String),
     /// Drydock's server is of a version without NodeRollouts.
@@ -146,7 +146,7 @@ pub enum Error {
     WaitEnded {
         /// Why the wait's last poll failed.
         cause: Box<Self>,
-        /// Tells the user which work continues in the cluster, and how to resume the wait.
+        /// Tells the user how to resume the wait. For some waits, it also says which work continues in the cluster.
         advice: String,
     },
     /// The server has rejected the write as invalid, or the plugin itself has refused the change.
@@ -210,7 +210,8 @@ pub enum Error {
         /// Why it failed.
         source: std::io::Error,
     },
-    /// The program that reads the output, such as `head`, has closed the pipe. No message is printed.
+    /// The program that reads the output, such as `head`, has closed the pipe. The plugin then exits without a message,
+    /// unless the command waits for a goal: in that case, `commands::run` replaces this error with `Io`.
     #[error("the output was closed")]
     OutputClosed,
     /// The user has pressed Ctrl-C, or `drain --kubectl-compatible` has received SIGTERM.

@@ -44,7 +44,8 @@ fn is_log(line: &[u8]) -> bool {
     shape.take(13).eq(*b"0000 00:00:00")
 }
 
-/// Receives the JSON of each object in a file, with the number of the line on which the object begins.
+/// Receives the JSON of a file's objects, each with a line number for error messages. The YAML reader may skip objects of
+/// kinds that `check` does not read.
 pub(super) trait Sink {
     /// Takes an item of a list.
     fn add_item(&mut self, json: &str, line: usize) -> Result<(), DumpError>;
