@@ -59,7 +59,7 @@ pub(crate) fn print_as(format: Option<Format>, data: &impl Serialize) -> Result<
     Ok(true)
 }
 
-/// Prints `data` as JSON, YAML or names or, for the text formats, the result of `text`.
+/// Prints `data` as JSON, YAML or names. For the text formats, prints the result of `text` instead.
 ///
 /// # Errors
 ///

@@ -102,8 +102,8 @@ pub fn render(explanation: &Explanation, now: Timestamp, columns: usize, colour:
     text.lines.join("\n") + "\n"
 }
 
-/// Whether the pod waits until other pods have left its node. If the eviction is left to another program, `stays_because` is then
-/// set. If the controller evicts the pod, as it does for a NodeMaintenance, the evidence is the message of the eviction step.
+/// Whether the pod waits until other pods have left its node. If another program evicts the pod, the evidence is
+/// `stays_because`. If the controller evicts it, as for a NodeMaintenance, the evidence is the message of the eviction step.
 fn is_leaving_last(explanation: &Explanation) -> bool {
     let says_so = |turn: &InterceptorProgress| {
         turn.name == IMPERATIVE_EVICTION && turn.message.starts_with(leaves_last::MESSAGE_PREFIX)
