@@ -80,7 +80,8 @@ pub struct DrainSnapshot {
     /// Whether the drain waits for a replica of the controller to become the leader.
     #[serde(skip)]
     pub is_leader_changing: bool,
-    /// How many seconds after the drain's start pods are deleted regardless of PDBs. `None` if the maintenance sets no such time.
+    /// Once the drain has run for this many seconds, pods are deleted regardless of PDBs. `None` if the maintenance sets no such
+    /// time.
     #[serde(skip)]
     pub ignore_budgets_after_seconds: Option<u64>,
     /// The `--kubeconfig` and `--context` flags to add to suggested commands.
@@ -375,7 +376,7 @@ impl DrainSnapshot {
         (self.has_ended() && !node.is_cordoned).then_some("back in service")
     }
 
-    /// If the maintenance has ended, no pod has to leave any more. This then sets each node's `left` to 0, and empties `staying`.
+    /// If the maintenance has ended, sets each node's `left` to 0 and empties `staying`, because no pod has to leave any more.
     #[must_use]
     pub fn without_ended_drain(mut self) -> Self {
         if self.has_ended() {
@@ -463,7 +464,8 @@ impl DrainSnapshot {
         )
     }
 
-    /// How many pods must still leave, over all nodes.
+    /// How many pods must still leave, summed over `nodes`. If the snapshot comes from the status alone, the sum can be too low,
+    /// because the status of a very large maintenance omits some nodes.
     #[must_use]
     pub fn left(&self) -> usize {
         self.nodes.iter().map(|node| node.left).sum()

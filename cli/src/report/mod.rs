@@ -128,7 +128,8 @@ pub(crate) struct Report {
 struct SizeLimitLoss {
     /// How many disruptions are still counted, but have lost their details.
     harms: usize,
-    /// Some of the namespaces of those disruptions.
+    /// Some of the namespaces whose disruptions have lost their details. Unlike `harms`, the list is not limited to the report's
+    /// subject.
     namespaces: Vec<String>,
     /// Whether the history has dropped workloads' IDs, so that a workload may be counted once for each drained node.
     has_inexact_counts: bool,
