@@ -89,13 +89,16 @@ fn wait<'a>(facts: &'a ClusterFacts, found: &ParsedPod, budgets: &[&PodDisruptio
     let workload = facts.workloads.of(pod).filter(|_| pod_fields::is_ready(pod));
     let workload = workload.filter(|workload| match &workload.deployment {
         Some(_) => has(DEPLOYMENT_INTERCEPTOR) && awaits_replacement(facts, found, budgets),
-        None => has(STATEFUL_SET_INTERCEPTOR) && workload.replicas > 1,
+        None => {
+            has(STATEFUL_SET_INTERCEPTOR) && workload.stateful_set.is_some_and(|set| set.keeps_a_replica())
+        }
     });
     let namespace = facts
         .namespaces
         .get(pod_fields::namespace(pod))
         .map(|one| &one.metadata);
     let deployment = workload.and_then(|workload| workload.deployment.as_ref());
+    let set = workload.and_then(|workload| workload.stateful_set);
     let acting = interceptors
         .iter()
         .filter_map(|one| hooks::find(&facts.hooks, pod_fields::namespace(pod), &one.name))
@@ -109,7 +112,9 @@ fn wait<'a>(facts: &'a ClusterFacts, found: &ParsedPod, budgets: &[&PodDisruptio
                 Some(StartupTimes::of(pod, None)),
             )
         }),
-        at_once: deployment.map_or(1, |one| one.with_defaults(namespace, None).max_surge.max(1)),
+        at_once: deployment.map_or(set.map_or(1, |set| set.max_unavailable), |one| {
+            one.with_defaults(namespace, None).max_surge.max(1)
+        }),
         hooks: acting
             .filter_map(|hook| Some((hooks::name(hook), seconds(hook.spec.timeout_seconds?))))
             .collect(),

@@ -85,6 +85,7 @@ pub struct WorkloadSummary {
     pub(crate) metadata: ObjectMeta,
     pub(crate) replicas: i32,
     pub(crate) deployment: Option<surge::Deployment>,
+    pub(crate) stateful_set: Option<surge::StatefulSet>,
     pub(crate) template_labels: Option<BTreeMap<String, String>>,
     autoscaler: Option<Autoscaler>,
     is_data_store: bool,
@@ -115,12 +116,11 @@ impl From<&Deployment> for WorkloadSummary {
 
 impl From<&StatefulSet> for WorkloadSummary {
     fn from(set: &StatefulSet) -> Self {
-        Self::new(
-            "statefulset",
-            &set.metadata,
-            set.spec.replicas,
-            &set.spec.template,
-        )
+        let spec = &set.spec;
+        Self {
+            stateful_set: Some(spec.into()),
+            ..Self::new("statefulset", &set.metadata, spec.replicas, &spec.template)
+        }
     }
 }
 
@@ -142,6 +142,7 @@ impl WorkloadSummary {
             metadata,
             replicas: replicas.unwrap_or(1),
             deployment: None,
+            stateful_set: None,
             template_labels: template
                 .metadata
                 .as_ref()

@@ -64,15 +64,14 @@ impl SurgeOutcome {
     /// Whether the interceptor delays some of the workload's evictions to wait for a new pod.
     ///
     /// An interceptor that only limits how many pods are evicted at a time causes such a delay, unless the limit covers all
-    /// replicas. A StatefulSet's limit is assumed to be 1, whatever its `maxUnavailable`.
+    /// replicas.
     pub(super) fn awaits_replacement(&self, workload: Option<&WorkloadSummary>) -> bool {
         match self {
             Self::Skipped(_) | Self::None(_) | Self::WithoutDrydock => false,
             Self::Paced(None) | Self::TimesOut(_, None) => workload.is_some_and(|workload| {
                 let deployment = workload.deployment.as_ref();
-                deployment.map_or(workload.replicas > 1, |one| {
-                    SurgeMethod::Paced.keeps_a_replica(one)
-                })
+                deployment.is_some_and(|one| SurgeMethod::Paced.keeps_a_replica(one))
+                    || workload.stateful_set.is_some_and(|set| set.keeps_a_replica())
             }),
             Self::Surged(_) | Self::Raised | Self::Paced(_) | Self::Aborted(_) | Self::TimesOut(..) => true,
         }
@@ -284,8 +283,6 @@ impl SurgeContext<'_, '_> {
     }
 
     /// What the interceptor for the pod's Deployment, Argo Rollout or StatefulSet does. The HPA interceptor is not considered.
-    ///
-    /// A StatefulSet is assumed to have the update strategy `RollingUpdate`. With `OnDelete`, the real interceptor skips the pod.
     fn of_workload_interceptor(&self, found: &ParsedPod, declared: &DeclaredInterceptors) -> SurgeOutcome {
         let (facts, pod) = (self.facts, &found.pod);
         let has = |name: &str| declared.interceptors.iter().any(|one| one.name == name);
@@ -302,6 +299,10 @@ impl SurgeContext<'_, '_> {
         let skipped = SurgeOutcome::Skipped;
         match (deployment.zip(facts.surge_opt_in(found)), kind) {
             (None, Some("StatefulSet")) if has(STATEFUL_SET_INTERCEPTOR) && facts.surge != SurgeMode::Off => {
+                let set = facts.workloads.of(pod).and_then(|one| one.stateful_set);
+                if set.is_some_and(|set| set.is_on_delete) {
+                    return none(surge::ON_DELETE_SKIP_REASON);
+                }
                 self.no_replacement(pod, false)
                     .map_or(SurgeOutcome::Paced(None), |why| SurgeOutcome::TimesOut(why, None))
             }

@@ -15,6 +15,7 @@ mod second_writer;
 mod serving;
 mod settings;
 mod startup;
+mod stateful_set;
 #[cfg(test)]
 mod tests;
 mod timeout;
@@ -49,6 +50,7 @@ pub use self::settings::{
     misplaced_annotations, opt_in, timeout,
 };
 pub use self::startup::{StartupTimes, start_time};
+pub use self::stateful_set::{ON_DELETE_SKIP_REASON, StatefulSet};
 pub use self::timeout::{SurgeTimeout, TimeoutBasis};
 pub use self::topology::{ClusterLayout, SchedulingObstacle, TEMPLATE_LABEL, Topology};
 pub use self::waiting::{

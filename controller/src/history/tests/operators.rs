@@ -2,9 +2,10 @@
 //! even if it stayed available.
 
 use clap::{Args as _, FromArgMatches as _};
+use drydock_drain::surge::StatefulSet;
 
 use super::*;
-use crate::interceptors::workloads::objects::{Slim, StatefulSet};
+use crate::interceptors::workloads::objects::Slim;
 use crate::interceptors::workloads::register::Flags;
 use crate::registry::Register as _;
 

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use drydock_drain::surge::{self, Deployment, MaxSurge, SurgeMode, TemplateFacts, Topology};
+use drydock_drain::surge::{self, Deployment, MaxSurge, StatefulSet, SurgeMode, TemplateFacts, Topology};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::Resource;
 use kube::api::ObjectMeta;
 
 use super::model::SurgeTimer;
-use super::objects::{Autoscaler, ReplicaSet, Rollout, Slim, StatefulSet, WorkloadFacts};
+use super::objects::{Autoscaler, ReplicaSet, Rollout, Slim, WorkloadFacts};
 use crate::cache::context::Context;
 use crate::cache::index::{Index, Key};
 use crate::cache::pod::Pod;

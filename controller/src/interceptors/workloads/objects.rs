@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use drydock_drain::balance::{self, BALANCE_ANNOTATION};
 use drydock_drain::pods::controller;
 use drydock_drain::surge::{
-    self, ArgoRollout, Constraints, MAX_SURGE_ANNOTATION, RAISE_ANNOTATION, SURGE_ANNOTATION,
+    self, ArgoRollout, Constraints, MAX_SURGE_ANNOTATION, RAISE_ANNOTATION, SURGE_ANNOTATION, StatefulSet,
     TIMEOUT_ANNOTATION, TemplateFacts,
 };
 use k8s_openapi::api::apps::v1 as apps;
@@ -197,14 +197,6 @@ impl WorkloadFacts for ReplicaSet {
     }
 }
 
-#[derive(Debug, Clone, Default)]
-pub(crate) struct StatefulSet {
-    pub(super) replicas: usize,
-    pub(super) max_unavailable: usize,
-    pub(super) min_ready_seconds: i32,
-    pub(super) is_on_delete: bool,
-}
-
 impl WorkloadFacts for StatefulSet {
     type Full = apps::StatefulSet;
 
@@ -213,16 +205,7 @@ impl WorkloadFacts for StatefulSet {
     }
 
     fn of(full: Self::Full) -> Self {
-        let spec = full.spec;
-        let replicas = count(spec.replicas);
-        let strategy = spec.update_strategy.unwrap_or_default();
-        let limit = strategy.rolling_update.and_then(|update| update.max_unavailable);
-        Self {
-            replicas,
-            max_unavailable: limit.map_or(1, |limit| surge::scaled(&limit, replicas).max(1)),
-            min_ready_seconds: spec.min_ready_seconds.unwrap_or_default(),
-            is_on_delete: strategy.type_.as_deref() == Some("OnDelete"),
-        }
+        Self::from(&full.spec)
     }
 }
 

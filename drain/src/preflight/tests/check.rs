@@ -648,3 +648,25 @@ fn replicas_that_share_a_read_write_once_claim_may_use_up_their_pdb() {
     // A ready replica on node b shows that the storage driver attaches the volume to two nodes.
     sharing(scene("aab")).pdb(3, 2).finds("Protected");
 }
+
+#[test]
+fn a_stateful_set_is_paced_only_as_its_update_strategy_allows() {
+    let limit = |limit: Value| json!({"rollingUpdate": {"maxUnavailable": limit}});
+    for (strategy, is_paced) in [
+        (json!({}), true),
+        (limit(json!(2)), true),
+        (limit(json!(3)), false),
+        (limit(json!("100%")), false),
+        (json!({"type": "OnDelete"}), false),
+    ] {
+        let metadata =
+            json!({"name": "web-h", "namespace": "shop", "annotations": {SURGE_ANNOTATION: "true"}});
+        let spec = json!({"replicas": 3, "updateStrategy": strategy});
+        let set = upgraded("aaa")
+            .owned_by("StatefulSet")
+            .with("sets", json!([{"metadata": metadata, "spec": spec}]));
+        set.ends(if is_paced { "Down Unharmed" } else { "Down Down" });
+        let waits = crate::long_waits::warnings(&set.facts(), std::time::Duration::from_secs(60));
+        assert_eq!(waits.len(), usize::from(is_paced), "{strategy}: {waits:?}");
+    }
+}

@@ -2,14 +2,14 @@
 //! add a second pod that writes to a volume, and a StatefulSet must not lose its quorum.
 
 use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
-use drydock_drain::surge::{self, SURGE_ANNOTATION, SurgeMode};
+use drydock_drain::surge::{self, SURGE_ANNOTATION, StatefulSet, SurgeMode};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::runtime::watcher::Event;
 use serde_json::{Value, json};
 
 use super::*;
 use crate::fixtures::{self, api_double, clock_at, merge, not_found, typed};
-use crate::interceptors::workloads::objects::{Autoscaler, ReplicaSet, Slim, StatefulSet};
+use crate::interceptors::workloads::objects::{Autoscaler, ReplicaSet, Slim};
 use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::interceptors::workloads::{deployment, hpa, statefulset};
 use crate::runtime::informer::{Informer, Object};

@@ -1,0 +1,43 @@
+//! The settings of a StatefulSet that decide how the interceptor `statefulset.apps.k8s.io` paces the evictions of its pods.
+
+use k8s_openapi::api::apps::v1::StatefulSetSpec;
+
+use super::deployment::scaled;
+
+/// Why the interceptor skips a pod whose StatefulSet has [`StatefulSet::is_on_delete`].
+pub const ON_DELETE_SKIP_REASON: &str = "the StatefulSet's update strategy is OnDelete";
+
+/// The parts of a StatefulSet's spec that the interceptor reads.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct StatefulSet {
+    /// `spec.replicas`.
+    pub replicas: usize,
+    /// How many pods the interceptor lets be evicted at a time: the rolling update's `maxUnavailable`, and at least 1.
+    pub max_unavailable: usize,
+    /// `spec.minReadySeconds`.
+    pub min_ready_seconds: i32,
+    /// Whether the update strategy is `OnDelete`. The interceptor then does not pace the evictions.
+    pub is_on_delete: bool,
+}
+
+impl From<&StatefulSetSpec> for StatefulSet {
+    fn from(spec: &StatefulSetSpec) -> Self {
+        let replicas = usize::try_from(spec.replicas.unwrap_or(1)).unwrap_or_default();
+        let strategy = spec.update_strategy.as_ref();
+        let limit = strategy.and_then(|strategy| strategy.rolling_update.as_ref()?.max_unavailable.as_ref());
+        Self {
+            replicas,
+            max_unavailable: limit.map_or(1, |limit| scaled(limit, replicas).max(1)),
+            min_ready_seconds: spec.min_ready_seconds.unwrap_or_default(),
+            is_on_delete: strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("OnDelete"),
+        }
+    }
+}
+
+impl StatefulSet {
+    /// Whether the interceptor lets only some of the replicas be evicted at a time.
+    #[must_use]
+    pub const fn keeps_a_replica(&self) -> bool {
+        !self.is_on_delete && self.replicas > self.max_unavailable
+    }
+}
