@@ -141,7 +141,7 @@ pub(super) async fn retry(session: &Session, target: &RolloutTarget, nodes: &[St
 }
 
 /// The new `spec.retries`: the named failed nodes (all failed nodes if none is named), plus earlier retries that have not started
-/// yet.
+/// yet or are still running.
 fn retries(rollout: &NodeRollout, words: &[String]) -> Result<Vec<Retry>, Error> {
     let progress = RolloutProgress::of(rollout);
     let failed: BTreeMap<&str, _> = progress
@@ -161,11 +161,24 @@ fn retries(rollout: &NodeRollout, words: &[String]) -> Result<Vec<Retry>, Error>
     let wanted = failed
         .into_iter()
         .filter(|(name, node)| named.is_empty() || named.contains(name) || is_retried(rollout, node));
+    let wanted = wanted.map(|(_, node)| Retry {
+        name: node.name.clone(),
+        start_time: node.start_time.clone(),
+    });
+    // Keep the retries that are running. If the rollout is canceled, `rollout start --exec` looks here for the nodes that have
+    // failed before, and leaves those nodes cordoned.
+    let running: BTreeSet<&str> = [Phase::Draining, Phase::Acting, Phase::Verifying]
+        .into_iter()
+        .flat_map(|phase| progress.in_phase(phase))
+        .map(|node| node.name.as_str())
+        .collect();
+    let earlier = rollout.spec.retries.iter();
     Ok(wanted
-        .map(|(_, node)| Retry {
-            name: node.name.clone(),
-            start_time: node.start_time.clone(),
-        })
+        .chain(
+            earlier
+                .filter(|retry| running.contains(retry.name.as_str()))
+                .cloned(),
+        )
         .collect())
 }
 
@@ -340,5 +353,21 @@ mod tests {
         assert_eq!(json!(retries(&rollout, &[]).unwrap()), of(&["a", "b", "c"]));
         assert!(retries(&rollout, &["d".to_owned()]).is_err());
         assert!(retries(&NodeRollout::default(), &[]).is_err());
+    }
+
+    #[test]
+    fn a_retry_keeps_the_earlier_retries_of_unfinished_nodes() {
+        let (old, new) = ("2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z");
+        let node = |name: &str, phase: &str| json!({"name": name, "phase": phase, "startTime": new});
+        let retry = |name: &str, time: &str| json!({"name": name, "startTime": time});
+        let rollout = typed(json!({
+            "spec": {"retries": [retry("done", old), retry("draining", old), retry("acting", old)]},
+            "status": {"nodes": [node("acting", "Acting"), node("draining", "Draining"), node("failed", "Failed")]},
+        }))
+        .unwrap();
+        assert_eq!(
+            json!(retries(&rollout, &[]).unwrap()),
+            json!([retry("failed", new), retry("draining", old), retry("acting", old)])
+        );
     }
 }

@@ -145,7 +145,6 @@ impl<'a> ExecRunner<'a> {
     /// cordoned.
     async fn complete_unstarted_maintenances(&self, rollout: &NodeRollout) -> Result<(), Error> {
         // Leave the nodes in `spec.retries` cordoned: an earlier attempt has failed on them, so they may be unfit for service.
-        // That list can lack a retried node, because each `rollout retry` drops the retries that have already started.
         let is_untouched = |node: &&RolloutNode| {
             matches!(node.phase, Phase::Draining | Phase::Acting)
                 && !node.maintenance.is_empty()
