@@ -144,9 +144,9 @@ pub struct NodeProgress {
     pub name: String,
     /// How many pods must still leave the node.
     pub left: usize,
-    /// How many of the pods in `left` are terminating.
+    /// How many of the pods in `left` are terminating. 0 if the snapshot comes from the status alone.
     pub terminating: usize,
-    /// How many pods the drain leaves on the node.
+    /// How many pods the drain leaves on the node, apart from finished pods. The status alone does not give this number.
     pub left_alone: usize,
     /// Whether the node is unschedulable. Assumed to be true if the snapshot comes from the status alone.
     pub is_cordoned: bool,
@@ -158,7 +158,7 @@ pub struct NodeProgress {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainBlocker {
-    /// The node's name; empty if the blocker concerns no single node.
+    /// The node's name; empty if the blocker concerns no single node, or if the pod's node is unknown.
     pub node: String,
     /// `NAMESPACE/POD`; empty if the blocker is not a pod.
     pub pod: String,
@@ -320,7 +320,8 @@ impl DrainSnapshot {
     /// The lines that follow the progress. They name Drydock's own pods that stay on their nodes, report a change of the leading
     /// controller, and then give advice.
     ///
-    /// The advice covers missing nodes, hooks, and the blockers that concern Drydock itself.
+    /// The advice covers missing nodes, hooks, the blockers that concern Drydock itself, and nodes that the maintenance skips
+    /// after a restore from a backup or a forced release.
     #[must_use]
     pub fn hints(&self, columns: usize) -> Vec<String> {
         let mut lines = Vec::new();
