@@ -18,7 +18,7 @@ pub(super) struct WatchProgress {
     /// Whether a frame has been sent.
     pub(super) has_begun: bool,
     /// When the first event of each type in the most recent buffer entered the cache. Once the connection has taken that buffer,
-    /// the time since then is recorded in `publish_to_socket_seconds`.
+    /// the time since then is recorded in `publish_to_socket_seconds`. Initial events and replayed events are not measured.
     pub(super) pending: FirstEventTimes,
 }
 

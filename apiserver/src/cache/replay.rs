@@ -1,4 +1,5 @@
-//! Replay: a watch reads old events from the store, because the cache has already dropped the next event that the watch needs.
+//! Replay: a watch reads old events from the store, because the cache's event history does not reach back to the watch's
+//! revision. The history drops its oldest events, and starts empty whenever the cache is loaded.
 //!
 //! A *signal* is an item of the store's watch stream: an event, a progress notification or a compaction. A *frame* is a watch
 //! event in its wire format.

@@ -1,4 +1,4 @@
-//! Limits how many watches read old events from the store at once. A watch does that when the cache has dropped events it needs.
+//! Limits how many watches read old events from the store at once. A watch does that when it is behind the events in memory.
 //!
 //! A watch holds a permit while it reads one buffer of events from the store, but not while its client reads that buffer. Between
 //! two buffers, the watch's store stream is kept here (*parked*). A stream may hold events that it has read ahead, so only a few

@@ -85,7 +85,7 @@ impl Root {
     /// The object under `key`.
     ///
     /// # Errors
-    /// [`StoreError::Corrupt`] or [`StoreError::Sealed`] when the store cannot read it.
+    /// [`StoreError::Corrupt`] or [`StoreError::Sealed`] if the cache has recorded `key` as unreadable.
     pub(super) fn get(&self, key: &Key) -> Result<Option<Arc<CachedObject>>, StoreError> {
         if let Some(unread) = self.unreadable.get(key) {
             return Err(unread.error(key));

@@ -92,7 +92,7 @@ impl Snapshot {
     /// The object under `key`.
     ///
     /// # Errors
-    /// [`StoreError::Corrupt`] or [`StoreError::Sealed`] when the store cannot read it.
+    /// [`StoreError::Corrupt`] or [`StoreError::Sealed`] if the cache has recorded `key` as unreadable.
     pub(super) fn get(&self, key: &Key) -> Result<Option<Arc<CachedObject>>, StoreError> {
         self.root.get(key)
     }

@@ -10,7 +10,8 @@
 //! - `Initial`: sends the objects of a snapshot, and then switches to `Live`.
 //! - `Live`: reads events from memory. Switches to `Replay` if only the store still has the next event.
 //! - `Replay`: reads events from the store's history, until the watch has caught up with the events in memory.
-//! - `Await`: waits for the cache to reach the watch's revision. The watch expires if the store has not reached it either.
+//! - `Await`: waits for the cache to reach the watch's revision. The watch expires if a periodic check finds that the store has
+//!   not reached that revision either.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -196,7 +197,7 @@ impl<S: Store> Watcher<S> {
     }
 
     /// Switches to `Live`, or to `Await` if the cache has not reached `seen` yet. Returns false, and changes nothing, if the
-    /// event history has dropped an event after `seen`.
+    /// event history does not reach back to `seen`.
     fn try_switch_to_live(&mut self) -> bool {
         let seen = self.progress.seen;
         // The watch can be ahead of the cache, after a replay or if the client asked for a newer revision. It must then wait,
