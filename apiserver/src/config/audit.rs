@@ -13,7 +13,7 @@ use crate::audit::{
 
 const DAY: Duration = Duration::from_hours(24);
 const MEGABYTE: u64 = 1024 * 1024;
-/// The most batches in flight to the audit webhook at once.
+/// In batch mode, the most batches in flight to the audit webhook at once.
 const WEBHOOK_BATCHES_IN_FLIGHT: usize = 16;
 
 /// The flags of the audit log.

@@ -33,7 +33,7 @@ pub struct ServeConfig {
 pub struct ServerConfig {
     /// Where to listen; with port 0 the system chooses the port.
     pub address: SocketAddr,
-    /// Certificate and key files; absent only in standalone mode, which generates its own.
+    /// The files of the serving certificate. `serve` requires them. `standalone` ignores them, and generates its own certificate.
     pub certificate: Option<CertificateFiles>,
     /// The minimum TLS version.
     pub min_tls_version: MinTlsVersion,
