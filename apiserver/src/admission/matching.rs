@@ -244,7 +244,8 @@ impl Matcher {
     }
 
     /// The served version that `rules` match. The request's own version is preferred. Otherwise, with `matchPolicy: Equivalent`,
-    /// the first rule that matches another version decides.
+    /// the first rule that matches another version decides. For every version, `resourceNames` are compared with the name that
+    /// the object has in the request's version.
     fn first_match<'a>(
         &self,
         rules: &[MatchRule],

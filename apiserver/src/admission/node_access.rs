@@ -4,6 +4,8 @@
 //! node. Any other selector may later match any node, so it requires the permission for all nodes. The check ignores which nodes
 //! currently match, so a rejection does not reveal those nodes to an unauthorized user.
 //!
+//! A node agent's writes of NodeMaintenances skip all checks of this module: [`super::agent_access`] authorizes them instead.
+//!
 //! These writes do not need that permission:
 //!
 //! - changing the status, labels or finalizers;

@@ -5,7 +5,8 @@
 //! - the pod is in a Workload or `PodGroup`;
 //! - the pod has more interceptors than an EvictionRequest can list;
 //! - an interceptor declaration is so faulty that an interceptor may be missing, for example because its name is invalid;
-//! - a rule or an EvictionHook's selector cannot be evaluated.
+//! - a rule cannot be evaluated;
+//! - an EvictionHook that may select the pod has an invalid selector or `maxUnavailable`.
 
 mod compiled;
 

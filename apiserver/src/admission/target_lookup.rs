@@ -34,8 +34,8 @@ impl TargetLookup {
     /// version, or if the controller has to determine the interceptors.
     ///
     /// # Errors
-    /// 404 if there is no such pod, 422 if it has another UID, 500 if a call to kube-apiserver fails, or the error of listing
-    /// EvictionInterceptors or EvictionHooks.
+    /// 404 if there is no such pod, 422 if it has another UID, 500 or 503 if the pod or its namespace cannot be looked up, or the
+    /// error of listing EvictionInterceptors or EvictionHooks.
     pub(super) async fn add_interceptors(
         &self,
         write: &WriteAttributes<'_>,
