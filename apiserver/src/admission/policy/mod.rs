@@ -11,7 +11,7 @@
 //! policies that apply to a write. [`input`] builds the CEL variables, and [`evaluation`] runs the expressions.
 //!
 //! If this server cannot compile a policy's expressions or decode its binding, the policy's `failurePolicy` applies. The metric
-//! `drydock_admission_policies_not_compiled` counts such requests, and an Event on the policy or binding shows the error.
+//! `drydock_admission_policies_not_compiled` counts such failures, and an Event on the policy or binding shows the error.
 
 mod bound;
 mod cel_inputs;
