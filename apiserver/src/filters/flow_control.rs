@@ -29,6 +29,8 @@ const SYSTEM_PREFIX: &str = "system:";
 const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 
 /// Limits on concurrent requests. 0 = no limit. Exempt requests, such as watches, do not count.
+///
+/// Each limit is divided among the priority levels. Every level gets at least one seat, so a very small limit can be exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InFlightLimits {
     /// The most concurrent reads.

@@ -3,7 +3,7 @@
 //! The first case that applies sets the level: error for a 5xx, info for a direct write, warn for a slow request, and debug for
 //! all others. A *direct* write comes from an authenticated client that bypassed kube-apiserver, so kube-apiserver's audit log
 //! does not have it. Unless this server has an audit policy, this log line, which names the user, is the only record of such a
-//! request.
+//! request. If no front proxy (kube-apiserver's aggregator) is configured, no write counts as direct.
 
 use std::{future::Future, time::Duration};
 

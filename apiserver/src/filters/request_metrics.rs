@@ -9,7 +9,8 @@ use crate::{
     request::RequestInfo,
 };
 
-/// A guard that counts the request as in flight until it is dropped; `None` for watches, which `count` tracks separately.
+/// A guard that counts the request as in flight until it is dropped; `None` for long-running requests, such as watches. `count`
+/// tracks open watches separately.
 pub(super) fn in_flight_guard(metrics: &Metrics, info: &RequestInfo) -> Option<InFlight> {
     (!info.is_long_running()).then(|| metrics.in_flight(info.is_mutating()))
 }

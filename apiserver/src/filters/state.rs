@@ -61,7 +61,8 @@ impl RequestState {
         self.direct.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the request writes a resource, and an authenticated client sent it directly, bypassing kube-apiserver.
+    /// Whether the request writes a resource, and an authenticated client sent it directly, bypassing kube-apiserver. Always
+    /// false if no front proxy is configured.
     pub(super) fn is_direct_write(&self) -> bool {
         let is_write = self.info.resource.is_some() && self.info.is_mutating();
         is_write && self.direct.load(Ordering::Relaxed)
