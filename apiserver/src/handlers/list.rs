@@ -42,8 +42,9 @@ pub(super) async fn list<S: Store>(call: &ResourceCall<'_, S>) -> Result<Respons
 /// Reads the page of objects that the request's selectors, `limit` and `continue` token select.
 ///
 /// # Errors
-/// The errors of invalid query parameters. Also the errors of the watch cache, such as 410 for a compacted revision, 429 while
-/// the cache is not filled, 504 for a revision that is not reached in time, and 500 for a stored object that cannot be read.
+/// The errors of invalid query parameters. Also the errors of the watch cache, such as 410 for a compacted revision, 429 if the
+/// cache cannot serve this list yet, 504 for a requested revision that is not reached in time, and 500 for a stored object that
+/// cannot be read.
 pub(super) async fn page<S: Store>(call: &ResourceCall<'_, S>) -> Result<Page, ApiError> {
     let options = ListOptions::parse(&call.context.query)?;
     let selection = selection(call).await?;

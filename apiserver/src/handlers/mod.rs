@@ -193,7 +193,8 @@ impl<S: Store> Api<S> {
                 )
             }
         };
-        // Check the method too: on the deprecated `/watch/` paths, any HTTP method is parsed as the verb watch.
+        // Check the method too, because only GET may read a resource. HEAD is parsed to the same verbs as GET, and on the
+        // deprecated `/watch/` paths any HTTP method is parsed as the verb watch.
         let is_read = matches!(verb, Verb::Get | Verb::List | Verb::Watch);
         if !served || (is_read && method != Method::GET) {
             return Err(ApiError::method_not_allowed());

@@ -97,9 +97,9 @@ impl Change for Patch<'_> {
             let why = format!("no kind \"{sent_kind}\" is registered for version \"{sent_version}\"");
             return Err(undecodable(&before, &why));
         }
-        // Run `check_sent` only if the spec or the annotations changed. It warns about nulls in the spec and in kubectl's
-        // `last-applied-configuration` annotation. That annotation stays on the object, so without this condition an unrelated
-        // patch would repeat the warnings of an earlier `kubectl apply`.
+        // Run `check_sent` only if the spec or the annotations changed. For some kinds, it warns about nulls in the spec and in
+        // kubectl's `last-applied-configuration` annotation. That annotation stays on the object, so without this condition an
+        // unrelated patch would repeat the warnings of an earlier `kubectl apply`.
         let is_changed = |pointer: &&str| object.pointer(pointer) != current.pointer(pointer);
         if ["/spec", "/metadata/annotations"].iter().any(is_changed) {
             check_sent(self.endpoint, &object, self.warnings)?;
