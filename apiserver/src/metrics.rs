@@ -203,7 +203,8 @@ impl Metrics {
         InFlight(gauge)
     }
 
-    /// Counts a request that flow control rejected, or that timed out, with its status `code`.
+    /// Counts a request that flow control rejected, or that reached the request timeout without a response, with its status
+    /// `code`. A write that reaches only its handler's own time limit (see `filters::deadline`) is not counted here.
     pub fn terminated(&self, labels: &RequestLabels, code: u16) {
         let labels = labels.plain_with_code(code);
         self.terminations.get_or_create(&labels).inc();
