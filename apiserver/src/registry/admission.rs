@@ -55,7 +55,8 @@ pub struct WriteAttributes<'a> {
     /// The namespace; empty for cluster-scoped objects.
     pub namespace: &'a str,
     /// The object's name in the stored version. In a create with `generateName`, this field is empty until the name is generated.
-    /// The exception is `Admission::check_namespace`, which gets the `generateName` prefix here.
+    /// The exception is `Admission::check_namespace`, which gets the `generateName` prefix here. If mutating admission renames
+    /// a new object that was sent with a name, this field keeps the name from before the mutation.
     pub name: &'a str,
     /// The new object. The mutating phase gets it before the kind's strategy normalizes it, and later checks get it normalized.
     /// `None` for a delete, and in the calls of `Admission::mutates` and `Admission::check_namespace`.

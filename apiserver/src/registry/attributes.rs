@@ -31,8 +31,7 @@ pub fn extract(resource: &Arc<Resource>) -> Arc<Extract> {
     let resource = Arc::clone(resource);
     Arc::new(move |_, value| {
         let declared = resource.capabilities.selectable_fields;
-        // Decode the whole object only if the kind has selectable fields. Most kinds have none, and labels need only the
-        // metadata.
+        // Decode the whole object only if the kind has selectable fields, because the labels need only the metadata.
         let fields = if declared.is_empty() {
             Vec::new()
         } else {

@@ -115,7 +115,7 @@ pub fn set_on_create(object: &mut Value, uid: &str, now: Timestamp) {
 /// Restores system metadata from `old`, and removes `selfLink` and `resourceVersion`, which are not stored.
 ///
 /// The UID, name, namespace and deletion grace period are copied only if `new` omits them, so that validation can still see and
-/// reject a change of these fields.
+/// reject a change of these fields. Likewise, a deletion timestamp in `new` stays if `old` has none.
 pub fn restore_immutable(new: &mut Value, old: &Value) {
     let empty = Map::new();
     let stored = old.get("metadata").and_then(Value::as_object).unwrap_or(&empty);

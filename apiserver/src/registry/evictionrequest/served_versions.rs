@@ -146,7 +146,7 @@ const EVACUATION: VersionFieldNames = VersionFieldNames {
 };
 
 /// Rejects a write that sets or changes the list of interceptors in the spec. Drydock determines them from the pod, so that all
-/// requesters get the same interceptors.
+/// requesters get the same interceptors. A write may omit the list, or send an empty one.
 fn interceptors_error(new: &Value, old: Option<&Value>, field: &str) -> Option<FieldError> {
     let list = |object: &Value| {
         let list = object.get("spec").and_then(|spec| spec.get(field));
@@ -209,7 +209,8 @@ fn is_final(object: &Value) -> bool {
     })
 }
 
-/// Rejects a write that sets or changes the condition Complete, which is derived from Evicted and Canceled.
+/// Rejects a write that sets or changes the condition Complete, which is derived from Evicted and Canceled. A write may omit
+/// that condition.
 fn complete_error(new: &Value, old: Option<&Value>) -> Option<FieldError> {
     let find = |object: &Value| {
         let conditions = object.pointer("/status/conditions").and_then(Value::as_array)?;
