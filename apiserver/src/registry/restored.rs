@@ -2,6 +2,8 @@
 //! repeat a drain or an eviction that has ended since the backup.
 //!
 //! The `restored` annotation pauses an object. A person *confirms* the object by removing the annotation.
+//! The controller ignores the annotation of an EvictionRequest while a NodeMaintenance among its requesters still drains the
+//! pod's node.
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
@@ -43,7 +45,8 @@ pub(super) fn annotate_if_from_velero(kind: &str, object: &mut Value, now: Times
 /// Adds the `restored` annotation when Velero patches an existing object to match its backup (the restore policy `update`).
 ///
 /// Such a patch is recognized by a new value of Velero's label. It must neither confirm the object by removing the annotation,
-/// nor put an earlier spec into effect. So `new` is annotated if `old` had the annotation, or if the spec changes.
+/// nor put an earlier spec into effect. So, unless `new` has finished, it is annotated if `old` had the annotation or if the spec
+/// changes.
 pub(super) fn annotate_if_updated_by_velero(kind: &str, new: &mut Value, old: &Value, now: Timestamp) {
     let annotations = old.pointer("/metadata/annotations");
     let was_annotated =

@@ -111,12 +111,12 @@ impl<S: Store> ResourceStore<S> {
         }
     }
 
-    /// Removes an object only if its stored value cannot be read. Preconditions, finalizers and admission rules cannot be
-    /// checked, so the user needs a separate permission.
+    /// Removes an object only if the store cannot read its value, because that is corrupt or cannot be decrypted. Preconditions,
+    /// finalizers and admission rules cannot be checked, so the user needs a separate permission.
     ///
     /// # Errors
-    /// The error for the client, such as 403 without that permission, 409 for a concurrent change, or 422 for an object that can
-    /// be read.
+    /// The error for the client, such as 403 without that permission, 409 for a concurrent change, or 422 if the store can read
+    /// the value, even if this server cannot decode it.
     pub async fn delete_unreadable(
         &self,
         caller: Caller<'_>,

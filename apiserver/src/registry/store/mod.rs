@@ -111,9 +111,9 @@ pub enum ManagedFieldsSource {
 /// The object after a write.
 #[derive(Debug, Clone)]
 pub struct WrittenObject {
-    /// The encoded object, as it is stored.
+    /// The object, encoded for the store. After a dry run, or an update that removed the object, the store may not have it.
     pub value: drydock_storage::Value,
-    /// Its revision; `None` for a create in a dry run.
+    /// The resourceVersion for the response: the revision at which the object was last stored. `None` for a create in a dry run.
     pub revision: Option<Revision>,
 }
 
