@@ -1,8 +1,9 @@
 //! Content negotiation: the representation that the client wants.
 //!
 //! An `Accept` header is a list of weighted clauses. A clause names a media type, and may ask for a *transform* of the object,
-//! such as `as=Table`. The best clause that can be served is used. A clause that cannot be served is skipped instead of rejected,
-//! because Kubernetes' metadata clients offer the same transform in several encodings. As in kube-apiserver, only the first
+//! such as `as=Table`. A clause with an unsupported media type or transform is skipped instead of rejected, because Kubernetes'
+//! metadata clients offer the same transform in several encodings. The best remaining clause is chosen. If it does not fit the
+//! response, such as YAML for a watch, the request fails and no later clause is tried. As in kube-apiserver, only the first
 //! `Accept` line counts:
 //!
 //! <https://github.com/kubernetes/kubernetes/tree/v1.37.2/staging/src/k8s.io/apiserver/pkg/endpoints/handlers/negotiation>

@@ -24,7 +24,8 @@ pub struct WriteOptions {
 }
 
 impl WriteOptions {
-    /// Reads the options of any write but an apply. `kind` is their type: `CreateOptions`, `UpdateOptions` or `PatchOptions`.
+    /// Reads the options of a create, an update, or a patch other than a server-side apply. `kind` is their type:
+    /// `CreateOptions`, `UpdateOptions` or `PatchOptions`.
     ///
     /// # Errors
     /// 422 with a cause for each invalid parameter.
