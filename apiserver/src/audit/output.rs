@@ -41,8 +41,8 @@ pub(super) trait AuditOutput: Send + Sync + 'static {
 
 /// Counts lost events under the metrics label `plugin`.
 ///
-/// Logs an error only at the first loss and whenever that label's count doubles, because an unavailable destination can lose
-/// thousands of events a second.
+/// Logs an error only at the first loss and whenever that label's count reaches the next power of two, because an unavailable
+/// destination can lose thousands of events a second.
 pub(super) fn count_lost(metrics: &AuditMetrics, plugin: &'static str, events: usize, why: &str) {
     let in_all = metrics.lost(plugin, events);
     let before = in_all.saturating_sub(events as u64);

@@ -81,7 +81,7 @@ pub struct LogSettings {
     pub path: PathBuf,
     /// The size in bytes above which the file is rotated; 0 = never.
     pub max_bytes: u64,
-    /// How long rotated files are kept; zero = forever.
+    /// The age above which rotated files are removed; zero = never. Ages are checked only at startup and after each rotation.
     pub max_age: Duration,
     /// How many rotated files are kept; 0 = all.
     pub max_backups: usize,

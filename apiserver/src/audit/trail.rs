@@ -309,7 +309,8 @@ impl AuditTrail {
         }
     }
 
-    /// The event's `objectRef`: taken from the request path, with missing fields filled in from the request body.
+    /// The event's `objectRef`: taken from the request path, with missing fields filled in from the request body. For a list or
+    /// watch, the name may come from a field selector on `metadata.name`.
     fn object_reference<'a>(&'a self, contents: &'a AuditContents) -> Option<ObjectReference<'a>> {
         let request = self.info.resource.as_ref()?;
         let or = |first: &'a str, second: &'a str| if first.is_empty() { second } else { first };
