@@ -22,8 +22,9 @@ use crate::{
 /// The paths that need no authorization by default.
 pub const DEFAULT_ALWAYS_ALLOW: [&str; 3] = ["/healthz", "/readyz", "/livez"];
 
-/// A label or field selector in a request's query is left out of the review if it has more bytes than this, or more terms than
-/// `MAX_SELECTOR_TERMS`. So those selectors cannot make this server send arbitrarily large reviews to kube-apiserver.
+/// The requirements of a label or field selector in a request's query are left out of the review if the selector has more bytes
+/// than this, or yields more than `MAX_SELECTOR_TERMS` requirements. So they cannot make this server send arbitrarily large
+/// reviews to kube-apiserver. The limits do not apply to the review's `name`, which may also come from the field selector.
 const MAX_SELECTOR_BYTES: usize = 4096;
 const MAX_SELECTOR_TERMS: usize = 100;
 

@@ -50,7 +50,8 @@ pub trait Backend: Store {
 
     /// Takes a full backup into a new directory below `folder`. Blocks the calling thread, but not writes to the store.
     ///
-    /// Keeps the newest `keep` backups there (0 = all). While a stored value is corrupt, an older backup may be kept too.
+    /// Keeps this store's newest `keep` backups there (0 = all), and removes no backup of another store. While a stored value is
+    /// corrupt, an older backup may be kept too.
     ///
     /// # Errors
     /// The backup failed, or this backend does not take backups.

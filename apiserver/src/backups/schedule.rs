@@ -69,7 +69,7 @@ impl<S: Backend> BackupScheduler<S> {
         })
     }
 
-    /// Takes backups on schedule until `stop` fires.
+    /// Takes backups on schedule until `stop` fires or a backup panics.
     pub(crate) async fn run(mut self, clock: Arc<dyn Clock>, stop: CancellationToken) {
         stop.run_until_cancelled(async move {
             loop {
