@@ -45,7 +45,8 @@ pub struct ContinueToken {
 /// Why a token was refused. The client gets a 400 with `invalid continue token:` followed by this error's message.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum TokenError {
-    /// The token is not base64url or not JSON, or its `start` has an empty, `.` or `..` segment.
+    /// The token is not base64url or not the expected JSON, or its `start` has a `.` or `..` segment, or an empty segment after
+    /// the first.
     #[error("continue key is not valid: {0}")]
     Malformed(String),
     /// The token's format version `v` is unknown.

@@ -45,7 +45,8 @@ impl EventLogs {
         &self.history
     }
 
-    /// Appends events, in order. Returns the classes whose watches have to be woken.
+    /// Appends events, in order. Returns the classes whose watches have to be woken. A class that an earlier call has returned is
+    /// left out until [`WatchClass::wake`] has woken its watches.
     pub(super) fn append(&self, events: &[Arc<CacheEvent>]) -> Vec<Arc<WatchClass>> {
         self.history.append(events);
         lock(&self.classes).dispatch(events)

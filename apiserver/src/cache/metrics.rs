@@ -79,7 +79,7 @@ struct CheckLabels {
 pub(super) enum CheckResult {
     /// Cache and store agree.
     Equal,
-    /// Cache and store differ.
+    /// Cache and store differ. Also counted when an event from the store contradicts the cached object.
     Different,
     /// The store could not be read at the cache's revision.
     Skipped,

@@ -5,8 +5,9 @@
 //! Invariants:
 //! - gets and lists read an immutable snapshot without a lock, and the feeder (the task that updates the cache) never waits for a
 //!   slow client;
-//! - watches read events from in-memory logs, and the feeder appends an event to these logs before it publishes a snapshot that
-//!   reflects the event;
+//! - watches read recent events from in-memory logs, and older events from the store. The feeder appends an event to these logs
+//!   before it publishes a snapshot that reflects the event. If the cache skips events, as in a reload, the feeder empties the
+//!   logs instead, so that watches notice the gap;
 //! - all these logs identify an event by its *position*, its sequence number in the cache's event history;
 //! - each revision has at most one event, so a watch that has sent an event has sent its whole revision.
 
