@@ -240,7 +240,7 @@ pub struct HostEvent {
 
 impl HostEvent {
     /// An Event about this server itself. Its `regarding` object is the `APIService` of our newest API version, which every
-    /// installation has.
+    /// installation in a cluster has.
     pub(crate) fn about_server(warning: bool, reason: &str, action: &str, note: String) -> Self {
         Self {
             api_version: "apiregistration.k8s.io/v1".to_owned(),
@@ -278,8 +278,8 @@ pub trait Host: Send + Sync + 'static {
 
     /// The UID of a namespace, from the cache; `None` if the cache lacks the namespace.
     ///
-    /// Callers compare it with a UID that they stored earlier, to detect that the namespace was deleted and recreated while this
-    /// server was down. That cannot happen in standalone mode, which always returns `None`.
+    /// Callers compare it with a UID that they stored earlier, for example to detect that the namespace was deleted and recreated
+    /// while Kubernetes could not reach this server. That cannot happen in standalone mode, which always returns `None`.
     fn namespace_uid(&self, _name: &str) -> Option<String> {
         None
     }
