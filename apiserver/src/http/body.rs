@@ -171,8 +171,8 @@ impl ResponseBody {
         self.deadline
     }
 
-    /// Records a deadline without enforcing it. Use this for a body that wraps another body, when the inner body enforces the
-    /// deadline.
+    /// Records a deadline without making the body fail at that time. Use this for a body that wraps another body, when the inner
+    /// body fails at the deadline. An HTTP/1.1 connection is closed if its stream is unfinished after the recorded deadline.
     #[must_use]
     pub fn with_deadline(self, deadline: Option<Instant>) -> Self {
         Self { deadline, ..self }
@@ -311,7 +311,7 @@ impl RequestBody {
         Self(Source::Unread(unread))
     }
 
-    /// The largest size that the body can have, in bytes: its Content-Length, or [`BODY_LIMIT`] if the client sent none.
+    /// The largest size that the body can have, in bytes: its Content-Length, or [`BODY_LIMIT`] if its length is unknown.
     #[must_use]
     pub fn max_bytes(&self) -> usize {
         match &self.0 {

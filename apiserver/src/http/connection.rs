@@ -248,7 +248,7 @@ where
         if let Some((upgrade, messages)) = upgraded
             && let Some(Ok(stream)) = upgrade.now_or_never()
         {
-            // Count the WebSocket as a request in flight, so that the connection is not treated as idle.
+            // Count the WebSocket as a request in flight, so that the connection limiter does not treat the connection as idle.
             let _busy = activity.begin();
             let stream = TokioIo::new(stream);
             websocket::run(Unbuffered { stream, socket }, messages).await;
