@@ -329,7 +329,7 @@ impl HostFlags {
             .requestheader_client_ca_file
             .map(|ca_file| RequestHeaderOverrides {
                 ca_file,
-                allowed_names: self.requestheader_allowed_names,
+                allowed_names: possibly_empty(self.requestheader_allowed_names),
                 username_headers: self.requestheader_username_headers,
                 uid_headers: self.requestheader_uid_headers,
                 group_headers: self.requestheader_group_headers,
@@ -381,11 +381,8 @@ impl ServerFlags {
                 "must be set with --encryption-provider-config",
             ));
         }
-        if let Some(bad) = self
-            .authorization_always_allow_paths
-            .iter()
-            .find(|path| !path.starts_with('/'))
-        {
+        let always_allow_paths = possibly_empty(self.authorization_always_allow_paths);
+        if let Some(bad) = always_allow_paths.iter().find(|path| !path.starts_with('/')) {
             return Err(ConfigError::value(
                 "--authorization-always-allow-paths",
                 format!("{bad:?} does not start with /"),
@@ -405,7 +402,7 @@ impl ServerFlags {
             address: SocketAddr::new(self.bind_address, self.secure_port),
             certificate,
             min_tls_version: self.tls_min_version,
-            always_allow_paths: self.authorization_always_allow_paths,
+            always_allow_paths,
             shutdown_delay: self.shutdown_delay_duration.0,
             request_timeout: self.request_timeout.0,
             limits: InFlightLimits {
@@ -417,7 +414,7 @@ impl ServerFlags {
                 authorized: self.authorization_webhook_cache_authorized_ttl.0,
                 unauthorized: self.authorization_webhook_cache_unauthorized_ttl.0,
             },
-            bulk_users: self.authorization_bulk_users,
+            bulk_users: possibly_empty(self.authorization_bulk_users),
             review_every_name: self.authorization_review_every_name,
             reload_encryption: self.encryption_provider_config_automatic_reload,
             allowed_reserved_names: self.allowed_reserved_names,
@@ -430,6 +427,11 @@ impl ServerFlags {
             },
         })
     }
+}
+
+/// The values of a list flag for which `--FLAG=` means an empty list. For that form, clap returns one empty string.
+fn possibly_empty(values: Vec<String>) -> Vec<String> {
+    if values == [""] { Vec::new() } else { values }
 }
 
 fn certificate_files(

@@ -396,3 +396,30 @@ fn bulk_users_add_up_and_reviewing_every_name_is_optional() {
     let server = serve(&["--authorization-review-every-name"]).unwrap().server;
     assert!(server.review_every_name);
 }
+
+#[test]
+fn a_list_can_be_empty() {
+    let unset = "etcdServers: []\nrequestheaderUidHeaders: []\nallowedReservedNames: []\ndisableAdmissionPlugins: []\n";
+    assert_eq!(with_file(unset, &[]).unwrap(), serve(&[]).unwrap());
+    let text =
+        "requestheaderAllowedNames: []\nauthorizationAlwaysAllowPaths: []\nauthorizationBulkUsers: []\n";
+    let ca = "--requestheader-client-ca-file=ca";
+    let flags = [
+        ca,
+        "--requestheader-allowed-names=",
+        "--authorization-always-allow-paths=",
+        "--authorization-bulk-users=",
+    ];
+    for config in [with_file(text, &[ca]).unwrap(), serve(&flags).unwrap()] {
+        assert!(
+            config
+                .authentication
+                .request_header
+                .unwrap()
+                .allowed_names
+                .is_empty()
+        );
+        assert!(config.server.always_allow_paths.is_empty());
+        assert!(config.server.bulk_users.is_empty());
+    }
+}
