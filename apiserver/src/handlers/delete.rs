@@ -16,6 +16,7 @@ use crate::request::options::DeleteOptions;
 pub(super) async fn options<S: Store>(
     call: &ResourceCall<'_, S>,
     body: RequestBody,
+    of_collection: bool,
 ) -> Result<DeleteOptions, ApiError> {
     let bytes: Bytes = body.read().await?;
     let value = if bytes.is_empty() {
@@ -26,11 +27,16 @@ pub(super) async fn options<S: Store>(
         call.context.audit.record_object(&options);
         Some(options)
     };
-    DeleteOptions::parse(
+    let mut options = DeleteOptions::parse(
         &call.context.query,
         value,
         &call.endpoint.served_version().api_version,
-    )
+    )?;
+    if of_collection && bytes.is_empty() {
+        // In a deletecollection, the query's `resourceVersion` is an option of the list, and not a precondition for each object.
+        options.preconditions.resource_version = None;
+    }
+    Ok(options)
 }
 
 pub(super) async fn delete<S: Store>(
@@ -38,7 +44,7 @@ pub(super) async fn delete<S: Store>(
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, ApiError> {
     let representation = call.negotiate(ResponseKind::Object)?;
-    let options = options(call, body).await?;
+    let options = options(call, body, false).await?;
     let format = call.format(representation)?;
     let (endpoint, namespace, name) = (&call.endpoint, &call.namespace, &call.name);
     let deleted = if options.unsafe_delete {

@@ -23,7 +23,7 @@ pub(super) async fn delete_collection<S: Store>(
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, ApiError> {
     let representation = call.negotiate(ResponseKind::List)?;
-    let options = delete::options(call, body).await?;
+    let options = delete::options(call, body, true).await?;
     options.check_for_collection()?;
     let include = IncludeObject::parse(&call.context.query, representation)?;
     let page = list::page(call).await?;

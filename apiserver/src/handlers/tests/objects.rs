@@ -1,4 +1,4 @@
-//! Tests writes that depend on the store's capacity and on the state of the namespace.
+//! Tests writes that depend on the store's capacity, on the state of the namespace, or on preconditions.
 
 use super::*;
 
@@ -118,4 +118,33 @@ async fn nothing_is_created_in_a_terminating_or_missing_namespace() {
         .json(200)
         .await;
     assert_eq!(names(&served.get(REQUESTS.path).await.json(200).await).len(), 1);
+}
+
+#[tokio::test]
+async fn a_delete_without_a_body_takes_its_preconditions_from_the_query() {
+    let (sample, served) = (
+        served_versions::V1,
+        Served::of_kinds(&[served_versions::V1], MemoryStore::new()),
+    );
+    served.ready().await;
+    let created = served.create(&sample, 1).await;
+    let (item, uid, version) = (
+        sample.item(1),
+        created["metadata"]["uid"].as_str().unwrap(),
+        revision(&created),
+    );
+    for query in ["uid=other".to_owned(), format!("resourceVersion={}", version + 1)] {
+        served
+            .refused(&format!("DELETE {item}?{query}"), &[], "", (409, "Conflict", ""))
+            .await;
+    }
+    let line = format!("DELETE {item}?uid={uid}&resourceVersion={version}");
+    served.send(&line, &Value::Null).await.json(200).await;
+    served.get(&item).await.json(404).await;
+
+    let version = revision(&served.create(&sample, 2).await);
+    served.create(&sample, 3).await;
+    let line = format!("DELETE {}?resourceVersion={}", sample.path, version + 1);
+    served.send(&line, &Value::Null).await.json(200).await;
+    served.get(&sample.item(2)).await.json(404).await;
 }

@@ -26,6 +26,24 @@ pub struct Preconditions {
     pub resource_version: Option<String>,
 }
 
+impl Preconditions {
+    /// Reads the query parameters `uid` and `resourceVersion`, as `Convert_url_Values_To_v1_DeleteOptions` does in
+    /// <https://github.com/kubernetes/apimachinery/blob/v0.34.3/pkg/apis/meta/v1/conversion.go>.
+    fn in_query(query: &Query) -> Option<Self> {
+        let value = |name| {
+            query
+                .first(name)
+                .filter(|text| !text.is_empty())
+                .map(str::to_owned)
+        };
+        let found = Self {
+            uid: value("uid"),
+            resource_version: value("resourceVersion"),
+        };
+        (found != Self::default()).then_some(found)
+    }
+}
+
 /// The options of delete and deletecollection.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DeleteOptions {
@@ -85,6 +103,7 @@ impl DeleteOptions {
                 orphan_dependents: query.boolean("orphanDependents"),
                 grace_period_seconds: query.integer("gracePeriodSeconds")?,
                 ignore_store_read_error_with_cluster_breaking_potential: query.boolean(UNSAFE_DELETE),
+                preconditions: Preconditions::in_query(query),
                 ..DeleteOptionsBody::default()
             },
         };
