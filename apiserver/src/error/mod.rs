@@ -61,6 +61,8 @@ struct Inner {
     status: Status,
     encoding: Encoding,
     nosniff: bool,
+    /// Whether an admission webhook chose the Status.
+    is_from_webhook: bool,
     cause: Option<Box<dyn std::error::Error + Send + Sync>>,
 }
 
@@ -84,6 +86,7 @@ impl ApiError {
             status,
             encoding: Encoding::Status,
             nosniff: false,
+            is_from_webhook: false,
             cause: None,
         }))
     }
@@ -148,10 +151,11 @@ impl ApiError {
         StatusCode::from_u16(self.0.status.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
-    /// Whether the Status has this reason.
+    /// Whether the server itself failed for this reason. False for an admission webhook's rejection, which may carry any reason:
+    /// its `NotFound` does not show that the object is missing.
     #[must_use]
     pub fn is(&self, reason: Reason) -> bool {
-        self.0.status.reason == reason.as_str()
+        !self.0.is_from_webhook && self.0.status.reason == reason.as_str()
     }
 
     /// The Status.

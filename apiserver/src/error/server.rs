@@ -126,7 +126,9 @@ impl ApiError {
             causes: limits::first_causes(details.causes),
             retry_after_seconds: details.retry_after_seconds,
         });
-        Self::from_status(status)
+        let mut error = Self::from_status(status);
+        error.0.is_from_webhook = true;
+        error
     }
 
     /// 500 with an empty reason, as kube-apiserver sends for a plain Go error that carries no Status.

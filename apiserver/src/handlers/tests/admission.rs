@@ -577,3 +577,41 @@ async fn a_change_does_not_pass_the_rules_of_the_version() {
         .json(200)
         .await;
 }
+
+/// A validating plugin that rejects every write to an existing object, as a webhook that chooses the reason `NotFound` does.
+struct RejectsAsNotFound(Scripted);
+
+impl ValidatingPlugin for RejectsAsNotFound {
+    fn plugin(&self) -> &dyn Plugin {
+        &self.0
+    }
+
+    fn validate<'a>(
+        &'a self,
+        attributes: &'a AdmissionAttributes<'_>,
+    ) -> BoxFuture<'a, Result<(), ApiError>> {
+        let rejection = ApiError::rejected(404, "NotFound", "no such team".to_owned(), None);
+        std::future::ready(attributes.write().old.map_or(Ok(()), |_| Err(rejection))).boxed()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_webhooks_not_found_is_not_taken_for_a_missing_object() {
+    let plugin = RejectsAsNotFound(scripted("webhook", &Log::default(), &all_in("*"), |_| {}));
+    let served = Served::with_policy(&[V1], MemoryStore::new(), |host, clock, metrics| {
+        ClusterPolicy::new(host, clock, metrics, Vec::new(), vec![Box::new(plugin)])
+    });
+    served.ready().await;
+    // A deletecollection deletes a large object on its own, and not in a batch.
+    let large = json!({"annotations": {"text": "x".repeat(100_000)}});
+    served.create_with(&V1, 1, &large).await;
+    let rejected = (404, "NotFound", "no such team");
+    served
+        .refused(&format!("DELETE {}", V1.path), &[], "", rejected)
+        .await;
+    let apply = [("content-type", "application/apply-patch+yaml")];
+    let line = format!("PATCH {}?fieldManager=me", V1.item(1));
+    served
+        .refused(&line, &apply, &V1.object(1).to_string(), rejected)
+        .await;
+}
