@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -59,7 +59,7 @@ impl LogOutput {
             LogDestination::Stdout
         } else {
             let mut file = LogFile::new(settings.clone(), clock);
-            file.open().map_err(unusable)?;
+            file.open = Some(file.open().map_err(unusable)?);
             file.start_housekeeping().map_err(unusable)?;
             LogDestination::File(file)
         };
@@ -120,6 +120,8 @@ struct LogFile {
     settings: LogSettings,
     clock: Arc<dyn Clock>,
     open: Option<(File, u64)>,
+    /// Whether the open file ends in the middle of a line, as after a write that a full disk has cut short.
+    is_mid_line: bool,
     notify_rotated: Option<SyncSender<()>>,
 }
 
@@ -129,6 +131,7 @@ impl LogFile {
             settings,
             clock,
             open: None,
+            is_mid_line: false,
             notify_rotated: None,
         }
     }
@@ -149,8 +152,8 @@ impl LogFile {
         Ok(())
     }
 
-    /// Opens the file to append to it, creating it and its folder if necessary.
-    fn open(&mut self) -> io::Result<&mut (File, u64)> {
+    /// Opens the file to append to it, creating it and its folder if necessary. Returns the file and its size.
+    fn open(&mut self) -> io::Result<(File, u64)> {
         let path = &self.settings.path;
         if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
             DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
@@ -161,13 +164,14 @@ impl LogFile {
             .mode(0o600)
             .open(path)?;
         let size = file.metadata()?.len();
-        Ok(self.open.insert((file, size)))
+        self.is_mid_line = last_byte(path, size).is_some_and(|byte| byte != b'\n');
+        Ok((file, size))
     }
 
     /// Appends a line. After a failure, the next write reopens the file, so logging resumes once the disk has free space.
     fn write(&mut self, line: &[u8]) -> io::Result<()> {
         if self.open.is_none() {
-            self.open()?;
+            self.open = Some(self.open()?);
         }
         let limit = self.settings.max_bytes;
         let size = self.open.as_ref().map_or(0, |(_, size)| *size);
@@ -177,20 +181,17 @@ impl LogFile {
                 tracing::error!(%error, "the audit log cannot be replaced");
             }
         }
-        let (file, size) = match &mut self.open {
+        let (mut file, size) = match self.open.take() {
             Some(open) => open,
             None => self.open()?,
         };
-        match file.write_all(line) {
-            Ok(()) => {
-                *size += line.len() as u64;
-                Ok(())
-            }
-            Err(error) => {
-                self.open = None;
-                Err(error)
-            }
-        }
+        // End a partial line first. Otherwise, this event would become part of a line that cannot be parsed.
+        let separator: &[u8] = if self.is_mid_line { b"\n" } else { b"" };
+        file.write_all(separator)?;
+        file.write_all(line)?;
+        self.is_mid_line = false;
+        self.open = Some((file, size + (separator.len() + line.len()) as u64));
+        Ok(())
     }
 
     fn rotate(&mut self) -> io::Result<()> {
@@ -209,6 +210,13 @@ impl LogFile {
         }
         Ok(())
     }
+}
+
+/// The last byte of a file of this size. `None` if the file is empty or cannot be read.
+fn last_byte(path: &Path, size: u64) -> Option<u8> {
+    let (offset, mut byte) = (size.checked_sub(1)?, [0]);
+    File::open(path).ok()?.read_exact_at(&mut byte, offset).ok()?;
+    Some(byte[0])
 }
 
 /// The path of a log that is rotated at `time`: `audit.log` becomes `audit-TIME.log`.

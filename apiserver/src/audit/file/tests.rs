@@ -211,3 +211,13 @@ fn a_write_that_fails_is_reported_and_the_next_one_tries_again() {
     file.write(b"line\n").unwrap();
     assert_eq!(fixture.names(), ["audit.log"]);
 }
+
+#[test]
+fn an_event_after_a_partial_line_starts_a_new_line() {
+    let fixture = Fixture::new(&LogSettings::default());
+    fixture.file().write(b"whole\npart").unwrap();
+    let mut reopened = fixture.file();
+    reopened.write(b"one\n").unwrap();
+    reopened.write(b"two\n").unwrap();
+    assert_eq!(fixture.files()[0].1, "whole\npart\none\ntwo\n");
+}
