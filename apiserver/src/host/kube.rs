@@ -176,6 +176,21 @@ async fn watch_until(
     }
 }
 
+/// Like [`watch_until`], for a cache that may be dropped before shutdown, which cancels `unused`. The loop `work` can notice the
+/// drop first and return, so only its panic counts as a failure.
+async fn watch_while_used(
+    unused: CancellationToken,
+    stop: CancellationToken,
+    failed: CancellationToken,
+    name: String,
+    work: BoxFuture<'static, ()>,
+) {
+    let work = work.then(|()| std::future::pending()).boxed();
+    unused
+        .run_until_cancelled_owned(watch_until(stop, failed, name, work))
+        .await;
+}
+
 async fn target(kubeconfig: Option<&Path>) -> Result<Target, StartError> {
     Target::load(kubeconfig).await.map_err(|source| match kubeconfig {
         Some(path) => StartError::Kubeconfig {
@@ -366,13 +381,8 @@ impl Host for KubeHost {
         let followed = Arc::new(KindCache::new(kind));
         let work = follow::follow(self.watches.clone(), Arc::downgrade(&followed)).boxed();
         let (stop, failed) = (self.stop.clone(), self.failed.clone());
-        let unused = followed.unused();
-        self.tasks.spawn(async move {
-            // End the watch once its cache is dropped.
-            unused
-                .run_until_cancelled_owned(watch_until(stop, failed, name, work))
-                .await;
-        });
+        self.tasks
+            .spawn(watch_while_used(followed.unused(), stop, failed, name, work));
         Some(followed)
     }
 
@@ -418,6 +428,27 @@ mod tests {
             }
             watch_until(stop, failed.clone(), "settings".to_owned(), work).await;
             assert_eq!(failed.is_cancelled(), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_loop_that_ends_with_its_cache_is_no_failure() {
+        for panics in [false, true] {
+            let (unused, failed) = (CancellationToken::new(), CancellationToken::new());
+            let cache = unused.clone().drop_guard();
+            let work = async move {
+                assert!(!panics, "a bug");
+                drop(cache);
+            };
+            watch_while_used(
+                unused,
+                CancellationToken::new(),
+                failed.clone(),
+                "things".to_owned(),
+                work.boxed(),
+            )
+            .await;
+            assert_eq!(failed.is_cancelled(), panics);
         }
     }
 }
