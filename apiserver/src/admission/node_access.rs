@@ -124,14 +124,19 @@ fn needs_node_permission(write: &WriteAttributes<'_>) -> bool {
         return !deleted
             .is_some_and(|spec| spec.stage == Stage::Complete && spec.ttl_seconds_after_complete.is_some());
     };
-    let is_changed = |key| metadata_entry(new, "annotations", key) != metadata_entry(old, "annotations", key);
-    if is_changed(NODE_UID_ANNOTATION) || is_changed(MEMBER_UID_ANNOTATION) {
+    if changes_node_binding(new, old) {
         return true;
     }
     if new.get("spec") == old.get("spec") {
         return false;
     }
     !(is_terminating(old) && only_sets_complete(new, old))
+}
+
+/// Whether the write changes an annotation that ties the maintenance to a Node's UID.
+fn changes_node_binding(new: &Value, old: &Value) -> bool {
+    let is_changed = |key| metadata_entry(new, "annotations", key) != metadata_entry(old, "annotations", key);
+    is_changed(NODE_UID_ANNOTATION) || is_changed(MEMBER_UID_ANNOTATION)
 }
 
 /// Whether the new stage is `Complete` and the rest of the spec is unchanged.
@@ -184,7 +189,11 @@ impl NodeAccess {
             .object
             .zip(write.old)
             .is_some_and(|(new, old)| only_sets_complete(new, old));
-        if ends && self.may_complete_by_uncordon(write).await? {
+        let rebinds = write
+            .object
+            .zip(write.old)
+            .is_some_and(|(new, old)| changes_node_binding(new, old));
+        if ends && !rebinds && self.may_complete_by_uncordon(write).await? {
             return Ok(());
         }
         let of_rollout = write.old.into_iter().chain(write.object).all(belongs_to_rollout);

@@ -629,6 +629,13 @@ async fn binding_a_maintenance_to_a_node_requires_maintain_and_completing_it_doe
         ("patch nodes//a", unbound, bound, false),
         ("patch nodes//a", bound, ("Drain", Some("other")), false),
         ("patch nodes//a", bound, unbound, false),
+        ("patch nodes//a", bound, ("Complete", Some("other")), false),
+        (
+            "patch nodes//a",
+            ("Complete", Some("u")),
+            ("Complete", None),
+            false,
+        ),
         ("maintain nodes//a", unbound, bound, true),
     ] {
         let write = Write::of(
