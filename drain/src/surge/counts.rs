@@ -24,7 +24,8 @@ pub struct ReplicaCounts {
     pub wanted: usize,
     /// The available pods of the pod's ReplicaSet, detached ones included.
     pub available: usize,
-    /// The available pods of all ReplicaSets that get the same traffic as the pod's.
+    /// The available pods of all the workload's ReplicaSets. If the workload splits traffic between its ReplicaSets, only the
+    /// pod's ReplicaSet counts.
     pub serving: usize,
 }
 

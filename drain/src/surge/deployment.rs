@@ -495,8 +495,8 @@ pub fn method(
         _ if deployment.max_surge == 0 => Ok(SurgeMethod::Paced),
         _ if pod.is_routed_canary => Err(NoSurgeReason::RoutedCanary),
         (.., Some(budget)) => Err(NoSurgeReason::DoubleCount(budget.to_owned())),
-        // If no node suits the replacement and Karpenter cannot add one, skip the surge, but only if `--surge=all` alone asked
-        // for it. An owner who opted in may count on another node autoscaler.
+        // Skip the surge if no node suits the replacement, Karpenter cannot add one, and only `--surge=all` asks for the surge.
+        // An owner who has opted in keeps the surge, because that owner may count on another node autoscaler.
         _ if !pod.has_schedulable_node && !pod.is_in_pool && is_implied => Err(NoSurgeReason::NoNode),
         _ => Ok(obstacle.map_or(SurgeMethod::Surge, SurgeMethod::EvictFirst)),
     }
