@@ -103,7 +103,8 @@ pub const OWN_PODS_PATH: &str = "/admit/own-evictions";
 /// so leaves the Service.
 ///
 /// This is longer than `FAIL_OPEN_TIMEOUT`, the time for which the bridge rejects evictions while drydock-apiserver is down.
-/// While that server is recovering, `RECOVERY_READY_GRACE` replaces this value.
+/// While that server is recovering, `RECOVERY_READY_GRACE` replaces this value. While all of that server's pods are down,
+/// failing watches of its kinds do not make the replica unready.
 pub const READY_GRACE: Duration = Duration::from_mins(2);
 /// How long a review waits for its writes, counted from its arrival. Unfinished writes continue in the background.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(900);
