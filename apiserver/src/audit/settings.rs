@@ -19,7 +19,7 @@ pub struct AuditSettings {
 pub enum Mode {
     /// Events are buffered and written asynchronously. They are dropped when the buffer is full.
     Batch,
-    /// Requests wait until their events are stored, up to 30 s. A request whose event is lost proceeds.
+    /// Requests wait until their events are stored, up to 30 s for each event. A request whose event is lost proceeds.
     #[default]
     Blocking,
     /// As blocking, but a request whose first event (`RequestReceived`) is lost is rejected.

@@ -121,7 +121,7 @@ pub struct ServerFlags {
     /// Port to listen on; with 0 the system chooses one, which is logged.
     #[arg(long, env = "DRYDOCK_SECURE_PORT", default_value_t = 443, value_name = "PORT")]
     secure_port: u16,
-    /// Serving certificate with intermediates, PEM.
+    /// Serving certificate with intermediates, PEM. Standalone mode ignores it, and generates its own.
     #[arg(long, env = "DRYDOCK_TLS_CERT_FILE", value_name = "FILE")]
     tls_cert_file: Option<PathBuf>,
     /// Key of the serving certificate, PEM.
