@@ -301,7 +301,9 @@ impl SurgeContext<'_, '_> {
             (None, Some("StatefulSet")) if has(STATEFUL_SET_INTERCEPTOR) && facts.surge != SurgeMode::Off => {
                 let set = facts.workloads.of(pod).and_then(|one| one.stateful_set);
                 if set.is_some_and(|set| set.is_on_delete) {
-                    return none(surge::ON_DELETE_SKIP_REASON);
+                    return none(
+                        "a StatefulSet gets none, and its update strategy OnDelete rules out batches",
+                    );
                 }
                 self.no_replacement(pod, false)
                     .map_or(SurgeOutcome::Paced(None), |why| SurgeOutcome::TimesOut(why, None))

@@ -50,7 +50,7 @@ pub use self::settings::{
     misplaced_annotations, opt_in, timeout,
 };
 pub use self::startup::{StartupTimes, start_time};
-pub use self::stateful_set::{ON_DELETE_SKIP_REASON, StatefulSet};
+pub use self::stateful_set::StatefulSet;
 pub use self::timeout::{SurgeTimeout, TimeoutBasis};
 pub use self::topology::{ClusterLayout, SchedulingObstacle, TEMPLATE_LABEL, Topology};
 pub use self::waiting::{

@@ -4,9 +4,6 @@ use k8s_openapi::api::apps::v1::StatefulSetSpec;
 
 use super::deployment::scaled;
 
-/// Why the interceptor skips a pod whose StatefulSet has [`StatefulSet::is_on_delete`].
-pub const ON_DELETE_SKIP_REASON: &str = "the StatefulSet's update strategy is OnDelete";
-
 /// The parts of a StatefulSet's spec that the interceptor reads.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct StatefulSet {

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use drydock_drain::hooks::REQUEST_ARRIVAL_WAIT;
 use drydock_drain::interceptors::RuleSource;
-use drydock_drain::surge::{NoSurgeReason, ON_DELETE_SKIP_REASON, STATEFUL_SET_INTERCEPTOR, StatefulSet};
+use drydock_drain::surge::{NoSurgeReason, STATEFUL_SET_INTERCEPTOR, StatefulSet};
 
 use super::cluster::WorkloadCaches;
 use super::model::{SurgeTimer, Verdicts, WaitDescription, WorkloadPod, WorkloadStage, WorkloadVerdict};
@@ -47,7 +47,7 @@ fn plan(cluster: &WorkloadCaches, workload: &Workload) -> WorkloadPlan {
 
 fn decide(set: &StatefulSet, members: &[WorkloadPod], timer: SurgeTimer) -> Verdicts {
     if set.is_on_delete {
-        return WorkloadVerdict::skipped(ON_DELETE_SKIP_REASON).for_all(members);
+        return WorkloadVerdict::skipped("the StatefulSet's update strategy is OnDelete").for_all(members);
     }
     let is_available = |member: &WorkloadPod| member.is_available(set.min_ready_seconds, timer.now);
     let staying = members

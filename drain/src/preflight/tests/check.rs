@@ -666,7 +666,7 @@ fn a_stateful_set_is_paced_only_as_its_update_strategy_allows() {
             .owned_by("StatefulSet")
             .with("sets", json!([{"metadata": metadata, "spec": spec}]));
         set.ends(if is_paced { "Down Unharmed" } else { "Down Down" });
-        let waits = crate::long_waits::warnings(&set.facts(), std::time::Duration::from_secs(60));
+        let waits = crate::long_waits::warnings(&set.facts(), std::time::Duration::from_mins(1));
         assert_eq!(waits.len(), usize::from(is_paced), "{strategy}: {waits:?}");
     }
 }
