@@ -303,17 +303,17 @@ impl ServeFlags {
 
 impl HostFlags {
     fn validated(self) -> Result<(HostConfig, AuthenticationOverrides), ConfigError> {
+        let uid_headers = possibly_empty(self.requestheader_uid_headers);
+        let group_headers = possibly_empty(self.requestheader_group_headers);
+        let extra_headers_prefixes = possibly_empty(self.requestheader_extra_headers_prefix);
         for (setting, headers) in [
             (
                 "--requestheader-username-headers",
                 &self.requestheader_username_headers,
             ),
-            ("--requestheader-uid-headers", &self.requestheader_uid_headers),
-            ("--requestheader-group-headers", &self.requestheader_group_headers),
-            (
-                "--requestheader-extra-headers-prefix",
-                &self.requestheader_extra_headers_prefix,
-            ),
+            ("--requestheader-uid-headers", &uid_headers),
+            ("--requestheader-group-headers", &group_headers),
+            ("--requestheader-extra-headers-prefix", &extra_headers_prefixes),
         ] {
             if let Some(bad) = headers
                 .iter()
@@ -331,9 +331,9 @@ impl HostFlags {
                 ca_file,
                 allowed_names: possibly_empty(self.requestheader_allowed_names),
                 username_headers: self.requestheader_username_headers,
-                uid_headers: self.requestheader_uid_headers,
-                group_headers: self.requestheader_group_headers,
-                extra_headers_prefixes: self.requestheader_extra_headers_prefix,
+                uid_headers,
+                group_headers,
+                extra_headers_prefixes,
             });
         let host = HostConfig {
             kubeconfig: self.kubeconfig,

@@ -423,3 +423,27 @@ fn a_list_can_be_empty() {
         assert!(config.server.bulk_users.is_empty());
     }
 }
+
+#[test]
+fn of_the_front_proxys_headers_only_that_of_the_user_name_is_required() {
+    let text = "requestheaderGroupHeaders: []\nrequestheaderExtraHeadersPrefix: []\n";
+    let config = with_file(
+        text,
+        &[
+            "--requestheader-client-ca-file=ca",
+            "--requestheader-uid-headers=",
+        ],
+    )
+    .unwrap();
+    let proxy = config.authentication.request_header.unwrap();
+    assert!(
+        [
+            proxy.uid_headers,
+            proxy.group_headers,
+            proxy.extra_headers_prefixes
+        ]
+        .concat()
+        .is_empty()
+    );
+    assert!(with_file("requestheaderUsernameHeaders: []\n", &[]).is_err());
+}
