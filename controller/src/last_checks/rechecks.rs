@@ -95,8 +95,9 @@ enum WaitRecheck {
 
 /// What has to be rechecked, given the interceptors that have been active for the request.
 struct PassedInterceptors {
-    /// The `wait` hooks to evaluate again: those that the pod passed because of their expressions or their selector, and not by a
-    /// failure or a timeout. A hook is left out if it is being deleted, or if a later interceptor has acted on the pod.
+    /// The `wait` hooks to evaluate again: those whose wait was over, whose `when` expression was false, or whose selector did
+    /// not match the pod. A hook is left out if it failed or timed out, if it is being deleted, or if a later interceptor has
+    /// acted on the pod.
     waits: Vec<Arc<EvictionHook>>,
     /// Whether do-not-evict annotations and labels count. They are ignored once a `wait` hook has been active for the pod,
     /// because the hook knows better whether the pod is busy. A hook whose `when` expression was false does not have this effect.

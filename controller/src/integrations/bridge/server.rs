@@ -39,7 +39,8 @@ pub(super) struct ServerOutage {
     pub(super) lasting: SignedDuration,
     /// Whether the outage is likely to end by itself: the server is starting or only throttling, or a relist is making progress.
     pub(super) is_recovering: bool,
-    /// Whether the server is known to be running, and so cannot be waiting for a pod of `kube-system` to move.
+    /// Whether the server is known to be running. A server that is not running may need a pod of `kube-system` to move before it
+    /// can start.
     pub(super) is_answering: bool,
     pub(super) cause: String,
 }
