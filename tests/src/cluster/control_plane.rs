@@ -25,6 +25,20 @@ use super::ports::Ports;
 use super::process::{Lifetime, Process, Processes};
 use crate::clients::{Kubectl, Protocol, RawClient, eventually};
 
+/// Replaces kwok's own stage, which deletes most pods twice: its first delete sets the grace period to 0, and that update matches
+/// the stage again. kwok deletes by name, so the second delete can remove a StatefulSet's new pod.
+const POD_DELETE_STAGE: &str = "
+apiVersion: kwok.x-k8s.io/v1alpha1
+kind: Stage
+metadata: {name: pod-delete}
+spec:
+  resourceRef: {apiGroup: v1, kind: Pod}
+  selector:
+    matchExpressions:
+    - {key: '.metadata | select(.deletionGracePeriodSeconds != 0) | .deletionTimestamp', operator: Exists}
+  next: {delete: true}
+";
+
 /// The file of the audit policy.
 const AUDIT_POLICY: &str = "audit-policy.json";
 /// A component starts in seconds; on a busy machine with cold binaries it may take this long.
@@ -551,7 +565,11 @@ impl ControlPlane {
             .arg(flag("kubeconfig", self.admin_kubeconfig().display()))
             .arg(flag("manage-all-nodes", true))
             .arg(flag("node-lease-duration-seconds", 40));
-        for stage in self.binaries.stages()? {
+        for mut stage in self.binaries.stages()? {
+            if stage.ends_with("pod-delete.yaml") {
+                stage = self.file("pod-delete.yaml").into();
+                std::fs::write(&stage, POD_DELETE_STAGE).context("cannot write a stage of kwok")?;
+            }
             command.arg(flag("config", stage.display()));
         }
         Ok(())
