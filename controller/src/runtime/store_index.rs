@@ -41,7 +41,8 @@ pub trait Indexed: Resource + 'static {
 
 type IndexFn<K> = fn(&K, &mut dyn FnMut(Term<'_>));
 
-/// One store's index, which is built on first use, and that store's views.
+/// One store's index, which is built on first use. Also holds the store's *views*: cached results that are computed from many
+/// objects, and must be updated whenever the index is.
 #[derive(Debug)]
 pub(super) struct LazyIndex<K> {
     built: Mutex<Option<Index<K>>>,

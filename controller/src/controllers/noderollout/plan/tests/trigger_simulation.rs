@@ -22,9 +22,9 @@ const PERIOD: i64 = 300;
 
 struct Simulation {
     world: World,
-    /// The nodes whose trigger has not been false since their last start.
+    /// The nodes whose trigger has not been false since the rollout last added them to its status.
     spent: BTreeSet<String>,
-    /// When each node last started. Cleared when the breaker is reset.
+    /// When the rollout last added each node to its status, which counts towards `maxStarts`. Cleared when the breaker is reset.
     starts: BTreeMap<String, i64>,
     /// When each node last left the status.
     ends: BTreeMap<String, i64>,
