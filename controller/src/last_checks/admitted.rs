@@ -1,5 +1,6 @@
 //! Remembers the evictions that this replica of the controller has just *admitted*, that is, allowed in its pre-eviction checks.
-//! Those are its own evictions, and those of other programs that pass its webhook.
+//! Those are its own evictions, and those of other programs that pass its webhook. An eviction is recorded only if it may compete
+//! with an EvictionHook for a PDB's allowed disruption.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard};
@@ -14,8 +15,7 @@ const WATCH_LAG: SignedDuration = SignedDuration::from_secs(4);
 
 /// When each recent eviction was admitted, by the pod's UID.
 ///
-/// An eviction is recorded only if it may compete with an EvictionHook for a PDB's allowed disruption. While one of the
-/// controller's own evictions is in flight, its entry has `Timestamp::MAX`, so that the entry does not expire.
+/// While one of the controller's own evictions is in flight, its entry has `Timestamp::MAX`, so that the entry does not expire.
 #[derive(Debug, Default)]
 pub(super) struct AdmittedEvictions(Mutex<HashMap<String, Timestamp>>);
 

@@ -67,7 +67,8 @@ impl<'a> Targets<'a> {
     }
 }
 
-/// Why the pod must not be evicted now. It is enough that the options of one of the node's maintenances forbid the eviction.
+/// Why the pod must not be evicted now. If several maintenances drain the node, it is enough that the options of one of them
+/// forbid the eviction.
 fn protection<'a>(node: &Node<'a>, pod: Pod<'_>, timer: &Timer) -> Option<ProtectionReason<'a>> {
     node.drains
         .iter()

@@ -136,11 +136,11 @@ fn not_ready(
     Ok(step)
 }
 
-/// The name of the node that replaces a deleted node.
+/// The name of the node that replaces a deleted node. A node that this rollout has annotated as done never qualifies.
 ///
-/// A new node of the same name comes first. Otherwise it is the oldest selected node that was created since the attempt started,
-/// and is neither done nor in `taken`. A node with another name replaces a control-plane node only if it is in the control plane
-/// too.
+/// Prefers a new node of the same name. Otherwise picks the oldest node that the rollout selects, and that was created since the
+/// rollout last started work on the deleted node. That node must be in the control plane if the deleted node was. It must not be
+/// in `taken`, which names the nodes that the rollout's status already refers to.
 pub(super) fn replacement<'a>(attempt: &NodeAttempt<'a>, taken: &HashSet<String>) -> Option<&'a str> {
     let entry = &attempt.entry;
     let is_new = |node: &&Node| {
