@@ -465,8 +465,8 @@ impl Bridge {
         match decide_in_outage(&outage, pod.namespace(), is_replaced) {
             OutageDecision::Pass(pass) => Ok(self.admit_unless_reserved(eviction, drain, pass, facts)),
             OutageDecision::Wait if is_presumed_stored => Ok(("waiting", wait.answer())),
-            // Leave the cause of the outage out of the message: every upgrade restarts drydock-apiserver, and the failed call's
-            // error would alarm users needlessly.
+            // While the outage is expected to end by itself, leave its cause out of the message. For example, every upgrade
+            // restarts drydock-apiserver, and the failed call's error would alarm users needlessly.
             OutageDecision::Wait if outage.is_recovering => {
                 Ok(("refused", retry_later("waiting for Drydock's server to be ready")))
             }

@@ -52,8 +52,8 @@ const MAX_BODY_BYTES: usize = 256 * 1024;
 const MAX_NOMINATIONS: usize = 100;
 /// The time limit of one HTTP call to the endpoint.
 const DEADLINE: Duration = Duration::from_secs(30);
-/// How long, at most, a newly written request is assumed to be in flight. The assumption ends earlier if a later call finds the
-/// request unfinished in the cache.
+/// How long, at most, a newly written request is assumed to be in flight. Once a later call finds the request unfinished in
+/// the cache, the cache counts it, and the assumption ends.
 const UNSEEN_REQUEST_TTL: Duration = Duration::from_mins(1);
 /// How long a written request counts against the hourly limit.
 const HOUR: Duration = Duration::from_hours(1);

@@ -546,8 +546,8 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         self.release(member, verdict)
     }
 
-    /// Returns the `usual` verdict, except that the last serving replica may get a shorter wait if its replacement lacks only a
-    /// node or quota. See `SurgeTimer::for_lack_of_capacity`.
+    /// Returns the `usual` verdict, except that the last serving replica may get a shorter wait if its ReplicaSet lacks only
+    /// nodes or quota. See `StuckReplacement::lacks_only_capacity` and `SurgeTimer::for_lack_of_capacity`.
     fn shorten_without_capacity(
         &mut self,
         member: &WorkloadPod,

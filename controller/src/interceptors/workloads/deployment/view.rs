@@ -40,8 +40,9 @@ pub(super) struct StuckReplacement {
     pub(super) cause: String,
     /// When the ReplicaSet created the newest replacement. The Unix epoch if there is none.
     pub(super) since: Timestamp,
-    /// Whether the replacement lacks only a node or quota. An outage after the eviction then lasts until there is room for
-    /// the replacement, as it would without Drydock.
+    /// Whether only nodes or quota are missing: the ReplicaSet can create pods or lacks only quota, and each of its
+    /// [pending](View::pending) pods, replacement or not, is unschedulable with no node coming. An outage after the eviction then
+    /// lasts until there is room for the replacement, as it would without Drydock.
     pub(super) lacks_only_capacity: bool,
 }
 

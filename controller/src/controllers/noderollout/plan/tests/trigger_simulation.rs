@@ -24,7 +24,8 @@ struct Simulation {
     world: World,
     /// The nodes whose trigger has not been false since the rollout last added them to its status.
     spent: BTreeSet<String>,
-    /// When the rollout last added each node to its status, which counts towards `maxStarts`. Cleared when the breaker is reset.
+    /// When the rollout last added each node to its status. `maxStarts` limits these additions. Cleared when the breaker is
+    /// reset.
     starts: BTreeMap<String, i64>,
     /// When each node last left the status.
     ends: BTreeMap<String, i64>,
