@@ -103,7 +103,7 @@ impl Observer {
     ///
     /// # Errors
     ///
-    /// [`Error`] of a call.
+    /// [`Error`] if an API call fails.
     pub async fn observe(&self, request: &EvictionRequest) -> Result<ObservedRequest, Error> {
         let mut model = status::to_model(request, &self.rule_deadlines());
         let reference = request.spec.target.pod.clone().unwrap_or_default();

@@ -417,7 +417,7 @@ impl Bridge {
     }
 
     /// Rejects the eviction, and writes the pod's EvictionRequest. During an outage of drydock-apiserver, the eviction may be
-    /// admitted instead. The review fails if the outage, or the deletion of the pod's old request, lasts too long.
+    /// admitted instead. The review fails open if the outage, or the deletion of the pod's old request, lasts too long.
     async fn request_unless_outage(
         &self,
         eviction: &ReviewedEviction<'_>,

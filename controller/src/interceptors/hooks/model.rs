@@ -176,8 +176,8 @@ pub(super) enum HookStage {
 /// The progress of a slot's Job or HTTP call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ActionProgress {
-    /// The Job does not exist, and no pod of it is still pending or running. For an HTTP call: this process has yet to send the
-    /// POST.
+    /// The Job does not exist, and each of its pods has ended or has outlasted its grace period, as on an unreachable node. For
+    /// an HTTP call: this process has yet to send the POST, or cannot repeat it because its leader Lease has lapsed.
     Absent,
     /// There is no Job, although this process has just tried to create it.
     StillAbsent,

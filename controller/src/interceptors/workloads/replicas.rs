@@ -32,15 +32,15 @@ impl WorkloadLookup {
         self.0.get_or_init(|| Arc::clone(cluster));
     }
 
-    /// The desired replicas of each ReplicaSet and StatefulSet in `owners`, not counting a surge's extra pods, by UID. `owners`
-    /// has the UIDs of the owners of a hook's pods.
+    /// Maps the UID of each ReplicaSet and StatefulSet in `owners` to its desired replicas, not counting a surge's extra pods.
+    /// `owners` has the UIDs of the owners of a hook's pods.
     ///
     /// A rolling update moves replicas to a new ReplicaSet, which may have no pod yet and is then not in `owners`. A hook with a
     /// `group` (`has_group`) must still count the moved replicas, so they are added to the workload's largest ReplicaSet in
     /// `owners`.
     ///
-    /// `is_awaited` says whether the hook waits for a pod. A moved replica is not added if it already has a pod for which
-    /// `is_awaited` is false.
+    /// `is_awaited` says whether the hook selects a pod, or may select it once it is ready. Each other live pod of the new
+    /// ReplicaSet lowers the added number by one, since the hook will not count that pod.
     pub fn of(
         &self,
         namespace: &str,

@@ -20,7 +20,7 @@ const MAX_NAMED: usize = 10;
 ///
 /// # Errors
 ///
-/// [`Error`] of a call.
+/// [`Error`] if listing the nodes fails.
 pub(super) async fn unreleased_nodes(
     host: &Client,
     maintenance: &NodeMaintenance,

@@ -83,7 +83,7 @@ impl MaintenanceRequestWriter {
     ///
     /// # Errors
     ///
-    /// [`Error`] of a call.
+    /// [`Error`] if an API call fails.
     pub(super) async fn write(
         &self,
         node: &str,
