@@ -2,11 +2,11 @@
 //! [rules](drydock_drain::leaves_last) call that *leaving last*.
 //!
 //! A *surge* starts a pod's replacement before the pod is evicted. A *hook* is an EvictionHook. A *request* is a pod's
-//! EvictionRequest. A replica that can run on no other node, for example because its PersistentVolume is local, is *pinned*.
+//! EvictionRequest. A replica that can run on no other node, for example because its volume is local, is *pinned*.
 //!
 //! This module gathers the facts about each of the other pods, and two pure functions decide:
 //! [`NeighborProgress::is_worth_waiting`] and [`stays_for`]. Finding out whether a replica is pinned can take an API call for
-//! each of its PersistentVolumes. So the decision makes those calls only after it has found another pod worth waiting for.
+//! each of its volumes. So the decision makes those calls only after it has found another pod worth waiting for.
 
 mod drain;
 mod interceptors;
