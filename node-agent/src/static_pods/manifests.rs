@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use drydock_machinery::codec::yaml;
 use rustix::fs::{Access, CWD, RenameFlags, access, renameat_with};
+use rustix::io::Errno;
 use serde_json::Value;
 
 use crate::args::is_name;
@@ -77,27 +78,30 @@ impl Manifests {
     }
 
     pub(super) fn stop(&self, file: &str) -> Result<(), Error> {
-        self.rename(file, &format!("{STOPPED}{file}"), RenameFlags::empty())
+        self.rename(file, &format!("{STOPPED}{file}"), |from, to| fs::rename(from, to))
     }
 
     /// A file that was written during the maintenance is newer, and stays.
     pub(super) fn put_back(&self, file: &str) -> Result<(), Error> {
         let stopped = format!("{STOPPED}{file}");
-        match self.rename(&stopped, file, RenameFlags::NOREPLACE) {
+        match self.rename(&stopped, file, |from, to| {
+            move_without_replacing(from, to, &MOVES)
+        }) {
             Err(Error::File(.., error)) if error.kind() == io::ErrorKind::AlreadyExists => {
                 tracing::warn!(
                     "{file} was recreated during the drain; the old manifest is now {REPLACED}{file}"
                 );
-                self.rename(&stopped, &format!("{REPLACED}{file}"), RenameFlags::empty())
+                self.rename(&stopped, &format!("{REPLACED}{file}"), |from, to| {
+                    fs::rename(from, to)
+                })
             }
             result => result,
         }
     }
 
-    fn rename(&self, from: &str, to: &str, flags: RenameFlags) -> Result<(), Error> {
+    fn rename(&self, from: &str, to: &str, how: Move) -> Result<(), Error> {
         let from = self.directory.join(from);
-        renameat_with(CWD, &from, CWD, self.directory.join(to), flags)
-            .map_err(io::Error::from)
+        how(&from, &self.directory.join(to))
             .and_then(|()| File::open(&self.directory)?.sync_all())
             .map_err(Error::file("move", &from))
     }
@@ -126,6 +130,31 @@ impl Manifests {
         (is_pod && (!is_control_plane(&manifest) || self.named.contains(&pod)))
             .then(|| format!("{pod}-{}", self.node))
     }
+}
+
+type Move = fn(&Path, &Path) -> io::Result<()>;
+
+/// The ways to move a file that fail if its new name is taken, the best first. NFS lacks the first, and a filesystem without hard
+/// links the second.
+const MOVES: [Move; 2] = [
+    |from, to| Ok(renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE)?),
+    |from, to| fs::hard_link(from, to).and_then(|()| fs::remove_file(from)),
+];
+
+/// Moves the file in the first way that the filesystem supports. If it supports none, another program could create `to` between
+/// the check and the rename.
+fn move_without_replacing(from: &Path, to: &Path, moves: &[Move]) -> io::Result<()> {
+    let is_unsupported = |error: &io::Error| {
+        let unsupported = [Errno::INVAL, Errno::NOSYS, Errno::OPNOTSUPP, Errno::PERM];
+        Errno::from_io_error(error).is_some_and(|errno| unsupported.contains(&errno))
+    };
+    let mut results = moves.iter().map(|how| how(from, to));
+    let supported = results.find(|result| !result.as_ref().is_err_and(is_unsupported));
+    supported.unwrap_or_else(|| match fs::symlink_metadata(to) {
+        Ok(_) => Err(io::ErrorKind::AlreadyExists.into()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => fs::rename(from, to),
+        Err(error) => Err(error),
+    })
 }
 
 /// A load balancer or a KMS plugin can have any name, so all of kube-system counts.
@@ -178,6 +207,21 @@ mod tests {
         assert!(open(&[]).running("kube-system/kms-n1").unwrap().is_empty());
         let named = open(&["kube-system/kms".to_owned()]);
         assert_eq!(named.running("kube-system/kms-n1").unwrap(), ["kms"]);
+    }
+
+    #[test]
+    fn a_manifest_returns_on_any_filesystem_and_replaces_no_other() {
+        let lacks_flag: Move = |_, _| Err(Errno::INVAL.into());
+        let lacks_links: Move = |_, _| Err(Errno::PERM.into());
+        for moves in [MOVES, [lacks_flag, MOVES[1]], [lacks_flag, lacks_links]] {
+            let directory = directory(&[("stopped", "old"), ("taken", "newer")]);
+            let [stopped, taken, free] = ["stopped", "taken", "free"].map(|name| directory.path().join(name));
+            let error = move_without_replacing(&stopped, &taken, &moves).unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::AlreadyExists);
+            move_without_replacing(&stopped, &free, &moves).unwrap();
+            assert!(fs::read_to_string(taken).unwrap().contains("newer"));
+            assert!(fs::read_to_string(free).unwrap().contains("old") && !stopped.exists());
+        }
     }
 
     #[test]
