@@ -168,6 +168,10 @@ fn verify(
         !rollout.annotations().contains_key(RESTORED_ANNOTATION),
         "the rollout was restored from a backup",
     )?;
+    require(
+        rollout.metadata.deletion_timestamp.is_none(),
+        "the rollout is canceled",
+    )?;
     let mut entries = rollout.status.iter().flat_map(|status| &status.nodes);
     require(
         entries.any(|entry| {
@@ -319,6 +323,11 @@ mod tests {
                 rollout,
                 "/metadata",
                 json!({"uid": "r-uid", "annotations": {RESTORED_ANNOTATION: ""}}),
+            ),
+            (
+                rollout,
+                "/metadata",
+                json!({"uid": "r-uid", "deletionTimestamp": "2026-01-01T00:00:00Z"}),
             ),
             (rollout, "/spec/action", json!({"external": {}})),
             (rollout, "/status/nodes/0/uid", json!("n2-uid")),
