@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use drydock_drain::busy::{self, DoNotEvict};
 use drydock_drain::pods::{self, CordonBypass, MIRROR_ANNOTATION};
+use drydock_drain::rollout::PodProgress;
 use drydock_drain::scheduling_gate::DRAIN_ANNOTATION;
 use drydock_drain::surge::{DETACHED_KEY, WORKLOAD_ANNOTATIONS, deletion_cost, is_start_failure};
 use drydock_drain::work::{ContainerActivity, is_lost, stuck_reason};
@@ -327,6 +328,8 @@ pub struct PodStatus {
     pub stuck_reason: Option<Box<str>>,
     /// Whether its containers are running, starting or stuck.
     pub work: ContainerActivity,
+    /// How far it has come, if it runs to completion.
+    pub progress: PodProgress,
 }
 
 #[derive(Default, Deserialize)]
@@ -365,6 +368,7 @@ impl From<SentStatus> for PodStatus {
                 .find_map(|state| stuck_reason(state))
                 .map(|reason| excerpt::cut(reason, MAX_NAME_BYTES).into()),
             work: ContainerActivity::of(sent.phase.as_deref(), &init, &main),
+            progress: PodProgress::of(sent.phase.as_deref(), &init, &main),
             phase: sent.phase,
             start_time: sent.start_time,
             conditions: sent.conditions,

@@ -3,6 +3,7 @@
 mod activity;
 pub mod alerts;
 mod blocked;
+mod job_pod;
 pub mod legacy_messages;
 mod node_metadata;
 pub mod objects;
@@ -16,12 +17,13 @@ mod trigger;
 
 pub use activity::{NodeActivity, UnavailableReason};
 pub use blocked::{BlockedNodes, PdbPod};
+pub use job_pod::PodProgress;
 pub use node_metadata::RolloutNodeMetadata;
 pub use own_nodes::OwnNodes;
 pub use pool::{MemberRank, RolloutMember, RolloutPool, is_control_plane};
 pub use postponed::{LastPods, PostponedNodes, is_stateful, waits_for_busy_pods};
 pub use state::{
-    NodeSelection, condition, entries, holds_slot, is_complete, is_deleting, is_finished, is_restored,
-    is_retried, node_to_verify, until,
+    NodeSelection, condition, entries, has_failed_before, holds_slot, is_complete, is_deleting, is_finished,
+    is_restored, is_retried, node_to_verify, until,
 };
 pub use trigger::TriggerRecord;

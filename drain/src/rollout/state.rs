@@ -101,6 +101,12 @@ pub fn is_retried(rollout: &NodeRollout, entry: &RolloutNode) -> bool {
         && retries.any(|retry| retry.name == entry.name && retry.start_time == entry.start_time)
 }
 
+/// Whether this attempt is a retry. An earlier attempt has then failed on the node, so the node may be unfit for service.
+#[must_use]
+pub fn has_failed_before(rollout: &NodeRollout, entry: &RolloutNode) -> bool {
+    rollout.spec.retries.iter().any(|retry| retry.name == entry.name)
+}
+
 /// The name of the node that has to become ready: the new node that replaces the entry's node, or else the entry's node itself.
 #[must_use]
 pub fn node_to_verify(entry: &RolloutNode) -> &str {

@@ -13,6 +13,8 @@
 //!   the node has finished, failed or been dropped.
 //! - A maintenance, Job or reboot is requested only after the status that calls for it is stored. That status records the name of
 //!   each maintenance and Job, and the boot ID before each reboot, so repeating a round repeats no action.
+//! - An action begins only on a drained node. The rollout withdraws a Job or a reboot request that could begin on another, and
+//!   keeps the node's slot until it is certain that the action has not begun.
 //! - No node starts or changes its phase on cached data alone. The planner asks for the live reads that it needs.
 //! - A done node is dropped from the status, to keep the status small, but only after its Node object is annotated as done or is
 //!   deleted.
@@ -27,6 +29,7 @@ mod counts;
 mod effects;
 mod health;
 mod index;
+mod job;
 mod limits;
 mod node_metadata;
 mod pass;

@@ -9,37 +9,33 @@ use std::collections::HashSet;
 
 use drydock_client::nodemaintenance::OWN_POD;
 use drydock_client::noderollout::{
-    Cause, FAILED_ANNOTATION, JobAction, NodeReason, Phase, REBOOT_ANNOTATION, RolloutNode, Timeouts, Until,
+    Cause, FAILED_ANNOTATION, NodeReason, Phase, REBOOT_ANNOTATION, RolloutNode, Timeouts, Until,
 };
 use drydock_client::reason::Reason;
 use drydock_drain::agent::Agent;
 use drydock_drain::reboots;
-use drydock_drain::rollout::legacy_messages::HAS_NO_POD;
 use drydock_drain::rollout::{
     RolloutNodeMetadata, RolloutPool, holds_slot, is_deleting, is_restored, is_retried, until,
 };
 use drydock_machinery::placement::is_node_ready;
-use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
-use super::attempt::{NodeAttempt, Step};
+use super::attempt::{NodeAttempt, SHUTDOWN_GRACE, Step};
+use super::job;
 use super::pass::{CheckFailure, NeedsRead, PlannerPass};
 use super::quorum::QuorumChecks;
 use super::trigger::has_recovered;
 use super::verify::{replacement, verifying};
-use crate::controllers::jobs;
 use crate::controllers::noderollout::children::{
     drained_since, ended_since, is_released, name_of, rollout_of, uid_of,
 };
 use crate::controllers::noderollout::model::{Explanation, PodScope};
 use crate::runtime::conditions::whole_seconds;
 
-/// How often a running Job is read, in seconds. Jobs are not watched, because the controller may read them only in certain
-/// namespaces.
-const JOB_POLL: i32 = 2;
-/// How long a node that is going down may still look ready, in seconds.
-const SHUTDOWN_GRACE: i32 = 120;
+/// How long after a cancellation the node agent's report of a blocked reboot is trusted, in seconds. An agent that has just begun
+/// the reboot withdraws that report within this time.
+const BLOCKER_GRACE: i32 = 5;
 /// The entry's reason while the drain waits for a *busy* pod: one with a do-not-evict annotation or the like.
 const BUSY: &str = Reason::BusyPod.as_str();
 
@@ -143,8 +139,11 @@ fn draining(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
             },
         );
     }
+    if is_deleting(rollout) && until(rollout) != Some(Until::Drained) {
+        return canceled_after_drain(attempt, node);
+    }
     if attempt.is_child_ended() && (!may_be_acting || until(rollout) == Some(Until::Drained)) {
-        return Ok(ended_before_action(attempt));
+        return Ok(attempt.ended_before_action());
     }
     if !is_drained && let Some(message) = endangered_quorum(attempt, node)? {
         return Ok(attempt.abort(&NodeReason::MaintenanceEnded, &message));
@@ -186,6 +185,16 @@ fn draining(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
         return Ok(attempt.abort(&NodeReason::DrainTimeout, message.trim_end()));
     }
     Ok(step)
+}
+
+/// The step of a drained node whose rollout was canceled before the phase Acting. An external program that waits only for the
+/// drain may be at work, so the rollout waits as in that phase. But the node stays in Draining, because the phase Acting would
+/// tell any other program to begin.
+fn canceled_after_drain(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
+    let mut entry = attempt.stay().because("", attempt.action_wait_message()).entry;
+    let since = attempt.child.and_then(drained_since);
+    entry.phase_time = since.map(|since| whole_seconds(since.min(attempt.pass.now)));
+    acting(&NodeAttempt { entry, ..*attempt }, node)
 }
 
 /// Why the drain must be aborted, if it would stop the node's static etcd pod while a quorum check fails. Without this check, a
@@ -276,24 +285,7 @@ fn begin_action(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRea
         pass.boot_id(attempt.rollout, node)?
             .clone_into(&mut step.entry.boot_id);
     }
-    Ok(step.because(NodeReason::Action.as_str(), action_wait_message(attempt)))
-}
-
-/// The message that says what the action waits for.
-fn action_wait_message(attempt: &NodeAttempt<'_>) -> String {
-    let RolloutNode { maintenance, job, .. } = &attempt.entry;
-    match (until(attempt.rollout), &attempt.rollout.spec.action.job) {
-        (Some(Until::Rebooted), _) | (None, None) => {
-            "Waiting for the node to reboot and be ready.".to_owned()
-        }
-        (Some(Until::Recovered), _) => "Waiting for the trigger to be false.".to_owned(),
-        (Some(Until::Deleted), _) => "Waiting for the Node to be deleted.".to_owned(),
-        (Some(_), _) => format!("Waiting for maintenance {maintenance} to be completed."),
-        (None, Some(action)) if action.expect_reboot == Some(true) => {
-            format!("Waiting for Job {}/{job} to reboot the node.", action.namespace)
-        }
-        (None, Some(action)) => format!("Waiting for Job {}/{job}.", action.namespace),
-    }
+    Ok(step.because(NodeReason::Action.as_str(), attempt.action_wait_message()))
 }
 
 fn acting(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
@@ -306,18 +298,19 @@ fn acting(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
         return Ok(attempt.fail(&NodeReason::ActionFailed, &message));
     }
     let step = match (until(rollout), &rollout.spec.action.job) {
-        (None, Some(action)) => run_job(attempt, node, action)?,
+        (None, Some(action)) => job::run(attempt, node, action)?,
         (Some(Until::Completed), _) if attempt.is_child_ended() => attempt.enter(Phase::Verifying),
-        (Some(Until::Rebooted) | None, _) if has_rebooted(attempt, node)? => attempt.enter(Phase::Verifying),
+        (Some(Until::Rebooted) | None, _) if attempt.has_rebooted(node)? => attempt.enter(Phase::Verifying),
         (Some(Until::Recovered), _) if has_recovered(attempt.pass, rollout, node)? => {
             attempt.enter(Phase::Verifying)
         }
         _ if attempt.is_child_ended() => ended_during_action(attempt, node),
+        (None, None) if is_deleting(rollout) => canceled_reboot(attempt, node)?,
         (None, None) => await_reboot(attempt, node)?,
         _ => attempt.stay(),
     };
     let seconds = action_seconds(attempt);
-    if step.entry.phase == Phase::Acting && attempt.is_overdue(seconds) {
+    if step.entry.phase == attempt.entry.phase && attempt.is_overdue(seconds) {
         let state = if is_node_ready(node) {
             ""
         } else {
@@ -346,8 +339,24 @@ fn await_reboot(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRea
             &NodeReason::RebootBlocked,
             format!("The reboot is blocked: {cause}."),
         ),
-        None => attempt.wait(&NodeReason::Action, action_wait_message(attempt)),
+        None => attempt.await_action(),
     })
+}
+
+/// The step of a node that waits for its reboot while the rollout is canceled. The request is withdrawn, but the node agent may
+/// have read it at the last moment. So the node returns to service only once it has shown that it is not shutting down.
+fn canceled_reboot(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
+    let (pass, rollout) = (attempt.pass, attempt.rollout);
+    let seconds = reboots::blocker(node).map_or(SHUTDOWN_GRACE, |_| BLOCKER_GRACE);
+    let is_untouched = !attempt.is_reboot_requested()
+        && is_node_ready(node)
+        && pass.boot_id(rollout, node)? == attempt.entry.boot_id
+        && pass.has_passed(rollout.metadata.deletion_timestamp.as_ref(), seconds);
+    if is_untouched {
+        return Ok(attempt.canceled_before_action());
+    }
+    let message = "The reboot is canceled. Waiting to see whether the node was already shutting down.";
+    Ok(attempt.wait(&NodeReason::Action, message))
 }
 
 fn action_seconds(attempt: &NodeAttempt<'_>) -> i32 {
@@ -364,7 +373,9 @@ fn ended_during_action(attempt: &NodeAttempt<'_>, node: &Node) -> Step {
     if is_external && is_deleting(attempt.rollout) {
         return attempt.enter(Phase::Verifying);
     }
+    // A cancellation withdraws the request, so its absence then says nothing.
     let was_never_requested = !is_external
+        && !is_deleting(attempt.rollout)
         && attempt
             .child
             .is_some_and(|child| !child.annotations().contains_key(REBOOT_ANNOTATION));
@@ -374,112 +385,13 @@ fn ended_during_action(attempt: &NodeAttempt<'_>, node: &Node) -> Step {
             .and_then(ended_since)
             .is_some_and(|since| attempt.pass.has_passed(Some(since), SHUTDOWN_GRACE));
     if was_never_requested || (is_late && is_node_ready(node)) {
-        ended_before_action(attempt)
+        attempt.ended_before_action()
     } else {
         attempt.wait(
             &NodeReason::Action,
-            format!("The maintenance has ended. {}", action_wait_message(attempt)),
+            format!("The maintenance has ended. {}", attempt.action_wait_message()),
         )
     }
-}
-
-fn ended_before_action(attempt: &NodeAttempt<'_>) -> Step {
-    let name = &attempt.entry.maintenance;
-    let message = format!("Maintenance {name} was ended before the rollout's action began on the node.");
-    attempt.abort(&NodeReason::MaintenanceEnded, &message)
-}
-
-/// Whether the node has another boot ID, and has reported since the action began that it is ready.
-fn has_rebooted(attempt: &NodeAttempt<'_>, node: &Node) -> Result<bool, NeedsRead> {
-    let details = attempt.pass.details(node)?;
-    let begun = attempt.entry.phase_time.as_ref().map(|time| time.0);
-    let boot_id = details.boot_id(attempt.rollout);
-    let is_new_boot = !boot_id.is_empty() && boot_id != attempt.entry.boot_id;
-    Ok(is_new_boot && is_node_ready(node) && details.heartbeat.is_none_or(|at| Some(at) >= begun))
-}
-
-fn run_job(attempt: &NodeAttempt<'_>, node: &Node, action: &JobAction) -> Result<Step, NeedsRead> {
-    let (pass, entry) = (attempt.pass, &attempt.entry);
-    pass.poll(JOB_POLL);
-    let name = format!("{}/{}", action.namespace, entry.job);
-    let expects_reboot = action.expect_reboot == Some(true);
-    let job = match pass.jobs(attempt.rollout)? {
-        Ok(jobs) => jobs.iter().find(|job| name_of(*job) == entry.job),
-        Err(message) => {
-            let explanation = Explanation::of_cause(Cause::JobNotCreated, message);
-            return Ok(attempt.wait(&NodeReason::JobTemplate, explanation));
-        }
-    };
-    if job.is_none() && entry.job_uid.is_empty() {
-        return before_job(attempt, node);
-    }
-    let failure = job.and_then(|job| jobs::condition(job, "Failed"));
-    let has_succeeded = if expects_reboot {
-        has_rebooted(attempt, node)?
-    } else {
-        job.is_some_and(|job| jobs::condition(job, "Complete").is_some())
-    };
-    let mut step = match (job, failure) {
-        _ if has_succeeded => attempt.enter(Phase::Verifying),
-        (None, _) => attempt.fail(&NodeReason::JobFailed, &format!("Job {name} was deleted.")),
-        (_, Some(failure)) => {
-            let message = format!("Job {name} failed: {}", jobs::cause(failure));
-            let since = failure.last_transition_time.as_ref();
-            // If the Job reboots the node, the shutdown may kill its pod and so fail the Job. Keep waiting for the reboot, unless
-            // the node is still ready after `SHUTDOWN_GRACE`.
-            if expects_reboot && !(is_node_ready(node) && pass.has_passed(since, SHUTDOWN_GRACE)) {
-                attempt.wait(&NodeReason::Action, format!("Waiting for the reboot. {message}"))
-            } else {
-                attempt.fail(&NodeReason::JobFailed, &message)
-            }
-        }
-        (Some(job), None)
-            if has_no_pod(job)
-                && let Some(cause) = pass.pod_rejection(job)? =>
-        {
-            attempt.wait(
-                &NodeReason::JobTemplate,
-                Explanation::of_cause(Cause::PodRejected, format!("Job {name} {HAS_NO_POD}. {cause}")),
-            )
-        }
-        _ => attempt.wait(&NodeReason::Action, action_wait_message(attempt)),
-    };
-    if let Some(job) = job {
-        uid_of(job).clone_into(&mut step.entry.job_uid);
-    }
-    Ok(step)
-}
-
-fn has_no_pod(job: &Job) -> bool {
-    let counts = job
-        .status
-        .iter()
-        .flat_map(|status| [status.active, status.succeeded]);
-    counts.flatten().all(|count| count == 0)
-}
-
-fn before_job(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
-    let pass = attempt.pass;
-    if attempt.is_child_ended() {
-        return Ok(ended_before_action(attempt));
-    }
-    let rejection = pass.live.rejections.get(&attempt.entry.job);
-    let rejection = rejection.map(|cause| {
-        Explanation::of_cause(
-            Cause::JobNotCreated,
-            format!("The Job cannot be created: {cause}"),
-        )
-    });
-    let mut step = match pass.template(attempt.rollout)?.err().or(rejection) {
-        Some(explanation) => attempt.wait(&NodeReason::JobTemplate, explanation),
-        None => attempt
-            .step_if_action_blocked()?
-            .unwrap_or_else(|| attempt.wait(&NodeReason::Action, action_wait_message(attempt))),
-    };
-    // Keep the boot ID current, because a reboot before the Job exists does not count as the Job's reboot.
-    pass.boot_id(attempt.rollout, node)?
-        .clone_into(&mut step.entry.boot_id);
-    Ok(step)
 }
 
 fn failed(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Step {
@@ -496,13 +408,18 @@ fn failed(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> Step {
     if is_settled && is_deleting(rollout) {
         return attempt.enter(Phase::Pending);
     }
-    // In a continuous rollout, forget a deleted node that failed before its action began, since the action cannot have harmed
-    // that node. Otherwise such failures would add up over months until `maxFailed` stops the rollout.
-    if is_settled && rollout.spec.continuous == Some(true) && attempt.node.is_none() && !holds_slot(entry) {
+    // A deleted node that failed before its action began needs no verification, since the action cannot have harmed it, and it has
+    // no slot for one. A retry forgets such a node. A continuous rollout does so unasked, or these failures would add up over
+    // months until `maxFailed` stops the rollout.
+    let is_forgotten = rollout.spec.continuous == Some(true) || is_retried(rollout, entry);
+    if is_settled && is_forgotten && attempt.node.is_none() && !holds_slot(entry) {
         return attempt.enter(Phase::Gone);
     }
     let mut step = attempt.stay();
-    if is_retried(rollout, entry) && (attempt.node.is_none() || !entry.replacement.is_empty()) {
+    if is_retried(rollout, entry)
+        && holds_slot(entry)
+        && (attempt.node.is_none() || !entry.replacement.is_empty())
+    {
         // The original node is gone, so the retry skips the drain and the action.
         step = attempt.enter(Phase::Verifying);
         if attempt.node.is_none() {

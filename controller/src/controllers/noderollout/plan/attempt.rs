@@ -6,20 +6,25 @@
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{
     BlockedReason, Cause, MAX_NODE_MESSAGE_BYTES, NodeReason, NodeRollout, Phase, REBOOT_ANNOTATION,
-    RolloutNode,
+    RolloutNode, Until,
 };
-use drydock_drain::rollout::{RolloutPool, node_to_verify};
+use drydock_drain::rollout::{RolloutPool, has_failed_before, node_to_verify, until};
 use drydock_machinery::excerpt::cut;
+use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
 use super::pass::{CheckFailure, NeedsRead, PlannerPass};
 use super::quorum::QuorumChecks;
 use crate::controllers::noderollout::children::{
-    child_name, is_ended, is_released, name_of, rollout_of, uid_of,
+    child_name, drained_since, is_cordoned, is_ended, is_released, name_of, rollout_of, uid_of,
 };
 use crate::controllers::noderollout::model::Explanation;
 use crate::runtime::conditions::whole_seconds;
+
+/// How long a node that is going down may still look ready, in seconds.
+pub(super) const SHUTDOWN_GRACE: i32 = 120;
+const ENDED_RETRY: &str = "The retry ended before the rollout's action began, so the node stays cordoned after its earlier failure.";
 
 /// What becomes of a started node.
 #[derive(Debug, Clone, PartialEq)]
@@ -123,6 +128,13 @@ impl<'a> NodeAttempt<'a> {
             .map_or(!self.entry.maintenance_uid.is_empty(), is_ended)
     }
 
+    /// Whether the node is cordoned, and its maintenance keeps it drained.
+    pub(super) fn is_drained(&self) -> bool {
+        self.node.is_some_and(is_cordoned)
+            && !self.is_child_ended()
+            && self.child.and_then(drained_since).is_some()
+    }
+
     /// Whether all maintenances that the rollout has created for the node have ended and lost their finalizer.
     pub(super) fn is_released(&self) -> bool {
         let nodes = [self.entry.name.as_str(), node_to_verify(&self.entry)];
@@ -140,7 +152,7 @@ impl<'a> NodeAttempt<'a> {
         let node = node
             .filter(|node| uid_of(*node) == self.entry.uid)
             .ok_or(NeedsRead)?;
-        if node.spec.as_ref().and_then(|spec| spec.unschedulable) != Some(true) {
+        if !is_cordoned(node) {
             return Ok(Some(self.stay().because("", "The node is no longer cordoned.")));
         }
         if pass.index.cluster.own.is_incomplete {
@@ -174,6 +186,15 @@ impl<'a> NodeAttempt<'a> {
         request == Some(&self.entry.boot_id)
     }
 
+    /// Whether the node has another boot ID, and has reported since the action began that it is ready.
+    pub(super) fn has_rebooted(&self, node: &Node) -> Result<bool, NeedsRead> {
+        let details = self.pass.details(node)?;
+        let begun = self.entry.phase_time.as_ref().map(|time| time.0);
+        let boot_id = details.boot_id(self.rollout);
+        let is_new_boot = !boot_id.is_empty() && boot_id != self.entry.boot_id;
+        Ok(is_new_boot && is_node_ready(node) && details.heartbeat.is_none_or(|at| Some(at) >= begun))
+    }
+
     /// Whether `seconds` have passed since the entry's `phase_time`, from which the timeout of the current phase counts.
     pub(super) fn is_overdue(&self, seconds: i32) -> bool {
         self.pass.has_passed(self.entry.phase_time.as_ref(), seconds)
@@ -185,6 +206,27 @@ impl<'a> NodeAttempt<'a> {
 
     pub(super) fn wait(&self, reason: &NodeReason, explanation: impl Into<Explanation>) -> Step {
         self.stay().because(reason.as_str(), explanation)
+    }
+
+    pub(super) fn await_action(&self) -> Step {
+        self.wait(&NodeReason::Action, self.action_wait_message())
+    }
+
+    /// The message that says what the action waits for.
+    pub(super) fn action_wait_message(&self) -> String {
+        let RolloutNode { maintenance, job, .. } = &self.entry;
+        match (until(self.rollout), &self.rollout.spec.action.job) {
+            (Some(Until::Rebooted), _) | (None, None) => {
+                "Waiting for the node to reboot and be ready.".to_owned()
+            }
+            (Some(Until::Recovered), _) => "Waiting for the trigger to be false.".to_owned(),
+            (Some(Until::Deleted), _) => "Waiting for the Node to be deleted.".to_owned(),
+            (Some(_), _) => format!("Waiting for maintenance {maintenance} to be completed."),
+            (None, Some(action)) if action.expect_reboot == Some(true) => {
+                format!("Waiting for Job {}/{job} to reboot the node.", action.namespace)
+            }
+            (None, Some(action)) => format!("Waiting for Job {}/{job}.", action.namespace),
+        }
     }
 
     pub(super) fn enter(&self, phase: Phase) -> Step {
@@ -208,6 +250,21 @@ impl<'a> NodeAttempt<'a> {
         earlier.filter(|_| self.entry.phase == Phase::Draining)
     }
 
+    pub(super) fn ended_before_action(&self) -> Step {
+        let name = &self.entry.maintenance;
+        let message = format!("Maintenance {name} was ended before the rollout's action began on the node.");
+        self.abort(&NodeReason::MaintenanceEnded, &message)
+    }
+
+    /// Ends the attempt of a canceled rollout whose action has certainly not begun. The node returns to service, which the phase
+    /// Verifying waits for, unless an earlier attempt has failed on it.
+    pub(super) fn canceled_before_action(&self) -> Step {
+        if has_failed_before(self.rollout, &self.entry) {
+            return self.fail(&NodeReason::ActionFailed, ENDED_RETRY);
+        }
+        self.enter(Phase::Verifying)
+    }
+
     /// Fails the node before its action. The node returns to service, unless an earlier failure keeps it cordoned.
     pub(super) fn abort(&self, reason: &NodeReason, message: &str) -> Step {
         let mut step = self.enter(Phase::Failed);
@@ -216,11 +273,10 @@ impl<'a> NodeAttempt<'a> {
         };
         name_of(earlier).clone_into(&mut step.entry.maintenance);
         uid_of(earlier).clone_into(&mut step.entry.maintenance_uid);
-        let message = format!(
-            "The retry ended before the rollout's action began, so the node stays cordoned after its earlier \
-         failure. {message}"
-        );
-        step.because(NodeReason::ActionFailed.as_str(), message)
+        step.because(
+            NodeReason::ActionFailed.as_str(),
+            format!("{ENDED_RETRY} {message}"),
+        )
     }
 
     /// Fails the node and, unless it is deleted, leaves it cordoned. If its maintenance has ended, the entry gets the name of a

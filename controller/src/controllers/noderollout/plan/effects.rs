@@ -8,15 +8,14 @@ use std::collections::HashSet;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{NodeReason, NodeRollout, Phase, REBOOT_ANNOTATION, RolloutNode, Until};
-use drydock_drain::rollout::{RolloutPool, holds_slot, is_restored, node_to_verify, until};
+use drydock_drain::rollout::{RolloutPool, holds_slot, is_deleting, is_restored, node_to_verify, until};
 use drydock_machinery::placement::is_node_ready;
 use serde_json::json;
 
 use super::attempt::NodeAttempt;
+use super::job;
 use super::pass::{NeedsRead, PlannerPass};
-use crate::controllers::noderollout::children::{
-    self, drained_since, has_finalizer, is_ended, name_of, uid_of,
-};
+use crate::controllers::noderollout::children::{self, has_finalizer, is_ended, name_of, uid_of};
 use crate::controllers::noderollout::model::Write;
 
 /// How often the quorums of the control plane and of Drydock's store are checked again until a requested reboot begins, in
@@ -66,15 +65,37 @@ pub(super) fn for_entry(pass: &PlannerPass<'_>, pool: &RolloutPool<'_>, entry: &
             }
             _ => Ok(None),
         };
-        writes.extend(write.unwrap_or_else(|NeedsRead| {
-            pass.poll(1);
-            None
-        }));
+        for write in [write, withdraw_job(&attempt)] {
+            writes.extend(write.unwrap_or_else(|NeedsRead| {
+                pass.poll(1);
+                None
+            }));
+        }
     }
     writes
 }
 
-/// The write that starts the action on a drained node, or that withdraws a reboot which is no longer safe. `None` if there is
+/// The deletion of the node's Job, if that Job must not start a pod.
+fn withdraw_job(attempt: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
+    let entry = &attempt.entry;
+    // In the phase Acting, the status has to drop the Job's UID first. Otherwise the deletion would look like somebody else's.
+    let is_due = entry.phase != Phase::Acting || entry.job_uid.is_empty();
+    let Some(action) = attempt.rollout.spec.action.job.as_ref().filter(|_| is_due) else {
+        return Ok(None);
+    };
+    let mut jobs = attempt.pass.jobs(attempt.rollout)?.iter().flatten();
+    let Some(found) =
+        jobs.find(|job| name_of(*job) == entry.job && job.metadata.deletion_timestamp.is_none())
+    else {
+        return Ok(None);
+    };
+    Ok(job::withdrawal(attempt, found)?.map(|_| Write::DeleteJob {
+        namespace: action.namespace.clone(),
+        name: entry.job.clone(),
+    }))
+}
+
+/// The write that starts the action on a drained node, or withdraws a reboot that is canceled or no longer safe. `None` if there is
 /// nothing to write, as for an action that another program performs.
 fn action(attempt: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
     let (pass, rollout, entry) = (attempt.pass, attempt.rollout, &attempt.entry);
@@ -83,7 +104,7 @@ fn action(attempt: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
             return Ok(None);
         };
         let exists = !entry.job_uid.is_empty() || jobs.iter().any(|job| name_of(job) == entry.job);
-        if exists || confirmed_drain(attempt)?.is_none() {
+        if exists || confirmed_drain(attempt)?.is_none() || !job::pods(attempt)?.is_empty() {
             return Ok(None);
         }
         let (template, labels) = (pass.template(rollout)?.ok(), pass.index.cluster.labels);
@@ -96,6 +117,9 @@ fn action(attempt: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
     }
     if !attempt.is_reboot_requested() {
         return Ok(confirmed_drain(attempt)?.map(|child| reboot(child, Some(&entry.boot_id))));
+    }
+    if is_deleting(rollout) {
+        return Ok(attempt.child.map(|child| reboot(child, None)));
     }
     // Withdraw the reboot if the checks that allowed it, such as those of the quorums, no longer pass. While the node agent waits
     // for an inhibitor lock or restarts, another member of a quorum may go down.
@@ -110,14 +134,12 @@ fn action(attempt: &NodeAttempt<'_>) -> Result<Option<Write>, NeedsRead> {
 
 /// The node's maintenance, if consistent reads show that the node is still drained and that its action may begin.
 fn confirmed_drain<'a>(cached: &NodeAttempt<'a>) -> Result<Option<&'a NodeMaintenance>, NeedsRead> {
-    let live = NodeAttempt::live(cached.pass, cached.pool, &cached.entry)?;
-    let drained = live
-        .child
-        .filter(|child| !is_ended(child) && drained_since(child).is_some());
-    if drained.is_none() || live.node.is_none() || live.step_if_action_blocked()?.is_some() {
+    if is_deleting(cached.rollout) {
         return Ok(None);
     }
-    Ok(drained)
+    let live = NodeAttempt::live(cached.pass, cached.pool, &cached.entry)?;
+    let may_begin = live.is_drained() && live.step_if_action_blocked()?.is_none();
+    Ok(live.child.filter(|_| may_begin))
 }
 
 /// Asks the node agent to reboot the node if it still has this boot ID. `None` withdraws the request.

@@ -3,6 +3,7 @@ mod budgets;
 mod churn;
 mod failures;
 mod integrations;
+mod interventions;
 mod lagging;
 mod pods;
 mod postponed;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use k8s_openapi::api::batch::v1::Job;
 use serde_json::{Value, json};
 
 use super::world::World;
@@ -12,6 +13,22 @@ use crate::runtime::informer::Change;
 
 fn owner(kind: &str, name: &str) -> Value {
     json!([{"apiVersion": "apps/v1", "kind": kind, "name": name, "uid": "w", "controller": true}])
+}
+
+/// The status of a Job's pod with an init container and a main container, in one of the states that a kubelet reports.
+pub(super) fn job_pod_status(state: &str) -> Value {
+    let waiting = |reason| json!({"waiting": {"reason": reason}});
+    let exited = |code| json!({"terminated": {"exitCode": code}});
+    let (phase, init, main) = match state {
+        "pulling" => ("Pending", waiting("ImagePullBackOff"), waiting("PodInitializing")),
+        "between containers" => ("Pending", exited(0), waiting("ImagePullBackOff")),
+        "running" => ("Running", exited(0), json!({"running": {}})),
+        "backing off" => ("Running", exited(0), waiting("CrashLoopBackOff")),
+        "failed" => ("Failed", exited(0), exited(1)),
+        "succeeded" => ("Succeeded", exited(0), exited(0)),
+        _ => panic!("unknown state {state}"),
+    };
+    json!({"phase": phase, "initContainerStatuses": [{"state": init}], "containerStatuses": [{"state": main}]})
 }
 
 impl World {
@@ -41,6 +58,21 @@ impl World {
             self.own.pods.push(typed(json!({"metadata": metadata})));
         }
         self.put(&name, node, is_ready, &metadata);
+    }
+
+    /// Adds or replaces a pod of the Job, with this status.
+    pub(super) fn put_job_pod(&mut self, name: &str, job: &Job, status: &Value) {
+        let template = &job.spec.as_ref().unwrap().template;
+        let owner = json!({
+            "apiVersion": "batch/v1", "kind": "Job", "name": job.metadata.name, "uid": job.metadata.uid,
+            "controller": true,
+        });
+        let metadata = json!({
+            "name": name, "uid": name, "namespace": job.metadata.namespace, "ownerReferences": [owner],
+            "labels": template.metadata.as_ref().unwrap().labels,
+        });
+        let spec = json!({"nodeName": template.spec.as_ref().unwrap().node_name});
+        self.put_object(&json!({"metadata": metadata, "spec": spec, "status": status}));
     }
 
     fn put(&mut self, name: &str, node: &str, is_ready: bool, metadata: &Value) {

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use drydock_client::evictionhook::EvictionHook;
+use drydock_client::nodeagent::{DUTIES_ANNOTATION, POD_ANNOTATION};
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, STATUS_ANNOTATION, Stage};
 use drydock_client::noderollout::{BLOCKED, NodeRollout, RolloutNode};
+use drydock_drain::reboots::BLOCKED_ANNOTATION;
 use drydock_drain::request_labels::RequestLabels;
 use drydock_drain::rollout::{RolloutNodeMetadata, condition, entries};
 use drydock_machinery::placement::is_node_ready;
@@ -25,6 +27,7 @@ use crate::cache::pod::Pod;
 use crate::cache::selectors::Selectors;
 use crate::controllers::nodemaintenance::ClusterIndex;
 use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodInventory;
+pub(super) use crate::controllers::noderollout::children::is_cordoned;
 use crate::controllers::noderollout::children::{
     drained_since, has_finalizer, is_ended, name_of, node_of, rollout_of, uid_of,
 };
@@ -121,7 +124,8 @@ impl World {
         Time(Timestamp::from_second(self.now).unwrap())
     }
 
-    fn next(&mut self) -> String {
+    /// A new resource version or UID.
+    pub(super) fn next(&mut self) -> String {
         self.version += 1;
         self.version.to_string()
     }
@@ -209,8 +213,26 @@ impl World {
     pub(super) fn end_job(&mut self, name: &str, type_: &str) {
         let ended =
             json!({"type": type_, "status": "True", "message": "why", "lastTransitionTime": self.time()});
+        self.set_job_status(name, &json!({"conditions": [ended]}));
+    }
+
+    pub(super) fn set_job_status(&mut self, name: &str, status: &Value) {
         let job = self.jobs.get_mut(name).unwrap();
-        *job = patched(&**job, &json!({"status": {"conditions": [ended]}}));
+        *job = patched(&**job, &json!({"status": status}));
+    }
+
+    /// Gives the node a ready node agent that can reboot it.
+    pub(super) fn add_agent(&mut self, node: &str) {
+        let pod = format!("agent-{node}");
+        let annotations = json!({DUTIES_ANNOTATION: "Reboot", POD_ANNOTATION: format!("shop/{pod}")});
+        self.patch_node(node, &json!({"metadata": {"annotations": annotations}}));
+        self.put_pod(&pod, "DaemonSet", node, true);
+    }
+
+    /// Publishes or withdraws an inhibitor that blocks the node's reboot, as the node agent does.
+    pub(super) fn inhibit(&mut self, node: &str, is_inhibited: bool) {
+        let annotations = json!({BLOCKED_ANNOTATION: is_inhibited.then_some("APT")});
+        self.patch_node(node, &json!({"metadata": {"annotations": annotations}}));
     }
 
     /// One step of the nodemaintenance controller for a maintenance. Returns whether it changed anything.
@@ -254,7 +276,8 @@ impl World {
         true
     }
 
-    fn update_node_record(&mut self, name: &str) {
+    /// Cordons the node if a maintenance holds it, and otherwise restores its earlier state.
+    pub(super) fn update_node_record(&mut self, name: &str) {
         let Some(node) = self.nodes.get(name) else { return };
         let was = node_state::record(node).map_or(is_cordoned(node), |record| record.was_unschedulable);
         let holders = self
@@ -537,10 +560,6 @@ impl World {
             .cloned()
             .collect()
     }
-}
-
-pub(super) fn is_cordoned(node: &Node) -> bool {
-    node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
 }
 
 fn calls(plan: Plan<'_>) -> Vec<Call> {

@@ -1,0 +1,112 @@
+//! How far the pod of a NodeRollout's Job has come. That decides whether the Job may still be withdrawn.
+
+use k8s_openapi::api::core::v1::{ContainerState, Pod};
+
+use crate::pods;
+
+/// How far a pod has come with its work.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum PodProgress {
+    /// None of its containers has started.
+    #[default]
+    Unstarted,
+    /// A container runs, or the pod is between two of its containers. Stopping it could leave a package upgrade half done.
+    Working,
+    /// A container has failed, and the pod waits for the kubelet to start that container again.
+    BackingOff,
+    /// Its phase is Succeeded or Failed.
+    Ended,
+}
+
+impl PodProgress {
+    /// Derives the progress from a pod's phase, and from the states of its init containers and its other containers, each in
+    /// order.
+    #[must_use]
+    pub fn of(phase: Option<&str>, init: &[&ContainerState], main: &[&ContainerState]) -> Self {
+        if pods::is_terminal(phase) {
+            return Self::Ended;
+        }
+        let shown = |state: &&ContainerState| {
+            let exit_code = state.terminated.as_ref().map(|end| end.exit_code);
+            let reason = state.waiting.as_ref().and_then(|wait| wait.reason.as_deref());
+            if state.running.is_some() || exit_code == Some(0) {
+                Some(Self::Working)
+            } else {
+                (exit_code.is_some() || reason == Some("CrashLoopBackOff")).then_some(Self::BackingOff)
+            }
+        };
+        if main.iter().any(|state| state.running.is_some()) {
+            return Self::Working;
+        }
+        if main.iter().filter_map(shown).any(|one| one == Self::BackingOff) {
+            return Self::BackingOff;
+        }
+        // Containers start in order, so the last one that has started counts. An earlier one that still runs is a sidecar.
+        let last = init.iter().chain(main).rev().find_map(shown);
+        last.unwrap_or(if phase == Some("Running") {
+            Self::Working
+        } else {
+            Self::Unstarted
+        })
+    }
+
+    /// The progress of a whole pod.
+    #[must_use]
+    pub fn of_pod(pod: &Pod) -> Self {
+        let Some(status) = &pod.status else {
+            return Self::Unstarted;
+        };
+        let [init, main] = [&status.init_container_statuses, &status.container_statuses].map(|containers| {
+            let all = containers.iter().flatten();
+            all.filter_map(|one| one.state.as_ref()).collect::<Vec<_>>()
+        });
+        Self::of(status.phase.as_deref(), &init, &main)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::PodProgress::{self, BackingOff, Ended, Unstarted, Working};
+
+    #[test]
+    fn a_pod_works_from_its_first_container_until_one_fails() {
+        let state = |word: &&str| match *word {
+            "running" => json!({"state": {"running": {}}}),
+            "done" => json!({"state": {"terminated": {"exitCode": 0}}}),
+            "failed" => json!({"state": {"terminated": {"exitCode": 1}}}),
+            reason => json!({"state": {"waiting": {"reason": reason}}}),
+        };
+        for (phase, init, main, expected) in [
+            ("Pending", &[][..], &[][..], Unstarted),
+            ("Pending", &[], &["ImagePullBackOff"], Unstarted),
+            ("Pending", &["ErrImagePull"], &["PodInitializing"], Unstarted),
+            ("Pending", &["running"], &["PodInitializing"], Working),
+            (
+                "Pending",
+                &["done", "ImagePullBackOff"],
+                &["PodInitializing"],
+                Working,
+            ),
+            ("Pending", &["done"], &["ImagePullBackOff"], Working),
+            ("Pending", &[], &["done", "ContainerCreating"], Working),
+            (
+                "Pending",
+                &["running", "CrashLoopBackOff"],
+                &["PodInitializing"],
+                BackingOff,
+            ),
+            ("Running", &[], &[], Working),
+            ("Running", &[], &["running", "CrashLoopBackOff"], Working),
+            ("Running", &["running"], &["CrashLoopBackOff"], BackingOff),
+            ("Running", &[], &["failed", "done"], BackingOff),
+            ("Failed", &[], &["failed"], Ended),
+        ] {
+            let [init, main] = [init, main].map(|words| words.iter().map(state).collect::<Vec<_>>());
+            let status = json!({"phase": phase, "initContainerStatuses": init, "containerStatuses": main});
+            let pod = serde_json::from_value(json!({"status": status})).unwrap();
+            assert_eq!(PodProgress::of_pod(&pod), expected, "{status}");
+        }
+    }
+}
