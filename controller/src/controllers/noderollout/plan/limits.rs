@@ -36,6 +36,12 @@ struct Slots<'a> {
     unavailable: BTreeMap<&'a str, UnavailableReason<'a>>,
     /// How many of the unavailable nodes a rollout is working on.
     active: usize,
+    /// How many of the unavailable nodes have failed in a rollout.
+    failed: usize,
+}
+
+const fn is_failure(cause: &UnavailableReason<'_>) -> bool {
+    matches!(cause, UnavailableReason::Failed(_))
 }
 
 impl Slots<'_> {
@@ -58,6 +64,7 @@ impl<'a> Limits<'a> {
             Slots {
                 pool,
                 active: active.count(),
+                failed: unavailable.values().filter(|cause| is_failure(cause)).count(),
                 unavailable,
             }
         });
@@ -70,15 +77,18 @@ impl<'a> Limits<'a> {
 
     /// The first pool whose `maxUnavailable` keeps the node from starting.
     ///
-    /// A node that is already unavailable needs no further slot. Even so, the number of nodes that rollouts are working on must
-    /// stay within the limit. Otherwise all cordoned nodes could be drained at once, although they still run their pods.
+    /// A node that is already unavailable needs no further slot. Even so, the nodes that rollouts are working on, and those
+    /// that have failed, must stay within the limit. Otherwise all cordoned nodes could be drained, although they still run their
+    /// pods. The retry of a failed node waits for no other failed node, or two of them could block each other for ever.
     fn full_pool(&self, pool: &RolloutPool<'_>, node: &Node) -> Option<&Slots<'a>> {
         self.pools.iter().find(|slots| {
             let limit = slots.pool.limit();
-            let has_capacity =
-                slots.unavailable.len() < limit || slots.unavailable.contains_key(name_of(node));
-            (!has_capacity || slots.active >= limit)
-                && (uid_of(slots.pool.rollout) == uid_of(pool.rollout) || slots.selects(node))
+            let used = match slots.unavailable.get(name_of(node)) {
+                None => slots.unavailable.len(),
+                Some(UnavailableReason::Failed(_)) => slots.active,
+                Some(_) => slots.active + slots.failed,
+            };
+            used >= limit && (uid_of(slots.pool.rollout) == uid_of(pool.rollout) || slots.selects(node))
         })
     }
 
@@ -124,7 +134,8 @@ impl<'a> Limits<'a> {
         self.started.push(node);
         for slots in &mut self.pools {
             if uid_of(slots.pool.rollout) == uid_of(pool.rollout) || slots.selects(node) {
-                slots.unavailable.insert(name_of(node), slot);
+                let before = slots.unavailable.insert(name_of(node), slot);
+                slots.failed -= usize::from(before.as_ref().is_some_and(is_failure));
                 slots.active += 1;
             }
         }

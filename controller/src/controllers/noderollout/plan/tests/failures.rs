@@ -193,3 +193,38 @@ fn a_node_that_a_person_returns_before_its_reboot_keeps_its_slot_while_it_may_go
         (Vec::new(), String::new())
     );
 }
+
+#[test]
+fn a_failed_node_keeps_its_slot_in_a_pool_that_was_cordoned_beforehand() {
+    let mut world = World::new(4, &json!({"maxFailed": 3}));
+    for node in ["n1", "n2", "n3", "n4"] {
+        world.cordon(node, true);
+    }
+    assert_eq!(world.settle().pass(1801).state(), "n1=Failed/ActionTimeout");
+    assert!(world.blocked().starts_with("NodeFailed: maxUnavailable is 1."));
+    assert_eq!(world.retry("n1").state(), "n1=Acting");
+    assert_eq!(world.complete("n1").state(), "n2=Acting");
+}
+
+#[test]
+fn failed_nodes_beyond_a_lowered_limit_are_retried_one_at_a_time() {
+    let mut world = World::new(2, &json!({"maxUnavailable": 2}));
+    world.settle().pass(1801);
+    let retries = ["n1", "n2"].map(|name| json!({"name": name, "startTime": world.entry(name).start_time}));
+    world.set_spec(&json!({"maxUnavailable": 1, "retries": retries}));
+    assert_eq!(world.pass(1).state(), "n2=Failed/ActionTimeout n1=Acting");
+}
+
+#[test]
+fn the_retry_of_a_deleted_node_that_had_returned_to_service_takes_no_slot() {
+    let mut world = World::new(2, &json!({"maxFailed": 1}));
+    world.stuck = vec!["n1".to_owned()];
+    assert_eq!(
+        world.settle().pass(3601).state(),
+        "n1=Failed/DrainTimeout n2=Acting"
+    );
+    world.add_node("n1");
+    world.set_ready("n1", false);
+    assert_eq!(world.retry("n1").pass(901).state(), "n2=Acting");
+    assert_eq!(world.nodes_where(is_cordoned), "n2");
+}
