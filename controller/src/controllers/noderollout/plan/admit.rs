@@ -262,8 +262,8 @@ fn choose<'a>(
     }
     if let Some(name) = queue.deadlock_risk.filter(|_| decision.starts.is_empty()) {
         let message = format!(
-            "Node {name} waits for another drain. That drain uses all the disruptions that PDBs or hook \
-             groups allow for two of this node's stateful workloads."
+            "Node {name} waits for another drain. That drain uses the disruptions that PDBs or hook groups \
+             allow for this node's stateful pods, so each drain could end up waiting for the other."
         );
         decision
             .obstacle

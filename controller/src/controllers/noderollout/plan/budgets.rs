@@ -20,7 +20,7 @@ use kube::ResourceExt;
 use crate::cache::pod::Pod;
 use crate::controllers::noderollout::children::name_of;
 use crate::controllers::noderollout::model::Cluster;
-use crate::controllers::noderollout::workloads::recorded_owner;
+use crate::controllers::noderollout::workloads::{WorkloadKey, key_of, recorded_owner, workload_of};
 
 /// The cluster's PDBs and hook groups.
 #[derive(Debug, Default)]
@@ -30,6 +30,10 @@ pub(super) struct Budgets {
     /// The usage of the PDBs and hook groups. Some are left out, such as a PDB that allows no disruption even while all its pods
     /// are healthy.
     pub(super) usages: Vec<DisruptionUsage>,
+    /// Whether any rollout is draining a node.
+    pub(super) has_drain: bool,
+    /// The indexes of the `usages` that have [another outage](DisruptionUsage::has_other_outage).
+    pub(super) with_other_outage: Vec<usize>,
     /// For each node name, the PDBs and hook groups that cover its ready pods.
     pods_by_node: HashMap<String, PodsByUsage>,
 }
@@ -53,6 +57,9 @@ pub(super) struct DisruptionUsage {
     /// Whether a rollout's drain uses this PDB or group. That is so if the draining node has a covered pod that is ready, or had
     /// a ready pod of a covered workload when the drain started.
     pub(super) is_draining: bool,
+    /// Whether a covered pod is unavailable that no started node accounts for. That pod may be able to run on one node only, and
+    /// any node could be the one.
+    pub(super) has_other_outage: bool,
     /// The topology key of a hook group that disrupts one zone at a time.
     topology_key: Option<String>,
     /// The zone that the group is disrupting now.
@@ -60,9 +67,9 @@ pub(super) struct DisruptionUsage {
 }
 
 impl DisruptionUsage {
-    /// Whether the eviction of a covered pod on this node would have to wait.
-    pub(super) fn is_full_for(&self, node: &Node) -> bool {
-        self.disruptions_left == 0 || (self.zone.is_some() && self.zone != self.zone_of(node))
+    /// Whether the eviction of this many covered pods on this node would have to wait.
+    pub(super) fn is_full_for(&self, node: &Node, pods: usize) -> bool {
+        self.disruptions_left < pods || (self.zone.is_some() && self.zone != self.zone_of(node))
     }
 
     /// Subtracts `pods` disruptions for a node that is being drained.
@@ -88,9 +95,16 @@ impl DisruptionUsage {
 #[derive(Default)]
 struct StartedNodes<'a> {
     draining: HashSet<&'a str>,
-    /// The workloads that had a ready pod on one of the started nodes when that node started. The value says whether any such
-    /// node is still draining.
-    workloads: HashMap<(&'a str, &'a str, &'a str), bool>,
+    /// The workloads that had a ready pod on one of the started nodes when that node started.
+    workloads: HashMap<WorkloadKey, WorkloadUse<'a>>,
+}
+
+/// What the started nodes have recorded of one workload.
+#[derive(Default)]
+struct WorkloadUse<'a> {
+    nodes: Vec<&'a str>,
+    /// The most ready pods that one of the nodes has recorded, less those that `subtract_ready` has found.
+    missing: usize,
 }
 
 impl<'a> StartedNodes<'a> {
@@ -103,26 +117,43 @@ impl<'a> StartedNodes<'a> {
                 .draining
                 .extend(is_draining.then_some(entry.name.as_str()));
             for one in &entry.workloads {
-                let key = (one.namespace.as_str(), one.kind.as_str(), one.name.as_str());
-                *started.workloads.entry(key).or_default() |= is_draining;
+                let known = started.workloads.entry(key_of(one)).or_default();
+                known.nodes.push(&entry.name);
+                known.missing = known.missing.max(one.ready.try_into().unwrap_or_default());
             }
         }
         started
     }
 
-    /// Looks up each pod's workload in `workloads`, and returns the values that are found.
-    fn uses(&self, selected: &[&Arc<Pod>]) -> Vec<bool> {
-        let uses = selected.iter().filter_map(|pod| {
-            let (kind, name) = recorded_owner(pod)?;
-            self.workloads.get(&(pod.namespace(), kind, name)).copied()
-        });
-        uses.collect()
+    /// Counts the ready pods of a namespace.
+    fn subtract_ready(&mut self, pods: &[Arc<Pod>]) {
+        for pod in pods.iter().filter(|pod| pod.is_ready()) {
+            if let Some(known) = workload_of(pod).and_then(|key| self.workloads.get_mut(&owned(key))) {
+                known.missing = known.missing.saturating_sub(1);
+            }
+        }
     }
+
+    /// The records of these pods' workloads, each once.
+    fn uses(&self, selected: &[&Arc<Pod>]) -> Vec<&WorkloadUse<'a>> {
+        let keys = selected.iter().filter_map(|pod| {
+            let (kind, name) = recorded_owner(pod)?;
+            Some((pod.namespace(), kind, name))
+        });
+        let keys: BTreeSet<_> = keys.collect();
+        keys.into_iter()
+            .filter_map(|key| self.workloads.get(&owned(key)))
+            .collect()
+    }
+}
+
+fn owned((namespace, kind, name): (&str, &str, &str)) -> WorkloadKey {
+    (namespace.to_owned(), kind.to_owned(), name.to_owned())
 }
 
 impl Budgets {
     pub(super) fn of(cluster: &Cluster<'_>, pools: &[RolloutPool<'_>]) -> Self {
-        let (started, budgets, hooks) = (
+        let (mut started, budgets, hooks) = (
             StartedNodes::of(pools),
             cluster.budgets.all(),
             cluster.hooks.all(),
@@ -144,6 +175,7 @@ impl Budgets {
         for (namespace, (budgets, hooks)) in by_namespace {
             let mut pods = cluster.pod_store.in_namespace(namespace);
             pods.retain(|pod| !pod.is_daemon_set_pod() && !pod.is_mirror());
+            started.subtract_ready(&pods);
             let by_label = by_label(&pods);
             for budget in budgets {
                 let selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
@@ -172,6 +204,7 @@ impl Budgets {
             }
         }
         found.blocked = blocked.names;
+        found.has_drain = !started.draining.is_empty();
         found
     }
 
@@ -196,9 +229,27 @@ impl Budgets {
         usage.stateful_owner = stateful_owners
             .min()
             .map(|(namespace, owner)| (namespace.to_owned(), owner.to_owned()));
-        usage.is_draining = started.uses(selected).contains(&true);
         let ready = selected.iter().filter(|pod| health(pod) == EvictionHealth::Ready);
-        for name in ready.filter_map(|pod| pod.spec.node_name.as_deref()) {
+        let ready: Vec<&str> = ready.filter_map(|pod| pod.spec.node_name.as_deref()).collect();
+        let uses = started.uses(selected);
+        // An evicted pod may show nowhere else yet: its successor does not exist, and the status of the PDB or hook is behind.
+        let missing: usize = uses.iter().map(|one| one.missing).sum();
+        usage.disruptions_left = usage
+            .disruptions_left
+            .min(usage.max_disruptions.saturating_sub(missing));
+        let mut emptied: BTreeSet<&str> = uses.iter().flat_map(|one| &one.nodes).copied().collect();
+        for name in emptied.iter().filter(|name| started.draining.contains(*name)) {
+            if let Some(node) = nodes.get(name) {
+                usage.take(node, 0);
+            }
+        }
+        for name in &ready {
+            emptied.remove(name);
+        }
+        usage.has_other_outage = usage.disruptions_left + emptied.len() < usage.max_disruptions;
+        self.with_other_outage
+            .extend(usage.has_other_outage.then_some(self.usages.len()));
+        for name in ready {
             if let Some(node) = nodes.get(name).filter(|_| started.draining.contains(name)) {
                 usage.take(node, 1);
             }
@@ -217,6 +268,7 @@ const fn new_usage(max_disruptions: usize, disruptions_left: usize) -> Disruptio
         disruptions_left,
         stateful_owner: None,
         is_draining: false,
+        has_other_outage: false,
         topology_key: None,
         zone: None,
     }

@@ -34,6 +34,8 @@ pub(super) struct Queue<'q, 'a> {
     /// How much of each PDB and hook group is used up, also by the nodes started in this run of the planner. Empty if there is
     /// only one rollout and it has one slot, because then no two nodes drain at the same time.
     usages: Vec<DisruptionUsage>,
+    /// Whether any node is draining, or has started in this run of the planner.
+    has_drain: bool,
     waiting: BTreeMap<Priority, &'q RolloutMember<'a>>,
     /// The first member that was held back because its drain could deadlock with another drain.
     pub(super) deadlock_risk: Option<&'a str>,
@@ -86,6 +88,7 @@ impl<'q, 'a> Queue<'q, 'a> {
         let mut queue = Self {
             budgets,
             usages,
+            has_drain: budgets.has_drain,
             waiting,
             deadlock_risk: None,
         };
@@ -121,6 +124,7 @@ impl<'q, 'a> Queue<'q, 'a> {
 
     /// Subtracts the node's pods from the disruptions that their PDBs and hook groups allow.
     pub(super) fn start(&mut self, node: &Node) {
+        self.has_drain = true;
         for (number, pods) in self.budgets.pods_by_usage(name_of(node)) {
             if let Some(usage) = self.usages.get_mut(number) {
                 usage.take(node, pods);
@@ -128,22 +132,42 @@ impl<'q, 'a> Queue<'q, 'a> {
         }
     }
 
-    fn exhausted_usages(&self, member: &RolloutMember<'_>) -> impl Iterator<Item = &DisruptionUsage> {
+    /// The PDBs and hook groups that do not allow the eviction of all their ready pods on the member, each with the number of
+    /// those pods.
+    fn short_usages(&self, member: &RolloutMember<'_>) -> impl Iterator<Item = (&DisruptionUsage, usize)> {
         let shares = self.budgets.pods_by_usage(member.name);
-        let usages = shares.filter_map(|(number, _)| self.usages.get(number));
-        usages.filter(|usage| member.node.is_some_and(|node| usage.is_full_for(node)))
+        let usages = shares.filter_map(|(number, pods)| Some((self.usages.get(number)?, pods)));
+        usages.filter(|(usage, pods)| member.node.is_some_and(|node| usage.is_full_for(node, *pods)))
     }
 
-    /// Whether draining the member could deadlock with the running drains, because they use two or more of the member's stateful
-    /// workloads, and those allow no further disruption.
+    fn exhausted_usages(&self, member: &RolloutMember<'_>) -> impl Iterator<Item = &DisruptionUsage> {
+        let usages = self.short_usages(member).map(|(usage, _)| usage);
+        usages.filter(|usage| member.node.is_some_and(|node| usage.is_full_for(node, 1)))
+    }
+
+    /// Whether draining the member could deadlock with the running drains.
     ///
-    /// One drain may evict a pod of workload A, and another drain a pod of B. Each drain may then wait for the other workload.
-    /// With local volumes, an evicted pod runs again only when its node is back in service, so both drains would time out.
+    /// With local volumes, an evicted pod runs again only when its node is back in service. So two drains time out if each has
+    /// evicted a stateful pod, and waits for the disruption that the other has used. That takes two workloads that both nodes
+    /// run, or two pods of one workload that allows several disruptions. A pod that is unavailable already may belong to either
+    /// node.
     fn may_deadlock(&self, member: &RolloutMember<'_>) -> bool {
-        let contested = self.exhausted_usages(member).filter(|usage| usage.is_draining);
-        let stateful_owners: BTreeSet<_> = contested
-            .filter_map(|usage| usage.stateful_owner.as_ref())
-            .collect();
-        stateful_owners.len() > 1
+        let Some(node) = member.node else { return false };
+        let mut contested: Vec<_> = self.short_usages(member).collect();
+        contested.retain(|(usage, _)| usage.is_draining || usage.has_other_outage);
+        // A drain that waits for no other ends. That includes the retry of a drained node, for which another drain may be waiting.
+        if contested.is_empty() || !self.has_drain {
+            return false;
+        }
+        let others = self.budgets.with_other_outage.iter();
+        let others = others.filter_map(|number| self.usages.get(*number));
+        let others = others.filter(|usage| usage.is_draining && usage.is_full_for(node, 1));
+        contested.extend(others.map(|usage| (usage, 0)));
+        contested.retain(|(usage, _)| usage.stateful_owner.is_some());
+        let owners: BTreeSet<_> = contested.iter().map(|(usage, _)| &usage.stateful_owner).collect();
+        let needs_several = |(usage, pods): &(&DisruptionUsage, usize)| {
+            (pods + usize::from(usage.has_other_outage)).min(usage.max_disruptions) > 1
+        };
+        owners.len() > 1 || contested.iter().any(needs_several)
     }
 }

@@ -200,6 +200,86 @@ fn nodes_that_share_the_groups_of_two_workloads_do_not_drain_together() {
     }
 }
 
+/// Starts `n1`, whose drain does not end, applies `change`, and then gives the rollout a second slot.
+fn with_second_slot(world: &mut World, change: impl FnOnce(&mut World)) -> Vec<String> {
+    world.stuck.push("n1".to_owned());
+    assert_eq!(world.settle().active(), ["n1"]);
+    change(world);
+    world.set_spec(&json!({"maxUnavailable": 2}));
+    world.pass(1).active()
+}
+
+#[test]
+fn an_evicted_pod_uses_its_group_or_pdb_before_their_status_and_its_successor_show_that() {
+    let zoned = json!({"maxUnavailable": 2, "topologyKey": "zone"});
+    for group in [None, Some(json!({})), Some(zoned)] {
+        let mut world = World::new(2, &json!({}));
+        world.label("n1", "zone", Some("a"));
+        for app in ["x", "y"] {
+            match &group {
+                Some(group) => world.put_group(app, &[1, 2], group),
+                None => world.put_quorum(app, &[1, 2]),
+            }
+        }
+        let active = with_second_slot(&mut world, |world| world.delete_pod("y-1"));
+        assert_eq!(active, ["n1"], "{group:?}");
+    }
+}
+
+#[test]
+fn nodes_with_two_pods_each_of_one_quorum_do_not_drain_together() {
+    let mut world = World::new(2, &json!({}));
+    for node in [1, 2] {
+        let mut second = member("db", "StatefulSet", node);
+        world.put_object(&second);
+        second["metadata"]["name"] = json!(format!("db-1{node}"));
+        second["metadata"]["uid"] = json!(format!("db-1{node}"));
+        world.put_object(&second);
+    }
+    world.put_budget("db", "db", [4, 2, 4]);
+    assert_eq!(with_second_slot(&mut world, |_| {}), ["n1"]);
+}
+
+#[test]
+fn a_pod_that_is_missing_already_may_need_the_node_that_would_start() {
+    let mut world = World::new(2, &json!({}));
+    world.put_quorum("x", &[1, 2]);
+    world.put_quorum("y", &[1, 2]);
+    let active = with_second_slot(&mut world, |world| {
+        world.delete_pod("x-2");
+        world.put_budget("x", "x", [1, 1, 2]);
+    });
+    assert_eq!(active, ["n1"]);
+}
+
+#[test]
+fn a_node_whose_pods_are_still_starting_does_not_drain_together_with_their_siblings() {
+    let mut world = World::new(2, &json!({"maxUnavailable": 2}));
+    for app in ["x", "y"] {
+        world.put_quorum(app, &[1, 2]);
+        let mut starting = member(app, "StatefulSet", 1);
+        starting["status"] = json!({});
+        world.put_object(&starting);
+        world.put_budget(app, app, [1, 1, 2]);
+    }
+    world.stuck = vec!["n1".to_owned(), "n2".to_owned()];
+    assert_eq!(world.settle().active(), ["n1"]);
+}
+
+#[test]
+fn the_retry_of_a_drained_node_does_not_wait_for_a_drain_that_needs_its_pods() {
+    let mut world = World::new(2, &json!({"maxFailed": 1}));
+    world.put_quorum("x", &[1, 2]);
+    world.put_quorum("y", &[1, 2]);
+    world.settle().pass(1801).stuck.push("n2".to_owned());
+    for app in ["x", "y"] {
+        world.delete_pod(&format!("{app}-1"));
+        world.put_budget(app, app, [1, 1, 2]);
+    }
+    world.set_spec(&json!({"maxUnavailable": 2}));
+    assert_eq!(world.settle().retry("n1").state(), "n2=Draining/Budget n1=Acting");
+}
+
 #[test]
 fn the_pdb_and_the_group_of_one_workload_cannot_deadlock() {
     let mut world = World::new(2, &json!({"maxUnavailable": 2}));
