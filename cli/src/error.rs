@@ -326,6 +326,8 @@ impl Error {
     fn of_status(status: &Status, is_ours: bool) -> Self {
         let message = printable(&status.message);
         match status.code {
+            // A webhook chooses its code, which then says nothing about the object, the login or Drydock's server.
+            401 | 404 | 409 | 503 if is_webhook_denial(status) => Self::Refused(message),
             404 if is_ours && !names_an_object(status) => Self::NotInstalled,
             // Replace the stand-in's message, whose advice is meant for other clients.
             503 if is_ours && has_cause(status, stand_in::CAUSE, stand_in::MESSAGE) => Self::of_stand_in(),
@@ -352,6 +354,12 @@ impl Error {
             source,
         }
     }
+}
+
+/// Whether an admission webhook has denied the request. Only the start of the message shows that.
+/// <https://github.com/kubernetes/apiserver/blob/v0.34.3/pkg/admission/plugin/webhook/errors/statuserror.go>
+pub(crate) fn is_webhook_denial(status: &Status) -> bool {
+    status.message.starts_with("admission webhook \"")
 }
 
 /// Whether the status names an object. A 404 for a missing object does, and a 404 for a missing API does not.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use http::{Method, StatusCode, Uri};
 use kube::core::Status;
 
-use crate::error::{Error, names_an_object};
+use crate::error::{Error, is_webhook_denial, names_an_object};
 use crate::terminal::printable;
 
 /// How many distinct reads are remembered. Later reads are not remembered: a poll repeats reads that the command made early, and
@@ -48,6 +48,7 @@ impl ServedReads {
         } else if (is_missing || code == StatusCode::FORBIDDEN)
             && self.polls > 0
             && (!is_read || self.reads.contains(read))
+            && !status().is_some_and(|status| is_webhook_denial(&status))
         {
             let message = status().map_or_else(
                 || String::from_utf8_lossy(body).into_owned(),

@@ -13,10 +13,11 @@ use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
 use drydock_client::noderollout::{
     EXEC_ANNOTATION, FAILED_ANNOTATION, NodeRollout, Phase, RolloutNode, UID_LABEL, Until,
 };
-use drydock_drain::rollout::{entries, until};
+use drydock_drain::rollout::{entries, has_failed_before, until};
 use drydock_machinery::clock::Clock;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::api::{Session, optional};
 use crate::commands::follow::{DrainGoal, observe};
@@ -45,6 +46,8 @@ pub(super) struct ExecRunner<'a> {
     runs: BTreeMap<String, CommandRun>,
     /// The UIDs of the maintenances for which this process has already tried to start the command, or has decided not to.
     handled: BTreeSet<String>,
+    /// From then on, the write of an outcome is tried only once.
+    deadline: Option<Instant>,
 }
 
 struct CommandRun {
@@ -101,11 +104,13 @@ fn outcome(rollout: Option<&NodeRollout>, maintenance: &NodeMaintenance, failure
 }
 
 impl<'a> ExecRunner<'a> {
+    /// `timeout` is the value of `--timeout`, where zero means none.
     pub(super) fn new(
         session: &'a Session,
         rollout: &'a NodeRollout,
         command: &'a str,
         is_quiet: bool,
+        timeout: Duration,
         clock: &'a dyn Clock,
     ) -> Self {
         Self {
@@ -117,6 +122,7 @@ impl<'a> ExecRunner<'a> {
             process_token: format!("started {}", uuid::Uuid::new_v4()),
             runs: BTreeMap::new(),
             handled: BTreeSet::new(),
+            deadline: Instant::now().checked_add(timeout).filter(|_| !timeout.is_zero()),
         }
     }
 
@@ -148,7 +154,7 @@ impl<'a> ExecRunner<'a> {
         let is_untouched = |node: &&RolloutNode| {
             matches!(node.phase, Phase::Draining | Phase::Acting)
                 && !node.maintenance.is_empty()
-                && rollout.spec.retries.iter().all(|retry| retry.name != node.name)
+                && !has_failed_before(rollout, node)
         };
         for node in entries(rollout).iter().filter(is_untouched) {
             while let Some(maintenance) = self
@@ -281,8 +287,11 @@ impl<'a> ExecRunner<'a> {
         let mut result = ended;
         if !matches!(result, Err(Error::Interrupted)) {
             // If the wait has already given up on an outage, do not tolerate that outage for another five minutes.
-            let has_given_up = matches!(result, Err(Error::WaitEnded { .. }));
-            result = match interruptible(self.settle(has_given_up)).await {
+            let has_given_up = matches!(result, Err(Error::WaitEnded { .. } | Error::TimedOut(_)));
+            if has_given_up {
+                self.deadline = Some(Instant::now());
+            }
+            result = match interruptible(self.settle()).await {
                 Err(error) if !has_given_up || matches!(error, Error::Interrupted) => Err(error),
                 _ => result,
             };
@@ -294,39 +303,52 @@ impl<'a> ExecRunner<'a> {
                 run.failure
                     .get_or_insert_with(|| "the command was interrupted.".to_owned());
             }
-            if let Err(error) = interruptible(self.settle(false)).await {
-                note(&format!(
-                    "The outcomes of the commands were not recorded: {error}"
-                ));
-            }
+            // `settle` prints its own failures.
+            drop(interruptible(self.settle()).await);
         }
         for (node, run) in &self.runs {
-            note(&format!(
-                "{node} stays cordoned by the maintenance {}: the outcome of its command is not recorded.",
-                run.maintenance.name_any()
-            ));
+            run.note_unrecorded(node, &Error::Interrupted);
         }
         result
     }
 
-    async fn settle(&mut self, is_strict: bool) -> Result<(), Error> {
-        if !self.runs.is_empty() {
+    /// Waits until every command has exited, and its outcome is recorded or given up. Returns the first failure.
+    async fn settle(&mut self) -> Result<(), Error> {
+        if self.runs.values().any(|run| run.process.is_some()) {
             note("Waiting for the commands that have started. Press Ctrl-C to interrupt them.");
         }
-        let mut wait = Poller::new(self.session, REPEAT).give_up_when_unreachable();
-        if is_strict {
-            wait = wait.strict_at_first();
-        }
+        let (mut wait, mut result) = (
+            Poller::new(self.session, REPEAT).give_up_when_unreachable(),
+            Ok(()),
+        );
         while !self.runs.is_empty() {
             // Sleep first, so that a pending Ctrl-C is seen before a command's exit code.
             tokio::time::sleep(INTERVAL).await;
-            wait.poll(Box::pin(self.record())).await?;
+            let recorded = if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+                Box::pin(self.record()).await
+            } else {
+                wait.poll(Box::pin(self.record())).await.map(drop)
+            };
+            // `record` stops at the first outcome that it cannot write. The outcomes of the other nodes may still be accepted.
+            if let Err(error) = recorded {
+                if let Some((node, run)) = self.runs.extract_if(.., |_, run| run.process.is_none()).next() {
+                    run.note_unrecorded(&node, &error);
+                }
+                result = result.and(Err(error));
+            }
         }
-        Ok(())
+        result
     }
 }
 
 impl CommandRun {
+    fn note_unrecorded(&self, node: &str, error: &Error) {
+        note(&format!(
+            "{node} stays cordoned by the maintenance {}, because the outcome of its command is not recorded: {error}",
+            self.maintenance.name_any()
+        ));
+    }
+
     fn reap(&mut self, node: &str) {
         let failure = match self.process.as_mut().map(Child::try_wait) {
             None | Some(Ok(None)) => return,
@@ -346,6 +368,8 @@ impl CommandRun {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{Arc, Mutex};
+
     use super::*;
     use crate::api::{merged, typed};
 
@@ -419,45 +443,80 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn an_outcome_is_written_once_kube_apiserver_has_started() {
-        for (code, seconds, is_recorded) in [
-            (401, 200, true),
-            (403, 200, true),
-            (404, 200, true),
-            (503, 400, false),
-        ] {
-            let ready = tokio::time::Instant::now() + Duration::from_secs(seconds);
-            let written = std::sync::Arc::new(std::sync::OnceLock::new());
-            let log = std::sync::Arc::clone(&written);
-            let session = crate::mock::session_with_bodies(move |_, body| {
-                if !body.is_null() && tokio::time::Instant::now() < ready {
-                    return (code, json!({"code": code}));
-                } else if !body.is_null() {
-                    log.set(body).unwrap();
+    /// Records the successes of the nodes `a` and `b`, while `respond` may reject the write for a maintenance, given the seconds
+    /// that have passed. Returns the result, the maintenances that were written, and the seconds that it took.
+    async fn record_two(
+        timeout: u64,
+        respond: impl Fn(&str, u64) -> Option<Value> + Send + Sync + 'static,
+    ) -> (Result<(), Error>, String, u64) {
+        let (began, written) = (Instant::now(), Arc::new(Mutex::new(String::new())));
+        let log = Arc::clone(&written);
+        let session = crate::mock::session_with_bodies(move |_, body| {
+            if let Some(name) = body["metadata"]["uid"].as_str() {
+                if let Some(status) = respond(name, began.elapsed().as_secs()) {
+                    return (typed(&status["code"]).unwrap(), status);
                 }
-                (200, json!(rollout("Completed", "Acting", "m")))
-            });
-            let mut rollout = rollout("Completed", "Acting", "m");
-            rollout.metadata.name = Some("r".to_owned());
-            let mut runner = ExecRunner::new(
-                &session,
-                &rollout,
-                "",
-                true,
-                &drydock_machinery::clock::SystemClock,
-            );
+                log.lock().unwrap().push_str(name);
+            }
+            (200, json!(rollout("Completed", "Acting", "m")))
+        });
+        let mut rollout = rollout("Completed", "Acting", "m");
+        rollout.metadata.name = Some("r".to_owned());
+        let clock = drydock_machinery::clock::SystemClock;
+        let mut runner = ExecRunner::new(&session, &rollout, "", true, Duration::from_secs(timeout), &clock);
+        for node in ["a", "b"] {
             let run = CommandRun {
-                maintenance: maintenance(&json!({})),
+                maintenance: maintenance(&json!({"metadata": {"name": node, "uid": node}})),
                 process: None,
                 failure: None,
             };
-            runner.runs.insert("a".to_owned(), run);
-            let result = runner.settle(false).await;
+            runner.runs.insert(node.to_owned(), run);
+        }
+        let result = runner.settle().await;
+        let written = written.lock().unwrap().clone();
+        (result, written, began.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outcome_is_written_once_kube_apiserver_has_started() {
+        for (code, seconds, expected) in [
+            (401, 200, "ab"),
+            (403, 200, "ab"),
+            (404, 200, "ab"),
+            (503, 400, ""),
+        ] {
+            let (result, written, _) =
+                record_two(0, move |_, now| (now < seconds).then(|| json!({"code": code}))).await;
             assert_eq!(
-                (result.is_ok(), written.get().is_some()),
-                (is_recorded, is_recorded),
+                (result.is_ok(), written.as_str()),
+                (!expected.is_empty(), expected),
                 "{code}"
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_webhook_that_rejects_an_outcome_is_shown_at_once_and_loses_no_other_outcome() {
+        let message = "admission webhook \"guard.example.com\" denied the request: no ticket";
+        for code in [400, 401, 403, 404, 409, 503] {
+            for details in [json!({}), json!({"name": "a"})] {
+                let status = json!({"code": code, "message": message, "details": details});
+                let (result, written, seconds) =
+                    record_two(0, move |name, _| (name == "a").then(|| status.clone())).await;
+                let error = result.unwrap_err().to_string();
+                assert!(error.contains(message), "{code}: {error}");
+                assert_eq!((written.as_str(), seconds), ("b", 0), "{code}");
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_timeout_bounds_the_wait_to_record_an_outcome() {
+        for code in [404, 503] {
+            let (result, _, seconds) = record_two(20, move |_, _| Some(json!({"code": code}))).await;
+            assert!(
+                result.is_err() && (20..=26).contains(&seconds),
+                "{code}: {seconds} s"
             );
         }
     }

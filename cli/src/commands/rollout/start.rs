@@ -88,7 +88,7 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
     if let Some(command) = &flags.exec {
         record_exec(session, &rollout).await;
         let is_quiet = output.is_some_and(|format| format != Format::Wide);
-        let mut runner = ExecRunner::new(session, &rollout, command, is_quiet, clock);
+        let mut runner = ExecRunner::new(session, &rollout, command, is_quiet, timeout, clock);
         let following = follow(session, &name, goal, timeout, output, Some(&mut runner), clock);
         let ended = interruptible(Box::pin(following)).await;
         return runner.finish(ended).await;
