@@ -75,7 +75,7 @@ pub enum RolloutCommand {
         #[arg(value_name = "NODE", required = true)]
         nodes: Vec<String>,
     },
-    /// Cancel and delete a rollout. Nodes that are draining return to service, running actions finish, and failed nodes
+    /// Cancel and delete a rollout. Nodes that are draining return to service, no further action begins, running actions finish, and failed nodes
     /// stay cordoned.
     #[command(after_help = "Examples:
   kubectl drydock rollout cancel kernel --wait")]

@@ -9,7 +9,7 @@ use kube::api::ListParams;
 use serde_json::json;
 
 use super::maintenance::{self, is_active, name_for};
-use super::{end, read};
+use super::{end, read, working_jobs};
 use crate::api::{DryRun, Session};
 use crate::args::{COMPATIBLE_TTL_SECONDS, CordonFlags, Format, NodesFlags};
 use crate::error::Error;
@@ -155,6 +155,7 @@ pub(super) async fn uncordon(session: &Session, flags: &CordonFlags) -> Result<(
         maintenance::change(session, one, json!({"stage": Stage::Complete})).await?;
         maintenance::note_forbidden_cancellations(session, one).await;
     }
+    working_jobs::warn_for(session, &found).await;
     for node in &nodes {
         let name = node.name_any();
         let problem = format!("the controller has yet to release node {name}");

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::follow::{DrainGoal, follow};
 use super::maintenance::{self, is_active};
-use super::read;
+use super::{read, working_jobs};
 use crate::api::Session;
 use crate::args::{EndFlags, node_name};
 use crate::concurrent::{each, try_each, try_flat};
@@ -54,6 +54,7 @@ pub(super) async fn run(
     } else {
         print_as_or(flags.output, &list(objects), || lines.concat())
     };
+    working_jobs::warn_for(session, &found).await;
     // A closed pipe, as with `head`, must not hide that a maintenance was not found.
     missing.map_or(printed, Err)?;
     for one in &found {

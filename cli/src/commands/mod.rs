@@ -30,6 +30,7 @@ mod status;
 mod tolerant_reader;
 mod ui;
 mod wait;
+mod working_jobs;
 
 use drydock_machinery::clock::SystemClock;
 

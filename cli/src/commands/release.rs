@@ -16,7 +16,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::ListParams;
 use serde_json::Value;
 
-use super::read;
+use super::{read, working_jobs};
 use crate::api::{Session, merged, typed};
 use crate::args::{ReleaseFlags, node_name};
 use crate::error::Error;
@@ -31,6 +31,9 @@ pub(super) async fn run(session: &Session, flags: &ReleaseFlags) -> Result<(), E
     for name in &flags.nodes {
         let name = node_name(name);
         let released = retry_on_conflict(async || release(session, name, flags.force).await).await;
+        if released.is_ok() {
+            working_jobs::warn_on(session, name).await;
+        }
         // With `--force`, look for detached pods even if the node has no record: a drain by another program leaves no record, but
         // its surges detach pods too.
         let may_have_pods = flags.force && matches!(released, Ok(()) | Err(Error::NotFound(_)));

@@ -267,7 +267,8 @@ pub(super) async fn cancel(
     } else if !acting.is_empty() {
         let explain = session.for_same_cluster(&format!("kubectl drydock explain nr/{name}"));
         note(&format!(
-            "The rollout is deleted once the action on {} has ended. See: {explain}",
+            "An action that has not begun is withdrawn, and one that has begun runs to its end. The rollout waits for that on {}. \
+             See: {explain}",
             abridged(&acting)
         ));
     }

@@ -1,0 +1,101 @@
+//! Warns that a node returns to service while the Job of a NodeRollout still works on it.
+//!
+//! The controller deletes such a Job only if no pod of it is working. This module reads pods, because the roles for people do not
+//! cover Jobs.
+
+use std::collections::BTreeSet;
+
+use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::noderollout::{JOB_ANNOTATION, NAME_LABEL, UID_LABEL};
+use drydock_drain::pod_fields;
+use drydock_drain::rollout::PodProgress;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
+use kube::api::ListParams;
+
+use super::read;
+use crate::api::Session;
+use crate::concurrent::try_flat;
+use crate::error::Error;
+use crate::terminal::{note, printable};
+
+/// Warns of the working Jobs on the nodes of these maintenances.
+pub(super) async fn warn_for(session: &Session, maintenances: &[NodeMaintenance]) {
+    let with_job = maintenances.iter();
+    let with_job = with_job.filter(|one| one.annotations().contains_key(JOB_ANNOTATION));
+    let selectors = with_job.flat_map(|one| &one.spec.node_selector);
+    let found = async {
+        let nodes = try_flat(selectors, |selector| read::selected_nodes(session, selector)).await?;
+        warnings(session, &nodes.into_iter().map(|node| node.name_any()).collect()).await
+    };
+    print(found.await);
+}
+
+/// Warns of the working Jobs on this node.
+pub(super) async fn warn_on(session: &Session, node: &str) {
+    print(warnings(session, &BTreeSet::from([node.to_owned()])).await);
+}
+
+/// A failed read is only a warning too, because it must not keep a node from returning to service.
+fn print(warnings: Result<Vec<String>, Error>) {
+    let unknown = |error| {
+        vec![format!(
+            "it is unknown whether a rollout's Job still runs: {error}"
+        )]
+    };
+    for warning in warnings.unwrap_or_else(unknown) {
+        note(&printable(&format!("Warning: {warning}")));
+    }
+}
+
+async fn warnings(session: &Session, nodes: &BTreeSet<String>) -> Result<Vec<String>, Error> {
+    if nodes.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut pods: Vec<Pod> = session
+        .list(None, &ListParams::default().labels(UID_LABEL))
+        .await?;
+    pods.retain(|pod| {
+        nodes.contains(pod_fields::node(pod)) && PodProgress::of_pod(pod) == PodProgress::Working
+    });
+    let warning = |pod: &Pod| {
+        format!(
+            "pod {} of the rollout {} is still working on node {}, and may reboot the node or restart its services. Drydock does \
+             not stop a pod that has started.",
+            pod_fields::full_name(pod),
+            pod_fields::label(pod, NAME_LABEL).unwrap_or_default(),
+            pod_fields::node(pod)
+        )
+    };
+    Ok(pods.iter().map(warning).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_working_pod_on_a_returned_node_is_named() {
+        let session = crate::mock::session(|_| {
+            let pods = [
+                ("working", "a", "Running"),
+                ("pulling", "a", "Pending"),
+                ("done", "a", "Succeeded"),
+                ("other", "b", "Running"),
+            ];
+            let pods = pods.map(|(name, node, phase)| {
+                json!({"metadata": {"name": name, "namespace": "ops"}, "spec": {"nodeName": node, "containers": []}, "status": {"phase": phase}})
+            });
+            (200, json!({"items": pods}))
+        });
+        let found = warnings(&session, &BTreeSet::from(["a".to_owned()]))
+            .await
+            .unwrap();
+        assert!(
+            matches!(&found[..], [one] if one.starts_with("pod ops/working ")),
+            "{found:?}"
+        );
+    }
+}
