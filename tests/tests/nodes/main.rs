@@ -272,6 +272,12 @@ async fn a_rollout_stops_at_a_failed_job_and_at_a_node_that_stays_down() -> Resu
 
 #[tokio::test]
 #[ignore = "slow: make test-all"]
+async fn a_rollout_begins_no_action_after_complete_or_cancel() -> Result<()> {
+    scenario("rollout-interventions", 2, &[]).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn the_agent_stops_static_pods_and_delays_a_shutdown_on_its_own_node_only() -> Result<()> {
     scenario("node-agent", 2, &[]).await
 }
