@@ -36,6 +36,8 @@ pub(super) struct Budgets {
     pub(super) with_other_outage: Vec<usize>,
     /// For each node name, the PDBs and hook groups that cover its ready pods.
     pods_by_node: HashMap<String, PodsByUsage>,
+    /// For each node name, the indexes of the `usages` that cover an unready pod on it.
+    pub(super) unready_by_node: HashMap<String, BTreeSet<usize>>,
 }
 
 /// How many ready pods on one node each PDB or hook group covers. The key is the index of its [`DisruptionUsage`].
@@ -232,19 +234,31 @@ impl Budgets {
         let ready = selected.iter().filter(|pod| health(pod) == EvictionHealth::Ready);
         let ready: Vec<&str> = ready.filter_map(|pod| pod.spec.node_name.as_deref()).collect();
         let uses = started.uses(selected);
-        // An evicted pod may show nowhere else yet: its successor does not exist, and the status of the PDB or hook is behind.
-        let missing: usize = uses.iter().map(|one| one.missing).sum();
-        usage.disruptions_left = usage
-            .disruptions_left
-            .min(usage.max_disruptions.saturating_sub(missing));
         let mut emptied: BTreeSet<&str> = uses.iter().flat_map(|one| &one.nodes).copied().collect();
+        for name in &ready {
+            emptied.remove(name);
+        }
+        let mut evicted = 0;
         for name in emptied.iter().filter(|name| started.draining.contains(*name)) {
+            evicted += usize::from(usage.stateful_owner.is_some());
             if let Some(node) = nodes.get(name) {
                 usage.take(node, 0);
             }
         }
-        for name in &ready {
-            emptied.remove(name);
+        // An evicted pod may show nowhere else yet: its successor does not exist, and the status of the PDB or hook is behind.
+        // `missing` alone overlooks it if another pod has become ready meanwhile.
+        let missing = evicted.max(uses.iter().map(|one| one.missing).sum());
+        usage.disruptions_left = usage
+            .disruptions_left
+            .min(usage.max_disruptions.saturating_sub(missing));
+        let unready = selected
+            .iter()
+            .filter(|pod| !pod.is_ready() && !pod.is_terminal() && !pod.is_terminating());
+        for name in unready.filter_map(|pod| pod.spec.node_name.clone()) {
+            self.unready_by_node
+                .entry(name)
+                .or_default()
+                .insert(self.usages.len());
         }
         usage.has_other_outage = usage.disruptions_left + emptied.len() < usage.max_disruptions;
         self.with_other_outage

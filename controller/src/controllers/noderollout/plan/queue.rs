@@ -154,6 +154,15 @@ impl<'q, 'a> Queue<'q, 'a> {
     fn may_deadlock(&self, member: &RolloutMember<'_>) -> bool {
         let Some(node) = member.node else { return false };
         let mut contested: Vec<_> = self.short_usages(member).collect();
+        // An unready pod may become ready before its eviction, and then needs a disruption.
+        let unready = self
+            .budgets
+            .unready_by_node
+            .get(member.name)
+            .into_iter()
+            .flatten();
+        let unready = unready.filter_map(|number| self.usages.get(*number));
+        contested.extend(unready.filter(|usage| usage.is_draining).map(|usage| (usage, 1)));
         contested.retain(|(usage, _)| usage.is_draining || usage.has_other_outage);
         // A drain that waits for no other ends. That includes the retry of a drained node, for which another drain may be waiting.
         if contested.is_empty() || !self.has_drain {

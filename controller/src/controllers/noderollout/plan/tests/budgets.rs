@@ -267,6 +267,35 @@ fn a_node_whose_pods_are_still_starting_does_not_drain_together_with_their_sibli
 }
 
 #[test]
+fn a_node_whose_pods_are_still_starting_waits_for_the_drain_of_their_siblings() {
+    let mut world = World::new(2, &json!({}));
+    world.put_quorum("x", &[1, 2]);
+    world.put_quorum("y", &[1, 2]);
+    let active = with_second_slot(&mut world, |world| {
+        for app in ["x", "y"] {
+            let mut starting = member(app, "StatefulSet", 2);
+            starting["status"] = json!({});
+            world.put_object(&starting);
+            world.put_budget(app, app, [1, 1, 2]);
+        }
+    });
+    assert_eq!(active, ["n1"]);
+}
+
+#[test]
+fn an_evicted_pod_counts_although_another_pod_has_recovered_meanwhile() {
+    let mut world = World::new(3, &json!({}));
+    world.label("n3", "pool", None);
+    world.put_group("x", &[1, 2], &json!({}));
+    world.put_group("y", &[1, 2], &json!({}));
+    let active = with_second_slot(&mut world, |world| {
+        world.put_object(&member("y", "StatefulSet", 3));
+        world.delete_pod("y-1");
+    });
+    assert_eq!(active, ["n1"]);
+}
+
+#[test]
 fn the_retry_of_a_drained_node_does_not_wait_for_a_drain_that_needs_its_pods() {
     let mut world = World::new(2, &json!({"maxFailed": 1}));
     world.put_quorum("x", &[1, 2]);

@@ -28,11 +28,10 @@ impl Simulation {
         self.is_cordoned(node) && self.emptied.contains(node)
     }
 
-    /// The nodes on which a maintenance evicts pods. A node that the operator has uncordoned meanwhile is left out: pods may have
-    /// returned to it, which the planner could not foresee when it started other nodes.
+    /// The nodes on which a maintenance evicts pods, unless those were unforeseen.
     pub(super) fn draining_nodes(&self) -> BTreeSet<String> {
         let all = self.world.maintenances.iter();
-        let evicting = all.filter(|(name, one)| is_evicting(one) && !self.operator.undone.contains(*name));
+        let evicting = all.filter(|(name, one)| is_evicting(one) && !self.unforeseen.contains(*name));
         evicting
             .map(|(_, one)| node_of(one).unwrap().to_owned())
             .collect()

@@ -20,7 +20,8 @@ pub(super) struct Run {
     pods: usize,
     /// The mean number of steps until a container starts.
     delay: u32,
-    has_begun: bool,
+    /// When a container last ran; `None` before the first.
+    worked_at: Option<i64>,
     steps_since_deletion: usize,
 }
 
@@ -56,7 +57,7 @@ impl Simulation {
                 state: "",
                 pods: 0,
                 delay: [1, 10, 40][self.rng.usize(..3)],
-                has_begun: false,
+                worked_at: None,
                 steps_since_deletion: 0,
             });
         }
@@ -84,13 +85,13 @@ impl Simulation {
         let is_up = self.world.nodes.contains_key(&node) && !self.machines.is_rebooting(&node);
         let is_last = run.reboots() || run.pods > 2;
         match run.state {
-            "" | "failed" if exists && (run.pods == 0 || !is_last) => {
-                if run.pods == 0 || self.is_prompt(run.delay) {
-                    run.pods += 1;
-                    self.set_pod(run, "pulling");
-                }
+            "" | "failed" if exists && (run.pods == 0 || (!is_last && self.is_prompt(run.delay))) => {
+                run.pods += 1;
+                self.set_pod(run, "pulling");
             }
-            "failed" | "succeeded" if exists && self.is_prompt(2) => {
+            "failed" | "succeeded"
+                if exists && (is_last || run.state == "succeeded") && self.is_prompt(2) =>
+            {
                 let type_ = if run.state == "failed" {
                     "Failed"
                 } else {
@@ -100,8 +101,7 @@ impl Simulation {
                 run.state = "ended";
             }
             "pulling" | "backing off" if is_up && self.is_prompt(run.delay) => {
-                self.judge_action(rollout_of(&*run.job).unwrap(), &node, run.has_begun);
-                run.has_begun = true;
+                self.judge_action(rollout_of(&*run.job).unwrap(), &node, run.worked_at);
                 self.set_pod(run, "between containers");
             }
             "between containers" if exists && self.is_prompt(3) => self.set_pod(run, "running"),
@@ -123,6 +123,9 @@ impl Simulation {
 
     fn set_pod(&mut self, run: &mut Run, state: &'static str) {
         self.log(format_args!("the pod of {} is {state}", name_of(&*run.job)));
+        if run.is_working() {
+            run.worked_at = Some(self.world.now);
+        }
         run.state = state;
         self.world
             .put_job_pod(&run.pod_name(run.pods), &run.job, &job_pod_status(state));

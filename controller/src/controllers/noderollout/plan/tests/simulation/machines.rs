@@ -98,7 +98,7 @@ impl Simulation {
             let waited = now - since;
             let begins = waited == EXTERNAL_DELAY || (waited < EXTERNAL_DELAY && self.is_prompt(3));
             if is_due && begins && self.machines.handled.insert(uid_of(&*child).to_owned()) {
-                self.judge_action(name_of(rollout), &entry.name, false);
+                self.judge_action(name_of(rollout), &entry.name, None);
                 self.work_externally(&until, &child, &entry.name);
             }
             return;
@@ -106,7 +106,7 @@ impl Simulation {
         let is_asked = child.annotations().get(REBOOT_ANNOTATION) == Some(&userspace_boot_id(&node));
         let is_free = blocker(&node).is_none() && !self.machines.is_rebooting(&entry.name);
         if is_due && is_asked && is_free && self.is_prompt(2) {
-            self.judge_action(name_of(rollout), &entry.name, false);
+            self.judge_action(name_of(rollout), &entry.name, None);
             self.begin_reboot(&entry.name);
         }
     }

@@ -43,6 +43,9 @@ struct Simulation {
     operator: operator::Operator,
     /// The nodes that a drain has emptied, and that have been cordoned ever since. This stands for all stateless pods.
     emptied: BTreeSet<String>,
+    /// The maintenances whose node has got stateful pods that the planner could not foresee when it started the drain. Either the
+    /// operator has uncordoned the node, or its pods were about to return from an earlier drain.
+    unforeseen: BTreeSet<String>,
     workloads: Vec<workloads::Workload>,
     /// The pods of Jobs, by the UID of the Job.
     runs: BTreeMap<String, jobs::Run>,
@@ -154,7 +157,7 @@ fn rollouts_keep_their_rules_whatever_the_operator_does() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
     if !is_single {
         assert_eq!(
-            Vec::from_iter(applied.into_keys()),
+            applied.into_keys().collect::<Vec<_>>(),
             Rule::ALL,
             "a rule never applied"
         );

@@ -1,6 +1,6 @@
 //! A person who steps in at any time. Once things have stopped going wrong, the person helps the rollouts to their end.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use drydock_client::noderollout::{BLOCKED, NodeRollout, Phase};
 use drydock_drain::rollout::{condition, entries, is_complete, is_deleting, is_retried};
@@ -20,8 +20,6 @@ pub(super) struct Operator {
     pub(super) retries: BTreeMap<(String, String), usize>,
     /// The maintenances of the failed nodes that were skipped, or whose rollout was canceled. They are the operator's to end.
     pub(super) kept: Vec<String>,
-    /// The maintenances whose node the operator has uncordoned.
-    pub(super) undone: BTreeSet<String>,
 }
 
 impl Operator {
@@ -38,7 +36,7 @@ impl Simulation {
         let mut running: Vec<_> = self.world.rollouts.values().cloned().collect();
         running.retain(|one| one.status.is_some() && !is_complete(one) && !is_deleting(one));
         for rollout in &running {
-            if self.is_prompt(self.operator.patience) {
+            if self.one_in(if self.is_chaos { self.operator.patience } else { 3 }) {
                 self.retry(rollout);
                 self.set_paused(rollout, false);
             }
@@ -99,9 +97,7 @@ impl Simulation {
                     .maintenances
                     .values()
                     .filter(|one| node_of(one) == Some(node));
-                self.operator
-                    .undone
-                    .extend(all.map(|one| name_of(&**one).to_owned()));
+                self.unforeseen.extend(all.map(|one| name_of(&**one).to_owned()));
             }
             _ => {
                 // A node's Job has the name of the maintenance that drains the node.

@@ -77,16 +77,19 @@ impl Simulation {
         }
     }
 
-    /// Judges an action that begins now. A Job's own retry is part of its action.
-    pub(super) fn judge_action(&mut self, rollout: &str, node: &str, is_job_retry: bool) {
+    /// Judges an action that begins now. A Job's own retry is part of its action, and has in `worked_at` when its last
+    /// container ran. The controller leaves a working pod alone, so its time to react begins then.
+    pub(super) fn judge_action(&mut self, rollout: &str, node: &str, worked_at: Option<i64>) {
         self.log(format_args!("{rollout} acts on {node}"));
         let steps = self.judge.undrained.get(node).copied();
+        let has_just_worked =
+            worked_at.is_some_and(|at| usize::try_from(self.world.now - at).unwrap() <= REACTION);
         self.check(
             Rule::OnlyOnDrainedNode,
-            steps.is_some_and(|steps| steps <= REACTION),
+            self.is_drained(node) || has_just_worked || steps.is_some_and(|steps| steps <= REACTION),
             |_| format!("{rollout} acts on {node}, which has not been drained for {steps:?} steps"),
         );
-        if is_job_retry {
+        if worked_at.is_some() {
             return;
         }
         let key = (rollout.to_owned(), node.to_owned());

@@ -188,6 +188,13 @@ impl Simulation {
         false
     }
 
+    /// Whether a replica without a node is about to be scheduled to this one. Only its volume says so, and the planner reads none.
+    pub(super) fn expects_pod(&self, node: &str) -> bool {
+        let mut all = self.workloads.iter().flat_map(|one| &one.replicas);
+        !self.is_cordoned(node)
+            && all.any(|one| one.node == node && matches!(one.state, State::Absent | State::Unscheduled))
+    }
+
     pub(super) fn lose_stateful_pods(&mut self, node: &str) {
         for replica in self.pods_on(node) {
             self.set_state(replica, State::Absent);

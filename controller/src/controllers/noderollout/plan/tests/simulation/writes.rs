@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use drydock_client::nodemaintenance::Stage;
 use drydock_client::noderollout::{NodeRollout, Phase, RolloutNode};
+use drydock_drain::node_record::is_under_maintenance;
 use drydock_drain::rollout::{entries, holds_slot, is_deleting, is_finished, node_to_verify};
 use drydock_machinery::placement::is_node_ready;
 
@@ -30,7 +31,7 @@ impl Simulation {
                     format!("{child_name} has no slot")
                 });
                 if !self.world.maintenances.contains_key(child_name) {
-                    self.judge_creation(child_name.to_owned());
+                    self.judge_creation(child_name);
                 }
             }
             Call::Write(name, Write::CreateJob(job)) => self.judge_job(name, name_of(&**job)),
@@ -44,9 +45,9 @@ impl Simulation {
         }
     }
 
-    fn judge_creation(&mut self, name: String) {
+    fn judge_creation(&mut self, name: &str) {
         self.log(format_args!("the controller creates {name}"));
-        let is_new = self.judge.created.insert(name.clone());
+        let is_new = self.judge.created.insert(name.to_owned());
         self.check(Rule::OncePerAttempt, is_new, |_| {
             format!("{name} is created again")
         });
@@ -58,7 +59,7 @@ impl Simulation {
             .iter()
             .find(|one| one.job == job)
             .unwrap();
-        self.judge_creation(format!("job/{job}"));
+        self.judge_creation(&format!("job/{job}"));
         self.judge_quorums(&entry.name, &rollouts);
         let child = &self.world.maintenances[&entry.maintenance];
         let is_drained = drained_since(child).is_some()
@@ -116,6 +117,9 @@ impl Simulation {
     fn judge_start(&mut self, rollout: &NodeRollout, entry: &RolloutNode, after: &Objects<NodeRollout>) {
         let node = &entry.name;
         self.judge_quorums(node, after);
+        if self.expects_pod(node) {
+            self.unforeseen.insert(entry.maintenance.clone());
+        }
         let active = after.values().flat_map(|one| entries(one));
         let is_first = self
             .judge
@@ -147,8 +151,10 @@ impl Simulation {
     /// tell the planner which pools the deleted node was in.
     fn unavailable(&self, rollouts: &Objects<NodeRollout>) -> BTreeSet<String> {
         let nodes = self.world.nodes.iter();
-        let out = nodes.filter(|(_, node)| is_cordoned(node) || !is_node_ready(node));
-        let has_node = |rollout: &str| self.world.nodes.keys().any(|node| selects(rollout, node));
+        let out =
+            nodes.filter(|(_, node)| is_cordoned(node) || is_under_maintenance(node) || !is_node_ready(node));
+        let cached = self.world.cached_nodes.as_ref().unwrap();
+        let has_node = |rollout: &str| cached.keys().any(|node| selects(rollout, node));
         let known = rollouts.iter().filter(|(name, _)| has_node(name));
         let started = known.flat_map(|(_, rollout)| entries(rollout));
         let started =
