@@ -3,7 +3,7 @@
 use drydock_client::evictionrequest::{self, EvictionRequest};
 use drydock_client::nodemaintenance::{self, COMPLETION_FINALIZER, NodeMaintenance, Stage};
 use drydock_client::noderollout::{self, JOB_ANNOTATION, NodeRollout, REBOOT_ANNOTATION};
-use drydock_drain::rollout::is_complete;
+use drydock_drain::rollout::{entries, is_complete};
 use jiff::Timestamp;
 use kube::ResourceExt;
 use kube::api::{ObjectMeta, Patch};
@@ -44,6 +44,18 @@ async fn unfinished_rollouts(host: &Host) -> Result<Vec<NodeRollout>, Error> {
     }
 }
 
+/// Whether a rollout's Job or reboot may be under way on the maintenance's node. A canceled rollout withdraws its reboot request,
+/// but keeps the node in the phase Acting while the node may be shutting down.
+fn is_acting(maintenance: &NodeMaintenance, rollouts: &[NodeRollout]) -> bool {
+    let mut keys = [JOB_ANNOTATION, REBOOT_ANNOTATION].into_iter();
+    let rebooting = rollouts.iter().filter(|one| one.spec.action.reboot.is_some());
+    let mut entries = rebooting.flat_map(entries);
+    keys.any(|key| maintenance.annotations().contains_key(key))
+        || entries.any(|entry| {
+            entry.phase == noderollout::Phase::Acting && entry.maintenance == maintenance.name_any()
+        })
+}
+
 pub(super) async fn activity(host: &Host) -> Result<Activity, Error> {
     let uncancelable = |request: EvictionRequest| {
         (!request.is_finished() && request.is_cancellation_forbidden()).then(|| {
@@ -54,10 +66,6 @@ pub(super) async fn activity(host: &Host) -> Result<Activity, Error> {
             )
         })
     };
-    let is_acting = |maintenance: &&NodeMaintenance| {
-        let mut keys = [JOB_ANNOTATION, REBOOT_ANNOTATION].into_iter();
-        keys.any(|key| maintenance.annotations().contains_key(key))
-    };
     let rollouts = unfinished_rollouts(host).await?;
     let maintenances = active_maintenances(host).await?;
     Ok(Activity {
@@ -65,7 +73,7 @@ pub(super) async fn activity(host: &Host) -> Result<Activity, Error> {
         maintenances: maintenances.iter().map(ResourceExt::name_any).collect(),
         acting: maintenances
             .iter()
-            .filter(is_acting)
+            .filter(|maintenance| is_acting(maintenance, &rollouts))
             .map(ResourceExt::name_any)
             .collect(),
         uncancelable: host::list(&host.all(), uncancelable).await?,
@@ -179,5 +187,20 @@ mod tests {
             "2030-01-01T00:00:00Z",
             nodemaintenance::RESTORED_ANNOTATION
         ));
+    }
+
+    #[test]
+    fn a_node_whose_reboot_request_is_withdrawn_may_still_be_shutting_down() {
+        let maintenance = serde_json::from_value(json!({"metadata": {"name": "m"}, "spec": {}})).unwrap();
+        for (action, phase, expected) in [
+            ("reboot", "Acting", true),
+            ("reboot", "Failed", false),
+            ("external", "Acting", false),
+        ] {
+            let entry = json!({"name": "n1", "phase": phase, "maintenance": "m"});
+            let rollout = json!({"spec": {"action": {action: {}}}, "status": {"nodes": [entry]}});
+            let rollouts = [serde_json::from_value(rollout).unwrap()];
+            assert_eq!(is_acting(&maintenance, &rollouts), expected, "{action} {phase}");
+        }
     }
 }
