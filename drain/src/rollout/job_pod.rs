@@ -14,7 +14,7 @@ pub enum PodProgress {
     Working,
     /// A container has failed, and the pod waits for the kubelet to start that container again.
     BackingOff,
-    /// Its phase is Succeeded or Failed.
+    /// It has run, and its phase is Succeeded or Failed.
     Ended,
 }
 
@@ -24,7 +24,13 @@ impl PodProgress {
     #[must_use]
     pub fn of(phase: Option<&str>, init: &[&ContainerState], main: &[&ContainerState]) -> Self {
         if pods::is_terminal(phase) {
-            return Self::Ended;
+            // A kubelet also reports a pod as Failed that was deleted before its start, but with no time of a container's start.
+            let mut ends = init
+                .iter()
+                .chain(main)
+                .filter_map(|state| state.terminated.as_ref());
+            let has_run = phase == Some("Succeeded") || ends.any(|end| end.started_at.is_some());
+            return if has_run { Self::Ended } else { Self::Unstarted };
         }
         let shown = |state: &&ContainerState| {
             let exit_code = state.terminated.as_ref().map(|end| end.exit_code);
@@ -75,7 +81,10 @@ mod tests {
         let state = |word: &&str| match *word {
             "running" => json!({"state": {"running": {}}}),
             "done" => json!({"state": {"terminated": {"exitCode": 0}}}),
-            "failed" => json!({"state": {"terminated": {"exitCode": 1}}}),
+            "failed" => {
+                json!({"state": {"terminated": {"exitCode": 1, "startedAt": "2026-01-01T00:00:00Z"}}})
+            }
+            "deleted" => json!({"state": {"terminated": {"exitCode": 137}}}),
             reason => json!({"state": {"waiting": {"reason": reason}}}),
         };
         for (phase, init, main, expected) in [
@@ -102,6 +111,7 @@ mod tests {
             ("Running", &["running"], &["CrashLoopBackOff"], BackingOff),
             ("Running", &[], &["failed", "done"], BackingOff),
             ("Failed", &[], &["failed"], Ended),
+            ("Failed", &[], &["deleted"], Unstarted),
         ] {
             let [init, main] = [init, main].map(|words| words.iter().map(state).collect::<Vec<_>>());
             let status = json!({"phase": phase, "initContainerStatuses": init, "containerStatuses": main});

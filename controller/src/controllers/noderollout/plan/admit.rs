@@ -386,9 +386,9 @@ fn start(
     cached: &Node,
 ) -> Result<RolloutNode, NeedsRead> {
     let rollout = pool.rollout;
-    let (cordoned, node) = (pass.cordoned(), pass.node(member.name));
+    let node = pass.node(member.name);
     let confirmed = confirm::availability(pass).and(confirm::pods(pass, member.name));
-    let node = confirmed.and(cordoned).and(node)?.ok_or(NeedsRead)?;
+    let node = confirmed.and(node)?.ok_or(NeedsRead)?;
     let is_same = uid_of(node) == uid_of(cached)
         && node.labels() == cached.labels()
         && !RolloutNodeMetadata::is_done(node, uid_of(rollout))

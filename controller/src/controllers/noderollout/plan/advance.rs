@@ -9,7 +9,7 @@ use std::collections::HashSet;
 
 use drydock_client::nodemaintenance::OWN_POD;
 use drydock_client::noderollout::{
-    Cause, FAILED_ANNOTATION, NodeReason, Phase, REBOOT_ANNOTATION, RolloutNode, Timeouts, Until,
+    Cause, FAILED_ANNOTATION, NodeReason, Phase, RolloutNode, Timeouts, Until,
 };
 use drydock_client::reason::Reason;
 use drydock_drain::agent::Agent;
@@ -33,7 +33,7 @@ use crate::controllers::noderollout::children::{
 use crate::controllers::noderollout::model::{Explanation, PodScope};
 use crate::runtime::conditions::whole_seconds;
 
-/// How long after a cancellation the node agent's report of a blocked reboot is trusted, in seconds. An agent that has just begun
+/// How long after the end of a reboot request the node agent's report of a blocked reboot is trusted, in seconds. An agent that has just begun
 /// the reboot withdraws that report within this time.
 const BLOCKER_GRACE: i32 = 5;
 /// The entry's reason while the drain waits for a *busy* pod: one with a do-not-evict annotation or the like.
@@ -347,16 +347,20 @@ fn await_reboot(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRea
 /// have read it at the last moment. So the node returns to service only once it has shown that it is not shutting down.
 fn canceled_reboot(attempt: &NodeAttempt<'_>, node: &Node) -> Result<Step, NeedsRead> {
     let (pass, rollout) = (attempt.pass, attempt.rollout);
-    let seconds = reboots::blocker(node).map_or(SHUTDOWN_GRACE, |_| BLOCKER_GRACE);
     let is_untouched = !attempt.is_reboot_requested()
         && is_node_ready(node)
         && pass.boot_id(rollout, node)? == attempt.entry.boot_id
-        && pass.has_passed(rollout.metadata.deletion_timestamp.as_ref(), seconds);
+        && pass.has_passed(rollout.metadata.deletion_timestamp.as_ref(), shutdown_doubt(node));
     if is_untouched {
         return Ok(attempt.canceled_before_action());
     }
     let message = "The reboot is canceled. Waiting to see whether the node was already shutting down.";
     Ok(attempt.wait(&NodeReason::Action, message))
+}
+
+/// For how many seconds after the end of its reboot request a ready node may still turn out to be shutting down.
+fn shutdown_doubt(node: &Node) -> i32 {
+    reboots::blocker(node).map_or(SHUTDOWN_GRACE, |_| BLOCKER_GRACE)
 }
 
 fn action_seconds(attempt: &NodeAttempt<'_>) -> i32 {
@@ -373,18 +377,17 @@ fn ended_during_action(attempt: &NodeAttempt<'_>, node: &Node) -> Step {
     if is_external && is_deleting(attempt.rollout) {
         return attempt.enter(Phase::Verifying);
     }
-    // A cancellation withdraws the request, so its absence then says nothing.
-    let was_never_requested = !is_external
-        && !is_deleting(attempt.rollout)
-        && attempt
-            .child
-            .is_some_and(|child| !child.annotations().contains_key(REBOOT_ANNOTATION));
+    // The absence of the reboot request says nothing, since the rollout may have withdrawn it too late.
+    let seconds = if is_external {
+        SHUTDOWN_GRACE
+    } else {
+        shutdown_doubt(node)
+    };
+    let since = attempt.child.and_then(ended_since);
+    let since = since.or(attempt.rollout.metadata.deletion_timestamp.as_ref());
     let is_late = attempt.is_overdue(action_seconds(attempt))
-        || attempt
-            .child
-            .and_then(ended_since)
-            .is_some_and(|since| attempt.pass.has_passed(Some(since), SHUTDOWN_GRACE));
-    if was_never_requested || (is_late && is_node_ready(node)) {
+        || since.is_some_and(|since| attempt.pass.has_passed(Some(since), seconds));
+    if is_late && is_node_ready(node) {
         attempt.ended_before_action()
     } else {
         attempt.wait(

@@ -20,7 +20,16 @@ fn require_current(is_current: bool) -> Result<(), NeedsRead> {
 /// has created. These can count against `maxUnavailable`, or put a quorum at risk.
 pub(super) fn availability(pass: &PlannerPass<'_>) -> Result<(), NeedsRead> {
     let (nodes, maintenances) = (unready_nodes(pass), other_maintenances(pass));
-    nodes.and(maintenances)
+    cordoned_nodes(pass).and(nodes).and(maintenances)
+}
+
+/// The live list has only names. Whether a cordoned node is in a rollout's pool is unknown until the cache has that node.
+fn cordoned_nodes(pass: &PlannerPass<'_>) -> Result<(), NeedsRead> {
+    require_current(
+        pass.cordoned()?
+            .iter()
+            .all(|name| pass.index.node(name).is_some()),
+    )
 }
 
 fn unready_nodes(pass: &PlannerPass<'_>) -> Result<(), NeedsRead> {

@@ -132,10 +132,18 @@ pub(super) fn run(attempt: &NodeAttempt<'_>, node: &Node, action: &JobAction) ->
             }
         }
         (Some(job), None) => match withdrawal(attempt, job)? {
-            Some(Withdrawal::BeforeStart) => return Ok(await_removal(attempt, &name)),
-            Some(Withdrawal::BeforeRetry) => {
+            Some(Withdrawal::BeforeStart) if attempt.is_child_ended() || is_deleting(attempt.rollout) => {
+                return Ok(await_removal(attempt, &name));
+            }
+            // Do not create the Job again once the node is drained: its pod may start at the last moment, unnoticed.
+            Some(next) => {
+                let next = if next == Withdrawal::BeforeStart {
+                    "start"
+                } else {
+                    "retry"
+                };
                 let message = format!(
-                    "Job {name} was stopped before its retry, because the node was no longer drained."
+                    "Job {name} was stopped before its {next}, because the node was no longer drained."
                 );
                 attempt.fail(&NodeReason::JobFailed, &message)
             }
@@ -175,10 +183,7 @@ fn await_removal(attempt: &NodeAttempt<'_>, name: &str) -> Step {
 /// The step of a node whose Job has not been created yet, or has been withdrawn.
 fn without_job(attempt: &NodeAttempt<'_>, node: &Node, name: &str) -> Result<Step, NeedsRead> {
     let (pass, pods) = (attempt.pass, pods(attempt)?);
-    // A kubelet also reports a pod as Failed that was deleted before its start, so that phase says nothing.
-    let has_started = |pod: &&Pod| {
-        pod.status.progress == PodProgress::Working || pod.status.phase.as_deref() == Some("Succeeded")
-    };
+    let has_started = |pod: &&Pod| matches!(pod.status.progress, PodProgress::Working | PodProgress::Ended);
     if pods.iter().any(has_started) {
         let message = format!("Job {name} was deleted, but its pod had started.");
         return Ok(attempt.fail(&NodeReason::JobFailed, &message));

@@ -38,7 +38,13 @@ pub(super) fn verifying(attempt: &NodeAttempt<'_>, taken: &HashSet<String>) -> R
         let is_lost = !entry.replacement.is_empty() && until(rollout) != Some(Until::Deleted);
         return Ok(attempt.enter(if is_lost { Phase::Gone } else { Phase::Done }));
     }
-    if is_deleting(rollout) || is_done {
+    // Even a canceled rollout waits for the replacement of a control-plane node. Until then, only this entry tells other rollouts
+    // that etcd lacks a member.
+    let awaits_member = was_control_plane(entry)
+        && attempt.node.is_none()
+        && !is_retiring
+        && !attempt.is_overdue(return_seconds(attempt));
+    if (is_deleting(rollout) && !awaits_member) || is_done {
         return Ok(if is_settled {
             attempt.enter(Phase::Pending)
         } else {
@@ -111,18 +117,18 @@ fn is_replacement_pending(attempt: &NodeAttempt<'_>) -> bool {
         && (entry.replacement_needs_action || never_replaces)
 }
 
+fn return_seconds(attempt: &NodeAttempt<'_>) -> i32 {
+    let seconds = attempt.rollout.spec.timeouts.return_seconds;
+    seconds.unwrap_or(Timeouts::RETURN_SECONDS)
+}
+
 /// Keeps the node waiting for this reason, or fails it once `timeouts.returnSeconds` has passed.
 fn not_ready(
     attempt: &NodeAttempt<'_>,
     reason: &NodeReason,
     explanation: Explanation,
 ) -> Result<Step, NeedsRead> {
-    let seconds = attempt
-        .rollout
-        .spec
-        .timeouts
-        .return_seconds
-        .unwrap_or(Timeouts::RETURN_SECONDS);
+    let seconds = return_seconds(attempt);
     if attempt.is_overdue(seconds) {
         confirm::pods(attempt.pass, node_to_verify(&attempt.entry))?;
         let message = format!(

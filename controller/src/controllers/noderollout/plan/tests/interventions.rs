@@ -113,14 +113,14 @@ fn a_job_that_has_ended_or_is_not_retried_keeps_its_logs() {
 }
 
 #[test]
-fn a_job_is_withdrawn_while_its_node_is_uncordoned_and_runs_once_the_node_is_drained_again() {
+fn a_job_is_withdrawn_from_an_uncordoned_node_and_not_created_again() {
     let mut world = with_job("pulling", false);
     world.cordon("n1", false);
     assert!(world.pass(1).collect_job_pod().jobs.is_empty());
     world.cordon("n1", true);
     assert_eq!(
         (world.pass(1).jobs.len(), world.state()),
-        (1, "n1=Acting".to_owned())
+        (0, "n1=Failed/JobFailed".to_owned())
     );
 }
 
@@ -158,12 +158,16 @@ fn a_cancellation_withdraws_a_job_that_has_not_started_and_returns_the_node() {
 
 #[test]
 fn a_node_stays_cordoned_if_its_pod_starts_while_the_job_is_withdrawn() {
-    let mut world = with_job("pulling", false);
-    let job = Arc::clone(world.jobs.values().next().unwrap());
-    world
-        .cancel()
-        .put_job_pod("job", &job, &job_pod_status("running"));
-    assert_eq!(world.pass(1).collect_job_pod().nodes_where(is_cordoned), "n1");
+    for state in ["running", "failed", "succeeded"] {
+        let mut world = with_job("pulling", true);
+        let job = Arc::clone(world.jobs.values().next().unwrap());
+        world.cancel().put_job_pod("job", &job, &job_pod_status(state));
+        assert_eq!(
+            world.pass(1).collect_job_pod().nodes_where(is_cordoned),
+            "n1",
+            "{state}"
+        );
+    }
 }
 
 #[test]
@@ -219,4 +223,34 @@ fn a_canceled_rollout_does_not_tell_an_external_program_to_begin() {
     assert_eq!(world.cancel().pass(1700).state(), "n1=Draining");
     assert_eq!((world.blocked(), world.condition(COMPLETE)), Default::default());
     world.complete("n1").assert_returned();
+}
+
+#[test]
+fn a_node_that_returns_after_its_reboot_was_requested_keeps_its_slot_while_it_may_go_down() {
+    for (is_inhibited, seconds) in [(true, 4), (false, 119)] {
+        let mut world = with_reboot();
+        world.inhibit("n1", is_inhibited);
+        assert!(
+            world
+                .complete("n1")
+                .pass(seconds)
+                .state()
+                .starts_with("n1=Acting")
+        );
+        assert_eq!(world.pass(2).state(), "n1=Failed/MaintenanceEnded");
+    }
+}
+
+#[test]
+fn a_canceled_rollout_waits_for_the_replacement_of_a_control_plane_node() {
+    for is_replaced in [false, true] {
+        let mut world = World::new(1, &json!({"action": {"external": {"until": "Deleted"}}}));
+        world.label("n1", "node-role.kubernetes.io/etcd", Some("true"));
+        world.settle().nodes.clear();
+        assert_eq!(world.settle().cancel().state(), "n1=Verifying/NoReplacement");
+        if is_replaced {
+            world.add_node("n1");
+        }
+        world.pass(if is_replaced { 1 } else { 901 }).assert_returned();
+    }
 }

@@ -32,6 +32,16 @@ fn an_unready_node_that_the_cache_lacks_counts_against_the_limit() {
 }
 
 #[test]
+fn a_cordoned_node_that_the_cache_lacks_counts_against_the_limit() {
+    let world = resumed_after(|world| {
+        world.cached_nodes = Some(world.nodes.clone());
+        world.add_node("new");
+        world.cordon("new", true);
+    });
+    assert_eq!(world.state(), "");
+}
+
+#[test]
 fn an_unready_node_of_another_pool_delays_no_start() {
     let world = resumed_after(|world| {
         world.cached_nodes = Some(world.nodes.clone());

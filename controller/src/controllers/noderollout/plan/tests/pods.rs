@@ -18,7 +18,7 @@ fn owner(kind: &str, name: &str) -> Value {
 /// The status of a Job's pod with an init container and a main container, in one of the states that a kubelet reports.
 pub(super) fn job_pod_status(state: &str) -> Value {
     let waiting = |reason| json!({"waiting": {"reason": reason}});
-    let exited = |code| json!({"terminated": {"exitCode": code}});
+    let exited = |code| json!({"terminated": {"exitCode": code, "startedAt": "1970-01-01T00:01:40Z"}});
     let (phase, init, main) = match state {
         "pulling" => ("Pending", waiting("ImagePullBackOff"), waiting("PodInitializing")),
         "between containers" => ("Pending", exited(0), waiting("ImagePullBackOff")),

@@ -39,6 +39,14 @@ impl Simulation {
             }
             return;
         }
+        // A deleted control-plane node is replaced within `returnSeconds`. After that, a canceled rollout forgets it.
+        let mut control_plane = self.scene.control_plane.iter();
+        let deleted = control_plane
+            .find(|name| !self.world.nodes.contains_key(*name))
+            .cloned();
+        if let Some(name) = deleted.filter(|_| self.world.now % 20 == 0) {
+            self.repair(&name);
+        }
         let name = self.any_node();
         match self.rng.u32(..100) {
             0..=1 if !self.is_held(&name) => self.world.cordon(&name, true),
@@ -56,6 +64,12 @@ impl Simulation {
         }
     }
 
+    pub(super) fn maintenances_of(&self, node: &str) -> Vec<String> {
+        let all = self.world.maintenances.iter();
+        let own = all.filter(|(_, one)| node_of(one) == Some(node));
+        own.map(|(name, _)| name.clone()).collect()
+    }
+
     pub(super) fn is_held(&self, node: &str) -> bool {
         let mut all = self.world.maintenances.values();
         all.any(|one| node_of(one) == Some(node) && !is_released(one))
@@ -66,6 +80,7 @@ impl Simulation {
         self.log(format_args!("{name} is deleted"));
         self.world.nodes.remove(name);
         self.emptied.remove(name);
+        self.unforeseen.extend(self.maintenances_of(name));
         self.machines.forget(name);
         self.kill_job_pods(name);
         self.lose_stateful_pods(name);

@@ -43,8 +43,8 @@ struct Simulation {
     operator: operator::Operator,
     /// The nodes that a drain has emptied, and that have been cordoned ever since. This stands for all stateless pods.
     emptied: BTreeSet<String>,
-    /// The maintenances whose node has got stateful pods that the planner could not foresee when it started the drain. Either the
-    /// operator has uncordoned the node, or its pods were about to return from an earlier drain.
+    /// The maintenances whose node has got stateful pods that the planner could not foresee when it started the drain. The node was
+    /// uncordoned or replaced, or its pods were about to return from an earlier drain.
     unforeseen: BTreeSet<String>,
     workloads: Vec<workloads::Workload>,
     /// The pods of Jobs, by the UID of the Job.

@@ -92,12 +92,7 @@ impl Simulation {
             2 => {
                 self.log(format_args!("{node} is uncordoned"));
                 self.world.cordon(node, false);
-                let all = self
-                    .world
-                    .maintenances
-                    .values()
-                    .filter(|one| node_of(one) == Some(node));
-                self.unforeseen.extend(all.map(|one| name_of(&**one).to_owned()));
+                self.unforeseen.extend(self.maintenances_of(node));
             }
             _ => {
                 // A node's Job has the name of the maintenance that drains the node.

@@ -188,11 +188,14 @@ impl Simulation {
         false
     }
 
-    /// Whether a replica without a node is about to be scheduled to this one. Only its volume says so, and the planner reads none.
+    /// Whether a replica is about to become ready on this node. A rollout records only the pods that are ready at the start.
     pub(super) fn expects_pod(&self, node: &str) -> bool {
         let mut all = self.workloads.iter().flat_map(|one| &one.replicas);
-        !self.is_cordoned(node)
-            && all.any(|one| one.node == node && matches!(one.state, State::Absent | State::Unscheduled))
+        all.any(|one| {
+            let is_coming =
+                one.state == State::Starting || (one.state != State::Ready && !self.is_cordoned(node));
+            one.node == node && is_coming
+        })
     }
 
     pub(super) fn lose_stateful_pods(&mut self, node: &str) {

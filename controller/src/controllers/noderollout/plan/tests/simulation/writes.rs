@@ -90,7 +90,11 @@ impl Simulation {
         let failed = entries(&old).iter();
         let failed = failed.filter(|one| one.phase == Phase::Failed && holds_slot(one));
         let left = failed.filter(|one| entries(new).iter().all(|listed| listed.uid != one.uid));
-        self.operator.kept.extend(left.map(|one| one.maintenance.clone()));
+        for entry in left {
+            let own = self.maintenances_of(node_to_verify(entry)).into_iter();
+            let own = own.filter(|one| one.starts_with(&format!("{name}-")));
+            self.operator.kept.extend(own.chain([entry.maintenance.clone()]));
+        }
         for entry in entries(new) {
             let reasons = ["ControlPlane", "OwnStore", "RebootBlocked"].into_iter();
             self.judge.seen.extend(reasons.filter(|one| *one == entry.reason));
