@@ -26,14 +26,20 @@ pub(super) async fn warn_for(session: &Session, maintenances: &[NodeMaintenance]
     let selectors = with_job.flat_map(|one| &one.spec.node_selector);
     let found = async {
         let nodes = try_flat(selectors, |selector| read::selected_nodes(session, selector)).await?;
-        warnings(session, &nodes.into_iter().map(|node| node.name_any()).collect()).await
+        warnings(
+            session,
+            &nodes.into_iter().map(|node| node.name_any()).collect(),
+            false,
+        )
+        .await
     };
     print(found.await);
 }
 
-/// Warns of the working Jobs on this node.
+/// Warns of the unfinished Jobs on this node. `release` is meant for when the controller is down, so it includes the pods that are
+/// not working yet.
 pub(super) async fn warn_on(session: &Session, node: &str) {
-    print(warnings(session, &BTreeSet::from([node.to_owned()])).await);
+    print(warnings(session, &BTreeSet::from([node.to_owned()]), true).await);
 }
 
 /// A failed read is only a warning too, because it must not keep a node from returning to service.
@@ -48,20 +54,36 @@ fn print(warnings: Result<Vec<String>, Error>) {
     }
 }
 
-async fn warnings(session: &Session, nodes: &BTreeSet<String>) -> Result<Vec<String>, Error> {
+async fn warnings(
+    session: &Session,
+    nodes: &BTreeSet<String>,
+    includes_waiting: bool,
+) -> Result<Vec<String>, Error> {
     if nodes.is_empty() {
         return Ok(Vec::new());
     }
     let mut pods: Vec<Pod> = session
         .list(None, &ListParams::default().labels(UID_LABEL))
         .await?;
+    let is_working = |pod: &Pod| PodProgress::of_pod(pod) == PodProgress::Working;
     pods.retain(|pod| {
-        nodes.contains(pod_fields::node(pod)) && PodProgress::of_pod(pod) == PodProgress::Working
+        nodes.contains(pod_fields::node(pod))
+            && (is_working(pod) || (includes_waiting && !pod_fields::is_terminal(pod)))
     });
     let warning = |pod: &Pod| {
+        let (state, advice) = if is_working(pod) {
+            (
+                "is still working",
+                "Returning the node to service does not stop the pod.",
+            )
+        } else {
+            (
+                "can still start",
+                "If Drydock's controller is down, delete the pod's Job.",
+            )
+        };
         format!(
-            "pod {} of the rollout {} is still working on node {}, and may reboot the node or restart its services. Drydock does \
-             not stop a pod that has started.",
+            "pod {} of the rollout {} {state} on node {}, and may reboot the node or restart its services. {advice}",
             pod_fields::full_name(pod),
             pod_fields::label(pod, NAME_LABEL).unwrap_or_default(),
             pod_fields::node(pod)
@@ -77,7 +99,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_a_working_pod_on_a_returned_node_is_named() {
+    async fn only_the_unfinished_pods_of_a_returned_node_are_named() {
         let session = crate::mock::session(|_| {
             let pods = [
                 ("working", "a", "Running"),
@@ -90,12 +112,15 @@ mod tests {
             });
             (200, json!({"items": pods}))
         });
-        let found = warnings(&session, &BTreeSet::from(["a".to_owned()]))
-            .await
-            .unwrap();
-        assert!(
-            matches!(&found[..], [one] if one.starts_with("pod ops/working ")),
-            "{found:?}"
-        );
+        for (includes_waiting, expected) in [
+            (false, &["ops/working"][..]),
+            (true, &["ops/working", "ops/pulling"]),
+        ] {
+            let found = warnings(&session, &BTreeSet::from(["a".to_owned()]), includes_waiting)
+                .await
+                .unwrap();
+            let named: Vec<_> = found.iter().filter_map(|one| one.split(' ').nth(1)).collect();
+            assert_eq!(named, expected);
+        }
     }
 }
