@@ -2,7 +2,8 @@
 //! names here.
 //!
 //! Label values are names of such things as interceptors, queues and nodes that are being drained, so the number of series does
-//! not grow with the number of pods. Each controller adds its own metrics as a [`MetricSet`].
+//! not grow with the number of pods. Each controller adds its own metrics as a [`MetricSet`], or as a
+//! [`LabeledCounter`] if one counter is all that it needs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -49,6 +50,25 @@ pub trait MetricSet: Send + Sync + 'static {
     /// Creates the metrics and registers them in `to`.
     fn new(to: &mut Registry) -> Self;
 }
+
+/// The declaration of a counter with `N` labels. [`Metrics::counter`] returns its series.
+#[derive(Debug)]
+pub struct LabeledCounter<const N: usize> {
+    name: &'static str,
+    help: &'static str,
+    labels: [&'static str; N],
+}
+
+impl<const N: usize> LabeledCounter<N> {
+    /// Declares a counter. Its exposed name is `name` with the suffix `_total`.
+    #[must_use]
+    pub const fn new(name: &'static str, help: &'static str, labels: [&'static str; N]) -> Self {
+        Self { name, help, labels }
+    }
+}
+
+/// The series of one [`LabeledCounter`], by their labels and values.
+type CounterFamily = Family<Vec<(&'static str, &'static str)>, Counter>;
 
 /// A gauge with one label, which usually counts objects.
 #[derive(Debug)]
@@ -112,6 +132,7 @@ pub struct Metrics {
     queues: QueueFamilies,
     invalid_status_writes: Family<Label, Counter>,
     sets: Arc<Mutex<Extensions>>,
+    counters: Arc<Mutex<BTreeMap<&'static str, CounterFamily>>>,
     leader: Gauge,
     aggregator_fallback: Gauge,
     clock_skew: Gauge<f64, AtomicU64>,
@@ -193,6 +214,7 @@ impl Default for Metrics {
                 Family::default(),
             ),
             sets: Arc::default(),
+            counters: Arc::default(),
             leader: registered(
                 to,
                 "leader_election_master_status",
@@ -275,6 +297,17 @@ impl Metrics {
     pub fn of<M: MetricSet>(&self) -> Arc<M> {
         let new = || Arc::new(M::new(&mut lock(&self.registry)));
         Arc::clone(lock(&self.sets).get_or_insert_with(new))
+    }
+
+    /// The counter's series with these label values. The first call creates the series at 0.
+    #[expect(clippy::must_use_candidate, reason = "a call also creates the series")]
+    pub fn counter<const N: usize>(&self, counter: &LabeledCounter<N>, values: [&'static str; N]) -> Counter {
+        let LabeledCounter { name, help, labels } = *counter;
+        let new = || registered(&mut lock(&self.registry), name, help, CounterFamily::default());
+        lock(&self.counters)
+            .entry(name)
+            .or_insert_with(new)
+            .get_or_create_owned(&labels.into_iter().zip(values).collect())
     }
 
     /// Adds gauges that are computed at each scrape, not updated at each change.
@@ -385,6 +418,27 @@ impl QueueMetrics {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_labeled_counter_is_registered_once_and_counts_each_series_apart() {
+        const PATCHES: LabeledCounter<2> = LabeledCounter::new("patches", "Patches", ["action", "result"]);
+        const REVIEWS: LabeledCounter<1> = LabeledCounter::new("reviews", "Reviews", ["outcome"]);
+        let metrics = Metrics::default();
+        for result in ["success", "error", "success"] {
+            metrics.counter(&PATCHES, ["set", result]).inc();
+        }
+        metrics.counter(&REVIEWS, ["allowed"]);
+        let text = metrics.render();
+        for line in [
+            "# TYPE patches counter",
+            "patches_total{action=\"set\",result=\"success\"} 2",
+            "patches_total{action=\"set\",result=\"error\"} 1",
+            "reviews_total{outcome=\"allowed\"} 0",
+        ] {
+            let found = text.lines().filter(|found| *found == line);
+            assert_eq!(found.count(), 1, "{line} in\n{text}");
+        }
+    }
 
     #[test]
     fn metrics_have_the_names_of_the_proposals() {

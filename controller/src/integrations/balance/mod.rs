@@ -4,7 +4,6 @@
 //! The costs are set in advance, and not in reaction to a scale-down, so they work whoever scales the workload. `plan` decides
 //! them, and `reconciler` writes them.
 
-mod metrics;
 mod plan;
 mod reconciler;
 pub mod register;

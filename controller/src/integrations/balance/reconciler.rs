@@ -14,7 +14,6 @@ use drydock_drain::surge::{self, deletion_cost};
 use kube::{Api, ResourceExt};
 use tokio::time::sleep;
 
-use super::metrics::BalanceMetrics;
 use super::plan::{BalancedPod, ScaleDownRank, plan};
 use super::workloads::{BalancedReplicaSet, Workloads, replica_set_of};
 use crate::cache::context::Context;
@@ -22,9 +21,16 @@ use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 use crate::runtime::api::{self, Error};
 use crate::runtime::events::EventContent;
+use crate::runtime::metrics::LabeledCounter;
 use crate::runtime::sync::lock;
 use crate::runtime::token_bucket::TokenBucket;
 use crate::runtime::work_queue::Outcome;
+
+const PATCHES: LabeledCounter<2> = LabeledCounter::new(
+    "drydock_controller_balance_patches",
+    "Patches that set or remove a pod's deletion cost for balanced scale-down, by result",
+    ["action", "result"],
+);
 
 /// The rate limit of patches, for all workloads together.
 const PATCHES_PER_SECOND: f64 = 20.0;
@@ -214,10 +220,7 @@ impl Reconciler {
                     "error"
                 }
             };
-            self.context
-                .metrics
-                .of::<BalanceMetrics>()
-                .count_patch(action, result);
+            self.context.metrics.counter(&PATCHES, [action, result]).inc();
             if errors.len() >= MAX_FAILURES {
                 break;
             }

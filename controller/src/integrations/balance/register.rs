@@ -5,7 +5,6 @@ use std::sync::Arc;
 use drydock_drain::balance::has_opted_in;
 use drydock_drain::surge::Deployment;
 
-use super::metrics::BalanceMetrics;
 use super::reconciler::Reconciler;
 use super::workloads::Workloads;
 use crate::cache::index::Key;
@@ -39,7 +38,6 @@ impl Register for Flags {
 /// the cost is removed.
 pub(super) fn add_handlers(registry: &mut Registry, is_on: bool) -> (Arc<Reconciler>, Arc<WorkQueue<Key>>) {
     let context = Arc::clone(&registry.context);
-    context.metrics.of::<BalanceMetrics>();
     let workloads = is_on.then(|| Workloads::watch(registry));
     let reconciler = Arc::new(Reconciler::new(Arc::clone(&context), workloads));
     let (known, pods) = (Arc::clone(&reconciler), context.stores.pods.clone());

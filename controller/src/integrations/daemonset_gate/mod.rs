@@ -9,7 +9,6 @@
 //! despite the gate.
 
 mod decide;
-mod metrics;
 pub mod register;
 mod release;
 mod webhook;

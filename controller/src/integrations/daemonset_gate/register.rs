@@ -7,7 +7,6 @@ use drydock_drain::scheduling_gate::{DRAIN_ANNOTATION, LEASE_ANNOTATION, invalid
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::core::v1::ObjectReference;
 
-use super::metrics::GateMetrics;
 use super::release::{GateRemover, is_gated};
 use super::webhook::{PATH, Webhook};
 use crate::cache::context::Context;
@@ -34,7 +33,6 @@ pub struct Flags {
 impl Register for Flags {
     fn register(self, registry: &mut Registry) {
         let context = Arc::clone(&registry.context);
-        context.metrics.of::<GateMetrics>();
         register_releaser(registry, self.daemonset_gate);
         registry.lease_annotation(LEASE_ANNOTATION, self.daemonset_gate.to_string());
         if !self.daemonset_gate {

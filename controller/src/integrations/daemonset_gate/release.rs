@@ -12,7 +12,6 @@ use kube::api::{Patch, PatchParams, Preconditions};
 use kube::{Api, Client};
 
 use super::decide::{GatedPodAction, gated_pod_action};
-use super::metrics::GateMetrics;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::controllers::nodemaintenance::own_pods::rescue::RescuedNodes;
@@ -20,7 +19,14 @@ use crate::runtime::action_log::{self, LogSubject};
 use crate::runtime::api;
 use crate::runtime::events::{EventContent, object_reference};
 use crate::runtime::informer::ObjectKey;
+use crate::runtime::metrics::LabeledCounter;
 use crate::runtime::work_queue::Outcome;
+
+pub(super) const PODS: LabeledCounter<1> = LabeledCounter::new(
+    "drydock_controller_daemonset_gate_pods",
+    "DaemonSet pods by what the scheduling gate did with them: admitted, gated, released, deleted, failed",
+    ["action"],
+);
 
 /// How often the action for a gated pod is decided again. The decision reads only caches.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -79,10 +85,10 @@ impl GateRemover {
                 ("deleted", api::delete(&pods, pod.name(), preconditions).await)
             }
         };
-        let metrics = self.context.metrics.of::<GateMetrics>();
+        let metrics = &self.context.metrics;
         match written {
             Ok(()) => {
-                metrics.count(action);
+                metrics.counter(&PODS, [action]).inc();
                 if decision == GatedPodAction::Delete {
                     log_deletion(pod);
                 }
@@ -90,7 +96,7 @@ impl GateRemover {
             // Ignore the error: the pod has changed or is gone, usually because another replica was faster.
             Err(error) if error.is_conflict() || error.is_not_found() => {}
             Err(error) => {
-                metrics.count("failed");
+                metrics.counter(&PODS, ["failed"]).inc();
                 tracing::warn!(namespace = pod.namespace(), pod = pod.name(), %error, "a gated pod could not be {action}");
                 let note =
                     format!("The pod has the scheduling gate {GATE} and could not be {action}: {error}");

@@ -9,7 +9,7 @@ use k8s_openapi::ByteString;
 use serde_json::{Value, json};
 
 use super::decide::needs_gate;
-use super::metrics::GateMetrics;
+use super::release::PODS;
 use crate::cache::context::Context;
 use crate::controllers::nodemaintenance::own_pods::rescue::RescuedNodes;
 use crate::integrations::admission::{PodReview, WebhookEndpoint, allowed};
@@ -30,8 +30,8 @@ impl Webhook {
             self.rescued.contains(node)
         });
         if !review.is_dry_run {
-            let metrics = self.context.metrics.of::<GateMetrics>();
-            metrics.count(if is_gated { "gated" } else { "admitted" });
+            let action = if is_gated { "gated" } else { "admitted" };
+            self.context.metrics.counter(&PODS, [action]).inc();
         }
         if !is_gated {
             return allowed();

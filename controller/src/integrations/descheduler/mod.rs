@@ -4,7 +4,6 @@
 //! - [`nominations`]: creates EvictionRequests for pods that other programs nominate, within the limits of [`plan`].
 
 pub mod annotations;
-pub mod metrics;
 pub mod nominations;
 pub mod plan;
 pub mod register;

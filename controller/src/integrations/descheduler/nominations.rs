@@ -30,13 +30,19 @@ use super::plan::{EvictionsInFlight, NominatedPod, NominationLimits, Outcome, Po
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::request::{NOMINATIONS_ANNOTATION, NOMINATIONS_REQUESTER};
-use crate::integrations::descheduler::metrics::NominationMetrics;
 use crate::integrations::lookup::InterceptorFinder;
 use crate::integrations::temporary_requests::metrics::ExpiringRequesterMetrics;
 use crate::integrations::temporary_requests::{EvictionAttempt, ExpiringRequester, PodToRequest};
 use crate::runtime::access::{AccessDenial, SecurePortAuthorizer};
 use crate::runtime::lease_fence::LeaseFence;
+use crate::runtime::metrics::LabeledCounter;
 use crate::runtime::sync::lock;
+
+pub(super) const NOMINATIONS: LabeledCounter<1> = LabeledCounter::new(
+    "descheduling_nominations",
+    "Pods that programs have nominated for eviction, by outcome",
+    ["outcome"],
+);
 
 /// The requester name, field manager and annotation with which requests for nominated pods are written.
 pub const REQUESTER: ExpiringRequester = ExpiringRequester {
@@ -234,10 +240,7 @@ impl NominationRequester {
                     outcome => outcome,
                 },
             };
-            self.context
-                .metrics
-                .of::<NominationMetrics>()
-                .count_nomination(outcome.name());
+            self.context.metrics.counter(&NOMINATIONS, [outcome.name()]).inc();
             outcomes.push(outcome);
         }
         Ok(outcomes)

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use super::annotations::{self, Annotated};
-use super::metrics::NominationMetrics;
-use super::nominations::{NominationRequester, Options, PATH, REQUESTER};
-use super::plan::NominationLimits;
+use super::nominations::{NOMINATIONS, NominationRequester, Options, PATH, REQUESTER};
+use super::plan::{NominationLimits, Outcome};
 use crate::integrations::bridge;
 use crate::integrations::lookup::InterceptorFinder;
 use crate::integrations::temporary_requests::register::{check_lifetime, register_expiring_requester};
@@ -92,7 +91,10 @@ impl Register for Flags {
 
     fn register(self, registry: &mut Registry) {
         let context = Arc::clone(&registry.context);
-        context.metrics.of::<NominationMetrics>();
+        // Start each series at 0, or Prometheus would miss its first increase.
+        for outcome in Outcome::ALL {
+            context.metrics.counter(&NOMINATIONS, [outcome.name()]);
+        }
         let by_default = match registry.secure_port.route(bridge::PATH) {
             Some(_) => Annotated::Requested,
             None => Annotated::None,

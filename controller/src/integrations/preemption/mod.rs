@@ -16,7 +16,6 @@
 //! [retries]: https://github.com/kubernetes/client-go/blob/v0.34.3/rest/request.go#L166
 
 mod decide;
-mod metrics;
 pub mod register;
 mod stall;
 mod supervisor;

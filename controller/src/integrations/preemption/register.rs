@@ -10,7 +10,6 @@ use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 use kube::ResourceExt;
 
-use super::metrics::PreemptionMetrics;
 use super::supervisor::Supervisor;
 use super::waits::{PreemptorWaits, wait_of};
 use super::webhook::{PATH, Webhook, check_version};
@@ -37,7 +36,6 @@ pub struct Flags {
 impl Register for Flags {
     fn register(self, registry: &mut Registry) {
         let context = Arc::clone(&registry.context);
-        context.metrics.of::<PreemptionMetrics>();
         let waits = self.preemption_bridge.then(|| register_webhook(registry));
         let queue = registry.request_queue("preemptions");
         registry.informers.requests.add_handler({

@@ -16,7 +16,6 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::decide::{Decision, PreemptionVerdict, VictimDeletion, decide, nominated_node, retry_after};
-use super::metrics::PreemptionMetrics;
 use super::waits::{PreemptorWaits, REQUESTER, record};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
@@ -25,6 +24,13 @@ use crate::integrations::admission::{PodReview, WebhookEndpoint, allowed};
 use crate::integrations::lookup::InterceptorFinder;
 use crate::integrations::temporary_requests::PodToRequest;
 use crate::runtime::api::{Clients, call};
+use crate::runtime::metrics::LabeledCounter;
+
+const REVIEWS: LabeledCounter<1> = LabeledCounter::new(
+    "drydock_controller_preemption_reviews",
+    "Reviews of the scheduler's pod deletions by outcome",
+    ["outcome"],
+);
 
 /// The path that the webhook configuration names.
 pub(super) const PATH: &str = "/admit/preemptions";
@@ -70,7 +76,7 @@ impl Webhook {
             );
             ("failed", allowed())
         });
-        self.context.metrics.of::<PreemptionMetrics>().count(outcome);
+        self.context.metrics.counter(&REVIEWS, [outcome]).inc();
         response
     }
 

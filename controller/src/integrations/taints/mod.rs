@@ -7,6 +7,5 @@
 //! Kubernetes' own timer stays in force, so nothing here can delay a deletion.
 
 mod decide;
-mod metrics;
 mod reconciler;
 pub mod register;

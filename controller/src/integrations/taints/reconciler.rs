@@ -12,7 +12,6 @@ use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
 use super::decide::{REQUESTER, SeenTaint, Step, decide, notice, observe_taints};
-use super::metrics::TaintMetrics;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::returned_pods::is_alive;
@@ -21,8 +20,15 @@ use crate::integrations::temporary_requests::PodToRequest;
 use crate::runtime::api::Error;
 use crate::runtime::events::{EventContent, object_reference};
 use crate::runtime::informer::{Change, ObjectKey};
+use crate::runtime::metrics::LabeledCounter;
 use crate::runtime::sync::lock;
 use crate::runtime::work_queue::Outcome;
+
+const WRITES: LabeledCounter<1> = LabeledCounter::new(
+    "drydock_controller_taint_requests",
+    "Writes of eviction requests for NoExecute taints, by result: requested, withdrawn or failed",
+    ["result"],
+);
 
 /// How soon a pod without an interceptor of its application is checked again. This needs polling, because a new EvictionHook or
 /// EvictionInterceptor does not queue the pod.
@@ -90,7 +96,7 @@ impl Reconciler {
             Err(error) => {
                 let cause = error.cause();
                 tracing::warn!(namespace = key.0, name = key.1, %error, cause, "writing the request for a taint failed");
-                self.context.metrics.of::<TaintMetrics>().count("failed");
+                self.context.metrics.counter(&WRITES, ["failed"]).inc();
                 Outcome::Retry
             }
         }
@@ -101,9 +107,9 @@ impl Reconciler {
             stores,
             clients,
             clock,
+            metrics,
             ..
         } = &*self.context;
-        let metrics = self.context.metrics.of::<TaintMetrics>();
         let target = PodToRequest::of(&pod.metadata, &self.context.labels);
         match (step, request) {
             (Step::Wait(until), _) => return Ok(Outcome::Wait(until)),
@@ -125,7 +131,7 @@ impl Reconciler {
                 REQUESTER
                     .request(&clients.drydock, &target, &attempt, request)
                     .await?;
-                metrics.count("requested");
+                metrics.counter(&WRITES, ["requested"]).inc();
                 let note = format!(
                     "Eviction requested: the pod tolerates its node's taint {} only until {}.",
                     attempt.user, attempt.until
@@ -140,7 +146,7 @@ impl Reconciler {
             }
             (Step::Withdraw, Some(request)) => {
                 REQUESTER.withdraw(&clients.drydock, request, &target).await?;
-                metrics.count("withdrawn");
+                metrics.counter(&WRITES, ["withdrawn"]).inc();
             }
             (Step::Withdraw, None) => {}
         }

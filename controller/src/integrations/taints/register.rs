@@ -6,7 +6,6 @@ use drydock_drain::taints::{OUTAGE_TAINTS, is_limited};
 use drydock_machinery::names::label_key_errors;
 
 use super::decide::REQUESTER;
-use super::metrics::TaintMetrics;
 use super::reconciler::Reconciler;
 use crate::cache::index::{Index, Key};
 use crate::cache::pod::Pod;
@@ -60,7 +59,6 @@ impl Register for Flags {
 
     fn register(self, registry: &mut Registry) {
         let context = Arc::clone(&registry.context);
-        context.metrics.of::<TaintMetrics>();
         let pods = context.stores.pods.clone();
         let queue = registry.queue("taints", move |key: &ObjectKey| {
             pods.get(&key.0, &key.1).is_none()

@@ -46,7 +46,11 @@ fn the_page_lists_every_metric() {
     let sources: Vec<String> = files
         .iter()
         .map(|file| fs::read_to_string(file).expect("a source can be read"))
-        .filter(|source| source.contains("prometheus_client") || source.contains("Counts::new"))
+        .filter(|source| {
+            ["prometheus_client", "Counts::new", "LabeledCounter::new"]
+                .iter()
+                .any(|sign| source.contains(sign))
+        })
         .map(|source| {
             source
                 .replace("\\\n", "")
