@@ -8,6 +8,7 @@
 //! Those of 0.8.0 are from simulated nodes: a continuous rollout with a node that is done and one that has failed, and its history.
 //! Those of 0.9.0 are from standalone mode: a cordon, and a continuous rollout whose node was deleted during its drain. That node
 //! and its maintenance are from just before the deletion.
+//! That of 0.10.0 is from a control plane without the bridge's webhook: the Lease of a leader whose self-test has failed.
 
 use std::collections::BTreeMap;
 
@@ -22,12 +23,14 @@ use drydock_drain::agent::Agent;
 use drydock_drain::history::{History, HookResult, Outcome, WorkloadEffect};
 use drydock_drain::node_drain::{Attempts, deadlines};
 use drydock_drain::rollout::{RolloutNodeMetadata, RolloutPool, TriggerRecord, entries, holds_slot};
+use drydock_drain::self_test::BridgeFailure;
 use drydock_drain::surge::{self, Detachment, MinReplicasRaise, deletion_cost};
 use drydock_tests::clients::Protocol;
 use drydock_tests::cluster::{Etcd, own_binaries};
 use drydock_tests::objects::ROOT;
 use drydock_tests::standalone::Standalone;
 use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::de::DeserializeOwned;
@@ -421,5 +424,19 @@ fn the_maintenances_of_release_0_9_stay_bound_and_its_rollout_still_takes_the_re
         anyhow::bail!("{rollout:?}");
     };
     ensure!(deleted.phase == Phase::Verifying && deleted.replacement_needs_action && holds_slot(deleted));
+    Ok(())
+}
+
+#[test]
+fn the_failed_self_test_that_release_0_10_noted_on_its_lease_is_read() -> Result<()> {
+    let marks: Value = fixture("0.10.0", "marks.json")?;
+    let lease: Lease = serde_json::from_value(marks["leases"][0].clone())?;
+    let failure = BridgeFailure::of(&lease).context("the note of the Lease's holder")?;
+    assert_eq!(failure.leader, "localhost_19665_8c98fc12");
+    assert_eq!(failure.namespace, "default");
+    assert_eq!(
+        failure.since,
+        "2027-01-04T15:54:54.0426793Z".parse::<Timestamp>()?
+    );
     Ok(())
 }
