@@ -28,12 +28,14 @@ jobs:
       with: {fetch-depth: 0, persist-credentials: false}
     - uses: ./.github/actions/tools
     # Kubernetes, etcd and the tools. The name of each directory has its version, so an older cache is safe to start from.
-    - uses: actions/cache@v5
+    - id: restored
+      uses: actions/cache/restore@v5
       with:
         path: |
           ~/.cache/drydock/cluster
           ~/.cache/drydock/tools
-        key: tools-${{ inputs.job || 'ci' }}-${{ hashFiles('tests/cluster/**', '.ci/tool.sh', 'storage/rocksdb/cargo.sh') }}
+        # No key is this short, so the newest cache with one of these prefixes is restored.
+        key: tools-${{ inputs.job || 'ci' }}-
         restore-keys: |
           tools-${{ inputs.job || 'ci' }}-
           tools-ci-
@@ -41,13 +43,29 @@ jobs:
     - run: echo "CARGO_TARGET_DIR=$PWD/target" >>"$GITHUB_ENV"
     - uses: Swatinem/rust-cache@v2
       with:
-        save-if: ${{ github.ref == 'refs/heads/main' && !inputs.phases }}
+        cache-on-failure: true
+        # This is evaluated again when the job ends. A cache cannot be amended, so save none until the programs are built.
+        save-if: ${{ github.ref == 'refs/heads/main' && !inputs.phases && hashFiles('target/debug/drydock-controller.d') != '' }}
     - if: ${{ !inputs.phases }}
       run: .ci/run
     - if: inputs.phases
       run: .ci/nightly
       env:
         PHASES: ${{ inputs.phases }}
+    # Also after a failure, so that the next attempt does not compile Kubernetes again. A cache cannot be amended, so its key
+    # is a hash of the names in it: a run that gets further saves a new cache.
+    - id: built
+      if: always() && steps.restored.outcome == 'success'
+      run: echo "key=tools-$JOB-$(find ~/.cache/drydock/cluster ~/.cache/drydock/tools -maxdepth 2 | sort | sha256sum | cut -c1-16)" >>"$GITHUB_OUTPUT"
+      env:
+        JOB: ${{ inputs.job || 'ci' }}
+    - if: always() && steps.built.outcome == 'success' && steps.built.outputs.key != steps.restored.outputs.cache-matched-key
+      uses: actions/cache/save@v5
+      with:
+        path: |
+          ~/.cache/drydock/cluster
+          ~/.cache/drydock/tools
+        key: ${{ steps.built.outputs.key }}
     - if: failure() || cancelled()
       uses: actions/upload-artifact@v7
       with:
