@@ -8,5 +8,6 @@ runs:
     shell: bash
   - uses: actions/setup-go@v6
     with: {go-version: "1.26", cache: false}
-  - uses: mamba-org/setup-micromamba@v3
-    with: {init-shell: none}
+  # Both are pinned, since they also run in the job that signs a release. Dependabot updates the action, but not micromamba.
+  - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
+    with: {micromamba-version: 2.9.0-0, init-shell: none}

@@ -108,3 +108,29 @@ fn only_a_pushed_tag_that_passed_the_tests_may_write() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn the_job_that_signs_runs_only_pinned_actions_of_third_parties() -> Result<()> {
+    let parse = |path: &str| -> Result<Value> {
+        Ok(serde_saphyr::from_str(&fs::read_to_string(root().join(path))?)?)
+    };
+    let steps_of = |job: &Value| job["steps"].as_array().expect("steps").clone();
+    let mut steps = steps_of(&parse(".github/workflows/release.yml")?["jobs"]["publish"]);
+    while let Some(step) = steps.pop() {
+        let Some(action) = step["uses"].as_str() else {
+            continue;
+        };
+        if action.starts_with("./") {
+            steps.extend(steps_of(&parse(&format!("{action}/action.yml"))?["runs"]));
+        } else if !action.starts_with("actions/") {
+            let (name, commit) = action.split_once('@').expect("a reference");
+            let is_commit = commit.len() == 40 && commit.bytes().all(|byte| byte.is_ascii_hexdigit());
+            assert!(is_commit, "{action}");
+            if name.ends_with("/setup-micromamba") {
+                let version = step["with"]["micromamba-version"].as_str();
+                assert_ne!(version.unwrap_or("latest"), "latest");
+            }
+        }
+    }
+    Ok(())
+}
