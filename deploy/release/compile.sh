@@ -76,6 +76,7 @@ fi
 export CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1
 # As one unit, the library of the server takes over 2 GiB to compile, and that of the controller is larger.
 [ "$profile" != release ] || flags+=(--config=profile.release.package.drydock-{apiserver,controller}.codegen-units=16)
-export CARGO_BUILD_JOBS=${CARGO_BUILD_JOBS:-$(storage/rocksdb/jobs.sh rustc)}
+if [ "$profile" = dist ]; then compiler=lto; else compiler=rustc; fi
+export CARGO_BUILD_JOBS=${CARGO_BUILD_JOBS:-$(storage/rocksdb/jobs.sh "$compiler")}
 DRYDOCK_RELEASE_URL=$(published_url) storage/rocksdb/without-setup.sh "$subcommand" "${flags[@]}"
 install "${programs[@]/#/$output/}" "$directory"

@@ -57,6 +57,7 @@ TOML
 elif [ -n "$rpath" ]; then
   exec cargo "$@"
 else
-  export CARGO_BUILD_JOBS=${CARGO_BUILD_JOBS:-$("$root/storage/rocksdb/jobs.sh" rustc)}
+  if [[ " $* " =~ \ --profile[\ =]dist\  ]]; then compiler=lto; else compiler=rustc; fi
+  export CARGO_BUILD_JOBS=${CARGO_BUILD_JOBS:-$("$root/storage/rocksdb/jobs.sh" "$compiler")}
   exec "$root/storage/rocksdb/without-setup.sh" "$@"
 fi

@@ -2,14 +2,16 @@
 # Prints how many compilers may run at a time: one for each core, as far as the memory lasts, and at least one.
 # The memory is MemAvailable, or the lowest limit of this process's cgroup and its parents if that is less.
 #
-#   jobs.sh c++|rustc [ROOT]   ROOT holds proc/ and sys/
+#   jobs.sh c++|rustc|lto [ROOT]   lto is rustc with the profile dist; ROOT holds proc/ and sys/
 set -euo pipefail
 
 # MiB for each job. Most need less, which leaves room for the few that need more.
 case ${1:-} in
   c++) need=1500 ;;
   rustc) need=1700 ;;
-  *) echo "usage: jobs.sh c++|rustc [ROOT]" >&2; exit 2 ;;
+  # The programs are linked at about the same time, and each link holds the code of all its crates. This figure is an estimate.
+  lto) need=6000 ;;
+  *) echo "usage: jobs.sh c++|rustc|lto [ROOT]" >&2; exit 2 ;;
 esac
 root=${2:-}
 

@@ -3,8 +3,8 @@
 use std::fs;
 use std::process::Command;
 
-/// The jobs for RocksDB and for rustc, given the cores, the available MiB and further files.
-fn jobs(cores: u32, available: Option<u64>, files: &[(&str, &str)]) -> [u32; 2] {
+/// The jobs for RocksDB, for rustc and for rustc with fat LTO, given the cores, the available MiB and further files.
+fn jobs(cores: u32, available: Option<u64>, files: &[(&str, &str)]) -> [u32; 3] {
     let root = tempfile::tempdir().expect("a directory");
     let meminfo = available.map(|mib| format!("MemTotal: 999999999 kB\nMemAvailable: {} kB\n", mib * 1024));
     let meminfo = meminfo.as_deref().map(|text| ("proc/meminfo", text));
@@ -13,7 +13,7 @@ fn jobs(cores: u32, available: Option<u64>, files: &[(&str, &str)]) -> [u32; 2] 
         fs::create_dir_all(path.parent().expect(name)).expect(name);
         fs::write(path, text).expect(name);
     }
-    ["c++", "rustc"].map(|compiler| {
+    ["c++", "rustc", "lto"].map(|compiler| {
         let output = Command::new(crate::root().join("storage/rocksdb/jobs.sh"))
             .arg(compiler)
             .arg(root.path())
@@ -29,11 +29,13 @@ fn jobs(cores: u32, available: Option<u64>, files: &[(&str, &str)]) -> [u32; 2] 
 
 #[test]
 fn cores_and_available_memory_limit_the_jobs() {
-    assert_eq!(jobs(2, Some(64_000), &[]), [2, 2]);
-    assert_eq!(jobs(16, Some(15_000), &[]), [10, 8]);
-    assert_eq!(jobs(10, Some(3_584), &[]), [2, 2]);
-    assert_eq!(jobs(10, Some(500), &[]), [1, 1]);
-    assert_eq!(jobs(10, None, &[]), [10, 10]);
+    assert_eq!(jobs(2, Some(64_000), &[]), [2, 2, 2]);
+    // A runner of GitHub for a public repository.
+    assert_eq!(jobs(4, Some(14_500), &[]), [4, 4, 2]);
+    assert_eq!(jobs(16, Some(15_000), &[]), [10, 8, 2]);
+    assert_eq!(jobs(10, Some(3_584), &[]), [2, 2, 1]);
+    assert_eq!(jobs(10, Some(500), &[]), [1, 1, 1]);
+    assert_eq!(jobs(10, None, &[]), [10, 10, 10]);
 }
 
 #[test]
@@ -45,16 +47,16 @@ fn the_lowest_limit_of_a_cgroup_and_its_parents_counts() {
         ("sys/fs/cgroup/builds/one/memory.max", "17179869184\n"),
         ("sys/fs/cgroup/builds/memory.max", FOUR_GIB),
     ];
-    assert_eq!(jobs(16, Some(64_000), &nested), [2, 2]);
-    assert_eq!(jobs(16, Some(2_000), &nested), [1, 1]);
+    assert_eq!(jobs(16, Some(64_000), &nested), [2, 2, 1]);
+    assert_eq!(jobs(16, Some(2_000), &nested), [1, 1, 1]);
 
     let container = [
         ("proc/self/cgroup", "0::/\n"),
         ("sys/fs/cgroup/memory.max", FOUR_GIB),
     ];
-    assert_eq!(jobs(16, Some(64_000), &container), [2, 2]);
+    assert_eq!(jobs(16, Some(64_000), &container), [2, 2, 1]);
 
-    for (limit, expected) in [(FOUR_GIB, [2, 2]), ("9223372036854771712\n", [16, 16])] {
+    for (limit, expected) in [(FOUR_GIB, [2, 2, 1]), ("9223372036854771712\n", [16, 16, 10])] {
         let version_1 = [
             ("proc/self/cgroup", "5:cpu:/docker/a\n4:memory:/docker/a\n"),
             ("sys/fs/cgroup/memory/memory.limit_in_bytes", limit),
