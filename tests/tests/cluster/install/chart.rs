@@ -608,8 +608,18 @@ async fn helm_adopts_the_plain_manifests_in_place() -> Result<()> {
     follow(&shell, "upgrade", "plain").await?;
     let identities = "kubectl -n drydock-system get sts,pvc,services --field-selector 'metadata.name!=drydock-stand-in' -o 'jsonpath={.items[*].metadata.uid}'";
     let before = shell.run(identities).await?;
-    follow(&shell, "upgrade", "adopt").await?;
-    follow(&shell, "upgrade", "helm").await?;
+    let adopt = manual::block("docs/install/upgrade.md", "adopt")?;
+    let digests = ["apiserver", "controller", "nodeAgent"]
+        .map(|image| format!("image.digests.{image}=sha256:{:064}", 0));
+    let pins = format!("image.tag=pinned,{}", digests.join(","));
+    shell.run(&format!("{} --set {pins}", adopt.trim_end())).await?;
+    follow(&shell, "upgrade", "unpin").await?;
+    let values = shell.run("helm get values drydock -n drydock-system").await?;
+    ensure!(
+        !values.contains("pinned") && !values.contains("sha256:"),
+        "{values}"
+    );
+    ensure!(values.contains("ReadWriteOncePod"), "{values}");
     assert_eq!(shell.run(identities).await?, before);
     follow(&shell, "uninstall", "helm").await?;
     nothing_is_left(&shell).await
