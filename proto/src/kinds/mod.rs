@@ -37,6 +37,8 @@ pub struct Context<'a> {
 /// Converts a whole object of a face to the hub, in place: `spec`, `status` and, where the shapes differ, `metadata`.
 /// `kind`, `apiVersion` and the versions in managed fields are converted by the caller.
 ///
+/// The object may not have been validated yet, so the work must be linear in the length of its lists.
+///
 /// Fields of the hub that the face does not show are taken from [`Context::stored`]. Where several hubs are shown alike,
 /// the stored one is kept unless the object differs from what is shown of it. The object may lack `metadata` or `spec`
 /// and have null members, as the configurations of an apply.

@@ -263,6 +263,20 @@ async fn errors_name_the_fields_of_the_version() {
     assert_eq!(causes(&status)[0].0, "status.conditions[0]");
 }
 
+/// An apply is converted before it is validated, to compare it with the fields of the other versions' managers.
+#[tokio::test]
+async fn an_apply_of_a_long_list_of_interceptors_is_invalid() {
+    let served = served().await;
+    served.create(&REQUESTS, 1).await;
+    let mut config = request(1);
+    config["spec"]["interceptors"] = (0..20_000).map(|n| json!({"name": n.to_string()})).collect();
+    let line = format!("PATCH {V1ALPHA1}/{}?fieldManager=m&dryRun=All", uid(1));
+    let headers = [("content-type", "application/apply-patch+cbor")];
+    let body = drydock_machinery::codec::cbor::encode(&config);
+    let status = served.send_with(&line, &headers, body).await.json(422).await;
+    assert_eq!(causes(&status)[0].0, "spec.interceptors");
+}
+
 #[tokio::test]
 async fn a_create_in_an_older_version_looks_its_pod_up() {
     let served = served().await;

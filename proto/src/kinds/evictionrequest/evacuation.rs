@@ -7,6 +7,7 @@
 //! | instigator finalizers | `spec.requesters` |
 //! | `spec.evacuators` | `status.targetInterceptors`, and [`EVACUATORS_ANNOTATION`] |
 
+use std::collections::HashSet;
 use std::ops::RangeInclusive;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
@@ -488,13 +489,16 @@ fn requesters(instigators: &[String], stored: Option<&Value>) -> Vec<Value> {
             .and_then(Value::as_str)
             .and_then(finalizer_of)
     };
+    let sent: HashSet<&String> = instigators.iter().collect();
     let mut kept: Vec<Value> = known
         .iter()
-        .filter(|requester| finalizer(requester).is_none_or(|finalizer| instigators.contains(&finalizer)))
+        .filter(|requester| finalizer(requester).is_none_or(|finalizer| sent.contains(&finalizer)))
         .cloned()
         .collect();
-    let before: Vec<String> = known.iter().filter_map(finalizer).collect();
-    let added = instigators.iter().filter(|finalizer| !before.contains(finalizer));
+    let before: HashSet<String> = known.iter().filter_map(finalizer).collect();
+    let added = instigators
+        .iter()
+        .filter(|finalizer| !before.contains(*finalizer));
     kept.extend(
         added
             .filter_map(|finalizer| requester_of(finalizer))

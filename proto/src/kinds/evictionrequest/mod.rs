@@ -33,3 +33,70 @@ pub const KIND: Kind = Kind {
         evacuation::FACE,
     ],
 };
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::kinds::{Context, Conversion};
+
+    /// Conversions precede validation, so they get lists of any length. Quadratic work on these would take minutes.
+    const LONG: usize = 50_000;
+
+    fn long(item: impl Fn(usize) -> Value) -> Value {
+        (0..LONG).map(item).collect()
+    }
+
+    fn named() -> Value {
+        long(|n| json!({"name": format!("n{n}")}))
+    }
+
+    fn to_hub(face: &Face, mut object: Value, stored: Option<&Value>) -> Value {
+        let Conversion::Functions { to_hub, .. } = face.conversion else {
+            panic!("not an older version");
+        };
+        to_hub(&mut object, &Context { stored, now: "" }).unwrap();
+        object
+    }
+
+    #[test]
+    fn long_lists_of_interceptors_are_converted() {
+        let interceptors = long(|n| json!({"name": format!("n{}", LONG - 1 - n)}));
+        let evacuators = long(|n| json!({"evacuatorClass": format!("n{n}"), "priority": LONG - n}));
+        let expected = json!({"targetInterceptors": named(), "interceptors": named()});
+        for (face, spec) in [
+            (v1alpha1::FACE, json!({"interceptors": interceptors})),
+            (evacuation::FACE, json!({"evacuators": evacuators})),
+        ] {
+            assert!(to_hub(&face, json!({"spec": spec}), None)["status"] == expected);
+        }
+    }
+
+    #[test]
+    fn long_lists_of_requesters_keep_their_hidden_fields() {
+        let requesters = long(|n| json!({"name": format!("n{n}"), "hidden": n}));
+        let stored = json!({"spec": {"requesters": requesters}});
+        let sent = json!({"spec": {"requesters": named()}});
+        assert!(to_hub(&v1alpha1::FACE, sent, Some(&stored)) == stored);
+    }
+
+    #[test]
+    fn long_lists_of_instigators_keep_their_requesters() {
+        let stored = json!({"spec": {"requesters": named()}});
+        let finalizers = long(|n| json!(format!("{}n{n}", evacuation::INSTIGATOR_PREFIX)));
+        let sent = json!({"metadata": {"finalizers": finalizers}});
+        assert!(to_hub(&evacuation::FACE, sent, Some(&stored))["spec"] == stored["spec"]);
+    }
+
+    #[test]
+    fn declaring_keeps_the_reports_of_interceptors_and_adds_no_entry_twice() {
+        let reported = json!({"name": "b", "message": "working"});
+        let mut request = json!({"status": {"interceptors": [reported]}});
+        declare_interceptors(&mut request, &["a", "b", "a"].map(str::to_owned));
+        assert_eq!(
+            request["status"]["interceptors"],
+            json!([reported, {"name": "a"}])
+        );
+    }
+}

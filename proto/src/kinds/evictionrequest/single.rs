@@ -8,6 +8,8 @@
 //! | expected finish | `expectedFinishTime` of its entry |
 //! | message | the message of its entry, else that of the outcome, else which interceptor it follows |
 
+use std::collections::HashSet;
+
 use serde_json::{Map, Value, json};
 
 use super::{CANCELED, EVICTED};
@@ -210,7 +212,13 @@ pub(super) fn declare(hub: &mut Value, names: &[impl AsRef<str>]) {
         .map(|name| json!({ "name": name.as_ref() }))
         .collect();
     status.insert("targetInterceptors".to_owned(), Value::Array(all));
-    for name in names {
-        entry_mut(status, name.as_ref());
+    if names.is_empty() {
+        return;
     }
+    let entries = list_mut(status, "interceptors");
+    let known = entries.iter().filter_map(Value::as_object);
+    let mut known: HashSet<&str> = known.map(|entry| text(entry, "name")).collect();
+    let missing = names.iter().map(AsRef::as_ref).filter(|name| known.insert(*name));
+    let missing: Vec<Value> = missing.map(|name| json!({ "name": name })).collect();
+    entries.extend(missing);
 }

@@ -1,6 +1,8 @@
 //! Version v1alpha1: the first revision of Kubernetes' KEP-4563. It names the pod `spec.target.podRef`, lists the
 //! interceptors in `spec`, the last one first, and shows one interceptor in `status`.
 
+use std::collections::HashMap;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -238,11 +240,13 @@ fn to_hub(object: &mut Value, context: &Context<'_>) -> Result<(), ConversionErr
         keep_hidden(spec, stored.and_then(|stored| stored.get("spec")), SPEC);
     }
     let known = stored.and_then(|stored| stored.pointer("/spec/requesters")?.as_array());
+    let known = known.into_iter().flatten();
+    let mut known: HashMap<&str, &Value> = known
+        .filter_map(|requester| Some((text(requester.as_object()?, "name"), requester)))
+        .collect();
     for requester in requesters_mut(object).filter_map(Value::as_object_mut) {
-        let before = known
-            .into_iter()
-            .flatten()
-            .find(|known| known.get("name") == requester.get("name"));
+        // Removed, so that a list that repeats a name does not multiply the stored requester's fields.
+        let before = known.remove(text(requester, "name"));
         keep_hidden(requester, before, REQUESTER);
     }
     if let Some(members) = object.as_object_mut() {
