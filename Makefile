@@ -376,7 +376,7 @@ bench-drain: $(BENCH_PROGRAMS) cluster-binaries ## Measures drains of kwok nodes
 
 .PHONY: bench-limits
 bench-limits: PROGRAMS += drydock-limits
-bench-limits: tools ## Measures large collections and a full store, or the rows that match ONLY; options in tests/src/bin/drydock-limits.rs
+bench-limits: tools ## Measures large collections and a full store, or the rows that match ONLY; options in tests/src/bin/drydock-limits/main.rs
 	$(build_programs)
 	@DRYDOCK_BIN_DIR="$(CURDIR)/bin" bin/drydock-limits $(ONLY)
 

@@ -1,7 +1,7 @@
 //! Measures what client-controlled collections cost, on standalone servers of its own.
 //!
 //! ```text
-//! drydock-limits [WORD...]       only the rows whose name contains a word, e.g. `labels`, `Rollout` or `full`
+//! drydock-limits [WORD...]       only the rows whose name contains a word, e.g. `labels`, `v1alpha1` or `full`
 //! DRYDOCK_LIMITS_STORE_MIB=64    the storage limit of the `full store` rows
 //! DRYDOCK_BIN_DIR=bin            the directory of the programs
 //! ```
@@ -15,6 +15,8 @@
     clippy::indexing_slicing,
     reason = "a benchmark prints a report about JSON of its own"
 )]
+
+mod older_versions;
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -508,5 +510,5 @@ async fn main() -> Result<()> {
             full_store(shape).await?;
         }
     }
-    Ok(())
+    older_versions::measure(wants).await
 }
