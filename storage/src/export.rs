@@ -8,7 +8,6 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use drydock_proto::storage::v1::{ExportHeader, ExportRecord, ExportTrailer};
@@ -32,8 +31,9 @@ const PLAIN_FORMAT: u32 = 1;
 const FORMAT: u32 = 2;
 /// The least number of revisions that a restored store skips: a week at 1,500 writes per second.
 const LEAST_JUMP: u64 = 1_000_000_000;
-/// How many it skips for each second since the source was taken: more than any store writes.
-const JUMP_A_SECOND: u64 = 20_000;
+/// How many revisions a millisecond stands for: far more than any store writes. The revision of the current time stays below
+/// 2^53, which a JSON number holds exactly, until the year 2255.
+const REVISIONS_A_MS: u64 = 1_000;
 
 /// Why an export cannot be written or read.
 #[derive(Debug, Error)]
@@ -105,10 +105,14 @@ pub struct ExportReport {
     pub bytes: u64,
 }
 
-/// A revision above every one a store may have assigned, `age` after `revision` was its newest.
-pub(crate) fn jump(revision: Revision, age: Duration) -> Revision {
-    let jump = age.as_secs().saturating_mul(JUMP_A_SECOND).max(LEAST_JUMP);
-    Revision(revision.0.saturating_add(jump))
+/// The revision at which a new store begins, for a source whose newest revision was `revision` at the time `then_ms`.
+///
+/// It is above every revision that the source can have assigned since. It also grows with the time, faster than a store writes,
+/// so it is above the revisions of earlier restores, of which the source knows nothing.
+pub(crate) fn jump(revision: Revision, then_ms: u64, now_ms: u64) -> Revision {
+    let revisions_of = |ms: u64| ms.saturating_mul(REVISIONS_A_MS);
+    let by_age = revisions_of(now_ms.saturating_sub(then_ms)).saturating_add(revision.0);
+    Revision(by_age.saturating_add(LEAST_JUMP).max(revisions_of(now_ms)))
 }
 
 /// Which state is exported.
@@ -306,23 +310,6 @@ impl ExportReader {
             path: self.path.clone(),
             what: what.to_owned(),
         }
-    }
-
-    /// A revision above every one that the source can have assigned by now.
-    pub(crate) fn above(&self, now_ms: u64) -> Revision {
-        let age = Duration::from_millis(now_ms.saturating_sub(self.exported_ms));
-        jump(self.revision, age)
-    }
-
-    /// The newest revision that a client of the source can know: what it can have assigned since it was exported. An export
-    /// of a store that was stopped before, as the runbook says, is as new as it can be.
-    pub(crate) fn newest_possible(&self, now_ms: u64) -> Revision {
-        let seconds = now_ms.saturating_sub(self.exported_ms) / 1000;
-        Revision(
-            self.revision
-                .0
-                .saturating_add(seconds.saturating_mul(JUMP_A_SECOND)),
-        )
     }
 
     /// The next object; none at the end, where the checksum was found right.

@@ -18,7 +18,7 @@ use crate::{Revision, sync};
 const PRODUCT: &str = "drydock";
 /// The format of a store whose revisions are etcd's.
 const PLAIN_FORMAT: u32 = 1;
-/// The newest format that this version reads, and writes in a migration: revisions have an offset.
+/// The newest format that this version reads, and writes in a migration or an import: revisions have an offset.
 const FORMAT: u32 = 2;
 
 /// The store that was migrated into a prefix, as it was left. If its revision is another one, it has served since.
@@ -30,7 +30,13 @@ pub struct EtcdOrigin {
     pub revision: u64,
 }
 
-/// What a migration leaves in the marker.
+/// The origin in the marker of an import, which leaves its source as it is. Earlier releases read no offset without an origin.
+const NO_ORIGIN: EtcdOrigin = EtcdOrigin {
+    store: Uuid::nil(),
+    revision: 0,
+};
+
+/// What a migration or an import leaves in the marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Migrated {
     from: EtcdOrigin,
@@ -144,8 +150,9 @@ impl Marker {
         serde_json::to_vec(&content).unwrap_or_default()
     }
 
-    /// Its bytes at the end of a migration.
-    pub(super) fn migrated_bytes(&self, from: EtcdOrigin, Offset(offset): Offset) -> Vec<u8> {
+    /// Its bytes at the end of an import, or of a migration from `origin`.
+    pub(super) fn finished_bytes(&self, origin: Option<EtcdOrigin>, Offset(offset): Offset) -> Vec<u8> {
+        let from = origin.unwrap_or(NO_ORIGIN);
         let content = Content {
             format: FORMAT,
             migrated: Some(Migrated { from, offset }),
@@ -156,12 +163,14 @@ impl Marker {
 
     /// Where the store was migrated from.
     pub(super) fn origin(&self) -> Option<EtcdOrigin> {
-        sync::read(&self.content).migrated.map(|migrated| migrated.from)
+        let migrated = sync::read(&self.content).migrated?;
+        Some(migrated.from).filter(|from| *from != NO_ORIGIN)
     }
 
-    /// When the migration into this store ended: its last write is the marker, which nothing writes again.
+    /// When the migration or import into this store ended: its last write is the marker, which nothing writes again.
     pub(super) fn migrated_at(&self) -> Option<Revision> {
-        self.origin().and(self.written())
+        let migrated = sync::read(&self.content).migrated;
+        migrated.and(self.written())
     }
 
     /// What the store adds to etcd's revisions.
@@ -225,7 +234,7 @@ mod tests {
 
     /// Release 0.4.0 reads format 1 only, and would serve a migrated store without its offset.
     #[test]
-    fn only_a_migration_writes_the_newer_format() {
+    fn only_a_store_with_an_offset_has_the_newer_format() {
         let format = |bytes: Vec<u8>| serde_json::from_slice::<Content>(&bytes).unwrap().format;
         let from = EtcdOrigin {
             store: Uuid::nil(),
@@ -233,7 +242,7 @@ mod tests {
         };
         let marker = Marker::of_import();
         assert_eq!(format(marker.bytes()), 1);
-        assert_eq!(format(marker.migrated_bytes(from, Offset(9))), 2);
+        assert_eq!(format(marker.finished_bytes(Some(from), Offset(9))), 2);
     }
 
     #[test]

@@ -1,14 +1,14 @@
 //! The distance between the revisions of a store and those of its etcd.
 //!
 //! Revisions must not go back when a store migrates here, and etcd's own can only be raised while all its members are stopped.
-//! So a migrated store adds a constant, which its marker holds. Only `store`, the end of a watch and an export convert: all
+//! So a migrated or imported store adds a constant, which its marker holds. Only `store`, the end of a watch and an export convert: all
 //! other modules count as etcd does.
 
 use crate::{
     At, Entry, Event, Floors, Found, Outcome, Revision, Scan, Signal, StoreError, Transaction, Write,
 };
 
-/// What a store adds to etcd's revisions; 0 unless it was migrated.
+/// What a store adds to etcd's revisions; 0 unless it was migrated or imported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Offset(pub(super) u64);
 

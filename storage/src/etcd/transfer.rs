@@ -2,13 +2,11 @@
 //!
 //! An import writes many objects in one transaction. The marker comes first and says that the import is unfinished, and the
 //! marker of a store replaces it once every object was read back and compared: servers refuse the prefix until then. Revisions
-//! must only grow for clients, also when they move here from another store: an import is refused while etcd is below the
-//! revisions that the source can have assigned. A migration holds its source, so it knows the last one, and counts on from there.
+//! must only grow for clients, also when they move here from another store, so the new store adds an offset to etcd's.
 
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -17,7 +15,6 @@ use tokio::sync::mpsc;
 use tokio_util::sync::DropGuard;
 use uuid::Uuid;
 
-use super::compactor;
 use super::error::EtcdOpenError;
 use super::failure::Failure;
 use super::marker::EtcdOrigin;
@@ -25,10 +22,11 @@ use super::members::{Connection, Request, revision_of};
 use super::offset::Offset;
 use super::open::{self, IMPORT_OPERATIONS, Purpose};
 use super::options::EtcdOptions;
-use super::parts::{Parts, Shared, number, revision};
+use super::parts::{Parts, Shared, number};
 use super::scan::{self, Pages};
 use super::store::EtcdStore;
 use super::transact::BODY_BYTES;
+use crate::clock::{Clock as _, SystemClock};
 use crate::export::{ExportError, ExportReader, ExportReport, ExportWriter, Exported, jump};
 use crate::{At, Key, KeyRange, Revision, StoreError, Value};
 
@@ -41,8 +39,6 @@ const READ_AHEAD: usize = 4;
 const CONCURRENT: usize = 4;
 /// After how many objects the check of a file reports progress.
 const CHECKED: u64 = 1_000;
-/// For how long the advised bump suffices: the revisions that the source can have assigned grow with the export's age.
-const BUMP_LASTS: Duration = Duration::from_hours(24);
 
 /// Why objects could not be moved.
 #[derive(Debug, thiserror::Error)]
@@ -73,13 +69,8 @@ pub enum EtcdTransferError {
         /// The prefix.
         prefix: String,
     },
-    /// etcd is below the revisions of the source.
-    #[error(
-        "etcd is at revision {current}, and clients can know revisions up to {needed}. Nothing was written. Raise it offline: \
-         save a snapshot, stop all members, and restore each with etcdutl snapshot restore --bump-revision={} --mark-compacted \
-         (docs/operations/etcd.md). Then repeat the import within 24 hours",
-        jump(*.needed, BUMP_LASTS)
-    )]
+    /// No longer returned: an import accepts an etcd at any revision.
+    #[error("etcd is at revision {current}, and clients can know revisions up to {needed}")]
     RevisionTooLow {
         /// etcd's revision.
         current: Revision,
@@ -172,25 +163,23 @@ async fn export(
     Ok(block_in_place(|| writer.finish())?)
 }
 
-/// Writes every object of an export into a prefix without a store, reads all of them back and compares them. History before
-/// them is compacted, so that clients must list again. What an unfinished import left in the prefix is removed first.
+/// Writes every object of an export into a prefix without a store, reads all of them back and compares them. The store serves
+/// no revision from before the import, so clients must list again. What an unfinished import left in the prefix is removed first.
 ///
 /// Until everything was compared the prefix does not open as a store: see [`EtcdOpenError::ImportUnfinished`]. `now_ms` is
 /// wall time.
 ///
 /// # Errors
-/// A prefix with a store, a damaged export, a value that is too large for etcd, an etcd below the revisions of the source,
-/// etcd.
+/// A prefix with a store, a damaged export, a value that is too large for etcd, etcd.
 pub async fn import(
     options: EtcdOptions,
     path: &Path,
     now_ms: u64,
     progress: EtcdProgress<'_>,
 ) -> Result<EtcdImportReport, EtcdTransferError> {
-    let needed = |header: &ExportReader| header.newest_possible(now_ms);
-    let copy = EtcdMigration::copy_above(needed, options, path, progress).await?;
-    compactor::compact(&copy.parts, current(&copy.parts).await?).await?;
-    copy.end(copy.parts.marker.bytes(), Offset(0)).await
+    let copy = EtcdMigration::copy(options, path, progress).await?;
+    copy.end(None, jump(copy.source_revision, copy.exported_ms, now_ms))
+        .await
 }
 
 /// The objects of an export, written into a prefix and compared. The prefix does not open as a store yet.
@@ -198,13 +187,13 @@ pub struct EtcdMigration {
     parts: Shared,
     source: Uuid,
     source_revision: Revision,
+    exported_ms: u64,
     objects: u64,
     _close: DropGuard,
 }
 
 impl EtcdMigration {
-    /// Does the work of [`import`] but for its last write, whatever etcd's revision is. It does not compact: that needs
-    /// the role `root`, and takes the history of etcd's other clients too.
+    /// Does the work of [`import`] but for its last write.
     ///
     /// # Errors
     /// Those of [`import`].
@@ -213,37 +202,9 @@ impl EtcdMigration {
         path: &Path,
         progress: EtcdProgress<'_>,
     ) -> Result<Self, EtcdTransferError> {
-        Self::copy_above(|_| Revision::INITIAL, options, path, progress).await
-    }
-
-    /// Lets the prefix open as a store. Its revisions are far above the source's, so that the source, if it ever serves
-    /// again, knows none of them and tells its clients to list. The store serves no revision from before this write.
-    ///
-    /// # Errors
-    /// etcd, or another import.
-    pub async fn finish(self, source: EtcdOrigin) -> Result<EtcdImportReport, EtcdTransferError> {
-        let offset = Offset(jump(Revision(source.revision), Duration::ZERO).0);
-        self.end(self.parts.marker.migrated_bytes(source, offset), offset)
-            .await
-    }
-
-    async fn copy_above(
-        needed: impl FnOnce(&ExportReader) -> Revision,
-        options: EtcdOptions,
-        path: &Path,
-        progress: EtcdProgress<'_>,
-    ) -> Result<Self, EtcdTransferError> {
         let (parts, _) = open::open(options, Purpose::Import).await?;
         let close = parts.closed.clone().drop_guard();
         let header = ExportReader::open(path, &parts.options.seal)?;
-        // Before the check of the file, which may take minutes.
-        let (found, needed) = (current(&parts).await?, needed(&header));
-        if found < needed {
-            return Err(EtcdTransferError::RevisionTooLow {
-                current: found,
-                needed,
-            });
-        }
         check_export(&parts, path, progress)?;
         begin(&parts).await?;
         let objects = write(&parts, path, header.count, progress).await?;
@@ -252,14 +213,30 @@ impl EtcdMigration {
             parts,
             source: header.source,
             source_revision: header.revision,
+            exported_ms: header.exported_ms,
             objects,
             _close: close,
         })
     }
 
-    /// Writes the marker of a store.
-    async fn end(&self, marker: Vec<u8>, offset: Offset) -> Result<EtcdImportReport, EtcdTransferError> {
-        let parts = &self.parts;
+    /// Lets the prefix open as a store. Its revisions are far above the source's, so that the source, if it ever serves
+    /// again, knows none of them and tells its clients to list. The store serves no revision from before this write.
+    ///
+    /// # Errors
+    /// etcd, or another import.
+    pub async fn finish(self, source: EtcdOrigin) -> Result<EtcdImportReport, EtcdTransferError> {
+        let base = jump(Revision(source.revision), self.exported_ms, SystemClock.now_ms());
+        self.end(Some(source), base).await
+    }
+
+    /// Writes the marker of a store whose revisions are above `base`.
+    async fn end(
+        &self,
+        origin: Option<EtcdOrigin>,
+        base: Revision,
+    ) -> Result<EtcdImportReport, EtcdTransferError> {
+        let (parts, offset) = (&self.parts, Offset(base.0));
+        let marker = parts.marker.finished_bytes(origin, offset);
         let at = parts.marker.written().map_or(0, number);
         let finished = transact(parts, at, vec![TxnOp::put(parts.keys.marker(), marker, None)]).await?;
         Ok(EtcdImportReport {
@@ -273,20 +250,6 @@ impl EtcdMigration {
 }
 
 const REQUEST: Request<'_> = Request::of_store("create");
-
-/// The current revision, while the marker is as this import knows it.
-async fn current(parts: &Parts) -> Result<Revision, EtcdTransferError> {
-    let key = parts.keys.marker();
-    let call = |mut connection: Connection| async move { connection.kv.get(key, None).await };
-    let answer = parts.members.read(Request::of_store("revision"), call).await?;
-    let answer = answer.map_err(Failure::of_read)?;
-    let found = answer.kvs().first().map(|stored| revision(stored.mod_revision()));
-    if found == parts.marker.written() {
-        Ok(revision_of(&answer))
-    } else {
-        Err(overtaken(parts))
-    }
-}
 
 fn overtaken(parts: &Parts) -> EtcdTransferError {
     EtcdTransferError::Overtaken {

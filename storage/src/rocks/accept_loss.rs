@@ -5,7 +5,6 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::Serialize;
 
@@ -124,9 +123,7 @@ fn write_recovered(
     let newest = acknowledged.unwrap_or_default().max(newest);
     let now_ms = options.clock.now_ms();
     // Without a mark the time of the last write is unknown: a year is more than enough.
-    let age = mark.map_or(Duration::from_hours(24 * 365), |mark| {
-        Duration::from_millis(now_ms.saturating_sub(mark.at_ms))
-    });
+    let written_ms = mark.map_or(now_ms.saturating_sub(365 * 24 * 3_600_000), |mark| mark.at_ms);
     if fresh.exists() {
         std::fs::remove_dir_all(fresh).map_err(at(fresh))?;
     }
@@ -135,7 +132,7 @@ fn write_recovered(
         path: fresh.to_owned(),
         ..options.clone()
     };
-    let mut importer = Importer::begin(&target, jump(newest, age))?;
+    let mut importer = Importer::begin(&target, jump(newest, written_ms, now_ms))?;
     let unreadable = import_readable(&view, options, &mut importer, progress)?;
     let (_, revision, objects) = importer.finish()?;
     Ok(RecoverReport {

@@ -5,7 +5,6 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use serde::Serialize;
 use uuid::Uuid;
@@ -59,10 +58,6 @@ const NOTES: &[&str] = &[
     "every watch must list again and every known resourceVersion conflicts once",
     "generation and status of an object may be older than controllers remember",
 ];
-
-fn age(now_ms: u64, then_ms: u64) -> Duration {
-    Duration::from_millis(now_ms.saturating_sub(then_ms))
-}
 
 /// Writes a new store object by object.
 pub(crate) struct Importer {
@@ -295,10 +290,7 @@ fn fill(
     progress: &dyn Fn(Progress),
 ) -> Result<Filled, MaintenanceError> {
     let view = source.engine.view();
-    let base = jump(
-        source.revision.max(seen),
-        age(options.clock.now_ms(), source.taken_ms),
-    );
+    let base = jump(source.revision.max(seen), source.taken_ms, options.clock.now_ms());
     let mut importer = Importer::begin(options, base)?;
     incremental::record_source(&options.path, source.store)?;
     let records = Records::new(options.seal.clone());
@@ -394,7 +386,8 @@ pub fn import(
 ) -> Result<ImportReport, MaintenanceError> {
     let mut objects = ExportReader::open(path, &options.seal)?;
     let _lock = claim_empty(options)?;
-    let mut importer = Importer::begin(options, objects.above(options.clock.now_ms()))?;
+    let base = jump(objects.revision, objects.exported_ms, options.clock.now_ms());
+    let mut importer = Importer::begin(options, base)?;
     while let Some((key, value)) = objects.next()? {
         importer.put(&key, &value)?;
         report(progress, importer.objects, Some(objects.count));

@@ -67,28 +67,6 @@ impl EtcdProcess {
         self.cluster.healthy().await.unwrap();
     }
 
-    /// Raises its revision by so much, as an operator does with a new etcd before objects move there.
-    pub(crate) async fn raise(&self, by: u64) {
-        let data = self.cluster.data(self.member);
-        let snapshot = data.with_extension("snapshot").display().to_string();
-        self.etcdctl(&["snapshot", "save", &snapshot]);
-        self.kill();
-        std::fs::remove_dir_all(data).unwrap();
-        // Such a variable has the name of its flag: ETCD_DATA_DIR is --data-dir.
-        let variables = self.cluster.environment(self.member).unwrap().into_iter();
-        let flags = variables.filter_map(|(name, value)| {
-            let flag = name.strip_prefix("ETCD_")?.to_lowercase().replace('_', "-");
-            let describes_member =
-                ["name", "data-dir"].contains(&flag.as_str()) || flag.starts_with("initial");
-            describes_member.then(|| format!("--{flag}={value}"))
-        });
-        run(Command::new(self.cluster.binaries().join("etcdutl"))
-            .args(["snapshot", "restore", &snapshot, "--mark-compacted"])
-            .arg(format!("--bump-revision={by}"))
-            .args(flags));
-        self.restart().await;
-    }
-
     /// Its process id.
     pub(crate) fn id(&self) -> u32 {
         self.cluster.process_id(self.member).unwrap()

@@ -124,3 +124,22 @@ async fn a_copy_does_not_open_before_its_end_and_is_replaced_by_the_next() {
     early.current_revision().await.unwrap_err();
     assert!(matches!(early.health(), Health::Failed(reason) if reason.contains("was migrated")));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_migration_expires_the_revisions_of_an_earlier_one_into_another_etcd() {
+    let _no_faults = Faults::none().await;
+    let root = tempfile::tempdir().unwrap();
+    let (file, origin) = export(root.path()).await;
+    let mut known = LAST;
+    for _ in 0..2 {
+        let etcd = EtcdProcess::start().await;
+        copy(&etcd, &file).await.finish(origin).await.unwrap();
+        let store = etcd.store().await;
+        let resumed = store.watch(&KeyRange::all(), known.next()).await.err();
+        assert!(
+            matches!(resumed, Some(StoreError::Compacted { .. })),
+            "{resumed:?}"
+        );
+        known = put(&store, "new", "x").await;
+    }
+}

@@ -50,9 +50,7 @@ async fn export_of(
     let file = source.keep().join("all.export");
     store.export(&file, &|_| {}).unwrap();
     store.close(Duration::from_secs(10)).await.unwrap();
-    let etcd = EtcdProcess::start().await;
-    etcd.raise(1_000_000).await;
-    (file, etcd)
+    (file, EtcdProcess::start().await)
 }
 
 fn numbered(count: usize) -> impl Iterator<Item = (String, Value)> {
@@ -135,21 +133,6 @@ async fn objects_move_to_etcd_and_back() {
     source.close(Duration::from_secs(10)).await.unwrap();
 
     let etcd = EtcdProcess::start().await;
-    let refused = import(etcd.options(), &file).await;
-    assert!(
-        matches!(&refused, Err(EtcdTransferError::RevisionTooLow { needed, .. }) if *needed == newest),
-        "{refused:?}"
-    );
-    let elsewhere = EtcdOptions {
-        prefix: "/elsewhere".to_owned(),
-        ..etcd.options()
-    };
-    let (elsewhere, _) = EtcdStore::open(elsewhere).await.unwrap();
-    let idle = etcd.store().await;
-    while idle.current_revision().await.unwrap() < newest {
-        put(&elsewhere, "one", "raises the revision").await;
-    }
-    idle.close(Duration::ZERO).await.unwrap();
     let report = import(etcd.options(), &file).await.unwrap();
     let store = etcd.store().await;
     assert_eq!((report.objects, report.source_revision), (250, newest.0));
@@ -181,6 +164,27 @@ async fn objects_move_to_etcd_and_back() {
     assert!(back.current_revision().await.unwrap().0 > report.revision);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_expires_the_revisions_of_an_earlier_one_into_another_etcd() {
+    let _no_faults = Faults::none().await;
+    let root = tempfile::tempdir().unwrap();
+    let mut known = drydock_storage::Revision::INITIAL;
+    for later_ms in 1..3 {
+        let (file, etcd) = export_of(root.path(), numbered(2)).await;
+        etcd::import(etcd.options(), &file, NOW_MS + later_ms, &|_, _, _| {})
+            .await
+            .unwrap();
+        let store = etcd.store().await;
+        assert_eq!(store.origin(), None, "a migration must not take it for its own");
+        let resumed = store.watch(&KeyRange::all(), known.next()).await.err();
+        assert!(
+            matches!(resumed, Some(StoreError::Compacted { .. })),
+            "{resumed:?}"
+        );
+        known = put(&store, "new", "x").await;
+    }
+}
+
 /// `DRYDOCK_MOVED_OBJECTS` says how many, 150,000 in a nightly run, which is what the limit is for.
 #[tokio::test(flavor = "multi_thread")]
 async fn many_objects_move_within_two_minutes_each_way() {
@@ -209,7 +213,6 @@ async fn many_objects_move_within_two_minutes_each_way() {
     }
     source.export(&file, &|_| {}).unwrap();
     let etcd = EtcdProcess::start_with(&[]).await;
-    etcd.raise(1_000_000_000).await;
     let steps = std::sync::Mutex::new(std::collections::BTreeMap::new());
     let began = tokio::time::Instant::now();
     let progress = |step, done, total| {
@@ -250,7 +253,6 @@ async fn a_damaged_export_is_refused_before_anything_is_written() {
     bytes[last] ^= 1;
     std::fs::write(&file, bytes).unwrap();
     let other = EtcdProcess::start().await;
-    other.etcdctl(&["put", "/elsewhere", "raises the revision"]);
     let refused = import(other.options(), &file).await;
     assert!(
         matches!(refused, Err(EtcdTransferError::Export(_))),

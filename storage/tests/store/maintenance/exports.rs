@@ -8,10 +8,10 @@ use drydock_storage::export::ExportError;
 use drydock_storage::rocks::{
     ImportReport, MaintenanceError, OpenError, Progress, RocksStore, import, restore,
 };
-use drydock_storage::{Options, Store};
+use drydock_storage::{KeyRange, Options, Store, StoreError};
 use tempfile::TempDir;
 
-use super::fixture::{GRACE, JUMP, content, expected, filled, key, open, options, quiet, value};
+use super::fixture::{GRACE, JUMP, content, expected, filled, key, open, options, put, quiet, value};
 
 /// Restore or import.
 type Fill = fn(&Path, &Options, &dyn Fn(Progress)) -> Result<ImportReport, MaintenanceError>;
@@ -46,6 +46,48 @@ async fn a_restore_that_waited_for_the_lock_does_not_write_into_a_store() {
             "{refused}"
         );
         assert!(!target.join("db").exists());
+    }
+}
+
+/// Whichever backup a restore is of, it knows nothing of the restores before it.
+#[tokio::test(flavor = "multi_thread")]
+async fn each_restore_expires_the_revisions_of_the_one_before() {
+    let root = TempDir::new().unwrap();
+    let store = filled(&root.path().join("store")).await;
+    let older = store
+        .backup(&root.path().join("backups"), 0, &quiet)
+        .unwrap()
+        .path;
+    put(&store, "late", "x").await;
+    let newer = store
+        .backup(&root.path().join("backups"), 0, &quiet)
+        .unwrap()
+        .path;
+    let export = root.path().join("all.export");
+    store.export(&export, &quiet).unwrap();
+    let mut known = store.current_revision().await.unwrap();
+    let sources: [(Fill, _); 6] = [
+        (restore, &older),
+        (restore, &older),
+        (restore, &newer),
+        (restore, &older),
+        (import, &export),
+        (import, &export),
+    ];
+    for (later_ms, (fill, from)) in (1_u64..).zip(sources) {
+        let later = Options {
+            clock: Arc::new(move || 1_000_000 + later_ms),
+            ..options(&root.path().join(later_ms.to_string()))
+        };
+        fill(from, &later, &quiet).unwrap();
+        let restored = open(&later.path);
+        let resumed = restored.watch(&KeyRange::all(), known.next()).await.err();
+        assert!(
+            matches!(resumed, Some(StoreError::Compacted { .. })),
+            "{later_ms}: {resumed:?}"
+        );
+        put(&restored, "first", "x").await;
+        known = put(&restored, "second", "x").await;
     }
 }
 

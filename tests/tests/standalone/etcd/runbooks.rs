@@ -148,8 +148,8 @@ async fn source() -> Result<(Standalone, BTreeMap<String, Value>, u64)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_import_says_first_how_far_to_raise_etcd_and_that_is_enough() -> Result<()> {
-    let (save, raise, import) = (block("save")?, block("raise")?, block("import")?);
+async fn an_import_into_a_new_etcd_continues_above_the_revisions_of_its_source() -> Result<()> {
+    let import = block("import")?;
     let folder = tempfile::tempdir()?;
     let members = Etcd::start(1, &[Etcd::NO_FSYNC]).await?;
     let (source, expected, newest) = source().await?;
@@ -157,16 +157,6 @@ async fn an_import_says_first_how_far_to_raise_etcd_and_that_is_enough() -> Resu
     let paths = [("DATA_DIR", data.as_path()), ("EXPORT", &file)];
     let export = r#"drydock-apiserver storage export --data-dir "$DATA_DIR" --to "$EXPORT""#;
     run(export, &members, 0, folder.path(), &paths).await?;
-    let refusal = run(&import, &members, 0, folder.path(), &paths).await;
-    let refusal = refusal.err().context("etcd is new")?.to_string();
-    let advice = refusal.split_once("etcdutl snapshot restore --bump-revision=");
-    let bump = advice.and_then(|(_, rest)| rest.split(' ').next());
-    let raise = format!("BUMP={}\n{raise}", bump.context(refusal.clone())?);
-    run(&save, &members, 0, folder.path(), &[]).await?;
-    members.kill(0);
-    run(&raise, &members, 0, folder.path(), &[]).await?;
-    members.start_member(0)?;
-    members.healthy().await?;
     run(&import, &members, 0, folder.path(), &paths).await?;
     let moved = on_etcd(&members).await?;
     let (found, _) = objects(&endpoint(&moved)?).await?;
@@ -309,6 +299,8 @@ async fn a_backup_is_restored_as_the_page_says() -> Result<()> {
     for member in 0..members.count() {
         members.kill(member);
     }
+    let bump = run(&block("bump")?, &members, 0, folder.path(), &[]).await?;
+    let restore = format!("{bump}{restore}");
     for member in 0..members.count() {
         run(&restore, &members, member, folder.path(), &[]).await?;
         members.start_member(member)?;
