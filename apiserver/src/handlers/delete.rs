@@ -1,8 +1,8 @@
 //! DELETE of one object.
 
-use bytes::Bytes;
 use drydock_storage::Store;
 use http::{Response, StatusCode};
+use serde_json::Value;
 
 use super::call::ResourceCall;
 use super::{body, response};
@@ -12,31 +12,19 @@ use crate::registry::store::{DeleteRequest, Deleted};
 use crate::request::negotiate::ResponseKind;
 use crate::request::options::DeleteOptions;
 
-/// Parses `DeleteOptions` from the body, or from the query if there is no body.
-pub(super) async fn options<S: Store>(
+/// Reads and decodes the options in the body; `None` if there is no body.
+pub(super) async fn sent_options<S: Store>(
     call: &ResourceCall<'_, S>,
     body: RequestBody,
-    of_collection: bool,
-) -> Result<DeleteOptions, ApiError> {
-    let bytes: Bytes = body.read().await?;
-    let value = if bytes.is_empty() {
-        None
-    } else {
-        let media_type = body::content_type(&call.headers, true)?;
-        let options = body::decode_options(&bytes, media_type)?;
-        call.context.audit.record_object(&options);
-        Some(options)
-    };
-    let mut options = DeleteOptions::parse(
-        &call.context.query,
-        value,
-        &call.endpoint.served_version().api_version,
-    )?;
-    if of_collection && bytes.is_empty() {
-        // In a deletecollection, the query's `resourceVersion` is an option of the list, and not a precondition for each object.
-        options.preconditions.resource_version = None;
+) -> Result<Option<Value>, ApiError> {
+    let bytes = body.read().await?;
+    if bytes.is_empty() {
+        return Ok(None);
     }
-    Ok(options)
+    let media_type = body::content_type(&call.headers, true)?;
+    let options = body::decode_options(&bytes, media_type)?;
+    call.context.audit.record_object(&options);
+    Ok(Some(options))
 }
 
 pub(super) async fn delete<S: Store>(
@@ -44,7 +32,12 @@ pub(super) async fn delete<S: Store>(
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, ApiError> {
     let representation = call.negotiate(ResponseKind::Object)?;
-    let options = options(call, body, false).await?;
+    let sent = sent_options(call, body).await?;
+    let options = DeleteOptions::parse(
+        &call.context.query,
+        sent,
+        &call.endpoint.served_version().api_version,
+    )?;
     let format = call.format(representation)?;
     let (endpoint, namespace, name) = (&call.endpoint, &call.namespace, &call.name);
     let deleted = if options.unsafe_delete {

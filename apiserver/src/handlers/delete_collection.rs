@@ -13,6 +13,7 @@ use crate::error::ApiError;
 use crate::http::body::{RequestBody, ResponseBody};
 use crate::registry::store::DeleteRequest;
 use crate::request::negotiate::ResponseKind;
+use crate::request::options::DeleteOptions;
 use crate::request::projection::IncludeObject;
 
 /// How many objects are deleted per batch. This bounds the memory that a request needs in addition to the list of objects.
@@ -23,8 +24,9 @@ pub(super) async fn delete_collection<S: Store>(
     body: RequestBody,
 ) -> Result<Response<ResponseBody>, ApiError> {
     let representation = call.negotiate(ResponseKind::List)?;
-    let options = delete::options(call, body, true).await?;
-    options.check_for_collection()?;
+    let sent = delete::sent_options(call, body).await?;
+    let version = &call.endpoint.served_version().api_version;
+    let options = DeleteOptions::parse_for_collection(&call.context.query, sent, version)?;
     let include = IncludeObject::parse(&call.context.query, representation)?;
     let page = list::page(call).await?;
     let found: Vec<Arc<CachedObject>> = page.objects.collect();

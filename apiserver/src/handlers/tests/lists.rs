@@ -131,3 +131,30 @@ async fn a_continue_token_of_a_future_revision_is_too_large() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_selector_fails_a_deletecollection_and_is_ignored_by_reads() {
+    const SHARD: &str = "shardSelector=shardRange(object.metadata.uid,%270x0%27,%270x1%27)";
+    let served = Served::new().await;
+    for sample in kinds() {
+        served.create(&sample, 1).await;
+        for query in [SHARD.to_owned(), format!("shardSelector=&{SHARD}")] {
+            let line = format!("DELETE {}?{query}", sample.path);
+            for body in ["", "{}"] {
+                served
+                    .refused(&line, &[], body, (400, "BadRequest", "shardSelector"))
+                    .await;
+            }
+        }
+        let list = served
+            .get(&format!("{}?{SHARD}", sample.path))
+            .await
+            .json(200)
+            .await;
+        assert_eq!(names(&list), [(sample.name)(1)]);
+        let mut watch = served.get(&format!("{}?watch=true&{SHARD}", sample.path)).await;
+        assert_eq!(watch.event().await.unwrap()["type"], "ADDED");
+        let line = format!("DELETE {}?shardSelector=", sample.path);
+        assert_eq!(served.send(&line, &Value::Null).await.code, 200);
+    }
+}

@@ -178,19 +178,35 @@ impl DeleteOptions {
         })
     }
 
-    /// Checks that the options are allowed for a deletecollection.
+    /// Like [`Self::parse`], for a deletecollection, whose query also has the options of a list.
     ///
     /// # Errors
-    /// 422 for an unsafe delete, because corrupt objects must be deleted one by one.
-    pub fn check_for_collection(&self) -> Result<(), ApiError> {
-        if !self.unsafe_delete {
-            return Ok(());
+    /// Those of [`Self::parse`]. 400 for a `shardSelector`, and 422 for an unsafe delete, because corrupt objects must be deleted
+    /// one by one.
+    pub fn parse_for_collection(
+        query: &Query,
+        body: Option<serde_json::Value>,
+        group_version: &str,
+    ) -> Result<Self, ApiError> {
+        // Lists and watches ignore this selector, because their clients can filter the result. A delete cannot be undone.
+        if query.all("shardSelector").any(|selector| !selector.is_empty()) {
+            return Err(ApiError::bad_request(
+                "shardSelector is not supported for deletecollection: list the objects, and delete them one by one",
+            ));
         }
-        let why =
-            "Invalid value: true: is not allowed with DELETECOLLECTION, try again after removing the option";
-        Err(invalid(
-            "DeleteOptions",
-            vec![cause("FieldValueInvalid", UNSAFE_DELETE, why)],
-        ))
+        let is_in_query = body.is_none();
+        let mut options = Self::parse(query, body, group_version)?;
+        if is_in_query {
+            // The query's `resourceVersion` is an option of the list, and not a precondition for each object.
+            options.preconditions.resource_version = None;
+        }
+        if options.unsafe_delete {
+            let why = "Invalid value: true: is not allowed with DELETECOLLECTION, try again after removing the option";
+            return Err(invalid(
+                "DeleteOptions",
+                vec![cause("FieldValueInvalid", UNSAFE_DELETE, why)],
+            ));
+        }
+        Ok(options)
     }
 }

@@ -189,9 +189,11 @@ fn invalid_delete_options_are_rejected() {
         assert_eq!(found, [(UNSAFE_DELETE.to_owned(), why)]);
     }
     let alone = Query::parse(&format!("{UNSAFE_DELETE}=true"));
-    let alone = DeleteOptions::parse(&alone, None, "g/v").unwrap();
-    assert!(alone.unsafe_delete && alone.check_for_collection().is_err());
-    assert!(DeleteOptions::default().check_for_collection().is_ok());
+    assert!(DeleteOptions::parse(&alone, None, "g/v").unwrap().unsafe_delete);
+    assert_eq!(
+        causes(DeleteOptions::parse_for_collection(&alone, None, "g/v"))[0].0,
+        UNSAFE_DELETE
+    );
     let foreign = serde_json::json!({"kind": "Pod", "apiVersion": "v1"});
     assert_eq!(
         DeleteOptions::parse(&Query::default(), Some(foreign), "g/v")
