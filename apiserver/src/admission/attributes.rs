@@ -89,14 +89,14 @@ impl<'a> AdmissionAttributes<'a> {
         }
     }
 
-    /// The object's name, as it appears in the request's API version. Empty for a create before its name is generated, and for
+    /// The object's name, as it appears in the version of `endpoint`. Empty for a create before its name is generated, and for
     /// the delete of a collection.
     #[must_use]
-    pub fn name(&self) -> Cow<'_, str> {
+    pub fn name(&self, endpoint: &Endpoint) -> Cow<'_, str> {
         if self.write.of_collection || self.write.name.is_empty() {
             return Cow::Borrowed("");
         }
-        self.write.served_name()
+        self.write.name_in(endpoint)
     }
 
     /// The served versions of the resource: first the version of the request, then the others in order of preference.

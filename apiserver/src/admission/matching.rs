@@ -244,17 +244,16 @@ impl Matcher {
     }
 
     /// The served version that `rules` match. The request's own version is preferred. Otherwise, with `matchPolicy: Equivalent`,
-    /// the first rule that matches another version decides. For every version, `resourceNames` are compared with the name that
-    /// the object has in the request's version.
+    /// the first rule that matches another version decides. `resourceNames` are compared with the name that the object has
+    /// in each version, which differs for an Evacuation.
     fn first_match<'a>(
         &self,
         rules: &[MatchRule],
         attributes: &'a AdmissionAttributes<'_>,
     ) -> Option<&'a Endpoint> {
         let write = attributes.write();
-        let name = attributes.name();
         let matches = |rule: &MatchRule, endpoint: &Endpoint| {
-            rule.matches(MatchAttributes::of(write, endpoint)) && rule.names(&name)
+            rule.matches(MatchAttributes::of(write, endpoint)) && rule.names(&attributes.name(endpoint))
         };
         let mut versions = attributes.versions();
         let requested = versions.next()?;

@@ -78,8 +78,14 @@ impl WriteAttributes<'_> {
     /// an EvictionRequest in an older API.
     #[must_use]
     pub fn served_name(&self) -> Cow<'_, str> {
+        self.name_in(self.endpoint)
+    }
+
+    /// The object's name in the API version of `endpoint`.
+    #[must_use]
+    pub fn name_in(&self, endpoint: &Endpoint) -> Cow<'_, str> {
         match self.object.or(self.old) {
-            Some(object) if self.endpoint.served_version().alias.is_some() => self.endpoint.name_of(object),
+            Some(object) if endpoint.served_version().alias.is_some() => endpoint.name_of(object),
             _ => Cow::Borrowed(self.name),
         }
     }

@@ -30,7 +30,7 @@ pub(super) fn cel_input(
         resource: write.endpoint.served_version().names.plural.to_owned(),
         subresource: attributes.subresource().to_owned(),
         namespace: write.namespace.to_owned(),
-        name: attributes.name().into_owned(),
+        name: attributes.name(write.endpoint).into_owned(),
         ..ResourceSubject::default()
     });
     input.set("authorizer.requestResource", Cel::Check(Arc::new(own)));
@@ -54,7 +54,7 @@ fn request(attributes: &AdmissionAttributes<'_>, endpoint: &Endpoint) -> Value {
             "resource": endpoint.served_version().names.plural,
         })
     };
-    let name = attributes.name();
+    let name = attributes.name(endpoint);
     let optional = [
         ("subResource", attributes.subresource()),
         ("requestSubResource", attributes.subresource()),

@@ -161,3 +161,16 @@ fn the_namespace_is_looked_up_only_for_policies_that_name_it() {
     assert!(sees("namespaceObject.metadata.name == 'a'"));
     assert!(!sees("object.metadata.namespace == 'a'"));
 }
+
+#[tokio::test]
+async fn the_request_has_the_name_of_the_object_in_the_resource_of_the_rule() {
+    let policy = json!({"metadata": {"name": "p"}, "spec": {
+        "matchConstraints": {"resourceRules": [
+            {"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["*"], "resources": ["evacuations"]}]},
+        "validations": [{"expression": "request.name != object.metadata.name", "message": "the same name"}],
+    }});
+    let binding =
+        json!({"metadata": {"name": "b"}, "spec": {"policyName": "p", "validationActions": ["Deny"]}});
+    let [validated, _] = applied::outcomes(policy, Some(binding)).await;
+    assert!(validated.unwrap_err().contains("the same name"));
+}

@@ -162,7 +162,7 @@ pub fn review_request(
             request_kind: kind(write.endpoint),
             request_resource: resource(write.endpoint),
             request_sub_resource: attributes.subresource(),
-            name: attributes.name(),
+            name: attributes.name(endpoint),
             namespace: write.namespace,
             operation: operation(write.operation),
             user_info: user(write.caller.user),

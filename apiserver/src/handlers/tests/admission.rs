@@ -12,6 +12,7 @@ use super::*;
 use crate::admission::attributes::AdmissionAttributes;
 use crate::admission::matching::{Matcher, operation};
 use crate::admission::plugin::{MutatingPass, MutatingPlugin, Plugin, Reinvocation, ValidatingPlugin};
+use crate::admission::webhook::review::{ReviewVersion, review_request};
 use crate::host::{AccessVerdict, Attributes as Reviewed, HostKind, KindCache};
 use crate::registry::admission::WriteAttributes;
 
@@ -49,9 +50,12 @@ fn all_in(version: &str) -> Value {
 
 impl Scripted {
     fn record(&self, round: Option<u8>, attributes: &AdmissionAttributes<'_>, endpoint: &Endpoint) {
+        let review = review_request(attributes, endpoint, ReviewVersion::V1, "").unwrap();
+        let review: Value = serde_json::from_slice(&review).unwrap();
         self.log.lock().unwrap().push(json!({
+            "review": review["request"],
             "plugin": self.name, "round": round, "operation": operation(attributes.operation()),
-            "subresource": attributes.subresource(), "name": attributes.name(),
+            "subresource": attributes.subresource(), "name": review["request"]["name"].as_str().unwrap_or_default(),
             "version": endpoint.served_version().version, "dryRun": attributes.write().dry_run,
             "object": attributes.object(endpoint).unwrap(), "old": attributes.old_object(endpoint).unwrap(),
             "options": attributes.options(),
@@ -498,6 +502,61 @@ async fn writes_wait_for_the_configuration_and_are_refused_without_it() {
         source.replace(Vec::new());
     });
     assert_eq!(written["metadata"]["name"], (V1.name)(2));
+}
+
+#[tokio::test]
+async fn resource_names_select_an_object_under_both_of_its_resources() {
+    let request = (REQUESTS.name)(1);
+    let evacuation = format!("{request}-web-1");
+    let rules = |resource: &str, name: &str| {
+        json!([{"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["UPDATE"], "resources": [resource],
+            "resourceNames": [name]}])
+    };
+    for (resources, expected) in [
+        (
+            json!({"resourceRules": rules("evictionrequests", &request)}),
+            [1, 1],
+        ),
+        (
+            json!({"resourceRules": rules("evacuations", &evacuation)}),
+            [1, 1],
+        ),
+        (json!({"resourceRules": rules("*", &request)}), [1, 1]),
+        (
+            json!({"resourceRules": rules("evictionrequests", "other")}),
+            [0, 0],
+        ),
+        (
+            json!({"resourceRules": rules("evictionrequests", &request), "matchPolicy": "Exact"}),
+            [1, 0],
+        ),
+        (
+            json!({"excludeResourceRules": rules("evictionrequests", &request)}),
+            [0, 0],
+        ),
+    ] {
+        let log = Log::default();
+        let policy = scripted("policy", &log, &resources, |_| {});
+        let served = Served::with_policy(&[REQUESTS], MemoryStore::new(), |host, clock, metrics| {
+            ClusterPolicy::new(host, clock, metrics, Vec::new(), vec![Box::new(policy)])
+        });
+        served.ready().await;
+        served.create(&REQUESTS, 1).await;
+        taken(&log, &[]);
+        let mut matches = Vec::new();
+        for path in [REQUESTS.item(1), format!("{EVACUATIONS}/{evacuation}")] {
+            let patch = json!({"metadata": {"annotations": {"through": path}}});
+            served
+                .send(&format!("PATCH {path}"), &patch)
+                .await
+                .json(200)
+                .await;
+            let seen = taken(&log, &["/review/name", "/review/object/metadata/name"]);
+            assert!(seen.iter().all(|names| names[0] == names[1]), "{seen:?}");
+            matches.push(seen.len());
+        }
+        assert_eq!(matches, expected, "{resources}");
+    }
 }
 
 /// A server for EvictionRequests with a mutating plugin that runs `act`. The user may delete any pod by name, except `secret`.
