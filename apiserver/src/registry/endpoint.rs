@@ -27,7 +27,7 @@ use serde_json::{Value, json};
 use super::metadata::{metadata_mut, time_text};
 use super::resource::{Resource, metadata_text};
 use super::served_version::ServedVersion;
-use crate::error::{ApiError, GroupResource};
+use crate::error::{ApiError, GroupResource, Reason};
 
 /// A resource in one of its served versions. Cloning is cheap.
 #[derive(Debug, Clone)]
@@ -124,6 +124,15 @@ impl Endpoint {
     #[must_use]
     pub fn not_found(&self, name: &str) -> ApiError {
         ApiError::not_found(self.group_resource(), name)
+    }
+
+    /// Whether the error says that an object of this resource does not exist. A 404 can also be about something that admission
+    /// looks up, such as the object's namespace.
+    #[must_use]
+    pub fn is_not_found(&self, error: &ApiError) -> bool {
+        let details = error.status().details.as_ref();
+        error.is(Reason::NotFound)
+            && details.is_some_and(|details| details.kind == self.served_version.names.plural)
     }
 
     /// The name that a stored object has in this version.

@@ -160,6 +160,26 @@ async fn rules_match_operations_resources_and_scope() {
     }
 }
 
+#[tokio::test]
+async fn a_missing_namespace_fails_a_deletecollection_of_an_object_of_any_size() {
+    let members = json!({"namespaceSelector": {"matchLabels": {"checked": "yes"}}});
+    for bytes in [1, 70_000] {
+        let served = served_with_webhook(&members, false).await;
+        let metadata = json!({"annotations": {"text": "x".repeat(bytes)}});
+        served.create_with(&V1, 1, &metadata).await;
+        served
+            .host
+            .namespaces
+            .lock()
+            .unwrap()
+            .insert("shop".to_owned(), Namespace::Missing);
+        let missing = (404, "NotFound", "namespaces \"shop\" not found");
+        served
+            .refused(&format!("DELETE {}", V1.path), &[], "", missing)
+            .await;
+    }
+}
+
 /// An admission plugin that records the revision of the object that each update replaces. It blocks the first update until the
 /// second has arrived, so that the two conflict.
 struct UpdateBarrier {

@@ -113,7 +113,7 @@ impl<S: Store> ResourceStore<S> {
         loop {
             match self.update(request, namespace, name, &mut application).await {
                 Ok(written) => return Ok(Applied::Updated(written)),
-                Err(error) if error.is(Reason::NotFound) && request.part == ObjectPart::Main => {}
+                Err(error) if request.endpoint.is_not_found(&error) && request.part == ObjectPart::Main => {}
                 Err(error) => return Err(error),
             }
             match self.create_applied(request, namespace, name, &application).await {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{ResourceStore, WrittenObject};
 use crate::cache::{CachedObject, Freshness};
-use crate::error::{ApiError, Reason, StatusCause};
+use crate::error::{ApiError, StatusCause};
 use crate::registry::admission::{Operation, Options, WriteAttributes};
 use crate::registry::backoff::Backoff;
 use crate::registry::caller::Caller;
@@ -175,7 +175,7 @@ impl<S: Store> ResourceStore<S> {
         for run in runs {
             match run {
                 [one] if !is_small(one) => match self.delete_entry(request, one.key(), one.entry()).await {
-                    Err(error) if !error.is(Reason::NotFound) => return Err(error),
+                    Err(error) if !request.endpoint.is_not_found(&error) => return Err(error),
                     _ => {}
                 },
                 small => self.delete_in_batches(request, small).await?,
@@ -232,7 +232,7 @@ impl<S: Store> ResourceStore<S> {
             .await
             {
                 match result {
-                    Err(error) if !error.is(Reason::NotFound) => return Err(error),
+                    Err(error) if !request.endpoint.is_not_found(&error) => return Err(error),
                     _ => {}
                 }
             }
