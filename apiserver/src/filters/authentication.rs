@@ -10,13 +10,7 @@
 //! - 401 if a certificate or token was rejected.
 //! - Otherwise the request is anonymous.
 
-use std::{
-    collections::HashMap,
-    error::Error,
-    fmt,
-    net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{error::Error, fmt, net::IpAddr, sync::Arc};
 
 use drydock_machinery::clock::Clock;
 use http::{HeaderMap, header};
@@ -34,10 +28,6 @@ use crate::{
     request::{UserInfo, Warnings},
 };
 
-/// How many requests from one client IP address may wait for a token review at once. Rejected tokens are not cached, so each can
-/// take a place in the queue of token reviews that all clients share. The review of a canceled request continues, but no longer
-/// counts toward this limit.
-const REVIEWS_PER_ADDRESS: usize = 32;
 const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 const NO_USER_HEADER: &str = "the front proxy's certificate is valid, but no known header names the user: \
     start kube-apiserver with --requestheader-username-headers=X-Remote-User";
@@ -50,7 +40,6 @@ pub struct Authenticator {
     reviews: Arc<Reviews>,
     clock: Arc<dyn Clock>,
     metrics: Metrics,
-    reviews_by_address: Arc<Mutex<HashMap<IpAddr, usize>>>,
 }
 
 impl fmt::Debug for Authenticator {
@@ -79,12 +68,8 @@ impl Authenticated {
 
 /// Why a token could not be reviewed.
 #[derive(Debug, thiserror::Error)]
-enum TokenReviewError {
-    #[error("too many token reviews in flight for this address")]
-    TooMany,
-    #[error(transparent)]
-    Host(Arc<HostError>),
-}
+#[error(transparent)]
+struct TokenReviewError(Arc<HostError>);
 
 type Cause = Box<dyn Error + Send + Sync>;
 
@@ -97,7 +82,6 @@ impl Authenticator {
             reviews,
             clock,
             metrics,
-            reviews_by_address: Arc::default(),
         }
     }
 
@@ -304,8 +288,7 @@ impl Authenticator {
     }
 
     async fn by_token(&self, token: &str, address: IpAddr) -> Result<Arc<UserInfo>, Cause> {
-        let _permit = self.begin_review(address).ok_or(TokenReviewError::TooMany)?;
-        let (verdict, source) = self.reviews.token(token).await;
+        let (verdict, source) = self.reviews.token(token, address).await;
         match verdict {
             Ok(TokenVerdict::Authenticated(user)) => {
                 tracing::trace!(cached = source == ReviewSource::Cache, "token review");
@@ -314,42 +297,7 @@ impl Authenticator {
                 Ok(Arc::new(marked))
             }
             Ok(TokenVerdict::Unknown | TokenVerdict::Refused(_)) => Err("invalid bearer token".into()),
-            Err(error) => Err(TokenReviewError::Host(error).into()),
-        }
-    }
-
-    /// Takes a permit for one token review for this client address; `None` if the address has too many reviews in flight.
-    fn begin_review(&self, address: IpAddr) -> Option<TokenReviewPermit> {
-        let mut counts = self
-            .reviews_by_address
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let count = counts.entry(address).or_default();
-        if *count >= REVIEWS_PER_ADDRESS {
-            return None;
-        }
-        *count += 1;
-        Some(TokenReviewPermit {
-            counts: Arc::clone(&self.reviews_by_address),
-            address,
-        })
-    }
-}
-
-/// Counts one token review as in flight until it is dropped.
-struct TokenReviewPermit {
-    counts: Arc<Mutex<HashMap<IpAddr, usize>>>,
-    address: IpAddr,
-}
-
-impl Drop for TokenReviewPermit {
-    fn drop(&mut self) {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(count) = counts.get_mut(&self.address) {
-            *count -= 1;
-            if *count == 0 {
-                counts.remove(&self.address);
-            }
+            Err(error) => Err(TokenReviewError(error).into()),
         }
     }
 }

@@ -15,6 +15,7 @@ use std::{
     collections::{HashMap, VecDeque},
     future::Future,
     hash::Hash,
+    net::IpAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -130,17 +131,22 @@ impl Reviews {
         Self { every_name, ..self }
     }
 
-    /// Finds out which user a bearer token belongs to. Only the results for valid tokens are cached.
+    /// Finds out which user a bearer token belongs to. Only the results for valid tokens are cached. A new review counts against the
+    /// limit of the `client` that causes it.
     ///
     /// # Errors
     /// The call to kube-apiserver failed, or too many reviews are waiting.
-    pub async fn token(&self, token: &str) -> (Result<TokenVerdict, Arc<HostError>>, ReviewSource) {
+    pub async fn token(
+        &self,
+        token: &str,
+        client: IpAddr,
+    ) -> (Result<TokenVerdict, Arc<HostError>>, ReviewSource) {
         let key = digest(&hmac::sign(&self.key, token.as_bytes()));
         let ttl = self.ttls.token;
         let (host, pool) = (Arc::clone(&self.host), Arc::clone(&self.token_pool));
         let owned = token.to_owned();
         let call = with_trace_context(async move {
-            let _call = pool.acquire("").await?;
+            let _call = pool.acquire(&client.to_string()).await?;
             host.review_token(&owned).await
         });
         self.tokens

@@ -2,6 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use futures_util::future::join_all;
 use serde_json::json;
 
 use super::{Cluster, PATH};
@@ -161,6 +162,42 @@ async fn client_certificates_name_the_user() {
         .as_str()
         .unwrap();
     assert!(id.starts_with("X509SHA256=") && id.len() == 11 + 64, "{id}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limit_of_an_address_counts_token_reviews_and_not_requests() {
+    let cluster = Cluster::new();
+    let robot = UserInfo {
+        name: "robot".to_owned(),
+        ..UserInfo::default()
+    };
+    cluster
+        .server
+        .host
+        .tokens
+        .lock()
+        .unwrap()
+        .insert("slow".to_owned(), robot);
+    let who = async |token: String| {
+        cluster
+            .who(None, &[("authorization", &format!("Bearer {token}"))])
+            .await
+    };
+    let count = |all: &[Result<String, u16>], one: Result<String, u16>| {
+        all.iter().filter(|found| **found == one).count()
+    };
+    let shared = join_all((0..48).map(|_| who("slow".to_owned()))).await;
+    assert_eq!(count(&shared, Ok("robot".to_owned())), 48);
+    assert_eq!(cluster.server.host.token_reviews.load(Ordering::Relaxed), 1);
+
+    // While the address is at its limit, the cached token is still accepted.
+    let cached = async {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        who("slow".to_owned()).await
+    };
+    let (distinct, cached) = tokio::join!(join_all((0..48).map(|n| who(format!("slow-{n}")))), cached);
+    assert_eq!([401, 503].map(|code| count(&distinct, Err(code))), [32, 16]);
+    assert_eq!(cached, Ok("robot".to_owned()));
 }
 
 #[tokio::test(start_paused = true)]

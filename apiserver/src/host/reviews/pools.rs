@@ -29,18 +29,21 @@ pub(super) struct ReviewPoolLimits {
     in_flight_per_user: usize,
     /// How many reviews one user may have in the pool, waiting or in flight.
     per_user: usize,
+    /// How many reviews all users together may have in the pool.
+    total: usize,
     /// How long a review may wait while its user or the pool is at the limit of reviews in flight.
     queue_time: Duration,
     per_second: u32,
     burst: u32,
 }
 
-/// The limits of token reviews. The user is not known yet, so all token reviews count as one user's. The authentication filter
-/// limits them per client address.
+/// The limits of token reviews. The user is not known yet, so each client IP address counts as a user. Rejected tokens are not
+/// cached, and one client could otherwise fill the pool with them.
 pub(super) const TOKENS: ReviewPoolLimits = ReviewPoolLimits {
     in_flight: 32,
     in_flight_per_user: 32,
-    per_user: 512,
+    per_user: 32,
+    total: 512,
     queue_time: MAX_WAIT,
     per_second: 40,
     burst: 80,
@@ -54,6 +57,7 @@ pub(super) const USERS: ReviewPoolLimits = ReviewPoolLimits {
     in_flight: 64,
     in_flight_per_user: 16,
     per_user: 512,
+    total: Semaphore::MAX_PERMITS,
     // Wait longer than 10 s. If proxied requests and our reviews share a priority level in kube-apiserver, a burst of those
     // requests can take all seats of the level. Our reviews then wait until kube-apiserver redistributes seats between levels,
     // which it does only every 10 s:
@@ -67,6 +71,7 @@ pub(super) const ANONYMOUS: ReviewPoolLimits = ReviewPoolLimits {
     in_flight: 8,
     in_flight_per_user: 8,
     per_user: 32,
+    total: Semaphore::MAX_PERMITS,
     queue_time: MAX_WAIT,
     per_second: 20,
     burst: 40,
@@ -76,6 +81,8 @@ pub(super) const ANONYMOUS: ReviewPoolLimits = ReviewPoolLimits {
 #[derive(Debug)]
 pub(super) struct ReviewPool {
     limits: ReviewPoolLimits,
+    /// One permit for each review that is waiting or in flight.
+    places: Arc<Semaphore>,
     calls: Arc<Semaphore>,
     /// The rate limiter's token bucket, as the time at which the bucket is full again.
     bucket_full_at: Mutex<Instant>,
@@ -95,6 +102,7 @@ struct UserShare {
 pub(super) struct ReviewPermit {
     pool: Arc<ReviewPool>,
     user: String,
+    _place: OwnedSemaphorePermit,
     /// The user's permit and the pool's permit.
     permits: Option<[OwnedSemaphorePermit; 2]>,
 }
@@ -103,6 +111,7 @@ impl ReviewPool {
     pub(super) fn new(limits: ReviewPoolLimits) -> Arc<Self> {
         Arc::new(Self {
             limits,
+            places: Arc::new(Semaphore::new(limits.total)),
             calls: Arc::new(Semaphore::new(limits.in_flight)),
             bucket_full_at: Mutex::new(Instant::now()),
             users: Mutex::default(),
@@ -112,7 +121,7 @@ impl ReviewPool {
     /// Waits until a review of `user` may be sent.
     ///
     /// # Errors
-    /// [`HostError::Overloaded`] if the user's queue is full, or the review would wait too long.
+    /// [`HostError::Overloaded`] if the user's queue or the pool is full, or the review would wait too long.
     pub(super) async fn acquire(self: &Arc<Self>, user: &str) -> Result<ReviewPermit, HostError> {
         let (mut call, of_user) = self.begin(user).ok_or(HostError::Overloaded)?;
         // Acquire the user's permit before the pool's, so that one user's backlog does not queue ahead of other users.
@@ -130,6 +139,7 @@ impl ReviewPool {
     }
 
     fn begin(self: &Arc<Self>, user: &str) -> Option<(ReviewPermit, Arc<Semaphore>)> {
+        let place = Arc::clone(&self.places).try_acquire_owned().ok()?;
         let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
         let share = users.entry(user.to_owned()).or_insert_with(|| UserShare {
             reviews: 0,
@@ -142,6 +152,7 @@ impl ReviewPool {
         let call = ReviewPermit {
             pool: Arc::clone(self),
             user: user.to_owned(),
+            _place: place,
             permits: None,
         };
         Some((call, Arc::clone(&share.calls)))
@@ -212,6 +223,17 @@ mod tests {
         let seconds = sent(&pool, 1000).await;
         assert!(seconds.iter().sum::<usize>() <= 40 + 20 * 11, "{seconds:?}");
         assert!(pool.users.lock().unwrap().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn token_reviews_are_limited_for_all_addresses_together() {
+        let pool = ReviewPool::new(TOKENS);
+        let begun: Vec<_> = (0..1000)
+            .filter_map(|number| pool.begin(&number.to_string()))
+            .collect();
+        assert_eq!(begun.len(), 512);
+        drop(begun);
+        assert!(pool.begin("late").is_some());
     }
 
     #[tokio::test(start_paused = true)]
