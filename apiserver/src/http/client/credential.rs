@@ -14,6 +14,8 @@ use tokio::time::Instant;
 
 /// How old a token from a file may become before the file is read again.
 const TOKEN_AGE: Duration = Duration::from_mins(1);
+/// What precedes a bearer token in the header.
+const BEARER: &str = "Bearer ";
 
 /// Why a credential cannot be used. The messages contain no secrets.
 #[derive(Debug, thiserror::Error)]
@@ -92,7 +94,7 @@ impl Authorization {
     /// # Errors
     /// [`CredentialProblem::Text`].
     pub fn bearer(token: &str) -> Result<Self, CredentialProblem> {
-        Ok(Self::Fixed(secret(&format!("Bearer {}", token.trim()))?))
+        Ok(Self::Fixed(secret(&format!("{BEARER}{}", token.trim()))?))
     }
 
     /// A user name and a password.
@@ -113,7 +115,7 @@ impl Authorization {
         Ok(Self::File { path, known })
     }
 
-    /// The current header value. If the token file can no longer be read, the last token that was read is used.
+    /// The current header value. While the token file is empty or cannot be read, the last token that was read is used.
     #[must_use]
     pub fn value(&self) -> HeaderValue {
         match self {
@@ -123,6 +125,9 @@ impl Authorization {
                 if known.1.elapsed() >= TOKEN_AGE {
                     known.1 = Instant::now();
                     match read(path) {
+                        Ok(value) if value == BEARER => {
+                            tracing::warn!(path = %path.display(), "the token file of webhooks is empty");
+                        }
                         Ok(value) => known.0 = value,
                         Err(error) => tracing::warn!(%error, "the token of webhooks is not read again"),
                     }
@@ -144,7 +149,7 @@ fn read(path: &Path) -> Result<HeaderValue, CredentialProblem> {
         path: path.to_owned(),
         source,
     })?;
-    secret(&format!("Bearer {}", token.trim()))
+    secret(&format!("{BEARER}{}", token.trim()))
 }
 
 fn secret(text: &str) -> Result<HeaderValue, CredentialProblem> {
@@ -167,6 +172,11 @@ mod tests {
         assert_eq!(authorization.value(), "Bearer one");
         tokio::time::advance(TOKEN_AGE).await;
         assert_eq!(authorization.value(), "Bearer two");
+        for empty in ["", " \n"] {
+            std::fs::write(&path, empty).unwrap();
+            tokio::time::advance(TOKEN_AGE).await;
+            assert_eq!(authorization.value(), "Bearer two");
+        }
         std::fs::remove_file(&path).unwrap();
         tokio::time::advance(TOKEN_AGE).await;
         assert_eq!(authorization.value(), "Bearer two");
