@@ -20,9 +20,11 @@ use crate::registry::resource::metadata_text;
 const SYNC_WAIT: Duration = Duration::from_secs(1);
 /// How long to remember that kube-apiserver does not serve a kind.
 const ABSENT_KIND_TTL: Duration = Duration::from_secs(2);
-/// The capacity of `ParamCaches::watched` and of `ParamCaches::absent`. If `watched` is full, all its watch caches are dropped to
-/// make room for a new kind.
-const MAX_KINDS: usize = 64;
+/// The capacity of `ParamCaches::absent`.
+const MAX_ABSENT_KINDS: usize = 64;
+/// When a new kind is first used, the watches of the kinds that no write has used for this long end. So the number of watches
+/// is bounded by the policies that the cluster has recently had.
+const IDLE_KIND_TTL: Duration = Duration::from_hours(1);
 
 /// Watch caches of the kinds that policies use as parameters.
 pub(super) struct ParamCaches {
@@ -36,6 +38,7 @@ pub(super) struct ParamCaches {
 struct WatchedParamKind {
     served: ServedKind,
     objects: Arc<KindCache>,
+    last_used: Instant,
 }
 
 /// A policy's `paramKind`, resolved to a resource that kube-apiserver serves.
@@ -121,11 +124,13 @@ impl ParamCaches {
         if let Some(known) = all.get(&key) {
             return Ok(known.clone());
         }
-        if all.len() >= MAX_KINDS {
-            all.clear();
-        }
+        all.retain(|_, kind| kind.last_used.elapsed() < IDLE_KIND_TTL);
         let objects = self.host.follow(watched).ok_or_else(not_found)?;
-        let kind = WatchedParamKind { served, objects };
+        let kind = WatchedParamKind {
+            served,
+            objects,
+            last_used: Instant::now(),
+        };
         all.insert(key, kind.clone());
         Ok(kind)
     }
@@ -140,14 +145,16 @@ impl ParamCaches {
     fn note_absent(&self, key: (String, String)) {
         let mut absent = self.absent.lock().unwrap_or_else(PoisonError::into_inner);
         absent.retain(|_, since| since.elapsed() < ABSENT_KIND_TTL);
-        if absent.len() < MAX_KINDS {
+        if absent.len() < MAX_ABSENT_KINDS {
             absent.insert(key, Instant::now());
         }
     }
 
     fn cached_kind(&self, key: &(String, String)) -> Option<WatchedParamKind> {
-        let all = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
-        all.get(key).cloned()
+        let mut all = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
+        let kind = all.get_mut(key)?;
+        kind.last_used = Instant::now();
+        Some(kind.clone())
     }
 
     async fn select(
@@ -247,5 +254,38 @@ impl ParamCaches {
             }
         }
         self.read(&kind, "", name).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::FakeHost;
+    use crate::host::AuthenticationConfig;
+
+    #[tokio::test(start_paused = true)]
+    async fn kinds_are_watched_while_they_are_in_use_however_many_they_are() {
+        let host = FakeHost::new(AuthenticationConfig::default());
+        host.followed.lock().unwrap().insert("params", Vec::new());
+        let caches = ParamCaches::new(host);
+        // Returns a token that fires when the kind's watch ends.
+        let used = async |number: usize| {
+            let kind = ParamKind {
+                api_version: Some("params.example.com/v1".to_owned()),
+                kind: Some(format!("Kind{number}")),
+            };
+            caches.kind(&kind).await.unwrap().objects.unused()
+        };
+        let mut watches = Vec::new();
+        for number in 0..200 {
+            watches.push(used(number).await);
+        }
+        let running = || watches.iter().filter(|watch| !watch.is_cancelled()).count();
+        assert_eq!(running(), 200);
+        tokio::time::advance(Duration::from_hours(1)).await;
+        used(7).await;
+        assert_eq!(running(), 200);
+        used(200).await;
+        assert_eq!((running(), watches[7].is_cancelled()), (1, false));
     }
 }
