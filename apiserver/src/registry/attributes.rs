@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::resource::Resource;
+use super::resource::{AbsentField, Resource};
 use crate::cache::{Extract, Labels, SelectableAttributes};
 
 /// The part of a stored object that is decoded to read its labels.
@@ -24,8 +24,8 @@ struct CommonMetadata<'a> {
     labels: Option<&'a RawValue>,
 }
 
-/// Returns a function that reads the labels and selectable fields from a stored value. The function omits labels or fields that
-/// it cannot decode.
+/// Returns a function that reads the labels and selectable fields from a stored value. The function omits labels that it
+/// cannot decode.
 #[must_use]
 pub fn extract(resource: &Arc<Resource>) -> Arc<Extract> {
     let resource = Arc::clone(resource);
@@ -35,7 +35,11 @@ pub fn extract(resource: &Arc<Resource>) -> Arc<Extract> {
         let fields = if declared.is_empty() {
             Vec::new()
         } else {
-            fields(&resource.decode(value).unwrap_or_default(), declared)
+            fields(
+                &resource.decode(value).unwrap_or_default(),
+                declared,
+                resource.capabilities.absent_field,
+            )
         };
         SelectableAttributes {
             labels: labels(&value.bytes).unwrap_or_default(),
@@ -51,10 +55,12 @@ fn labels(stored: &Bytes) -> Option<Labels> {
     Some(Labels::from_json(&stored.slice_ref(json.as_bytes())))
 }
 
-fn fields(object: &Value, declared: &[&str]) -> Vec<(String, String)> {
+/// A value for every declared field, because a selector that requires a value finds objects through an index of these values.
+fn fields(object: &Value, declared: &[&str], absent: AbsentField) -> Vec<(String, String)> {
+    let value = |path| scalar(object, path).unwrap_or_else(|| absent(object, path).to_owned());
     declared
         .iter()
-        .filter_map(|path| Some(((*path).to_owned(), scalar(object, path)?)))
+        .map(|path| ((*path).to_owned(), value(path)))
         .collect()
 }
 
@@ -94,11 +100,13 @@ mod tests {
                 .collect()
         };
         assert_eq!(
-            fields(&object, &declared),
+            fields(&object, &declared, |_, _| ""),
             pairs(&[
                 ("spec.nodeName", "a"),
                 ("spec.unschedulable", "true"),
-                ("reason", "R")
+                ("spec.list", ""),
+                ("reason", "R"),
+                ("status.phase", ""),
             ])
         );
     }

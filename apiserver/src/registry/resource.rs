@@ -33,12 +33,17 @@ pub type StrategicMerge = fn(document: &Value, patch: &[u8]) -> Result<Patched, 
 /// Converts a protobuf body to JSON.
 pub type DecodeProtobuf = fn(body: &[u8]) -> Result<Value, ApiError>;
 
+/// The value of a selectable field that an object lacks.
+pub type AbsentField = for<'a> fn(object: &'a Value, path: &str) -> &'a str;
+
 /// The optional features of a resource.
 #[derive(Debug, Clone, Copy)]
 pub struct Capabilities {
     /// The fields that field selectors may use besides `metadata.name` and `metadata.namespace`: paths of scalars in the stored
     /// version.
     pub selectable_fields: &'static [&'static str],
+    /// The value by which an object is selected if it has no scalar at a selectable field.
+    pub absent_field: AbsentField,
     /// Subresources besides `status`.
     pub more_subresources: &'static [Subresource],
     /// Whether an update without a resourceVersion overwrites whatever is stored. If false, such an update is rejected with 422.
@@ -55,6 +60,7 @@ impl Capabilities {
     /// No optional features, as for a plain custom resource.
     pub const NONE: Self = Self {
         selectable_fields: &[],
+        absent_field: |_, _| "",
         more_subresources: &[],
         unconditional_update: false,
         grace_period: None,

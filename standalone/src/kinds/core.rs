@@ -87,6 +87,7 @@ fn nodes() -> BuiltIn {
             },
             cells: node_cells,
             selectable_fields: &["spec.unschedulable"],
+            absent_field: |_, _| "false",
             prepare_for_create: prepare_node,
             ..Rules::PLAIN
         },

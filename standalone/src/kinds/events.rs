@@ -27,6 +27,12 @@ pub(super) fn kinds() -> Vec<BuiltIn> {
                     "source",
                     "type",
                 ],
+                // As in kube-apiserver, `source` selects by the component.
+                absent_field: |event, path| match (path, text(event, "/source/component")) {
+                    ("source", "") => text(event, "/reportingComponent"),
+                    ("source", component) => component,
+                    _ => "",
+                },
                 cells: |event, now| cells(event, "/involvedObject", "/message", now),
                 columns: COLUMNS,
                 ..Rules::PLAIN

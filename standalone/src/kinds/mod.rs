@@ -14,7 +14,7 @@ mod watched;
 use std::sync::Arc;
 
 use drydock_apiserver::registry::resource::{
-    Capabilities, DecodeProtobuf, GracePeriod, Resource, Subresource, api_version,
+    AbsentField, Capabilities, DecodeProtobuf, GracePeriod, Resource, Subresource, api_version,
 };
 use drydock_apiserver::registry::served_version::{ServedVersion, Table};
 use drydock_apiserver::registry::strategy::{Strategy, WriteContext};
@@ -120,6 +120,7 @@ impl BuiltIn {
             has_status: self.members.contains(&"status"),
             capabilities: Capabilities {
                 selectable_fields: self.rules.selectable_fields,
+                absent_field: self.rules.absent_field,
                 more_subresources: self.more_subresources,
                 // As in kube-apiserver, where of these kinds only leases need a resourceVersion.
                 unconditional_update: self.kind != "Lease",
@@ -137,6 +138,7 @@ struct Rules {
     columns: &'static [Column],
     cells: fn(&Value, Timestamp) -> Vec<Cell>,
     selectable_fields: &'static [&'static str],
+    absent_field: AbsentField,
     prepare_for_create: fn(&mut Value, Timestamp),
     validate: fn(&Value) -> ErrorList,
     grace_period: Option<GracePeriod>,
@@ -151,6 +153,7 @@ impl Rules {
         columns: &[Column::NAME, Column::AGE],
         cells: |object, now| vec![name_of(object), age_of(object, now)],
         selectable_fields: &[],
+        absent_field: Capabilities::NONE.absent_field,
         prepare_for_create: |_, _| {},
         validate: |_| ErrorList::new(),
         grace_period: None,

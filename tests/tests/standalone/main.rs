@@ -18,5 +18,6 @@ mod large;
 mod probes;
 mod released;
 mod restart;
+mod selectors;
 mod soak;
 mod watches;
