@@ -20,6 +20,7 @@
 //! - [`policy_expression`]: CEL of admission policies, as Kubernetes evaluates it.
 //! - [`table`]: columns and cells for `kubectl get`.
 //! - [`websocket`]: the frames of watches over WebSocket.
+//! - [`token_bucket`]: rate limits.
 //! - [`clock`]: the current time as an argument.
 
 pub mod anti_affinity;
@@ -44,4 +45,5 @@ pub mod rollout;
 pub mod schema;
 pub mod selector;
 pub mod table;
+pub mod token_bucket;
 pub mod websocket;

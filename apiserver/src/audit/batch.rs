@@ -6,19 +6,22 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use drydock_machinery::token_bucket::TokenBucket;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::output::{AuditOutput, EncodedEvent, count_lost};
-use super::settings::{BatchSettings, Throttle};
+use super::settings::BatchSettings;
 use crate::metrics::AuditMetrics;
 
 /// The queue's byte budget is a semaphore. Each permit stands for this many bytes.
 const UNIT_BYTES: usize = 1024;
 /// The byte budget for all queued and in-flight events, in units of `UNIT_BYTES`.
 const QUEUE_UNITS: usize = 64 * 1024;
+/// More than a batch ever waits for the rate limit: the lowest rate that the flag allows is one batch in 1,000 s.
+const MAX_THROTTLE: Duration = Duration::from_hours(1);
 /// The value of the metrics label `plugin` for events that are dropped because the queue is full or closed.
 const BUFFERED: &str = "buffered";
 
@@ -102,12 +105,18 @@ struct BatchSender {
 
 impl BatchSender {
     async fn run(self, mut events: mpsc::Receiver<QueuedAuditEvent>) {
-        let mut rate_limiter = self.settings.throttle.map(BatchRateLimiter::new);
+        let rate = self.settings.throttle.map(|throttle| {
+            TokenBucket::new(throttle.per_second.into(), throttle.burst.max(1), Instant::now())
+        });
         let mut in_flight = JoinSet::new();
         while let Some(collected) = self.collect(&mut events).await {
             for batch in split(collected, self.max_bytes) {
-                if let Some(rate_limiter) = &mut rate_limiter {
-                    rate_limiter.wait(&self.closing).await;
+                if let Some(rate) = &rate
+                    && let Some(ready_at) = rate.reserve(Instant::now(), MAX_THROTTLE)
+                    && ready_at > Instant::now()
+                {
+                    // The rate limit does not delay a shutdown.
+                    self.closing.run_until_cancelled(sleep_until(ready_at)).await;
                 }
                 if in_flight.len() >= self.settings.parallel {
                     in_flight.join_next().await;
@@ -178,36 +187,4 @@ fn split(batch: Vec<QueuedAuditEvent>, max_bytes: usize) -> Vec<Vec<QueuedAuditE
         }
     }
     parts
-}
-
-/// A token bucket that limits the rate of batches.
-struct BatchRateLimiter {
-    interval: Duration,
-    burst: u32,
-    /// When the bucket will be full again if no more tokens are taken.
-    full_at: Instant,
-}
-
-impl BatchRateLimiter {
-    fn new(throttle: Throttle) -> Self {
-        Self {
-            interval: Duration::from_secs_f32(1.0 / throttle.per_second),
-            burst: throttle.burst.max(1),
-            full_at: Instant::now(),
-        }
-    }
-
-    /// Waits for a token. Returns at once during shutdown.
-    async fn wait(&mut self, closing: &CancellationToken) {
-        let now = Instant::now();
-        self.full_at = self.full_at.max(now) + self.interval;
-        if let Some(earliest) = self.full_at.checked_sub(self.interval * self.burst)
-            && earliest > now
-        {
-            tokio::select! {
-                () = sleep_until(earliest) => {}
-                () = closing.cancelled() => {}
-            }
-        }
-    }
 }

@@ -4,11 +4,9 @@
 //! reach a limit there, everybody's watches would end. So the limits of a verified front proxy are far above normal use. Any
 //! other connection normally carries one user, and has lower limits.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::sync::Arc;
 
+use drydock_machinery::token_bucket::TokenBucket;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -62,25 +60,18 @@ impl StreamLimits {
 /// Counts the requests of a connection that were cancelled before their response began.
 #[derive(Debug)]
 pub(super) struct CancellationLimiter {
-    limits: StreamLimits,
-    bucket: Mutex<Bucket>,
+    rate: TokenBucket<Instant>,
     flooded: CancellationToken,
-}
-
-#[derive(Debug)]
-struct Bucket {
-    left: u32,
-    filled_at: Instant,
 }
 
 impl CancellationLimiter {
     pub(super) fn new(limits: StreamLimits) -> Arc<Self> {
         Arc::new(Self {
-            limits,
-            bucket: Mutex::new(Bucket {
-                left: limits.cancelled_at_once,
-                filled_at: Instant::now(),
-            }),
+            rate: TokenBucket::new(
+                limits.cancelled_per_second.into(),
+                limits.cancelled_at_once,
+                Instant::now(),
+            ),
             flooded: CancellationToken::new(),
         })
     }
@@ -94,24 +85,6 @@ impl CancellationLimiter {
     /// [`UnansweredRequest::answered`].
     pub(super) fn begin(self: &Arc<Self>) -> UnansweredRequest {
         UnansweredRequest(Some(Arc::clone(self)))
-    }
-
-    fn count(&self) {
-        let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
-        let pause = Duration::from_secs(1) / self.limits.cancelled_per_second.max(1);
-        let refill = bucket.filled_at.elapsed().as_nanos() / pause.as_nanos().max(1);
-        if refill > 0 {
-            let refill = u32::try_from(refill).unwrap_or(u32::MAX);
-            bucket.left = bucket
-                .left
-                .saturating_add(refill)
-                .min(self.limits.cancelled_at_once);
-            bucket.filled_at = Instant::now();
-        }
-        match bucket.left.checked_sub(1) {
-            Some(left) => bucket.left = left,
-            None => self.flooded.cancel(),
-        }
     }
 }
 
@@ -127,14 +100,18 @@ impl UnansweredRequest {
 
 impl Drop for UnansweredRequest {
     fn drop(&mut self) {
-        if let Some(cancellations) = self.0.take() {
-            cancellations.count();
+        if let Some(cancellations) = self.0.take()
+            && !cancellations.rate.take(Instant::now())
+        {
+            cancellations.flooded.cancel();
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]

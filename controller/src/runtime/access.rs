@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use drydock_machinery::clock::Clock;
 use drydock_machinery::field_error::quoted;
+use drydock_machinery::token_bucket::TokenBucket;
 use http::StatusCode;
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};
 use k8s_openapi::api::authorization::v1::{
@@ -21,13 +22,12 @@ use kube::api::PostParams;
 use kube::{Api, Client};
 
 use crate::runtime::api::call;
-use crate::runtime::token_bucket::TokenBucket;
 
 /// The paths that by default need no authentication.
 pub const DEFAULT_OPEN_PATHS: &str = "/healthz,/readyz,/livez";
 /// The rate limit of reviewed requests: `RATE` a second, with bursts of `BURST`.
 const RATE: f64 = 5.0;
-const BURST: f64 = 20.0;
+const BURST: u32 = 20;
 /// The longest token that is reviewed, in bytes.
 const MAX_TOKEN_BYTES: usize = 16 * 1024;
 

@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_machinery::clock::Clock;
+use drydock_machinery::token_bucket::TokenBucket;
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -42,7 +43,7 @@ const MAX_NAME_PREFIX: usize = 200;
 /// [validation]: https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/apis/core/validation/events.go
 pub(super) const MAX_NOTE: usize = 1024;
 /// The burst of the rate limit for Normal Events about namespaced objects.
-const NORMAL_EVENT_BURST: f64 = 100.0;
+const NORMAL_EVENT_BURST: u32 = 100;
 /// How many Normal Events about namespaced objects are published per second once the burst is used up.
 const NORMAL_EVENT_RATE: f64 = 2.0;
 /// How many Events are written concurrently. One at a time would be too slow on a busy runtime, where each write lasts at least
@@ -130,29 +131,6 @@ type EventKey = u64;
 /// When each Event was last published, for deduplication.
 type Published = Arc<Mutex<HashMap<EventKey, Timestamp>>>;
 
-/// The token bucket that limits Normal Events about namespaced objects.
-#[derive(Debug, Default)]
-struct NormalEventLimiter {
-    used: f64,
-    at: Option<Timestamp>,
-}
-
-impl NormalEventLimiter {
-    /// Takes a token; `false` when there is none.
-    fn take(&mut self, now: Timestamp) -> bool {
-        let passed = self
-            .at
-            .replace(now)
-            .map_or(0.0, |at| now.duration_since(at).as_secs_f64());
-        self.used = (self.used - passed.max(0.0) * NORMAL_EVENT_RATE).max(0.0);
-        let is_free = self.used + 1.0 <= NORMAL_EVENT_BURST;
-        if is_free {
-            self.used += 1.0;
-        }
-        is_free
-    }
-}
-
 /// An Event that waits to be written.
 #[derive(Debug)]
 pub struct QueuedEvent {
@@ -176,7 +154,8 @@ pub struct EventRecorder {
     queue: mpsc::Sender<QueuedEvent>,
     published: Published,
     hasher: RandomState,
-    normal_limiter: Arc<Mutex<NormalEventLimiter>>,
+    /// Limits Normal Events about namespaced objects.
+    normal_limiter: Arc<TokenBucket>,
     instance: Arc<str>,
     serial: Arc<AtomicU64>,
 }
@@ -187,11 +166,15 @@ impl EventRecorder {
     pub fn new(clock: Arc<dyn Clock>, instance: &str) -> (Self, mpsc::Receiver<QueuedEvent>) {
         let (queue, queued) = mpsc::channel(QUEUE_CAPACITY);
         let recorder = Self {
+            normal_limiter: Arc::new(TokenBucket::new(
+                NORMAL_EVENT_RATE,
+                NORMAL_EVENT_BURST,
+                clock.now(),
+            )),
             clock,
             queue,
             published: Arc::default(),
             hasher: RandomState::new(),
-            normal_limiter: Arc::default(),
             instance: instance.into(),
             serial: Arc::default(),
         };
@@ -216,7 +199,7 @@ impl EventRecorder {
             cause,
         ));
         let is_rate_limited = content.event_type == EventType::Normal && regarding.namespace.is_some();
-        if self.is_published(key, now) || (is_rate_limited && !lock(&self.normal_limiter).take(now)) {
+        if self.is_published(key, now) || (is_rate_limited && !self.normal_limiter.take(now)) {
             return;
         }
         self.remember(key, now);

@@ -21,7 +21,6 @@ mod store;
 pub mod store_index;
 pub mod store_view;
 pub(crate) mod sync;
-pub mod token_bucket;
 pub mod transport;
 mod watch_backoff;
 pub mod watch_health;

@@ -10,9 +10,10 @@ use std::{
     time::Duration,
 };
 
+use drydock_machinery::token_bucket::TokenBucket;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep_until, timeout},
 };
 
 use crate::host::HostError;
@@ -33,7 +34,7 @@ pub(super) struct ReviewPoolLimits {
     total: usize,
     /// How long a review may wait while its user or the pool is at the limit of reviews in flight.
     queue_time: Duration,
-    per_second: u32,
+    per_second: f64,
     burst: u32,
 }
 
@@ -45,7 +46,7 @@ pub(super) const TOKENS: ReviewPoolLimits = ReviewPoolLimits {
     per_user: 32,
     total: 512,
     queue_time: MAX_WAIT,
-    per_second: 40,
+    per_second: 40.0,
     burst: 80,
 };
 /// The limits of access reviews for authenticated users.
@@ -63,7 +64,7 @@ pub(super) const USERS: ReviewPoolLimits = ReviewPoolLimits {
     // which it does only every 10 s:
     // <https://github.com/kubernetes/kubernetes/blob/v1.37.2/staging/src/k8s.io/apiserver/pkg/util/flowcontrol/apf_controller.go>.
     queue_time: Duration::from_secs(15),
-    per_second: 5000,
+    per_second: 5000.0,
     burst: 5000,
 };
 /// The limits of access reviews for anonymous users.
@@ -73,7 +74,7 @@ pub(super) const ANONYMOUS: ReviewPoolLimits = ReviewPoolLimits {
     per_user: 32,
     total: Semaphore::MAX_PERMITS,
     queue_time: MAX_WAIT,
-    per_second: 20,
+    per_second: 20.0,
     burst: 40,
 };
 
@@ -84,8 +85,7 @@ pub(super) struct ReviewPool {
     /// One permit for each review that is waiting or in flight.
     places: Arc<Semaphore>,
     calls: Arc<Semaphore>,
-    /// The rate limiter's token bucket, as the time at which the bucket is full again.
-    bucket_full_at: Mutex<Instant>,
+    rate: TokenBucket<Instant>,
     users: Mutex<HashMap<String, UserShare>>,
 }
 
@@ -113,7 +113,7 @@ impl ReviewPool {
             limits,
             places: Arc::new(Semaphore::new(limits.total)),
             calls: Arc::new(Semaphore::new(limits.in_flight)),
-            bucket_full_at: Mutex::new(Instant::now()),
+            rate: TokenBucket::new(limits.per_second, limits.burst, Instant::now()),
             users: Mutex::default(),
         })
     }
@@ -130,10 +130,13 @@ impl ReviewPool {
             Some([of_user, Arc::clone(&self.calls).acquire_owned().await.ok()?])
         });
         call.permits = Some(permits.await.ok().flatten().ok_or(HostError::Overloaded)?);
-        let pause = self.take_token().ok_or(HostError::Overloaded)?;
+        let ready_at = self
+            .rate
+            .reserve(Instant::now(), MAX_WAIT)
+            .ok_or(HostError::Overloaded)?;
         // Skip a sleep of zero, because even that can last until the timer's next millisecond.
-        if !pause.is_zero() {
-            sleep(pause).await;
+        if ready_at > Instant::now() {
+            sleep_until(ready_at).await;
         }
         Ok(call)
     }
@@ -156,20 +159,6 @@ impl ReviewPool {
             permits: None,
         };
         Some((call, Arc::clone(&share.calls)))
-    }
-
-    /// Takes a token from the rate limiter, and returns how long to wait for it. If the wait would exceed `MAX_WAIT`, takes no
-    /// token and returns `None`.
-    fn take_token(&self) -> Option<Duration> {
-        let token_interval = Duration::from_secs(1) / self.limits.per_second;
-        let mut bucket_full_at = self.bucket_full_at.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = Instant::now();
-        let ahead = bucket_full_at.saturating_duration_since(now);
-        let pause = (ahead + token_interval).saturating_sub(token_interval * self.limits.burst);
-        (pause <= MAX_WAIT).then(|| {
-            *bucket_full_at = now + ahead + token_interval;
-            pause
-        })
     }
 }
 

@@ -11,6 +11,7 @@ use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::balance::{self, DEFAULT_TOPOLOGY_KEY};
 use drydock_drain::pods::is_application_interceptor;
 use drydock_drain::surge::{self, deletion_cost};
+use drydock_machinery::token_bucket::TokenBucket;
 use kube::{Api, ResourceExt};
 use tokio::time::sleep;
 
@@ -23,12 +24,11 @@ use crate::cache::pod::Pod;
 use crate::runtime::api::{self, Error};
 use crate::runtime::events::EventContent;
 use crate::runtime::sync::lock;
-use crate::runtime::token_bucket::TokenBucket;
 use crate::runtime::work_queue::Outcome;
 
 /// The rate limit of patches, for all workloads together.
 const PATCHES_PER_SECOND: f64 = 20.0;
-const PATCH_BURST: f64 = 100.0;
+const PATCH_BURST: u32 = 100;
 /// The time in which the rate limit allows one more patch.
 const PATCH_INTERVAL: Duration = Duration::from_millis(50);
 /// The most patches in one reconcile, so that other workloads are not starved. The watch events of those patches queue this

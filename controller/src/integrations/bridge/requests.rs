@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::node_drain::deadlines::{DrainDeadlines, gave_up};
+use drydock_machinery::token_bucket::TokenBucket;
 use jiff::Timestamp;
 use kube::{Api, Client};
 use tokio::sync::Semaphore;
@@ -30,11 +31,10 @@ use crate::integrations::temporary_requests::metrics::ExpiringRequesterMetrics;
 use crate::integrations::temporary_requests::{self, EvictionAttempt, PodToRequest};
 use crate::runtime::api::Error;
 use crate::runtime::sync::lock;
-use crate::runtime::token_bucket::TokenBucket;
 
 /// The rate limit of writes, and its burst. Beyond the limit, callers are told to retry.
 const WRITES_PER_SECOND: f64 = 100.0;
-const WRITE_BURST: f64 = 1000.0;
+const WRITE_BURST: u32 = 1000;
 /// How many writes are sent at a time, and how many may be unfinished.
 const MAX_CONCURRENT_WRITES: usize = 64;
 const MAX_UNFINISHED: usize = 4096;
