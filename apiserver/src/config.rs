@@ -39,22 +39,19 @@ pub trait CommandLine: Parser {
 /// # Errors
 /// [`ConfigError`].
 pub fn parse<L: CommandLine>(mut arguments: Vec<OsString>) -> Result<L, ConfigError> {
-    let program = L::command();
-    let matches = program
-        .clone()
-        .try_get_matches_from(&arguments)
-        .map_err(ConfigError::Flags)?;
-    let line = L::from_arg_matches(&matches).map_err(ConfigError::Flags)?;
-    let Some(path) = line.config_file() else {
+    let line: L = drydock_connect::flags::parse(arguments.clone()).map_err(ConfigError::Flags)?;
+    let (Some(path), Some(matches)) = (line.config_file(), drydock_connect::flags::given::<L>(&arguments))
+    else {
         return Ok(line);
     };
+    let program = L::command();
     for (flag, value) in file::read(path, &program)? {
         // The file sets only flags that are neither on the command line nor in the environment.
         if file::is_default(&program, &matches, &flag) {
             arguments.push(format!("--{flag}={value}").into());
         }
     }
-    L::try_parse_from(arguments).map_err(|error| file::invalid(path, &error))
+    drydock_connect::flags::parse(arguments).map_err(|error| file::invalid(path, &error))
 }
 
 #[cfg(test)]

@@ -3,13 +3,14 @@
 //! `kubeconfig` reads files, and `select` picks a cluster and a user from them. A [`Target`] joins the result with its
 //! `credentials` and its `proxy`, and makes clients: `dial` opens their connections, `transport` sends their requests.
 //! [`tls`] verifies certificates, for our servers too, and [`serving`] has their ports and serving certificates.
-//! [`LogLine`] keeps what a cluster responds from forging log lines.
+//! [`LogLine`] keeps what a cluster responds from forging log lines, and [`flags`] parses the command lines of our servers.
 
 mod authorization;
 mod certificate;
 mod credentials;
 mod dial;
 mod error;
+pub mod flags;
 mod kubeconfig;
 mod log_line;
 mod proxy;

@@ -51,10 +51,7 @@ impl<'de> Visitor<'de> for SettingsVisitor<'_> {
             };
             let value = if argument.get_value_delimiter().is_some() {
                 let values: Option<Vec<String>> = members.next_value()?;
-                // Leave out an empty list unless it replaces a default, because clap reads `--FLAG=` as a list of one empty string.
-                let is_needed =
-                    |values: &Vec<String>| !values.is_empty() || !argument.get_default_values().is_empty();
-                values.filter(is_needed).map(|values| values.join(","))
+                values.map(|values| values.join(","))
             } else if is_boolean(argument) {
                 let value: Option<bool> = members.next_value()?;
                 value.map(|value| value.to_string())

@@ -303,17 +303,23 @@ impl ServeFlags {
 
 impl HostFlags {
     fn validated(self) -> Result<(HostConfig, AuthenticationOverrides), ConfigError> {
-        let uid_headers = possibly_empty(self.requestheader_uid_headers);
-        let group_headers = possibly_empty(self.requestheader_group_headers);
-        let extra_headers_prefixes = possibly_empty(self.requestheader_extra_headers_prefix);
+        if self.requestheader_username_headers.is_empty() {
+            return Err(ConfigError::value(
+                "--requestheader-username-headers",
+                "must name a header",
+            ));
+        }
         for (setting, headers) in [
             (
                 "--requestheader-username-headers",
                 &self.requestheader_username_headers,
             ),
-            ("--requestheader-uid-headers", &uid_headers),
-            ("--requestheader-group-headers", &group_headers),
-            ("--requestheader-extra-headers-prefix", &extra_headers_prefixes),
+            ("--requestheader-uid-headers", &self.requestheader_uid_headers),
+            ("--requestheader-group-headers", &self.requestheader_group_headers),
+            (
+                "--requestheader-extra-headers-prefix",
+                &self.requestheader_extra_headers_prefix,
+            ),
         ] {
             if let Some(bad) = headers
                 .iter()
@@ -329,11 +335,11 @@ impl HostFlags {
             .requestheader_client_ca_file
             .map(|ca_file| RequestHeaderOverrides {
                 ca_file,
-                allowed_names: possibly_empty(self.requestheader_allowed_names),
+                allowed_names: self.requestheader_allowed_names,
                 username_headers: self.requestheader_username_headers,
-                uid_headers,
-                group_headers,
-                extra_headers_prefixes,
+                uid_headers: self.requestheader_uid_headers,
+                group_headers: self.requestheader_group_headers,
+                extra_headers_prefixes: self.requestheader_extra_headers_prefix,
             });
         let host = HostConfig {
             kubeconfig: self.kubeconfig,
@@ -381,7 +387,7 @@ impl ServerFlags {
                 "must be set with --encryption-provider-config",
             ));
         }
-        let always_allow_paths = possibly_empty(self.authorization_always_allow_paths);
+        let always_allow_paths = self.authorization_always_allow_paths;
         if let Some(bad) = always_allow_paths.iter().find(|path| !path.starts_with('/')) {
             return Err(ConfigError::value(
                 "--authorization-always-allow-paths",
@@ -414,7 +420,7 @@ impl ServerFlags {
                 authorized: self.authorization_webhook_cache_authorized_ttl.0,
                 unauthorized: self.authorization_webhook_cache_unauthorized_ttl.0,
             },
-            bulk_users: possibly_empty(self.authorization_bulk_users),
+            bulk_users: self.authorization_bulk_users,
             review_every_name: self.authorization_review_every_name,
             reload_encryption: self.encryption_provider_config_automatic_reload,
             allowed_reserved_names: self.allowed_reserved_names,
@@ -427,11 +433,6 @@ impl ServerFlags {
             },
         })
     }
-}
-
-/// The values of a list flag for which `--FLAG=` means an empty list. For that form, clap returns one empty string.
-fn possibly_empty(values: Vec<String>) -> Vec<String> {
-    if values == [""] { Vec::new() } else { values }
 }
 
 fn certificate_files(

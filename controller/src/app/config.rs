@@ -9,7 +9,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgAction, Parser, ValueEnum};
+use clap::parser::ValueSource;
+use clap::{ArgAction, CommandFactory as _, Parser, ValueEnum};
+use drydock_connect::flags;
 use drydock_drain::request_labels::RequestLabels;
 use drydock_machinery::field_error::FieldPath;
 use drydock_machinery::names::AllowedNames;
@@ -242,43 +244,38 @@ impl Config {
         environment: impl Fn(&str) -> Option<OsString>,
     ) -> Result<Self, ConfigError> {
         let mut all: Vec<OsString> = arguments.iter().take(1).cloned().collect();
-        if let Some(path) = config_file(&arguments, &environment) {
-            all.extend(from_file(path, &arguments, &environment)?);
+        if let Some(given) = flags::given::<Flags>(&arguments) {
+            let command = Flags::command();
+            let is_on_command_line = |flag: &str| {
+                let argument = command
+                    .get_arguments()
+                    .find(|argument| argument.get_long() == Some(flag));
+                argument.and_then(|argument| given.value_source(argument.get_id().as_str()))
+                    == Some(ValueSource::CommandLine)
+            };
+            let path = if is_on_command_line("config") {
+                given.get_one::<PathBuf>("config").cloned()
+            } else {
+                environment("DRYDOCK_CONFIG").map(PathBuf::from)
+            };
+            if let Some(path) = path {
+                let is_set =
+                    |flag: &str| is_on_command_line(flag) || environment(&env_var_of(flag)).is_some();
+                all.extend(from_file(path, is_set)?);
+            }
         }
         all.extend(arguments.into_iter().skip(1));
-        Flags::try_parse_from(all)
+        flags::parse::<Flags>(all)
             .map_err(ConfigError::Arguments)?
             .validate()
     }
-}
-
-/// The file named by `--config`, found before the command line is parsed.
-fn config_file(arguments: &[OsString], environment: &impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
-    let mut path = environment("DRYDOCK_CONFIG");
-    let mut arguments = arguments.iter();
-    while let Some(argument) = arguments.next() {
-        match argument.to_str() {
-            Some("--config") => path = arguments.next().cloned(),
-            Some(text) => {
-                if let Some(value) = text.strip_prefix("--config=") {
-                    path = Some(value.into());
-                }
-            }
-            None => {}
-        }
-    }
-    path.map(PathBuf::from)
 }
 
 /// Converts the YAML file's entries to command-line arguments.
 ///
 /// Skips each flag that the command line or an environment variable sets. Otherwise the file's value would override the variable,
 /// and a list in the file would be merged with the list on the command line.
-fn from_file(
-    path: PathBuf,
-    command_line: &[OsString],
-    environment: &impl Fn(&str) -> Option<OsString>,
-) -> Result<Vec<OsString>, ConfigError> {
+fn from_file(path: PathBuf, is_set: impl Fn(&str) -> bool) -> Result<Vec<OsString>, ConfigError> {
     let text = match std::fs::read_to_string(&path) {
         Ok(text) => text,
         Err(source) => return Err(ConfigError::Read { path, source }),
@@ -292,13 +289,11 @@ fn from_file(
     };
     let mut arguments = Vec::new();
     for (flag, value) in members {
-        if has_flag(command_line, &flag) || environment(&env_var_of(&flag)).is_some() {
+        if is_set(&flag) {
             continue;
         }
         let value = match value {
             serde_json::Value::String(text) => text,
-            // Skip the flag, because clap would read `--FLAG=` as a list of one empty string.
-            serde_json::Value::Array(items) if items.is_empty() && is_list_without_default(&flag) => continue,
             serde_json::Value::Array(items) => {
                 let items: Vec<_> = items
                     .iter()
@@ -315,24 +310,6 @@ fn from_file(
         arguments.push(format!("--{flag}={value}").into());
     }
     Ok(arguments)
-}
-
-fn is_list_without_default(flag: &str) -> bool {
-    <Flags as clap::CommandFactory>::command()
-        .get_arguments()
-        .any(|argument| {
-            argument.get_long() == Some(flag)
-                && argument.get_value_delimiter().is_some()
-                && argument.get_default_values().is_empty()
-        })
-}
-
-/// Whether the command line has `--FLAG` or `--FLAG=VALUE`.
-fn has_flag(command_line: &[OsString], flag: &str) -> bool {
-    let long = format!("--{flag}");
-    command_line
-        .iter()
-        .any(|argument| argument.to_string_lossy().split('=').next() == Some(long.as_str()))
 }
 
 fn env_var_of(flag: &str) -> String {
@@ -451,7 +428,7 @@ mod tests {
     /// override the `--config` file.
     #[test]
     fn every_flag_has_help_and_the_variable_of_its_name() {
-        let command = <Flags as clap::CommandFactory>::command();
+        let command = Flags::command();
         assert!(
             command
                 .get_about()
@@ -539,6 +516,7 @@ mod tests {
         assert_eq!(open_paths(&["--log-level=trace"]), ["/healthz", "/metrics"]);
         assert_eq!(open_paths(&[joined.as_str()]), ["/livez"]);
         assert_eq!(open_paths(&[FLAG, "/readyz"]), ["/readyz"]);
+        assert!(open_paths(&[FLAG, ""]).is_empty());
         assert_eq!(
             open_paths(&[joined.as_str(), FLAG, "/readyz"]),
             ["/livez", "/readyz"]
@@ -551,7 +529,7 @@ mod tests {
         file.write_all(b"excluded-label-prefixes: []\nallowed-reserved-names: []\nauthorization-always-allow-paths: []\n")
             .unwrap();
         let config = parse(&[], &[("DRYDOCK_CONFIG", file.path().to_str().unwrap())]).unwrap();
-        assert_eq!(config.open_paths.concat(), "");
+        assert!(config.open_paths.is_empty());
     }
 
     #[test]
