@@ -99,7 +99,7 @@ mod tests {
         let found = event(&gone("https://a:2379", "timeout"));
         assert!(found.warning && found.reason == "EtcdMemberGone");
         let start = "etcd member https://a:2379 is unavailable: timeout";
-        assert!(found.note.starts_with(start), "{}", found.note);
+        assert!(found.note.starts_with(start), "{found:?}");
         let back = EtcdNotice {
             change: EtcdMemberChange::Serves,
             ..gone("https://a:2379", "")
@@ -141,7 +141,7 @@ mod tests {
                 change,
             });
             assert_eq!((found.reason.as_str(), found.warning), (reason, warning));
-            assert_eq!(found.note, format!("etcd member https://a:2379 {note}"));
+            assert_eq!(*found.note, format!("etcd member https://a:2379 {note}"));
         }
     }
 

@@ -176,7 +176,7 @@ fn stored_form(event: &HostEvent, namespace: &str, now: Timestamp) -> Value {
         "type": if event.warning { "Warning" } else { "Normal" },
         "reason": event.reason,
         "action": event.action,
-        "message": event.note,
+        "message": &*event.note,
         "reportingComponent": NAME,
         "firstTimestamp": time_text(now),
         "lastTimestamp": time_text(now),

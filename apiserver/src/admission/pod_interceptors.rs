@@ -128,7 +128,7 @@ pub(super) fn warning_event(pod: &Value, warning: &str) -> HostEvent {
         warning: true,
         reason: "InvalidInterceptor".to_owned(),
         action: "Declare".to_owned(),
-        note: format!("Faulty {warning}."),
+        note: format!("Faulty {warning}.").into(),
     }
 }
 

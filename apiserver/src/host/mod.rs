@@ -234,8 +234,28 @@ pub struct HostEvent {
     pub reason: String,
     /// The action that was taken.
     pub action: String,
-    /// The Event's message. At most 1024 bytes of it are sent to kube-apiserver, which rejects longer notes.
-    pub note: String,
+    /// The Event's message.
+    pub note: EventNote,
+}
+
+/// The message of an Event, cut to the 1024 bytes that kube-apiserver accepts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EventNote(String);
+
+impl From<String> for EventNote {
+    fn from(mut note: String) -> Self {
+        note.truncate(note.floor_char_boundary(1024));
+        note.shrink_to_fit();
+        Self(note)
+    }
+}
+
+impl std::ops::Deref for EventNote {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
 }
 
 impl HostEvent {
@@ -251,7 +271,7 @@ impl HostEvent {
             warning,
             reason: reason.to_owned(),
             action: action.to_owned(),
-            note,
+            note: note.into(),
         }
     }
 }

@@ -99,7 +99,7 @@ impl PolicyContext {
             warning: true,
             reason: reason.to_owned(),
             action: action.to_owned(),
-            note,
+            note: note.into(),
         });
     }
 }

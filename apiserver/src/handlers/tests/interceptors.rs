@@ -180,7 +180,7 @@ async fn faulty_declarations_are_reported() {
     };
     let about = (event.kind.as_str(), event.name.as_str(), event.reason.as_str());
     assert_eq!(about, ("Pod", "web", "InvalidInterceptor"));
-    assert!(event.note.contains("Listed.example.com"), "{}", event.note);
+    assert!(event.note.contains("Listed.example.com"), "{event:?}");
 }
 
 #[tokio::test]

@@ -10,8 +10,6 @@ use crate::host::HostEvent;
 /// How many characters of an object's name are kept in the name of its Event. A dot and 16 hex digits are appended, and the
 /// result must not exceed 253 characters.
 const NAME_PREFIX_CHARACTERS: usize = 230;
-/// kube-apiserver rejects an Event whose note has more bytes than this.
-const MAX_NOTE_BYTES: usize = 1024;
 
 /// The name of an Event: the object's name and the time in hex, as in client-go. Long object names are truncated.
 ///
@@ -24,9 +22,6 @@ fn event_name(object: &str, now: jiff::Timestamp) -> String {
 
 pub(super) fn kube_event(event: &HostEvent, namespace: &str, now: jiff::Timestamp) -> KubeEvent {
     let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-    let (note, _) = event
-        .note
-        .split_at(event.note.floor_char_boundary(MAX_NOTE_BYTES));
     KubeEvent {
         metadata: ObjectMeta {
             name: Some(event_name(&event.name, now)),
@@ -38,7 +33,7 @@ pub(super) fn kube_event(event: &HostEvent, namespace: &str, now: jiff::Timestam
         reporting_instance: Some("drydock-apiserver".to_owned()),
         action: text(&event.action),
         reason: text(&event.reason),
-        note: text(note),
+        note: text(&event.note),
         type_: Some(if event.warning { "Warning" } else { "Normal" }.to_owned()),
         regarding: Some(ObjectReference {
             api_version: text(&event.api_version),
@@ -77,10 +72,8 @@ mod tests {
             ("x".repeat(1024), "x".repeat(1024)),
             ("€".repeat(1000), "€".repeat(341)),
         ] {
-            let event = HostEvent {
-                note,
-                ..HostEvent::about_server(true, "Reason", "Action", String::new())
-            };
+            let event = HostEvent::about_server(true, "Reason", "Action", note);
+            assert_eq!(*event.note, expected);
             let sent = kube_event(&event, "default", crate::fixtures::noon());
             assert_eq!(sent.note, Some(expected));
         }
