@@ -59,7 +59,7 @@ impl LogOutput {
             LogDestination::Stdout
         } else {
             let mut file = LogFile::new(settings.clone(), clock);
-            file.open = Some(file.open().map_err(unusable)?);
+            file.open = Some(OpenLog::at(&settings.path).map_err(unusable)?);
             file.start_housekeeping().map_err(unusable)?;
             LogDestination::File(file)
         };
@@ -119,9 +119,7 @@ impl LogDestination {
 struct LogFile {
     settings: LogSettings,
     clock: Arc<dyn Clock>,
-    open: Option<(File, u64)>,
-    /// Whether the open file ends in the middle of a line, as after a write that a full disk has cut short.
-    is_mid_line: bool,
+    open: Option<OpenLog>,
     notify_rotated: Option<SyncSender<()>>,
 }
 
@@ -131,7 +129,6 @@ impl LogFile {
             settings,
             clock,
             open: None,
-            is_mid_line: false,
             notify_rotated: None,
         }
     }
@@ -152,50 +149,26 @@ impl LogFile {
         Ok(())
     }
 
-    /// Opens the file to append to it, creating it and its folder if necessary. Returns the file and its size.
-    fn open(&mut self) -> io::Result<(File, u64)> {
-        let path = &self.settings.path;
-        if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-            DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-        }
-        let file = OpenOptions::new()
-            .create(true)
-            .append(true)
-            .mode(0o600)
-            .open(path)?;
-        let size = file.metadata()?.len();
-        self.is_mid_line = last_byte(path, size).is_some_and(|byte| byte != b'\n');
-        Ok((file, size))
-    }
-
     /// Appends a line. After a failure, the next write reopens the file, so logging resumes once the disk has free space.
     fn write(&mut self, line: &[u8]) -> io::Result<()> {
-        if self.open.is_none() {
-            self.open = Some(self.open()?);
-        }
+        let mut open = self
+            .open
+            .take()
+            .map_or_else(|| OpenLog::at(&self.settings.path), Ok)?;
         let limit = self.settings.max_bytes;
-        let size = self.open.as_ref().map_or(0, |(_, size)| *size);
-        if limit > 0 && size > 0 && size + line.len() as u64 > limit {
+        if limit > 0 && open.size > 0 && open.size + line.len() as u64 > limit {
             // If rotation fails, keep appending to the oversized file.
             if let Err(error) = self.rotate() {
                 tracing::error!(%error, "the audit log cannot be replaced");
             }
+            open = OpenLog::at(&self.settings.path)?;
         }
-        let (mut file, size) = match self.open.take() {
-            Some(open) => open,
-            None => self.open()?,
-        };
-        // End a partial line first. Otherwise, this event would become part of a line that cannot be parsed.
-        let separator: &[u8] = if self.is_mid_line { b"\n" } else { b"" };
-        file.write_all(separator)?;
-        file.write_all(line)?;
-        self.is_mid_line = false;
-        self.open = Some((file, size + (separator.len() + line.len()) as u64));
+        open.append(line)?;
+        self.open = Some(open);
         Ok(())
     }
 
-    fn rotate(&mut self) -> io::Result<()> {
-        self.open = None;
+    fn rotate(&self) -> io::Result<()> {
         let mut time = self.clock.now();
         let mut old = rotated_path(&self.settings.path, time);
         while old.exists() || compressed(&old).exists() {
@@ -208,6 +181,45 @@ impl LogFile {
             // Ignore a full channel: a wake-up is then pending, and the housekeeping thread will find this rotated file too.
             notify_rotated.try_send(()).ok();
         }
+        Ok(())
+    }
+}
+
+/// A log file that is open for appending.
+struct OpenLog {
+    file: File,
+    size: u64,
+    /// Whether the file ends in the middle of a line, as after a write that a full disk has cut short.
+    is_mid_line: bool,
+}
+
+impl OpenLog {
+    /// Opens the file, creating it and its folder if necessary.
+    fn at(path: &Path) -> io::Result<Self> {
+        if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
+            DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        }
+        let file = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(path)?;
+        let size = file.metadata()?.len();
+        let is_mid_line = last_byte(path, size).is_some_and(|byte| byte != b'\n');
+        Ok(Self {
+            file,
+            size,
+            is_mid_line,
+        })
+    }
+
+    fn append(&mut self, line: &[u8]) -> io::Result<()> {
+        // End a partial line first. Otherwise, this event would become part of a line that cannot be parsed.
+        let separator: &[u8] = if self.is_mid_line { b"\n" } else { b"" };
+        self.file.write_all(separator)?;
+        self.file.write_all(line)?;
+        self.is_mid_line = false;
+        self.size += (separator.len() + line.len()) as u64;
         Ok(())
     }
 }
