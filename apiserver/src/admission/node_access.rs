@@ -185,14 +185,10 @@ impl NodeAccess {
     }
 
     async fn check_permissions(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
-        let ends = write
-            .object
-            .zip(write.old)
-            .is_some_and(|(new, old)| only_sets_complete(new, old));
-        let rebinds = write
-            .object
-            .zip(write.old)
-            .is_some_and(|(new, old)| changes_node_binding(new, old));
+        let (ends, rebinds) = match (write.object, write.old) {
+            (Some(new), Some(old)) => (only_sets_complete(new, old), changes_node_binding(new, old)),
+            _ => (false, false),
+        };
         if ends && !rebinds && self.may_complete_by_uncordon(write).await? {
             return Ok(());
         }

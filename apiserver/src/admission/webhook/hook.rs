@@ -138,7 +138,7 @@ impl WebhookCompiler {
                 let port = service.port.and_then(|port| u16::try_from(port).ok());
                 let port = port.unwrap_or(DEFAULT_PORT);
                 let path = service.path.clone().unwrap_or_default();
-                (host.clone(), port, format!("{host}:{port}"), path)
+                (host.clone(), port, host_and_port(&host, port), path)
             }
             (None, Some(url)) => {
                 let wrong = || format!("the url {url:?} is not one of https");
