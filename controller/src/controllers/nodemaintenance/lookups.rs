@@ -69,7 +69,8 @@ impl Query {
 struct Answer {
     pod: Arc<Pod>,
     looked_up_at: Timestamp,
-    is_yes: bool,
+    /// `None` if no lookup has succeeded yet.
+    is_yes: Option<bool>,
 }
 
 /// Runs the lookups, and caches their answers.
@@ -113,7 +114,14 @@ impl InterceptorLookups {
         let mut answers = lock(&self.answers);
         answers.retain(|_, answer| after(answer.looked_up_at, Some(KEPT_SECONDS)) > Some(now));
         for query in queries {
-            if answers.get(&query.key()).is_some_and(|answer| answer.is_yes)
+            // Without an answer, as after a restart, leave things as they are. A drain requests such a pod's eviction only after
+            // a yes, so an active request stands for that answer. A no would withdraw the request.
+            let is_requested = || {
+                let request = state.requests.get(query.pod.uid());
+                request.is_some_and(|request| request.is_active_for_maintenance())
+            };
+            let is_yes = answers.get(&query.key()).and_then(|answer| answer.is_yes);
+            if is_yes.unwrap_or_else(is_requested)
                 && let Some(pod) = state.pods.get_mut(query.index)
             {
                 match query.question {
@@ -184,9 +192,8 @@ impl InterceptorLookups {
             Question::WaitHook => self.has_wait_hook(pod).await,
         };
         let mut answers = lock(&self.answers);
-        // If the lookup failed, keep the last answer, because changing it during an outage could start or cancel an eviction. If
-        // there is no last answer, as after a restart, the answer is no.
-        let is_yes = found.unwrap_or_else(|| answers.get(&query.key()).is_some_and(|last| last.is_yes));
+        // If the lookup failed, keep the last answer, because changing it during an outage could start or cancel an eviction.
+        let is_yes = found.or_else(|| answers.get(&query.key())?.is_yes);
         let answer = Answer {
             pod: Arc::clone(pod),
             looked_up_at: now,
@@ -206,14 +213,14 @@ impl InterceptorLookups {
         .ok()
     }
 
-    /// Whether a hook with `spec.wait` applies to the pod. `None` if a read has failed, or if the namespace has used up its time
-    /// quota for the hooks' CEL expressions.
+    /// Whether a hook with `spec.wait` applies to the pod. `None` if the hooks have not been listed yet, if a read has failed,
+    /// or if the namespace has used up its time quota for the hooks' CEL expressions.
     async fn has_wait_hook(&self, pod: &Pod) -> Option<bool> {
         let (stores, namespace) = (&self.context.stores, pod.namespace());
         let mut hooks = stores.hooks.in_namespace(namespace);
         hooks.retain(|hook| wait_hooks::waits(hook) && intercepts(&stores.selectors, hook, pod));
         if hooks.is_empty() {
-            return Some(false);
+            return stores.hooks.is_synced().then_some(false);
         }
         if hooks.iter().any(|hook| hook.spec.when.is_empty()) {
             return Some(true);

@@ -4,6 +4,7 @@ mod bound_nodes;
 mod data;
 mod lagging_watches;
 mod load_balancers;
+mod lookups;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -121,29 +122,32 @@ struct World {
 impl World {
     /// A cluster with ready nodes of these names, labeled `pool=a`. The controller's caches already have them.
     fn with_nodes(names: &[&str]) -> Self {
-        let api = Arc::new(Mutex::new(Api::default()));
+        let mut world = Self::start(Arc::default(), fixtures::clock_at(1000));
+        for name in names {
+            world.add_node(name);
+        }
+        world.deliver();
+        world
+    }
+
+    /// Starts a controller with empty caches.
+    fn start(api: Arc<Mutex<Api>>, clock: Arc<ManualClock>) -> Self {
         let (clients, received) = fixtures::api_double({
             let api = Arc::clone(&api);
             move |request| api.lock().unwrap().respond(request)
         });
-        let clock = fixtures::clock_at(1000);
         let mut registry = fixtures::registry(&clients);
         registry.context = fixtures::context(registry.context.stores.clone(), clients, &clock);
         let queue = registry.queue("test", |()| false);
         let controller = register::controller(&mut registry, &queue, StaticPods::Reported);
-        let mut world = Self {
+        Self {
             api,
             received,
             clock,
             registry,
             controller,
             lagging: None,
-        };
-        for name in names {
-            world.add_node(name);
         }
-        world.deliver();
-        world
     }
 
     fn write(&self, resource: &'static str, name: &str, patch: &Value) {
