@@ -7,6 +7,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 /// The kind of a ReplicaSet's controller. That controller also owns the pods that a surge has detached. Displays as the kind's
 /// name.
+///
+/// Code that treats the kinds differently calls a method of this type, or matches it exhaustively. So the compiler shows what a
+/// further kind needs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ReplicaSetOwner {
     /// A Deployment.
@@ -17,6 +20,7 @@ pub enum ReplicaSetOwner {
 }
 
 impl ReplicaSetOwner {
+    /// Add each new variant here: the compiler does not check this list.
     const ALL: [Self; 2] = [Self::Deployment, Self::Rollout];
 
     /// The variant for this `kind`, such as `Rollout`, without a check of the API group.
@@ -46,6 +50,26 @@ impl ReplicaSetOwner {
         match self {
             Self::Deployment => "pod-template-hash",
             Self::Rollout => "rollouts-pod-template-hash",
+        }
+    }
+
+    /// Whether an update can run several ReplicaSets side by side for days, with more pods in all than `spec.replicas`. Only
+    /// each ReplicaSet then says how many pods there should be, and a surge does not wait for the update to finish.
+    #[must_use]
+    pub const fn updates_in_steps(self) -> bool {
+        match self {
+            Self::Deployment => false,
+            Self::Rollout => true,
+        }
+    }
+
+    /// Whether a PDB [counts the replicas twice](crate::surge::DoubleCount) while a pod is detached. Kubernetes resolves only a
+    /// Deployment's ReplicaSets to their owner.
+    #[must_use]
+    pub const fn is_counted_twice(self) -> bool {
+        match self {
+            Self::Deployment => false,
+            Self::Rollout => true,
         }
     }
 

@@ -25,8 +25,8 @@ use crate::work::ContainerActivity;
 /// The labels in which Kubernetes and Argo name the revision of a pod's template.
 pub const REVISION_LABELS: [&str; 3] = [
     "controller-revision-hash",
-    "pod-template-hash",
-    "rollouts-pod-template-hash",
+    ReplicaSetOwner::Deployment.hash_label(),
+    ReplicaSetOwner::Rollout.hash_label(),
 ];
 /// The annotation of a mirror pod, which represents a static pod in the API.
 pub const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drydock_drain::surge::ReplicaSetOwner;
 use drydock_machinery::names::dns_subdomain_errors;
 use kube::Client;
 
@@ -14,13 +15,16 @@ use crate::runtime::api::Error;
 use crate::runtime::informer::Watch;
 use crate::runtime::sync::lock;
 
-/// The owner kinds whose cached objects determine which workload interceptors, such as the Deployment interceptor, a pod gets.
-const WORKLOADS: [&str; 4] = ["ReplicaSet", "Deployment", "Rollout", "StatefulSet"];
 /// How many levels of owners are followed: a ReplicaSet, and then its Deployment or Argo Rollout.
 const DEPTH: usize = 2;
 /// After a watch has made no progress for this long while kube-apiserver was up, missing owners are no longer fetched, and the
 /// watch's cache is used as it is.
 const LONGEST_STALL: Duration = Duration::from_mins(5);
+
+/// Whether the cached owners of this kind determine which workload interceptors, such as the Deployment interceptor, a pod gets.
+fn is_workload(kind: &str) -> bool {
+    ["ReplicaSet", "StatefulSet"].contains(&kind) || ReplicaSetOwner::named(kind).is_some()
+}
 
 impl Stores {
     /// Whether the watch of an owner kind lags, so that [`Self::fetch_owners`] may find an owner that the cache lacks.
@@ -32,7 +36,7 @@ impl Stores {
     }
 
     fn is_behind(&self, watch: &dyn Watch) -> bool {
-        WORKLOADS.contains(&&*watch.kind())
+        is_workload(&watch.kind())
             && !watch.state().is_current()
             && watch.is_listed()
             && self

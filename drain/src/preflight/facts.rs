@@ -160,7 +160,11 @@ impl ClusterFacts {
 
     /// Whether surges are on, but not for this kind of workload: Argo Rollouts need `--surge-argo-rollouts`.
     pub(super) fn is_kind_not_surged(&self, kind: ReplicaSetOwner) -> bool {
-        self.surge != SurgeMode::Off && kind == ReplicaSetOwner::Rollout && !self.surges_rollouts
+        let is_enabled = match kind {
+            ReplicaSetOwner::Deployment => true,
+            ReplicaSetOwner::Rollout => self.surges_rollouts,
+        };
+        self.surge != SurgeMode::Off && !is_enabled
     }
 
     /// Whether this is a static pod that Drydock's node agent will stop.

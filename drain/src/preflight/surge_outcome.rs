@@ -277,7 +277,7 @@ impl SurgeContext<'_, '_> {
                 .saturating_sub(self.replicas.lost),
         };
         // Skip a pod that is already detached: the PDB's status then already counts the replicas twice.
-        deployment.kind == ReplicaSetOwner::Rollout
+        deployment.kind.is_counted_twice()
             && !surge::has_detachment_metadata(&pod.metadata)
             && counts.would_block(budget)
     }

@@ -6,7 +6,8 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex};
 
 use drydock_client::noderollout::Workload;
-use drydock_drain::{pods, surge};
+use drydock_drain::pods;
+use drydock_drain::surge::{self, ReplicaSetOwner};
 
 use crate::cache::pod::Pod;
 use crate::runtime::informer::Change;
@@ -53,12 +54,12 @@ pub fn key_of(workload: &Workload) -> WorkloadKey {
 /// The kind and the name under which a rollout's status records the pod's workload.
 #[must_use]
 pub fn recorded_owner(pod: &Pod) -> Option<(&str, &str)> {
-    match pods::workload(&pod.metadata)? {
-        // Use the pod's ReplicaSet. An Argo Rollout may run more pods than its `replicas` during an update, so only its
-        // ReplicaSets say how many pods must come back.
-        ("Rollout", _) => pod.controller_owner(),
-        workload => Some(workload),
+    let (kind, name) = pods::workload(&pod.metadata)?;
+    if ReplicaSetOwner::named(kind).is_some_and(ReplicaSetOwner::updates_in_steps) {
+        // Use the pod's ReplicaSet, since only the ReplicaSets of such a workload say how many pods must come back.
+        return pod.controller_owner();
     }
+    Some((kind, name))
 }
 
 /// The workload that counts the pod as a replica; `None` for a static pod, a pod without a plausible controller, or a pod that is

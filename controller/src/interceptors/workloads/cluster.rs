@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use drydock_drain::surge::{self, Deployment, MaxSurge, StatefulSet, SurgeMode, TemplateFacts, Topology};
+use drydock_drain::surge::{
+    self, Deployment, MaxSurge, ReplicaSetOwner, StatefulSet, SurgeMode, TemplateFacts, Topology,
+};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::Resource;
@@ -150,26 +152,33 @@ impl WorkloadCaches {
 
     /// The pod's controller, that controller's controller, and so on, up to `MAX_OWNERS`.
     pub(super) fn owners(&self, pod: &Pod) -> impl Iterator<Item = Key> {
-        let owners = std::iter::successors(Key::of_controller(pod), |key| {
-            self.replica_sets
+        std::iter::successors(Key::of_controller(pod), |key| self.controller(key)).take(MAX_OWNERS)
+    }
+
+    /// The controller of the cached object with this key.
+    fn controller(&self, key: &Key) -> Option<Key> {
+        match ReplicaSetOwner::named(&key.kind) {
+            Some(ReplicaSetOwner::Deployment) => self.deployments.controller(key),
+            Some(ReplicaSetOwner::Rollout) => self.rollouts.controller(key),
+            None => self
+                .replica_sets
                 .controller(key)
-                .or_else(|| self.deployments.controller(key))
-                .or_else(|| self.rollouts.controller(key))
-                .or_else(|| self.stateful_sets.controller(key))
-        });
-        owners.take(MAX_OWNERS)
+                .or_else(|| self.stateful_sets.controller(key)),
+        }
     }
 
     /// The Deployment or Argo Rollout with this key, both typed as a Deployment. Do not publish an Event on the result: it would
     /// name the wrong kind for a Rollout. For an Event, take the object from its own cache.
     pub(super) fn owner(&self, key: &Key) -> Option<Arc<Slim<Deployment>>> {
-        self.deployments.get(key).or_else(|| {
-            let rollout = self.rollouts.get(key)?;
-            Some(Arc::new(Slim {
-                metadata: rollout.metadata.clone(),
-                facts: rollout.facts.0.clone(),
-            }))
-        })
+        match ReplicaSetOwner::named(&key.kind)? {
+            ReplicaSetOwner::Deployment => self.deployments.get(key),
+            ReplicaSetOwner::Rollout => self.rollouts.get(key).map(|rollout| {
+                Arc::new(Slim {
+                    metadata: rollout.metadata.clone(),
+                    facts: rollout.facts.0.clone(),
+                })
+            }),
+        }
     }
 
     /// The ReplicaSet that creates the pod's replacement, even while the pod is detached from that ReplicaSet.

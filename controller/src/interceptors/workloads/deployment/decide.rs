@@ -302,7 +302,7 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
             let what = format!("other pods of the {kind} to be replaced first ({why})");
             WaitDescription(None, what)
         };
-        if self.is_steady && member.owner != view.source.uid && kind == ReplicaSetOwner::Rollout {
+        if self.is_steady && member.owner != view.source.uid && kind.updates_in_steps() {
             return self.wait(member, since, &others_first("one ReplicaSet at a time"));
         }
         if !self.is_steady || member.owner != view.source.uid {

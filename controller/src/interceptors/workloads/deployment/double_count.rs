@@ -11,7 +11,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use drydock_drain::surge::{Deployment, DoubleCount, ReplicaSetOwner};
+use drydock_drain::surge::{Deployment, DoubleCount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::ResourceExt;
 
@@ -35,7 +35,7 @@ impl DoubleCounts {
         pods: impl Iterator<Item = &'a Arc<Pod>>,
     ) -> Self {
         let mut counts = HashMap::new();
-        if owner.facts.kind == ReplicaSetOwner::Rollout {
+        if owner.facts.kind.is_counted_twice() {
             let budgets = pods.flat_map(|pod| cluster.context.stores.budgets_of_any(pod.namespace(), &[pod]));
             for budget in budgets.filter(|budget| DoubleCount::affects(budget)) {
                 counts

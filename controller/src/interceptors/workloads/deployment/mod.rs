@@ -126,12 +126,16 @@ fn report_annotations(cluster: &WorkloadCaches, pod: &Pod) {
     let Some(key) = key(cluster, pod) else {
         return;
     };
-    if let Some(deployment) = cluster.deployments.get(&key) {
-        report_owner(cluster, pod, &*deployment);
-    } else if let Some(rollout) = cluster.rollouts.get(&key) {
-        report_owner(cluster, pod, &*rollout);
-    } else {
-        report_unwatched_rollout(cluster, pod);
+    match ReplicaSetOwner::named(&key.kind).unwrap_or_default() {
+        ReplicaSetOwner::Deployment => {
+            if let Some(deployment) = cluster.deployments.get(&key) {
+                report_owner(cluster, pod, &*deployment);
+            }
+        }
+        ReplicaSetOwner::Rollout => match cluster.rollouts.get(&key) {
+            Some(rollout) => report_owner(cluster, pod, &*rollout),
+            None => report_unwatched_rollout(cluster, pod),
+        },
     }
 }
 
@@ -148,9 +152,8 @@ fn report_unwatched_rollout(cluster: &WorkloadCaches, pod: &Pod) {
     let Some(set) = cluster.replica_set(pod) else {
         return;
     };
-    let Some(owner) = controller(&set.metadata)
-        .filter(|owner| ReplicaSetOwner::of(owner) == Some(ReplicaSetOwner::Rollout))
-    else {
+    // Check the API group: other projects also have a kind named Rollout.
+    let Some(owner) = controller(&set.metadata).filter(|owner| ReplicaSetOwner::of(owner).is_some()) else {
         return;
     };
     if !cluster.rollouts.is_watched() && set.has_opted_in() {
@@ -373,7 +376,9 @@ fn without_owner(cluster: &WorkloadCaches, key: &Key) -> WorkloadVerdict {
             WorkloadVerdict::skipped(NoSurgeReason::RolloutsOff)
         }
         (ReplicaSetOwner::Rollout, Some(cause)) => WorkloadVerdict::failed(cause),
-        _ => WorkloadVerdict::skipped(format!("the pod has no {kind}")),
+        (ReplicaSetOwner::Rollout, None) | (ReplicaSetOwner::Deployment, _) => {
+            WorkloadVerdict::skipped(format!("the pod has no {kind}"))
+        }
     }
 }
 

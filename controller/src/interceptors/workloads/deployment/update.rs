@@ -3,7 +3,7 @@
 //!
 //! A surge starts a pod's replacement before the pod is evicted, by *detaching* the pod from its ReplicaSet.
 
-use drydock_drain::surge::{Deployment, ReplicaSetOwner};
+use drydock_drain::surge::Deployment;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::interceptors::workloads::model::{WorkloadPod, active};
@@ -54,8 +54,8 @@ pub(super) fn source_replica_set<'a>(
     now: Timestamp,
 ) -> Option<(Revision<'a>, UpdateState)> {
     let (newest, older) = revisions.split_last()?;
-    let is_argo = deployment.kind == ReplicaSetOwner::Rollout;
-    if !is_argo && older.iter().all(|old| old.replicas == 0) {
+    let has_steps = deployment.kind.updates_in_steps();
+    if !has_steps && older.iter().all(|old| old.replicas == 0) {
         let is_scaled = newest.replicas == deployment.replicas;
         return Some((
             *newest,
@@ -68,7 +68,7 @@ pub(super) fn source_replica_set<'a>(
     }
     let new_pods = members.iter().filter(|member| member.owner == newest.uid);
     let progress = new_pods.map(|pod| pod.ready_since.unwrap_or(pod.created)).max();
-    let is_stalled = is_argo
+    let is_stalled = has_steps
         || deployment.is_paused
         || progress.map_or(newest.failure.is_some(), |time| {
             now.duration_since(time).as_secs()
