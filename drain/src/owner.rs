@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 /// The kind of a ReplicaSet's controller. That controller also owns the pods that a surge has detached. Displays as the kind's
 /// name.
@@ -43,6 +43,19 @@ impl ReplicaSetOwner {
         Self::ALL
             .into_iter()
             .filter_map(move |owner| Some((owner, label(owner.hash_label())?)))
+    }
+
+    /// The key and the value of the label with the hash of the pod's template. Pods that share both were created from the same
+    /// template.
+    #[must_use]
+    pub fn template_label(pod: &ObjectMeta) -> Option<(&'static str, &str)> {
+        let (owner, hash) = Self::by_hash(|key| Some(pod.labels.as_ref()?.get(key)?.as_str())).next()?;
+        Some((owner.hash_label(), hash))
+    }
+
+    /// The [`Self::hash_label`] of each kind.
+    pub(crate) fn hash_labels() -> impl Iterator<Item = &'static str> {
+        Self::ALL.into_iter().map(Self::hash_label)
     }
 
     /// The label with the hash of a pod's template.

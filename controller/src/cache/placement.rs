@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use drydock_drain::node_criteria::NodeCriteria;
-use drydock_drain::surge::{ClusterLayout, Constraints, TEMPLATE_LABEL, Topology};
+use drydock_drain::surge::{ClusterLayout, Constraints, ReplicaSetOwner, Topology};
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::core::v1::{Node, PodAffinityTerm};
 
@@ -45,7 +45,7 @@ impl Stores {
     /// How other pods constrain the placement of the pod's replacement, by topology spread, anti-affinity and host ports. The
     /// result is computed from a sample of nodes, and is valid only for questions about the nodes on which `replicas` run.
     ///
-    /// A host port counts as taken only by the pods that have this pod's `pod-template-hash`.
+    /// A host port counts as taken only by the pods that have this pod's template hash.
     pub fn topology<'a>(
         &self,
         constraints: &Constraints,
@@ -94,12 +94,10 @@ impl Stores {
     }
 
     /// The pods that matter for the replacement's placement, each once: those that a topology spread or an anti-affinity term may
-    /// select, and those with the pod's `pod-template-hash`. The pods of an Argo Rollout do not have that label.
+    /// select, and those with the pod's template hash.
     fn counted_pods(&self, constraints: &Constraints, pod: &Pod) -> Vec<Arc<Pod>> {
-        let template = pod
-            .labels()
-            .get(TEMPLATE_LABEL)
-            .map(|hash| Term::Label(TEMPLATE_LABEL, hash));
+        let template =
+            ReplicaSetOwner::template_label(&pod.metadata).map(|(key, hash)| Term::Label(key, hash));
         let mut pods = self.pods.find(pod.namespace(), template.as_slice());
         for selector in constraints.spread_selectors() {
             pods.extend(self.candidates(pod.namespace(), Some(selector)));

@@ -18,7 +18,7 @@ use super::node_groups::NodeGroups;
 use super::pod_summary::PodSummary;
 use crate::node_criteria::NodeCriteria;
 use crate::pod_fields;
-use crate::surge::{Constraints, TEMPLATE_LABEL};
+use crate::surge::{Constraints, ReplicaSetOwner};
 
 /// Up to this many counted pods, it is cheaper to evaluate their nodes individually than to split the groups, which takes a pass
 /// over all nodes.
@@ -121,7 +121,9 @@ impl<'a> RunningPods<'a> {
     /// Splits the node groups, so that the nodes of a group run counted pods with the same namespaces and relevant labels.
     fn split(&self, counted: &CountedPods, constraints: &Constraints) -> NodeGroups {
         let mut keys = constraints.pod_label_keys();
-        keys.insert(TEMPLATE_LABEL);
+        for key in ReplicaSetOwner::hash_labels() {
+            keys.insert(key);
+        }
         let read = |pod: &'a PodSummary| {
             let values: Vec<_> = keys.iter().map(|key| pod.labels().get(*key)).collect();
             (pod.namespace(), values)

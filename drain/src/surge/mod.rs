@@ -52,7 +52,7 @@ pub use self::settings::{
 pub use self::startup::{StartupTimes, start_time};
 pub use self::stateful_set::StatefulSet;
 pub use self::timeout::{SurgeTimeout, TimeoutBasis};
-pub use self::topology::{ClusterLayout, SchedulingObstacle, TEMPLATE_LABEL, Topology};
+pub use self::topology::{ClusterLayout, SchedulingObstacle, Topology};
 pub use self::waiting::{
     ABORT_AFTER, CAPACITY_WAIT, FullTimeoutReason, WAITS_UNTIL, announced_end, is_start_failure,
 };

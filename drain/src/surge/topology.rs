@@ -11,9 +11,7 @@ use k8s_openapi::api::core::v1::{Namespace, Node, TopologySpreadConstraint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 use super::constraints::Constraints;
-
-/// The label with the hash of a Deployment's pod template. Pods with the same value were created from the same template.
-pub const TEMPLATE_LABEL: &str = "pod-template-hash";
+use crate::owner::ReplicaSetOwner;
 
 /// Why a pod is better evicted before its replacement is created. Displays as a clause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -100,10 +98,10 @@ impl Topology {
     /// Evaluates the rules for a replacement of `pod`.
     #[must_use]
     pub fn new(constraints: &Constraints, pod: &ObjectMeta, layout: &ClusterLayout<'_>) -> Self {
-        let template = label(pod, TEMPLATE_LABEL);
+        let template = ReplicaSetOwner::template_label(pod);
         let replicas = layout
             .pods_in_namespace_of(pod)
-            .filter(|(other, _)| template.is_some() && label(other, TEMPLATE_LABEL) == template);
+            .filter(|(other, _)| template.is_some_and(|(key, hash)| label(other, key) == Some(hash)));
         let hosts: BTreeMap<_, _> = replicas.map(|(_, node)| (name(node), *node)).collect();
         let by_labels = constraints.label_filter();
         let by_taints = constraints.taint_filter(hosts.values().copied());
@@ -324,6 +322,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+
+    const TEMPLATE_LABEL: &str = ReplicaSetOwner::Deployment.hash_label();
 
     /// The obstacle for the pod on the first node, which is cordoned. Each word of `nodes` describes a node: a letter for its
     /// zone, then a `*` for each replica on it.

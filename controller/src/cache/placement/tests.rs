@@ -2,6 +2,7 @@
 //! changing.
 
 use drydock_drain::leaves_last::{self, NodePin, confining_terms};
+use drydock_drain::surge::SchedulingObstacle;
 use fastrand::Rng;
 use k8s_openapi::api::core::v1::{NodeSelector, PodSpec};
 use kube::runtime::watcher::Event;
@@ -9,9 +10,10 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::cache::stores::Informers;
-use crate::fixtures::{merge, pod, typed};
+use crate::fixtures::{empty_stores, merge, pod, typed};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+const TEMPLATE_LABEL: &str = "pod-template-hash";
 
 struct Draw {
     random: Rng,
@@ -245,4 +247,42 @@ fn an_unready_node_does_not_stand_for_a_cordoned_one() {
         informers.nodes.deliver(Event::Apply(typed(node)));
     }
     assert_eq!(stores.other_nodes(NodeCriteria::default(), "own").len(), 2);
+}
+
+/// The obstacle for the replica on the cordoned node `a1`, first of a Deployment and then of an Argo Rollout. The other replica
+/// runs on `b1`. A node's zone is the first letter of its name.
+fn obstacles(template: &Value, nodes: &[&str], taints: &Value) -> [Option<SchedulingObstacle>; 2] {
+    [TEMPLATE_LABEL, "rollouts-pod-template-hash"].map(|hash_label| {
+        let stores = empty_stores();
+        for name in nodes {
+            stores.nodes.put(typed(json!({
+                "metadata": {"name": name, "labels": {"zone": name[..1]}},
+                "spec": {"unschedulable": *name == "a1", "taints": taints},
+                "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+            })));
+        }
+        for node in ["a1", "b1"] {
+            let metadata = json!({"name": node, "uid": node, "labels": {"app": "web", hash_label: "h"}});
+            stores
+                .pods
+                .put(pod(&json!({"metadata": metadata, "spec": {"nodeName": node}})));
+        }
+        let old = stores.pods.get("shop", "a1").unwrap();
+        let topology = stores.topology(&Constraints::of(&typed(template.clone())), &old, [&old]);
+        topology.obstacle(&stores.node_of(&old).unwrap())
+    })
+}
+
+#[test]
+fn the_spread_of_each_kind_counts_the_taints_of_its_nodes_as_tolerated() {
+    let spread = json!({
+        "maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule",
+        "labelSelector": {"matchLabels": {"app": "web"}},
+    });
+    let template = json!({"topologySpreadConstraints": [spread]});
+    let taints = json!([{"key": "sandbox", "effect": "NoSchedule"}]);
+    assert_eq!(
+        obstacles(&template, &["a1", "a2", "b1"], &taints),
+        [Some(SchedulingObstacle::Spread); 2]
+    );
 }
