@@ -6,6 +6,8 @@ use drydock_machinery::policy_expression::Quantity as Amount;
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
+use crate::pod_fields::host_ports;
+
 /// Amounts by resource name, in billionths of a unit.
 pub(super) type Amounts = BTreeMap<String, i128>;
 type Quantities = BTreeMap<String, Quantity>;
@@ -67,17 +69,8 @@ pub(super) fn total(pod: &Pod, part: fn(&ResourceRequirements) -> Option<&Quanti
 pub(super) fn requests(pod: &Pod) -> Amounts {
     let mut requests = total(pod, |resources| resources.requests.as_ref());
     requests.insert("pods".to_owned(), ONE);
-    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-    for port in containers.flat_map(|one| one.ports.iter().flatten()) {
-        if let Some(number @ 1..) = port.host_port {
-            requests.insert(
-                format!(
-                    "{HOST_PORT}{number}/{}",
-                    port.protocol.as_deref().unwrap_or("TCP")
-                ),
-                ONE,
-            );
-        }
+    for (number, protocol) in pod.spec.iter().flat_map(host_ports) {
+        requests.insert(format!("{HOST_PORT}{number}/{protocol}"), ONE);
     }
     requests
 }

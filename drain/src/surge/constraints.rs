@@ -10,11 +10,12 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 
 use crate::node_criteria::NodeCriteria;
+use crate::pod_fields::host_ports;
 
 pub(super) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 
 /// The scheduling rules of a pod template that Drydock evaluates: the node selector, node affinity, tolerations, topology
-/// spreads, required pod anti-affinity, and the host ports of `containers` (but not those of sidecars in `initContainers`).
+/// spreads, required pod anti-affinity, and host ports.
 ///
 /// A `ScheduleAnyway` topology spread by hostname is left out, because it does not affect whether a pod is better evicted before
 /// its replacement starts.
@@ -35,10 +36,6 @@ impl Constraints {
     pub fn of(template: &PodSpec) -> Self {
         let affinity = template.affinity.clone().unwrap_or_default();
         let spreads = template.topology_spread_constraints.iter().flatten();
-        let mut ports = template
-            .containers
-            .iter()
-            .flat_map(|container| container.ports.iter().flatten());
         Self {
             selector: template.node_selector.clone(),
             affinity: affinity.node_affinity,
@@ -52,8 +49,7 @@ impl Constraints {
                 .pod_anti_affinity
                 .and_then(|rules| rules.required_during_scheduling_ignored_during_execution)
                 .unwrap_or_default(),
-            // With hostNetwork, every container port becomes a host port when the pod is created.
-            has_host_port: ports.any(|port| port.host_port > Some(0) || template.host_network == Some(true)),
+            has_host_port: host_ports(template).next().is_some(),
         }
     }
 

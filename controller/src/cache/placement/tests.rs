@@ -286,3 +286,26 @@ fn the_spread_of_each_kind_counts_the_taints_of_its_nodes_as_tolerated() {
         [Some(SchedulingObstacle::Spread); 2]
     );
 }
+
+#[test]
+fn the_host_ports_of_containers_and_sidecars_occupy_the_nodes_of_each_kind() {
+    let (ports, plain) = (json!([{"hostPort": 80}]), json!([{"containerPort": 80}]));
+    let sidecar = |ports: &Value| json!([{"restartPolicy": "Always", "ports": ports}]);
+    for (template, is_occupied) in [
+        (json!({"containers": [{"ports": ports}]}), true),
+        (json!({"initContainers": sidecar(&ports)}), true),
+        (
+            json!({"initContainers": sidecar(&plain), "hostNetwork": true}),
+            true,
+        ),
+        (json!({"initContainers": sidecar(&plain)}), false),
+        (json!({"initContainers": [{"ports": ports}]}), false),
+    ] {
+        let expected = is_occupied.then_some(SchedulingObstacle::Occupied);
+        assert_eq!(
+            obstacles(&template, &["a1", "b1"], &json!([])),
+            [expected; 2],
+            "{template}"
+        );
+    }
+}

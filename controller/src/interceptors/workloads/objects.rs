@@ -279,6 +279,7 @@ mod tests {
             json!({"affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}}),
             json!({"topologySpreadConstraints": [{"topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"}]}),
             json!({"hostNetwork": true, "containers": [{"image": "web", "ports": [{"containerPort": 80}]}]}),
+            json!({"initContainers": [{"restartPolicy": "Always", "ports": [{"hostPort": 80}]}]}),
             json!({"volumes": volumes, "containers": [{"volumeDevices": [{"name": "data"}]}]}),
             json!({"volumes": volumes, "initContainers": [{"volumeMounts": [{"name": "data"}]}]}),
         ] {

@@ -103,6 +103,7 @@ struct PodSpec {
 #[serde(rename_all = "camelCase")]
 struct Container {
     ports: Option<Vec<core::ContainerPort>>,
+    restart_policy: Option<String>,
     volume_devices: Option<Vec<core::VolumeDevice>>,
     volume_mounts: Option<Vec<core::VolumeMount>>,
 }
@@ -135,6 +136,7 @@ impl From<Container> for core::Container {
     fn from(sent: Container) -> Self {
         Self {
             ports: sent.ports,
+            restart_policy: sent.restart_policy,
             volume_devices: sent.volume_devices,
             volume_mounts: sent.volume_mounts,
             ..Self::default()

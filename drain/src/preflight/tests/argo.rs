@@ -127,3 +127,26 @@ fn an_hpa_that_its_owner_overwrites_is_not_raised_and_the_owner_is_named() {
         assert!(!surged.ends("Down Unharmed").mentions(program));
     }
 }
+
+#[test]
+fn the_host_port_of_a_sidecar_or_a_rollout_counts_like_that_of_a_deployments_container() {
+    let ports = json!([{"hostPort": 80}]);
+    let deployment = scene("ab").with("surge", "all");
+    for workload in [&deployment, &rollout("ab")] {
+        for (path, value) in [
+            ("pods.*.spec.containers.0.ports", ports.clone()),
+            (
+                "pods.*.spec.initContainers",
+                json!([{"restartPolicy": "Always", "ports": ports}]),
+            ),
+        ] {
+            let occupied = workload.with(path, value);
+            occupied
+                .finds("?NoRoom Paced")
+                .says("a host port rules out every node");
+            occupied.pdb(2, 2).ends("Blocks Blocks");
+        }
+        let starting = workload.with("pods.*.spec.initContainers", json!([{"ports": ports}]));
+        starting.pdb(2, 2).ends("Blocks Unharmed");
+    }
+}
