@@ -3,7 +3,7 @@
 //!
 //! # Pods and workloads
 //!
-//! - [`pods`], [`pod_fields`], `role`: the classes of pods that a drain treats differently, their fields, and whether a pod is a
+//! - [`pods`], [`pod_fields`], [`role`]: the classes of pods that a drain treats differently, their fields, and whether a pod is a
 //!   replica of a service or runs to completion.
 //! - [`workloads`], `owner`, `operators`: a pod's workload, the kinds that own ReplicaSets, and operators that manage a pod.
 //! - [`budgets`]: what a PDB allows, and whether the eviction API would reject a pod.
@@ -96,7 +96,7 @@ pub mod reboots;
 pub mod rehearsal;
 pub mod request_labels;
 pub mod returned_pods;
-mod role;
+pub mod role;
 pub mod rollout;
 pub mod scale_down;
 pub mod scale_up_delay;

@@ -50,6 +50,7 @@ pub fn warnings(facts: &ClusterFacts, drain_timeout: Duration) -> Vec<String> {
     let rules = DrainRules::of(&facts.spec);
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let budgets = by_namespace(&facts.budgets, |budget| &budget.metadata);
+    let with_workers = facts.workloads_with_workers();
     for packed in &facts.pods {
         let found = &packed.unpack();
         let pod = &found.pod;
@@ -59,9 +60,10 @@ pub fn warnings(facts: &ClusterFacts, drain_timeout: Duration) -> Vec<String> {
         }
         let name = pod_fields::workload(pod).unwrap_or_else(|| format!("pod/{}", pod_fields::name(pod)));
         let subject = format!("{name} in {}", pod_fields::namespace(pod));
+        let has_workers = with_workers.contains(&(pod_fields::namespace(pod), name));
         let group = groups.entry((subject, &*packed.summary.node)).or_default();
         let budgets = budgets.get(pod_fields::namespace(pod)).map(Vec::as_slice);
-        group.push(wait(facts, found, budgets.unwrap_or_default()));
+        group.push(wait(facts, found, budgets.unwrap_or_default(), has_workers));
     }
     let mut long: Vec<_> = groups
         .iter()
@@ -83,12 +85,17 @@ pub fn warnings(facts: &ClusterFacts, drain_timeout: Duration) -> Vec<String> {
     sentences.chain(rest).collect()
 }
 
-fn wait<'a>(facts: &'a ClusterFacts, found: &ParsedPod, budgets: &[&PodDisruptionBudget]) -> PodWaits<'a> {
+fn wait<'a>(
+    facts: &'a ClusterFacts,
+    found: &ParsedPod,
+    budgets: &[&PodDisruptionBudget],
+    has_workers: bool,
+) -> PodWaits<'a> {
     let (pod, interceptors) = (&found.pod, facts.interceptors(found).interceptors);
     let has = |name: &str| interceptors.iter().any(|one| one.name == name);
     let workload = facts.workloads.of(pod).filter(|_| pod_fields::is_ready(pod));
     let workload = workload.filter(|workload| match &workload.deployment {
-        Some(_) => has(DEPLOYMENT_INTERCEPTOR) && awaits_replacement(facts, found, budgets),
+        Some(_) => has(DEPLOYMENT_INTERCEPTOR) && awaits_replacement(facts, found, budgets, has_workers),
         None => {
             has(STATEFUL_SET_INTERCEPTOR) && workload.stateful_set.is_some_and(|set| set.keeps_a_replica())
         }
@@ -124,7 +131,12 @@ fn wait<'a>(facts: &'a ClusterFacts, found: &ParsedPod, budgets: &[&PodDisruptio
 /// Whether the Deployment interceptor is expected to surge the pod in a drain or, if `maxSurge` is 0, to limit how many of the
 /// workload's pods leave at a time. This follows from specs, such as the workload's and its PDBs', and not from the cluster's
 /// present health or capacity.
-fn awaits_replacement(facts: &ClusterFacts, found: &ParsedPod, budgets: &[&PodDisruptionBudget]) -> bool {
+fn awaits_replacement(
+    facts: &ClusterFacts,
+    found: &ParsedPod,
+    budgets: &[&PodDisruptionBudget],
+    has_workers: bool,
+) -> bool {
     let surging = facts
         .workloads
         .of(&found.pod)
@@ -141,6 +153,7 @@ fn awaits_replacement(facts: &ClusterFacts, found: &ParsedPod, budgets: &[&PodDi
         .copied()
         .filter(|budget| budgets::selects(budget, namespace, labels));
     let lasting = PodFacts {
+        is_coordinator: has_workers || workload.controls_workload,
         never_allowing_budget: surge::never_allowing_budget(selecting),
         ..workload.configured_facts(&deployment.template, found.names_surge(), &facts.claims)
     };

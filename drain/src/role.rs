@@ -4,13 +4,29 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::owner::ReplicaSetOwner;
+use crate::pod_fields;
 use crate::pods::controller;
 use crate::surge::has_detachment_metadata;
 
 /// Whether a Deployment or an Argo Rollout directly controls a pod that is not one of its replicas, such as a worker that a
 /// coordinator starts. Replicas are owned by a ReplicaSet, unless a surge has detached them.
-pub(crate) fn is_worker_of_workload(pod: &ObjectMeta) -> bool {
+///
+/// Given a workload's metadata, this tells whether a Deployment or an Argo Rollout controls that workload.
+#[must_use]
+pub fn is_worker_of_workload(pod: &ObjectMeta) -> bool {
     controller(pod).is_some_and(|owner| ReplicaSetOwner::of(owner).is_some()) && !has_detachment_metadata(pod)
+}
+
+/// The namespace and the name (such as `deployment/web`) of the Deployment or Argo Rollout that controls this workload, or this
+/// pod [as a worker](is_worker_of_workload). Such a controller is a *coordinator*.
+pub(crate) fn coordinator_of(object: &ObjectMeta) -> Option<(&str, String)> {
+    if !is_worker_of_workload(object) {
+        return None;
+    }
+    Some((
+        object.namespace.as_deref().unwrap_or_default(),
+        pod_fields::workload_of(object)?,
+    ))
 }
 
 /// Whether the pod is a task, whose work an eviction interrupts, and not a replica of a service.

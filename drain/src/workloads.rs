@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::names::sanitized;
 use crate::surge::{ArgoRollout, PodFacts, TemplateFacts};
-use crate::{budgets, pod_fields, pods, shell, surge, trim};
+use crate::{budgets, pod_fields, pods, role, shell, surge, trim};
 
 /// What the keys of Drydock's annotations have in common.
 const OWN_DOMAIN: &str = "coordination.k8s.io/";
@@ -87,6 +87,8 @@ pub struct WorkloadSummary {
     pub(crate) deployment: Option<surge::Deployment>,
     pub(crate) stateful_set: Option<surge::StatefulSet>,
     pub(crate) template_labels: Option<BTreeMap<String, String>>,
+    /// Whether it controls another workload, and so [is a coordinator](PodFacts::is_coordinator).
+    pub(crate) controls_workload: bool,
     autoscaler: Option<Autoscaler>,
     is_data_store: bool,
 }
@@ -147,6 +149,7 @@ impl WorkloadSummary {
                 .metadata
                 .as_ref()
                 .and_then(|metadata| metadata.labels.clone()),
+            controls_workload: false,
             autoscaler: None,
             is_data_store: is_data_store(template),
         }
@@ -215,8 +218,8 @@ impl WorkloadSummary {
         )
     }
 
-    /// The inputs of the surge rules that follow from the workload's spec, its HPA and its PVCs. They assume a healthy pod, free
-    /// capacity and no PDB.
+    /// The inputs of the surge rules that follow from the workloads' specs, the HPA and the PVCs. They assume a healthy pod, free
+    /// capacity, no PDB, and no [workers](role::is_worker_of_workload).
     pub(crate) fn configured_facts<'a>(
         &self,
         template: &'a TemplateFacts,
@@ -241,6 +244,7 @@ impl WorkloadSummary {
             double_counting_budget: None,
             exclusive_claim: template.claims.iter().find(is_exclusive).map(String::as_str),
             allows_second_writer: self.allows_second_writer(is_named_on_pod),
+            is_coordinator: self.controls_workload,
             never_allowing_budget: None,
             is_needed_by_budget: false,
             obstacle: None,
@@ -336,6 +340,14 @@ impl Workloads {
             // running pods. Argo would be mistaken for such an operator, since it labels pods by their role in an update.
             (workload.deployment, workload.template_labels) = (Some(facts), None);
             all.extend([keyed(workload)]);
+        }
+        let coordinators = all.values().filter_map(|one| role::coordinator_of(&one.metadata));
+        let coordinators: Vec<_> = coordinators
+            .map(|(namespace, name)| (namespace.to_owned(), name))
+            .collect();
+        for coordinator in coordinators {
+            all.entry(coordinator)
+                .and_modify(|one| one.controls_workload = true);
         }
         for autoscaler in autoscalers {
             let (metadata, target) = (&autoscaler.metadata, &autoscaler.spec.scale_target_ref);

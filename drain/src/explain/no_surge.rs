@@ -11,24 +11,31 @@ use super::steps::{Advice, text_only, with_undo};
 use super::{Explanation, Facts};
 use crate::surge::{self, DEPLOYMENT_INTERCEPTOR, NoSurgeReason, SURGE_ANNOTATION, SurgeMethod, SurgeOptIn};
 use crate::workloads::owner;
-use crate::{budgets, pod_fields, shell};
+use crate::{budgets, pod_fields, role, shell};
 
-/// The surge method that the pod's Deployment or Argo Rollout allows, or why it allows none. `None` if the pod has no such
-/// workload, the workload has opted out, a surge has already detached the pod from its ReplicaSet, or surges are known to be
-/// turned off.
+/// The surge method that the pod's Deployment or Argo Rollout allows, or why it allows none. `None` if the pod is no replica of
+/// such a workload, the workload has opted out, a surge has already detached the pod from its ReplicaSet, or surges are known to
+/// be turned off.
 fn method(facts: &Facts<'_>) -> Option<Result<SurgeMethod, NoSurgeReason>> {
     if facts.related.is_surge_off {
         return None;
     }
-    let pod = facts
-        .pod
-        .filter(|pod| !surge::has_detachment_metadata(&pod.metadata))?;
+    let pod = facts.pod.filter(|pod| {
+        !surge::has_detachment_metadata(&pod.metadata) && !role::is_worker_of_workload(&pod.metadata)
+    })?;
     let workload = facts.related.workloads.of(pod);
     let workload = workload.filter(|one| surge::opt_in(&one.metadata) != Ok(Some(false)))?;
     let deployment = workload.deployment.as_ref()?;
     let is_named = Declarations::of_pod(&json!({"metadata": pod.metadata})).names(DEPLOYMENT_INTERCEPTOR);
     let mut lasting = workload.configured_facts(&deployment.template, is_named, &facts.related.claims);
     lasting.never_allowing_budget = surge::never_allowing_budget(budgets::of_pod(pod, facts.budgets));
+    let own = Some((pod_fields::namespace(pod), workload.name.clone()));
+    let mut unfinished = facts
+        .related
+        .neighbours
+        .iter()
+        .filter(|other| !pod_fields::is_terminal(other));
+    lasting.is_coordinator |= unfinished.any(|other| role::coordinator_of(&other.metadata) == own);
     let has_opted_in = is_named || surge::opt_in(&workload.metadata) == Ok(Some(true));
     let consent = if has_opted_in {
         SurgeOptIn::Explicit

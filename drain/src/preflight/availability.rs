@@ -173,7 +173,9 @@ fn remedy(
         SurgeOutcome::Skipped(NoSurgeReason::NoSurge(_)) | SurgeOutcome::Paced(None) if !is_set => {
             "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/max-surge=1."
         }
-        SurgeOutcome::Skipped(NoSurgeReason::NotAnnotated(_) | NoSurgeReason::OptedOut(_)) => {
+        SurgeOutcome::Skipped(
+            NoSurgeReason::NotAnnotated(_) | NoSurgeReason::OptedOut(_) | NoSurgeReason::Coordinator(_),
+        ) => {
             "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true."
         }
         SurgeOutcome::Skipped(NoSurgeReason::Recreate) if has_exclusive_claim => {

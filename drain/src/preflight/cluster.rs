@@ -32,6 +32,8 @@ pub(super) struct IndexedCluster<'a> {
     pub(super) exclusive_claims: BTreeSet<(&'a str, &'a str)>,
     /// Namespace and name of the `ReadWriteMany` PVCs.
     pub(super) shared_claims: BTreeSet<(&'a str, &'a str)>,
+    /// See [`ClusterFacts::workloads_with_workers`].
+    pub(super) with_workers: BTreeSet<(&'a str, String)>,
     services: SelectorIndex<'a>,
     pub(super) now: Timestamp,
 }
@@ -67,6 +69,7 @@ impl<'a> IndexedCluster<'a> {
             ready,
             exclusive_claims: claims(surge::is_exclusive),
             shared_claims: claims(is_shared),
+            with_workers: facts.workloads_with_workers(),
             services: SelectorIndex::new(&services.collect::<Vec<_>>()),
             now,
         }

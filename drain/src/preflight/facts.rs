@@ -1,7 +1,7 @@
 //! The cluster objects and controller settings from which `kubectl drydock check` and `preflight` predict a drain. A *surge*
 //! starts a pod's replacement before the eviction.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use drydock_client::evictionhook::EvictionHook;
@@ -23,7 +23,7 @@ use super::pod_summary::{PackedPod, PodSummary};
 use crate::interceptors::{self, DeclaredInterceptors, RuleSource};
 use crate::surge::{self, Deployment, NoSurgeReason, ReplicaSetOwner, SurgeMode, SurgeOptIn};
 use crate::workloads::Workloads;
-use crate::{agent, operators, pod_fields, pods};
+use crate::{agent, operators, pod_fields, pods, role};
 
 /// A validating or a mutating webhook.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -129,10 +129,13 @@ impl ClusterFacts {
         )
     }
 
-    /// Whether surges are enabled for the pod's Deployment or Argo Rollout, or why not. `None` if the pod has no known workload
-    /// of those kinds.
+    /// Whether surges are enabled for the pod's Deployment or Argo Rollout, or why not. `None` unless the pod is a replica of a
+    /// known workload of those kinds.
     pub(super) fn surge_opt_in(&self, found: &ParsedPod) -> Option<Result<SurgeOptIn, NoSurgeReason>> {
-        let workload = self.workloads.of(&found.pod)?;
+        let workload = self
+            .workloads
+            .of(&found.pod)
+            .filter(|_| !role::is_worker_of_workload(&found.pod.metadata))?;
         let kind = workload.deployment.as_ref()?.kind;
         if self.is_kind_not_surged(kind) {
             return Some(Err(NoSurgeReason::RolloutsOff));
@@ -228,6 +231,14 @@ impl ClusterFacts {
         self.all_pods
             .iter()
             .chain(self.pods.iter().map(|pod| &pod.summary))
+    }
+
+    /// The namespaces and names of the workloads that have an unfinished [worker](role::is_worker_of_workload).
+    pub(crate) fn workloads_with_workers(&self) -> BTreeSet<(&str, String)> {
+        let unfinished = self.pod_summaries().filter(|pod| !pod.is_terminal);
+        unfinished
+            .filter_map(|pod| role::coordinator_of(&pod.metadata))
+            .collect()
     }
 
     /// Each known pod once.

@@ -363,6 +363,7 @@ impl<'a> Simulation<'a> {
             admission: &self.admission,
             disruptions: &self.disruptions,
             exclusive_claims: &cluster.exclusive_claims,
+            with_workers: &cluster.with_workers,
             replicas: SimulatedReplicas {
                 ready: ready.unwrap_or_default(),
                 ..lost.unwrap_or_default()

@@ -28,7 +28,7 @@ use crate::surge::{
     TemplateFacts,
 };
 use crate::workloads::WorkloadSummary;
-use crate::{budgets, karpenter, pod_fields, pods};
+use crate::{budgets, karpenter, pod_fields, pods, role};
 
 const ONLY_DEPLOYMENTS: &str = "only Deployments and Argo Rollouts get a replacement first";
 
@@ -207,6 +207,8 @@ pub(super) struct SurgeContext<'s, 'a> {
     pub(super) disruptions: &'s SimulatedDisruptions<'a>,
     /// Namespace and name of the claims that only one node can mount.
     pub(super) exclusive_claims: &'s BTreeSet<(&'a str, &'a str)>,
+    /// See [`ClusterFacts::workloads_with_workers`].
+    pub(super) with_workers: &'s BTreeSet<(&'a str, String)>,
     pub(super) replicas: SimulatedReplicas,
     pub(super) node: Option<&'s Node>,
 }
@@ -215,6 +217,9 @@ impl SurgeContext<'_, '_> {
     pub(super) fn surge_outcome(&self, found: &ParsedPod, declared: &DeclaredInterceptors) -> SurgeOutcome {
         if self.drain.is_plain {
             return SurgeOutcome::WithoutDrydock;
+        }
+        if role::is_worker_of_workload(&found.pod.metadata) {
+            return SurgeOutcome::None("no ReplicaSet replaces the pod".to_owned());
         }
         match self.of_workload_interceptor(found, declared) {
             SurgeOutcome::Skipped(_) | SurgeOutcome::None(_) | SurgeOutcome::Paced(_)
@@ -243,7 +248,11 @@ impl SurgeContext<'_, '_> {
     /// Whether the HPA interceptor raises `minReplicas` to get an extra pod.
     fn is_raised(&self, pod: &Pod, declared: &DeclaredInterceptors) -> bool {
         let facts = self.facts;
-        let Some(workload) = facts.workloads.of(pod) else {
+        let Some(workload) = facts
+            .workloads
+            .of(pod)
+            .filter(|_| !role::is_worker_of_workload(&pod.metadata))
+        else {
             return false;
         };
         let is_named = names_hpa(declared);
@@ -354,6 +363,12 @@ impl SurgeContext<'_, '_> {
                 .map(|one| budgets::name(one)),
             exclusive_claim: self.exclusive_claim(pod, deployment),
             allows_second_writer: workload.is_some_and(|one| one.allows_second_writer(found.names_surge())),
+            is_coordinator: workload.is_some_and(|one| {
+                one.controls_workload
+                    || self
+                        .with_workers
+                        .contains(&(pod_fields::namespace(pod), one.name.clone()))
+            }),
             never_allowing_budget: surge::never_allowing_budget(selecting.iter().copied()),
             is_needed_by_budget: selecting
                 .iter()

@@ -344,6 +344,11 @@ pub enum NoSurgeReason {
         "a second pod would write to the volume {1}, and the {0} itself lacks the annotation {SURGE_ANNOTATION}=true"
     )]
     SecondWriter(ReplicaSetOwner, String),
+    #[error(
+        "the {0} directly controls other pods or workloads, whose work a second pod could repeat, and the {0} itself lacks \
+         the annotation {SURGE_ANNOTATION}=true"
+    )]
+    Coordinator(ReplicaSetOwner),
     #[error("the pod template can only run on one node")]
     Pinned,
     #[error("the PDB {0} never allows a disruption")]
@@ -422,6 +427,9 @@ pub struct PodFacts<'a> {
     pub exclusive_claim: Option<&'a str>,
     /// Whether its workload [allows a second writer](super::allows_second_writer).
     pub allows_second_writer: bool,
+    /// Whether its workload directly controls another workload, or an unfinished pod that is not one of its replicas. Flink's
+    /// `JobManager` does, and a second one could run the job twice.
+    pub is_coordinator: bool,
     /// One of the pod's PDBs that [`never_allows`] a disruption.
     pub never_allowing_budget: Option<&'a str>,
     /// Whether one of the pod's PDBs [`needs_every_replica`].
@@ -489,6 +497,9 @@ pub fn method(
         (Some(claim), ..) => Err(NoSurgeReason::ExclusiveClaim(claim.to_owned())),
         _ if forbids_second_writer && let Some(volume) = &pod.template.shared_volume => {
             Err(NoSurgeReason::SecondWriter(deployment.kind, volume.clone()))
+        }
+        _ if pod.is_coordinator && consent != SurgeOptIn::Explicit && deployment.max_surge > 0 => {
+            Err(NoSurgeReason::Coordinator(deployment.kind))
         }
         (_, Some(budget), _) if is_implied => Err(NoSurgeReason::BudgetNeverAllows(budget.to_owned())),
         _ if deployment.max_surge == 0 && is_implied => Err(NoSurgeReason::NoSurge(deployment.kind)),

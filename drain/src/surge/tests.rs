@@ -20,6 +20,7 @@ const HEALTHY: PodFacts<'static> = PodFacts {
     double_counting_budget: None,
     exclusive_claim: None,
     allows_second_writer: false,
+    is_coordinator: false,
     never_allowing_budget: None,
     is_needed_by_budget: false,
     obstacle: None,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use drydock_drain::role::is_worker_of_workload;
 use drydock_drain::surge::{
     self, Deployment, MaxSurge, ReplicaSetOwner, StatefulSet, SurgeMode, TemplateFacts, Topology,
 };
@@ -86,6 +87,14 @@ impl<F: WorkloadFacts> WatchedKind<F> {
         Key::of_controller(&*self.get(key)?)
     }
 
+    /// Whether the Deployment or Argo Rollout with this key controls an object of this kind.
+    fn has_dependent_of(&self, owner: &Key) -> bool {
+        self.index
+            .get([owner])
+            .iter()
+            .any(|one| is_worker_of_workload(&one.metadata))
+    }
+
     fn add_dependents(&self, owners: &mut Vec<Key>) {
         let dependents = self.index.get(owners.iter());
         owners.extend(dependents.iter().map(|dependent| Key::of(&**dependent)));
@@ -150,9 +159,15 @@ impl WorkloadCaches {
         cluster
     }
 
-    /// The pod's controller, that controller's controller, and so on, up to `MAX_OWNERS`.
+    /// The pod's controller, that controller's controller, and so on, up to `MAX_OWNERS`. The chain ends before a Deployment or
+    /// an Argo Rollout of which the pod is no replica: see [`Self::is_coordinator`].
     pub(super) fn owners(&self, pod: &Pod) -> impl Iterator<Item = Key> {
-        std::iter::successors(Key::of_controller(pod), |key| self.controller(key)).take(MAX_OWNERS)
+        let first = Key::of_controller(pod).filter(|_| !is_worker_of_workload(&pod.metadata));
+        let owners = std::iter::successors(first, |key| {
+            self.controller(key)
+                .filter(|owner| key.kind == "ReplicaSet" || ReplicaSetOwner::named(&owner.kind).is_none())
+        });
+        owners.take(MAX_OWNERS)
     }
 
     /// The controller of the cached object with this key.
@@ -189,18 +204,34 @@ impl WorkloadCaches {
     }
 
     /// The pods of the workload that `key` names. For an HPA's key, these are the pods of its scale target. For a pod's key, the
-    /// result is that pod alone.
+    /// result is that pod alone. A Deployment or an Argo Rollout has only its replicas, detached or not.
     pub(super) fn pods(&self, key: &Key) -> Vec<Arc<Pod>> {
         if key.kind == "Pod" {
             return Vec::from_iter(self.context.stores.pods.get(&key.namespace, &key.name));
         }
         let target = self.autoscalers.get(key).and_then(|hpa| hpa.facts.target.clone());
-        let mut owners = vec![target.unwrap_or_else(|| key.clone())];
-        self.stateful_sets.add_dependents(&mut owners);
-        self.deployments.add_dependents(&mut owners);
-        self.rollouts.add_dependents(&mut owners);
+        let workload = target.unwrap_or_else(|| key.clone());
+        let has_only_replica_sets = ReplicaSetOwner::named(&workload.kind).is_some();
+        let mut owners = vec![workload];
+        if !has_only_replica_sets {
+            self.stateful_sets.add_dependents(&mut owners);
+            self.deployments.add_dependents(&mut owners);
+            self.rollouts.add_dependents(&mut owners);
+        }
         self.replica_sets.add_dependents(&mut owners);
-        self.pods.get(&owners)
+        let mut pods = self.pods.get(&owners);
+        pods.retain(|pod| !is_worker_of_workload(&pod.metadata));
+        pods
+    }
+
+    /// Whether the Deployment or Argo Rollout with this key [is a coordinator](surge::PodFacts::is_coordinator).
+    pub(super) fn is_coordinator(&self, key: &Key) -> bool {
+        // Count a worker that is terminating: the same drain may have evicted it a moment ago.
+        let is_worker = |pod: &Arc<Pod>| !pod.is_terminal() && is_worker_of_workload(&pod.metadata);
+        self.pods.get([key]).iter().any(is_worker)
+            || self.deployments.has_dependent_of(key)
+            || self.rollouts.has_dependent_of(key)
+            || self.stateful_sets.has_dependent_of(key)
     }
 
     /// The PDBs that select the pod.

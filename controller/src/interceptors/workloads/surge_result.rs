@@ -39,6 +39,7 @@ impl From<&NoSurgeReason> for SurgeResult {
             | NoSurgeReason::NotAnnotated(_)
             | NoSurgeReason::OptedOut(_)
             | NoSurgeReason::OtherController
+            | NoSurgeReason::Coordinator(_)
             | NoSurgeReason::OverwrittenHpa(_)
             | NoSurgeReason::Terminating
             | NoSurgeReason::NoReplicas(_) => Self::Other,

@@ -401,5 +401,5 @@ fn the_workers_of_a_deployment_are_not_its_replicas() {
             "pods.1.metadata.ownerReferences",
             owner("apps/v1", "Deployment", "web"),
         );
-    assert!(coordinator.ends("Down Unharmed").mentions("SingleReplica"));
+    assert!(coordinator.ends("Down Down").mentions("SingleReplica"));
 }

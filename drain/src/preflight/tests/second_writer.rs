@@ -104,3 +104,44 @@ fn a_rollout_consents_for_itself_also_with_the_template_of_a_deployment() {
         .with("rollout.metadata.annotations", json!({SURGE_ANNOTATION: "true"}))
         .ends("Down Unharmed");
 }
+
+#[test]
+fn only_the_workload_itself_consents_to_a_second_coordinator() {
+    let opt_in = json!({SURGE_ANNOTATION: "true"});
+    let owners = json!([{"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "controller": true}]);
+    let child = json!([{"metadata": {"name": "tasks", "namespace": "shop", "ownerReferences": owners}}]);
+    let only_a = |pods| {
+        upgraded(pods)
+            .with("drain", json!(["a"]))
+            .with("deployment.spec.replicas", 1)
+    };
+    let with_worker = only_a("ab")
+        .with("pods.1.metadata.ownerReferences", owners)
+        .with("pods.1.metadata.labels", json!({}));
+    for coordinator in [
+        &with_worker,
+        &only_a("a").with("deployments", child.clone()),
+        &only_a("a").with("sets", child),
+    ] {
+        assert!(coordinator.ends("Down Down").mentions("controls other pods"));
+        coordinator.pdb(1, 1).ends("Blocks Blocks");
+        coordinator
+            .with("namespace.metadata.annotations", opt_in.clone())
+            .ends("Down Down");
+        coordinator
+            .with("deployment.metadata.annotations", opt_in.clone())
+            .ends("Down Unharmed");
+    }
+    with_worker
+        .with("pods.1.status.phase", "Succeeded")
+        .ends("Down Unharmed");
+
+    // The opt-in brings the worker no surge, so nothing opens its PDB.
+    let worker = with_worker
+        .with("deployment.metadata.annotations", opt_in)
+        .with("drain", json!(["b"]));
+    worker
+        .with("pods.1.metadata.labels.app", "web")
+        .pdb(2, 2)
+        .says("severity: Blocks, check: BudgetNever");
+}

@@ -123,9 +123,10 @@ pub(super) fn decide<'a>(
                 round.is_steady = false;
                 round.skip(member, &skip)
             }
-            (Err(skip @ NoSurgeReason::SecondWriter(..)), Some(detachment)) => {
-                round.stop_second_writer(member, since, detachment, &skip)
-            }
+            (
+                Err(skip @ (NoSurgeReason::SecondWriter(..) | NoSurgeReason::Coordinator(_))),
+                Some(detachment),
+            ) => round.stop_second_instance(member, since, detachment, &skip),
             (Err(skip), Some(detachment)) if skip.may_be_temporary() && member.blocking_pdb.is_some() => {
                 round.await_replacement(member, since, detachment)
             }
@@ -258,12 +259,12 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         kept.unwrap_or_else(|| self.release(member, WorkloadVerdict::not_surged(skip)))
     }
 
-    /// Ends a surge in which the pod and its replacement could both write to one volume. Reattaches the pod if its replacement is
-    /// not ready, and releases the pod unless it has to wait for its PDB.
+    /// Ends a surge in which the pod and its replacement could both write to one volume, or both coordinate workers. Reattaches
+    /// the pod if its replacement is not ready, and releases the pod unless it has to wait for its PDB.
     ///
-    /// Such a surge can exist if the pod was detached before its workload's opt-in annotation was removed, or by an older version
-    /// of Drydock that lacked this rule.
-    fn stop_second_writer(
+    /// Such a surge can exist if the pod was detached before its workload's opt-in annotation was removed, before the workload
+    /// had workers, or by an older version of Drydock that lacked this rule.
+    fn stop_second_instance(
         &mut self,
         member: &'a WorkloadPod,
         since: Timestamp,

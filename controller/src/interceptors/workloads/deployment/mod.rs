@@ -196,6 +196,7 @@ struct ReplicaSetSurgeFacts {
     has_schedulable_node: bool,
     topology: Topology,
     has_soft_spread: bool,
+    is_coordinator: bool,
     detached: usize,
 }
 
@@ -224,6 +225,7 @@ impl ReplicaSetSurgeFacts {
                 .is_none_or(|constraints| stores.has_schedulable_node(constraints, workload.pods.values())),
             has_soft_spread: keeps_soft_spread && host.is_some_and(|host| topology.has_soft_spread(&host)),
             topology,
+            is_coordinator: cluster.is_coordinator(&workload.key),
             detached: view
                 .members
                 .iter()
@@ -269,6 +271,7 @@ fn method(
             deployment.facts.replicas,
             autoscaler.is_some_and(|hpa| surge::is_meant_to_scale_out(&hpa.metadata, hpa.facts.max_replicas)),
         ),
+        is_coordinator: set_facts.is_coordinator,
         never_allowing_budget: surge::never_allowing_budget(budgets.iter().map(Arc::as_ref)),
         is_needed_by_budget: budgets
             .iter()

@@ -83,6 +83,7 @@ fn method_now(
         has_schedulable_node: constraints.is_none_or(|one| stores.has_schedulable_node(one, [pod])),
         topology,
         has_soft_spread: false,
+        is_coordinator: cluster.is_coordinator(&key(cluster, pod)?),
         detached: 0,
     };
     let namespace = cluster.context.stores.namespaces.get("", pod.namespace());

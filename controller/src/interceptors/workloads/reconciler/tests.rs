@@ -298,3 +298,70 @@ async fn hooks_learn_how_many_pods_an_owner_wants_also_when_a_deploy_has_moved_s
         assert_eq!((wanted["db"], wanted["web-a"]), (3, expected));
     }
 }
+
+/// The things that the Deployment `web` can control beside its ReplicaSets, each with a pod named `worker`.
+fn coordinated() -> [Value; 4] {
+    let (child, direct) = (
+        json!({"metadata": owned_by("Deployment", "web")}),
+        pod_of_owner("Deployment", "web"),
+    );
+    let mut terminating = direct.clone();
+    terminating["metadata"]["deletionTimestamp"] = json!(at(NOW));
+    [
+        json!({"pods": {"worker": direct}}),
+        json!({"pods": {"worker": terminating}}),
+        json!({"statefulsets": {"tasks": child}, "pods": {"worker": pod_of_owner("StatefulSet", "tasks")}}),
+        json!({
+            "deployments": {"tasks": child}, "replicasets": {"tasks-a": {"metadata": owned_by("Deployment", "tasks")}},
+            "pods": {"worker": pod_of_owner("ReplicaSet", "tasks-a")},
+        }),
+    ]
+}
+
+#[tokio::test]
+async fn a_coordinator_is_evicted_at_once_unless_it_opts_in_itself() {
+    let inherited = json!({"namespaces": {"shop": {"metadata": annotated("true")}}});
+    let opted_in = json!({"deployments": {"web": {"metadata": annotated("true")}}});
+    for workers in coordinated() {
+        for consent in [&json!({}), &inherited] {
+            let cluster = cluster(web(true), &[&workers, consent]);
+            let plan = plan(&deployment::INTERCEPTOR, &cluster, &["old"]);
+            let verdict = &plan.verdicts["old"];
+            assert!(
+                matches!(verdict, WorkloadVerdict::Complete(_, why) if why.contains("controls other pods")),
+                "{workers} {verdict:?}"
+            );
+            assert!(plan.writes.is_empty(), "{workers}");
+            let old = cluster.context.stores.pods.get("shop", "old").unwrap();
+            assert_eq!(deployment::skip(&cluster, &old), Some(SurgeResult::Other));
+        }
+        assert!(
+            adds_pod(
+                &deployment::INTERCEPTOR,
+                &cluster(web(true), &[&workers, &opted_in])
+            ),
+            "{workers}"
+        );
+    }
+    let finished = json!({"pods": {"worker": {"status": {"phase": "Succeeded"}}}});
+    assert!(adds_pod(
+        &deployment::INTERCEPTOR,
+        &cluster(web(true), &[&coordinated()[0], &finished])
+    ));
+}
+
+#[tokio::test]
+async fn a_worker_is_decided_apart_from_its_coordinator() {
+    let scaled = autoscaler(&annotated("true"), ("Deployment", "web"), 5);
+    let [direct, _, of_stateful_set, _] = coordinated();
+    for workers in [direct, of_stateful_set] {
+        let cluster = cluster(web(true), &[&workers, &scaled]);
+        for interceptor in [&deployment::INTERCEPTOR, &hpa::INTERCEPTOR] {
+            let plan = plan(interceptor, &cluster, &["worker"]);
+            assert!(
+                plan.writes.is_empty() && plan.verdicts["worker"].is_final(),
+                "{workers}"
+            );
+        }
+    }
+}
