@@ -51,6 +51,8 @@ pub struct Pod {
     /// When the pod's condition `PodScheduled` last changed, or else when the pod was created. For a pod that has a node, this is
     /// when it was bound.
     pub bound_at: Option<jiff::Timestamp>,
+    /// When the pod's condition `Ready` last changed, unless the pod is ready.
+    pub unready_since: Option<jiff::Timestamp>,
 }
 
 /// The wire form of a pod. Fields that are not listed here are skipped without being decoded.
@@ -97,6 +99,10 @@ impl From<SentPod> for Pod {
         let bound_at = bound_at
             .or(metadata.creation_timestamp.as_ref())
             .map(|time| time.0);
+        let readiness = status.conditions.iter().find(|one| one.type_ == "Ready");
+        let unready_since = readiness
+            .filter(|one| !one.is_ready())
+            .and_then(|one| Some(one.since.as_ref()?.0));
         let has_limited = spec.tolerations.iter().any(taints::is_limited);
         spec.tolerations.retain(|toleration| {
             has_limited || pods::tolerates_drain_taint(toleration) || pods::tolerates_cordon(toleration)
@@ -138,6 +144,7 @@ impl From<SentPod> for Pod {
             is_placed_by_creator,
             is_evicted,
             bound_at,
+            unready_since,
         }
     }
 }

@@ -163,14 +163,10 @@ pub fn has_become_last(
     has_changed && ReplicaScope::Staying.is_last_among(stores, pod, &others, now)
 }
 
-/// Whether the pod is not ready, and was created, or made unready by Drydock, after `since`. The cache does not keep the time at
-/// which a pod became unready for any other reason.
+/// Whether the pod is not ready, and was created or became unready after `since`.
 fn is_lost_since(pod: &Pod, since: Timestamp) -> bool {
-    let readiness = pod.status.conditions.iter().filter(|one| one.type_ == "Ready");
-    let mut changes = readiness
-        .filter_map(|one| one.since.as_ref())
-        .chain(&pod.metadata.creation_timestamp);
-    !pod.is_ready() && changes.any(|time| time.0 > since)
+    let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
+    !pod.is_ready() && pod.unready_since.max(created) > Some(since)
 }
 
 #[cfg(test)]

@@ -92,3 +92,27 @@ fn each_scope_counts_its_own_stand_ins() {
         assert_eq!(found.concat(), expected, "{uid} {node:?} {state} {ending:?}");
     }
 }
+
+#[test]
+fn a_pod_whose_surge_has_run_out_of_time_becomes_last_if_the_other_replica_fails_afterwards() {
+    let readiness = |status: &str, second| json!({"status": {"conditions": [{"type": "Ready", "status": status, "lastTransitionTime": at(second)}]}});
+    let created = json!({"metadata": {"creationTimestamp": at(101)}, "status": {"conditions": []}});
+    for ending in [InterceptorOutcome::TimedOut, InterceptorOutcome::Stopped] {
+        for (other, expected) in [
+            (&readiness("False", 101), true),
+            (&readiness("Unknown", 101), true),
+            (&created, true),
+            (&readiness("True", 101), false),
+            // The surge has already waited for this replica, and a new one would end in the same way.
+            (&readiness("False", 100), false),
+        ] {
+            let (pod, request) = (
+                replica("m", Some("own"), &json!({})),
+                request("m", (DEPLOYMENT_INTERCEPTOR, ending, 100)),
+            );
+            let replicas = || Some(vec![Arc::new(replica("z", Some("open"), other))]);
+            let found = has_become_last(&empty_stores(), &request, &pod, replicas, at(200));
+            assert_eq!(found, expected, "{ending:?} {other}");
+        }
+    }
+}
