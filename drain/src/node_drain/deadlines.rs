@@ -120,10 +120,14 @@ pub fn deadline(request: &EvictionRequest) -> Option<Timestamp> {
 /// leave time for the pod's hooks. The surge can also last longer, for example while a PDB rejects the eviction.
 #[must_use]
 pub fn surge_deadline(request: &EvictionRequest) -> Option<Timestamp> {
-    earliest([
-        deadline(request),
-        DrainDeadlines::in_force(request).surge_deadline,
-    ])
+    earliest([deadline(request), early_surge_deadline(request)])
+}
+
+/// The [`surge_deadline`], if the bridge has set one apart from the pod's [`deadline`]. Nothing skips the surge at that time, so
+/// the surge has to end by itself.
+#[must_use]
+pub fn early_surge_deadline(request: &EvictionRequest) -> Option<Timestamp> {
+    DrainDeadlines::in_force(request).surge_deadline
 }
 
 /// The soft deadline by which a surge should be done. The surge is not ended at that time.

@@ -121,8 +121,8 @@ pub(super) fn blocking_pdb(
     BlockingPdb::of(health, &budgets, peers)
 }
 
-/// Sets [`WorkloadPod::blocking_pdb`] for the pods for which `interceptor` is active. `adds_pod` says whether the built-in
-/// interceptor of the given name could add an extra pod.
+/// Sets [`WorkloadPod::blocking_pdb`] and [`WorkloadPod::is_behind_pdb`] for the pods for which `interceptor` is active.
+/// `adds_pod` says whether the built-in interceptor of the given name could add an extra pod.
 pub(super) fn add_blocking_pdbs(
     cluster: &WorkloadCaches,
     interceptor: &str,
@@ -143,9 +143,8 @@ pub(super) fn add_blocking_pdbs(
     };
     let (stores, now) = (&cluster.context.stores, cluster.context.clock.now());
     let ending_turn_helps = |request: &EvictionRequest, pod: &Pod| {
-        // Ending the turn gets the pod past its PDB if the request's `ignoreBudgetsAfter` has passed. It may also do so if a
-        // later interceptor can make the PDB allow the eviction. Do not count on an EvictionHook for that, since a hook's HTTP
-        // call or Job normally waits for the PDB itself.
+        // Ending the turn may get the pod past its PDB if a later interceptor can make the PDB allow the eviction. Do not count
+        // on an EvictionHook for that, since a hook's HTTP call or Job normally waits for the PDB itself.
         let may_unblock_pdb = |name: &str| {
             (is_application_interceptor(name) && hook_name(name).is_none()) || adds_pod(name, pod)
         };
@@ -153,8 +152,7 @@ pub(super) fn add_blocking_pdbs(
             .status
             .iter()
             .flat_map(EvictionRequestStatus::pending_interceptors);
-        request.spec.ignore_budgets_after().is_some_and(|at| at <= now)
-            || pending.any(|name| name != interceptor && may_unblock_pdb(name))
+        pending.any(|name| name != interceptor && may_unblock_pdb(name))
     };
     for member in members
         .iter_mut()
@@ -167,9 +165,11 @@ pub(super) fn add_blocking_pdbs(
             leaving: all.leaving - usize::from(is_leaving(member)),
             ..all
         };
-        member.blocking_pdb = blocking_pdb(cluster, pod, member.is_unready_by_hook, peers).filter(|_| {
-            let request = stores.request_of(pod);
-            request.is_some_and(|request| !ending_turn_helps(&request, pod))
-        });
+        let blocked = blocking_pdb(cluster, pod, member.is_unready_by_hook, peers)
+            .and_then(|pdb| Some((pdb, stores.request_of(pod)?)))
+            .filter(|(_, request)| request.spec.ignore_budgets_after().is_none_or(|at| now < at));
+        member.is_behind_pdb = blocked.is_some();
+        member.blocking_pdb =
+            blocked.and_then(|(pdb, request)| (!ending_turn_helps(&request, pod)).then_some(pdb));
     }
 }

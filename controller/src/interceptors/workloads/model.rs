@@ -147,6 +147,8 @@ pub(super) struct WorkloadPod {
     /// It is left `None` if ending the turn could get the pod past the PDB. That is the case if a later interceptor may make the
     /// PDB allow the eviction, or if the request's `ignoreBudgetsAfter` has passed.
     pub(super) blocking_pdb: Option<BlockingPdb>,
+    /// As `blocking_pdb`, but true even if a later interceptor may make the PDB allow the eviction.
+    pub(super) is_behind_pdb: bool,
     /// When the pod's turn was last kept open only because of `blocking_pdb`.
     pub(super) pdb_blocked_at: Timestamp,
     pub(super) failed_attempt: Option<FailedSurgeAttempt>,

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::evictionhook::hook_name;
-use drydock_client::evictionrequest::HPA_INTERCEPTOR;
+use drydock_client::evictionrequest::{EvictionRequest, HPA_INTERCEPTOR};
 use drydock_client::interceptor::Turn;
 use drydock_drain::hooks::{EvictionRank, EvictionRanking};
 use drydock_drain::interceptor_outcome::InterceptorOutcome;
@@ -590,9 +590,9 @@ impl Reconciler {
     }
 
     /// Applies two rules to `verdict`. If the interceptor surges, a timeout normally does not end the turn while a PDB rejects
-    /// the pod's eviction. And a wait ends early if a later `http` or `job` hook needs the time until the request's deadline.
+    /// the pod's eviction. And a wait can [end early](Self::early_end).
     fn revise(&self, member: &WorkloadPod, pending: &PendingDecision, verdict: &mut WorkloadVerdict) {
-        let (stores, now) = (&self.cluster.context.stores, self.cluster.context.clock.now());
+        let now = self.cluster.context.clock.now();
         match (&*verdict, &member.blocking_pdb) {
             (WorkloadVerdict::TimedOut(message), Some(_)) => {
                 let mut member = member.clone();
@@ -605,19 +605,30 @@ impl Reconciler {
                     *verdict = kept;
                 }
             }
-            // End the wait early if the pod's hooks need the remaining time. That would not help while a PDB rejects the
-            // eviction, since those hooks normally wait for the PDB too.
+            // An early end would not help while a PDB rejects the eviction, since the pod's hooks normally wait for the PDB too.
             (WorkloadVerdict::Wait(..), None) if member.deadline.is_some_and(|end| end <= now) => {
-                let request = pending.turn.request();
-                let due = deadlines::surge_deadline(&request)
-                    .and_then(|deadline| latest_hook_start(stores, &request, deadline));
-                if due.is_some_and(|due| due <= now) {
-                    let message = InterceptorOutcome::Stopped
-                        .message("the pod's hook needs the time that is left until the deadline");
+                if let Some(why) = self.early_end(member, &pending.turn.request()) {
+                    let message = InterceptorOutcome::Stopped.message(why);
                     *verdict = WorkloadVerdict::Complete(SurgeResult::TimedOut, message);
                 }
             }
             _ => {}
         }
+    }
+
+    /// Why the pod's wait has to end now, before its timeout, as a clause: a later `http` or `job` hook needs the time until the
+    /// request's deadline, or the surge has reached a deadline of its own.
+    fn early_end(&self, member: &WorkloadPod, request: &EvictionRequest) -> Option<&'static str> {
+        let context = &self.cluster.context;
+        let has_passed = |time: Option<Timestamp>| time.is_some_and(|time| time <= context.clock.now());
+        let hook_start = deadlines::surge_deadline(request)
+            .and_then(|deadline| latest_hook_start(&context.stores, request, deadline));
+        if has_passed(hook_start) {
+            return Some("the pod's hook needs the time that is left until the deadline");
+        }
+        // Keep a surge that may be the only way past the PDB. Also keep the wait of a StatefulSet's pod, which protects a quorum.
+        let may_end = self.interceptor.later_interceptor_adds_pod.is_some() && !member.is_behind_pdb;
+        (may_end && has_passed(deadlines::early_surge_deadline(request)))
+            .then_some("the drain has no more time for the surge")
     }
 }

@@ -1,7 +1,10 @@
 //! Tests the plans of the workload interceptors, starting from the objects as a watch delivers them. Above all, a surge must not
 //! add a second pod that writes to a volume, and a StatefulSet must not lose its quorum.
 
-use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
+use drydock_client::evictionhook::interceptor_name;
+use drydock_client::evictionrequest::{
+    EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, IMPERATIVE_EVICTION,
+};
 use drydock_drain::surge::{self, SURGE_ANNOTATION, StatefulSet, SurgeMode};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::runtime::watcher::Event;
@@ -67,16 +70,20 @@ fn cluster(mut objects: Value, changes: &[&Value]) -> Arc<WorkloadCaches> {
     Arc::new(cluster)
 }
 
+fn reconciler(interceptor: &'static WorkloadInterceptor, cluster: &Arc<WorkloadCaches>) -> Reconciler {
+    let context = &cluster.context;
+    let queue = WorkQueue::new(Arc::clone(&context.clock), context.metrics.queue("test"));
+    Reconciler::new(interceptor, Arc::clone(cluster), Arc::new(queue))
+}
+
 /// The interceptor's plan while it is active for the pods in `turns`, which belong to one workload.
 fn plan(
     interceptor: &'static WorkloadInterceptor,
     cluster: &Arc<WorkloadCaches>,
     turns: &[&str],
 ) -> WorkloadPlan {
-    let context = &cluster.context;
-    let queue = WorkQueue::new(Arc::clone(&context.clock), context.metrics.queue("test"));
-    let reconciler = Reconciler::new(interceptor, Arc::clone(cluster), Arc::new(queue));
-    let key = reconciler.key(&context.stores.pods.get("shop", turns[0]).unwrap());
+    let reconciler = reconciler(interceptor, cluster);
+    let key = reconciler.key(&cluster.context.stores.pods.get("shop", turns[0]).unwrap());
     let mut workload = reconciler.observe(&key, &WorkloadState::default());
     for member in &mut workload.members {
         if turns.contains(&member.name.as_str()) {
@@ -362,6 +369,70 @@ async fn a_worker_is_decided_apart_from_its_coordinator() {
                 plan.writes.is_empty() && plan.verdicts["worker"].is_final(),
                 "{workers}"
             );
+        }
+    }
+}
+
+/// A PDB that selects all pods, and allows no disruption.
+fn closed_pdb() -> Value {
+    let status =
+        json!({"currentHealthy": 1, "desiredHealthy": 1, "disruptionsAllowed": 0, "expectedPods": 1});
+    json!({"poddisruptionbudgets": {"web": {"spec": {"selector": {}, "minAvailable": 1}, "status": status}}})
+}
+
+#[tokio::test]
+async fn a_surge_ends_at_its_own_deadline_whatever_follows_unless_a_pdb_rejects_the_eviction() {
+    let (open, closed) = (json!({}), closed_pdb());
+    let due = json!({"surgeDeadline": at(NOW), "deadline": at(NOW + 78)});
+    for next in [interceptor_name("idle").as_str(), "own.example.com"] {
+        for (interceptor, deadlines, pdb, ends) in [
+            (&deployment::INTERCEPTOR, &due, &open, true),
+            (&hpa::INTERCEPTOR, &due, &open, true),
+            (&deployment::INTERCEPTOR, &due, &closed, false),
+            (&statefulset::INTERCEPTOR, &due, &open, false),
+            (
+                &deployment::INTERCEPTOR,
+                &json!({"surgeDeadline": at(NOW + 1)}),
+                &open,
+                false,
+            ),
+            // At the pod's deadline it is up to the drainer, which may have stopped, to end the surge.
+            (
+                &deployment::INTERCEPTOR,
+                &json!({"deadline": at(NOW)}),
+                &open,
+                false,
+            ),
+        ] {
+            let name = interceptor.declaration.name;
+            let change = json!({
+                "evictionhooks": {"idle": {"spec": {"podSelector": {}, "wait": {}, "priority": 5000}}},
+                "evictionrequests": {"old": {
+                    "metadata": {"creationTimestamp": at(NOW), "annotations": {EVICTION_BRIDGE_ANNOTATION: deadlines.to_string()}},
+                    "spec": {"requesters": [{"name": EVICTION_BRIDGE_REQUESTER}]},
+                    "status": {"targetInterceptors": [{"name": name}, {"name": next}], "activeInterceptors": [name]},
+                }},
+            });
+            let cluster = cluster(web(true), &[&change, pdb]);
+            let stores = &cluster.context.stores;
+            let (pod, request) = (
+                stores.pods.get("shop", "old").unwrap(),
+                stores.requests.get("shop", "old").unwrap(),
+            );
+            let mut members = [WorkloadPod::new(
+                &pod,
+                WorkloadStage::Active(at(NOW)),
+                String::new(),
+            )];
+            add_blocking_pdbs(
+                &cluster,
+                name,
+                &mut members,
+                &[("old".to_owned(), pod)].into(),
+                |_, _| false,
+            );
+            let why = reconciler(interceptor, &cluster).early_end(&members[0], &request);
+            assert_eq!(why.is_some(), ends, "{name} {next} {deadlines} {pdb}");
         }
     }
 }
