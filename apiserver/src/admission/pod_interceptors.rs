@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
-use drydock_machinery::interceptors::hook::Selection;
+use drydock_machinery::interceptors::hook::{Selection, calls_or_runs_job};
 use drydock_machinery::interceptors::rule::Rule;
-use drydock_machinery::interceptors::{Declarations, RuleSource, resolve};
+use drydock_machinery::interceptors::{Declarations, RuleSource, resolve_with_hooks};
 use drydock_machinery::names::AllowedNames;
 use drydock_machinery::selector::label::may_match;
 use futures_util::future::BoxFuture;
@@ -97,15 +97,19 @@ pub(super) async fn interceptor_order(
     let Ok(hooks) = hooks
         .iter()
         .filter(may_select)
-        .map(Selection::of)
+        .map(|hook| Selection::of(hook).map(|selection| (selection, calls_or_runs_job(&hook.spec))))
         .collect::<Result<Vec<_>, _>>()
     else {
         return Ok(None);
     };
-    let selecting = hooks.iter().filter(|hook| hook.selects(&labels));
+    let selecting = hooks.iter().filter(|(hook, _)| hook.selects(&labels));
+    let acting = selecting.clone().filter(|(_, acts)| *acts);
+    let acting: Vec<_> = acting.map(|(hook, _)| hook.source().name).collect();
     let registered = matching.iter().map(RuleSource::from);
-    declarations.rules = registered.chain(selecting.map(Selection::source)).collect();
-    let order = resolve(&declarations, rules.names());
+    declarations.rules = registered
+        .chain(selecting.map(|(hook, _)| hook.source()))
+        .collect();
+    let order = resolve_with_hooks(&declarations, &acting, rules.names());
     if order.excess.is_some() || !order.unreadable.is_empty() {
         return Ok(None);
     }

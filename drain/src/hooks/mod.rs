@@ -13,6 +13,7 @@ mod wait;
 use drydock_client::evictionhook::{
     ACCEPTED, EvictionHook, EvictionHookSpec, Phase, Slot, SlotCause, hook_name,
 };
+pub use drydock_machinery::interceptors::hook::calls_or_runs_job;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
@@ -49,12 +50,6 @@ pub fn find<'a>(
     hooks
         .iter()
         .find(|hook| name(hook) == wanted && namespace(hook) == in_namespace)
-}
-
-/// Whether the hook calls the pod or runs a Job. Either may take the pod out of service for good, whereas a wait is harmless.
-#[must_use]
-pub const fn calls_or_runs_job(spec: &EvictionHookSpec) -> bool {
-    spec.http.is_some() || spec.job.is_some()
 }
 
 /// The slots that are taken.

@@ -37,6 +37,12 @@ impl InvalidHook {
     }
 }
 
+/// Whether the hook calls the pod or runs a Job. Either may take the pod out of service for good, whereas a wait is harmless.
+#[must_use]
+pub const fn calls_or_runs_job(spec: &EvictionHookSpec) -> bool {
+    spec.http.is_some() || spec.job.is_some()
+}
+
 /// Which pods of its namespace a hook selects, and how many of them may be unavailable.
 #[derive(Debug)]
 pub struct Selection {

@@ -204,3 +204,29 @@ async fn a_new_request_has_the_hooks_of_its_namespace_and_only_registered_respon
     ];
     assert_eq!(created(&served).await, expected);
 }
+
+#[tokio::test]
+async fn a_hook_that_calls_the_pod_or_runs_a_job_follows_a_wait_and_the_surge() {
+    let served = served(json!({"metadata": {"annotations": {LIST: "deployment.apps.k8s.io"}}})).await;
+    for (name, action, spec) in [
+        ("call", "http", json!({"port": "admin", "path": "/leave"})),
+        ("job", "job", json!({"fromCronJob": "leave"})),
+        ("wait", "wait", json!({})),
+    ] {
+        let hook = json!({"apiVersion": "coordination.k8s.io/v1alpha3", "kind": "EvictionHook",
+            "metadata": {"name": name}, "spec": {"podSelector": {}, "timeoutSeconds": 60, action: spec}});
+        served
+            .send(&format!("POST {}", HOOKS.path), &hook)
+            .await
+            .json(201)
+            .await;
+    }
+    let expected = [
+        "wait.hook.drydock",
+        "deployment.apps.k8s.io",
+        "call.hook.drydock",
+        "job.hook.drydock",
+        "imperative-eviction.k8s.io",
+    ];
+    assert_eq!(created(&served).await, expected);
+}
