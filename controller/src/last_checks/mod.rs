@@ -162,6 +162,10 @@ impl LastChecks {
         if let Some(request) = request.filter(|_| !facts.is_out_of_time) {
             self.rechecks.observe(context, request, pod, &mut facts).await;
         }
+        if let Some(request) = request {
+            self.rechecks
+                .note_delay_by_hook(request, facts.resumed_wait.is_some());
+        }
         facts
     }
 

@@ -24,6 +24,8 @@ struct RecheckState {
     /// The namespace and the name of the request.
     key: (String, String),
     hooks: HashMap<String, WaitEvaluation>,
+    /// Whether one of `hooks` delayed the eviction at the last check.
+    is_delayed_by_hook: bool,
     /// Whether the pod got a do-not-evict annotation or label during its surge.
     has_new_do_not_evict: bool,
     /// When the pod was first found to have lost its replacement.
@@ -47,6 +49,21 @@ impl Rechecks {
         lock(&self.0)
             .get(request_uid)
             .is_some_and(|resumed| !resumed.hooks.is_empty())
+    }
+
+    /// As [`Self::is_waiting`], but only while that wait delays the eviction. It no longer does after a timeout with `onFailure:
+    /// Continue`, the hook's deletion, or the pod's deadline.
+    #[must_use]
+    pub fn is_delayed_by_hook(&self, request_uid: &str) -> bool {
+        lock(&self.0)
+            .get(request_uid)
+            .is_some_and(|resumed| resumed.is_delayed_by_hook)
+    }
+
+    pub(super) fn note_delay_by_hook(&self, request: &EvictionRequest, is_delayed: bool) {
+        if let Some(resumed) = lock(&self.0).get_mut(&request.uid().unwrap_or_default()) {
+            resumed.is_delayed_by_hook = is_delayed;
+        }
     }
 
     pub(super) fn get(&self, request: &str, hook: &str) -> Option<WaitEvaluation> {

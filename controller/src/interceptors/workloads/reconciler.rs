@@ -23,7 +23,7 @@ use drydock_drain::interceptors::RuleSource;
 use drydock_drain::leaves_last::TIED;
 use drydock_drain::node_drain::deadlines;
 use drydock_drain::preemption::Preemption;
-use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, NoSurgeReason};
+use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, NoSurgeReason, Peers};
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use kube::ResourceExt;
@@ -32,7 +32,7 @@ use tokio::time::sleep;
 
 use self::writes::PlanWriteResult;
 use super::attempts::SurgeFailure;
-use super::blocked_surges::add_blocking_pdbs;
+use super::blocked_surges::{add_blocking_pdbs, blocking_pdb};
 use super::cluster::WorkloadCaches;
 use super::model::{Verdicts, WorkloadPod, WorkloadStage, WorkloadVerdict};
 use super::node_autoscalers::{NodeAutoscalers, ScaleUps};
@@ -44,7 +44,7 @@ use super::write::WorkloadWrite;
 use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 use crate::interceptors::turns::{pod_of, record_give_up};
-use crate::last_checks::caller::{is_abandoned, is_wanted};
+use crate::last_checks::caller::{awaits_caller, is_abandoned, is_wanted};
 use crate::last_checks::hand_over::{
     HandOver, halfway_to_kill, latest_hook_start, progresses_until, ranking, surge_end,
 };
@@ -451,8 +451,21 @@ impl Reconciler {
             .iter()
             .flat_map(|status| &status.active_interceptors);
         member.is_at_hook = active.any(|name| hook_name(name).is_some())
-            || self.cluster.last_checks.rechecks.is_waiting(&member.request_uid);
+            || self
+                .cluster
+                .last_checks
+                .rechecks
+                .is_delayed_by_hook(&member.request_uid);
         member.is_unready_by_hook = HandOver::of(&context.stores, pod).has_ended_readiness();
+        // After a failure the drainer evicts the pod, so the request does not show that a PDB rejects the eviction. A detached
+        // pod would seem about to leave, and the pods that await its place in the surge would never time out.
+        if member.stage == WorkloadStage::Evicting
+            && member.detachment.is_some()
+            && awaits_caller(&context.stores, &request, pod)
+            && blocking_pdb(&self.cluster, pod, member.is_unready_by_hook, Peers::default()).is_some()
+        {
+            member.stage = WorkloadStage::Rejected;
+        }
         if let WorkloadStage::Active(_) = member.stage {
             member.deadline = surge_end(&context.stores, &request, pod);
             member.is_wanted = is_wanted(&context.stores, &request, pod, context.clock.now());

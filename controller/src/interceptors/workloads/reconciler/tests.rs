@@ -6,15 +6,17 @@ use drydock_client::evictionrequest::{
     EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, IMPERATIVE_EVICTION,
 };
 use drydock_drain::surge::{self, SURGE_ANNOTATION, StatefulSet, SurgeMode};
+use drydock_machinery::clock::ManualClock;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::runtime::watcher::Event;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::fixtures::{self, api_double, clock_at, merge, not_found, typed};
+use crate::fixtures::{self, api_double, clock_at, merge, typed};
 use crate::interceptors::workloads::objects::{Autoscaler, ReplicaSet, Slim};
 use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::interceptors::workloads::{deployment, hpa, statefulset};
+use crate::last_checks::Evictor;
 use crate::runtime::informer::{Informer, Object};
 
 const NOW: i64 = 1000;
@@ -42,13 +44,21 @@ fn list<K: Object>(informer: &mut Informer<K>, objects: &Value) {
 
 /// The caches of a cluster that has `objects`, keyed by resource and then by name. Each of `changes` is first applied to
 /// `objects` as a merge patch.
-fn cluster(mut objects: Value, changes: &[&Value]) -> Arc<WorkloadCaches> {
+fn cluster(objects: Value, changes: &[&Value]) -> Arc<WorkloadCaches> {
+    cluster_with_clock(objects, changes, &clock_at(NOW))
+}
+
+fn cluster_with_clock(
+    mut objects: Value,
+    changes: &[&Value],
+    clock: &Arc<ManualClock>,
+) -> Arc<WorkloadCaches> {
     for change in changes {
         merge(&mut objects, change);
     }
-    let (clients, _) = api_double(|_| not_found());
+    let (clients, _) = api_double(|read| (200, json!({"metadata": {"uid": read.last_segment()}})));
     let mut registry = fixtures::registry(&clients);
-    registry.context = fixtures::context(registry.context.stores.clone(), clients, &clock_at(NOW));
+    registry.context = fixtures::context(registry.context.stores.clone(), clients, clock);
     let cluster = WorkloadCaches::watch(
         &mut registry,
         SurgeMode::All,
@@ -433,6 +443,63 @@ async fn a_surge_ends_at_its_own_deadline_whatever_follows_unless_a_pdb_rejects_
             );
             let why = reconciler(interceptor, &cluster).early_end(&members[0], &request);
             assert_eq!(why.is_some(), ends, "{name} {next} {deadlines} {pdb}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_renewed_wait_pauses_the_queue_only_while_it_delays_the_eviction() {
+    let (idle, hook) = (
+        interceptor_name("idle"),
+        |spec: Value| json!({"evictionhooks": {"idle": {"spec": spec}}}),
+    );
+    let request = |patch: Value| json!({"evictionrequests": {"old": patch}});
+    let record = json!({"replicaSet": "web-a", "replicaSetUid": "web-a", "requestUid": "old", "time": at(0)});
+    let mut detached = owned_by("Deployment", "web");
+    detached["annotations"] = json!({surge::DETACHED_KEY: record.to_string()});
+    let entry = json!({"name": idle, "activationTime": at(0), "message": InterceptorOutcome::WaitIsOver.message_prefix()});
+    let blocked = json!({"type": "Blocked", "status": "True", "reason": "Budget", "message": "", "lastTransitionTime": at(0)});
+    let mut busy = request(json!({"status": {
+        "targetInterceptors": [{"name": idle}], "interceptors": [entry], "activeInterceptors": [IMPERATIVE_EVICTION],
+        "conditions": [blocked],
+    }}));
+    merge(
+        &mut busy,
+        &hook(json!({"podSelector": {}, "wait": {"until": "false"}, "timeoutSeconds": 60})),
+    );
+    merge(&mut busy, &json!({"pods": {"old": {"metadata": detached}}}));
+    let blocking = hook(json!({"onFailure": "Block"}));
+    let mut overdue =
+        request(json!({"spec": {"requesters": [{"name": "a.example.com", "deadline": at(NOW + 60)}]}}));
+    merge(&mut overdue, &blocking);
+    let left_to_caller = request(json!({
+        "metadata": {"annotations": {EVICTION_BRIDGE_ANNOTATION: "{}", deadlines::GAVE_UP_ANNOTATION: idle}},
+        "spec": {"requesters": [{"name": EVICTION_BRIDGE_REQUESTER}]}, "status": {"conditions": []},
+    }));
+    for (change, pdb, still_pauses) in [
+        (&json!({}), closed_pdb(), false),
+        (&blocking, closed_pdb(), true),
+        (&overdue, closed_pdb(), false),
+        (&left_to_caller, closed_pdb(), false),
+        (&left_to_caller, json!({}), true),
+    ] {
+        let clock = clock_at(NOW);
+        let cluster = cluster_with_clock(web(true), &[&busy, change, &pdb], &clock);
+        let (context, reconciler) = (&cluster.context, reconciler(&deployment::INTERCEPTOR, &cluster));
+        let pod = context.stores.pods.get("shop", "old").unwrap();
+        let request = context.stores.request_of(&pod).unwrap();
+        for expected in [true, still_pauses] {
+            drop(
+                Box::pin(
+                    cluster
+                        .last_checks
+                        .check(context, Evictor::Controller, &request, &pod),
+                )
+                .await,
+            );
+            let workload = reconciler.observe(&reconciler.key(&pod), &WorkloadState::default());
+            assert_eq!(workload.members[0].pauses_queue(), expected, "{change} {pdb}");
+            clock.advance(Duration::from_mins(1));
         }
     }
 }
