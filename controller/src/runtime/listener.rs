@@ -92,7 +92,8 @@ pub enum ListenerError {
 pub struct Peer {
     /// The client's IP address.
     pub address: IpAddr,
-    /// The common name of the client's certificate, if it presented one that the client CA has signed.
+    /// The common name of the client's certificate, if it presented one that the client CA has signed. Empty if that certificate
+    /// has no common name.
     pub certificate_name: Option<String>,
 }
 
@@ -187,7 +188,7 @@ impl Listener {
 struct OpenConnection {
     address: IpAddr,
     connection: AbortHandle,
-    /// Set after the handshake if the client has a verified certificate with a common name.
+    /// Set after the handshake if the client has a verified certificate.
     is_trusted: Arc<Mutex<bool>>,
 }
 
@@ -227,7 +228,7 @@ async fn serve_connection(
     let certificate = session.peer_certificates().and_then(|chain| chain.first());
     let peer = Peer {
         address,
-        certificate_name: certificate.and_then(common_name),
+        certificate_name: certificate.map(|one| common_name(one).unwrap_or_default()),
     };
     *lock(is_trusted) = peer.certificate_name.is_some();
     let (responder, peer) = (&responder, &peer);

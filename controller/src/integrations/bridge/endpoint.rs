@@ -117,7 +117,9 @@ impl Bridge {
         };
         match &peer.certificate_name {
             None => Err(BadRequest::Unauthenticated),
-            Some(name) if names.is_empty() || names.contains(name) => Ok(()),
+            // An empty value of the flag, or a stray comma in it, is parsed as an empty name, which names nobody.
+            Some(_) if names.iter().all(String::is_empty) => Ok(()),
+            Some(name) if !name.is_empty() && names.contains(name) => Ok(()),
             Some(_) => Err(BadRequest::Forbidden),
         }
     }

@@ -125,8 +125,8 @@ struct Options {
     deadline: Option<DeadlineSetting>,
     /// The field managers of cordons whose drainer does not retry a rejected eviction.
     unprotected_managers: Vec<String>,
-    /// The common names of client certificates that may post reviews. An empty list allows any name, but the certificate must
-    /// still have a common name and come from the client CA. `None` allows clients without a certificate.
+    /// The common names of client certificates that may post reviews. An empty list allows any certificate from the
+    /// client CA, even one without a common name. `None` allows clients without a certificate.
     client_names: Option<Vec<String>>,
     /// How long a request lives after the eviction attempt that created or last renewed it.
     lifetime: Duration,

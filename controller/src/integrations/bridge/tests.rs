@@ -504,6 +504,16 @@ async fn clients_are_authenticated_where_an_authority_is_configured() {
     assert!(bridge.authorize_client(&peer(Some("kube-apiserver"))).is_ok());
     let refused = bridge.authorize_client(&peer(Some("any"))).unwrap_err();
     assert_eq!(refused.status(), StatusCode::FORBIDDEN);
+    for (names, accepts_nameless) in [
+        (&[][..], true),
+        (&[""], true),
+        (&["a"], false),
+        (&["a", ""], false),
+    ] {
+        bridge.options.client_names = Some(names.iter().map(|name| (*name).to_owned()).collect());
+        assert_eq!(bridge.authorize_client(&peer(Some(""))).is_ok(), accepts_nameless);
+        assert!(bridge.authorize_client(&peer(Some("a"))).is_ok(), "{names:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -89,11 +89,17 @@ impl Authority {
         }
     }
 
-    /// Issues a certificate with this common name. Returns it and its key, as PEM.
+    /// Issues a certificate with this common name, or without one if `name` is empty. Returns it and its key, as PEM.
     fn issue(&self, name: &str) -> (String, String) {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
-        params.distinguished_name.push(DnType::CommonName, name);
+        params.distinguished_name = rcgen::DistinguishedName::new();
+        params
+            .distinguished_name
+            .push(DnType::OrganizationName, "example");
+        if !name.is_empty() {
+            params.distinguished_name.push(DnType::CommonName, name);
+        }
         let certificate = params.signed_by(&key, &self.issuer).unwrap();
         (certificate.pem(), key.serialize_pem())
     }
@@ -246,6 +252,8 @@ async fn certificates_are_verified_and_read_again() {
     let known = Some(first.issue("kube-apiserver"));
     let name = get(&certificates, &first, known).await.unwrap();
     assert_eq!(name, "Some(\"kube-apiserver\")");
+    let nameless = get(&certificates, &first, Some(first.issue(""))).await.unwrap();
+    assert_eq!(nameless, "Some(\"\")");
     let unknown = || Some(stranger.issue("other"));
     assert!(get(&certificates, &first, unknown()).await.is_err());
 
