@@ -3,7 +3,7 @@
 //!
 //! A pod is *targeted* once the drain has reached it, and *protected* if it blocks the drain instead of being evicted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::PodType;
 use drydock_drain::plan::{PodTreatment, after};
@@ -57,6 +57,7 @@ pub(super) fn target_whole_groups<'a>(
             .map(|record| record.groups.clone())
             .unwrap_or_default()
     });
+    let mut held_groups = BTreeSet::new();
     for (&group, members) in &groups {
         if let Some(Some(cause)) = together.get(group) {
             timer.plan_again(after(timer.now, Some(UNREAD_RETRY_SECONDS)));
@@ -78,42 +79,62 @@ pub(super) fn target_whole_groups<'a>(
                 .max()
                 .unwrap_or_default(),
         );
-        // Caches the search for a member that must not be evicted. The key is the list of maintenances that drain a node, because
-        // the result is the same for all nodes with the same list.
-        let mut staying = BTreeMap::new();
-        for &pod in members {
-            let node = &cluster.nodes[pod.node];
-            if pod.deleted.is_some()
-                || !targets.is_targeted[pod.id]
-                || remaining[node.id].is_in_backoff(node, pod, timer.now)
-            {
-                continue;
-            }
-            let drains: Vec<_> = node.drains.iter().map(|drain| drain.id).collect();
-            let stays = *staying.entry(drains).or_insert_with(|| {
-                members.iter().find(|other| {
-                    !may_leave(cluster, &targets, node, **other) || waits::of(node, **other, timer).is_some()
-                })
-            });
-            if let Some(other) = stays {
+        let due = members.iter().copied().filter(|pod| {
+            pod.deleted.is_none()
+                && targets.is_targeted[pod.id]
+                && !remaining[pod.node].is_in_backoff(&cluster.nodes[pod.node], *pod, timer.now)
+        });
+        let due: Vec<_> = due.collect();
+        let staying = staying_members(cluster, &targets, members, &due, timer);
+        // If the drain of one member's node cannot evict the whole group, that member stays, and so must all others.
+        let held = due
+            .iter()
+            .zip(&staying)
+            .find_map(|(pod, other)| other.and(Some(*pod)));
+        for (pod, other) in due.into_iter().zip(staying) {
+            if let Some(other) = other.or(held) {
                 let member = other.facts.name.as_str();
                 targets
                     .protected
                     .entry(pod.id)
                     .or_insert(ProtectionReason::GroupMember { group, member });
-            } else if begun[node.id]
+            } else if begun[pod.node]
                 .get(group)
                 .is_none_or(|known| pod.created > Some(known.0))
             {
-                begun[node.id].insert(group.to_owned(), youngest.clone());
+                begun[pod.node].insert(group.to_owned(), youngest.clone());
             }
         }
+        held_groups.extend(held.map(|_| group));
     }
+    groups.retain(|group, _| !held_groups.contains(group));
     let causing_nodes = evicted_with_group(cluster, &groups, &begun, &targets);
     for pod in causing_nodes.keys() {
         targets.is_targeted[*pod] = true;
     }
     (targets, GroupEvictions { begun, causing_nodes })
+}
+
+/// For each of the `due` members of a group: a member that the drains of its node must not evict, if there is one.
+fn staying_members<'a>(
+    cluster: &Cluster<'a>,
+    targets: &Targets<'a>,
+    members: &[Pod<'a>],
+    due: &[Pod<'a>],
+    timer: &Timer,
+) -> Vec<Option<Pod<'a>>> {
+    // The key is the list of maintenances that drain a node, because the result is the same for all nodes with the same list.
+    let mut known = BTreeMap::new();
+    let staying = due.iter().map(|pod| {
+        let node = &cluster.nodes[pod.node];
+        let drains: Vec<_> = node.drains.iter().map(|drain| drain.id).collect();
+        *known.entry(drains).or_insert_with(|| {
+            members.iter().copied().find(|other| {
+                !may_leave(cluster, targets, node, *other) || waits::of(node, *other, timer).is_some()
+            })
+        })
+    });
+    staying.collect()
 }
 
 /// The pods that are evicted only because their group's eviction has begun, each with the node whose drain causes it.

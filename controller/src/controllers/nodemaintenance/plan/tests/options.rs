@@ -477,6 +477,35 @@ fn a_group_that_goes_together_leaves_whole_or_not_at_all() {
     assert_eq!(cluster.settled(), "drained");
 }
 
+#[test]
+fn a_group_stays_whole_while_one_of_its_drains_may_not_evict_every_member() {
+    for (free_node, selective_node) in [(0, 1), (1, 0)] {
+        for has_begun in [false, true] {
+            let mut cluster = Cluster::default();
+            for name in ["one", "two", "three"] {
+                cluster.node(name);
+            }
+            cluster.state.atomic_groups.insert("shop/g".to_owned(), None);
+            let names = ["a", "b", "c"];
+            for (node, name) in names.into_iter().enumerate() {
+                let pod = cluster.app(name, &PodType::Default);
+                (pod.node, pod.group) = (node, Some("shop/g".to_owned()));
+            }
+            let free = cluster.maintenance("free", &[free_node], &[]);
+            cluster.set_options(free, json!({}));
+            if has_begun {
+                assert_eq!(cluster.settled(), "a b c");
+            }
+            let selective = cluster.maintenance("selective", &[selective_node], &[]);
+            cluster.set_options(selective, only(&[names[selective_node]]));
+            assert_eq!(cluster.settled(), format!("PodGroup:{}", names[free_node]));
+            cluster.set_options(selective, json!({}));
+            cluster.elapsed += 60;
+            assert_eq!(cluster.settled(), "a b c");
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
