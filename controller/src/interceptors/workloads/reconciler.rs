@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::evictionhook::hook_name;
-use drydock_client::evictionrequest::HPA_INTERCEPTOR;
+use drydock_client::evictionrequest::{EvictionRequest, HPA_INTERCEPTOR};
 use drydock_client::interceptor::Turn;
 use drydock_drain::hooks::{EvictionRank, EvictionRanking};
 use drydock_drain::interceptor_outcome::InterceptorOutcome;
@@ -23,7 +23,7 @@ use drydock_drain::interceptors::RuleSource;
 use drydock_drain::leaves_last::TIED;
 use drydock_drain::node_drain::deadlines;
 use drydock_drain::preemption::Preemption;
-use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, NoSurgeReason};
+use drydock_drain::surge::{DEPLOYMENT_INTERCEPTOR, NoSurgeReason, Peers};
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use kube::ResourceExt;
@@ -32,7 +32,7 @@ use tokio::time::sleep;
 
 use self::writes::PlanWriteResult;
 use super::attempts::SurgeFailure;
-use super::blocked_surges::add_blocking_pdbs;
+use super::blocked_surges::{add_blocking_pdbs, blocking_pdb};
 use super::cluster::WorkloadCaches;
 use super::model::{Verdicts, WorkloadPod, WorkloadStage, WorkloadVerdict};
 use super::node_autoscalers::{NodeAutoscalers, ScaleUps};
@@ -44,7 +44,7 @@ use super::write::WorkloadWrite;
 use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 use crate::interceptors::turns::{pod_of, record_give_up};
-use crate::last_checks::caller::{is_abandoned, is_wanted};
+use crate::last_checks::caller::{awaits_caller, is_abandoned, is_wanted};
 use crate::last_checks::hand_over::{
     HandOver, halfway_to_kill, latest_hook_start, progresses_until, ranking, surge_end,
 };
@@ -451,8 +451,21 @@ impl Reconciler {
             .iter()
             .flat_map(|status| &status.active_interceptors);
         member.is_at_hook = active.any(|name| hook_name(name).is_some())
-            || self.cluster.last_checks.rechecks.is_waiting(&member.request_uid);
+            || self
+                .cluster
+                .last_checks
+                .rechecks
+                .is_delayed_by_hook(&member.request_uid);
         member.is_unready_by_hook = HandOver::of(&context.stores, pod).has_ended_readiness();
+        // After a failure the drainer evicts the pod, so the request does not show that a PDB rejects the eviction. A detached
+        // pod would seem about to leave, and the pods that await its place in the surge would never time out.
+        if member.stage == WorkloadStage::Evicting
+            && member.detachment.is_some()
+            && awaits_caller(&context.stores, &request, pod)
+            && blocking_pdb(&self.cluster, pod, member.is_unready_by_hook, Peers::default()).is_some()
+        {
+            member.stage = WorkloadStage::Rejected;
+        }
         if let WorkloadStage::Active(_) = member.stage {
             member.deadline = surge_end(&context.stores, &request, pod);
             member.is_wanted = is_wanted(&context.stores, &request, pod, context.clock.now());
@@ -590,9 +603,9 @@ impl Reconciler {
     }
 
     /// Applies two rules to `verdict`. If the interceptor surges, a timeout normally does not end the turn while a PDB rejects
-    /// the pod's eviction. And a wait ends early if a later `http` or `job` hook needs the time until the request's deadline.
+    /// the pod's eviction. And a wait can [end early](Self::early_end).
     fn revise(&self, member: &WorkloadPod, pending: &PendingDecision, verdict: &mut WorkloadVerdict) {
-        let (stores, now) = (&self.cluster.context.stores, self.cluster.context.clock.now());
+        let now = self.cluster.context.clock.now();
         match (&*verdict, &member.blocking_pdb) {
             (WorkloadVerdict::TimedOut(message), Some(_)) => {
                 let mut member = member.clone();
@@ -605,19 +618,30 @@ impl Reconciler {
                     *verdict = kept;
                 }
             }
-            // End the wait early if the pod's hooks need the remaining time. That would not help while a PDB rejects the
-            // eviction, since those hooks normally wait for the PDB too.
+            // An early end would not help while a PDB rejects the eviction, since the pod's hooks normally wait for the PDB too.
             (WorkloadVerdict::Wait(..), None) if member.deadline.is_some_and(|end| end <= now) => {
-                let request = pending.turn.request();
-                let due = deadlines::surge_deadline(&request)
-                    .and_then(|deadline| latest_hook_start(stores, &request, deadline));
-                if due.is_some_and(|due| due <= now) {
-                    let message = InterceptorOutcome::Stopped
-                        .message("the pod's hook needs the time that is left until the deadline");
+                if let Some(why) = self.early_end(member, &pending.turn.request()) {
+                    let message = InterceptorOutcome::Stopped.message(why);
                     *verdict = WorkloadVerdict::Complete(SurgeResult::TimedOut, message);
                 }
             }
             _ => {}
         }
+    }
+
+    /// Why the pod's wait has to end now, before its timeout, as a clause: a later `http` or `job` hook needs the time until the
+    /// request's deadline, or the surge has reached a deadline of its own.
+    fn early_end(&self, member: &WorkloadPod, request: &EvictionRequest) -> Option<&'static str> {
+        let context = &self.cluster.context;
+        let has_passed = |time: Option<Timestamp>| time.is_some_and(|time| time <= context.clock.now());
+        let hook_start = deadlines::surge_deadline(request)
+            .and_then(|deadline| latest_hook_start(&context.stores, request, deadline));
+        if has_passed(hook_start) {
+            return Some("the pod's hook needs the time that is left until the deadline");
+        }
+        // Keep a surge that may be the only way past the PDB. Also keep the wait of a StatefulSet's pod, which protects a quorum.
+        let may_end = self.interceptor.later_interceptor_adds_pod.is_some() && !member.is_behind_pdb;
+        (may_end && has_passed(deadlines::early_surge_deadline(request)))
+            .then_some("the drain has no more time for the surge")
     }
 }

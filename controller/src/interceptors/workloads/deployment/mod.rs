@@ -126,12 +126,16 @@ fn report_annotations(cluster: &WorkloadCaches, pod: &Pod) {
     let Some(key) = key(cluster, pod) else {
         return;
     };
-    if let Some(deployment) = cluster.deployments.get(&key) {
-        report_owner(cluster, pod, &*deployment);
-    } else if let Some(rollout) = cluster.rollouts.get(&key) {
-        report_owner(cluster, pod, &*rollout);
-    } else {
-        report_unwatched_rollout(cluster, pod);
+    match ReplicaSetOwner::named(&key.kind).unwrap_or_default() {
+        ReplicaSetOwner::Deployment => {
+            if let Some(deployment) = cluster.deployments.get(&key) {
+                report_owner(cluster, pod, &*deployment);
+            }
+        }
+        ReplicaSetOwner::Rollout => match cluster.rollouts.get(&key) {
+            Some(rollout) => report_owner(cluster, pod, &*rollout),
+            None => report_unwatched_rollout(cluster, pod),
+        },
     }
 }
 
@@ -148,9 +152,8 @@ fn report_unwatched_rollout(cluster: &WorkloadCaches, pod: &Pod) {
     let Some(set) = cluster.replica_set(pod) else {
         return;
     };
-    let Some(owner) = controller(&set.metadata)
-        .filter(|owner| ReplicaSetOwner::of(owner) == Some(ReplicaSetOwner::Rollout))
-    else {
+    // Check the API group: other projects also have a kind named Rollout.
+    let Some(owner) = controller(&set.metadata).filter(|owner| ReplicaSetOwner::of(owner).is_some()) else {
         return;
     };
     if !cluster.rollouts.is_watched() && set.has_opted_in() {
@@ -193,6 +196,7 @@ struct ReplicaSetSurgeFacts {
     has_schedulable_node: bool,
     topology: Topology,
     has_soft_spread: bool,
+    is_coordinator: bool,
     detached: usize,
 }
 
@@ -221,6 +225,7 @@ impl ReplicaSetSurgeFacts {
                 .is_none_or(|constraints| stores.has_schedulable_node(constraints, workload.pods.values())),
             has_soft_spread: keeps_soft_spread && host.is_some_and(|host| topology.has_soft_spread(&host)),
             topology,
+            is_coordinator: cluster.is_coordinator(&workload.key),
             detached: view
                 .members
                 .iter()
@@ -266,6 +271,7 @@ fn method(
             deployment.facts.replicas,
             autoscaler.is_some_and(|hpa| surge::is_meant_to_scale_out(&hpa.metadata, hpa.facts.max_replicas)),
         ),
+        is_coordinator: set_facts.is_coordinator,
         never_allowing_budget: surge::never_allowing_budget(budgets.iter().map(Arc::as_ref)),
         is_needed_by_budget: budgets
             .iter()
@@ -373,7 +379,9 @@ fn without_owner(cluster: &WorkloadCaches, key: &Key) -> WorkloadVerdict {
             WorkloadVerdict::skipped(NoSurgeReason::RolloutsOff)
         }
         (ReplicaSetOwner::Rollout, Some(cause)) => WorkloadVerdict::failed(cause),
-        _ => WorkloadVerdict::skipped(format!("the pod has no {kind}")),
+        (ReplicaSetOwner::Rollout, None) | (ReplicaSetOwner::Deployment, _) => {
+            WorkloadVerdict::skipped(format!("the pod has no {kind}"))
+        }
     }
 }
 

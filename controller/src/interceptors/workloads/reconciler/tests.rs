@@ -1,17 +1,22 @@
 //! Tests the plans of the workload interceptors, starting from the objects as a watch delivers them. Above all, a surge must not
 //! add a second pod that writes to a volume, and a StatefulSet must not lose its quorum.
 
-use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
+use drydock_client::evictionhook::interceptor_name;
+use drydock_client::evictionrequest::{
+    EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER, IMPERATIVE_EVICTION,
+};
 use drydock_drain::surge::{self, SURGE_ANNOTATION, StatefulSet, SurgeMode};
+use drydock_machinery::clock::ManualClock;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::runtime::watcher::Event;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::fixtures::{self, api_double, clock_at, merge, not_found, typed};
+use crate::fixtures::{self, api_double, clock_at, merge, typed};
 use crate::interceptors::workloads::objects::{Autoscaler, ReplicaSet, Slim};
 use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::interceptors::workloads::{deployment, hpa, statefulset};
+use crate::last_checks::Evictor;
 use crate::runtime::informer::{Informer, Object};
 
 const NOW: i64 = 1000;
@@ -39,13 +44,21 @@ fn list<K: Object>(informer: &mut Informer<K>, objects: &Value) {
 
 /// The caches of a cluster that has `objects`, keyed by resource and then by name. Each of `changes` is first applied to
 /// `objects` as a merge patch.
-fn cluster(mut objects: Value, changes: &[&Value]) -> Arc<WorkloadCaches> {
+fn cluster(objects: Value, changes: &[&Value]) -> Arc<WorkloadCaches> {
+    cluster_with_clock(objects, changes, &clock_at(NOW))
+}
+
+fn cluster_with_clock(
+    mut objects: Value,
+    changes: &[&Value],
+    clock: &Arc<ManualClock>,
+) -> Arc<WorkloadCaches> {
     for change in changes {
         merge(&mut objects, change);
     }
-    let (clients, _) = api_double(|_| not_found());
+    let (clients, _) = api_double(|read| (200, json!({"metadata": {"uid": read.last_segment()}})));
     let mut registry = fixtures::registry(&clients);
-    registry.context = fixtures::context(registry.context.stores.clone(), clients, &clock_at(NOW));
+    registry.context = fixtures::context(registry.context.stores.clone(), clients, clock);
     let cluster = WorkloadCaches::watch(
         &mut registry,
         SurgeMode::All,
@@ -67,16 +80,20 @@ fn cluster(mut objects: Value, changes: &[&Value]) -> Arc<WorkloadCaches> {
     Arc::new(cluster)
 }
 
+fn reconciler(interceptor: &'static WorkloadInterceptor, cluster: &Arc<WorkloadCaches>) -> Reconciler {
+    let context = &cluster.context;
+    let queue = WorkQueue::new(Arc::clone(&context.clock), context.metrics.queue("test"));
+    Reconciler::new(interceptor, Arc::clone(cluster), Arc::new(queue))
+}
+
 /// The interceptor's plan while it is active for the pods in `turns`, which belong to one workload.
 fn plan(
     interceptor: &'static WorkloadInterceptor,
     cluster: &Arc<WorkloadCaches>,
     turns: &[&str],
 ) -> WorkloadPlan {
-    let context = &cluster.context;
-    let queue = WorkQueue::new(Arc::clone(&context.clock), context.metrics.queue("test"));
-    let reconciler = Reconciler::new(interceptor, Arc::clone(cluster), Arc::new(queue));
-    let key = reconciler.key(&context.stores.pods.get("shop", turns[0]).unwrap());
+    let reconciler = reconciler(interceptor, cluster);
+    let key = reconciler.key(&cluster.context.stores.pods.get("shop", turns[0]).unwrap());
     let mut workload = reconciler.observe(&key, &WorkloadState::default());
     for member in &mut workload.members {
         if turns.contains(&member.name.as_str()) {
@@ -296,5 +313,193 @@ async fn hooks_learn_how_many_pods_an_owner_wants_also_when_a_deploy_has_moved_s
     for (has_group, expected) in [(true, 2), (false, 1)] {
         let wanted = replicas.of("shop", &HashSet::from(["db", "web-a"]), has_group, |_| true);
         assert_eq!((wanted["db"], wanted["web-a"]), (3, expected));
+    }
+}
+
+/// The things that the Deployment `web` can control beside its ReplicaSets, each with a pod named `worker`.
+fn coordinated() -> [Value; 4] {
+    let (child, direct) = (
+        json!({"metadata": owned_by("Deployment", "web")}),
+        pod_of_owner("Deployment", "web"),
+    );
+    let mut terminating = direct.clone();
+    terminating["metadata"]["deletionTimestamp"] = json!(at(NOW));
+    [
+        json!({"pods": {"worker": direct}}),
+        json!({"pods": {"worker": terminating}}),
+        json!({"statefulsets": {"tasks": child}, "pods": {"worker": pod_of_owner("StatefulSet", "tasks")}}),
+        json!({
+            "deployments": {"tasks": child}, "replicasets": {"tasks-a": {"metadata": owned_by("Deployment", "tasks")}},
+            "pods": {"worker": pod_of_owner("ReplicaSet", "tasks-a")},
+        }),
+    ]
+}
+
+#[tokio::test]
+async fn a_coordinator_is_evicted_at_once_unless_it_opts_in_itself() {
+    let inherited = json!({"namespaces": {"shop": {"metadata": annotated("true")}}});
+    let opted_in = json!({"deployments": {"web": {"metadata": annotated("true")}}});
+    for workers in coordinated() {
+        for consent in [&json!({}), &inherited] {
+            let cluster = cluster(web(true), &[&workers, consent]);
+            let plan = plan(&deployment::INTERCEPTOR, &cluster, &["old"]);
+            let verdict = &plan.verdicts["old"];
+            assert!(
+                matches!(verdict, WorkloadVerdict::Complete(_, why) if why.contains("controls other pods")),
+                "{workers} {verdict:?}"
+            );
+            assert!(plan.writes.is_empty(), "{workers}");
+            let old = cluster.context.stores.pods.get("shop", "old").unwrap();
+            assert_eq!(deployment::skip(&cluster, &old), Some(SurgeResult::Other));
+        }
+        assert!(
+            adds_pod(
+                &deployment::INTERCEPTOR,
+                &cluster(web(true), &[&workers, &opted_in])
+            ),
+            "{workers}"
+        );
+    }
+    let finished = json!({"pods": {"worker": {"status": {"phase": "Succeeded"}}}});
+    assert!(adds_pod(
+        &deployment::INTERCEPTOR,
+        &cluster(web(true), &[&coordinated()[0], &finished])
+    ));
+}
+
+#[tokio::test]
+async fn a_worker_is_decided_apart_from_its_coordinator() {
+    let scaled = autoscaler(&annotated("true"), ("Deployment", "web"), 5);
+    let [direct, _, of_stateful_set, _] = coordinated();
+    for workers in [direct, of_stateful_set] {
+        let cluster = cluster(web(true), &[&workers, &scaled]);
+        for interceptor in [&deployment::INTERCEPTOR, &hpa::INTERCEPTOR] {
+            let plan = plan(interceptor, &cluster, &["worker"]);
+            assert!(
+                plan.writes.is_empty() && plan.verdicts["worker"].is_final(),
+                "{workers}"
+            );
+        }
+    }
+}
+
+/// A PDB that selects all pods, and allows no disruption.
+fn closed_pdb() -> Value {
+    let status =
+        json!({"currentHealthy": 1, "desiredHealthy": 1, "disruptionsAllowed": 0, "expectedPods": 1});
+    json!({"poddisruptionbudgets": {"web": {"spec": {"selector": {}, "minAvailable": 1}, "status": status}}})
+}
+
+#[tokio::test]
+async fn a_surge_ends_at_its_own_deadline_whatever_follows_unless_a_pdb_rejects_the_eviction() {
+    let (open, closed) = (json!({}), closed_pdb());
+    let due = json!({"surgeDeadline": at(NOW), "deadline": at(NOW + 78)});
+    for next in [interceptor_name("idle").as_str(), "own.example.com"] {
+        for (interceptor, deadlines, pdb, ends) in [
+            (&deployment::INTERCEPTOR, &due, &open, true),
+            (&hpa::INTERCEPTOR, &due, &open, true),
+            (&deployment::INTERCEPTOR, &due, &closed, false),
+            (&statefulset::INTERCEPTOR, &due, &open, false),
+            (
+                &deployment::INTERCEPTOR,
+                &json!({"surgeDeadline": at(NOW + 1)}),
+                &open,
+                false,
+            ),
+            // At the pod's deadline it is up to the drainer, which may have stopped, to end the surge.
+            (
+                &deployment::INTERCEPTOR,
+                &json!({"deadline": at(NOW)}),
+                &open,
+                false,
+            ),
+        ] {
+            let name = interceptor.declaration.name;
+            let change = json!({
+                "evictionhooks": {"idle": {"spec": {"podSelector": {}, "wait": {}, "priority": 5000}}},
+                "evictionrequests": {"old": {
+                    "metadata": {"creationTimestamp": at(NOW), "annotations": {EVICTION_BRIDGE_ANNOTATION: deadlines.to_string()}},
+                    "spec": {"requesters": [{"name": EVICTION_BRIDGE_REQUESTER}]},
+                    "status": {"targetInterceptors": [{"name": name}, {"name": next}], "activeInterceptors": [name]},
+                }},
+            });
+            let cluster = cluster(web(true), &[&change, pdb]);
+            let stores = &cluster.context.stores;
+            let (pod, request) = (
+                stores.pods.get("shop", "old").unwrap(),
+                stores.requests.get("shop", "old").unwrap(),
+            );
+            let mut members = [WorkloadPod::new(
+                &pod,
+                WorkloadStage::Active(at(NOW)),
+                String::new(),
+            )];
+            add_blocking_pdbs(
+                &cluster,
+                name,
+                &mut members,
+                &[("old".to_owned(), pod)].into(),
+                |_, _| false,
+            );
+            let why = reconciler(interceptor, &cluster).early_end(&members[0], &request);
+            assert_eq!(why.is_some(), ends, "{name} {next} {deadlines} {pdb}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_renewed_wait_pauses_the_queue_only_while_it_delays_the_eviction() {
+    let (idle, hook) = (
+        interceptor_name("idle"),
+        |spec: Value| json!({"evictionhooks": {"idle": {"spec": spec}}}),
+    );
+    let request = |patch: Value| json!({"evictionrequests": {"old": patch}});
+    let record = json!({"replicaSet": "web-a", "replicaSetUid": "web-a", "requestUid": "old", "time": at(0)});
+    let mut detached = owned_by("Deployment", "web");
+    detached["annotations"] = json!({surge::DETACHED_KEY: record.to_string()});
+    let entry = json!({"name": idle, "activationTime": at(0), "message": InterceptorOutcome::WaitIsOver.message_prefix()});
+    let blocked = json!({"type": "Blocked", "status": "True", "reason": "Budget", "message": "", "lastTransitionTime": at(0)});
+    let mut busy = request(json!({"status": {
+        "targetInterceptors": [{"name": idle}], "interceptors": [entry], "activeInterceptors": [IMPERATIVE_EVICTION],
+        "conditions": [blocked],
+    }}));
+    merge(
+        &mut busy,
+        &hook(json!({"podSelector": {}, "wait": {"until": "false"}, "timeoutSeconds": 60})),
+    );
+    merge(&mut busy, &json!({"pods": {"old": {"metadata": detached}}}));
+    let blocking = hook(json!({"onFailure": "Block"}));
+    let mut overdue =
+        request(json!({"spec": {"requesters": [{"name": "a.example.com", "deadline": at(NOW + 60)}]}}));
+    merge(&mut overdue, &blocking);
+    let left_to_caller = request(json!({
+        "metadata": {"annotations": {EVICTION_BRIDGE_ANNOTATION: "{}", deadlines::GAVE_UP_ANNOTATION: idle}},
+        "spec": {"requesters": [{"name": EVICTION_BRIDGE_REQUESTER}]}, "status": {"conditions": []},
+    }));
+    for (change, pdb, still_pauses) in [
+        (&json!({}), closed_pdb(), false),
+        (&blocking, closed_pdb(), true),
+        (&overdue, closed_pdb(), false),
+        (&left_to_caller, closed_pdb(), false),
+        (&left_to_caller, json!({}), true),
+    ] {
+        let clock = clock_at(NOW);
+        let cluster = cluster_with_clock(web(true), &[&busy, change, &pdb], &clock);
+        let (context, reconciler) = (&cluster.context, reconciler(&deployment::INTERCEPTOR, &cluster));
+        let pod = context.stores.pods.get("shop", "old").unwrap();
+        let request = context.stores.request_of(&pod).unwrap();
+        for expected in [true, still_pauses] {
+            drop(
+                Box::pin(
+                    cluster
+                        .last_checks
+                        .check(context, Evictor::Controller, &request, &pod),
+                )
+                .await,
+            );
+            let workload = reconciler.observe(&reconciler.key(&pod), &WorkloadState::default());
+            assert_eq!(workload.members[0].pauses_queue(), expected, "{change} {pdb}");
+            clock.advance(Duration::from_mins(1));
+        }
     }
 }
