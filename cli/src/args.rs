@@ -418,7 +418,7 @@ pub struct DoctorFlags {
     /// The output format. With wide, long lines are not wrapped.
     #[arg(short, long, value_parser = self::flags::report_format(), value_name = "FORMAT")]
     pub output: Option<Format>,
-    /// Do not rehearse a surge. The rehearsal sends dry runs as Drydock's controller and as Kubernetes' ReplicaSet controller,
+    /// Do not rehearse a surge. The rehearsal sends dry runs as Drydock's controller and as Kubernetes' own controllers,
     /// which audit logs and policy engines see.
     #[arg(long, switch())]
     pub no_rehearsal: bool,

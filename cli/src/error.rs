@@ -361,7 +361,7 @@ pub(crate) fn names_an_object(status: &Status) -> bool {
 
 /// Whether a response has this status cause, or its message contains `older_message`. Drydock 0.2 sends only that message,
 /// without the cause.
-pub(crate) fn has_cause(status: &Status, cause: &str, older_message: &str) -> bool {
+fn has_cause(status: &Status, cause: &str, older_message: &str) -> bool {
     let mut causes = status.details.iter().flat_map(|details| &details.causes);
     causes.any(|one| one.reason == cause) || status.message.contains(older_message)
 }

@@ -27,18 +27,29 @@ pub(crate) fn distant_session(
     round_trip: Duration,
     respond: impl Fn(&http::Uri, Value) -> (u16, Value) + Send + Sync + 'static,
 ) -> Session {
+    session_of(move |uri, sent| {
+        let (code, body) = respond(uri, sent);
+        async move {
+            if !round_trip.is_zero() {
+                tokio::time::sleep(round_trip).await;
+            }
+            http::Response::builder().status(code).body(body).unwrap()
+        }
+    })
+}
+
+/// Like `session_with_bodies`, but `respond` also chooses the headers of each response, and when it arrives.
+pub(crate) fn session_of<F: Future<Output = http::Response<Value>> + Send + 'static>(
+    respond: impl Fn(&http::Uri, Value) -> F + Send + Sync + 'static,
+) -> Session {
     let respond = Arc::new(respond);
     let service = tower::service_fn(move |request: http::Request<Body>| {
         let respond = Arc::clone(&respond);
         async move {
             let (head, body) = request.into_parts();
             let sent = serde_json::from_slice(&body.collect_bytes().await.unwrap()).unwrap_or_default();
-            let (code, body) = respond(&head.uri, sent);
-            if !round_trip.is_zero() {
-                tokio::time::sleep(round_trip).await;
-            }
-            let body = Body::from(body.to_string().into_bytes());
-            http::Response::builder().status(code).body(body)
+            let response = respond(&head.uri, sent).await;
+            Ok::<_, http::Error>(response.map(|body| Body::from(body.to_string().into_bytes())))
         }
     });
     let client = kube::Client::new(service, "default");

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use drydock_connect::{LoginFailed, Target};
+use drydock_drain::hints::BRIDGE_PROBE_REPLY;
 use http::{HeaderValue, Request, Response};
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
@@ -168,8 +169,10 @@ impl Transport {
         let headers = response.headers();
         let date = headers.get(http::header::DATE);
         self.received().date = date.and_then(|date| DateTimeParser::new().parse_timestamp(date).ok());
+        // The bridge's reply to the probe of `doctor` comes as a warning, but is not meant for the user.
         for warning in headers.get_all(http::header::WARNING) {
             if let Some(text) = warning_text(&String::from_utf8_lossy(warning.as_bytes()))
+                && text != BRIDGE_PROBE_REPLY
                 && self.received().add_warning(&text)
             {
                 note(&format!("Warning: {}", printable(&text)));

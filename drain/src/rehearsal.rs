@@ -1,7 +1,8 @@
 //! Builds three of the API writes of a surge, for `kubectl drydock doctor` to send as dry runs, and chooses pods to try them on.
 //!
 //! A *surge* starts a pod's replacement before the eviction. The three writes are the EvictionRequest, the patch that *detaches*
-//! the pod from its ReplicaSet, and the replacement pod that the ReplicaSet then creates.
+//! the pod from its ReplicaSet, and the replacement pod that the ReplicaSet then creates. This module also builds the pods that
+//! would replace Drydock's own.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,6 +29,16 @@ use crate::{budgets, pod_fields, pods};
 
 /// A UID that no object has, for dry runs.
 pub const NO_UID: &str = "00000000-0000-0000-0000-000000000000";
+/// How long the controller waits for a write of an EvictionRequest.
+pub const REQUEST_DEADLINE: Duration = Duration::from_secs(15);
+/// The labels that a workload's controller adds to those of the pod template.
+const GENERATED_LABELS: [&str; 5] = [
+    "pod-template-hash",
+    "controller-revision-hash",
+    "pod-template-generation",
+    "statefulset.kubernetes.io/pod-name",
+    "apps.kubernetes.io/pod-index",
+];
 
 /// A Deployment or an Argo Rollout whose pods may be surged.
 #[derive(Debug, Clone)]
@@ -99,9 +110,17 @@ impl SurgeCandidate {
     }
 
     /// Its name as kubectl writes it, such as `deployment/web`.
-    fn name(&self) -> String {
+    #[must_use]
+    pub fn name(&self) -> String {
         let name = self.metadata.name.as_deref().unwrap_or_default();
         format!("{}/{name}", self.kind.kind().to_lowercase())
+    }
+
+    /// Whether the ReplicaSet belongs to this workload, and has a ready pod that a surge would replace.
+    #[must_use]
+    pub fn runs(&self, set: &PodOwner) -> bool {
+        let owner = pods::controller(&set.metadata).map(|owner| &owner.uid);
+        set.status.ready_replicas > 0 && owner == self.metadata.uid.as_ref()
     }
 
     /// The name of the pod's ReplicaSet, if the pod is a ready replica of this workload, and is not being surged already.
@@ -165,19 +184,37 @@ impl SurgeRules {
     }
 }
 
-/// A ReplicaSet. Its template stays JSON, so that the replacement keeps the fields that only a newer Kubernetes knows.
+/// A ReplicaSet, Deployment, StatefulSet or DaemonSet. Its template stays JSON, so that a pod made from it keeps the fields that
+/// only a newer Kubernetes knows.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct ReplicaSet {
-    metadata: ObjectMeta,
-    spec: ReplicaSetSpec,
+pub struct PodOwner {
+    /// Its metadata.
+    pub metadata: ObjectMeta,
+    spec: PodOwnerSpec,
+    status: PodOwnerStatus,
+}
+
+impl PodOwner {
+    /// A label of its pod template.
+    #[must_use]
+    pub fn pod_label(&self, key: &str) -> Option<&str> {
+        self.spec.template.pointer("/metadata/labels")?.get(key)?.as_str()
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ReplicaSetSpec {
+#[serde(default, rename_all = "camelCase")]
+struct PodOwnerSpec {
     replicas: Option<usize>,
     template: Value,
+    volume_claim_templates: Vec<Value>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct PodOwnerStatus {
+    ready_replicas: usize,
 }
 
 /// The EvictionRequest that the bridge (our eviction webhook) creates when this user evicts the pod.
@@ -197,7 +234,7 @@ pub fn request(pod: &ObjectMeta, user: &str, now: Timestamp) -> Value {
 
 /// The strategic merge patch with which the controller detaches the pod from its ReplicaSet.
 #[must_use]
-pub fn detach(pod: &Pod, set: &ReplicaSet, owner: &SurgeCandidate, now: Timestamp) -> Value {
+pub fn detach(pod: &Pod, set: &PodOwner, owner: &SurgeCandidate, now: Timestamp) -> Value {
     let detachment = Detachment {
         replica_set: set.metadata.name.clone().unwrap_or_default(),
         replica_set_uid: set.metadata.uid.clone().unwrap_or_default(),
@@ -215,16 +252,59 @@ pub fn detach(pod: &Pod, set: &ReplicaSet, owner: &SurgeCandidate, now: Timestam
     detachment.first_patch(&pod.metadata, started, (owner.kind, &owner.metadata))
 }
 
-/// The pod that Kubernetes' ReplicaSet controller creates. See `GetPodFromTemplate` in
-/// <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/controller_utils.go>.
+/// The pod that Kubernetes' ReplicaSet controller creates.
 #[must_use]
-pub fn replacement(set: &ReplicaSet) -> Value {
-    let (name, template) = (
-        set.metadata.name.as_deref().unwrap_or_default(),
-        &set.spec.template,
-    );
+pub fn replacement(set: &PodOwner) -> Value {
+    pod_from_template(set, "ReplicaSet", &set.metadata, None)
+}
+
+/// The pod that would replace a pod of this workload. `kind` is the kind of the pod's owner, so `ReplicaSet` for a Deployment.
+/// A current pod, `sibling`, supplies the owner and the generated labels, which admission may look at.
+#[must_use]
+pub fn successor(workload: &PodOwner, kind: &str, sibling: Option<&Pod>) -> Value {
+    let sibling = sibling.map(|pod| &pod.metadata);
+    let owner = sibling.and_then(pods::controller).map(|owner| ObjectMeta {
+        name: Some(owner.name.clone()),
+        uid: Some(owner.uid.clone()),
+        ..ObjectMeta::default()
+    });
+    pod_from_template(
+        workload,
+        kind,
+        owner.as_ref().unwrap_or(&workload.metadata),
+        sibling,
+    )
+}
+
+/// See `GetPodFromTemplate` in <https://github.com/kubernetes/kubernetes/blob/v1.34.3/pkg/controller/controller_utils.go>.
+fn pod_from_template(
+    workload: &PodOwner,
+    kind: &str,
+    owner: &ObjectMeta,
+    sibling: Option<&ObjectMeta>,
+) -> Value {
+    let (name, template) = (owner.name.as_deref().unwrap_or_default(), &workload.spec.template);
+    let object_at = |pointer| {
+        let found = template.pointer(pointer).and_then(Value::as_object);
+        found.cloned().unwrap_or_default()
+    };
+    let (mut labels, mut spec) = (object_at("/metadata/labels"), object_at("/spec"));
+    for key in GENERATED_LABELS {
+        let value = sibling.and_then(|one| one.labels.as_ref()?.get(key));
+        labels.extend(value.map(|value| (key.to_owned(), json!(value))));
+    }
+    // A StatefulSet adds a volume for each claim template. Without these volumes, the containers' mounts would be invalid.
+    let claims = workload.spec.volume_claim_templates.iter();
+    for claim in claims.filter_map(|claim| claim.pointer("/metadata/name")?.as_str()) {
+        if let Value::Array(volumes) = spec.entry("volumes").or_insert_with(|| json!([])) {
+            volumes.retain(|one| one.get("name").is_none_or(|name| name != claim));
+            volumes.push(
+                json!({"name": claim, "persistentVolumeClaim": {"claimName": format!("{claim}-{name}-0")}}),
+            );
+        }
+    }
     let owner = json!({
-        "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": name, "uid": set.metadata.uid,
+        "apiVersion": "apps/v1", "kind": kind, "name": name, "uid": owner.uid,
         "controller": true, "blockOwnerDeletion": true,
     });
     json!({
@@ -232,12 +312,12 @@ pub fn replacement(set: &ReplicaSet) -> Value {
         "kind": "Pod",
         "metadata": {
             "generateName": format!("{name}-"),
-            "labels": template.pointer("/metadata/labels"),
+            "labels": labels,
             "annotations": template.pointer("/metadata/annotations"),
             "finalizers": template.pointer("/metadata/finalizers"),
             "ownerReferences": [owner],
         },
-        "spec": template.get("spec"),
+        "spec": spec,
     })
 }
 
@@ -344,6 +424,30 @@ mod tests {
             }));
             assert_eq!(candidate.replica_set_of(&pod), expected.then_some(set));
         }
+    }
+
+    #[test]
+    fn a_successor_has_the_current_template_its_claims_and_the_generated_labels() {
+        let spec = json!({
+            "template": {"metadata": {"labels": {"version": "new"}}, "spec": {"volumes": [{"name": "tls"}]}},
+            "volumeClaimTemplates": [{"metadata": {"name": "data"}}],
+        });
+        let set = typed(json!({"metadata": {"name": "db", "uid": "s"}, "spec": spec}));
+        let labels = json!({"version": "old", "team": "gone", "controller-revision-hash": "h"});
+        let pod = successor(
+            &set,
+            "StatefulSet",
+            Some(&typed(json!({"metadata": {"labels": labels}}))),
+        );
+        assert_eq!(
+            pod["metadata"]["labels"],
+            json!({"version": "new", "controller-revision-hash": "h"})
+        );
+        assert_eq!(pod["metadata"]["ownerReferences"][0]["kind"], "StatefulSet");
+        assert_eq!(
+            pod["spec"]["volumes"],
+            json!([{"name": "tls"}, {"name": "data", "persistentVolumeClaim": {"claimName": "data-db-0"}}])
+        );
     }
 
     #[test]

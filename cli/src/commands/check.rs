@@ -9,6 +9,7 @@ use drydock_client::noderollout::{MaintenanceTemplate, NodeRolloutSpec};
 use drydock_drain::node_drain::DeadlineSetting;
 use drydock_drain::preflight::check::{BridgeSettings, UpgradeScenario, predict};
 use drydock_drain::preflight::{ClusterFacts, PackedPod, ParsedPod, PodPacker};
+use drydock_drain::self_test::NAMESPACE_FLAG;
 use drydock_drain::surge::SurgeMode;
 use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
@@ -375,6 +376,15 @@ async fn read_installation(
         Box::pin(installation::bridge_deadline(session).map(Ok)),
     )?;
     facts.requests = requests;
+    let (bridge, misplaced) = bridge.without_misplaced_failure(facts);
+    if let Some(failure) = misplaced {
+        let why = format!(
+            "the bridge excludes {}, the namespace of the controller's {NAMESPACE_FLAG}",
+            printable(&failure.namespace)
+        );
+        read.unread()
+            .explain("whether kube-apiserver reaches the eviction bridge", why);
+    }
     Ok(match bridge {
         installation::BridgeStatus::On(selector) if facts.controller_down.is_none() => {
             let names = namespaces.iter().copied();
@@ -386,7 +396,7 @@ async fn read_installation(
             };
             (InstallationState::Bridged, Some(bridge))
         }
-        installation::BridgeStatus::Unreachable(failure) => {
+        installation::BridgeStatus::Unreachable(failure, _) => {
             let bridge = BridgeSettings {
                 failure: Some(failure),
                 ..BridgeSettings::default()

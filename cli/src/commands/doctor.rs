@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_drain::explain::HookFailure;
-use drydock_drain::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY};
 use drydock_drain::history::History;
+use drydock_drain::self_test::{BridgeFailure, BridgeUntested};
 use drydock_drain::surge::{DETACHED_KEY, SurgeMode};
 use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
@@ -30,7 +30,7 @@ use serde_json::{Value, json};
 use super::read::list_nodes;
 use super::rehearsal::{self, SurgeSettings};
 use super::tolerant_reader::TolerantReader;
-use super::{installation, report};
+use super::{bridge_probe, installation, report};
 use crate::api::{ApiKind, Session, is_served, optional};
 use crate::args::{DoctorFlags, Format};
 use crate::concurrent::try_flat;
@@ -41,17 +41,15 @@ use crate::doctor::rehearsal::Rehearsal;
 use crate::doctor::scheduling::{GATE, PREEMPTION};
 use crate::doctor::{
     API_SERVICES, AUTHENTICATION, AnyWebhookConfig, DEFAULT_NAMESPACE, ETCD_CLIENT, Facts, INSTALLER,
-    Prerequisites, Read, SERVER, Status, WEBHOOK, WebhookFeature, Workload, bridge, cordon_probe, diagnose,
+    Prerequisites, Read, SERVER, Status, WEBHOOK, WebhookFeature, Workload, cordon_probe, diagnose,
     keep_causes, rejected_login, text,
 };
-use crate::error::{Error, has_cause};
+use crate::error::Error;
 use crate::output::print_as_or;
 use crate::terminal::Terminal;
 
 /// The timeout of a network probe. kube-apiserver itself waits much longer for a pod whose packets are dropped.
 const PROBE_DEADLINE: Duration = Duration::from_secs(10);
-/// The pauses before the three probes of the bridge. A new endpoint or caBundle takes a moment to reach kube-apiserver.
-const BRIDGE_PROBE_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(2), Duration::from_secs(4)];
 
 /// Reads the `ConfigMap` with the history of drains from `namespace`. If that is [`DEFAULT_NAMESPACE`], which may be only a
 /// guess, looks up the history's namespace first: standalone mode may keep the history in `default`.
@@ -185,6 +183,7 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         network: Ok(None),
         rehearsal: None,
         self_test: None,
+        untested: None,
         cordon_denial: None,
         prerequisites: None,
     })
@@ -238,16 +237,18 @@ async fn probe(session: &Session, mut facts: Facts, flags: &DoctorFlags) -> Fact
     };
     let lease_namespace =
         installation::lease_namespace(facts.pods.as_deref().unwrap_or_default(), &facts.namespace);
-    let (cordon_denial, is_bridge_reached, self_test, network, (denied, rehearsal)) = tokio::join!(
+    let (cordon_denial, is_bridge_reached, lease, network, (denied, rehearsal)) = tokio::join!(
         Box::pin(probe_cordon(session, &facts)),
-        Box::pin(probe_bridge(session, &facts)),
-        Box::pin(installation::bridge_failure(session, lease_namespace)),
+        Box::pin(bridge_probe::run(session, &facts)),
+        Box::pin(installation::lease(session, lease_namespace)),
         Box::pin(probe_network(session, &facts)),
         Box::pin(for_surges),
     );
+    let lease = lease.ok().flatten();
     Facts {
         is_bridge_reached,
-        self_test,
+        self_test: lease.as_ref().and_then(BridgeFailure::of),
+        untested: lease.as_ref().and_then(BridgeUntested::of),
         rehearsal,
         network,
         denied,
@@ -263,18 +264,9 @@ async fn rehearse(
     settings: SurgeSettings,
 ) -> Option<Rehearsal> {
     if flags.no_rehearsal {
-        return Some(Rehearsal {
-            skipped: Some("you passed --no-rehearsal".to_owned()),
-            ..Rehearsal::default()
-        });
+        return Some(Rehearsal::skipped("you passed --no-rehearsal"));
     }
     facts.api.as_ref().ok()?;
-    if facts.is_standalone() {
-        return Some(
-            rehearsal::rehearse_request_as_user(session, facts, "standalone mode has no admission policies")
-                .await,
-        );
-    }
     Some(Box::pin(rehearsal::run(session, facts, settings)).await)
 }
 
@@ -420,34 +412,6 @@ async fn server_events(session: &Session) -> Read<Vec<Event>> {
         .await
 }
 
-/// Whether kube-apiserver calls the bridge. Evicts a nonexistent pod as a dry run, up to three times, and looks for the bridge's
-/// reply. `None` if there is no webhook or no namespace to probe.
-async fn probe_bridge(session: &Session, facts: &Facts) -> Read<Option<bool>> {
-    let (Ok(Some(_)), Some(namespace)) = (&facts.webhook, bridge::probe_namespace(facts)) else {
-        return Ok(None);
-    };
-    let eviction =
-        json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": BRIDGE_PROBE_POD}});
-    let path = format!("/api/v1/namespaces/{namespace}/pods/{BRIDGE_PROBE_POD}/eviction?dryRun=All");
-    for pause in BRIDGE_PROBE_PAUSES {
-        tokio::time::sleep(pause).await;
-        match session.post_path(&path, &eviction).await {
-            Err(kube::Error::Api(status)) if status.code == 404 => {
-                if has_cause(&status, BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_REPLY) {
-                    return Ok(Some(true));
-                }
-            }
-            Err(error) => return Err(Error::of_call(&error, false)),
-            Ok(_) => {}
-        }
-        // Don't retry if no controller pod is ready to reply.
-        if !facts.has_ready_controller() {
-            break;
-        }
-    }
-    Ok(Some(false))
-}
-
 /// Cordons a node as a dry run, and returns the message of an admission policy that denies the patch. Always `None` for a user who
 /// may not patch nodes.
 async fn probe_cordon(session: &Session, facts: &Facts) -> Option<String> {
@@ -558,24 +522,6 @@ mod tests {
         facts.webhook = Ok(Some(ValidatingWebhookConfiguration::default()));
         facts.pods = typed(["a", "b"].map(controller));
         facts
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_bridge_is_unreached_only_after_three_probes() {
-        let facts = Box::pin(with_two_controllers()).await;
-        for (misses, is_reached) in [(2, true), (3, false)] {
-            let probes = AtomicUsize::new(0);
-            let session = mock::session(move |_| {
-                let details = if probes.fetch_add(1, Ordering::Relaxed) < misses {
-                    json!({"name": BRIDGE_PROBE_POD})
-                } else {
-                    json!({"causes": [{"reason": BRIDGE_PROBE_CAUSE}]})
-                };
-                (404, json!({"code": 404, "details": details}))
-            });
-            let found = Box::pin(probe_bridge(&session, &facts)).await.unwrap();
-            assert_eq!(found, Some(is_reached), "{misses}");
-        }
     }
 
     #[tokio::test(start_paused = true)]

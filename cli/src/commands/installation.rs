@@ -2,6 +2,7 @@
 //! built-in Kubernetes APIs, so it works while drydock-apiserver is down.
 
 use drydock_drain::node_drain::{self, DEADLINE_ANNOTATION, DeadlineSetting};
+use drydock_drain::preflight::ClusterFacts;
 use drydock_drain::self_test::BridgeFailure;
 use drydock_drain::{pod_fields, stand_in};
 use drydock_machinery::clock::Clock;
@@ -18,7 +19,7 @@ use serde_json::{Value, json};
 
 use crate::api::Session;
 use crate::controller::{CONTROLLER, ControllerLiveness};
-use crate::doctor::bridge::NAMESPACE_LABEL;
+use crate::doctor::bridge::{NAMESPACE_LABEL, is_by_name};
 use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::error::Error;
 use crate::{components, other_drains};
@@ -104,9 +105,26 @@ pub(super) enum BridgeStatus {
     Off,
     /// kube-apiserver sends evictions to the bridge in the namespaces that this selector matches.
     On(Selector),
-    /// Evictions bypass Drydock: the controller's self-test has found that kube-apiserver does not reach the bridge.
-    Unreachable(BridgeFailure),
+    /// The controller's self-test has found that kube-apiserver does not reach the bridge. The selector is that of the webhook, if
+    /// the webhook can be read.
+    Unreachable(BridgeFailure, Option<Selector>),
     Unknown,
+}
+
+impl BridgeStatus {
+    /// Takes out a failure that proves nothing, because the webhook is known not to select the self-test's namespace.
+    pub(super) fn without_misplaced_failure(self, facts: &ClusterFacts) -> (Self, Option<BridgeFailure>) {
+        let excludes = |selector: &Selector, name: &str| {
+            let is_known = facts.namespaces.contains_key(name) || is_by_name(selector);
+            is_known && !selector.matches(|key| facts.namespace_label(name, key))
+        };
+        match self {
+            Self::Unreachable(failure, Some(selector)) if excludes(&selector, &failure.namespace) => {
+                (Self::On(selector), Some(failure))
+            }
+            other => (other, None),
+        }
+    }
 }
 
 /// Determines the bridge's state from the flags of the controller's pods, the leader's self-test, and the webhook configuration.
@@ -121,17 +139,22 @@ pub(super) async fn bridge(session: &Session) -> BridgeStatus {
     if !pods.is_empty() && !is_served {
         return BridgeStatus::Off;
     }
-    if let Some(failure) = bridge_failure(session, lease_namespace(&pods, &installed_in)).await {
-        return BridgeStatus::Unreachable(failure);
+    let (lease, webhook) = tokio::join!(
+        Box::pin(lease(session, lease_namespace(&pods, &installed_in))),
+        Box::pin(session.find::<ValidatingWebhookConfiguration>(None, WEBHOOK)),
+    );
+    let namespaces = webhook.map(|found| {
+        let webhook = found?.webhooks?.into_iter().next()?;
+        Some(webhook.namespace_selector.unwrap_or_default())
+    });
+    if let Some(failure) = lease.ok().flatten().as_ref().and_then(BridgeFailure::of) {
+        let namespaces = namespaces.ok().flatten();
+        let selector = namespaces.and_then(|namespaces| Selector::try_from(&namespaces).ok());
+        return BridgeStatus::Unreachable(failure, selector);
     }
-    let namespaces = match session
-        .find::<ValidatingWebhookConfiguration>(None, WEBHOOK)
-        .await
-    {
-        Ok(found) => match found.and_then(|found| found.webhooks?.into_iter().next()) {
-            Some(webhook) => webhook.namespace_selector.unwrap_or_default(),
-            None => return BridgeStatus::Off,
-        },
+    let namespaces = match namespaces {
+        Ok(Some(namespaces)) => namespaces,
+        Ok(None) => return BridgeStatus::Off,
         // The webhook configuration cannot be read, so assume the chart's default selector.
         Err(_) if is_served => LabelSelector {
             match_expressions: Some(vec![LabelSelectorRequirement {
@@ -144,12 +167,6 @@ pub(super) async fn bridge(session: &Session) -> BridgeStatus {
         Err(_) => return BridgeStatus::Unknown,
     };
     Selector::try_from(&namespaces).map_or(BridgeStatus::Unknown, BridgeStatus::On)
-}
-
-/// The failure of the bridge's self-test, if the leader has recorded one on its Lease in this namespace, and the Lease can be
-/// read.
-pub(super) async fn bridge_failure(session: &Session, namespace: &str) -> Option<BridgeFailure> {
-    BridgeFailure::of(&lease(session, namespace).await.ok()??)
 }
 
 /// A printable line for each of the nodes that another program drains.
@@ -188,7 +205,7 @@ pub(super) async fn controller_lease(session: &Session, installed_in: &str) -> O
     Box::pin(lease(session, namespace)).await.ok()?
 }
 
-async fn lease(session: &Session, namespace: &str) -> Result<Option<Lease>, Error> {
+pub(super) async fn lease(session: &Session, namespace: &str) -> Result<Option<Lease>, Error> {
     session.find(Some(namespace), CONTROLLER).await
 }
 

@@ -1,5 +1,6 @@
 //! Runs the plugin's commands. The submodules are the commands and the helpers that they share.
 
+mod bridge_probe;
 mod check;
 mod compatible;
 mod cordon;

@@ -1,118 +1,135 @@
 //! Sends the writes of a surge as dry runs, so that `doctor` can tell whether a surge would work.
 //!
 //! A surge starts a pod's replacement before the eviction. Three of its writes are tried: creating the pod's EvictionRequest,
-//! detaching the pod from its ReplicaSet, and creating the replacement. Each dry run impersonates the service account that makes
-//! the write in a real drain, since admission policies often exempt that account. If the user may not impersonate, only an
-//! EvictionRequest is tried.
+//! detaching the pod from its ReplicaSet, and creating the replacement. A new pod of each of Drydock's own workloads is tried too.
+//! Each dry run impersonates the service account that makes the write in a real drain, since admission policies often exempt that
+//! account. A write whose account the user may not impersonate is left out.
+
+mod plan;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::karpenter::retry_without_do_not_disrupt;
-use drydock_drain::rehearsal::{self, NO_UID, SurgeCandidate, SurgeRules};
+use drydock_drain::pod_fields;
+use drydock_drain::rehearsal::{self, NO_UID, PodOwner, SurgeCandidate};
 use drydock_drain::request_labels::{BRIDGE_MANAGER, MANAGER};
-use drydock_drain::surge::{self, ArgoRollout, SurgeMode};
-use drydock_drain::workloads::{WorkloadSummary, Workloads};
-use drydock_drain::{pod_fields, trim};
+use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use http::Method;
 use http::header::CONTENT_TYPE;
-use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
+use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::authentication::v1::SelfSubjectReview;
 use k8s_openapi::api::authorization::v1::SelfSubjectAccessReview;
-use k8s_openapi::api::core::v1::{Namespace, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::ListParams;
-use kube::{Api, Client, Resource as _, ResourceExt as _};
+use kube::core::Status;
+use kube::{Api, Client, Resource as _};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
-use crate::api::Session;
+pub(super) use self::plan::SurgeSettings;
+use self::plan::{OwnPod, Plan};
+use crate::api::{Session, optional};
 use crate::concurrent::MOST_CALLS;
 use crate::connection::CLIENT;
 use crate::controller::CONTROLLER;
-use crate::doctor::rehearsal::{DryRunAttempt, DryRunOutcome, Rehearsal, SurgeWrite};
-use crate::doctor::{Facts, Workload as Component, bridge};
+use crate::doctor::rehearsal::{
+    DryRunAttempt, DryRunOutcome, MAX_NAMESPACES, MAX_WORKLOADS, OwnPodAttempt, Rehearsal, SurgeWrite,
+    Untried,
+};
+use crate::doctor::{Facts, Read, Workload as Component};
 use crate::error::Error;
+use crate::output::counted;
 
-const MAX_NAMESPACES: usize = 100;
-/// How many namespaces are tried at a time. Each has up to three dry runs in flight.
-const CONCURRENCY: usize = MOST_CALLS / 3;
-/// How many workloads of a namespace are searched for a ready pod.
-const MAX_WORKLOADS: usize = 3;
+/// How many jobs run at a time. Each has one call in flight. One call is left for the other checks of `doctor`.
+const CONCURRENCY: usize = MOST_CALLS - 1;
+/// How many workloads of a namespace are searched for a pod to detach.
+const MAX_SEARCHED: usize = 3;
 /// How many pods of a workload are read.
 const MAX_PODS: u32 = 10;
+/// How many ReplicaSets of a workload are tried. During an update, several have ready pods, and each has its own template.
+const MAX_REPLICA_SETS: usize = 3;
 /// The deadline of a dry run. It outlasts the 30 s for which a server may wait for a webhook, so that the server's error arrives.
 ///
 /// A dry run without impersonation can time out sooner: it uses the session's client, which by default waits only 30 s.
 const CALL_DEADLINE: Duration = Duration::from_secs(35);
-/// No further namespace is begun after this time, since an unreachable webhook can delay the dry runs of every namespace.
+/// No further job is begun after this time, since an unreachable webhook can delay the dry runs of every job.
 const TIME_LIMIT: Duration = Duration::from_secs(20);
+/// The service accounts in `kube-system` that create pods, by the kind of the pod's owner.
+const POD_CREATORS: [(&str, &str); 3] = [
+    ("ReplicaSet", "replicaset-controller"),
+    ("StatefulSet", "statefulset-controller"),
+    ("DaemonSet", "daemon-set-controller"),
+];
 
-/// The leading controller's flags `--surge` and `--surge-argo-rollouts`.
-pub(super) type SurgeSettings = (SurgeMode, bool);
+/// A service account that makes writes in a drain.
+struct Account {
+    /// As `NAMESPACE/NAME`.
+    name: String,
+    /// A client that impersonates the account, if the user may do so.
+    client: Option<Client>,
+}
 
-/// Sends the dry runs. Each of its two clients impersonates a service account.
+/// A part of the rehearsal whose calls are made in sequence.
+#[derive(Clone, Copy)]
+enum Job<'a> {
+    OwnPod(&'a OwnPod),
+    /// The EvictionRequest and the detach of one pod. The namespace comes with its workloads that would be surged.
+    Namespace(&'a str, &'a [SurgeCandidate]),
+    Replacement(&'a SurgeCandidate),
+}
+
+/// The dry runs that a job has sent.
+enum Sent {
+    OwnPod(OwnPodAttempt),
+    Surge(Vec<DryRunAttempt>),
+}
+
+/// Sends the dry runs.
 struct Rehearser<'a> {
     session: &'a Session,
     facts: &'a Facts,
-    controller: Client,
-    replica_set_controller: Client,
+    controller: Account,
+    /// The accounts of [`POD_CREATORS`], by the kind of the pod's owner.
+    pod_creators: BTreeMap<&'static str, Account>,
 }
 
 pub(super) async fn run(session: &Session, facts: &Facts, settings: SurgeSettings) -> Rehearsal {
-    let account = facts.workload(CONTROLLER).and_then(Component::service_account);
-    let (controller, replica_set_controller, (namespaces, list_error)) = tokio::join!(
-        impersonate(session, &facts.namespace, account.unwrap_or(CONTROLLER)),
-        impersonate(session, "kube-system", "replicaset-controller"),
-        Box::pin(plan(session, facts, settings)),
-    );
-    let Some((controller, replica_set_controller)) = controller.zip(replica_set_controller) else {
-        let why = "you may not impersonate the service accounts drydock-controller and kube-system/replicaset-controller";
-        return rehearse_request_as_user(session, facts, why).await;
+    if facts.is_standalone() {
+        return Rehearsal {
+            as_user: Some(request_as_user(session, facts).await),
+            ..Rehearsal::skipped("standalone mode has no admission policies")
+        };
+    }
+    let account = async |namespace: &str, name: &str| Account {
+        name: format!("{namespace}/{name}"),
+        client: Box::pin(impersonate(session, namespace, name)).await,
     };
+    let own_account = facts.workload(CONTROLLER).and_then(Component::service_account);
+    let (controller, pod_creators, plan) = tokio::join!(
+        account(&facts.namespace, own_account.unwrap_or(CONTROLLER)),
+        join_all(POD_CREATORS.map(async |(kind, name)| (kind, account("kube-system", name).await))),
+        Box::pin(Plan::read(session, facts, settings)),
+    );
     let rehearser = Rehearser {
         session,
         facts,
         controller,
-        replica_set_controller,
+        pod_creators: pod_creators.into_iter().collect(),
     };
-    let end = Instant::now() + TIME_LIMIT;
-    let tries = namespaces
-        .iter()
-        .take(MAX_NAMESPACES)
-        .map(async |(namespace, candidates)| {
-            if Instant::now() > end {
-                return None;
-            }
-            Some(Box::pin(rehearser.namespace(namespace, candidates)).await)
-        });
-    let results: Vec<_> = stream::iter(tries).buffered(CONCURRENCY).collect().await;
-    let untried = namespaces.len() - results.iter().flatten().count();
-    let mut attempts: Vec<_> = results.into_iter().flatten().flatten().collect();
-    if attempts.is_empty() {
-        attempts.push(request(&rehearser.controller, facts, &absent_pod(&facts.namespace)).await);
-    }
-    Rehearsal {
-        skipped: None,
-        attempts,
-        untried,
-        list_error,
-    }
+    Box::pin(rehearser.run(&plan)).await
 }
 
-/// Sends only one dry run of an EvictionRequest, without impersonation.
+/// Sends one dry run of an EvictionRequest, without impersonation.
 ///
 /// An admission policy may treat the user and the controller differently. But if the write passes authorization and admission,
 /// the result shows whether Drydock's store is full, since a full store rejects the write whoever sends it.
-pub(super) async fn rehearse_request_as_user(session: &Session, facts: &Facts, why: &str) -> Rehearsal {
-    let client = session.client();
-    Rehearsal {
-        skipped: Some(why.to_owned()),
-        attempts: vec![request(&client, facts, &absent_pod(session.namespace())).await],
-        ..Rehearsal::default()
-    }
+async fn request_as_user(session: &Session, facts: &Facts) -> DryRunOutcome {
+    let pod = absent_pod(session.namespace());
+    request(&session.client(), facts, &pod).await.outcome
 }
 
 /// A client that impersonates this service account, if the user may do so.
@@ -137,153 +154,221 @@ async fn impersonate(session: &Session, namespace: &str, name: &str) -> Option<C
     (identity.pointer("/status/userInfo/username")?.as_str()? == user).then_some(client)
 }
 
-/// The namespaces in the order in which to try them. Each comes with its workloads that would be surged, sorted by their number
-/// of replicas.
-///
-/// The second value is the error of [`candidates`], if it has failed. The namespaces then have no workloads, but are still tried
-/// with an EvictionRequest.
-async fn plan(
-    session: &Session,
-    facts: &Facts,
-    settings: SurgeSettings,
-) -> (Vec<(String, Vec<SurgeCandidate>)>, Option<String>) {
-    let listed = Box::pin(candidates(session, settings)).await;
-    let list_error = listed.as_ref().err().map(Error::to_string);
-    let live = facts
-        .namespaces
-        .iter()
-        .flatten()
-        .filter(|one| one.metadata.deletion_timestamp.is_none());
-    let mut by_name: BTreeMap<String, (&Namespace, Vec<SurgeCandidate>)> =
-        live.map(|one| (one.name_any(), (one, Vec::new()))).collect();
-    if let Ok((rules, candidates)) = listed {
-        for candidate in candidates {
-            if let Some((namespace, surged)) = by_name.get_mut(candidate.namespace())
-                && rules.surges(&candidate, namespace)
-            {
-                surged.push(candidate);
-            }
-        }
+/// Describes the jobs that were not done, with one entry for each kind of job and each reason.
+fn untried(left: Vec<(Job<'_>, String)>) -> Vec<Untried> {
+    let mut counts: BTreeMap<((&str, &str), String), usize> = BTreeMap::new();
+    for (job, why) in left {
+        let words = match job {
+            Job::OwnPod(_) => ("Drydock's own pods in", "workload"),
+            Job::Namespace(..) => ("the EvictionRequest and the detach in", "namespace"),
+            Job::Replacement(_) => ("the replacement pod of", "workload"),
+        };
+        *counts.entry((words, why)).or_default() += 1;
     }
-    let mut namespaces: Vec<_> = by_name
-        .into_iter()
-        .map(|(name, (_, surged))| (name, surged))
-        .collect();
-    for (_, surged) in &mut namespaces {
-        surged.sort_by_key(|one| one.replicas);
-    }
-    namespaces.sort_by_cached_key(|(name, surged)| (surged.is_empty(), bridge::excludes(facts, name)));
-    (namespaces, list_error)
-}
-
-/// The workloads that might be surged, and the rules that decide whether they are. Fails if Deployments cannot be listed. Also
-/// fails if PVCs or PDBs cannot be listed: they can rule out a surge, and `doctor` must not warn about a pod that would never be
-/// surged.
-async fn candidates(
-    session: &Session,
-    (mode, surges_rollouts): SurgeSettings,
-) -> Result<(SurgeRules, Vec<SurgeCandidate>), Error> {
-    let all = ListParams::default();
-    let rollouts = async {
-        if surges_rollouts {
-            session.all::<ArgoRollout>(None).await.unwrap_or_default()
-        } else {
-            Vec::new()
-        }
+    let describe = |(((what, noun), why), count): (((&str, &str), String), usize)| {
+        Untried::new(format!("{what} {}", counted(count, noun)), why)
     };
-    let (deployments, rollouts, claims, budgets) = tokio::join!(
-        session.list_trimmed(None, &all, |one: Deployment| Some((
-            WorkloadSummary::from(&one),
-            SurgeCandidate::of_deployment(&one)?
-        ))),
-        rollouts,
-        session.list_trimmed(None, &all, |one| surge::is_exclusive(&one)
-            .then(|| trim::claim(one))),
-        session.list_trimmed(None, &all, |one| surge::never_allows(&one).then_some(one)),
-    );
-    let (workloads, mut candidates): (Vec<_>, Vec<_>) = deployments?.into_iter().unzip();
-    candidates.extend(rollouts.iter().filter_map(SurgeCandidate::of_rollout));
-    let rules = SurgeRules {
-        mode,
-        workloads: Workloads::join(workloads, &rollouts, &[]),
-        claims: claims?,
-        budgets: budgets?,
-    };
-    Ok((rules, candidates))
+    counts.into_iter().map(describe).collect()
 }
 
 impl Rehearser<'_> {
-    /// Sends the dry runs of a surge in this namespace. If it finds no pod to surge in the first [`MAX_WORKLOADS`] candidates, it
-    /// tries only an EvictionRequest for any running pod, since EvictionHooks need an EvictionRequest too.
-    async fn namespace(&self, namespace: &str, candidates: &[SurgeCandidate]) -> Vec<DryRunAttempt> {
-        for candidate in candidates.iter().take(MAX_WORKLOADS) {
-            let pods = self.running_pods(namespace, &candidate.selector, MAX_PODS).await;
-            if let Some((pod, set)) = pods
-                .iter()
-                .find_map(|pod| Some((pod, candidate.replica_set_of(pod)?)))
-                && let Ok(read) = self.session.get_as::<ReplicaSet, _>(Some(namespace), set).await
+    async fn run(&self, plan: &Plan) -> Rehearsal {
+        let mut accounts = self.pod_creators.values().chain([&self.controller]);
+        let mut rehearsal = if accounts.any(|one| one.client.is_some()) {
+            Box::pin(self.run_jobs(plan)).await
+        } else {
+            Rehearsal::skipped(
+                "you may not impersonate the service accounts of Drydock's controller and of Kubernetes' controllers",
+            )
+        };
+        match &self.controller.client {
+            None => rehearsal.as_user = Some(request_as_user(self.session, self.facts).await),
+            // Without any pod, still find out whether the store is full.
+            Some(client)
+                if rehearsal
+                    .attempts
+                    .iter()
+                    .all(|one| one.step != SurgeWrite::Request) =>
             {
-                let mut attempts = Box::pin(self.surge(pod, &read, candidate)).await;
-                for attempt in &mut attempts {
-                    attempt.names.push(set.to_owned());
-                }
-                return attempts;
+                let pod = absent_pod(&self.facts.namespace);
+                rehearsal.attempts.push(request(client, self.facts, &pod).await);
+            }
+            Some(_) => {}
+        }
+        rehearsal
+    }
+
+    async fn run_jobs(&self, plan: &Plan) -> Rehearsal {
+        let workloads = plan.workloads();
+        let mut rehearsal = Rehearsal {
+            untried: plan.untried.clone(),
+            more_namespaces: plan.namespaces.len().saturating_sub(MAX_NAMESPACES),
+            more_workloads: workloads.len().saturating_sub(MAX_WORKLOADS),
+            ..Rehearsal::default()
+        };
+        let mut jobs: Vec<_> = plan.own_pods.iter().map(Job::OwnPod).collect();
+        let namespaces = plan.namespaces.iter().take(MAX_NAMESPACES);
+        jobs.extend(namespaces.map(|(name, surged)| Job::Namespace(name, surged)));
+        jobs.extend(workloads.into_iter().take(MAX_WORKLOADS).map(Job::Replacement));
+        let end = Instant::now() + TIME_LIMIT;
+        let started = jobs.into_iter().enumerate();
+        let started = started.map(async |(index, job)| (index, job, Box::pin(self.run_job(job, end)).await));
+        // Let the jobs end in any order, so that a slow webhook in one namespace does not hold up the others.
+        let mut results: Vec<_> = stream::iter(started)
+            .buffer_unordered(CONCURRENCY)
+            .collect()
+            .await;
+        results.sort_by_key(|(index, ..)| *index);
+        let mut left = Vec::new();
+        for (_, job, result) in results {
+            match result {
+                Ok(Sent::OwnPod(attempt)) => rehearsal.own_pods.push(attempt),
+                Ok(Sent::Surge(attempts)) => rehearsal.attempts.extend(attempts),
+                Err(why) => left.push((job, why)),
             }
         }
-        match self.running_pods(namespace, "", 1).await.first() {
-            Some(pod) => vec![request(&self.controller, self.facts, &pod.metadata).await],
-            None => Vec::new(),
+        rehearsal.untried.extend(untried(left));
+        rehearsal
+    }
+
+    /// The error says why the job was not done. It is the same for all jobs with that reason.
+    async fn run_job(&self, job: Job<'_>, end: Instant) -> Result<Sent, String> {
+        let account = match job {
+            Job::OwnPod(pod) => self.pod_creators.get(pod.owner_kind),
+            Job::Namespace(..) => Some(&self.controller),
+            Job::Replacement(_) => self.pod_creators.get("ReplicaSet"),
+        };
+        let Some(client) = account.and_then(|account| account.client.as_ref()) else {
+            let name = account.map_or("", |account| account.name.as_str());
+            return Err(format!("you may not impersonate the service account {name}"));
+        };
+        if Instant::now() > end {
+            let seconds = TIME_LIMIT.as_secs();
+            return Err(format!(
+                "the limit of {seconds} s had passed, as it does if a webhook is slow"
+            ));
         }
+        let (attempts, read) = match job {
+            Job::OwnPod(pod) => return Ok(Sent::OwnPod(own_pod(client, pod).await)),
+            Job::Namespace(name, surged) => (Box::pin(self.namespace(client, name, surged)).await, "pods"),
+            Job::Replacement(workload) => {
+                (Box::pin(self.replacements(client, workload)).await, "ReplicaSets")
+            }
+        };
+        attempts.map(Sent::Surge).map_err(|error| {
+            if error.is_forbidden() {
+                format!("you may not read {read} there")
+            } else {
+                format!("a read of {read} failed")
+            }
+        })
+    }
+
+    /// Tries the EvictionRequest and the detach of one pod. If it finds no pod to surge in the first [`MAX_SEARCHED`] candidates,
+    /// it tries only an EvictionRequest for any running pod, since EvictionHooks need an EvictionRequest too.
+    async fn namespace(
+        &self,
+        client: &Client,
+        namespace: &str,
+        candidates: &[SurgeCandidate],
+    ) -> Read<Vec<DryRunAttempt>> {
+        for candidate in candidates.iter().take(MAX_SEARCHED) {
+            let pods = self
+                .running_pods(namespace, &candidate.selector, MAX_PODS)
+                .await?;
+            if let Some((pod, name)) = pods
+                .iter()
+                .find_map(|pod| Some((pod, candidate.replica_set_of(pod)?)))
+                && let Some(set) = optional(
+                    self.session
+                        .get_as::<ReplicaSet, PodOwner>(Some(namespace), name)
+                        .await,
+                )?
+            {
+                let mut attempts = vec![
+                    request(client, self.facts, &pod.metadata).await,
+                    detach(
+                        client,
+                        pod,
+                        rehearsal::detach(pod, &set, candidate, self.facts.now),
+                    )
+                    .await,
+                ];
+                for attempt in &mut attempts {
+                    attempt.names.push(name.to_owned());
+                }
+                return Ok(attempts);
+            }
+        }
+        Ok(match self.running_pods(namespace, "", 1).await?.first() {
+            Some(pod) => vec![request(client, self.facts, &pod.metadata).await],
+            None => Vec::new(),
+        })
     }
 
     /// Lists up to `limit` running pods. Reads only one page, so that a large workload costs no more than a small one.
-    async fn running_pods(&self, namespace: &str, selector: &str, limit: u32) -> Vec<Pod> {
+    async fn running_pods(&self, namespace: &str, selector: &str, limit: u32) -> Read<Vec<Pod>> {
         let params = ListParams::default()
             .labels(selector)
             .fields("status.phase=Running")
             .limit(limit);
         let pods = Api::<Pod>::namespaced(self.session.client(), namespace);
-        pods.list(&params)
-            .await
-            .map(|page| page.items)
-            .unwrap_or_default()
+        let page = pods.list(&params).await;
+        Ok(page.map_err(|error| Error::of_call(&error, false))?.items)
     }
 
-    async fn surge(
-        &self,
-        pod: &Pod,
-        set: &rehearsal::ReplicaSet,
-        owner: &SurgeCandidate,
-    ) -> Vec<DryRunAttempt> {
-        let pods = Pod::url_path(&(), Some(pod_fields::namespace(pod)));
-        let detach = async {
-            let path = format!(
-                "{pods}/{}?dryRun=All&fieldManager={MANAGER}",
-                pod_fields::name(pod)
-            );
-            let mut body = rehearsal::detach(pod, set, owner, self.facts.now);
-            let response = send(&self.controller, Method::PATCH, &path, &body).await;
-            if matches!(&response, Some(Err(kube::Error::Api(status))) if retry_without_do_not_disrupt(&mut body, status.code))
-            {
-                return send(&self.controller, Method::PATCH, &path, &body).await;
-            }
-            response
-        };
-        let (path, replacement) = (
-            format!("{pods}?dryRun=All&fieldManager=kube-controller-manager"),
-            rehearsal::replacement(set),
+    /// Tries a replacement for each of the workload's ReplicaSets that has a ready pod.
+    async fn replacements(&self, client: &Client, workload: &SurgeCandidate) -> Read<Vec<DryRunAttempt>> {
+        let (namespace, selected) = (
+            workload.namespace(),
+            ListParams::default().labels(&workload.selector),
         );
-        let (requested, detached, replaced) = tokio::join!(
-            request(&self.controller, self.facts, &pod.metadata),
-            detach,
-            send(&self.replica_set_controller, Method::POST, &path, &replacement),
-        );
-        vec![
-            requested,
-            attempt(SurgeWrite::Detach, &pod.metadata, detached),
-            attempt(SurgeWrite::Replacement, &pod.metadata, replaced),
-        ]
+        let if_running =
+            |json: &str| serde_json::from_str::<PodOwner>(json).map(|set| workload.runs(&set).then_some(set));
+        let sets = self
+            .session
+            .list_with::<ReplicaSet, _>(Some(namespace), &selected, if_running)
+            .await?;
+        let mut attempts = Vec::new();
+        for set in sets.iter().take(MAX_REPLICA_SETS) {
+            let response = create_pod(client, namespace, &rehearsal::replacement(set)).await;
+            attempts.push(DryRunAttempt {
+                workload: Some(workload.name()),
+                ..attempt(SurgeWrite::Replacement, &set.metadata, response)
+            });
+        }
+        Ok(attempts)
     }
+}
+
+async fn own_pod(client: &Client, pod: &OwnPod) -> OwnPodAttempt {
+    let response = create_pod(client, &pod.namespace, &pod.manifest).await;
+    OwnPodAttempt {
+        workload: pod.workload.clone(),
+        namespace: pod.namespace.clone(),
+        component: pod.component.clone(),
+        outcome: outcome(response, DryRunOutcome::of_rejected_successor),
+    }
+}
+
+async fn create_pod(client: &Client, namespace: &str, pod: &Value) -> Option<kube::Result<Value>> {
+    let pods = Pod::url_path(&(), Some(namespace));
+    let path = format!("{pods}?dryRun=All&fieldManager=kube-controller-manager");
+    send(client, Method::POST, &path, pod).await
+}
+
+async fn detach(client: &Client, pod: &Pod, mut patch: Value) -> DryRunAttempt {
+    let pods = Pod::url_path(&(), Some(pod_fields::namespace(pod)));
+    let uri = format!(
+        "{pods}/{}?dryRun=All&fieldManager={MANAGER}",
+        pod_fields::name(pod)
+    );
+    let mut response = send(client, Method::PATCH, &uri, &patch).await;
+    if matches!(&response, Some(Err(kube::Error::Api(status))) if retry_without_do_not_disrupt(&mut patch, status.code))
+    {
+        response = send(client, Method::PATCH, &uri, &patch).await;
+    }
+    attempt(SurgeWrite::Detach, &pod.metadata, response)
 }
 
 /// The metadata of a pod that does not exist. That suffices for a dry run: only the older API versions of an EvictionRequest
@@ -303,11 +388,16 @@ async fn request(client: &Client, facts: &Facts, pod: &ObjectMeta) -> DryRunAtte
     let requests = EvictionRequest::url_path(&(), pod.namespace.as_deref());
     let path = format!("{requests}?dryRun=All&fieldManager={BRIDGE_MANAGER}");
     let body = rehearsal::request(pod, facts.user.as_deref().unwrap_or_default(), facts.now);
-    attempt(
+    let start = Instant::now();
+    let sent = attempt(
         SurgeWrite::Request,
         pod,
         send(client, Method::POST, &path, &body).await,
-    )
+    );
+    DryRunAttempt {
+        outcome: sent.outcome.for_controller_after(start.elapsed()),
+        ..sent
+    }
 }
 
 /// Sends one API request. Returns `None` if there is no response within [`CALL_DEADLINE`].
@@ -327,40 +417,27 @@ async fn send(client: &Client, method: Method, path: &str, body: &Value) -> Opti
         .ok()
 }
 
-fn attempt(step: SurgeWrite, pod: &ObjectMeta, response: Option<kube::Result<Value>>) -> DryRunAttempt {
+/// `object` is the pod or, for a replacement, its ReplicaSet.
+fn attempt(step: SurgeWrite, object: &ObjectMeta, response: Option<kube::Result<Value>>) -> DryRunAttempt {
     DryRunAttempt {
-        namespace: pod.namespace.clone().unwrap_or_default(),
+        namespace: object.namespace.clone().unwrap_or_default(),
         step,
-        names: pod.name.iter().chain(&pod.uid).cloned().collect(),
-        outcome: match response {
-            Some(Ok(_)) => DryRunOutcome::Allowed,
-            Some(Err(kube::Error::Api(status))) => DryRunOutcome::of_rejection(step, &status),
-            Some(Err(_)) | None => DryRunOutcome::Inconclusive,
-        },
+        workload: None,
+        names: object.name.iter().chain(&object.uid).cloned().collect(),
+        outcome: outcome(response, |status| DryRunOutcome::of_rejection(step, status)),
+    }
+}
+
+fn outcome(
+    response: Option<kube::Result<Value>>,
+    of_rejection: impl Fn(&Status) -> DryRunOutcome,
+) -> DryRunOutcome {
+    match response {
+        Some(Ok(_)) => DryRunOutcome::Allowed,
+        Some(Err(kube::Error::Api(status))) => of_rejection(&status),
+        Some(Err(_)) | None => DryRunOutcome::Unanswered,
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_failed_list_is_not_taken_for_a_cluster_without_workloads() {
-        for failing in [
-            "deployments",
-            "persistentvolumeclaims",
-            "poddisruptionbudgets",
-            "none",
-        ] {
-            let session = crate::mock::session(move |path| {
-                if path.ends_with(failing) {
-                    (403, json!({"code": 403, "message": "forbidden"}))
-                } else {
-                    (200, json!({"metadata": {}, "items": []}))
-                }
-            });
-            let listed = Box::pin(candidates(&session, (SurgeMode::default(), false))).await;
-            assert_eq!(listed.is_ok(), failing == "none", "{failing}");
-        }
-    }
-}
+mod tests;

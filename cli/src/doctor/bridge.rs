@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use drydock_drain::hints::BRIDGE_PROBE_POD;
 use drydock_drain::pod_fields;
+use drydock_drain::self_test::NAMESPACE_FLAG;
 use drydock_machinery::placement::{Pinned, Placement, Volumes};
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::admissionregistration::v1::{RuleWithOperations, ValidatingWebhook};
@@ -16,6 +18,7 @@ use super::registration::ready;
 use super::{Check, Facts, Finding, Fix, SERVER, Status, WEBHOOK, certificates, chart, scheduling, versions};
 use crate::components;
 use crate::controller::CONTROLLER;
+use crate::error::Error;
 use crate::output::abridged;
 
 pub(super) const CHECK: Check = Check("Bridge");
@@ -24,8 +27,12 @@ pub(super) const CHECK: Check = Check("Bridge");
 pub(crate) const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
 /// The preferred namespaces for the probe: every cluster has them, and tenants usually do not control their admission policies.
 const BUILT_IN_NAMESPACES: [&str; 3] = ["default", "kube-public", "kube-node-lease"];
+/// In how many namespaces the probe is sent at most, if admission denies it in the first.
+const MAX_PROBE_NAMESPACES: usize = 10;
 /// The first release whose controller replies to the probe.
 const FIRST_RELEASE_WITH_PROBE: (u32, u32) = (0, 2);
+/// The first release whose controller repeats its reply as a warning.
+const FIRST_RELEASE_WITH_WARNING: (u32, u32) = (0, 11);
 const UNPROTECTED: &str =
     "Other programs, such as kubectl drain, therefore evict pods without surges and hooks.";
 
@@ -50,25 +57,47 @@ pub(crate) fn excludes(facts: &Facts, name: &str) -> bool {
     found.is_some_and(|namespace| !selects(&selector(facts), namespace.labels()))
 }
 
-/// A namespace that the webhook's selector matches, in which to probe the bridge.
-pub(crate) fn probe_namespace(facts: &Facts) -> Option<&str> {
+/// Whether one of the bridge's webhooks has this name.
+pub(crate) fn is_named(facts: &Facts, name: &str) -> bool {
+    webhook(facts).is_some_and(|webhook| webhook.name == name)
+}
+
+/// Whether the selector uses only the name label, so that it can be evaluated without reading a namespace.
+pub(crate) fn is_by_name(selector: &Selector) -> bool {
+    let mut requirements = selector.requirements().iter();
+    requirements.all(|one| one.key() == NAMESPACE_LABEL)
+}
+
+/// The namespaces in which to probe the bridge, best first. The webhook's selector matches each of them.
+pub(crate) fn probe_namespaces(facts: &Facts) -> Vec<&str> {
     let selector = selector(facts);
     let Ok(namespaces) = &facts.namespaces else {
-        // The namespaces' labels could not be read, so only a selector that uses nothing but the name label can be evaluated.
-        let is_by_name = selector
-            .requirements()
-            .iter()
-            .all(|one| one.key() == NAMESPACE_LABEL);
-        let mut names = BUILT_IN_NAMESPACES.into_iter();
-        return names.find(|name| is_by_name && selector.matches(|_| Some(*name)));
+        let is_selected = |name: &&str| is_by_name(&selector) && selector.matches(|_| Some(*name));
+        return BUILT_IN_NAMESPACES.into_iter().filter(is_selected).collect();
     };
     let is_usable =
         |one: &&Namespace| one.metadata.deletion_timestamp.is_none() && selects(&selector, one.labels());
-    let names = namespaces
+    let mut names: Vec<_> = namespaces
         .iter()
         .filter(is_usable)
-        .filter_map(|one| one.metadata.name.as_deref());
-    names.min_by_key(|name| !BUILT_IN_NAMESPACES.contains(name))
+        .filter_map(|one| one.metadata.name.as_deref())
+        .collect();
+    names.sort_by_key(|name| !BUILT_IN_NAMESPACES.contains(name));
+    names.truncate(MAX_PROBE_NAMESPACES);
+    names
+}
+
+/// Whether the response to a probe in this namespace is sure to have the bridge's warning, if the bridge has received the probe.
+/// kube-apiserver limits the total size of warnings, so a tenant's policies could crowd that warning out.
+pub(crate) fn expects_warning(facts: &Facts, namespace: &str) -> bool {
+    BUILT_IN_NAMESPACES.contains(&namespace)
+        && facts.has_ready_controller()
+        && ready(facts, CONTROLLER).all(|pod| release(pod) >= Some(FIRST_RELEASE_WITH_WARNING))
+}
+
+/// Whether the bridge should be at work, but no probe has shown whether kube-apiserver reaches it.
+pub(super) fn is_untested(facts: &Facts) -> bool {
+    why_idle(facts).is_none() && !matches!(facts.is_bridge_reached, Ok(Some(_)))
 }
 
 pub(super) fn check(facts: &Facts) -> Vec<Finding> {
@@ -76,6 +105,8 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     if findings.iter().all(|one| one.status != Status::Failed) {
         findings.extend(self_test(facts));
     }
+    findings.extend(untested(facts));
+    findings.extend(single_controller(facts));
     findings.extend(exclusions(facts));
     findings.extend(pinned_server(facts));
     findings
@@ -145,6 +176,13 @@ fn probed(facts: &Facts) -> Finding {
         (Ok(None), Err(error)) => CHECK.skipped(format!(
             "The webhook {WEBHOOK} was not tested, because it is unknown which namespaces it selects: {error}"
         )),
+        (Err(Error::Refused(cause)), _) => CHECK.warning(
+            format!("The bridge could not be tested, because admission denied the dry run of an eviction. Cause: {cause}"),
+            Fix::advice(&format!(
+                "Exempt dry runs of an eviction of the pod {BRIDGE_PROBE_POD}, which does not exist, from the policy or \
+                 webhook that the cause names."
+            )),
+        ),
         (Err(error), _) => CHECK.unread(&format!("Whether kube-apiserver reaches {WEBHOOK}"), error),
     }
 }
@@ -159,7 +197,7 @@ fn unreached(facts: &Facts) -> Finding {
     });
     let message =
         format!("Three dry runs of an eviction did not reach the webhook {WEBHOOK}. {cause} {UNPROTECTED}");
-    if ready(facts, CONTROLLER).all(knows_probe) {
+    if ready(facts, CONTROLLER).all(|pod| release(pod) >= Some(FIRST_RELEASE_WITH_PROBE)) {
         return CHECK.failed(message, fix);
     }
     let message = format!(
@@ -169,14 +207,13 @@ fn unreached(facts: &Facts) -> Finding {
     CHECK.warning(message, fix).leaves_unprotected(true)
 }
 
-/// Whether this controller is new enough to reply to the probe. Its version comes from the image tag, or else from the label that
-/// the chart and the manifests set.
-fn knows_probe(pod: &Pod) -> bool {
+/// The major and minor version of a controller, from the image tag, or else from the label that the chart and the manifests set.
+fn release(pod: &Pod) -> Option<(u32, u32)> {
     let tag = components::image(pod).and_then(versions::tag);
     let mut versions = tag
         .into_iter()
         .chain(pod_fields::label(pod, "app.kubernetes.io/version"));
-    versions.find_map(versions::major_and_minor) >= Some(FIRST_RELEASE_WITH_PROBE)
+    versions.find_map(versions::major_and_minor)
 }
 
 /// Looks in the webhook's configuration and its Service for the reason why evictions do not reach the controller. Returns the
@@ -266,11 +303,51 @@ fn covers_evictions(rule: &RuleWithOperations) -> bool {
 /// leader may call another kube-apiserver, and may probe a namespace that this user may not.
 fn self_test(facts: &Facts) -> Option<Finding> {
     let failure = facts.self_test.as_ref()?;
+    if excludes(facts, &failure.namespace) {
+        let message = format!(
+            "The controller's self-test fails, but proves nothing: the webhook does not select the namespace {}, in which \
+             the self-test sends its dry runs.",
+            failure.namespace
+        );
+        return Some(CHECK.warning(message, move_self_test()));
+    }
     let fix = Fix::advice(
         "If you have just repaired the bridge, wait 30 s for the next self-test. Otherwise let every kube-apiserver reach the \
          controller's port, and check that the webhook selects that namespace: see docs/operations/alerts.md#drydockbridgeunreachable.",
     );
     Some(CHECK.warning(failure.to_string(), fix).leaves_unprotected(true))
+}
+
+/// Warns if the leader's own test of the bridge has long had no result. A fault of the bridge would then raise no alert.
+fn untested(facts: &Facts) -> Option<Finding> {
+    let note = facts.untested.as_ref()?;
+    let message = format!(
+        "The controller's self-test has had no result since {:.0} in the namespace {}, so no alert fires if \
+         kube-apiserver cannot reach the bridge. Cause: {}",
+        note.since, note.namespace, note.cause
+    );
+    Some(CHECK.warning(message, move_self_test()))
+}
+
+fn move_self_test() -> Fix {
+    Fix::advice(&format!(
+        "Set the controller's {NAMESPACE_FLAG} (Helm: controller.extraArgs) to a namespace that the webhook selects, and \
+         in which admission allows evictions: see docs/reference/eviction-bridge.md#the-self-test."
+    ))
+}
+
+/// Warns if a single controller serves the webhook. The webhook fails open from that controller's eviction until its successor is
+/// ready, which is when the other pods of the drained node are evicted.
+fn single_controller(facts: &Facts) -> Option<Finding> {
+    let controller = facts.workload(CONTROLLER).filter(|one| one.spec.replicas == 1)?;
+    webhook(facts)?;
+    let fix = facts.kubectl(
+        "Run two controllers. With Helm, also set controller.replicas=2, or the next upgrade undoes this command:",
+        &format!("scale {} --replicas=2", controller.reference()),
+    );
+    let message = "Only one controller serves the bridge. When its node is drained, other programs evict pods without \
+                   surges and hooks until its successor is ready.";
+    Some(CHECK.warning(message, fix).leaves_unprotected(true))
 }
 
 /// Lists the namespaces that the webhook excludes. This is not a warning: an exclusion is the administrator's choice, and the

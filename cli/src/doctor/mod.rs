@@ -17,6 +17,7 @@ mod memory;
 mod minikube;
 pub(crate) mod network;
 mod nodes;
+pub(crate) mod own_pods;
 pub(crate) mod permissions;
 mod pods;
 mod prerequisites;
@@ -37,7 +38,7 @@ use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::NodeRollout;
 use drydock_drain::explain::HookFailure;
 use drydock_drain::history::History;
-use drydock_drain::self_test::BridgeFailure;
+use drydock_drain::self_test::{BridgeFailure, BridgeUntested};
 use drydock_machinery::own_pods::API_SERVICE;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -101,10 +102,12 @@ pub(crate) struct Facts {
     pub(crate) controller: ControllerLiveness,
     pub(crate) webhook: Read<Option<ValidatingWebhookConfiguration>>,
     /// Whether a dry run of an eviction has reached the bridge; `None` if the webhook is missing or unreadable, or there is no
-    /// namespace to send the dry run in.
+    /// namespace to send the dry run in. [`Error::Refused`] if admission has denied the dry run in every namespace tried.
     pub(crate) is_bridge_reached: Read<Option<bool>>,
     /// The failure that the leading controller records on its Lease while its own test of the bridge fails.
     pub(crate) self_test: Option<BridgeFailure>,
+    /// The note that the leading controller records on its Lease while its own test of the bridge has long had no result.
+    pub(crate) untested: Option<BridgeUntested>,
     pub(crate) namespaces: Read<Vec<Namespace>>,
     /// The results of the dry runs of a surge. `None` if they were skipped because Drydock is not installed, or because its API
     /// has failed.
@@ -479,6 +482,12 @@ pub(crate) struct Report {
     /// If the bridge is off or selects no namespace, a clause that says so in the report's last line.
     #[serde(skip)]
     idle_bridge: Option<&'static str>,
+    /// What was not tried, for the report's last line, which then does not call Drydock healthy.
+    #[serde(skip)]
+    untried: Vec<String>,
+    /// If the rehearsal has reached its limit of workloads or namespaces, a sentence that says so in the report's last line.
+    #[serde(skip)]
+    reached_limit: Option<String>,
 }
 
 /// The report for when the cluster rejects the user's credential. Nothing is checked, because each further call would only run
@@ -498,6 +507,8 @@ pub(crate) fn rejected_login(namespace: &str, error: &Error) -> Report {
         findings: vec![finding],
         prerequisites: None,
         idle_bridge: None,
+        untried: Vec::new(),
+        reached_limit: None,
     }
 }
 
@@ -552,6 +563,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
         findings.push(workloads::leader(facts));
         findings.extend(memory::check(facts));
         findings.extend(bridge::check(facts));
+        findings.extend(own_pods::check(facts));
         findings.extend(rehearsal::check(facts));
         findings.extend(scheduling::check(facts));
         // Report lost data before the nodes: the user should restore a backup before releasing any node.
@@ -566,7 +578,15 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
         findings,
         prerequisites,
         idle_bridge: bridge::why_idle(facts),
+        untried: untried(facts),
+        reached_limit: facts.rehearsal.as_ref().and_then(rehearsal::reached_limit),
     }
+}
+
+fn untried(facts: &Facts) -> Vec<String> {
+    let bridge = bridge::is_untested(facts).then(|| "whether kube-apiserver reaches the bridge".to_owned());
+    let dry_runs = facts.rehearsal.iter().flat_map(rehearsal::untried);
+    bridge.into_iter().chain(dry_runs.map(|one| one.what)).collect()
 }
 
 fn worst(findings: &[Finding]) -> Status {
@@ -574,4 +594,4 @@ fn worst(findings: &[Finding]) -> Status {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

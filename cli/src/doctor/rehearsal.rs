@@ -8,9 +8,12 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use drydock_client::cause::STORE_FULL;
+use drydock_drain::rehearsal::REQUEST_DEADLINE;
 use drydock_machinery::excerpt::cut;
+use drydock_machinery::policy_expression::Quantity;
 use kube::core::Status;
 
 use super::store::STORE;
@@ -18,7 +21,16 @@ use super::{Check, Facts, Finding, Fix, bridge};
 use crate::output::{abridged, counted};
 use crate::terminal::printable;
 
-const CHECK: Check = Check("Rehearsal");
+pub(super) const CHECK: Check = Check("Rehearsal");
+/// In how many namespaces an EvictionRequest and a detach are tried at most.
+pub(crate) const MAX_NAMESPACES: usize = 100;
+/// For how many workloads a replacement is tried at most.
+pub(crate) const MAX_WORKLOADS: usize = 500;
+/// How the message begins if a webhook that fails closed cannot be called.
+pub(super) const FAILED_CALL: &str = "Internal error occurred: failed calling webhook ";
+pub(super) const REPAIR_WEBHOOK: &str = "Repair this webhook, which kube-apiserver cannot call.";
+/// How the cause begins if a dry run has outlasted the controller's deadline.
+const TOO_SLOW: &str = "The controller gives up after ";
 /// The maximum number of distinct denials that get a finding each. The rest share one finding.
 const MAX_CAUSES: usize = 20;
 /// At most this many bytes of a denial's text are quoted.
@@ -27,15 +39,49 @@ const MAX_CAUSE_BYTES: usize = 600;
 /// The dry runs that `doctor` has sent.
 #[derive(Default)]
 pub(crate) struct Rehearsal {
-    /// Why no surge was tested. `attempts` may still have one dry run of an EvictionRequest, sent as the user. That dry run is
-    /// used only to detect that Drydock's store is full.
-    pub(crate) skipped: Option<String>,
     pub(crate) attempts: Vec<DryRunAttempt>,
-    /// How many namespaces were left out because `doctor` reached its limit on the number of namespaces, or its time limit.
-    pub(crate) untried: usize,
-    /// The error, if Deployments, PVCs or PDBs could not be listed. `doctor` then cannot tell which pods would be surged, and
-    /// tries only EvictionRequests.
-    pub(crate) list_error: Option<String>,
+    pub(crate) own_pods: Vec<OwnPodAttempt>,
+    /// The outcome of an EvictionRequest that was sent as the user, who may not impersonate the controller. It shows only whether
+    /// Drydock's store is full, since admission may treat the user and the controller differently.
+    pub(crate) as_user: Option<DryRunOutcome>,
+    /// The dry runs that were not sent, other than those beyond the limits.
+    pub(crate) untried: Vec<Untried>,
+    /// How many namespaces there are beyond [`MAX_NAMESPACES`].
+    pub(crate) more_namespaces: usize,
+    /// How many workloads that would be surged there are beyond [`MAX_WORKLOADS`].
+    pub(crate) more_workloads: usize,
+}
+
+impl Rehearsal {
+    pub(crate) fn skipped(why: &str) -> Self {
+        Self {
+            untried: vec![Untried::new("the dry runs of a surge", why)],
+            ..Self::default()
+        }
+    }
+
+    fn outcomes(&self) -> impl Iterator<Item = &DryRunOutcome> {
+        let of_surges = self.attempts.iter().map(|one| &one.outcome);
+        of_surges.chain(self.own_pods.iter().map(|one| &one.outcome))
+    }
+}
+
+/// A part of the rehearsal that is missing.
+#[derive(Debug, Clone)]
+pub(crate) struct Untried {
+    /// A noun phrase. It goes into the report's last line, so it has no text that a tenant can choose.
+    pub(crate) what: String,
+    /// A clause that follows "because".
+    why: String,
+}
+
+impl Untried {
+    pub(crate) fn new(what: impl Into<String>, why: impl Into<String>) -> Self {
+        Self {
+            what: what.into(),
+            why: why.into(),
+        }
+    }
 }
 
 /// A write of a surge that `doctor` tries.
@@ -46,11 +92,23 @@ pub(crate) enum SurgeWrite {
     Replacement,
 }
 
-/// One dry run.
+/// The dry run of a new pod of one of Drydock's own workloads.
+pub(crate) struct OwnPodAttempt {
+    /// The workload as kubectl names it, such as `deployment/NAME`.
+    pub(crate) workload: String,
+    pub(crate) namespace: String,
+    /// The workload's label `app.kubernetes.io/name`.
+    pub(crate) component: String,
+    pub(crate) outcome: DryRunOutcome,
+}
+
+/// One dry run of a surge's write.
 pub(crate) struct DryRunAttempt {
     pub(crate) namespace: String,
     pub(crate) step: SurgeWrite,
-    /// The names that a denial may quote: the pod's name and UID and, if a whole surge was tried, the ReplicaSet's name. They are
+    /// For a replacement, the workload as kubectl names it.
+    pub(crate) workload: Option<String>,
+    /// The names that a denial may quote: the pod's name and UID, and the name of its ReplicaSet. They are
     /// removed from the texts of denials before the texts are compared, so that one policy's denials are grouped.
     pub(crate) names: Vec<String>,
     pub(crate) outcome: DryRunOutcome,
@@ -60,9 +118,10 @@ pub(crate) struct DryRunAttempt {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum DryRunOutcome {
     Allowed,
-    /// The dry run does not show whether a real surge would work. It ended with a race, a rate limit, a full quota, a timeout or
-    /// the like.
+    /// The dry run has met a concurrent change or a full quota, which says nothing about a later surge.
     Inconclusive,
+    /// Admission has not judged the dry run, because of a timeout, a lost connection, a rate limit or an expired login.
+    Unanswered,
     Denied(String),
     /// Drydock's store is full. `limit` names the limit that was reached, and comes from the `field` of the status cause.
     StoreFull {
@@ -89,15 +148,48 @@ impl DryRunOutcome {
         let is_quota = text.starts_with("exceeded quota: ") || text.starts_with("status unknown for quota: ");
         // Treat a 401 as an expired login, unless it comes from a webhook, which may choose that code for its denial.
         let is_login = status.code == 401 && !text.starts_with("admission webhook ");
-        if matches!(status.code, 404 | 409 | 429)
-            || is_login
-            || is_quota
-            || cause("NamespaceTerminating").is_some()
-        {
+        if status.code == 429 || is_login {
+            return Self::Unanswered;
+        }
+        if matches!(status.code, 404 | 409) || is_quota || cause("NamespaceTerminating").is_some() {
             return Self::Inconclusive;
         }
         Self::Denied(printable(&cut(text, MAX_CAUSE_BYTES)))
     }
+
+    /// Like [`Self::of_rejection`], for a pod that is created only after its predecessor is gone. A full quota then has room
+    /// again, but a quota that was lowered below the current usage has none.
+    pub(crate) fn of_rejected_successor(status: &Status) -> Self {
+        let text = without_object(&status.message);
+        if is_over_quota(text) == Some(true) {
+            return Self::Denied(printable(&cut(text, MAX_CAUSE_BYTES)));
+        }
+        Self::of_rejection(SurgeWrite::Replacement, status)
+    }
+
+    /// The outcome for the controller, if the dry run of an EvictionRequest has taken this long. The other writes go to
+    /// kube-apiserver, which gives up before their senders do.
+    pub(crate) fn for_controller_after(self, time: Duration) -> Self {
+        match self {
+            Self::Allowed | Self::Inconclusive | Self::Unanswered if time > REQUEST_DEADLINE => {
+                Self::Denied(format!(
+                    "{TOO_SLOW}{} s, and the dry run took longer.",
+                    REQUEST_DEADLINE.as_secs()
+                ))
+            }
+            other => other,
+        }
+    }
+}
+
+/// Whether the usage exceeds the limit in a message such as `exceeded quota: q, requested: pods=1, used: pods=5, limited: pods=4`.
+/// Both lists have the same resources in the same order.
+fn is_over_quota(message: &str) -> Option<bool> {
+    let (_, rest) = message.strip_prefix("exceeded quota: ")?.split_once(", used: ")?;
+    let (used, limited) = rest.split_once(", limited: ")?;
+    let amount = |entry: &str| Some(Quantity::parse(entry.split_once('=')?.1).ok()?.nanos());
+    let mut pairs = used.split(',').map(amount).zip(limited.split(',').map(amount));
+    Some(pairs.any(|(used, limit)| limit.is_some() && used > limit))
 }
 
 /// Strips a prefix such as `pods "NAME" is forbidden: ` from the message of a rejection.
@@ -113,18 +205,23 @@ struct Denial<'a> {
     step: SurgeWrite,
     /// The text of the denial in the first of these namespaces.
     cause: &'a str,
-    namespaces: Vec<String>,
+    namespaces: BTreeSet<String>,
+    /// For a replacement, the workloads as `NAMESPACE/KIND/NAME`.
+    workloads: BTreeSet<String>,
+    /// The position of the first of these denials among the attempts.
+    position: usize,
 }
 
 pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     let Some(rehearsal) = &facts.rehearsal else {
         return Vec::new();
     };
-    let mut findings = Vec::from_iter(rehearsal.attempts.iter().find_map(full_store));
-    if let Some(why) = &rehearsal.skipped {
-        findings.push(CHECK.skipped(format!("No surge was tested with a dry run: {why}.")));
-        return findings;
-    }
+    let mut findings = Vec::from_iter(
+        rehearsal
+            .outcomes()
+            .chain(&rehearsal.as_user)
+            .find_map(full_store),
+    );
     let denials = denials(&rehearsal.attempts);
     let is_bridged = |denial: &Denial<'_>| {
         denial
@@ -155,12 +252,58 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
                 .leaves_unprotected(rest.iter().any(is_bridged)),
         );
     }
-    findings.push(summary(rehearsal));
+    findings.extend(summary(rehearsal));
+    let gaps = untried(rehearsal).into_iter();
+    findings.extend(
+        gaps.map(|Untried { what, why }| CHECK.skipped(format!("Not tried: {what}, because {why}."))),
+    );
     findings
 }
 
-fn full_store(attempt: &DryRunAttempt) -> Option<Finding> {
-    let DryRunOutcome::StoreFull { limit, message } = &attempt.outcome else {
+/// What the rehearsal has left untried, apart from what lies beyond its limits.
+pub(super) fn untried(rehearsal: &Rehearsal) -> Vec<Untried> {
+    let mut all = rehearsal.untried.clone();
+    let count = |outcome: &DryRunOutcome| rehearsal.outcomes().filter(|one| *one == outcome).count();
+    let (unanswered, inconclusive) = (
+        count(&DryRunOutcome::Unanswered),
+        count(&DryRunOutcome::Inconclusive),
+    );
+    let writes = |count| format!("admission for {}", counted(count, "write"));
+    if unanswered > 0 {
+        all.push(Untried::new(
+            writes(unanswered),
+            "a timeout, a rate limit or a lost connection ended the dry runs",
+        ));
+    }
+    if inconclusive > 0 && inconclusive == rehearsal.outcomes().count() {
+        all.push(Untried::new(
+            writes(inconclusive),
+            "every dry run met a full quota or a concurrent change",
+        ));
+    }
+    all
+}
+
+/// A sentence that says which limits the rehearsal has reached, if any.
+pub(super) fn reached_limit(rehearsal: &Rehearsal) -> Option<String> {
+    let limits = [
+        (MAX_WORKLOADS, "workloads", rehearsal.more_workloads),
+        (MAX_NAMESPACES, "namespaces", rehearsal.more_namespaces),
+    ];
+    let reached = limits.iter().filter(|(.., more)| *more > 0);
+    let clauses: Vec<_> = reached
+        .map(|(limit, noun, more)| format!("{limit} {noun} ({more} more not tried)"))
+        .collect();
+    (!clauses.is_empty()).then(|| {
+        format!(
+            "The dry runs stopped at their limit of {}.",
+            clauses.join(" and ")
+        )
+    })
+}
+
+fn full_store(outcome: &DryRunOutcome) -> Option<Finding> {
+    let DryRunOutcome::StoreFull { limit, message } = outcome else {
         return None;
     };
     let remedy = match limit.as_str() {
@@ -181,72 +324,67 @@ fn full_store(attempt: &DryRunAttempt) -> Option<Finding> {
     ))
 }
 
-/// The finding that says how many namespaces were tried, and how many dry runs were rejected or inconclusive.
-fn summary(rehearsal: &Rehearsal) -> Finding {
-    let count = |is_counted: &dyn Fn(&DryRunAttempt) -> bool| {
-        rehearsal.attempts.iter().filter(|one| is_counted(one)).count()
-    };
-    let tried = count(&|one| one.step == SurgeWrite::Request);
-    let surges = count(&|one| one.step == SurgeWrite::Detach);
-    let inconclusive = count(&|one| one.outcome == DryRunOutcome::Inconclusive);
+/// The finding that says how many dry runs were sent, and how many were rejected or inconclusive. `None` if none was sent.
+fn summary(rehearsal: &Rehearsal) -> Option<Finding> {
+    rehearsal.outcomes().next()?;
+    let sent = |step| rehearsal.attempts.iter().filter(|one| one.step == step).count();
+    let count =
+        |is_counted: fn(&DryRunOutcome) -> bool| rehearsal.outcomes().filter(|one| is_counted(one)).count();
     let mut sentences = vec![format!(
-        "Tried {} with dry runs: a whole surge in {surges}, and only the EvictionRequest in {}.",
-        counted(tried, "namespace"),
-        tried.saturating_sub(surges)
+        "Tried with dry runs: the EvictionRequest in {}, the detach in {}, {}, and {} of Drydock's own.",
+        counted(sent(SurgeWrite::Request), "namespace"),
+        sent(SurgeWrite::Detach),
+        counted(sent(SurgeWrite::Replacement), "replacement pod"),
+        counted(rehearsal.own_pods.len(), "pod"),
     )];
-    let rejected = count(&|one| {
-        matches!(
-            one.outcome,
-            DryRunOutcome::Denied(_) | DryRunOutcome::StoreFull { .. }
-        )
-    });
+    let rejected = count(|one| matches!(one, DryRunOutcome::Denied(_) | DryRunOutcome::StoreFull { .. }));
+    let allowed = count(|one| *one == DryRunOutcome::Allowed);
     if rejected > 0 {
-        let allowed = count(&|one| one.outcome == DryRunOutcome::Allowed);
         sentences.push(format!(
             "Apart from the {} above, {} passed.",
             counted(rejected, "rejection"),
             counted(allowed, "dry run")
         ));
     }
-    if rehearsal.untried > 0 {
-        sentences.push(format!(
-            "Not tried: {}.",
-            counted(rehearsal.untried, "more namespace")
-        ));
-    }
+    sentences.extend(reached_limit(rehearsal));
+    let inconclusive = count(|one| *one == DryRunOutcome::Inconclusive);
     if inconclusive > 0 {
         sentences.push(format!(
-            "{} proved nothing, because of a timeout, a rate limit, a full quota or a concurrent change.",
+            "{} proved nothing, because of a full quota or a concurrent change.",
             counted(inconclusive, "dry run")
         ));
     }
-    if let Some(error) = &rehearsal.list_error {
-        sentences.push(format!("No surge was tried, because a list failed: {error}"));
-    }
-    if inconclusive == rehearsal.attempts.len() || rehearsal.list_error.is_some() {
+    Some(if rejected + allowed == 0 {
         CHECK.skipped(sentences.join(" "))
     } else {
         CHECK.ok(sentences.join(" "))
-    }
+    })
 }
 
-/// Groups the denials by write and cause. The groups with the most namespaces come first.
+/// Groups the denials by write and cause. The groups with the most namespaces come first. Otherwise the order is that of the
+/// attempts, which take the namespaces in turn, so that one tenant's many causes do not hide those of others.
 fn denials(attempts: &[DryRunAttempt]) -> Vec<Denial<'_>> {
     let mut by_cause: BTreeMap<(SurgeWrite, String), Denial<'_>> = BTreeMap::new();
-    for attempt in attempts {
+    for (position, attempt) in attempts.iter().enumerate() {
         if let DryRunOutcome::Denied(cause) = &attempt.outcome {
             let denial = by_cause
                 .entry((attempt.step, shared_part(attempt, cause)))
                 .or_insert_with(|| Denial {
                     step: attempt.step,
                     cause,
-                    namespaces: Vec::new(),
+                    namespaces: BTreeSet::new(),
+                    workloads: BTreeSet::new(),
+                    position,
                 });
-            denial.namespaces.push(attempt.namespace.clone());
+            denial.namespaces.insert(attempt.namespace.clone());
+            let workload = attempt.workload.as_ref();
+            denial
+                .workloads
+                .extend(workload.map(|name| format!("{}/{name}", attempt.namespace)));
         }
     }
     let mut all: Vec<_> = by_cause.into_values().collect();
-    all.sort_by_key(|denial| Reverse(denial.namespaces.len()));
+    all.sort_by_key(|denial| (Reverse(denial.namespaces.len()), denial.position));
     all
 }
 
@@ -283,8 +421,11 @@ fn warning(denial: &Denial<'_>) -> Finding {
         step,
         cause,
         namespaces,
+        workloads,
+        ..
     } = denial;
-    let location = match namespaces.as_slice() {
+    let names = |all: &BTreeSet<String>| all.iter().cloned().collect::<Vec<_>>();
+    let location = match names(namespaces).as_slice() {
         [only] => format!("In the namespace {only}"),
         all => format!("In the namespaces {}", abridged(all)),
     };
@@ -297,8 +438,13 @@ fn warning(denial: &Denial<'_>) -> Finding {
             "a ReplicaSet cannot create a replacement pod, so a drain waits. A plain drain would lose the pod too."
         }
     };
+    let affected = if workloads.is_empty() {
+        String::new()
+    } else {
+        format!(" Affected: {}.", abridged(&names(workloads)))
+    };
     CHECK.warning(
-        format!("{location}, {effect} Cause: {cause}"),
+        format!("{location}, {effect}{affected} Cause: {cause}"),
         Fix::advice(remedy(*step, cause)),
     )
 }
@@ -306,8 +452,14 @@ fn warning(denial: &Denial<'_>) -> Finding {
 /// Chooses the advice from the text of a denial, because these admission errors have no machine-readable cause. Drydock's server,
 /// which admits EvictionRequests, uses the same wording as kube-apiserver.
 fn remedy(step: SurgeWrite, cause: &str) -> &'static str {
-    let is_unreachable = cause.starts_with("Internal error occurred: failed calling webhook ");
+    let is_unreachable = cause.starts_with(FAILED_CALL);
     match step {
+        SurgeWrite::Request if cause.starts_with(TOO_SLOW) => {
+            "Drydock's server calls the admission webhooks that match EvictionRequests, and waits for one that it cannot reach \
+             even if that webhook fails open. Let the pods of drydock-apiserver reach these webhooks, lower their \
+             timeoutSeconds, or exclude the API group coordination.k8s.io from them: see \
+             docs/reference/admission.md#webhook-connections."
+        }
         SurgeWrite::Request if cause.contains("paramKind kind") && cause.contains("not yet synced") => {
             "Drydock's server evaluates this policy too, and may not read its parameter. Create a ClusterRole that can get, \
              list and watch the parameter's kind, with the label drydock.dev/aggregate-to-policy-params=true, which adds it \
@@ -318,7 +470,7 @@ fn remedy(step: SurgeWrite, cause: &str) -> &'static str {
              kube-apiserver. Check the NetworkPolicies, the firewall and the webhook's client certificates, or exclude the \
              API group coordination.k8s.io from the webhook: see docs/reference/admission.md#webhook-connections."
         }
-        _ if is_unreachable => "Repair this webhook, which kube-apiserver cannot call.",
+        _ if is_unreachable => REPAIR_WEBHOOK,
         SurgeWrite::Request => {
             "Let the service account drydock-controller create EvictionRequests: exempt that account, or the API group \
              coordination.k8s.io, from the policy or webhook that the cause names."
@@ -329,7 +481,7 @@ fn remedy(step: SurgeWrite, cause: &str) -> &'static str {
         }
         SurgeWrite::Replacement => {
             "Before you drain, change the workload's pod template or the rule that the cause names, so that the workload \
-             can create pods again. Check the other workloads in the same namespace too: only one was tried."
+             can create pods again."
         }
     }
 }

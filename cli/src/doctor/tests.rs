@@ -13,6 +13,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair,
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+pub(crate) use self::bridge::protected;
 use super::Status::{Failed, NotChecked, Warning};
 use super::scheduling::{GATE, PREEMPTION};
 use super::*;
@@ -107,6 +108,7 @@ fn installed(data: Certificates) -> Facts {
         namespaces: Ok(Vec::new()),
         rehearsal: None,
         self_test: None,
+        untested: None,
         authentication: Ok(Some(front_proxy())),
         network: Ok(None),
         cordon_denial: None,

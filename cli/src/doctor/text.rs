@@ -7,6 +7,7 @@ use crate::terminal::{Colour, TextStyle, printable, wrap_untrusted};
 
 /// The width of each of the first two columns: the status, and the name of the check.
 const COLUMN: usize = 13;
+const NO_FAILURE: &str = "No check failed";
 
 /// Renders one entry per finding, and then a summary line. Commands are never wrapped.
 pub(crate) fn render(report: &Report, columns: usize, colour: Colour) -> String {
@@ -41,8 +42,8 @@ pub(crate) fn render(report: &Report, columns: usize, colour: Colour) -> String 
     format!("{}\n{}\n", entries.join("\n"), summary(report))
 }
 
-/// The report's last line. It does not call Drydock healthy if a warning has `is_unprotected` set, or if the bridge (Drydock's
-/// eviction webhook) is off.
+/// The report's last line. It does not call Drydock healthy if a warning has `is_unprotected` set, if the bridge (Drydock's
+/// eviction webhook) is off, or if something was not tried.
 fn summary(report: &Report) -> String {
     let has = |check: Check, status: Status| {
         let mut findings = report.findings.iter();
@@ -54,6 +55,7 @@ fn summary(report: &Report) -> String {
         .filter(|one| one.status == Status::Failed)
         .count();
     let is_unprotected = report.findings.iter().any(|one| one.is_unprotected);
+    let is_proven = report.idle_bridge.is_none() && report.untried.is_empty();
     let verdict = match (report.prerequisites, report.status) {
         (Some(Status::Failed), _) => {
             "Drydock is not installed, and cannot be installed yet. Fix the failures first."
@@ -85,17 +87,24 @@ fn summary(report: &Report) -> String {
             "No check failed, but not everything was checked. A cluster administrator can run the remaining checks."
         }
         _ if is_unprotected => "Drydock runs, but does not protect every drain: see the warnings.",
-        (_, Status::Warning) if report.idle_bridge.is_some() => "Drydock runs, with warnings.",
-        (_, Status::Warning) => "Drydock is healthy, with warnings.",
-        _ if report.idle_bridge.is_some() => "Drydock runs.",
-        _ => "Drydock is healthy.",
+        (_, Status::Warning) if is_proven => "Drydock is healthy, with warnings.",
+        (_, Status::Warning) => "Drydock runs, with warnings.",
+        _ if is_proven => "Drydock is healthy.",
+        _ => "Drydock runs.",
     };
-    if let Some(cause) = report.idle_bridge
-        && report.prerequisites.is_none()
-    {
-        return format!(
-            "{verdict} {cause}, so drains by other programs, such as kubectl drain, are not protected."
-        );
+    if report.prerequisites.is_some() {
+        return verdict.to_owned();
     }
-    verdict.to_owned()
+    let mut sentences = vec![verdict.to_owned()];
+    sentences.extend(report.idle_bridge.map(|cause| {
+        format!("{cause}, so drains by other programs, such as kubectl drain, are not protected.")
+    }));
+    if report.status != Status::Failed {
+        if !report.untried.is_empty() {
+            sentences.extend((!verdict.starts_with(NO_FAILURE)).then(|| format!("{NO_FAILURE}.")));
+            sentences.push(format!("Not tried: {}.", report.untried.join("; ")));
+        }
+        sentences.extend(report.reached_limit.clone());
+    }
+    sentences.join(" ")
 }

@@ -33,16 +33,7 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: boo
     };
     let (name, wanted) = (workload.reference(), workload.spec.replicas);
     if wanted == 0 {
-        let fix = match component {
-            // Suggest reapplying instead of scaling up: only etcd's manifest says how many members it needs.
-            ETCD => facts.reapply(None),
-            CONTROLLER => facts.kubectl(
-                "Start the controller, unless it was stopped on purpose. Drains and rollouts then resume at once. \
-                 Afterwards, scale the controller to its former size (2 by default):",
-                &format!("scale {name} --replicas=1"),
-            ),
-            _ => facts.kubectl("Unless it was stopped for a repair or a restore, start it:", &format!("scale {name} --replicas=1")),
-        };
+        let fix = scale_up(facts, workload, component);
         return vec![check.failed(format!("{name} is scaled to 0."), fix)];
     }
     // If a Deployment and a StatefulSet both run the component, the StatefulSet's pods must not count for the Deployment.
@@ -95,6 +86,27 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: boo
         return vec![problem(("Pods are missing.".to_owned(), fix))];
     }
     vec![check.ok(count)]
+}
+
+/// The fix for a workload that is scaled to 0. It restores the chart's default number of replicas.
+fn scale_up(facts: &Facts, workload: &Workload, component: &str) -> Fix {
+    const START: &str = "Unless it was stopped for a repair or a restore, start it:";
+    let (text, replicas) = match (component, workload.kind.as_str()) {
+        // Suggest reapplying instead of scaling up: only etcd's manifest says how many members it needs.
+        (ETCD, _) => return facts.reapply(None),
+        (CONTROLLER, _) => (
+            "Start the controller, unless it was stopped on purpose. Drains and rollouts then resume at once:",
+            2,
+        ),
+        // Only one server can open the embedded store.
+        (SERVER, "statefulset") => (START, 1),
+        (SERVER, _) => (START, 3),
+        _ => (START, 2),
+    };
+    facts.kubectl(
+        text,
+        &format!("scale {} --replicas={replicas}", workload.reference()),
+    )
 }
 
 /// Whether the component should have a workload, so that a missing one is a failure. Not every installation has all workloads:

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::api::merged;
-use crate::doctor::bridge::{NAMESPACE_LABEL, probe_namespace};
+use crate::doctor::bridge::{NAMESPACE_LABEL, probe_namespaces};
 
 fn namespace(name: &str, team: &str) -> Value {
     json!({"metadata": {"name": name, "labels": {NAMESPACE_LABEL: name, "team": team}}})
@@ -14,6 +14,8 @@ fn namespace(name: &str, team: &str) -> Value {
 pub(super) fn enable(facts: &mut Facts, patch: &Value) {
     let controller = facts.workloads.as_mut().unwrap()[1].spec.template.spec.as_mut();
     controller.unwrap().containers[0].args = typed(json!(["--eviction-bridge"]));
+    facts.workloads.as_mut().unwrap()[1].spec.replicas = 2;
+    facts.pods.as_mut().unwrap().push(typed(pod(CONTROLLER)));
     // Issue a wildcard certificate, because all components of the fixture share one certificate.
     let data = issue("*.ops.svc", 2036);
     let service = json!({"namespace": "ops", "name": CONTROLLER, "port": 443, "path": "/admit/evictions"});
@@ -32,7 +34,7 @@ pub(super) fn enable(facts: &mut Facts, patch: &Value) {
     (facts.controller_endpoints, facts.is_bridge_reached) = (Ok(endpoints(true)), Ok(Some(true)));
 }
 
-pub(super) fn protected() -> Facts {
+pub(crate) fn protected() -> Facts {
     let mut facts = installed(issue(HOST, 2036));
     enable(&mut facts, &json!({}));
     facts
@@ -120,7 +122,7 @@ fn the_probe_goes_to_a_namespace_whose_real_labels_match() {
         if !can_list {
             facts.namespaces = forbidden();
         }
-        assert_eq!(probe_namespace(&facts), expected, "{patch}");
+        assert_eq!(probe_namespaces(&facts).first().copied(), expected, "{patch}");
         facts.is_bridge_reached = Ok(None);
         assert_eq!(crate::doctor::bridge::check(&facts)[0].status, Status::Skipped);
     }
@@ -192,5 +194,67 @@ fn the_last_line_says_healthy_only_if_drains_are_protected() {
             matches!(facts.webhook, Ok(None)),
             "{line}"
         );
+    }
+}
+
+#[test]
+fn a_single_controller_is_a_warning_if_it_serves_the_bridge() {
+    let mut facts = protected();
+    facts.workloads.as_mut().unwrap()[1].spec.replicas = 1;
+    let text = text::render(&diagnose(&facts), 999, Colour::Off);
+    assert!(
+        text.contains("controller.replicas=2") && text.contains("does not protect every drain"),
+        "{text}"
+    );
+    assert_eq!(diagnose(&facts).status, Warning);
+    check(Failed, "deployment/drydock-controller --replicas=2", |facts| {
+        facts.workloads.as_mut().unwrap()[1].spec.replicas = 0;
+    });
+}
+
+#[test]
+fn an_untested_bridge_is_named_in_the_last_line() {
+    let denied = Err(Error::Refused(
+        "admission webhook \"db.example.com\" denied".to_owned(),
+    ));
+    for (result, status) in [
+        (denied, Warning),
+        (forbidden(), NotChecked),
+        (Ok(None), Status::Ok),
+    ] {
+        let mut facts = protected();
+        (facts.is_bridge_reached, facts.namespaces) = (result, forbidden());
+        let report = diagnose(&facts);
+        assert_eq!(report.status, status, "{report:#?}");
+        assert_eq!(
+            format!("{report:?}").contains("db.example.com"),
+            status == Warning
+        );
+        let line = last_line(&facts);
+        assert!(
+            line.ends_with("Not tried: whether kube-apiserver reaches the bridge."),
+            "{line}"
+        );
+        assert!(
+            !line.contains("healthy") && line.matches("No check failed").count() == 1,
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn a_self_test_that_proves_nothing_is_a_warning_that_names_its_flag() {
+    let changes: [fn(&mut Facts); 2] = [
+        |facts| facts.self_test = typed(json!({"leader": "c", "namespace": "legacy", "since": facts.now})),
+        |facts| {
+            facts.untested =
+                typed(json!({"leader": "c", "namespace": "default", "since": facts.now, "cause": "no"}));
+        },
+    ];
+    for change in changes {
+        let mut facts = protected();
+        change(&mut facts);
+        assert!(format!("{:?}", diagnose(&facts)).contains("--eviction-bridge-self-test-namespace"));
+        assert_eq!(last_line(&facts), "Drydock is healthy, with warnings.");
     }
 }

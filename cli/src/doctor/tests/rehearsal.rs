@@ -8,6 +8,7 @@ fn rejected(namespace: &str, step: SurgeWrite, status: Value) -> DryRunAttempt {
     DryRunAttempt {
         namespace: namespace.to_owned(),
         step,
+        workload: None,
         names: vec![format!("{namespace}-web-1")],
         outcome: DryRunOutcome::of_rejection(step, &typed(status)),
     }
@@ -94,21 +95,43 @@ fn a_webhook_that_denies_with_401_is_a_denial() {
 }
 
 #[test]
-fn races_rate_limits_and_a_full_quota_are_no_findings() {
+fn races_rate_limits_and_a_full_quota_are_no_warnings() {
     let terminating = json!({"code": 403, "details": {"causes": [{"reason": "NamespaceTerminating"}]}});
-    let statuses = [401, 404, 409, 429]
-        .map(|code| json!({"code": code}))
-        .into_iter()
-        .chain([terminating]);
-    let mut attempts: Vec<_> = statuses
-        .map(|status| rejected("shop", SurgeWrite::Detach, status))
-        .collect();
-    attempts.push(denied(
-        "shop",
-        SurgeWrite::Replacement,
-        "exceeded quota: q, requested: pods=1",
-    ));
-    assert_eq!(last_line(&rehearsed(attempts)), "Drydock is healthy.");
+    let quota = json!({"code": 403, "message": "exceeded quota: q, requested: pods=1"});
+    let code = |code: u16| json!({"code": code});
+    for (status, is_judged) in [
+        (code(404), true),
+        (code(409), true),
+        (terminating, true),
+        (quota, true),
+        (code(401), false),
+        (code(429), false),
+    ] {
+        let attempt = || rejected("shop", SurgeWrite::Replacement, status.clone());
+        let untried = "Drydock runs. No check failed. Not tried: admission for 1 write.";
+        assert_eq!(last_line(&rehearsed(vec![attempt()])), untried);
+        let allowed = DryRunAttempt {
+            outcome: DryRunOutcome::Allowed,
+            ..attempt()
+        };
+        let expected = if is_judged { "Drydock is healthy." } else { untried };
+        assert_eq!(last_line(&rehearsed(vec![attempt(), allowed])), expected);
+    }
+}
+
+#[test]
+fn a_quota_denies_an_own_pod_only_if_its_predecessor_would_leave_no_room() {
+    for (used, is_denied) in [
+        ("limits.memory=8Gi,pods=7", false),
+        ("limits.memory=8200Mi,pods=7", true),
+    ] {
+        let message = format!(
+            "pods \"a\" is forbidden: exceeded quota: q, requested: limits.memory=6Gi,pods=1, used: {used}, limited: \
+             limits.memory=8Gi,pods=7"
+        );
+        let outcome = DryRunOutcome::of_rejected_successor(&typed(json!({"code": 403, "message": message})));
+        assert_eq!(matches!(outcome, DryRunOutcome::Denied(_)), is_denied, "{used}");
+    }
 }
 
 #[test]
@@ -176,30 +199,18 @@ fn a_full_store_fails_also_for_a_user_who_may_not_impersonate() {
         ("objects", "--storage-object-bytes-limit"),
         ("etcd", "quotaGiB"),
     ] {
-        for skipped in [None, Some("you may not impersonate".to_owned())] {
+        for is_as_user in [false, true] {
             check(Failed, remedy, |facts| {
                 let status =
                     json!({"code": 503, "details": {"causes": [{"reason": "StoreFull", "field": limit}]}});
-                let attempts = vec![rejected("shop", SurgeWrite::Request, status)];
-                facts.rehearsal = Some(Rehearsal {
-                    skipped,
-                    attempts,
-                    ..Rehearsal::default()
-                });
+                let attempt = rejected("shop", SurgeWrite::Request, status);
+                let rehearsal = facts.rehearsal.insert(Rehearsal::default());
+                if is_as_user {
+                    rehearsal.as_user = Some(attempt.outcome);
+                } else {
+                    rehearsal.attempts.push(attempt);
+                }
             });
         }
     }
-    let mut facts = rehearsed(vec![denied("shop", SurgeWrite::Request, "not for this user")]);
-    facts.rehearsal.as_mut().unwrap().skipped = Some("you may not impersonate".to_owned());
-    assert_eq!(diagnose(&facts).status, Status::Ok);
-}
-
-#[test]
-fn a_rehearsal_that_could_not_list_the_workloads_is_skipped_and_keeps_its_denials() {
-    let mut facts = rehearsed(vec![denied("shop", SurgeWrite::Request, "no")]);
-    facts.rehearsal.as_mut().unwrap().list_error = Some("no response in 30 s".to_owned());
-    let found = crate::doctor::rehearsal::check(&facts);
-    let statuses: Vec<_> = found.iter().map(|one| one.status).collect();
-    assert_eq!(statuses, [Warning, Status::Skipped]);
-    assert!(found[1].message.ends_with("no response in 30 s"), "{found:#?}");
 }

@@ -81,3 +81,35 @@ async fn the_exclusion_of_a_namespace_is_named_beside_the_harm() {
         assert!(!text(&forecast, Detail::Rollout).contains("excludes"));
     }
 }
+
+#[tokio::test]
+async fn a_self_test_in_a_namespace_that_the_webhook_does_not_select_proves_nothing() {
+    let nothing: fn(&str) -> bool = |_| false;
+    let namespaces: fn(&str) -> bool = |path| path.ends_with("/namespaces");
+    let webhook: fn(&str) -> bool = |path| path == WEBHOOK;
+    for (probed, is_forbidden, counts) in [
+        ("default", nothing, false),
+        ("shop", nothing, true),
+        ("default", namespaces, true),
+        ("default", webhook, true),
+    ] {
+        let mut objects = bridged("");
+        objects.0[WEBHOOK] =
+            json!({"webhooks": [{"namespaceSelector": {"matchLabels": {"bridged": "yes"}}}]});
+        objects.0["namespaces"] = json!([{"metadata": {"name": "default"}}, {"metadata": {"name": "shop", "labels": {"bridged": "yes"}}}]);
+        let note = json!({"leader": "a", "namespace": probed, "since": "2026-01-01T00:00:00Z"});
+        objects.0[LEASE] = json!({
+            "metadata": {"annotations": {FAILURE_ANNOTATION: note.to_string()}},
+            "spec": {"holderIdentity": "a", "leaseDurationSeconds": 15, "renewTime": "2200-01-01T00:00:00.000000Z"},
+        });
+        let forecast = objects.check(None, is_forbidden).await.unwrap();
+        let text = text(&forecast, Detail::Brief);
+        assert_eq!(forecast.bridge_failure.is_some(), counts, "{text}");
+        assert_eq!(
+            forecast.upgrade.workloads[0].drydock == UpgradeOutcome::Unharmed,
+            !counts,
+            "{text}"
+        );
+        assert_eq!(text.contains(NAMESPACE_FLAG), !counts, "{text}");
+    }
+}

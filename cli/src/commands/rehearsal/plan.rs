@@ -1,0 +1,227 @@
+//! Chooses the namespaces and workloads of a rehearsal, and their order.
+
+use std::collections::BTreeMap;
+
+use drydock_drain::rehearsal::{self, PodOwner, SurgeCandidate, SurgeRules};
+use drydock_drain::surge::{self, ArgoRollout, SurgeMode};
+use drydock_drain::workloads::{WorkloadSummary, Workloads};
+use drydock_drain::{pods, trim};
+use drydock_machinery::own_pods::PART_OF;
+use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::api::rbac::v1::ClusterRoleBinding;
+use kube::ResourceExt as _;
+use kube::api::ListParams;
+use serde_json::Value;
+
+use crate::api::{ApiKind, Session, optional};
+use crate::components::{self, NAME_LABEL};
+use crate::doctor::own_pods::{NODE_AGENT, values_section};
+use crate::doctor::rehearsal::Untried;
+use crate::doctor::{Facts, Read, bridge};
+
+/// The leading controller's flags `--surge` and `--surge-argo-rollouts`.
+pub(crate) type SurgeSettings = (SurgeMode, bool);
+
+/// What a rehearsal should try.
+pub(super) struct Plan {
+    /// The namespaces in the order in which to try them. Each comes with its workloads that would be surged, sorted by their
+    /// number of replicas.
+    pub(super) namespaces: Vec<(String, Vec<SurgeCandidate>)>,
+    pub(super) own_pods: Vec<OwnPod>,
+    /// What is missing from the plan, because a list has failed.
+    pub(super) untried: Vec<Untried>,
+}
+
+/// A new pod of one of Drydock's own workloads.
+pub(super) struct OwnPod {
+    /// The workload as kubectl names it.
+    pub(super) workload: String,
+    pub(super) namespace: String,
+    pub(super) component: String,
+    /// The kind of the pod's owner, whose controller creates the pod.
+    pub(super) owner_kind: &'static str,
+    pub(super) manifest: Value,
+}
+
+impl Plan {
+    pub(super) async fn read(
+        session: &Session,
+        facts: &Facts,
+        (mode, surges_rollouts): SurgeSettings,
+    ) -> Self {
+        let rollouts = async {
+            if !surges_rollouts {
+                return Ok(Vec::new());
+            }
+            optional(session.all::<ArgoRollout>(None).await).map(Option::unwrap_or_default)
+        };
+        let mut untried = Vec::new();
+        let mut note = |what: &str, error: &dyn std::fmt::Display| {
+            untried.push(Untried::new(what, format!("a list failed: {error}")));
+        };
+        let (listed, rollouts, own_pods) = tokio::join!(
+            Box::pin(list(session)),
+            Box::pin(rollouts),
+            Box::pin(own_pods(session, facts))
+        );
+        let rollouts = rollouts.inspect_err(|error| note("the surges of Argo Rollouts", error));
+        let listed = listed.inspect_err(|error| note("the detach and the replacement of pods", error));
+        let own_pods = own_pods.inspect_err(|error| note("Drydock's own pods", error));
+        if let Err(error) = &facts.namespaces {
+            note("the dry runs in each namespace", error);
+        }
+        let rules = listed
+            .ok()
+            .map(|listed| listed.with(mode, &rollouts.unwrap_or_default()));
+        Self {
+            namespaces: by_namespace(facts, rules),
+            own_pods: own_pods.unwrap_or_default(),
+            untried,
+        }
+    }
+
+    /// The workloads in the order in which to try them. The namespaces take turns, so that no tenant uses up the rehearsal's
+    /// limit. Within a turn, the workloads with the fewest replicas come first, since they go down if their surge fails.
+    pub(super) fn workloads(&self) -> Vec<&SurgeCandidate> {
+        let each = self.namespaces.iter().flat_map(|(_, all)| all.iter().enumerate());
+        let mut all: Vec<_> = each.collect();
+        all.sort_by_key(|(turn, one)| (*turn, one.replicas));
+        all.into_iter().map(|(_, one)| one).collect()
+    }
+}
+
+fn by_namespace(
+    facts: &Facts,
+    listed: Option<(SurgeRules, Vec<SurgeCandidate>)>,
+) -> Vec<(String, Vec<SurgeCandidate>)> {
+    let live = facts
+        .namespaces
+        .iter()
+        .flatten()
+        .filter(|one| one.metadata.deletion_timestamp.is_none());
+    let mut by_name: BTreeMap<String, (&Namespace, Vec<SurgeCandidate>)> =
+        live.map(|one| (one.name_any(), (one, Vec::new()))).collect();
+    if let Some((rules, candidates)) = listed {
+        for candidate in candidates {
+            if let Some((namespace, surged)) = by_name.get_mut(candidate.namespace())
+                && rules.surges(&candidate, namespace)
+            {
+                surged.push(candidate);
+            }
+        }
+    }
+    let mut namespaces: Vec<_> = by_name
+        .into_iter()
+        .map(|(name, (_, surged))| (name, surged))
+        .collect();
+    for (_, surged) in &mut namespaces {
+        surged.sort_by_key(|one| one.replicas);
+    }
+    namespaces.sort_by_cached_key(|(name, surged)| (surged.is_empty(), bridge::excludes(facts, name)));
+    namespaces
+}
+
+/// The Deployments that have a ready pod, and the objects that can rule out a surge.
+struct Listed {
+    deployments: Vec<(WorkloadSummary, SurgeCandidate)>,
+    claims: Vec<PersistentVolumeClaim>,
+    budgets: Vec<PodDisruptionBudget>,
+}
+
+impl Listed {
+    /// The workloads that might be surged, and the rules that decide whether they are.
+    fn with(self, mode: SurgeMode, rollouts: &[ArgoRollout]) -> (SurgeRules, Vec<SurgeCandidate>) {
+        let (workloads, mut candidates): (Vec<_>, Vec<_>) = self.deployments.into_iter().unzip();
+        candidates.extend(rollouts.iter().filter_map(SurgeCandidate::of_rollout));
+        let rules = SurgeRules {
+            mode,
+            workloads: Workloads::join(workloads, rollouts, &[]),
+            claims: self.claims,
+            budgets: self.budgets,
+        };
+        (rules, candidates)
+    }
+}
+
+/// Fails also if only PVCs or PDBs cannot be listed, since `doctor` must not warn about a pod that would never be surged.
+async fn list(session: &Session) -> Read<Listed> {
+    let all = ListParams::default();
+    let with_ready_pod = |one: Deployment| {
+        one.status.as_ref()?.ready_replicas.filter(|ready| *ready > 0)?;
+        Some((WorkloadSummary::from(&one), SurgeCandidate::of_deployment(&one)?))
+    };
+    let (deployments, claims, budgets) = tokio::try_join!(
+        session.list_trimmed(None, &all, with_ready_pod),
+        session.list_trimmed(None, &all, |one| surge::is_exclusive(&one)
+            .then(|| trim::claim(one))),
+        session.list_trimmed(None, &all, |one| surge::never_allows(&one).then_some(one)),
+    )?;
+    Ok(Listed {
+        deployments,
+        claims,
+        budgets,
+    })
+}
+
+async fn own_pods(session: &Session, facts: &Facts) -> Read<Vec<OwnPod>> {
+    let agents = async {
+        // Take the node agent's namespace from a cluster-scoped object, which a tenant cannot forge.
+        let binding = session
+            .get_as::<ClusterRoleBinding, Value>(None, NODE_AGENT)
+            .await;
+        let binding = binding.unwrap_or_default();
+        match binding.pointer("/subjects/0/namespace").and_then(Value::as_str) {
+            Some(namespace) => own_pods_of::<DaemonSet>(session, facts, namespace, "DaemonSet").await,
+            None => Ok(Vec::new()),
+        }
+    };
+    let (sets, deployments, agents) = tokio::try_join!(
+        Box::pin(own_pods_of::<StatefulSet>(
+            session,
+            facts,
+            &facts.namespace,
+            "StatefulSet"
+        )),
+        Box::pin(own_pods_of::<Deployment>(
+            session,
+            facts,
+            &facts.namespace,
+            "ReplicaSet"
+        )),
+        Box::pin(agents),
+    )?;
+    Ok(sets.into_iter().chain(deployments).chain(agents).collect())
+}
+
+async fn own_pods_of<K: ApiKind>(
+    session: &Session,
+    facts: &Facts,
+    namespace: &str,
+    owner_kind: &'static str,
+) -> Read<Vec<OwnPod>> {
+    let labeled = ListParams::default().labels(&format!("{}={}", PART_OF.0, PART_OF.1));
+    let workloads = session.list_as::<K, PodOwner>(Some(namespace), &labeled).await?;
+    let own_pod = |workload: &PodOwner| {
+        let component = workload
+            .pod_label(NAME_LABEL)
+            .filter(|name| values_section(name).is_some())?;
+        let sibling = facts.pods.iter().flatten().find(|pod| {
+            components::component(pod) == Some(component)
+                && pods::controller(&pod.metadata).is_some_and(|owner| owner.kind == owner_kind)
+        });
+        Some(OwnPod {
+            workload: format!(
+                "{}/{}",
+                K::kind(&()).to_lowercase(),
+                workload.metadata.name.as_ref()?
+            ),
+            namespace: namespace.to_owned(),
+            component: component.to_owned(),
+            owner_kind,
+            manifest: rehearsal::successor(workload, owner_kind, sibling),
+        })
+    };
+    Ok(workloads.iter().filter_map(own_pod).collect())
+}
