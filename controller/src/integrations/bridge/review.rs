@@ -83,7 +83,10 @@ pub(super) enum Answer {
         message: String,
     },
     /// The probe of `kubectl drydock doctor` is rejected with 404, and with a cause that only the bridge gives.
-    Probed,
+    Probed {
+        /// Whether the answer repeats its message as a warning, which another webhook's denial cannot hide.
+        warns: bool,
+    },
 }
 
 /// A 429 with this cause. A long cause is cut here, so that the message still ends with `RETRY`.
@@ -166,10 +169,11 @@ pub(super) fn encode(uid: &str, answer: &Answer) -> String {
         }
         Answer::RetryLater { message } => rejection(429, "TooManyRequests", message),
         Answer::Gone { message } => rejection(404, "NotFound", &cut(message, MAX_MESSAGE_BYTES)),
-        Answer::Probed => {
+        Answer::Probed { warns } => {
             let status = json!({ "status": "Failure", "code": 404, "reason": "NotFound", "message": BRIDGE_PROBE_REPLY,
                 "details": { "causes": [{ "reason": BRIDGE_PROBE_CAUSE }] } });
-            json!({ "allowed": false, "status": status })
+            let warnings = Vec::from_iter(warns.then_some(BRIDGE_PROBE_REPLY));
+            json!({ "allowed": false, "status": status, "warnings": warnings })
         }
     };
     admission::write(uid, response)
@@ -294,6 +298,11 @@ pub(crate) mod tests {
         assert_eq!(
             later["status"]["message"],
             json!("ä".repeat(512) + "...; retry as for a disruption budget")
+        );
+        let probed = written(&Answer::Probed { warns: true });
+        assert_eq!(
+            (&probed["status"]["code"], &probed["warnings"]),
+            (&json!(404), &json!([BRIDGE_PROBE_REPLY]))
         );
         let gone = written(&Answer::Gone {
             message: "gone".to_owned(),

@@ -7,11 +7,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drydock_drain::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY, DOCTOR};
-use drydock_drain::rehearsal::NO_UID;
-use drydock_drain::self_test::{BridgeFailure, FAILURE_ANNOTATION};
+use drydock_drain::hints::{BRIDGE_PROBE_POD, DOCTOR};
+use drydock_drain::self_test::{
+    self, BridgeFailure, BridgeUntested, FAILURE_ANNOTATION, ProbeResult, UNTESTED_ANNOTATION,
+};
+use drydock_machinery::excerpt::cut;
 use http::header::WARNING;
-use http::{HeaderMap, StatusCode};
 use kube::api::PostParams;
 use kube::client::Body;
 use kube::{Api, Client};
@@ -23,7 +24,7 @@ use crate::cache::context::Context;
 use crate::cache::own_pod::OwnPod;
 use crate::cache::pod::Pod;
 use crate::registry::{ReadyGrace, Registry};
-use crate::runtime::api::{error_status, write};
+use crate::runtime::api::write;
 use crate::runtime::events::EventContent;
 use crate::runtime::leader::LeaseAnnotations;
 use crate::runtime::lease_fence::LeaseFence;
@@ -34,44 +35,10 @@ const MAX_FAILURES: u8 = 3;
 const RETRIES_PER_INTERVAL: u32 = 10;
 /// How many times per interval the leader checks its own readiness: by default every 2 s.
 const POLLS_PER_INTERVAL: u32 = 150;
-
-/// What the response to a probe shows.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum SelfTestResult {
-    Reached,
-    /// kube-apiserver went on to look up the pod without an answer from the bridge.
-    Bypassed,
-    /// The response proves nothing, for this reason.
-    Unknown(String),
-}
-
-impl SelfTestResult {
-    fn of(code: StatusCode, headers: &HeaderMap, body: &[u8]) -> Self {
-        let status = error_status(code.as_u16(), body, None);
-        let details = status.details.as_ref();
-        let mut warnings = headers
-            .get_all(WARNING)
-            .iter()
-            .filter_map(|one| one.to_str().ok());
-        // Also accept the 404 with which the bridge answers the probe of `kubectl drydock doctor`. A replica of an older release
-        // gives that answer to this probe too.
-        let mut causes = details.into_iter().flat_map(|details| &details.causes);
-        if warnings.any(|warning| warning.contains(BRIDGE_PROBE_REPLY))
-            || causes.any(|cause| cause.reason == BRIDGE_PROBE_CAUSE)
-            || status.message.contains(BRIDGE_PROBE_REPLY)
-        {
-            return Self::Reached;
-        }
-        // Check that the 404 is about the pod. A missing namespace gives a 404 too, before any webhook is called.
-        // <https://github.com/kubernetes/apiserver/blob/v0.37.2/pkg/admission/plugin/namespace/lifecycle/admission.go>
-        let lacks_pod = details.is_some_and(|one| one.kind == "pods" && one.name == BRIDGE_PROBE_POD);
-        if code == StatusCode::NOT_FOUND && lacks_pod {
-            Self::Bypassed
-        } else {
-            Self::Unknown(format!("{} ({})", status.message, status.code))
-        }
-    }
-}
+/// After how many intervals without a result the leader notes that on its Lease: by default after an hour.
+const MAX_INTERVALS_WITHOUT_RESULT: u32 = 12;
+/// At most this many bytes of a response's message go into that note.
+const MAX_CAUSE_BYTES: usize = 300;
 
 /// When the leader probes next, and how many probes have failed. The caller passes in the time.
 #[derive(Debug)]
@@ -81,6 +48,9 @@ struct SelfTestSchedule {
     next: Option<Instant>,
     /// The failures since the last success. An unknown result neither adds to the count nor resets it.
     failures: u8,
+    /// The time since the last result, as the sum of the pauses before the probes. Time in which this replica was not ready does
+    /// not count.
+    without_result: Duration,
 }
 
 impl SelfTestSchedule {
@@ -89,6 +59,7 @@ impl SelfTestSchedule {
             interval,
             next: None,
             failures: 0,
+            without_result: Duration::ZERO,
         }
     }
 
@@ -101,18 +72,30 @@ impl SelfTestSchedule {
         self.next.is_some_and(|next| next <= now)
     }
 
-    fn record(&mut self, probed: &SelfTestResult, now: Instant) {
+    fn record(&mut self, probed: &ProbeResult, now: Instant) {
+        self.without_result = match probed {
+            ProbeResult::Unknown(_) => self.without_result + self.pause(),
+            ProbeResult::Reached | ProbeResult::Bypassed => Duration::ZERO,
+        };
         self.failures = match probed {
-            SelfTestResult::Reached => 0,
-            SelfTestResult::Bypassed => self.failures.saturating_add(1),
-            SelfTestResult::Unknown(_) => self.failures,
+            ProbeResult::Reached => 0,
+            ProbeResult::Bypassed => self.failures.saturating_add(1),
+            ProbeResult::Unknown(_) => self.failures,
         };
-        let per_interval = if self.failures == 0 {
-            1
+        self.next = Some(now + self.pause());
+    }
+
+    fn pause(&self) -> Duration {
+        if self.failures == 0 {
+            self.interval
         } else {
-            RETRIES_PER_INTERVAL
-        };
-        self.next = Some(now + self.interval / per_interval);
+            self.interval / RETRIES_PER_INTERVAL
+        }
+    }
+
+    /// For how long the probes have had no result, once that is long enough to report.
+    fn untested_for(&self) -> Option<Duration> {
+        Some(self.without_result).filter(|time| *time / MAX_INTERVALS_WITHOUT_RESULT >= self.interval)
     }
 
     const fn is_failing(&self) -> bool {
@@ -130,10 +113,11 @@ struct SelfTest {
     annotations: LeaseAnnotations,
 }
 
-/// Runs the self-test in the leader, if a namespace is configured. In any case, a new leader clears the failure that its
+/// Runs the self-test in the leader, if a namespace is configured. In any case, a new leader clears the notes that its
 /// predecessor has recorded on the Lease.
 pub(super) fn register(registry: &mut Registry, namespace: Option<String>, interval: Duration) {
     registry.lease_annotation(FAILURE_ANNOTATION, "");
+    registry.lease_annotation(UNTESTED_ANNOTATION, "");
     let Some(namespace) = namespace else { return };
     let test = SelfTest {
         context: Arc::clone(&registry.context),
@@ -153,11 +137,11 @@ pub(super) fn register(registry: &mut Registry, namespace: Option<String>, inter
 impl SelfTest {
     /// Probes for ever.
     async fn run(&self, interval: Duration) {
-        let (mut schedule, mut failure) = (SelfTestSchedule::new(interval), None);
+        let (mut schedule, mut failure, mut untested) = (SelfTestSchedule::new(interval), None, None);
         loop {
             if schedule.is_due(self.is_ready(), Instant::now()) {
                 let probed = probe(&self.context.clients.host, &self.namespace).await;
-                if let SelfTestResult::Unknown(cause) = &probed {
+                if let ProbeResult::Unknown(cause) = &probed {
                     let namespace = self.namespace.as_str();
                     tracing::warn!(
                         namespace,
@@ -167,6 +151,7 @@ impl SelfTest {
                 }
                 schedule.record(&probed, Instant::now());
                 self.report(schedule.is_failing(), &mut failure);
+                self.report_untested(&probed, schedule.untested_for(), &mut untested);
             }
             sleep(interval / POLLS_PER_INTERVAL).await;
         }
@@ -178,6 +163,23 @@ impl SelfTest {
         self.fence.is_open()
             && self.pod.is_in_service()
             && stores.not_serving(grace.get(), grace.is_server_down()).is_none()
+    }
+
+    fn report_untested(&self, probed: &ProbeResult, time: Option<Duration>, noted: &mut Option<String>) {
+        *noted = match (probed, time) {
+            (ProbeResult::Unknown(cause), Some(time)) => noted.take().or_else(|| {
+                let note = BridgeUntested {
+                    leader: self.pod.identity().to_owned(),
+                    namespace: self.namespace.clone(),
+                    since: self.context.clock.now().checked_sub(time).ok()?,
+                    cause: cut(cause, MAX_CAUSE_BYTES).to_string(),
+                };
+                Some(json!(note).to_string())
+            }),
+            _ => None,
+        };
+        self.annotations
+            .set(UNTESTED_ANNOTATION, noted.clone().unwrap_or_default());
     }
 
     fn report(&self, is_failing: bool, noted: &mut Option<BridgeFailure>) {
@@ -211,13 +213,8 @@ impl SelfTest {
     }
 }
 
-async fn probe(host: &Client, namespace: &str) -> SelfTestResult {
+async fn probe(host: &Client, namespace: &str) -> ProbeResult {
     let pods = Api::<Pod>::namespaced(host.clone(), namespace);
-    // No pod has this UID, so the probe could not evict a pod even if it were not a dry run.
-    let eviction = json!({
-        "apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": BRIDGE_PROBE_POD},
-        "deleteOptions": {"preconditions": {"uid": NO_UID}},
-    });
     // Ask for the dry run in the query, not in the body: the webhook's `matchConditions` check `request.dryRun`, which reflects
     // only the query.
     let dry_run = PostParams {
@@ -230,15 +227,20 @@ async fn probe(host: &Client, namespace: &str) -> SelfTestResult {
                 "eviction",
                 BRIDGE_PROBE_POD,
                 &dry_run,
-                eviction.to_string().into_bytes(),
+                self_test::probe().to_string().into_bytes(),
             )
             .map_err(kube::Error::BuildRequest)?;
         let (head, body) = host.send(request.map(Body::from)).await?.into_parts();
         let body = body.collect_bytes().await?;
-        Ok(SelfTestResult::of(head.status, &head.headers, &body))
+        let warnings = head
+            .headers
+            .get_all(WARNING)
+            .iter()
+            .filter_map(|one| one.to_str().ok());
+        Ok(ProbeResult::of(head.status.as_u16(), warnings, &body))
     });
     let sent = Box::pin(sent).await;
-    sent.unwrap_or_else(|error| SelfTestResult::Unknown(error.cause().unwrap_or_else(|| error.to_string())))
+    sent.unwrap_or_else(|error| ProbeResult::Unknown(error.cause().unwrap_or_else(|| error.to_string())))
 }
 
 #[cfg(test)]

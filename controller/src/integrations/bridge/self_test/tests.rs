@@ -1,3 +1,4 @@
+use drydock_drain::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_REPLY};
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -34,7 +35,15 @@ fn only_the_plain_404_is_a_failure() {
         )
     };
     let of_release_0_2 = failure(404, "NotFound", BRIDGE_PROBE_REPLY, json!({}));
+    let of_other_webhook = failure(
+        404,
+        "NotFound",
+        "admission webhook \"db.example.com\" denied the request: not found",
+        json!({"kind": "pods", "name": BRIDGE_PROBE_POD}),
+    );
     for ((code, body), warnings, expected) in [
+        (of_other_webhook.clone(), vec![], None),
+        (of_other_webhook, vec![ours.as_str()], Some(true)),
         (plain_404(), vec![], Some(false)),
         (plain_404(), vec![other], Some(false)),
         (plain_404(), vec![other, ours.as_str()], Some(true)),
@@ -49,16 +58,11 @@ fn only_the_plain_404_is_a_failure() {
         (error(500), vec![], None),
         (error(503), vec![], None),
     ] {
-        let mut headers = HeaderMap::new();
-        for warning in &warnings {
-            headers.append(WARNING, warning.parse().unwrap());
-        }
-        let is_reached =
-            match SelfTestResult::of(code.try_into().unwrap(), &headers, body.to_string().as_bytes()) {
-                SelfTestResult::Reached => Some(true),
-                SelfTestResult::Bypassed => Some(false),
-                SelfTestResult::Unknown(_) => None,
-            };
+        let is_reached = match ProbeResult::of(code, warnings.iter().copied(), body.to_string().as_bytes()) {
+            ProbeResult::Reached => Some(true),
+            ProbeResult::Bypassed => Some(false),
+            ProbeResult::Unknown(_) => None,
+        };
         assert_eq!(is_reached, expected, "{body} {warnings:?}");
     }
 }
@@ -71,9 +75,9 @@ fn timeline(results: &str, is_ready: impl Fn(u64) -> bool) -> Vec<(u64, bool)> {
     let probes = (0..3600).filter_map(|second| {
         let now = start + Duration::from_secs(second);
         let probed = match schedule.is_due(is_ready(second), now).then(|| results.next())?? {
-            '+' => SelfTestResult::Reached,
-            '-' => SelfTestResult::Bypassed,
-            _ => SelfTestResult::Unknown(String::new()),
+            '+' => ProbeResult::Reached,
+            '-' => ProbeResult::Bypassed,
+            _ => ProbeResult::Unknown(String::new()),
         };
         schedule.record(&probed, now);
         Some((second, schedule.is_failing()))
@@ -139,17 +143,16 @@ impl Scene {
         self.received.lock().unwrap().len()
     }
 
+    /// The value of an annotation of the Lease. An empty value removes the annotation.
+    fn note(&self, key: &str) -> String {
+        let annotations = self.registry.registrations.lease_annotations.subscribe();
+        let all = annotations.borrow().clone();
+        all.into_iter().find(|(one, _)| one == key).unwrap().1
+    }
+
     /// The failure in the Lease's annotation, and whether the gauge `eviction_bridge_unreachable` is 1.
     fn reported(&self) -> (Option<BridgeFailure>, bool) {
-        let annotations = self
-            .registry
-            .registrations
-            .lease_annotations
-            .subscribe()
-            .borrow()
-            .clone();
-        let [(key, note)] = annotations.try_into().unwrap();
-        assert_eq!(key, FAILURE_ANNOTATION);
+        let note = self.note(FAILURE_ANNOTATION);
         let metrics = self.registry.context.metrics.render();
         (
             (!note.is_empty()).then(|| serde_json::from_str(&note).unwrap()),
@@ -223,5 +226,36 @@ async fn a_leader_without_the_test_only_removes_the_note() {
     assert_eq!(
         (scene.probes_after(600).await, scene.reported()),
         (0, (None, false))
+    );
+    assert_eq!(scene.note(UNTESTED_ANNOTATION), "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_hour_without_a_result_is_noted_and_is_no_failure() {
+    let scene = Scene::start(Some("default"));
+    let denied = failure(422, "Invalid", &"denied ".repeat(1000), json!({}));
+    for result in [reply_of_older_replica(), plain_404()] {
+        scene.response.send_replace(denied.clone());
+        scene.probes_after(3590).await;
+        assert_eq!(scene.note(UNTESTED_ANNOTATION), "");
+        scene.probes_after(20).await;
+        let note: BridgeUntested = serde_json::from_str(&scene.note(UNTESTED_ANNOTATION)).unwrap();
+        assert_eq!(
+            (note.namespace.as_str(), note.since.as_second()),
+            ("default", -3600)
+        );
+        assert!(note.cause.starts_with("denied") && note.cause.len() < 400);
+        assert_eq!(scene.reported(), (None, false));
+        scene.response.send_replace(result);
+        scene.probes_after(295).await;
+        assert_eq!(scene.note(UNTESTED_ANNOTATION), "");
+    }
+}
+
+#[test]
+fn doctor_knows_the_deadline_of_a_call_to_the_server() {
+    assert_eq!(
+        drydock_drain::rehearsal::REQUEST_DEADLINE,
+        crate::runtime::api::CALL_DEADLINE
     );
 }
