@@ -33,7 +33,7 @@ storage:
   className: ""
   # The access mode of the server's or etcd's volumes: ReadWriteOnce or ReadWriteOncePod. ReadWriteOncePod needs a CSI driver.
   accessMode: ReadWriteOnce
-  # The size of the single server's volume.
+  # The size of the single server's volume. To change the size, class or access mode of an existing volume, see docs/operations/volume.md.
   size: 10Gi
 
 # These values apply only with storage.backend=etcd.
@@ -80,8 +80,8 @@ backup:
   keep: 24
   # An existing PersistentVolumeClaim for the backups. If empty, the chart creates the claim drydock-backups, and keeps that claim when you uninstall.
   existingClaim: ""
-  # The StorageClass of the claim that the chart creates. Prefer a class whose volumes survive the loss of a node. If empty, storage.className is
-  # used.
+  # The StorageClass of the claim that the chart creates. Prefer a class whose volumes survive the loss of a node. If empty, a new claim gets
+  # storage.className, and an existing claim keeps its class.
   storageClass: ""
   # The size of the claim that the chart creates.
   size: 10Gi

@@ -22,5 +22,6 @@ spec:
   selector:
     matchLabels: {app.kubernetes.io/name: drydock-apiserver}
   template: {{- include "drydock.serverPod" . | nindent 4 }}
+  {{- include "drydock.validateClaimTemplate" (list . "drydock-apiserver" "storage.size" .Values.storage.size) }}
   {{- include "drydock.dataClaim" (list . .Values.storage.size) | nindent 2 }}
 {{- end }}

@@ -92,6 +92,7 @@ spec:
         secret:
           secretName: drydock-etcd
           defaultMode: 0440
+  {{- include "drydock.validateClaimTemplate" (list . "drydock-etcd" "etcd.size" .Values.etcd.size) }}
   {{- include "drydock.dataClaim" (list . .Values.etcd.size) | nindent 2 }}
 {{- if gt (int .Values.etcd.members) 1 }}
 ---

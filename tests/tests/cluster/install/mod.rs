@@ -11,3 +11,4 @@ mod pages;
 mod policies;
 mod recommended;
 mod stand_in;
+mod volume;
