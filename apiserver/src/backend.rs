@@ -18,6 +18,7 @@ use jiff::Timestamp;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
 use tokio::sync::broadcast;
+use uuid::Uuid;
 
 pub use chosen::{ServerEvents, ServerStore};
 
@@ -29,6 +30,11 @@ use crate::threads;
 pub trait Backend: Store {
     /// Adds the metrics of the store to those of the server.
     fn register_metrics(&self, registry: &mut Registry);
+
+    /// The identity of the store, if it has one.
+    fn identity(&self) -> Option<Uuid> {
+        None
+    }
 
     /// Subscribes to notices for operators about etcd members, such as that a member is unavailable. `None` for other backends.
     fn member_notices(&self) -> Option<broadcast::Receiver<EtcdNotice>> {
@@ -89,6 +95,10 @@ impl BackupReport {
 pub type BackupError = Box<dyn Error + Send + Sync>;
 
 impl Backend for RocksStore {
+    fn identity(&self) -> Option<Uuid> {
+        Some(self.uuid())
+    }
+
     fn last_backup(&self, directory: &Path) -> Result<Option<Timestamp>, BackupError> {
         Ok(self
             .newest_incremental_backup(directory)?
@@ -117,6 +127,10 @@ pub(crate) const ETCD_BACKUPS: &str =
     "objects are stored in etcd, which takes its own backups: use etcdctl snapshot save";
 
 impl Backend for EtcdStore {
+    fn identity(&self) -> Option<Uuid> {
+        Some(self.uuid())
+    }
+
     fn register_metrics(&self, registry: &mut Registry) {
         self.metrics().register(registry);
     }

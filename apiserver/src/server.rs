@@ -349,8 +349,12 @@ impl ServerBase {
             tasks.spawn(member_events::run(notices, Arc::clone(&host), stopped));
         }
 
-        let catalog = Catalog::new(resources);
-        let api = Api::new(catalog, stores, extensions, Arc::clone(&self.clock));
+        let api = Api::new(
+            Catalog::new(resources),
+            stores,
+            extensions,
+            Arc::clone(&self.clock),
+        );
         let routes_installed = OnceFlag::default();
         routes_installed.set();
         let chain = FilterChain::new(FilterChainParts {
@@ -366,7 +370,7 @@ impl ServerBase {
             exposition: Exposition::new(self.registry),
             metrics: self.metrics.clone(),
             stages: self.stages.clone(),
-            handler: api,
+            handler: api.with_store_id(move || store.identity()),
         });
         Ok(AssembledServer {
             chain: Arc::new(chain),

@@ -34,6 +34,10 @@ mod tests;
 /// said more itself. Released plugins look for these words, so they must not change.
 pub const OWN_NODE_WARNING: &str = "which this server runs on";
 
+/// The response header in which drydock-apiserver publishes the identity of its store. A store that is created, restored or
+/// migrated gets a new identity.
+pub const STORE_ID_HEADER: &str = "drydock-store-id";
+
 /// Every guarded value is replaced as a whole, so a poisoned lock is still consistent.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)

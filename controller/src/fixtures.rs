@@ -196,6 +196,7 @@ pub(crate) fn registry(clients: &Clients) -> Registry {
         own_namespace: None,
         unfenced: clients.clone(),
         fence: Arc::new(LeaseFence::open()),
+        store_id: Arc::default(),
         secure_port: SecurePort::new(
             clients.clone(),
             SecurePortAuthorizer::new(clients.host.clone(), Vec::new(), clock),

@@ -126,6 +126,10 @@ impl Backend for ServerStore {
         of!(self, store => store.register_metrics(registry));
     }
 
+    fn identity(&self) -> Option<uuid::Uuid> {
+        of!(self, store => store.identity())
+    }
+
     fn member_notices(&self) -> Option<broadcast::Receiver<EtcdNotice>> {
         of!(self, store => Backend::member_notices(store))
     }

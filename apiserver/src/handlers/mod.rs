@@ -26,10 +26,12 @@ mod tests;
 use std::pin::pin;
 use std::sync::Arc;
 
+use drydock_connect::STORE_ID_HEADER;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::field_error::quoted;
 use drydock_storage::Store;
-use http::{HeaderMap, Method, Request, Response};
+use http::{HeaderMap, HeaderValue, Method, Request, Response};
+use uuid::Uuid;
 
 use self::call::ResourceCall;
 use crate::discovery::Discovery;
@@ -55,6 +57,7 @@ pub struct Api<S: Store> {
     discovery: Discovery,
     openapi: OpenApi,
     extensions: Vec<Box<dyn Extension>>,
+    store_id: Box<dyn Fn() -> Option<Uuid> + Send + Sync>,
 }
 
 /// The future of a response, or of an error that is sent as the response.
@@ -93,7 +96,16 @@ impl<S: Store> Api<S> {
             discovery,
             openapi,
             extensions,
+            store_id: Box::new(|| None),
         }
+    }
+
+    /// Publishes the store's identity in a header of each successful response. A header needs no permission of its own, and
+    /// tells a client which store a list came from.
+    #[must_use]
+    pub fn with_store_id(self, store_id: impl Fn() -> Option<Uuid> + Send + Sync + 'static) -> Self {
+        let store_id = Box::new(store_id);
+        Self { store_id, ..self }
     }
 
     async fn dispatch(
@@ -314,7 +326,13 @@ impl<S: Store> Handler for Api<S> {
         let representation =
             negotiate::negotiate(request.headers(), &context.query, ResponseKind::Status, true).ok();
         match self.dispatch(context, request).await {
-            Ok(response) => response,
+            Ok(mut response) => {
+                if let Some(id) = (self.store_id)().and_then(|id| HeaderValue::try_from(id.to_string()).ok())
+                {
+                    response.headers_mut().insert(STORE_ID_HEADER, id);
+                }
+                response
+            }
             Err(error) => response::error(error, representation),
         }
     }

@@ -110,6 +110,15 @@ pub async fn run(config: Config, secure_port: &Handle, election: &Handle) -> Res
     }
 }
 
+/// Without an election, this replica may write from the start.
+fn initial_fence(config: &Config) -> LeaseFence {
+    if config.election.is_some() {
+        LeaseFence::closed()
+    } else {
+        LeaseFence::open()
+    }
+}
+
 /// As [`run`], but on the given `machine`, and stopped by `shutdown` instead of a signal.
 ///
 /// # Errors
@@ -125,15 +134,12 @@ pub async fn run_until(
     let identity = machine.identity();
     let metrics = Metrics::default();
     let server_clock = Arc::new(ServerClock::new(machine.clock()));
-    let fence = Arc::new(if config.election.is_some() {
-        LeaseFence::closed()
-    } else {
-        LeaseFence::open()
-    });
+    let fence = Arc::new(initial_fence(&config));
     let transport = TransportLayer {
         fence: Arc::clone(&fence),
         clock: Arc::clone(&server_clock),
         metrics: metrics.clone(),
+        store_id: Arc::default(),
     };
     let host = config.kubeconfig.as_deref();
     let direct = config.apiserver_kubeconfig.as_deref();
@@ -167,6 +173,7 @@ pub async fn run_until(
         own_namespace: own_namespace.map(str::to_owned),
         unfenced: unfenced.clone(),
         fence: Arc::clone(&fence),
+        store_id: Arc::clone(&transport.store_id),
         secure_port: SecurePort::new(served, access),
         registrations: Registrations::default(),
     };

@@ -34,6 +34,7 @@ use crate::last_checks::hand_over::HandOver;
 use crate::registry::Registry;
 use crate::runtime::informer::{Change, Informer, Object, Watch as _};
 use crate::runtime::lease_fence::LeaseFence;
+use crate::runtime::store_id::StoreId;
 use crate::runtime::sync::lock;
 
 /// The interval at which the observer and the recorder run.
@@ -140,6 +141,7 @@ pub(super) struct Observer {
     pub(super) context: Arc<Context>,
     /// Drydock's namespace.
     pub(super) namespace: String,
+    pub(super) store_id: Arc<StoreId>,
     replicas: Arc<WorkloadLookup>,
     /// Tells for how long the controller has had no leader. While no replica can hold the leader's Lease, the recorder's Lease
     /// may be vacant too.
@@ -165,6 +167,7 @@ impl Observer {
         let this = Arc::new(Self {
             context: Arc::clone(&registry.context),
             namespace,
+            store_id: Arc::clone(&registry.store_id),
             replicas: registry.shared(),
             fence: Arc::clone(&registry.fence),
             seen: Mutex::default(),

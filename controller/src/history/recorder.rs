@@ -273,8 +273,8 @@ impl<'a> Recorder<'a> {
         join_all(harm_events.into_iter().map(publish)).await;
     }
 
-    /// Reports the EvictionHooks and EvictionInterceptors that have vanished while drydock-apiserver was unavailable, which
-    /// suggests that its store was lost.
+    /// Reports the EvictionHooks and EvictionInterceptors that have vanished while drydock-apiserver was unavailable, or
+    /// together with its store.
     fn check_vanished_hooks(&mut self) {
         let (now, context) = (self.now(), &self.observer.context);
         let (stores, inventory) = (&context.stores, &mut self.history.inventory);
@@ -282,8 +282,12 @@ impl<'a> Recorder<'a> {
             self.has_changed |= inventory.record_outage();
             return;
         }
-        let mut state = self.observer.state();
-        let is_due = inventory.is_comparison_due() || state.have_hooks_changed;
+        // Until the namespaces are listed, each lost hook would count as deleted with its namespace.
+        if !stores.namespaces.is_synced() {
+            return;
+        }
+        let (mut state, store) = (self.observer.state(), self.observer.store_id.get());
+        let is_due = inventory.is_comparison_due(store.as_deref()) || state.have_hooks_changed;
         let Some(present) = is_due.then(|| self.observer.hook_names()).flatten() else {
             return;
         };
@@ -293,9 +297,9 @@ impl<'a> Recorder<'a> {
             let is_gone = |(namespace, _)| stores.namespaces.get("", namespace).is_none();
             deleted.contains(name) || name.split_once('/').is_some_and(is_gone)
         };
-        let (was_suspended, before) = (inventory.is_comparison_due(), inventory.loss.clone());
-        let is_lost = inventory.compare(&present, is_deleted, now);
-        self.has_changed |= was_suspended || before != inventory.loss;
+        let before = inventory.clone();
+        let is_lost = inventory.compare(&present, store, is_deleted, now);
+        self.has_changed |= inventory.must_replace(&before);
         if let Some(loss) = inventory.loss.as_ref().filter(|_| is_lost) {
             tracing::error!("{}", loss.message());
             if let Some(regarding) = &self.config_map.reference {

@@ -2,6 +2,7 @@
 
 mod operators;
 mod skipped_surge;
+mod store_loss;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -27,6 +27,7 @@ use crate::runtime::informer::{Informer, ObjectKey};
 use crate::runtime::leader::LeaseAnnotations;
 use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::recovery::WatchImportance;
+use crate::runtime::store_id::StoreId;
 use crate::runtime::sync::lock;
 use crate::runtime::work_queue::{self, Outcome, WorkQueue};
 
@@ -64,6 +65,8 @@ pub struct Registry {
     /// Says whether this replica may write as the leader. It is *open* while the leader election Lease is held and renewed, and
     /// always if there is no election.
     pub fence: Arc<LeaseFence>,
+    /// The identity of drydock-apiserver's store.
+    pub store_id: Arc<StoreId>,
     /// The routes and settings of the HTTPS port.
     pub secure_port: SecurePort,
     pub(crate) pod: OwnPod,

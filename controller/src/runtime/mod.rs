@@ -18,6 +18,7 @@ pub mod metrics;
 pub mod recovery;
 pub mod server_time;
 mod store;
+pub mod store_id;
 pub mod store_index;
 pub mod store_view;
 pub(crate) mod sync;

@@ -1,5 +1,5 @@
 //! Middleware of the API clients that reconcilers and watches use. It refuses writes while this process may not act as the
-//! leader, and learns the time of drydock-apiserver from that server's responses.
+//! leader, and learns the time of drydock-apiserver, and the identity of its store, from that server's responses.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -14,6 +14,7 @@ use tower::{BoxError, Layer, Service};
 use crate::runtime::lease_fence::LeaseFence;
 use crate::runtime::metrics::Metrics;
 use crate::runtime::server_time::ServerClock;
+use crate::runtime::store_id::StoreId;
 
 /// The common prefix of the API paths of Drydock's kinds. It is the same whether drydock-apiserver is called directly or through
 /// kube-apiserver.
@@ -33,6 +34,8 @@ pub struct TransportLayer {
     pub clock: Arc<ServerClock>,
     /// The metrics, which export the skew between drydock-apiserver's clock and the local one.
     pub metrics: Metrics,
+    /// The identity of drydock-apiserver's store.
+    pub store_id: Arc<StoreId>,
 }
 
 /// An API client's service, wrapped by [`TransportLayer`].
@@ -73,15 +76,16 @@ where
         if !is_read && !self.layer.fence.is_open() {
             return async { Err(NotLeading.into()) }.boxed();
         }
-        let is_drydock = request.uri().path().contains(SERVED_BY_DRYDOCK);
+        let uri = request.uri().clone();
         let sent = self.layer.clock.local();
         let response = self.inner.call(request);
         let layer = self.layer.clone();
         async move {
             let response = response.await.map_err(Into::into)?;
             // Learn the time only from a success: an error may come from a proxy in between, which has a clock of its own.
-            if is_drydock && response.status().is_success() {
+            if uri.path().contains(SERVED_BY_DRYDOCK) && response.status().is_success() {
                 layer.learn(&response, sent);
+                layer.store_id.learn(&uri, response.headers());
             }
             Ok(response)
         }
@@ -125,6 +129,7 @@ mod tests {
             fence: Arc::new(fence),
             clock: Arc::new(ServerClock::new(clock_at(10))),
             metrics: Metrics::default(),
+            store_id: Arc::default(),
         }
     }
 

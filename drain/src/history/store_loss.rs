@@ -1,5 +1,6 @@
 //! Detects that drydock-apiserver has lost its data, by comparing its EvictionHooks and EvictionInterceptors before and after an
-//! outage. Such a server starts empty and looks healthy, but pods are then evicted without their hooks.
+//! outage, or a change of its store's identity. Such a server starts empty and looks healthy, but pods are then evicted without
+//! their hooks.
 //!
 //! A hook is named `NAMESPACE/NAME` here, and an EvictionInterceptor `NAME`.
 
@@ -19,6 +20,9 @@ const MAX_LISTED_NAMES: usize = 5;
 pub struct HookInventory {
     /// The names that the server had at the last comparison. If there are too many, a sample of them.
     names: BTreeSet<String>,
+    /// The identity of the store that had those names, if the server has published one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    store: Option<String>,
     /// Whether the server has been unavailable since the last comparison.
     was_unavailable: bool,
     /// The latest loss of hooks or interceptors.
@@ -26,7 +30,7 @@ pub struct HookInventory {
     pub loss: Option<StoreLoss>,
 }
 
-/// Records that hooks or interceptors have vanished while the server was unavailable.
+/// Records that hooks or interceptors have vanished while the server was unavailable, or together with its store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreLoss {
     /// When the loss was noticed.
@@ -84,24 +88,37 @@ impl HookInventory {
         !std::mem::replace(&mut self.was_unavailable, true)
     }
 
-    /// Whether the server has been unavailable since the last comparison, so that another comparison is due.
+    /// Whether another comparison is due: since the last one, the server has been unavailable, or has got another `store`.
     #[must_use]
-    pub const fn is_comparison_due(&self) -> bool {
-        self.was_unavailable
+    pub fn is_comparison_due(&self, store: Option<&str>) -> bool {
+        self.was_unavailable || self.store.as_deref() != store
     }
 
-    /// Compares the remembered names with those that are `present`, and returns whether there is a new loss. A missing name
-    /// counts as lost only after an outage. `is_deleted` says whether somebody is known to have deleted the object of that name.
+    /// Whether this inventory should be stored soon, in place of the one `before` a comparison. The names are urgent only with a
+    /// store's identity: they then show a loss that no controller has survived.
+    #[must_use]
+    pub fn must_replace(&self, before: &Self) -> bool {
+        before.is_comparison_due(self.store.as_deref())
+            || self.loss != before.loss
+            || (self.store.is_some() && self.names != before.names)
+    }
+
+    /// Compares the remembered names with those that are `present` in `store`, and returns whether there is a new loss. A missing
+    /// name counts as lost only after an outage, or if both stores have an identity and those differ. `is_deleted` says whether
+    /// somebody is known to have deleted the object of that name.
     pub fn compare(
         &mut self,
         present: &BTreeSet<String>,
+        store: Option<String>,
         is_deleted: impl Fn(&str) -> bool,
         now: Timestamp,
     ) -> bool {
         let before = std::mem::replace(&mut self.names, sample(present.iter()));
         let is_missing = |name: &String| !present.contains(name) && !is_deleted(name);
         let mut missing: BTreeSet<_> = before.into_iter().filter(is_missing).collect();
-        let is_lost = std::mem::take(&mut self.was_unavailable) && !missing.is_empty();
+        let is_replaced = self.store.is_some() && store.is_some() && self.store != store;
+        self.store = store;
+        let is_lost = (std::mem::take(&mut self.was_unavailable) || is_replaced) && !missing.is_empty();
         if let Some(loss) = &mut self.loss {
             loss.missing.retain(is_missing);
         }

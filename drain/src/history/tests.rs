@@ -849,21 +849,21 @@ fn hooks_are_lost_only_if_they_vanish_unseen_while_the_server_is_unavailable() {
     };
     let mut inventory = HookInventory::default();
     let missing = |inventory: &HookInventory| inventory.loss.as_ref().map(|loss| loss.missing.clone());
-    assert!(!inventory.compare(&names("shop/a shop/b shop/c shop/d rule"), |_| false, at(0)));
-    assert!(!inventory.compare(&names("shop/a shop/b shop/c rule"), |_| false, at(1)));
+    assert!(!inventory.compare(&names("shop/a shop/b shop/c shop/d rule"), None, |_| false, at(0)));
+    assert!(!inventory.compare(&names("shop/a shop/b shop/c rule"), None, |_| false, at(1)));
     inventory.record_outage();
-    assert!(!inventory.compare(&names("shop/a shop/b rule"), |name| name == "shop/c", at(2)));
+    assert!(!inventory.compare(&names("shop/a shop/b rule"), None, |name| name == "shop/c", at(2)));
     inventory.record_outage();
-    assert!(inventory.compare(&names("shop/a"), |_| false, at(3)));
+    assert!(inventory.compare(&names("shop/a"), None, |_| false, at(3)));
     assert_eq!(missing(&inventory), Some(names("shop/b rule")));
-    assert!(!inventory.compare(&names("shop/a shop/b rule"), |_| false, at(4)));
+    assert!(!inventory.compare(&names("shop/a shop/b rule"), None, |_| false, at(4)));
     assert_eq!(missing(&inventory), Some(names("")));
 
     // One tenant's many hooks do not push another namespace's hooks out of the inventory.
     let many = (0..5000).map(|index| format!("a-tenant/{index}"));
-    inventory.compare(&many.chain(names("shop/a")).collect(), |_| false, at(5));
+    inventory.compare(&many.chain(names("shop/a")).collect(), None, |_| false, at(5));
     inventory.record_outage();
-    inventory.compare(&names(""), |_| false, at(6));
+    inventory.compare(&names(""), None, |_| false, at(6));
     assert!(missing(&inventory).unwrap().contains("shop/a"));
 }
 

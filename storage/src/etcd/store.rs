@@ -50,6 +50,12 @@ impl EtcdStore {
         self.parts.marker.offset()
     }
 
+    /// The identity of the store. It is provisional, and differs between servers, until the first object is written.
+    #[must_use]
+    pub fn uuid(&self) -> uuid::Uuid {
+        self.parts.marker.store()
+    }
+
     /// The store that was migrated into this one, if any.
     #[must_use]
     pub fn origin(&self) -> Option<EtcdOrigin> {

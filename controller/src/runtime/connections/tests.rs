@@ -128,6 +128,7 @@ fn transport(fence: LeaseFence) -> TransportLayer {
         fence: Arc::new(fence),
         clock: Arc::new(ServerClock::new(clock_at(10))),
         metrics: Metrics::default(),
+        store_id: Arc::default(),
     }
 }
 

@@ -216,6 +216,28 @@ async fn a_server_that_comes_back_empty_is_noticed() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "slow: make test-all"]
+async fn a_store_that_is_lost_while_no_controller_runs_is_noticed() -> Result<()> {
+    let cluster = Cluster::start(Options::default()).await?;
+    let (plugin, scope) = (Plugin::new(&cluster).await?, cluster.scope("replaced").await?);
+    let (drydock, history) = (&cluster.drydock, path("ConfigMap", NAMESPACE, "drydock-history"));
+    scope.create(hook("db", 600)).await?;
+    let name = format!("{}/db", scope.name);
+    cluster
+        .until(&history, |history| history["data"].to_string().contains(&name))
+        .await?;
+    drydock.stop_part(Part::Controller).await?;
+    drydock.kill_part(Part::ApiServer);
+    std::fs::remove_dir_all(drydock.data_dir())?;
+    drydock.start_part(Part::ApiServer).await?;
+    drydock.available().await?;
+    ensure!(!is_away(&scope.get(&history).await?));
+    drydock.start_part(Part::Controller).await?;
+    says(&plugin, "report", &[&format!("Missing: {name}.")]).await?;
+    plugin.prints("doctor", 0, "has lost data").await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn after_a_loss_doctor_and_status_lead_to_the_backup_and_name_the_cordoned_node() -> Result<()> {
     let backups = tempfile::tempdir()?;
     let cluster = Cluster::start(Options {

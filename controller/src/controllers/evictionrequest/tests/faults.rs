@@ -188,6 +188,7 @@ async fn times_in_objects_are_those_of_the_server() {
             fence: Arc::new(LeaseFence::open()),
             clock: Arc::clone(&clock),
             metrics: Metrics::default(),
+            store_id: Arc::default(),
         };
         let inner = context.clients.drydock.clone();
         let service = tower::service_fn(move |request| {
