@@ -315,7 +315,7 @@ fn pinned_server(facts: &Facts) -> Option<Finding> {
             "Drydock's only server cannot move to another node: {cause}. After another program has drained the \
              server's node, further drains get no surges or hooks until that node returns."
         ),
-        Fix::advice("Use a volume that can move between nodes, or run several servers: see \
-            docs/install/high-availability.md."),
+        Fix::advice("Use a volume that can move between nodes: see docs/operations/volume.md#change-the-storageclass. \
+            Or run several servers: see docs/install/high-availability.md."),
     ).leaves_unprotected(true))
 }

@@ -15,6 +15,7 @@ mod history;
 mod hooks;
 mod memory;
 mod minikube;
+mod namespace;
 pub(crate) mod network;
 mod nodes;
 pub(crate) mod permissions;
@@ -27,6 +28,7 @@ pub(crate) mod scheduling;
 mod store;
 pub(crate) mod text;
 mod versions;
+mod volume;
 mod workloads;
 
 use std::collections::BTreeMap;
@@ -348,9 +350,9 @@ impl Facts {
                 "In Drydock's source directory, run:",
                 format!("kubectl apply -f deploy/{file}"),
             ),
-            _ => {
-                Fix::advice("Apply the manifests or the kustomization that you installed Drydock with again.")
-            }
+            _ => Fix::advice(
+                "Apply the chart, manifests or kustomization that you installed Drydock with again.",
+            ),
         }
     }
 }
@@ -512,6 +514,9 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
         findings.extend(checked);
         findings.extend(nodes::nodes_under_maintenance(facts));
         findings.push(registration::not_installed(install));
+    } else if let Some(deleted) = namespace::deleted(facts) {
+        findings.push(deleted);
+        findings.extend(nodes::nodes_under_maintenance(facts));
     } else {
         findings.extend(versions::check(facts));
         findings.extend(permissions::check(facts));

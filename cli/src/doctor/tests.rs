@@ -4,10 +4,12 @@ mod causes;
 mod hooks;
 mod memory;
 mod minikube;
+mod namespace;
 mod policies;
 mod rehearsal;
 mod released;
 mod stores;
+mod volume;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 use serde::de::DeserializeOwned;
@@ -648,7 +650,12 @@ fn a_bridge_whose_only_server_cannot_move_is_a_warning() {
         json!({"required": {"nodeSelectorTerms": [term]}})
     };
     for (is_bridged, affinity, status, words) in [
-        (true, on(json!(["a"])), Warning, "cannot move"),
+        (
+            true,
+            on(json!(["a"])),
+            Warning,
+            "volume.md#change-the-storageclass",
+        ),
         (true, on(json!(["a", "b"])), Status::Ok, "is healthy."),
         (true, Value::Null, Status::Ok, "is healthy."),
         (false, on(json!(["a"])), Status::Ok, NO_ALARM),

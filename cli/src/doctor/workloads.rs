@@ -5,6 +5,7 @@ use drydock_machinery::{node_release, placement};
 use k8s_openapi::api::core::v1::Pod;
 
 use super::pods::{is_on_unready_node, runs};
+use super::volume::out_of_reach;
 use super::{
     Check, ETCD, FIX_API_FIRST, Facts, Finding, FindingOrigin, Fix, INSTALLER, SERVER, Workload, network,
 };
@@ -54,7 +55,9 @@ pub(super) fn check(facts: &Facts, check: Check, component: &str, is_outage: boo
         .iter()
         .filter(|pod| components::component(pod) == Some(component) && !pod_fields::is_terminal(pod))
         .filter(is_own)
-        .partition(|pod| pod_fields::is_ready(pod) && !is_on_unready_node(facts, pod));
+        .partition(|pod| {
+            pod_fields::is_ready(pod) && !is_on_unready_node(facts, pod) && out_of_reach(facts, pod).is_none()
+        });
     let count = format!("{name}: {} of {wanted} ready.", ready.len());
     let needed = if component == ETCD { wanted / 2 + 1 } else { 1 };
     let is_suspect = is_outage && component == SERVER;
@@ -166,6 +169,9 @@ fn ready_but_unreachable(facts: &Facts, pod: &Pod) -> (String, Fix) {
 /// Why a pod is not ready, and the fix.
 fn cause(facts: &Facts, workload: &Workload, pod: &Pod, waits_for_api: bool) -> (String, Fix) {
     let (name, node) = (pod_fields::name(pod), pod_fields::node(pod));
+    if let Some(found) = out_of_reach(facts, pod) {
+        return found;
+    }
     if is_on_unready_node(facts, pod) {
         let fix = Fix::new(
             "Start the node, or repair its kubelet:",
