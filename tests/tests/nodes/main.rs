@@ -192,6 +192,12 @@ async fn a_movable_server_moves_unless_all_nodes_are_drained() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "slow: make test-all"]
+async fn doctor_and_the_manual_replace_a_lost_volume_change_its_class_and_satisfy_a_policy() -> Result<()> {
+    scenario("lost-volume", 3, &[]).await
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
 async fn the_kustomization_drains_and_returns_the_only_node() -> Result<()> {
     scenario("one-node", 1, &[]).await
 }
