@@ -302,6 +302,11 @@ fn pinned_server(facts: &Facts) -> Option<Finding> {
     let server = pods.find(|pod| components::component(pod) == Some(SERVER))?;
     let mut volumes = Volumes::new();
     for volume in facts.volumes.as_ref().ok()? {
+        // A volume that has outlived its claim still names it, and a new claim of the server has the same name.
+        let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+        if matches!(phase, Some("Released" | "Failed")) {
+            continue;
+        }
         let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
         let key = claim.and_then(|claim| claim.namespace.clone().zip(claim.name.clone()));
         volumes.extend(key.map(|key| (key, volume.clone())));

@@ -672,8 +672,10 @@ fn a_bridge_whose_only_server_cannot_move_is_a_warning() {
             let node = |name| json!({"metadata": {"name": name, "labels": {"host": name}}});
             facts.nodes = Ok(typed(json!([node("a"), node("b")])));
             let claim = json!({"namespace": "ops", "name": "data-0"});
+            let former = json!({"claimRef": claim, "nodeAffinity": on(json!(["a"]))});
+            let former = json!({"spec": former, "status": {"phase": "Released"}});
             facts.volumes = Ok(typed(
-                json!([{"spec": {"claimRef": claim, "nodeAffinity": affinity}}]),
+                json!([{"spec": {"claimRef": claim, "nodeAffinity": affinity}}, former]),
             ));
         });
     }
