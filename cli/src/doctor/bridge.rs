@@ -379,6 +379,11 @@ fn pinned_server(facts: &Facts) -> Option<Finding> {
     let server = pods.find(|pod| components::component(pod) == Some(SERVER))?;
     let mut volumes = Volumes::new();
     for volume in facts.volumes.as_ref().ok()? {
+        // A volume that has outlived its claim still names it, and a new claim of the server has the same name.
+        let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+        if matches!(phase, Some("Released" | "Failed")) {
+            continue;
+        }
         let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
         let key = claim.and_then(|claim| claim.namespace.clone().zip(claim.name.clone()));
         volumes.extend(key.map(|key| (key, volume.clone())));
@@ -392,7 +397,7 @@ fn pinned_server(facts: &Facts) -> Option<Finding> {
             "Drydock's only server cannot move to another node: {cause}. After another program has drained the \
              server's node, further drains get no surges or hooks until that node returns."
         ),
-        Fix::advice("Use a volume that can move between nodes, or run several servers: see \
-            docs/install/high-availability.md."),
+        Fix::advice("Use a volume that can move between nodes: see docs/operations/volume.md#change-the-storageclass. \
+            Or run several servers: see docs/install/high-availability.md."),
     ).leaves_unprotected(true))
 }

@@ -4,10 +4,12 @@ mod causes;
 mod hooks;
 mod memory;
 mod minikube;
+mod namespace;
 mod policies;
 mod rehearsal;
 mod released;
 mod stores;
+mod volume;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 use serde::de::DeserializeOwned;
@@ -650,7 +652,12 @@ fn a_bridge_whose_only_server_cannot_move_is_a_warning() {
         json!({"required": {"nodeSelectorTerms": [term]}})
     };
     for (is_bridged, affinity, status, words) in [
-        (true, on(json!(["a"])), Warning, "cannot move"),
+        (
+            true,
+            on(json!(["a"])),
+            Warning,
+            "volume.md#change-the-storageclass",
+        ),
         (true, on(json!(["a", "b"])), Status::Ok, "is healthy."),
         (true, Value::Null, Status::Ok, "is healthy."),
         (false, on(json!(["a"])), Status::Ok, NO_ALARM),
@@ -667,8 +674,10 @@ fn a_bridge_whose_only_server_cannot_move_is_a_warning() {
             let node = |name| json!({"metadata": {"name": name, "labels": {"host": name}}});
             facts.nodes = Ok(typed(json!([node("a"), node("b")])));
             let claim = json!({"namespace": "ops", "name": "data-0"});
+            let former = json!({"claimRef": claim, "nodeAffinity": on(json!(["a"]))});
+            let former = json!({"spec": former, "status": {"phase": "Released"}});
             facts.volumes = Ok(typed(
-                json!([{"spec": {"claimRef": claim, "nodeAffinity": affinity}}]),
+                json!([{"spec": {"claimRef": claim, "nodeAffinity": affinity}}, former]),
             ));
         });
     }
