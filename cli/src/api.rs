@@ -101,12 +101,12 @@ impl Session {
         self.client.default_namespace()
     }
 
-    /// Adds the user's `--kubeconfig` and `--context` to a suggested command, so that the command reaches the same cluster.
+    /// Adds the user's connection flags to a suggested command, so that the command reaches the same cluster.
     pub(crate) fn for_same_cluster(&self, command: &str) -> String {
         self.same_cluster.command(command)
     }
 
-    /// The user's `--kubeconfig` and `--context`, for suggested commands.
+    /// The user's connection flags, for suggested commands.
     pub(crate) const fn same_cluster(&self) -> &SameCluster {
         &self.same_cluster
     }
@@ -114,7 +114,7 @@ impl Session {
     /// This session as if `--context` had chosen its cluster.
     #[cfg(test)]
     pub(crate) fn in_context(mut self, name: &str) -> Self {
-        self.same_cluster.context = Some(name.to_owned());
+        self.same_cluster = SameCluster::of_context(name);
         self
     }
 

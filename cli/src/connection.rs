@@ -11,7 +11,7 @@ use drydock_machinery::duration::parse as parse_duration;
 use crate::api::Session;
 use crate::bool_flag::BoolFlag as _;
 use crate::error::Error;
-use crate::same_cluster::SameCluster;
+use crate::same_cluster::{SameCluster, without_secrets};
 use crate::transport::{Settings, Transport};
 
 pub(crate) const CLIENT: Options = Options {
@@ -148,13 +148,47 @@ impl ConnectionFlags {
         Ok(session)
     }
 
+    /// The flags for suggested commands: all that choose the cluster or the user, except a token and a login with a password.
     pub(crate) fn same_cluster(&self) -> SameCluster {
+        let given = |(name, value): (&'static str, Option<String>)| {
+            Some((name, value.filter(|value| !value.is_empty())?))
+        };
+        let cluster = [
+            (
+                "kubeconfig",
+                self.kubeconfig.as_ref().map(|path| path.display().to_string()),
+            ),
+            ("context", self.context.clone()),
+            ("cluster", self.cluster.clone()),
+            ("server", self.server.as_deref().map(without_secrets)),
+            ("proxy-url", self.proxy_url.as_deref().map(without_secrets)),
+            ("certificate-authority", self.certificate_authority.clone()),
+            ("tls-server-name", self.tls_server_name.clone()),
+            (
+                "insecure-skip-tls-verify",
+                self.insecure_skip_tls_verify.then(|| "true".to_owned()),
+            ),
+        ];
+        let mut user = vec![
+            ("user", self.user.clone()),
+            ("client-certificate", self.client_certificate.clone()),
+            ("client-key", self.client_key.clone()),
+            ("as", self.impersonate.clone()),
+        ];
+        user.extend(
+            self.impersonate_groups
+                .iter()
+                .map(|group| ("as-group", Some(group.clone()))),
+        );
+        user.push(("as-uid", self.impersonate_uid.clone()));
+        user.extend(
+            self.as_user_extra
+                .iter()
+                .map(|(key, value)| ("as-user-extra", Some(format!("{key}={value}")))),
+        );
         SameCluster {
-            kubeconfig: self
-                .kubeconfig
-                .clone()
-                .filter(|path| !path.as_os_str().is_empty()),
-            context: self.context.clone().filter(|name| !name.is_empty()),
+            cluster: cluster.into_iter().filter_map(given).collect(),
+            user: user.into_iter().filter_map(given).collect(),
         }
     }
 
@@ -310,5 +344,57 @@ current-context: c"
         tokio::time::pause();
         let error = session.get_path("/version").await.unwrap_err();
         assert!(matches!(error, Error::LoginFailed(_)), "{error}");
+    }
+
+    #[test]
+    fn suggested_commands_keep_the_cluster_and_the_user_but_no_secret() {
+        let suggest = |flags: &str, command: &str| {
+            let words = ["d", "status"].into_iter().chain(flags.split(' '));
+            let program = <crate::args::ParsedArgs as clap::Parser>::parse_from(words);
+            program.connection.same_cluster().command(command)
+        };
+        let same = |flags| (flags, flags);
+        for (given, kept) in [
+            same("--cluster=b --user=ann --as=bob --as-group=x --as-group=y --as-uid=7"),
+            same("--server=https://b:6443/k8s --certificate-authority=/ca --tls-server-name=b"),
+            same("--client-certificate=/crt --client-key=/key"),
+            ("--as=bob --as-user-extra=a=b", "--as=bob --as-user-extra='a=b'"),
+            (
+                "-s b --insecure-skip-tls-verify",
+                "--server=b --insecure-skip-tls-verify=true",
+            ),
+            (
+                "--cluster=b --user= --token=SECRET --username=ann --password=SECRET",
+                "--cluster=b",
+            ),
+            (
+                "--server=https://ann:SE@CRET@b/k8s?token=SECRET",
+                "--server=https://b/k8s",
+            ),
+            ("--server=SECRET@b:80#SECRET", "--server=b:80"),
+            ("--server=https://ann:SE/CRET@b", "--server='<URL>'"),
+            ("--proxy-url=socks5://ann:SECRET@p", "--proxy-url=socks5://p"),
+        ] {
+            assert_eq!(suggest(given, "kubectl get no"), format!("kubectl {kept} get no"));
+            assert_eq!(
+                suggest(given, "kubectl drydock ui"),
+                format!("kubectl drydock ui {kept}")
+            );
+        }
+        assert_eq!(
+            suggest("--context=a --server=https://b --as=bob", "helm list"),
+            "helm --kube-context=a --kube-apiserver=https://b --kube-as-user=bob list"
+        );
+        assert_eq!(
+            suggest("--context=a --cluster=b --user=ann", "helm list"),
+            "helm --kube-context='<CONTEXT>' list"
+        );
+        assert_eq!(
+            suggest(
+                "--cluster=b --user=ann --as=bob",
+                "kubectl create clusterrolebinding x --user=bob"
+            ),
+            "kubectl --cluster=b create clusterrolebinding x --user=bob"
+        );
     }
 }

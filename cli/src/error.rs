@@ -411,10 +411,7 @@ mod tests {
             let status = serde_json::json!({"code": code, "message": message});
             Error::of_status(&serde_json::from_value::<Status>(status).unwrap(), true)
         };
-        let prod = SameCluster {
-            kubeconfig: None,
-            context: Some("prod".to_owned()),
-        };
+        let prod = SameCluster::of_context("prod");
         for error in [
             response(503, stand_in::MESSAGE),
             response(503, "service unavailable"),

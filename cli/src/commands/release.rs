@@ -88,7 +88,10 @@ async fn reattach_pods(session: &Session, node: &str) -> Result<bool, Error> {
                 if let Ok(patch) = reattachment(session, pod).await {
                     note(&format!(
                         "Anyone who may patch pods in that namespace (for example, with the role edit) can reattach the pod:\n  {}",
-                        session.for_same_cluster(&patch_command(pod, patch))
+                        session
+                            .same_cluster()
+                            .for_another_user()
+                            .command(&patch_command(pod, patch))
                     ));
                 }
             }

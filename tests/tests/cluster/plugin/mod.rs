@@ -59,7 +59,9 @@ const BINDINGS: [(&str, &str, &str); 5] = [
 pub(crate) struct Plugin {
     pub(crate) kubectl: Kubectl,
     path: String,
-    has_users: bool,
+    /// A folder with a kubeconfig for each user. The flag `--as` would also be in the suggested commands, which tests run as the
+    /// admin.
+    users: Option<tempfile::TempDir>,
 }
 
 impl Plugin {
@@ -69,8 +71,14 @@ impl Plugin {
         cluster
             .once("the roles of the plugin", async || plugin.bind_roles().await)
             .await?;
+        let users = tempfile::tempdir()?;
+        let mut config: Value = serde_json::from_slice(&std::fs::read(&plugin.kubectl.kubeconfig)?)?;
+        for (user, ..) in BINDINGS {
+            config["users"][0]["user"]["as"] = json!(user);
+            std::fs::write(users.path().join(user), config.to_string())?;
+        }
         Ok(Self {
-            has_users: true,
+            users: Some(users),
             ..plugin
         })
     }
@@ -102,7 +110,7 @@ impl Plugin {
             .collect();
         Ok(Self {
             kubectl,
-            has_users: false,
+            users: None,
             path: format!("{}:/usr/bin:/bin", folders.join(":")),
         })
     }
@@ -116,10 +124,10 @@ impl Plugin {
         let mut command = self.program(&self.kubectl.binary);
         let words = words(line);
         command.args(&words);
-        if self.has_users
+        if let Some(users) = &self.users
             && let Some(user) = user_for(&words)
         {
-            command.arg(format!("--as={user}"));
+            command.env("KUBECONFIG", users.path().join(user));
         }
         command
     }
