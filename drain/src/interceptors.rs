@@ -1,7 +1,8 @@
 //! Predicts the interceptors that a pod's EvictionRequest (its *request*) will have. [`drydock_machinery::interceptors`] merges
 //! their sources: the pod itself, EvictionInterceptor rules, EvictionHooks and the built-in interceptors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
@@ -13,6 +14,27 @@ use drydock_machinery::names::AllowedNames;
 use k8s_openapi::api::core::v1::Namespace;
 use serde::Deserialize;
 use serde_json::Value;
+
+/// For each interceptor, the shortest heartbeat deadline that one of these EvictionInterceptors sets. It applies if it is shorter
+/// than the request's.
+pub fn heartbeat_deadlines<'a>(
+    rules: impl IntoIterator<Item = &'a EvictionInterceptor>,
+) -> HashMap<String, Duration> {
+    let mut deadlines = HashMap::new();
+    for rule in rules {
+        let seconds = rule
+            .spec
+            .heartbeat_deadline_seconds
+            .and_then(|seconds| u64::try_from(seconds).ok());
+        if let Some(deadline) = seconds.map(Duration::from_secs) {
+            let shortest = deadlines
+                .entry(rule.spec.interceptor_name.clone())
+                .or_insert(deadline);
+            *shortest = deadline.min(*shortest);
+        }
+    }
+    deadlines
+}
 
 /// The interceptors of a pod that has no request yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

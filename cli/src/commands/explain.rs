@@ -600,4 +600,44 @@ mod tests {
             Err(Error::Forbidden(_))
         ));
     }
+
+    #[tokio::test]
+    async fn the_shortest_heartbeat_deadline_of_the_interceptors_rules_counts() {
+        let rule = |name: &str, seconds: i32| json!({"spec": {"interceptorName": name, "heartbeatDeadlineSeconds": seconds}});
+        let own = |seconds| rule("a.example.com", seconds);
+        for (rules, expected) in [
+            (
+                Some(vec![own(900), own(600), rule("b.example.com", 300)]),
+                "skipped in 10m.",
+            ),
+            (Some(vec![own(3600)]), "skipped in 20m."),
+            (None, "skipped in 20m at the latest."),
+        ] {
+            let session = crate::mock::session(move |path| {
+                let request = json!({
+                    "metadata": {"namespace": "shop", "name": "u"},
+                    "spec": {"target": {"pod": {"name": "db", "uid": "u"}}, "requesters": [{"name": "ops.example.com"}]},
+                    "status": {
+                        "targetInterceptors": [{"name": "a.example.com"}], "activeInterceptors": ["a.example.com"],
+                        "interceptors": [{"name": "a.example.com", "activationTime": Timestamp::UNIX_EPOCH}],
+                    },
+                });
+                match (path.rsplit('/').next().unwrap(), &rules) {
+                    ("db", _) => (
+                        200,
+                        json!({"metadata": {"namespace": "shop", "name": "db", "uid": "u"}}),
+                    ),
+                    ("u", _) => (200, request),
+                    ("evictioninterceptors", Some(rules)) => (200, json!({"items": rules})),
+                    ("poddisruptionbudgets", _) => (200, json!({"items": []})),
+                    _ => (403, json!({"code": 403})),
+                }
+            });
+            let clock = drydock_machinery::clock::ManualClock::new(Timestamp::UNIX_EPOCH);
+            let subject = ExplainTarget::Pod("shop".to_owned(), "db".to_owned());
+            let found = Box::pin(explain_subject(&session, &subject, 9, Vec::new(), &clock)).await;
+            let text = json!(found.unwrap().explanations).to_string();
+            assert!(text.contains(expected), "{text}");
+        }
+    }
 }

@@ -5,12 +5,15 @@
 
 use std::collections::BTreeSet;
 
+use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_drain::explain::{Facts, RelatedObjects, awaited_pod, explain, neighbour_filter};
+use drydock_drain::interceptors::heartbeat_deadlines;
 use drydock_drain::pods::PodProfile;
 use drydock_drain::preemption::nominated_node;
 use drydock_drain::surge::{SurgeMode, shared_volume};
 use drydock_drain::{pod_fields, trim};
+use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::{Event, Node, Pod};
 use kube::api::ListParams;
 
@@ -68,7 +71,7 @@ pub(super) async fn related_objects(
     let is_surge_off =
         async { Ok(!writing.is_empty() && read.controller_settings().await.0 == SurgeMode::Off) };
     let of_workloads = &namespaces | &writing;
-    let (neighbours, (requests, has_all_requests), hooks, nodes, workloads, claims, is_surge_off) = tokio::try_join!(
+    let (neighbours, (requests, has_all_requests), hooks, nodes, workloads, claims, is_surge_off, rules) = tokio::try_join!(
         read.within_as("pods", &namespaces, |pod| matters(&pod).then(|| trim::pod(&pod))),
         Box::pin(other_requests(session, shown)),
         Box::pin(read.hooks(&hooked)),
@@ -76,6 +79,7 @@ pub(super) async fn related_objects(
         Box::pin(read.workloads(&of_workloads)),
         read.within_as("volumes", &writing, |one| Some(trim::claim(one))),
         Box::pin(is_surge_off),
+        Box::pin(interceptor_rules(session, shown).map(Ok)),
     )?;
     Ok(RelatedObjects {
         hooks,
@@ -88,7 +92,19 @@ pub(super) async fn related_objects(
         is_surge_off,
         requests,
         has_all_requests,
+        heartbeat_deadlines: heartbeat_deadlines(rules.iter().flatten()),
+        lacks_heartbeat_deadlines: rules.is_none(),
     })
+}
+
+/// The EvictionInterceptors, if a shown pod waits for an interceptor whose heartbeat deadline they can shorten. `None` if they
+/// cannot be read.
+async fn interceptor_rules(session: &Session, shown: &[Facts<'_>]) -> Option<Vec<EvictionInterceptor>> {
+    let mut turns = shown.iter().flat_map(|facts| explain(facts).turns);
+    if !turns.any(|turn| turn.deadline.is_some() && !turn.is_hook) {
+        return Some(Vec::new());
+    }
+    session.list(None, &ListParams::default()).await.ok()
 }
 
 /// The Warning Events about pods, from each namespace in which a blocked pod waits for an unready pod.

@@ -2,13 +2,15 @@
 //! EvictionHook.
 
 use std::cmp::Ordering;
+use std::collections::HashMap;
+use std::time::Duration;
 
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{
     BLOCKED, CANCELED, DEFAULT_HEARTBEAT_DEADLINE_SECONDS, EvictionRequest, EvictionRequestStatus,
     IMPERATIVE_EVICTION, InterceptorStatus,
 };
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::node_drain::deadlines;
@@ -56,8 +58,6 @@ pub struct InterceptorProgress {
     pub expected_finish: Option<Timestamp>,
     /// When the active interceptor is expected to be skipped. For a hook, this is a requester's deadline. For any other
     /// interceptor, it is the earlier of a requester's deadline and the time at which its next heartbeat is overdue.
-    ///
-    /// The request's heartbeat deadline is used. The controller applies a shorter one if an EvictionInterceptor sets it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Timestamp>,
     /// The interceptor's latest message.
@@ -82,11 +82,13 @@ pub fn is_postponed(status: &EvictionRequestStatus) -> bool {
 pub(super) fn interceptor_progress(
     request: &EvictionRequest,
     status: &EvictionRequestStatus,
+    rule_deadlines: &HashMap<String, Duration>,
 ) -> Vec<InterceptorProgress> {
     let window = request
         .spec
         .heartbeat_deadline_seconds
         .unwrap_or(DEFAULT_HEARTBEAT_DEADLINE_SECONDS);
+    let window = Duration::from_secs(window.try_into().unwrap_or_default());
     let none = InterceptorStatus::default();
     let targets = status.target_interceptors.iter();
     let current = targets.clone().rposition(|one| {
@@ -121,7 +123,8 @@ pub(super) fn interceptor_progress(
                 .max(heartbeat)
                 .filter(|_| is_active && target.name != IMPERATIVE_EVICTION && ended.is_none())
                 .and_then(|from| {
-                    from.checked_add(SignedDuration::from_secs(i64::from(window)))
+                    let of_rule = rule_deadlines.get(&target.name);
+                    from.checked_add(of_rule.map_or(window, |own| window.min(*own)))
                         .ok()
                 });
             let is_hook = hook_name(&target.name).is_some();

@@ -47,9 +47,14 @@ fn limit(facts: &Facts<'_>, explanation: &Explanation) -> Option<(Option<Timesta
             let end = turn
                 .deadline
                 .filter(|_| reason == Some(Reason::InterceptorSilent));
+            let bound = if facts.related.lacks_heartbeat_deadlines {
+                " at the latest"
+            } else {
+                ""
+            };
             (
                 end,
-                format!("Without a heartbeat from the interceptor, its step is skipped in {next}."),
+                format!("Without a heartbeat from the interceptor, its step is skipped in {next}{bound}."),
             )
         });
     }

@@ -24,6 +24,7 @@ mod transient;
 mod victims;
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictionrequest::{
@@ -126,6 +127,10 @@ pub struct RelatedObjects {
     pub requests: Vec<EvictionRequest>,
     /// Whether `requests` covers all namespaces.
     pub has_all_requests: bool,
+    /// The heartbeat deadlines that EvictionInterceptors set, by interceptor. Needed while an application's interceptor is active.
+    pub heartbeat_deadlines: HashMap<String, Duration>,
+    /// Whether `heartbeat_deadlines` is needed, but could not be read.
+    pub lacks_heartbeat_deadlines: bool,
 }
 
 /// How far a pod's eviction has progressed.
@@ -282,7 +287,7 @@ pub fn explain(facts: &Facts<'_>) -> Explanation {
             .request
             .map_or_else(Vec::new, |request| requester_summaries(request, facts)),
         turns: facts.request.map_or_else(Vec::new, |request| {
-            interceptor_progress::interceptor_progress(request, status)
+            interceptor_progress::interceptor_progress(request, status, &facts.related.heartbeat_deadlines)
         }),
         blocked: blocked::blocked(facts, state),
         awaits_caller: awaits_caller(facts, state),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use drydock_client::evictionrequest::{CANCELED, EvictionRequest, NODE_MAINTENANCE_REQUESTER};
 pub use drydock_drain::budgets::selector_of;
 use drydock_drain::budgets::{EvictionHealth, PdbVerdict, exempts, verdict};
+use drydock_drain::interceptors::heartbeat_deadlines;
 use drydock_drain::node_drain::deadlines;
 use drydock_drain::request_labels::{self, LabelChanges};
 use drydock_machinery::interceptors::EVACUATORS_ANNOTATION;
@@ -105,7 +106,8 @@ impl Observer {
     ///
     /// [`Error`] if an API call fails.
     pub async fn observe(&self, request: &EvictionRequest) -> Result<ObservedRequest, Error> {
-        let mut model = status::to_model(request, &self.rule_deadlines());
+        let rules = self.context.stores.interceptors.all();
+        let mut model = status::to_model(request, &heartbeat_deadlines(rules.iter().map(Arc::as_ref)));
         let reference = request.spec.target.pod.clone().unwrap_or_default();
         let without_pod = |request, target| {
             Ok(ObservedRequest {
@@ -296,23 +298,6 @@ impl Observer {
         }
         let budgets = self.context.stores.budgets_of(pod);
         budgets.iter().map(|budget| budget_of(budget, pod)).collect()
-    }
-
-    /// For each interceptor, the shortest heartbeat deadline that an EvictionInterceptor sets.
-    fn rule_deadlines(&self) -> HashMap<String, Duration> {
-        let mut deadlines = HashMap::new();
-        for object in self.context.stores.interceptors.all() {
-            let seconds = object
-                .spec
-                .heartbeat_deadline_seconds
-                .and_then(|seconds| u64::try_from(seconds).ok());
-            if let Some(deadline) = seconds.map(Duration::from_secs) {
-                let name = object.spec.interceptor_name.clone();
-                let shortest = deadlines.entry(name).or_insert(deadline);
-                *shortest = deadline.min(*shortest);
-            }
-        }
-        deadlines
     }
 }
 
