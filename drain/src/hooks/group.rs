@@ -301,7 +301,11 @@ impl Shortfall<'_> {
     fn match_with(&mut self, slot: &Slot) -> Option<String> {
         if let Some(new) = self.unready.pop_if(|one| Some(one.created) >= since(slot)) {
             self.unnamed.retain(|one| one.uid != new.uid);
-            return Some(format!("{} {NOT_READY}, and replaces {}", new.name, slot.pod));
+            return Some(if new.name == slot.pod {
+                format!("{} {NOT_READY} yet after it was recreated", new.name)
+            } else {
+                format!("{} {NOT_READY}, and replaces {}", new.name, slot.pod)
+            });
         }
         self.missing = self.missing.checked_sub(1)?;
         if self.uncreated == 0

@@ -501,3 +501,17 @@ fn a_slot_that_waits_for_an_older_unready_replica_names_it() {
         .with("deployment.spec.replicas", 5)
         .says("web-9 has no replacement yet");
 }
+
+#[test]
+fn a_replacement_with_the_name_of_the_slots_pod_is_said_to_be_recreated() {
+    let slot = json!({"pod": "web-2", "uid": "9", "ownerUID": "rs", "ownerPods": 3, "phase": "Replacing", "since": PAST});
+    let replaced = hooked("abb")
+        .with("pods.*.metadata.ownerReferences.0.uid", "rs")
+        .with("pods.2.metadata.creationTimestamp", NOW)
+        .with("pods.2.status.conditions", json!([]))
+        .with("hooks.0.status.slots", json!([slot]));
+    replaced.says("web-2 is not ready yet after it was recreated");
+    replaced
+        .with("hooks.0.status.slots.0.pod", "web-9")
+        .says("web-2 is not ready, and replaces web-9");
+}
