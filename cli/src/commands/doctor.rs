@@ -58,7 +58,7 @@ const BRIDGE_PROBE_PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(
 async fn history(session: &Session, namespace: &str) -> Result<History, Error> {
     let home = match namespace {
         DEFAULT_NAMESPACE => report::history_namespace(session).await.ok(),
-        _ => None,
+        _ => Some(Box::pin(installation::find_lease_namespace(session, namespace)).await),
     };
     report::history_in(session, home.as_deref().unwrap_or(namespace)).await
 }

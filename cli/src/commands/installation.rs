@@ -92,6 +92,12 @@ pub(super) fn lease_namespace<'a>(controllers: &'a [Pod], installed_in: &'a str)
     controllers.iter().find_map(moved).unwrap_or(installed_in)
 }
 
+/// The result of [`lease_namespace`] for the cluster's controllers. A user who may not list their pods gets `installed_in`.
+pub(super) async fn find_lease_namespace(session: &Session, installed_in: &str) -> String {
+    let pods = controller_pods(session, installed_in).await.unwrap_or_default();
+    lease_namespace(&pods, installed_in).to_owned()
+}
+
 async fn controller_pods(session: &Session, namespace: &str) -> Result<Vec<Pod>, Error> {
     let selector = format!("{}={CONTROLLER}", components::NAME_LABEL);
     session

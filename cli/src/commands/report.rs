@@ -134,8 +134,14 @@ async fn is_unknown(session: &Session, name: &str) -> bool {
         && matches!(session.find::<NodeRollout>(None, name).await, Ok(None))
 }
 
-/// The namespace of the history's `ConfigMap`.
+/// The namespace of the history's `ConfigMap`, which is that of the controller's Lease.
 pub(super) async fn history_namespace(session: &Session) -> Result<String, Error> {
+    let installed_in = Box::pin(own_namespace(session)).await?;
+    Ok(Box::pin(installation::find_lease_namespace(session, &installed_in)).await)
+}
+
+/// The namespace in which Drydock is installed.
+async fn own_namespace(session: &Session) -> Result<String, Error> {
     Ok(match installation::service(session).await {
         Ok(Some((namespace, _))) => namespace,
         // Standalone mode (Drydock's server without a cluster) has no `APIService`, and may keep the history in `default`.
@@ -257,6 +263,15 @@ async fn why_missing(session: &Session, namespace: &str) -> String {
         "kubectl create configmap {CONFIG_MAP} -n {}",
         shell::quoted(namespace)
     ));
+    if let Ok(installed_in) = Box::pin(own_namespace(session)).await
+        && installed_in != namespace
+        && Box::pin(installation::find_lease_namespace(session, &installed_in)).await == namespace
+    {
+        return format!(
+            "The controller's --leader-elect-resource-namespace moves it there, where the chart does not create it. Copy the Role \
+             drydock-controller-history and its binding to that namespace, and run: {create}"
+        );
+    }
     let remedy = format!(
         "The controller has no permission to create it. Apply the chart or the manifests again, or run: {create}"
     );
@@ -415,5 +430,37 @@ mod tests {
             error.contains("It was deleted") && !error.contains("not installed"),
             "{error}"
         );
+    }
+
+    #[tokio::test]
+    async fn the_history_is_read_from_the_namespace_of_a_moved_lease() {
+        for has_history in [true, false] {
+            let session = mock::session(move |path| {
+                if path.ends_with("/pods") {
+                    let container = json!({"name": "c", "args": ["--leader-elect-resource-namespace=moved"]});
+                    (200, json!({"items": [{"spec": {"containers": [container]}}]}))
+                } else if path.contains("/apiservices/") {
+                    (
+                        200,
+                        json!({"spec": {"service": {"namespace": "ops", "name": "server"}}}),
+                    )
+                } else if has_history && path.contains("/moved/configmaps/") {
+                    (200, json!({"data": History::beginning(at(-30)).compact(at(0))}))
+                } else {
+                    (404, json!({"code": 404, "message": "not found"}))
+                }
+            });
+            let error = Box::pin(read(&session, &ManualClock::new(at(0))))
+                .await
+                .err()
+                .map(|error| error.to_string());
+            assert_eq!(error.is_none(), has_history, "{error:?}");
+            if let Some(error) = error {
+                assert!(
+                    error.contains("drydock-history -n moved") && !error.contains("deleted"),
+                    "{error}"
+                );
+            }
+        }
     }
 }
