@@ -164,10 +164,11 @@ pub(super) fn check(
     let wait = plan::wait(profile, [(rules, now)].into_iter()).and_then(|wait| waiting(wait, now));
     let waits = wait.is_some();
     let is_interrupted = !waits && awaited == HookWaitLimit::No;
-    let work = if !is_interrupted || (subject.is_task && subject.is_prepared) {
-        WorkOutcome::Awaited
-    } else if !subject.is_task {
+    let work = if !subject.is_task {
+        // A server does not finish, so a wait only postpones its eviction.
         WorkOutcome::None
+    } else if !is_interrupted || subject.is_prepared {
+        WorkOutcome::Awaited
     } else if pod_fields::phase(pod) == "Running" {
         WorkOutcome::Killed
     } else {

@@ -172,12 +172,21 @@ impl FindingComparison<'_> {
     /// provider's upgrade does not.
     fn report_annotated_work_as_killed(&mut self, now: Timestamp) {
         let is_awaited = |judged: &FindingOutcome<'_>| judged.finding.check == Check::BusyPod;
-        let annotated = self.pods_with(is_awaited);
+        // A server that is marked as busy already has the findings about its outage.
+        let is_down = |judged: &FindingOutcome<'_>| judged.outcome == UpgradeOutcome::Down;
+        let annotated = &self.pods_with(is_awaited) - &self.pods_with(is_down);
+        let is_killed = |judged: &FindingOutcome<'_>| {
+            is_down(judged)
+                && matches!(
+                    judged.finding.check,
+                    Check::Job | Check::RunningWork | Check::Unmanaged
+                )
+        };
         self.with_drydock.retain(|judged| !is_awaited(judged));
         for judged in self
             .without_drydock
             .iter()
-            .filter(|judged| annotated.contains(&id(judged.pod)) && judged.outcome == UpgradeOutcome::Down)
+            .filter(|judged| annotated.contains(&id(judged.pod)) && is_killed(judged))
         {
             let finding = judged
                 .finding

@@ -515,3 +515,34 @@ fn a_replacement_with_the_name_of_the_slots_pod_is_said_to_be_recreated() {
         .with("hooks.0.status.slots.0.pod", "web-9")
         .says("web-2 is not ready, and replaces web-9");
 }
+
+/// One pod that can finish, on a node that an upgrade drains with a wait for busy pods.
+fn finishing(kind: &str) -> Scene {
+    super::check::upgraded("a")
+        .owned_by(kind)
+        .with("pods.0.spec.restartPolicy", "Never")
+        .with("spec.busyPodTimeoutSeconds", 600)
+}
+
+#[test]
+fn a_wait_does_not_save_a_server_that_could_finish() {
+    let service =
+        json!([{"metadata": {"name": "web", "namespace": "shop"}, "spec": {"selector": {"app": "web"}}}]);
+    let waiting = hooked("a")
+        .with("hooks.0.spec.job", Value::Null)
+        .with("hooks.0.spec.wait", json!({}));
+    let owned = finishing("Server");
+    for task in [owned.with("pods.0.metadata.ownerReferences", json!([])), owned] {
+        for awaited in [
+            task.with(
+                "pods.0.metadata.annotations",
+                json!({crate::busy::SAFE_TO_EVICT: "false"}),
+            ),
+            task.with("hooks", waiting.0["hooks"].clone()),
+        ] {
+            awaited.ends("Down Unharmed");
+            awaited.with("services", service.clone()).ends("Down Down");
+            awaited.pdb(1, 0).ends("Down Down");
+        }
+    }
+}
