@@ -43,6 +43,14 @@ fn failing_server<'a>(pod: &'a Pod, port: &str) -> Option<ContainerFailure<'a>> 
     readiness::failures(pod).find(|one| one.container == server.name)
 }
 
+/// Whether a hook that is not accepted for this reason may still work for its other pods.
+fn is_about_one_pod(reason: &str) -> bool {
+    matches!(
+        AcceptedReason::from(reason),
+        AcceptedReason::PortNotFound | AcceptedReason::AddressRefused
+    )
+}
+
 struct IndexedHook<'a> {
     hook: &'a EvictionHook,
     selection: Selection,
@@ -93,6 +101,16 @@ impl<'a> IndexedHook<'a> {
                     .map(|_| format!("cannot call the pod: {refusal}"))
             }
         }
+    }
+
+    /// Whether the hook's call or Job is certain to fail for the pod as it is now.
+    fn must_fail(&self, found: &ParsedPod, evaluation: HookEvaluation) -> bool {
+        let http = self.hook.spec.http.as_ref();
+        let server = http.and_then(|http| failing_server(&found.pod, &http.port));
+        self.failure(found, evaluation).is_some()
+            || server.is_some_and(|one| !one.is_running)
+            || hooks::false_condition(self.hook, ACCEPTED)
+                .is_some_and(|unmet| !is_about_one_pod(&unmet.reason))
     }
 
     /// Whether the hook's status reports that a PDB protects its pods. This is the only evidence for a user who may not list PDBs.
@@ -344,12 +362,16 @@ impl<'a> SimulatedHooks<'a> {
         findings
     }
 
-    /// Whether a hook is meant to call the pod or run a Job for it, even if that hook would fail. A hook that only waits does not
-    /// count.
+    /// Whether the pod is evicted only after a hook has called it or has run a Job for it. A hook that only waits does not count.
+    /// Nor does a hook that must fail, unless its failure blocks the eviction for good.
     pub(super) fn prepares(&self, found: &ParsedPod) -> bool {
-        self.of(&found.pod).into_iter().any(|indexed| {
-            hooks::calls_or_runs_job(&indexed.hook.spec)
-                && indexed.evaluate(found, &self.all.expression_budget) != HookEvaluation::NotApplicable
+        let mut acting = self.of(&found.pod);
+        acting.retain(|indexed| hooks::calls_or_runs_job(&indexed.hook.spec));
+        acting.into_iter().any(|indexed| {
+            let evaluation = indexed.evaluate(found, &self.all.expression_budget);
+            let failure_keeps_pod = indexed.hook.spec.blocks_on_failure() && self.blocking == Blocks;
+            evaluation != HookEvaluation::NotApplicable
+                && (failure_keeps_pod || !indexed.must_fail(found, evaluation))
         })
     }
 
@@ -415,11 +437,7 @@ impl<'a> SimulatedHooks<'a> {
         let Some(unmet) = hooks::false_condition(hook, ACCEPTED) else {
             return broken;
         };
-        let reason = AcceptedReason::from(unmet.reason.as_str());
-        let is_of_another_pod = matches!(
-            reason,
-            AcceptedReason::PortNotFound | AcceptedReason::AddressRefused
-        );
+        let is_of_another_pod = is_about_one_pod(&unmet.reason);
         if is_of_another_pod && broken.is_some() {
             return broken;
         }

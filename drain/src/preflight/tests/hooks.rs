@@ -546,3 +546,41 @@ fn a_wait_does_not_save_a_server_that_could_finish() {
         }
     }
 }
+
+#[test]
+fn a_hook_that_must_fail_saves_no_work() {
+    let saved = finishing("Job").with("hooks", hooked("a").0["hooks"].clone());
+    let not_accepted = |reason: &str| {
+        let condition = json!({"type": "Accepted", "status": "False", "reason": reason, "message": "m", "lastTransitionTime": PAST});
+        saved.with("hooks.0.status.conditions", json!([condition]))
+    };
+    let call = |scene: &Scene| {
+        let ports = json!([{"name": "main", "ports": [{"name": "admin", "containerPort": 80}]}]);
+        scene
+            .with("hooks.0.spec.job", Value::Null)
+            .with("hooks.0.spec.http", json!({"port": "admin", "path": "/"}))
+            .with("pods.0.spec.containers", ports)
+    };
+    // The missing port is that of another pod.
+    for working in [saved.clone(), call(&saved), call(&not_accepted("PortNotFound"))] {
+        working
+            .with("hooks.0.spec.onFailure", "Continue")
+            .ends("Down Unharmed");
+    }
+    for failing in [
+        not_accepted("CronJobNotFound"),
+        not_accepted("Forbidden"),
+        saved.with("hooks.0.spec.when", "pod.metadata.labels.rolle == 'a'"),
+        call(&saved).with("hooks.0.spec.http.port", "typo"),
+        call(&saved).with("pods.0.spec.hostNetwork", true),
+        call(&saved).with("pods.0.status.containerStatuses", json!([crashing("main")])),
+    ] {
+        failing
+            .with("hooks.0.spec.onFailure", "Continue")
+            .ends("Down Down");
+        failing
+            .with("spec.escalation.skipInterceptorsAfterSeconds", 60)
+            .ends("Down Down");
+        failing.ends("Down Blocks");
+    }
+}
