@@ -53,7 +53,7 @@ pub(super) struct Simulation<'a> {
     drain: &'a SimulatedDrain<'a>,
     pub(super) scheduler: ReplacementScheduler<'a>,
     admission: QuotaAdmission<'a>,
-    /// For each workload, by namespace and name, how many of its evicted replicas got no running replacement, and why.
+    /// For each workload, by namespace and name, how many replicas were evicted, and which got no running replacement.
     replicas: BTreeMap<(&'a str, String), SimulatedReplicas>,
     disruptions: SimulatedDisruptions<'a>,
     pub(super) hooks: SimulatedHooks<'a>,
@@ -281,13 +281,23 @@ impl<'a> Simulation<'a> {
         if let Some(key) = serving_workload(pod) {
             let replicas = self.replicas.entry(key).or_default();
             replicas.lost += 1;
+            replicas.first_lost.get_or_insert(replicas.evicted);
             replicas.cause = cause;
         }
     }
 
+    /// Like [`Self::place_replacement`], and counts the eviction.
+    fn replace(&mut self, pod: &'a Pod, is_evicted: bool, is_surged: bool) -> Option<Finding> {
+        let finding = self.place_replacement(pod, is_evicted, is_surged);
+        if let Some(key) = serving_workload(pod).filter(|_| is_evicted) {
+            self.replicas.entry(key).or_default().evicted += 1;
+        }
+        finding
+    }
+
     /// Looks for capacity for the pod's replacement, and reserves that capacity if the pod is evicted. Returns the finding about
     /// the replacement, if any.
-    fn replace(&mut self, pod: &'a Pod, is_evicted: bool, is_surged: bool) -> Option<Finding> {
+    fn place_replacement(&mut self, pod: &'a Pod, is_evicted: bool, is_surged: bool) -> Option<Finding> {
         let Some(workload) = pod_fields::workload(pod).filter(|_| !pods::is_daemon_set_pod(&pod.metadata))
         else {
             if is_evicted {

@@ -192,6 +192,9 @@ fn missing_pre_stop(pod: &Pod, service: Option<&Service>) -> Option<Finding> {
 #[derive(Debug, Clone, Default)]
 pub(super) struct SimulatedReplicas {
     pub(super) ready: usize,
+    pub(super) evicted: usize,
+    /// How many replicas were evicted before the first that got no running replacement.
+    pub(super) first_lost: Option<usize>,
     /// How many replicas were evicted and got no running replacement.
     pub(super) lost: usize,
     /// Why the last replica in `lost` got no running replacement.
@@ -218,8 +221,7 @@ impl SurgeContext<'_, '_> {
         }
         match self.of_workload_interceptor(found, declared) {
             SurgeOutcome::Skipped(_) | SurgeOutcome::None(_) | SurgeOutcome::Paced(_)
-                if self.is_raised(&found.pod, declared)
-                    && self.no_replacement(&found.pod, true).is_none() =>
+                if self.is_raised(&found.pod, declared) && self.no_replacement(&found.pod).is_none() =>
             {
                 SurgeOutcome::Raised
             }
@@ -299,14 +301,7 @@ impl SurgeContext<'_, '_> {
         let skipped = SurgeOutcome::Skipped;
         match (deployment.zip(facts.surge_opt_in(found)), kind) {
             (None, Some("StatefulSet")) if has(STATEFUL_SET_INTERCEPTOR) && facts.surge != SurgeMode::Off => {
-                let set = facts.workloads.of(pod).and_then(|one| one.stateful_set);
-                if set.is_some_and(|set| set.is_on_delete) {
-                    return none(
-                        "a StatefulSet gets none, and its update strategy OnDelete rules out batches",
-                    );
-                }
-                self.no_replacement(pod, false)
-                    .map_or(SurgeOutcome::Paced(None), |why| SurgeOutcome::TimesOut(why, None))
+                self.of_stateful_set(pod)
             }
             (None, Some(kind)) if ReplicaSetOwner::named(kind).is_some() => SurgeOutcome::None(format!(
                 "this is an assumption, since the pod's {kind} could not be read"
@@ -334,6 +329,32 @@ impl SurgeContext<'_, '_> {
                 self.of_deployment(found, &deployment, consent)
                     .unwrap_or_else(skipped)
             }
+        }
+    }
+
+    /// The interceptor lets a batch of pods go once all replicas are available, whether or not their replacements will find room.
+    fn of_stateful_set(&self, pod: &Pod) -> SurgeOutcome {
+        let set = self.facts.workloads.of(pod).and_then(|one| one.stateful_set);
+        let (set, replicas) = (set.unwrap_or_default(), &self.replicas);
+        let batch = |position: usize| position / set.max_unavailable.max(1);
+        if set.is_on_delete {
+            SurgeOutcome::None(
+                "a StatefulSet gets none, and its update strategy OnDelete rules out batches".to_owned(),
+            )
+        } else if !pod_fields::is_ready(pod) {
+            SurgeOutcome::Skipped(NoSurgeReason::NotReady)
+        } else if replicas.ready < set.replicas {
+            SurgeOutcome::TimesOut(
+                format!("only {} of {} replicas are ready", replicas.ready, set.replicas),
+                None,
+            )
+        } else if replicas
+            .first_lost
+            .is_some_and(|lost| batch(lost) < batch(replicas.evicted))
+        {
+            SurgeOutcome::TimesOut(replicas.cause.clone(), None)
+        } else {
+            SurgeOutcome::Paced(None)
         }
     }
 
@@ -393,7 +414,7 @@ impl SurgeContext<'_, '_> {
                 return Ok(SurgeOutcome::TimesOut(why, None));
             }
             SurgeMethod::Paced | SurgeMethod::EvictFirst(_) | SurgeMethod::Surge => {
-                match self.no_replacement(pod, true) {
+                match self.no_replacement(pod) {
                     Some(why) => why,
                     None => return Ok(SurgeOutcome::Surged(facts.obstacle)),
                 }
@@ -405,14 +426,14 @@ impl SurgeContext<'_, '_> {
         })
     }
 
-    /// Why a replacement cannot start, as a clause.
-    fn no_replacement(&self, pod: &Pod, is_surge: bool) -> Option<String> {
+    /// Why a replacement cannot start while the pod still runs, as a clause.
+    fn no_replacement(&self, pod: &Pod) -> Option<String> {
         let unschedulable = || {
             self.scheduler
-                .find(pod, is_surge)
+                .find(pod, true)
                 .err()
                 .map(|cause| cause.to_string())
         };
-        self.admission.rejection(pod, is_surge).or_else(unschedulable)
+        self.admission.rejection(pod, true).or_else(unschedulable)
     }
 }

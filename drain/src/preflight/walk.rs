@@ -1,8 +1,10 @@
 //! Simulates one drain in the order of its plan, and collects the findings. The plan is a list of *entries*, each of which
 //! selects the pods to evict next.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use drydock_client::evictionrequest::STATEFUL_SET_INTERCEPTOR;
 use drydock_client::nodemaintenance::PodType;
 use drydock_machinery::placement::Placement;
 use k8s_openapi::api::core::v1::Pod;
@@ -205,9 +207,16 @@ fn targets<'a>(
     targets.sort_by_cached_key(|target| {
         let pod = &target.found.pod;
         let ranking = rankings.get(pod_fields::namespace(pod));
+        // The StatefulSet interceptor lets the highest ordinal go first.
+        let mut interceptors = target.declared.interceptors.iter();
+        let name = pod_fields::name(pod);
+        let ordinal = interceptors
+            .any(|one| one.name == STATEFUL_SET_INTERCEPTOR)
+            .then_some(Reverse((name.len(), name)));
         (
             target.entry,
             ranking.map(|ranking| ranking.rank(PodProfile::of(pod).labels)),
+            ordinal,
         )
     });
     targets

@@ -319,3 +319,42 @@ fn a_last_replica_without_a_pin_stays_only_for_independent_surges() {
         assert!(!findings.iter().any(|one| one.cause.contains("cannot move")));
     }
 }
+
+#[test]
+fn only_the_later_batches_of_a_stateful_set_wait() {
+    let set = |pods: &str, max_unavailable: usize, free_pods: &str| {
+        let metadata =
+            json!({"name": "web-h", "namespace": "shop", "annotations": {SURGE_ANNOTATION: "true"}});
+        let strategy = json!({"rollingUpdate": {"maxUnavailable": max_unavailable}});
+        scene(pods)
+            .owned_by("StatefulSet")
+            .with(
+                "sets",
+                json!([{"metadata": metadata, "spec": {"replicas": pods.len(), "updateStrategy": strategy}}]),
+            )
+            .with("nodes.1.status.allocatable.pods", free_pods)
+    };
+    for (scene, expected) in [
+        (set("a", 1, "0"), ""),
+        (set("abb", 1, "2"), ""),
+        (set("aab", 2, "1"), ""),
+        (set("aab", 1, "1"), "shop/web-0"),
+        (set("aaa", 2, "0"), "shop/web-0"),
+        (set("aa", 1, "1"), ""),
+        (set("aaaa", 2, "2"), ""),
+        (set("aaaa", 2, "1"), "shop/web-0 shop/web-1"),
+        (
+            set("ab", 1, "9").with("pods.1.status.conditions", json!([])),
+            "shop/web-0",
+        ),
+        (set("ab", 1, "1").with("pods.0.status.conditions", json!([])), ""),
+    ] {
+        let findings = scene.predict().findings;
+        let waits = findings
+            .iter()
+            .filter(|one| one.check.as_str() == "ReplacementUnschedulable");
+        let mut waiting: Vec<_> = waits.flat_map(|one| one.pods.clone()).collect();
+        waiting.sort();
+        assert_eq!(waiting.join(" "), expected, "{findings:#?}");
+    }
+}
