@@ -18,6 +18,13 @@ pub const WAITS_FOR_LEADER: &str =
 /// How long a new object may stay without a status before the controller is suspected to be down.
 const FIRST_STATUS_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
 
+/// The namespace of the controller's Lease. That is Drydock's namespace, `installed_in`, unless a flag of the controller's pods
+/// names another.
+pub(crate) fn lease_namespace<'a>(controllers: &'a [Pod], installed_in: &'a str) -> &'a str {
+    let moved = |pod| components::flag(pod, "--leader-elect-resource-namespace");
+    controllers.iter().find_map(moved).unwrap_or(installed_in)
+}
+
 /// Whether Drydock's controller is running. The strings describe the evidence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ControllerLiveness {

@@ -17,6 +17,7 @@ use kube::api::ListParams;
 use serde_json::{Value, json};
 
 use crate::api::Session;
+pub(super) use crate::controller::lease_namespace;
 use crate::controller::{CONTROLLER, ControllerLiveness};
 use crate::doctor::bridge::NAMESPACE_LABEL;
 use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
@@ -83,13 +84,6 @@ pub(super) async fn controller_in(
     // Judge again with the controller's pods, whose flags may move the Lease to another namespace, or turn leader election off.
     let pods = controller_pods(session, namespace).await.unwrap_or_default();
     judge(lease_namespace(&pods, namespace), &pods).await
-}
-
-/// The namespace of the controller's Lease. That is Drydock's namespace, `installed_in`, unless a flag of the controller's pods
-/// names another.
-pub(super) fn lease_namespace<'a>(controllers: &'a [Pod], installed_in: &'a str) -> &'a str {
-    let moved = |pod| components::flag(pod, "--leader-elect-resource-namespace");
-    controllers.iter().find_map(moved).unwrap_or(installed_in)
 }
 
 /// The result of [`lease_namespace`] for the cluster's controllers. A user who may not list their pods gets `installed_in`.

@@ -9,6 +9,7 @@ mod duplicates;
 mod error;
 mod json;
 mod kinds;
+mod lease;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -35,7 +36,6 @@ use self::error::{DumpError, MAX_BYTES, MAX_OBJECTS, NEEDS_PODS};
 use self::kinds::{KNOWN, KnownKind};
 use self::text::{DumpText, Sink};
 use crate::api::Session;
-use crate::controller::CONTROLLER;
 use crate::error::Error;
 use crate::same_cluster::SameCluster;
 use crate::terminal::printable;
@@ -89,7 +89,7 @@ pub(crate) struct Dump {
     has_stored_pods: bool,
     bytes: u64,
     count: usize,
-    /// The latest timestamp found in the pods, the nodes and some Leases (see `ObjectTimes::time`). It estimates when the dump
+    /// The latest timestamp found in the pods, the nodes and the nodes' Leases. It estimates when the dump
     /// was made.
     time: Option<Timestamp>,
     /// Whether the dump seems to come from `kubectl cluster-info dump`, because it has an `EventList` or a
@@ -324,16 +324,13 @@ impl Dump {
         if self.is_cluster_info && is_absent("poddisruptionbudgets") {
             missing_subjects.push((UnreadResource::Budgets, "not in the dump".to_owned()));
         }
+        let time = self.time.max(lease::last_renewal(&self.objects, &self.pods));
         OpenedDump {
             absent_kinds: absent.map(|known| known.resource.kind.as_str()).collect(),
             missing_subjects,
             warning: coverage::few_missing_nodes(&self.objects, &self.pods),
             pods: self.pods,
-            session: api::session(
-                self.objects,
-                self.time.map_or(now, |time| time.min(now)),
-                same_cluster,
-            ),
+            session: api::session(self.objects, time.map_or(now, |time| time.min(now)), same_cluster),
         }
     }
 }
@@ -419,11 +416,8 @@ impl ObjectTimes {
                     .filter_map(|condition| time(condition.get("lastHeartbeatTime")))
                     .max()
             }
-            // Use only the Leases in `kube-node-lease`, and Leases with the name of Drydock's controller. A tenant can write any
-            // time into its own Leases.
-            "Lease" if self.metadata.namespace == "kube-node-lease" || self.metadata.name == CONTROLLER => {
-                time(self.spec.get("renewTime"))
-            }
+            // A tenant can write any time into its own Leases.
+            "Lease" if self.metadata.namespace == "kube-node-lease" => time(self.spec.get("renewTime")),
             _ => None,
         }
     }

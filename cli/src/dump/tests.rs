@@ -447,3 +447,40 @@ json!({"apiVersion": "v1", "kind": "Service", "metadata": {"namespace": name[..1
         assert_eq!(names, expected);
     }
 }
+
+#[tokio::test]
+async fn only_the_lease_of_drydocks_own_controller_sets_the_time_of_a_dump() {
+    let lease = |namespace: &str, minute: u8| {
+        let metadata = json!({"name": crate::controller::CONTROLLER, "namespace": namespace});
+        let spec = json!({"renewTime": format!("1970-01-01T00:0{minute}:00.000000Z")});
+        json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec})
+    };
+    let controller = |namespace: &str, moved_to: &str| {
+        let metadata = json!({"name": "c", "namespace": namespace, "labels": {crate::components::NAME_LABEL: crate::controller::CONTROLLER}});
+        let container =
+            json!({"name": "c", "args": [format!("--leader-elect-resource-namespace={moved_to}")]});
+        json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": [container]}, "status": {"phase": "Running"}})
+    };
+    let service = json!({
+        "apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService", "metadata": {"name": drydock_machinery::own_pods::API_SERVICE},
+        "spec": {"service": {"namespace": "ops", "name": "server"}, "groupPriorityMinimum": 1, "versionPriority": 1},
+    });
+    for (mut objects, minute) in [
+        (vec![], 1),
+        (vec![service.clone()], 2),
+        (vec![service.clone(), controller("ops", "moved")], 3),
+        (vec![service, controller("shop", "shop")], 2),
+    ] {
+        objects.extend([
+            lease("drydock-system", 1),
+            lease("ops", 2),
+            lease("moved", 3),
+            lease("shop", 9),
+        ]);
+        let dump = read(json!(objects).to_string().as_bytes()).unwrap();
+        let session = dump.open(None, SameCluster::default(), Timestamp::MAX).session;
+        drop(session.discovery().await);
+        let time = session.cluster_time(&drydock_machinery::clock::SystemClock);
+        assert_eq!(time.as_second(), minute * 60);
+    }
+}
