@@ -8,6 +8,7 @@
 //! - [`workloads`], `owner`, `operators`: a pod's workload, the kinds that own ReplicaSets, and operators that manage a pod.
 //! - [`budgets`]: what a PDB allows, and whether the eviction API would reject a pod.
 //! - `readiness`: whether an unready pod will recover by itself.
+//! - `resize`: pods that were resized in place, and the size of their template.
 //! - [`busy`], [`work`], [`wait_hooks`]: pods that ask to finish their work before they are evicted.
 //! - [`local_data`]: data on the node that an eviction would lose.
 //! - [`groups`]: pods of a `PodGroup` that must be evicted together.
@@ -95,6 +96,7 @@ mod readiness;
 pub mod reboots;
 pub mod rehearsal;
 pub mod request_labels;
+mod resize;
 pub mod returned_pods;
 mod role;
 pub mod rollout;

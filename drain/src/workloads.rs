@@ -13,6 +13,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use crate::names::sanitized;
+use crate::resize::TemplateSize;
 use crate::surge::{ArgoRollout, PodFacts, TemplateFacts};
 use crate::{budgets, pod_fields, pods, shell, surge, trim};
 
@@ -87,6 +88,7 @@ pub struct WorkloadSummary {
     pub(crate) deployment: Option<surge::Deployment>,
     pub(crate) stateful_set: Option<surge::StatefulSet>,
     pub(crate) template_labels: Option<BTreeMap<String, String>>,
+    pub(crate) template_size: TemplateSize,
     autoscaler: Option<Autoscaler>,
     is_data_store: bool,
 }
@@ -147,6 +149,7 @@ impl WorkloadSummary {
                 .metadata
                 .as_ref()
                 .and_then(|metadata| metadata.labels.clone()),
+            template_size: template.spec.as_ref().map(TemplateSize::of).unwrap_or_default(),
             autoscaler: None,
             is_data_store: is_data_store(template),
         }
@@ -331,6 +334,7 @@ impl Workloads {
             {
                 facts.template = deployment.template.clone();
                 workload.is_data_store = other.is_data_store;
+                workload.template_size = other.template_size.clone();
             }
             // Drop the template's labels. They serve to detect an operator that manages a PDB by adding the PDB's label to
             // running pods. Argo would be mistaken for such an operator, since it labels pods by their role in an update.

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem, Pod, ResourceQuota}
 use super::facts::ClusterFacts;
 use super::index::{ByNamespace, by_namespace};
 use super::resources::{Amounts, amounts, limits, merge, requests, total};
+use super::scope::SimulatedDrain;
 use crate::pod_fields;
 
 /// The summed requests and limits of some pods.
@@ -52,18 +53,27 @@ impl<'a> NamespaceLimits<'a> {
             ranges: by_namespace(&facts.limit_ranges, |one| &one.metadata),
         }
     }
+
+    /// The limits and defaults that the namespace's `LimitRanges` have for containers.
+    pub(super) fn for_containers(&self, namespace: &str) -> Vec<&'a LimitRangeItem> {
+        let ranges = self.ranges.get(namespace).into_iter().flatten().copied();
+        let items = ranges.flat_map(|range| &range.spec).flat_map(|spec| &spec.limits);
+        items.filter(|item| item.type_ == "Container").collect()
+    }
 }
 
 pub(super) struct QuotaAdmission<'a> {
     limits: &'a NamespaceLimits<'a>,
+    drain: &'a SimulatedDrain<'a>,
     /// By namespace, the quota that is freed by evicted pods whose replacements were rejected.
     freed: BTreeMap<&'a str, QuotaUsage>,
 }
 
 impl<'a> QuotaAdmission<'a> {
-    pub(super) const fn new(limits: &'a NamespaceLimits<'a>) -> Self {
+    pub(super) const fn new(limits: &'a NamespaceLimits<'a>, drain: &'a SimulatedDrain<'a>) -> Self {
         Self {
             limits,
+            drain,
             freed: BTreeMap::new(),
         }
     }
@@ -73,7 +83,7 @@ impl<'a> QuotaAdmission<'a> {
     pub(super) fn rejection(&self, pod: &Pod, is_surge: bool) -> Option<String> {
         let namespace = pod_fields::namespace(pod);
         let mut ranges = self.limits.ranges.get(namespace).into_iter().flatten();
-        if let Some(range) = ranges.find(|one| violates(one, pod)) {
+        if let Some(range) = ranges.find(|one| violates(one, self.drain.replacement_size(pod))) {
             let name = range.metadata.name.as_deref().unwrap_or_default();
             return Some(format!(
                 "the LimitRange {name} rejects the pod's requests or limits"
@@ -107,11 +117,13 @@ impl<'a> QuotaAdmission<'a> {
             return false;
         };
         let (usage, used) = (QuotaUsage::of(pod), amounts(status.used.as_ref()));
+        let replacement = QuotaUsage::of(self.drain.replacement_size(pod));
         let freed = self.freed.get(pod_fields::namespace(pod));
         amounts(status.hard.as_ref()).iter().any(|(name, hard)| {
-            let (needed, used) = (usage.get(name), used.get(name).copied().unwrap_or_default());
+            let (needed, used) = (replacement.get(name), used.get(name).copied().unwrap_or_default());
             let used = used.saturating_sub(freed.map_or(0, |freed| freed.get(name)));
-            needed > 0 && used.saturating_add(if is_surge { needed } else { 0 }) > *hard
+            let used = used.saturating_sub(if is_surge { 0 } else { usage.get(name) });
+            needed > 0 && used.saturating_add(needed) > *hard
         })
     }
 }

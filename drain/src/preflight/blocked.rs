@@ -31,6 +31,7 @@ pub fn blocked_nodes(facts: &ClusterFacts, now: Timestamp) -> BTreeSet<String> {
             spares: &[],
             is_plain: false,
             order: SchedulingOrder::InTurn,
+            template_sized: None,
         };
         let simulation = Simulation::new(&cluster, &drain);
         simulation

@@ -17,6 +17,7 @@ use super::effects::{EffectCollector, key};
 use super::facts::ClusterFacts;
 use super::outcome::{FindingOutcome, OutcomePredictor};
 pub use super::outcome::{NEVER_BEGUN, UpgradeOutcome};
+use super::parsed_pod::ParsedPod;
 use super::pod_summary::PackedPod;
 use super::replaced::NodeBoundPods;
 use super::report::FindingCollector;
@@ -27,7 +28,7 @@ pub use super::upgrade::{
 pub use super::upgrader::BridgeSettings;
 use super::upgrader::{self, FindingComparison};
 use super::walk::{PlanWalk, walk};
-use super::{nodes, pools};
+use super::{nodes, pools, resized};
 use crate::checks::Check;
 use crate::plan::DrainRules;
 
@@ -87,6 +88,7 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
             spares: &spares,
             is_plain,
             order: SchedulingOrder::InTurn,
+            template_sized: None,
         });
         let (plain_walk, our_walk) = (walk(&cluster, &plain), walk(&cluster, &ours));
         effects.add_evicted(&plain_walk);
@@ -114,12 +116,11 @@ pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp)
             effects.assumptions.extend(deadline.map(Assumption::Deadline));
         }
         let awaiting = upgrader::awaiting_devices(&cluster, pods, !spares.is_empty());
-        let needs_device = columns.add_device_risks(!spares.is_empty()) || !awaiting.is_empty();
+        if columns.add_device_risks(!spares.is_empty()) || !awaiting.is_empty() {
+            effects.assumptions.insert(Assumption::Devices);
+        }
         columns.without_drydock.extend(awaiting.iter().cloned());
         columns.with_drydock.extend(awaiting);
-        effects
-            .assumptions
-            .extend(needs_device.then_some(Assumption::Devices));
         effects.add(columns);
     }
     effects.add_replaced_nodes(&node_bound);
@@ -142,8 +143,30 @@ fn outcomes<'d>(
     drain: &SimulatedDrain<'d>,
     in_turn: &PlanWalk<'_>,
 ) -> Vec<FindingOutcome<'d>> {
-    let pods: HashMap<_, &'d Pod> = drain
-        .pods
+    let present = outcomes_in_any_order(cluster, predictor, drain.pods, drain, in_turn);
+    let Some(template_sized) = resized::template_sized(cluster, drain.pods) else {
+        return present;
+    };
+    let other_size = SimulatedDrain {
+        template_sized: Some(&template_sized),
+        ..drain.clone()
+    };
+    let in_turn = walk(cluster, &other_size);
+    resized::merge_outcomes(
+        present,
+        outcomes_in_any_order(cluster, predictor, drain.pods, &other_size, &in_turn),
+    )
+}
+
+/// Like [`outcomes`], for one size of the replacements. `pods` are those of the drain.
+fn outcomes_in_any_order<'d>(
+    cluster: &IndexedCluster<'_>,
+    predictor: &OutcomePredictor<'_>,
+    pods: &[&'d ParsedPod],
+    drain: &SimulatedDrain<'_>,
+    in_turn: &PlanWalk<'_>,
+) -> Vec<FindingOutcome<'d>> {
+    let pods: HashMap<_, &'d Pod> = pods
         .iter()
         .map(|found| (std::ptr::from_ref(&found.pod), &found.pod))
         .collect();

@@ -35,6 +35,7 @@ mod pools;
 mod replaced;
 mod report;
 mod requests;
+mod resized;
 mod resources;
 mod scheduler;
 mod scope;
@@ -102,6 +103,7 @@ pub fn predict(facts: &ClusterFacts, now: Timestamp) -> Prediction {
         spares: &[],
         is_plain: false,
         order: SchedulingOrder::InTurn,
+        template_sized: None,
     };
     let mut report = FindingCollector::default();
     let mut nodes: BTreeMap<String, DrainPodCounts> = BTreeMap::new();
@@ -124,7 +126,16 @@ pub fn predict(facts: &ClusterFacts, now: Timestamp) -> Prediction {
             counts.staying -= 1;
         }
     }
-    for (pod, finding) in walk.findings {
+    let template_sized = resized::template_sized(&cluster, &pods);
+    let other_size = SimulatedDrain {
+        template_sized: template_sized.as_ref(),
+        ..drain.clone()
+    };
+    let mut findings = walk.findings;
+    if template_sized.is_some() {
+        findings = resized::merge_findings(findings, walk::walk(&cluster, &other_size).findings);
+    }
+    for (pod, finding) in findings {
         report.add(pod, finding);
     }
     Prediction {

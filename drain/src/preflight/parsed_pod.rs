@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use crate::names::{MAX_NAME_BYTES, truncated};
-use crate::trim;
+use crate::{resize, trim};
 
 /// A pod both as a typed object and as JSON, which also has the fields that typed clients do not know.
 #[derive(Debug, Clone, Default)]
@@ -105,7 +105,7 @@ fn trim_metadata(metadata: &mut ObjectMeta) {
             let fields = entry.fields_v1.take();
             let names_node = fields.is_some_and(|fields| fields.0.pointer("/f:spec/f:nodeName").is_some());
             entry.fields_v1 = names_node.then(|| FieldsV1(json!({"f:spec": {"f:nodeName": {}}})));
-            names_node
+            names_node || resize::is_resize(entry)
         });
         entries.shrink_to_fit();
     }

@@ -342,7 +342,7 @@ impl<'a> ReplacementScheduler<'a> {
         self.added
             .entry(name(node))
             .or_default()
-            .push((pod, requests(pod)));
+            .push((pod, requests(self.drain.replacement_size(pod))));
         self.moved
             .insert((pod_fields::namespace(pod), pod_fields::name(pod)), Some(node));
     }
@@ -363,7 +363,7 @@ impl<'a> ReplacementScheduler<'a> {
                 Ok(Destination::Unknown)
             };
         }
-        let (replacement, needed) = (replacement(pod), requests(pod));
+        let (replacement, needed) = (replacement(pod), requests(self.drain.replacement_size(pod)));
         let placement = Placement::new(&[], &[], &[], &capacity.volumes);
         let (mut view, lowest) = (self.view(pod), lowest_unpreemptable_priority(pod));
         let lacks = |node| capacity.schedulable_at(node)?.lacks(&needed, lowest, &[]);

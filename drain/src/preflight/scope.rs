@@ -1,9 +1,9 @@
 //! The inputs of one simulated drain. Several drains may be simulated over the same cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use drydock_client::nodemaintenance::Escalation;
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::parsed_pod::ParsedPod;
 use crate::plan::DrainRules;
@@ -11,6 +11,9 @@ use crate::plan::DrainRules;
 /// By node, a resource that workloads compete for: it suffices for a replacement only if the scheduler places that replacement
 /// before those of other workloads.
 pub(super) type ContendedResources = BTreeMap<String, String>;
+
+/// For each pod that was resized in place, a copy with the size of its template.
+pub(super) type TemplateSized = HashMap<*const Pod, Pod>;
 
 /// The order in which the scheduler places the replacements of workloads that compete for capacity.
 #[derive(Debug, Clone, Copy)]
@@ -34,9 +37,19 @@ pub(super) struct SimulatedDrain<'a> {
     /// Whether the pods are evicted without Drydock, as by `kubectl drain`.
     pub(super) is_plain: bool,
     pub(super) order: SchedulingOrder<'a>,
+    /// If set, the replacements of these pods have the size of their templates.
+    pub(super) template_sized: Option<&'a TemplateSized>,
 }
 
 impl SimulatedDrain<'_> {
+    /// A pod with the requests and limits of this pod's replacement.
+    pub(super) fn replacement_size<'p>(&'p self, pod: &'p Pod) -> &'p Pod {
+        let resized = self
+            .template_sized
+            .and_then(|all| all.get(&std::ptr::from_ref(pod)));
+        resized.unwrap_or(pod)
+    }
+
     pub(super) fn escalation(&self) -> Escalation {
         self.rules.spec.escalation.clone().unwrap_or_default()
     }

@@ -66,7 +66,7 @@ impl<'a> Simulation<'a> {
             cluster,
             drain,
             scheduler: ReplacementScheduler::new(&cluster.capacity, drain),
-            admission: QuotaAdmission::new(&cluster.limits),
+            admission: QuotaAdmission::new(&cluster.limits, drain),
             replicas: BTreeMap::new(),
             disruptions: SimulatedDisruptions::new(&cluster.budgets),
             hooks: SimulatedHooks::new(&cluster.hooks, &cluster.capacity, drain, cluster.now),
