@@ -75,6 +75,21 @@ pub(crate) fn print_as_or(
     print(&text())
 }
 
+/// Like [`print_as_or`], for a command whose exit code is a verdict. A failed verdict takes precedence over an output error: a
+/// closed pipe, as with `head`, must not hide it.
+///
+/// # Errors
+///
+/// The verdict's, or else as [`print_as`].
+pub(crate) fn print_with_verdict(
+    verdict: Result<(), Error>,
+    format: Option<Format>,
+    data: &impl Serialize,
+    text: impl FnOnce() -> String,
+) -> Result<(), Error> {
+    verdict.and(print_as_or(format, data, text))
+}
+
 /// A line `KIND.GROUP/NAME` for an object, or for each item of a `List`.
 fn names(object: &Value) -> String {
     if let Some(Value::Array(items)) = object.get("items") {

@@ -28,7 +28,7 @@ use crate::check::{Detail, Forecast, InstallationState};
 use crate::connection::ConnectionFlags;
 use crate::dump::Dump;
 use crate::error::Error;
-use crate::output::print_as_or;
+use crate::output::print_with_verdict;
 use crate::terminal::{Colour, Terminal, note, printable};
 use crate::unread::{UnreadReason, UnreadResource};
 
@@ -68,7 +68,7 @@ pub(super) async fn run_on_dump(
 }
 
 fn report(forecast: &Forecast, flags: &CheckFlags) -> Result<(), Error> {
-    let printed = print_as_or(flags.output, forecast, || {
+    let result = print_with_verdict(verdict(forecast, &flags.fail_on), flags.output, forecast, || {
         let (detail, columns) = match flags.output {
             Some(Format::Wide) => (Detail::Wide, usize::MAX / 2),
             _ => (Detail::Brief, Terminal::size().0),
@@ -86,8 +86,7 @@ fn report(forecast: &Forecast, flags: &CheckFlags) -> Result<(), Error> {
             "Warning: --ignore {ignore} matches no finding. Name a workload as NAMESPACE/NAME; -o wide lists all findings."
         ));
     }
-    // The verdict takes precedence over an output error: a closed pipe, as with `head`, must not hide a blocked upgrade.
-    verdict(forecast, &flags.fail_on).and(printed)
+    result
 }
 
 fn verdict(forecast: &Forecast, fail_on: &[FailOn]) -> Result<(), Error> {

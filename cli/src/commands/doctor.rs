@@ -45,7 +45,7 @@ use crate::doctor::{
     keep_causes, rejected_login, text,
 };
 use crate::error::{Error, has_cause};
-use crate::output::print_as_or;
+use crate::output::print_with_verdict;
 use crate::terminal::Terminal;
 
 /// The timeout of a network probe. kube-apiserver itself waits much longer for a pod whose packets are dropped.
@@ -88,20 +88,19 @@ pub(super) async fn run(
     if let (None, Some(facts)) = (flags.output, &facts) {
         keep_causes(&mut report, facts);
     }
-    let printed = print_as_or(flags.output, &report, || {
+    let verdict = match report.status {
+        Status::Failed => Err(Error::Unhealthy),
+        Status::NotChecked => Err(Error::NotChecked),
+        Status::Skipped | Status::Ok | Status::Warning => Ok(()),
+    };
+    print_with_verdict(verdict, flags.output, &report, || {
         let columns = if flags.output == Some(Format::Wide) {
             usize::MAX
         } else {
             Terminal::size().0
         };
         text::render(&report, columns, Terminal::detect().colour)
-    });
-    // The verdict takes precedence over an output error: a closed pipe, as with `head`, must not hide a failure.
-    match report.status {
-        Status::Failed => Err(Error::Unhealthy),
-        Status::NotChecked => Err(Error::NotChecked),
-        Status::Skipped | Status::Ok | Status::Warning => printed,
-    }
+    })
 }
 
 /// Reads the first round of facts, to which [`probe`] adds the rest. Fails if the cluster is unreachable, or if the kubeconfig's

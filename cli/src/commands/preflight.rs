@@ -21,7 +21,7 @@ use crate::args::{Format, PreflightFlags};
 use crate::controller::ControllerLiveness;
 use crate::error::Error;
 use crate::kubectl_filter::filter;
-use crate::output::print_as_or;
+use crate::output::print_with_verdict;
 use crate::preflight::PreflightResult;
 use crate::restored;
 use crate::terminal::{Terminal, note};
@@ -67,7 +67,8 @@ pub(super) async fn run(session: &Session, flags: &PreflightFlags, clock: &dyn C
         .await;
     }
     let checked = check().await?;
-    let printed = print_as_or(output, &checked.prediction.findings, || match output {
+    let verdict = blocks(&checked).and_then(|blocks| if blocks { Err(Error::Blocked) } else { Ok(()) });
+    let result = print_with_verdict(verdict, output, &checked.prediction.findings, || match output {
         Some(Format::Wide) => checked.render_by_node(usize::MAX / 2, colour),
         _ => checked.render(Terminal::size().0, colour),
     });
@@ -75,11 +76,7 @@ pub(super) async fn run(session: &Session, flags: &PreflightFlags, clock: &dyn C
     if !matches!(output, None | Some(Format::Wide)) && !checked.unread.is_empty() {
         note(&format!("not checked: {}", checked.unread));
     }
-    // The verdict takes precedence over an output error: a closed pipe, as with `head`, must not hide a blocked drain.
-    if blocks(&checked)? {
-        return Err(Error::Blocked);
-    }
-    printed
+    result
 }
 
 /// Printable warnings about the data and workloads that a drain will harm, and about what will block the drain.
