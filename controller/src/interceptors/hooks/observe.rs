@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use drydock_client::evictionhook::{EvictionHook, JOB_RUNNING, Slot, hook_name, interceptor_name};
@@ -30,6 +30,7 @@ use crate::cache::hooks::job_of;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 use crate::controllers::evictionrequest::budget::Budget;
+use crate::controllers::evictionrequest::interceptors::is_named;
 use crate::controllers::evictionrequest::observe::{budget_of, selects};
 use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::last_checks::hand_over::{
@@ -207,13 +208,19 @@ impl ObservedHookPods {
 
 /// The key of `HookPodBuilder::surges`. Pods with the same key are assumed to get the same prediction.
 #[derive(PartialEq, Eq, Hash)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 struct SurgeKey {
     interceptor: &'static str,
     owner: String,
     node: Option<String>,
+    /// The labels decide which PDBs and spread constraints count the pod.
+    labels: Option<BTreeMap<String, String>>,
     is_ready: bool,
+    is_terminating: bool,
     /// Whether a surge has taken the pod from its ReplicaSet.
     is_detached: bool,
+    /// Whether the pod itself names the interceptor, which counts as an opt-in.
+    has_opted_in: bool,
 }
 
 /// Builds a `HookPod` from each cached pod.
@@ -405,8 +412,11 @@ impl HookPodBuilder<'_> {
                 interceptor: name,
                 owner: owner(pod).unwrap_or_default().into_owned(),
                 node: pod.spec.node_name.clone(),
+                labels: pod.metadata.labels.clone(),
                 is_ready: pod.is_ready(),
+                is_terminating: pod.is_terminating(),
                 is_detached: detachment.is_some(),
+                has_opted_in: is_named(pod, name),
             };
             *self
                 .surges

@@ -277,3 +277,36 @@ async fn a_member_that_returned_after_its_eviction_counts_if_the_api_shows_it() 
         assert_eq!(starts(&mut scene, &json!({})).await, !counts, "{age} {current}");
     }
 }
+
+#[tokio::test]
+async fn a_pod_that_opts_in_and_its_sibling_each_get_their_own_surge_prediction() {
+    let mut scene = Scene::new();
+    let mut registry = workload_registry(&scene);
+    let owner =
+        json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "db", "uid": "d", "controller": true});
+    registry.watch::<Slim<ReplicaSet>>().store().put(typed(json!({
+        "metadata": {"name": "db-a", "namespace": "shop", "uid": "rs", "ownerReferences": [owner]}, "spec": {"replicas": 2},
+    })));
+    registry
+        .watch::<Slim<drydock_drain::surge::Deployment>>()
+        .store()
+        .put(typed(json!({
+            "metadata": {"name": "db", "namespace": "shop", "uid": "d"}, "spec": {"replicas": 2},
+        })));
+    scene.reconciler.replicas = registry.shared();
+    scene.stores.nodes.put(typed(json!({
+        "metadata": {"name": "one"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+    })));
+    let annotations = json!({drydock_machinery::interceptors::LIST_ANNOTATION: DEPLOYMENT_INTERCEPTOR});
+    scene.pod(
+        "db-0",
+        &json!({"metadata": {"labels": {"pod": null}, "annotations": annotations}}),
+    );
+    scene.pod("db-1", &json!({"metadata": {"labels": {"pod": null}}}));
+    let order = [DB, DEPLOYMENT_INTERCEPTOR];
+    let _first = scene.request("db-0", &order, &json!({})).await;
+    let _second = scene.request("db-1", &order, &json!({})).await;
+    let members = scene.members();
+    let surges: Vec<_> = members.iter().map(|one| one.request.will_surge).collect();
+    assert_eq!(surges, [true, false]);
+}
