@@ -1,8 +1,9 @@
 //! A generated workload, and its objects.
 
+use drydock_drain::busy::SAFE_TO_EVICT;
 use serde_json::{Value, json};
 
-use crate::fixture::{Build as _, SURGE, is_terminating, node_selector, object, pdb, pod, workload};
+use crate::fixture::{Build as _, GUARD, SURGE, is_terminating, node_selector, object, pdb, pod, workload};
 
 pub(super) const NODES: usize = 3;
 const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -41,12 +42,68 @@ pub(super) enum Quirk {
     OneFailing,
     /// A StatefulSet with a member on a local volume of each node.
     LocalMembers,
+    /// A server that could finish, and that asks not to be evicted.
+    Busy,
+    /// A server that could finish, and for whose end a hook waits.
+    Awaited,
+    /// A task whose hook calls a port that the pod lacks.
+    HookWithoutPort,
+    /// A task whose hook names a CronJob that does not exist.
+    HookWithoutCronJob,
+    HostPort,
+    /// It writes to a `ReadWriteMany` volume.
+    SharedVolume,
+    /// It selects a label that only its own node has.
+    OnlyNode,
+    /// Its pod has another interceptor with the role `controller`.
+    OtherController,
+    /// It must run beside a pod that is pinned to its node.
+    BesidePinned,
+}
+
+impl Quirk {
+    const fn has_host_port(self) -> bool {
+        matches!(self, Self::HostPort)
+    }
+
+    pub(super) const fn has_broken_hook(self) -> bool {
+        matches!(self, Self::HookWithoutPort | Self::HookWithoutCronJob)
+    }
+
+    /// Whether a right prediction needs the cluster's nodes.
+    pub(super) const fn needs_nodes(self) -> bool {
+        self.has_host_port()
+            || matches!(
+                self,
+                Self::Tight
+                    | Self::Full
+                    | Self::Competes
+                    | Self::HardSpread
+                    | Self::OnlyNode
+                    | Self::BesidePinned
+            )
+    }
+
+    /// Draws [`App::node`], so that all replicas fit on the nodes up to that one.
+    pub(super) fn first_node(self, replicas: usize, random: &mut fastrand::Rng) -> usize {
+        let first = usize::from(random.u8(..)) % NODES;
+        let is_kept_apart = self.has_host_port()
+            || matches!(self, Self::OnePerNode | Self::Tight)
+            || (self == Self::HardSpread && replicas == NODES);
+        if is_kept_apart {
+            first.max(replicas - 1)
+        } else {
+            first
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Budget {
     MinAvailable(usize),
     MaxUnavailable(usize),
+    /// `minAvailable: 100%`.
+    All,
     /// Two PDBs select the same pods.
     Two,
 }
@@ -58,6 +115,8 @@ pub(super) struct App {
     pub(super) replicas: usize,
     pub(super) budget: Option<Budget>,
     pub(super) quirk: Quirk,
+    /// Whether it has the annotation that asks for a surge or, for a StatefulSet, for batches.
+    pub(super) has_opted_in: bool,
     /// The newest node when it is created. The replicas of an early workload share a node.
     pub(super) node: usize,
 }
@@ -93,16 +152,10 @@ impl App {
         } else {
             [1, 1, 2, 2, 3][usize::from(random.u8(..5))]
         };
-        let first = usize::from(random.u8(..)) % NODES;
-        let is_kept_apart =
-            matches!(quirk, Q::OnePerNode | Q::Tight) || (quirk == Q::HardSpread && replicas == NODES);
         let mut app = Self {
             name: format!("app{number}"),
-            node: if is_kept_apart {
-                first.max(replicas - 1)
-            } else {
-                first
-            },
+            node: quirk.first_node(replicas, random),
+            has_opted_in: false,
             kind,
             replicas,
             budget: None,
@@ -130,6 +183,7 @@ impl App {
             replicas,
             budget,
             quirk,
+            has_opted_in: false,
             node,
         };
         let mut apps = vec![
@@ -173,8 +227,8 @@ impl App {
     fn lacks_room(&self) -> bool {
         match self.quirk {
             Quirk::OnePerNode | Quirk::Tight | Quirk::HardSpread => self.replicas == NODES,
-            Quirk::Full | Quirk::Competes => true,
-            _ => false,
+            Quirk::Full | Quirk::Competes | Quirk::OnlyNode => true,
+            quirk => quirk.has_host_port() && self.replicas == NODES,
         }
     }
 
@@ -182,8 +236,33 @@ impl App {
     pub(super) fn is_tied(&self) -> bool {
         matches!(
             self.quirk,
-            Quirk::Pinned | Quirk::LocalVolume | Quirk::LocalMembers
+            Quirk::Pinned | Quirk::LocalVolume | Quirk::LocalMembers | Quirk::BesidePinned
         )
+    }
+
+    /// Whether its pods are evicted in batches, each after the replacements of the one before.
+    pub(super) fn is_paced(&self) -> bool {
+        self.has_opted_in && (self.kind == "StatefulSet" || self.quirk == Quirk::NoSurge)
+    }
+
+    /// The name of the workload beside which it must run.
+    pub(super) fn neighbour(&self) -> String {
+        format!("{}-neighbour", self.name)
+    }
+
+    /// The label that only it selects, if this node has it.
+    pub(super) fn node_label(&self, node: usize) -> Option<String> {
+        (self.quirk == Quirk::OnlyNode && node == self.node).then(|| format!("example.com/{}", self.name))
+    }
+
+    /// A list with one port, whose number on the host no other workload of the scene has.
+    fn host_ports(&self) -> Value {
+        let row: u16 = self
+            .name
+            .trim_start_matches(char::is_alphabetic)
+            .parse()
+            .unwrap_or_default();
+        json!([{"containerPort": 80, "hostPort": 20_000 + row}])
     }
 
     /// The resource that only it uses, and how much of that a node has.
@@ -196,9 +275,9 @@ impl App {
         Some((format!("example.com/{}", self.name), amount))
     }
 
-    /// The workload, after the objects that it needs.
-    pub(super) fn objects(&self, scope: &str, nodes: Nodes) -> Vec<Value> {
-        let (name, host) = (self.name.as_str(), format!("{scope}-{}", self.node));
+    /// The workload without its quirk.
+    fn base(&self, nodes: Nodes) -> Value {
+        let name = self.name.as_str();
         let mut base = match self.kind {
             "Pod" => pod(name),
             "StatefulSet" => {
@@ -207,11 +286,22 @@ impl App {
             kind => workload(kind, name, self.replicas),
         };
         base = base.pod_spec(json!({"schedulingGates": [{"name": "example.com/start"}]}));
-        if self.lacks_room() && nodes == Nodes::Return {
+        if self.lacks_room() && nodes == Nodes::Return && !self.is_paced() {
             // The prediction for these pods holds however long their surge waits.
             base = base.annotation(&format!("{SURGE}-timeout"), "3s");
         }
-        let own = json!({"matchLabels": {"app": name}});
+        if self.has_opted_in {
+            base = base.annotation(SURGE, "true");
+        }
+        base
+    }
+
+    /// The workload, after the objects that it needs.
+    pub(super) fn objects(&self, scope: &str, nodes: Nodes) -> Vec<Value> {
+        let (name, host) = (self.name.as_str(), format!("{scope}-{}", self.node));
+        let (base, own) = (self.base(nodes), json!({"matchLabels": {"app": name}}));
+        let mount = json!({"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": name}}]});
+        let can_finish = json!({"restartPolicy": "Never"});
         let needs = |resource: &str| json!({"containers": [{"name": "main", "image": "main", "resources": {"limits": {resource: "1"}}}]});
         let mut objects = Vec::new();
         let one = match self.quirk {
@@ -230,7 +320,7 @@ impl App {
             Quirk::Competes => base.pod_spec(needs("cpu")),
             Quirk::LocalVolume | Quirk::NetworkVolume => {
                 objects.extend(volume(scope, name, (self.quirk == Quirk::LocalVolume).then_some(host.as_str())));
-                base.pod_spec(json!({"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": name}}]}))
+                base.pod_spec(mount)
             }
             Quirk::LocalMembers => {
                 for index in 0..NODES {
@@ -239,6 +329,23 @@ impl App {
                 let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
                 base.spec(json!({"volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}]}))
             }
+            Quirk::SharedVolume => {
+                objects.extend(volume(scope, name, None).map(|one| one.spec(json!({"accessModes": ["ReadWriteMany"]}))));
+                let writer = json!({"name": "main", "image": "main", "volumeMounts": [{"name": "data", "mountPath": "/data"}]});
+                base.pod_spec(mount).pod_spec(json!({"containers": [writer]}))
+            }
+            Quirk::Busy | Quirk::Awaited => {
+                objects.push(object("Service", name).spec(json!({"selector": {"app": name}, "ports": [{"port": 80}]})));
+                let is_evictable = self.quirk != Quirk::Busy;
+                base.pod_spec(can_finish).pod_annotation(SAFE_TO_EVICT, &is_evictable.to_string())
+            }
+            Quirk::HookWithoutPort | Quirk::HookWithoutCronJob => base.pod_spec(can_finish),
+            Quirk::HostPort => base.pod_spec(json!({"containers": [{"name": "main", "image": "main", "ports": self.host_ports()}]})),
+            Quirk::OnlyNode => base.pod_spec(json!({"nodeSelector": {format!("example.com/{name}"): "true"}})),
+            Quirk::OtherController => base.interceptor_priority(GUARD, "10000/controller"),
+            Quirk::BesidePinned => base.pod_spec(json!({"affinity": {"podAffinity": {
+                "requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": self.neighbour()}}}],
+            }}})),
         };
         objects.push(one);
         objects
@@ -249,6 +356,9 @@ impl App {
             None => Vec::new(),
             Some(Budget::MinAvailable(pods)) => vec![pdb(&self.name, "minAvailable", pods)],
             Some(Budget::MaxUnavailable(pods)) => vec![pdb(&self.name, "maxUnavailable", pods)],
+            Some(Budget::All) => {
+                vec![pdb(&self.name, "minAvailable", 1).spec(json!({"minAvailable": "100%"}))]
+            }
             Some(Budget::Two) => {
                 let one = pdb(&self.name, "maxUnavailable", 1);
                 vec![one.clone().named(&format!("{}-other", self.name)), one]
@@ -257,8 +367,19 @@ impl App {
     }
 
     pub(super) fn hook(&self) -> Option<Value> {
-        let spec = json!({"podSelector": {"matchLabels": {"app": self.name}}, "group": {"maxUnavailable": 1}, "timeoutSeconds": 600});
-        (self.quirk == Quirk::Group).then(|| object("EvictionHook", &self.name).spec(spec))
+        let spec = match self.quirk {
+            Quirk::Group => json!({"group": {"maxUnavailable": 1}, "timeoutSeconds": 600}),
+            Quirk::Awaited => json!({"wait": {}, "timeoutSeconds": 1, "onFailure": "Continue"}),
+            Quirk::HookWithoutPort => {
+                json!({"http": {"port": "absent", "path": "/"}, "timeoutSeconds": 1, "onFailure": "Continue"})
+            }
+            Quirk::HookWithoutCronJob => {
+                json!({"job": {"fromCronJob": "absent"}, "timeoutSeconds": 1, "onFailure": "Continue"})
+            }
+            _ => return None,
+        };
+        let selector = json!({"podSelector": {"matchLabels": {"app": self.name}}});
+        Some(object("EvictionHook", &self.name).spec(spec).spec(selector))
     }
 
     /// Those of the pods that are its own and not terminating.

@@ -6,10 +6,10 @@
 mod advice;
 mod app;
 mod scene;
+mod shapes;
 mod upgrade;
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::eventually;
@@ -21,13 +21,16 @@ use serde_json::{Value, json};
 use self::app::{Nodes, Quirk};
 use self::scene::Scene;
 use self::upgrade::{Drainer, Harm, Harms};
-use crate::fixture::{Api, BarePlane, Build as _, POOL, Shell, TIMEOUT, object, path_of};
+use crate::fixture::{Api, BarePlane, Build as _, POOL, Shell, TIMEOUT, condition, object, path_of};
 use crate::plugin::{COMMAND_DEADLINE, Plugin};
+use crate::scenes::scene::parse_seeds;
 
 /// The user with the role `view` in the whole cluster.
 const VIEWER: &str = "check-viewer";
 /// The user with that role in the namespace of each scene.
 const OWNER: &str = "check-owner";
+/// Chooses the seeds of the slow test, such as `17` or `0..100`.
+const SEEDS: &str = "DRYDOCK_CHECK_SEEDS";
 const WOULD_HANG: i32 = 8;
 const DRYDOCK_KINDS: &str = ",evictionhooks,evictioninterceptors,evictionrequests,nodemaintenances";
 
@@ -81,11 +84,9 @@ impl Prediction {
         let mut vague = 0;
         let errors = scene.apps.iter().filter_map(|app| {
             // Without the nodes, it says that it assumes room. Hooks come with Drydock.
-            let needs_nodes = matches!(
-                app.quirk,
-                Quirk::Tight | Quirk::Full | Quirk::Competes | Quirk::HardSpread
-            );
-            if (needs_nodes && !self.can_read_nodes) || (app.quirk == Quirk::Group && !self.is_installed) {
+            if (app.quirk.needs_nodes() && !self.can_read_nodes)
+                || (app.quirk == Quirk::Group && !self.is_installed)
+            {
                 return None;
             }
             let found = self.outcome(scene, &format!("{}/{}", app.kind.to_lowercase(), app.name));
@@ -104,7 +105,10 @@ impl Prediction {
                 Some("MayBlock") => may_be_vague && app.budget.is_some(),
                 _ => false,
             };
-            (!is_right).then(|| {
+            // No generated StatefulSet has a later batch that lacks room. A real wait for room would time the upgrade out.
+            let invents_wait =
+                app.kind == "StatefulSet" && json!(found).to_string().contains("ReplacementUnschedulable");
+            (!is_right || invents_wait).then(|| {
                 let (flags, found) = (&self.flags, json!(found));
                 format!("check {flags}: with {drainer:?}, {app:?} had {harm:?}. Predicted: {found}")
             })
@@ -127,7 +131,12 @@ async fn compare_dump(shell: &Shell, format: &str, more: &str) -> Result<()> {
         let text = shell
             .run(&format!("kubectl drydock check --fail-on never -o json {flags}"))
             .await?;
-        let mut report: Value = serde_json::from_str(&text)?;
+        // The end of a wait depends on when the dump was made.
+        let words: Vec<_> = text
+            .split(' ')
+            .filter(|word| word.trim_end_matches(',').parse::<jiff::Timestamp>().is_err())
+            .collect();
+        let mut report: Value = serde_json::from_str(&words.join(" "))?;
         report["absentKinds"] = Value::Null;
         Ok(report)
     };
@@ -174,11 +183,29 @@ async fn of_pool(plugin: &Plugin, scene: &Scene) -> Result<Prediction> {
     .await
 }
 
-async fn compare(seeds: Range<u64>, nodes: Nodes) -> Result<()> {
+/// Creates the scene's hooks, and waits until the controller has judged them.
+async fn create_hooks(scene: &Scene) -> Result<()> {
+    for app in &scene.apps {
+        if let Some(hook) = app.hook() {
+            let status = if app.quirk.has_broken_hook() {
+                "False"
+            } else {
+                "True"
+            };
+            let is_judged = |hook: &Value| condition(hook, "Accepted").is_ok_and(|it| it["status"] == status);
+            let path = path_of(&scene.scope.create(hook).await?);
+            scene.scope.until(&path, is_judged).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn compare(seeds: &[u64], nodes: Nodes) -> Result<()> {
     let plane = BarePlane::take().await?;
     let (api, plugin) = (Api::new(&plane)?, Plugin::with(plane.admin()).await?);
     let twins: Vec<_> = seeds
-        .flat_map(|seed| [(seed, Drainer::Kubectl), (seed, Drainer::Drydock)])
+        .iter()
+        .flat_map(|&seed| [(seed, Drainer::Kubectl), (seed, Drainer::Drydock)])
         .collect();
     let builds = twins.iter().map(|(seed, drainer)| {
         Scene::build(
@@ -211,10 +238,7 @@ async fn compare(seeds: Range<u64>, nodes: Nodes) -> Result<()> {
         .start_part_with(Part::Controller, &["--surge=all"])
         .await?;
     for (scene, own) in scenes.iter().zip(&mut predictions) {
-        for hook in scene.apps.iter().filter_map(app::App::hook) {
-            api.becomes(&path_of(&scene.scope.create(hook).await?), "Accepted")
-                .await?;
-        }
+        create_hooks(scene).await?;
         own.push(of_pool(&plugin, scene).await?);
     }
     let format = if nodes == Nodes::Return { "json" } else { "yaml" };
@@ -244,25 +268,29 @@ async fn compare(seeds: Range<u64>, nodes: Nodes) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn check_predicts_a_generated_upgrade() -> Result<()> {
-    Box::pin(compare(0..1, Nodes::Return)).await
+    Box::pin(compare(&[0], Nodes::Return)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: make test-all"]
 async fn check_predicts_a_generated_upgrade_that_replaces_nodes() -> Result<()> {
-    Box::pin(compare(0..1, Nodes::Replaced)).await
+    Box::pin(compare(&[0], Nodes::Replaced)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: make test-all"]
 async fn check_predicts_many_generated_upgrades() -> Result<()> {
-    // Two seeds at a time are enough for a small machine.
-    for (seeds, nodes) in [
-        (1..3, Nodes::Return),
-        (3..5, Nodes::Return),
-        (5..7, Nodes::Replaced),
-    ] {
-        Box::pin(compare(seeds, nodes)).await?;
+    let seeds = parse_seeds(&std::env::var(SEEDS).unwrap_or_else(|_| "1..7".to_owned())).context(SEEDS)?;
+    let (replaced, returning): (Vec<u64>, Vec<u64>) = seeds.into_iter().partition(|seed| seed % 3 == 0);
+    let mut failures = Vec::new();
+    for (seeds, nodes) in [(returning, Nodes::Return), (replaced, Nodes::Replaced)] {
+        // Two seeds at a time are enough for a small machine.
+        for pair in seeds.chunks(2) {
+            if let Err(error) = Box::pin(compare(pair, nodes)).await {
+                failures.push(format!("seeds {pair:?}: {error:#}"));
+            }
+        }
     }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
 }

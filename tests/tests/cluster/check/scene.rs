@@ -5,6 +5,7 @@ use drydock_tests::clients::eventually;
 use serde_json::{Value, json};
 
 use super::app::{App, NODES, Nodes, Quirk};
+use super::shapes;
 use crate::fixture::{Api, Build as _, Scope, TIMEOUT, condition, is_true, node, path_of};
 
 /// How many workloads come from the seed.
@@ -32,12 +33,14 @@ pub(super) struct Scene {
 impl Scene {
     pub(super) async fn build(api: &Api, name: String, seed: u64, nodes: Nodes) -> Result<Self> {
         let mut random = fastrand::Rng::with_seed(seed);
+        let mut apps: Vec<_> = (0..APPS - shapes::PER_SCENE)
+            .map(|number| App::generate(number, &mut random))
+            .collect();
+        apps.extend(shapes::of_seed(seed, &mut random));
+        apps.extend(App::fixed(nodes));
         let scene = Self {
             scope: api.scope(&name).await?,
-            apps: (0..APPS)
-                .map(|number| App::generate(number, &mut random))
-                .chain(App::fixed(nodes))
-                .collect(),
+            apps,
             nodes,
         };
         let (scope, mut count) = (&scene.scope, 0);
@@ -80,14 +83,16 @@ impl Scene {
         Ok(scene)
     }
 
-    /// Adds a node with the resources of that with this index.
+    /// Adds a node with the resources and labels of that with this index.
     pub(super) async fn add_node(&self, name: &str, index: usize) -> Result<()> {
         let mut resources = json!({"cpu": CPUS[index]});
         for (resource, amount) in self.apps.iter().filter_map(|app| app.resource(index)) {
             resources[resource] = json!(amount.to_string());
         }
         let status = json!({"status": {"capacity": resources, "allocatable": resources}});
-        self.scope.add_node(node(name).with(status)).await.map(drop)
+        let labels = self.apps.iter().filter_map(|app| app.node_label(index));
+        let labelled = labels.fold(node(name), |node, key| node.label(&key, "true"));
+        self.scope.add_node(labelled.with(status)).await.map(drop)
     }
 
     /// Lets the first pod of each failing workload have been unready for long.

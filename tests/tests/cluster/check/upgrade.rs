@@ -7,15 +7,22 @@ use std::collections::BTreeMap;
 use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
-use drydock_client::evictionrequest::IMPERATIVE_EVICTION;
+use drydock_client::evictionrequest::{
+    DEPLOYMENT_INTERCEPTOR, IMPERATIVE_EVICTION, STATEFUL_SET_INTERCEPTOR,
+};
 use drydock_drain::surge::DETACHED_KEY;
 use drydock_tests::clients::eventually;
 use serde_json::{Value, json};
 
 use super::app::{App, Budget, NODES, Nodes, Quirk};
 use super::scene::{Scene, is_settled};
-use crate::fixture::{POOL, TIMEOUT, is_active, is_blocked_by, is_cordoned, is_true, name, path_of, text};
+use crate::fixture::{
+    Actor, GUARD, POOL, TIMEOUT, is_active, is_blocked_by, is_cordoned, is_true, name, path_of, text,
+};
 use crate::plugin::Plugin;
+
+/// No pod of a scene ever finishes, so the length of this wait changes no outcome.
+const BUSY_WAIT: &str = "--busy-pod-timeout 1s";
 
 /// The worst is the greatest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,7 +82,7 @@ impl Upgrade<'_> {
                 Drainer::Kubectl => {
                     format!("drain {node} --ignore-daemonsets --delete-emptydir-data --force")
                 }
-                Drainer::Drydock => format!("drydock drain {node}"),
+                Drainer::Drydock => format!("drydock drain {node} {BUSY_WAIT}"),
             };
             let mut command = plugin.kubectl_command(&line);
             let mut drain = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
@@ -110,7 +117,10 @@ impl Upgrade<'_> {
         let scope = &self.scene.scope;
         let rollout = scope.path("NodeRollout", &scope.name);
         plugin
-            .ok(&format!("rollout start -l {POOL}={0} --name {0}", scope.name))
+            .ok(&format!(
+                "rollout start -l {POOL}={0} --name {0} {BUSY_WAIT}",
+                scope.name
+            ))
             .await?;
         for done in 0..NODES {
             let has_next = |it: &Value| {
@@ -158,6 +168,20 @@ impl Upgrade<'_> {
         .await
     }
 
+    /// Lets the eviction continue if it waits for the interceptor [`GUARD`].
+    async fn act_as_guard(&self, request: &Value) -> Result<()> {
+        let mut reports = request["status"]["interceptors"].as_array().into_iter().flatten();
+        if is_active(request, GUARD)
+            && !reports.any(|one| one["name"] == GUARD && one["completionTime"].is_string())
+        {
+            let scope = &self.scene.scope;
+            let actor = Actor::new(scope, GUARD, &scope.path("EvictionRequest", name(request)));
+            actor.begin("", &json!({})).await?;
+            actor.complete().await?;
+        }
+        Ok(())
+    }
+
     /// Returns whether the workload has left the node and has settled.
     async fn step(
         &mut self,
@@ -192,7 +216,14 @@ impl Upgrade<'_> {
         let lacks_slot = left
             .iter()
             .any(|pod| request_of(pod).is_some_and(|one| is_blocked_by(one, "HookSlot")));
-        if !is_failing && (left.is_empty() || is_closed || has_two || is_surged || lacks_slot) {
+        let is_paced =
+            |one: &Value| is_active(one, STATEFUL_SET_INTERCEPTOR) || is_active(one, DEPLOYMENT_INTERCEPTOR);
+        let awaits_batch = app.is_paced() && left.iter().all(|pod| request_of(pod).is_some_and(is_paced));
+        for request in left.iter().filter_map(|pod| request_of(pod)) {
+            self.act_as_guard(request).await?;
+        }
+        if !is_failing && (left.is_empty() || is_closed || has_two || is_surged || lacks_slot || awaits_batch)
+        {
             self.scene.start_pods(pods).await?;
         }
         let has_all = pods.len() == app.replicas || (app.kind == "Pod" && pods.is_empty());
@@ -209,7 +240,8 @@ impl Upgrade<'_> {
         if has_two {
             left.retain(awaits_eviction);
         }
-        let is_stuck = has_two || (is_closed && has_settled);
+        let is_surge_stuck = pods.len() > app.replicas && pods.iter().all(|pod| is_settled(pod));
+        let is_stuck = has_two || (is_closed && (has_settled || is_surge_stuck));
         if is_stuck && !left.is_empty() && left.iter().all(awaits_eviction) {
             self.harms.insert(app.name.clone(), Harm::Blocks);
             for pod in left {

@@ -1,0 +1,68 @@
+//! Workloads that need one particular combination of settings, which a random draw would rarely produce.
+
+use super::app::{App, Budget, NODES, Quirk};
+
+/// How many shapes a scene has. Consecutive seeds take consecutive rows of [`SHAPES`], so a few seeds cover all.
+pub(super) const PER_SCENE: usize = 8;
+
+/// The kind, the replicas, the quirk, whether the workload opts in, and its PDB.
+type Shape = (&'static str, usize, Quirk, bool, Option<Budget>);
+
+/// CI plays the first rows, so those wait for no timeout longer than a second.
+const SHAPES: &[Shape] = &[
+    ("Pod", 1, Quirk::Busy, false, None),
+    ("Pod", 1, Quirk::HookWithoutPort, false, None),
+    ("StatefulSet", 1, Quirk::Full, true, None),
+    ("StatefulSet", 2, Quirk::None, true, None),
+    ("Deployment", 1, Quirk::SharedVolume, false, None),
+    ("Deployment", 1, Quirk::OnlyNode, false, None),
+    ("Deployment", 1, Quirk::OtherController, false, None),
+    ("Deployment", 2, Quirk::HostPort, false, None),
+    ("Pod", 1, Quirk::Awaited, false, None),
+    ("Pod", 1, Quirk::HookWithoutCronJob, false, None),
+    ("StatefulSet", NODES, Quirk::Tight, true, None),
+    (
+        "Deployment",
+        NODES,
+        Quirk::HostPort,
+        false,
+        Some(Budget::MinAvailable(NODES)),
+    ),
+    ("Deployment", 1, Quirk::SharedVolume, true, None),
+    ("Deployment", 1, Quirk::OnlyNode, true, None),
+    ("Deployment", 2, Quirk::NoSurge, true, None),
+    (
+        "Deployment",
+        1,
+        Quirk::None,
+        true,
+        Some(Budget::MaxUnavailable(0)),
+    ),
+    ("Deployment", 1, Quirk::None, false, Some(Budget::All)),
+    ("Deployment", 1, Quirk::BesidePinned, false, None),
+];
+
+/// The shapes of this seed, with the workloads that they need.
+pub(super) fn of_seed(seed: u64, random: &mut fastrand::Rng) -> Vec<App> {
+    let first = usize::try_from(seed).unwrap_or_default() % SHAPES.len() * PER_SCENE;
+    let rows = SHAPES.iter().enumerate().cycle().skip(first).take(PER_SCENE);
+    let mut apps = Vec::new();
+    for (row, &(kind, replicas, quirk, has_opted_in, budget)) in rows {
+        let app = App {
+            name: format!("shape{row}"),
+            kind,
+            replicas,
+            budget,
+            quirk,
+            has_opted_in,
+            node: quirk.first_node(replicas, random),
+        };
+        apps.extend((quirk == Quirk::BesidePinned).then(|| App {
+            name: app.neighbour(),
+            quirk: Quirk::Pinned,
+            ..app
+        }));
+        apps.push(app);
+    }
+    apps
+}
