@@ -18,6 +18,7 @@ use kube::api::ListParams;
 use serde_json::{Value, json};
 
 use crate::api::Session;
+pub(super) use crate::controller::lease_namespace;
 use crate::controller::{CONTROLLER, ControllerLiveness};
 use crate::doctor::bridge::{NAMESPACE_LABEL, is_by_name};
 use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
@@ -86,11 +87,10 @@ pub(super) async fn controller_in(
     judge(lease_namespace(&pods, namespace), &pods).await
 }
 
-/// The namespace of the controller's Lease. That is Drydock's namespace, `installed_in`, unless a flag of the controller's pods
-/// names another.
-pub(super) fn lease_namespace<'a>(controllers: &'a [Pod], installed_in: &'a str) -> &'a str {
-    let moved = |pod| components::flag(pod, "--leader-elect-resource-namespace");
-    controllers.iter().find_map(moved).unwrap_or(installed_in)
+/// The result of [`lease_namespace`] for the cluster's controllers. A user who may not list their pods gets `installed_in`.
+pub(super) async fn find_lease_namespace(session: &Session, installed_in: &str) -> String {
+    let pods = controller_pods(session, installed_in).await.unwrap_or_default();
+    lease_namespace(&pods, installed_in).to_owned()
 }
 
 async fn controller_pods(session: &Session, namespace: &str) -> Result<Vec<Pod>, Error> {

@@ -501,3 +501,86 @@ fn a_slot_that_waits_for_an_older_unready_replica_names_it() {
         .with("deployment.spec.replicas", 5)
         .says("web-9 has no replacement yet");
 }
+
+#[test]
+fn a_replacement_with_the_name_of_the_slots_pod_is_said_to_be_recreated() {
+    let slot = json!({"pod": "web-2", "uid": "9", "ownerUID": "rs", "ownerPods": 3, "phase": "Replacing", "since": PAST});
+    let replaced = hooked("abb")
+        .with("pods.*.metadata.ownerReferences.0.uid", "rs")
+        .with("pods.2.metadata.creationTimestamp", NOW)
+        .with("pods.2.status.conditions", json!([]))
+        .with("hooks.0.status.slots", json!([slot]));
+    replaced.says("web-2 is not ready yet after it was recreated");
+    replaced
+        .with("hooks.0.status.slots.0.pod", "web-9")
+        .says("web-2 is not ready, and replaces web-9");
+}
+
+/// One pod that can finish, on a node that an upgrade drains with a wait for busy pods.
+fn finishing(kind: &str) -> Scene {
+    super::check::upgraded("a")
+        .owned_by(kind)
+        .with("pods.0.spec.restartPolicy", "Never")
+        .with("spec.busyPodTimeoutSeconds", 600)
+}
+
+#[test]
+fn a_wait_does_not_save_a_server_that_could_finish() {
+    let service =
+        json!([{"metadata": {"name": "web", "namespace": "shop"}, "spec": {"selector": {"app": "web"}}}]);
+    let waiting = hooked("a")
+        .with("hooks.0.spec.job", Value::Null)
+        .with("hooks.0.spec.wait", json!({}));
+    let owned = finishing("Server");
+    for task in [owned.with("pods.0.metadata.ownerReferences", json!([])), owned] {
+        for awaited in [
+            task.with(
+                "pods.0.metadata.annotations",
+                json!({crate::busy::SAFE_TO_EVICT: "false"}),
+            ),
+            task.with("hooks", waiting.0["hooks"].clone()),
+        ] {
+            awaited.ends("Down Unharmed");
+            awaited.with("services", service.clone()).ends("Down Down");
+            awaited.pdb(1, 0).ends("Down Down");
+        }
+    }
+}
+
+#[test]
+fn a_hook_that_must_fail_saves_no_work() {
+    let saved = finishing("Job").with("hooks", hooked("a").0["hooks"].clone());
+    let not_accepted = |reason: &str| {
+        let condition = json!({"type": "Accepted", "status": "False", "reason": reason, "message": "m", "lastTransitionTime": PAST});
+        saved.with("hooks.0.status.conditions", json!([condition]))
+    };
+    let call = |scene: &Scene| {
+        let ports = json!([{"name": "main", "ports": [{"name": "admin", "containerPort": 80}]}]);
+        scene
+            .with("hooks.0.spec.job", Value::Null)
+            .with("hooks.0.spec.http", json!({"port": "admin", "path": "/"}))
+            .with("pods.0.spec.containers", ports)
+    };
+    // The missing port is that of another pod.
+    for working in [saved.clone(), call(&saved), call(&not_accepted("PortNotFound"))] {
+        working
+            .with("hooks.0.spec.onFailure", "Continue")
+            .ends("Down Unharmed");
+    }
+    for failing in [
+        not_accepted("CronJobNotFound"),
+        not_accepted("Forbidden"),
+        saved.with("hooks.0.spec.when", "pod.metadata.labels.rolle == 'a'"),
+        call(&saved).with("hooks.0.spec.http.port", "typo"),
+        call(&saved).with("pods.0.spec.hostNetwork", true),
+        call(&saved).with("pods.0.status.containerStatuses", json!([crashing("main")])),
+    ] {
+        failing
+            .with("hooks.0.spec.onFailure", "Continue")
+            .ends("Down Down");
+        failing
+            .with("spec.escalation.skipInterceptorsAfterSeconds", 60)
+            .ends("Down Down");
+        failing.ends("Down Blocks");
+    }
+}
