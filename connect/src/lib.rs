@@ -3,6 +3,7 @@
 //! `kubeconfig` reads files, and `select` picks a cluster and a user from them. A [`Target`] joins the result with its
 //! `credentials` and its `proxy`, and makes clients: `dial` opens their connections, `transport` sends their requests.
 //! [`tls`] verifies certificates, for our servers too, and [`serving`] has their ports and serving certificates.
+//! [`objects`] reads and writes objects through those clients.
 //! [`LogLine`] keeps what a cluster responds from forging log lines.
 
 mod authorization;
@@ -12,6 +13,7 @@ mod dial;
 mod error;
 mod kubeconfig;
 mod log_line;
+pub mod objects;
 mod proxy;
 mod select;
 pub mod serving;

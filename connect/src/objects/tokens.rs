@@ -1,0 +1,73 @@
+//! Takes JSON apart without decoding it. `serde_json::value::RawValue` cannot do that for odd objects: it rejects one key of a map.
+
+/// The JSON of each item of a Kubernetes list. The caller must have checked that the list is valid JSON.
+#[must_use]
+pub fn items(list: &str) -> Vec<&str> {
+    member(list, "items").map(parts).unwrap_or_default()
+}
+
+/// The JSON of a member of a map. The key must be one that JSON writes without escapes.
+pub(super) fn member<'a>(map: &'a str, key: &str) -> Option<&'a str> {
+    let parts = parts(map);
+    let mut members = parts.as_chunks().0.iter();
+    members.find_map(|[found, value]| (found.trim_matches('"') == key).then_some(*value))
+}
+
+/// The items of a list, or the keys and values of a map in turn. Empty for any other text.
+fn parts(json: &str) -> Vec<&str> {
+    let (mut tokens, mut parts) = (Tokens(json.trim_start()), Vec::new());
+    if !matches!(tokens.next(), Some("{" | "[")) {
+        return parts;
+    }
+    loop {
+        let rest = tokens.0;
+        match tokens.next() {
+            Some("}" | "]") | None => return parts,
+            Some("," | ":" | " " | "\t" | "\r" | "\n") => continue,
+            Some("{" | "[") => tokens.skip_nested(),
+            Some(_) => {}
+        }
+        parts.extend(rest.get(..rest.len() - tokens.0.len()));
+    }
+}
+
+/// Splits JSON into strings, brackets, commas, colons, white space, and the words between them. Holds the text that is left.
+pub(super) struct Tokens<'a>(pub(super) &'a str);
+
+impl Tokens<'_> {
+    /// Skips to the end of the map or list that has just been opened.
+    pub(super) fn skip_nested(&mut self) {
+        let mut depth = 1_usize;
+        while depth > 0 {
+            match self.next() {
+                Some("{" | "[") => depth += 1,
+                Some("}" | "]") | None => depth -= 1,
+                Some(_) => {}
+            }
+        }
+    }
+}
+
+impl<'a> Iterator for Tokens<'a> {
+    type Item = &'a str;
+
+    fn next(&mut self) -> Option<&'a str> {
+        let mut bytes = self.0.bytes();
+        let length = if self.0.starts_with('"') {
+            let mut is_escaped = true;
+            let end = bytes.position(|byte| {
+                let is_end = byte == b'"' && !is_escaped;
+                is_escaped = byte == b'\\' && !is_escaped;
+                is_end
+            });
+            end.map(|end| end + 1)
+        } else {
+            let is_delimiter =
+                |byte| matches!(byte, b'{' | b'}' | b'[' | b']' | b',' | b':' | b'"' | ..=b' ');
+            bytes.position(is_delimiter).map(|end| end.max(1))
+        };
+        let (token, rest) = self.0.split_at_checked(length.unwrap_or(self.0.len()))?;
+        self.0 = rest;
+        (!token.is_empty()).then_some(token)
+    }
+}

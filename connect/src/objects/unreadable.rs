@@ -1,0 +1,153 @@
+//! Objects that cannot be decoded even after a repair. Such an object is unknown, not absent, so a placeholder stands in for it.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Mutex;
+
+use kube::api::ObjectMeta;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use super::repair::decode;
+use super::tokens::member;
+
+/// The `resourceVersion` of a placeholder. Nobody can forge it, and a write with it as a precondition fails.
+const PLACEHOLDER_VERSION: &str = "unreadable";
+/// No placeholder is safe for these kinds: an empty one would release nodes, or skip a webhook. So their lists fail.
+const WITHOUT_PLACEHOLDER: [&str; 4] = [
+    "NodeMaintenance",
+    "NodeRollout",
+    "MutatingWebhookConfiguration",
+    "ValidatingWebhookConfiguration",
+];
+/// How many objects `is_new` remembers.
+const MAX_REPORTED: usize = 4096;
+
+/// Whether this is the metadata of a placeholder for an object that cannot be decoded.
+#[must_use]
+pub fn is_placeholder(metadata: &ObjectMeta) -> bool {
+    metadata.resource_version.as_deref() == Some(PLACEHOLDER_VERSION)
+}
+
+/// Which object cannot be decoded, and why. It has none of the object's content, and so may be logged.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Unreadable {
+    /// The object's kind.
+    pub kind: String,
+    /// Its namespace; empty if it has none.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    cause: String,
+}
+
+impl fmt::Display for Unreadable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = format!("{}/{}", self.namespace, self.name);
+        let object = format!("{} {}", self.kind, name.trim_matches('/'));
+        write!(f, "{} cannot be decoded: {}", object.trim_end(), self.cause)
+    }
+}
+
+impl std::error::Error for Unreadable {}
+
+impl From<Unreadable> for kube::Error {
+    fn from(unreadable: Unreadable) -> Self {
+        Self::SerdeError(serde::de::Error::custom(unreadable))
+    }
+}
+
+impl Unreadable {
+    /// Describes the object with this JSON, whose decoding has failed with `error`.
+    #[must_use]
+    pub fn new(kind: &str, json: &str, error: &serde_json::Error) -> Self {
+        let metadata = Members(json).below("metadata");
+        Self {
+            kind: kind.to_owned(),
+            namespace: metadata.get("namespace").unwrap_or_default(),
+            name: metadata.get("name").unwrap_or_default(),
+            cause: cause(error),
+        }
+    }
+
+    /// Whether this process has not asked about this object and cause before. Lists are repeated, and a report should not be.
+    #[must_use]
+    pub fn is_new(&self) -> bool {
+        static REPORTED: Mutex<BTreeSet<Unreadable>> = Mutex::new(BTreeSet::new());
+        let mut reported = crate::lock(&REPORTED);
+        if reported.len() > MAX_REPORTED {
+            reported.clear();
+        }
+        reported.insert(self.clone())
+    }
+
+    /// The JSON of a placeholder for this object, whose own JSON is `json`. `None` if it has no name, or its kind allows none.
+    ///
+    /// A placeholder has what is readable of the object's metadata, and of a pod's node and phase. So a pod stays on its node, and
+    /// a node is not ready. A PDB or a hook selects all pods of its namespace.
+    #[must_use]
+    pub fn placeholder(&self, json: &str) -> Option<String> {
+        if self.name.is_empty() || WITHOUT_PLACEHOLDER.contains(&self.kind.as_str()) {
+            return None;
+        }
+        let object = Members(json);
+        let metadata = object.below("metadata");
+        let metadata = ObjectMeta {
+            name: metadata.get("name"),
+            namespace: metadata.get("namespace"),
+            uid: metadata.get("uid"),
+            resource_version: Some(PLACEHOLDER_VERSION.to_owned()),
+            labels: metadata.get("labels"),
+            annotations: metadata.get("annotations"),
+            owner_references: metadata.get("ownerReferences"),
+            creation_timestamp: metadata.get("creationTimestamp"),
+            deletion_timestamp: metadata.get("deletionTimestamp"),
+            ..ObjectMeta::default()
+        };
+        let text = |parent, key| object.below(parent).get::<String>(key);
+        let mut placeholder = match self.kind.as_str() {
+            "Pod" => json!({
+                "spec": text("spec", "nodeName").map_or(json!({}), |node| json!({"nodeName": node})),
+                "status": {"phase": text("status", "phase").unwrap_or_else(|| "Unknown".to_owned())},
+            }),
+            "PodDisruptionBudget" => json!({"spec": {"selector": {}, "maxUnavailable": 0}}),
+            "EvictionHook" => json!({"spec": {"podSelector": {}, "onFailure": "Block"}}),
+            _ => json!({}),
+        };
+        placeholder
+            .as_object_mut()?
+            .insert("metadata".to_owned(), json!(metadata));
+        Some(placeholder.to_string())
+    }
+}
+
+/// The part of an error's message that cannot quote the object.
+fn cause(error: &serde_json::Error) -> String {
+    let message = error.to_string();
+    let has_expectation = ["invalid type: ", "invalid value: ", "invalid length "];
+    let safe = if error.is_syntax() || error.is_eof() || message.starts_with("missing field `") {
+        message
+    } else if has_expectation.iter().any(|start| message.starts_with(start))
+        && let Some((_, expected)) = message.rsplit_once(", expected ")
+    {
+        format!("a value is not of the expected type, {expected}")
+    } else {
+        "a value is invalid".to_owned()
+    };
+    // The position refers to a text that the reader never sees.
+    safe.split(" at line ").next().unwrap_or_default().to_owned()
+}
+
+/// A JSON map whose members are decoded one by one. Any other text has no members.
+#[derive(Clone, Copy)]
+pub(super) struct Members<'a>(pub(super) &'a str);
+
+impl Members<'_> {
+    pub(super) fn get<T: DeserializeOwned>(self, key: &str) -> Option<T> {
+        decode(member(self.0, key)?).ok()
+    }
+
+    fn below(self, key: &str) -> Self {
+        Self(member(self.0, key).unwrap_or_default())
+    }
+}

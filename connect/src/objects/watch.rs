@@ -1,0 +1,239 @@
+//! Watches, with the events, errors and retries of `kube::runtime::watcher`.
+//!
+//! That watcher decodes each event itself, and drops the text of one that fails. It could only be given the text of every event
+//! as a raw value, which would parse all ordinary objects twice.
+
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use futures_util::stream::{self, BoxStream};
+use futures_util::{AsyncBufReadExt as _, Stream, StreamExt as _};
+use http::HeaderValue;
+use http::header::ACCEPT_ENCODING;
+use kube::Resource;
+use kube::api::{ListParams, WatchEvent, WatchParams};
+use kube::core::Status;
+use kube::runtime::watcher::{self, Config, Error, Event, InitialListStrategy};
+use serde::de::{DeserializeOwned, IgnoredAny};
+use tokio::time::timeout;
+
+use super::api::{Api, ItemDecoder};
+use super::tokens::member;
+use super::unreadable::{Members, Unreadable, is_placeholder};
+
+/// The `timeoutSeconds` that kube sends by default.
+const WATCH_SECONDS: u32 = 290;
+/// A watch that is silent for this long beyond its `timeoutSeconds` has a dead connection.
+const IDLE_MARGIN: Duration = Duration::from_secs(5);
+/// The annotation of the bookmark that ends a streaming list.
+const END_OF_LIST: &str = "k8s.io/initial-events-end";
+
+type Events<K> = BoxStream<'static, kube::Result<WatchEvent<K>>>;
+
+impl<K: Clone + DeserializeOwned + Send + 'static> Api<K> {
+    /// Opens one watch.
+    ///
+    /// # Errors
+    /// The server cannot be reached, or rejects the watch.
+    pub async fn watch(&self, params: &WatchParams, version: &str) -> kube::Result<Events<K>> {
+        let request = if self.is_metadata {
+            self.requests.watch_metadata(params, version)
+        } else {
+            self.requests.watch(params, version)
+        };
+        let mut request = request.map_err(kube::Error::BuildRequest)?;
+        request
+            .headers_mut()
+            .insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        let lines = Box::pin(self.client.request_stream(request).await?).lines();
+        let decoder = self.decoder.clone();
+        // Read nothing after a failed read.
+        let lines = stream::unfold(Some(lines), |lines| async move {
+            let mut lines = lines?;
+            let line = lines.next().await?;
+            let rest = line.is_ok().then_some(lines);
+            Some((line, rest))
+        });
+        let events = lines.filter_map(move |line| {
+            std::future::ready(match line {
+                Ok(line) => event(&decoder, &line),
+                Err(error) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::UnexpectedEof) => None,
+                Err(error) => Some(Err(kube::Error::ReadEvents(error))),
+            })
+        });
+        Ok(events.boxed())
+    }
+
+    /// Lists and then watches, for ever. The caller must pause after an error. Replaces `kube::runtime::watcher`.
+    pub fn watcher(self, config: Config) -> impl Stream<Item = watcher::Result<Event<K>>> + Send
+    where
+        K: Resource,
+    {
+        let watcher = Watcher { api: self, config };
+        stream::unfold((watcher, State::Start), |(watcher, mut state)| async move {
+            loop {
+                let (event, next) = watcher.step(state).await;
+                state = next;
+                if let Some(event) = event {
+                    return Some((event, (watcher, state)));
+                }
+            }
+        })
+    }
+}
+
+/// Decodes a line of a watch; `None` if the connection has ended within the line.
+fn event<K: DeserializeOwned>(decoder: &ItemDecoder, line: &str) -> Option<kube::Result<WatchEvent<K>>> {
+    let error = match serde_json::from_str(line) {
+        Ok(event) => return Some(Ok(event)),
+        Err(error) => error,
+    };
+    if serde_json::from_str::<IgnoredAny>(line).is_err_and(|error| error.is_eof()) {
+        return None;
+    }
+    let type_: Option<String> = Members(line).get("type");
+    Some(match (type_.as_deref(), member(line, "object")) {
+        (Some("ADDED"), Some(json)) => decoder.item(json).map(WatchEvent::Added),
+        (Some("MODIFIED"), Some(json)) => decoder.item(json).map(WatchEvent::Modified),
+        (Some("DELETED"), Some(json)) => decoder.item(json).map(WatchEvent::Deleted),
+        _ => Err(match serde_json::from_str::<Status>(line) {
+            Ok(status) => kube::Error::Api(status.boxed()),
+            Err(_) => kube::Error::ReadEvents(io::Error::other(Unreadable::new("an event", "", &error))),
+        }),
+    })
+}
+
+enum State<K> {
+    Start,
+    /// The page of a list with this continue token is next.
+    Listing(Option<String>),
+    /// The items of a page are being delivered. The other state follows them.
+    Delivering(std::vec::IntoIter<K>, Box<Self>),
+    /// The last page was delivered, and had this resource version.
+    Listed(String),
+    /// A watch from this resource version is next.
+    Resuming(String),
+    /// A watch is open. It has no resource version to resume from while its streaming list is incomplete.
+    Watching(Option<String>, Events<K>),
+}
+
+type Step<K> = (Option<watcher::Result<Event<K>>>, State<K>);
+
+struct Watcher<K> {
+    api: Api<K>,
+    config: Config,
+}
+
+impl<K: Resource + Clone + DeserializeOwned + Send + 'static> Watcher<K> {
+    async fn step(&self, state: State<K>) -> Step<K> {
+        match state {
+            State::Start if self.config.initial_list_strategy == InitialListStrategy::StreamingList => {
+                Box::pin(self.open(None)).await
+            }
+            State::Start => (Some(Ok(Event::Init)), State::Listing(None)),
+            State::Listing(token) => Box::pin(self.list(token)).await,
+            State::Delivering(mut items, next) => match items.next() {
+                Some(item) => (Some(Ok(Event::InitApply(item))), State::Delivering(items, next)),
+                None => (None, *next),
+            },
+            State::Listed(version) => (Some(Ok(Event::InitDone)), State::Resuming(version)),
+            State::Resuming(version) => Box::pin(self.open(Some(version))).await,
+            State::Watching(version, mut events) => match timeout(self.idle_timeout(), events.next()).await {
+                Ok(Some(event)) => received(event, version, events),
+                Ok(None) | Err(_) => (None, version.map_or(State::Start, State::Resuming)),
+            },
+        }
+    }
+
+    fn idle_timeout(&self) -> Duration {
+        Duration::from_secs(self.config.timeout.unwrap_or(WATCH_SECONDS).into()) + IDLE_MARGIN
+    }
+
+    async fn list(&self, continue_token: Option<String>) -> Step<K> {
+        let params = ListParams {
+            label_selector: self.config.label_selector.clone(),
+            field_selector: self.config.field_selector.clone(),
+            limit: self.config.page_size,
+            continue_token,
+            ..ListParams::default()
+        };
+        let page = match self.api.list(&params).await {
+            Ok(page) => page,
+            Err(error) => return (Some(Err(Error::InitialListFailed(error))), State::Start),
+        };
+        let [token, version] = [page.metadata.continue_, page.metadata.resource_version]
+            .map(|text| text.filter(|text| !text.is_empty()));
+        let next = match (token, version) {
+            (Some(token), _) => State::Listing(Some(token)),
+            (None, Some(version)) => State::Listed(version),
+            (None, None) => return (Some(Err(Error::NoResourceVersion)), State::Start),
+        };
+        (None, State::Delivering(page.items.into_iter(), Box::new(next)))
+    }
+
+    /// Opens a watch from a resource version, or else a streaming list.
+    async fn open(&self, version: Option<String>) -> Step<K> {
+        let params = WatchParams {
+            label_selector: self.config.label_selector.clone(),
+            field_selector: self.config.field_selector.clone(),
+            timeout: self.config.timeout,
+            bookmarks: self.config.bookmarks,
+            send_initial_events: version.is_none(),
+        };
+        let watch = self.api.watch(&params, version.as_deref().unwrap_or("0"));
+        let error = match timeout(self.idle_timeout(), watch).await {
+            Ok(Ok(events)) => {
+                return (
+                    version.is_none().then_some(Ok(Event::Init)),
+                    State::Watching(version, events),
+                );
+            }
+            Ok(Err(error)) => Some(Err(Error::WatchStartFailed(error))),
+            Err(_) => None,
+        };
+        (error, version.map_or(State::Start, State::Resuming))
+    }
+}
+
+fn received<K: Resource>(
+    event: kube::Result<WatchEvent<K>>,
+    mut version: Option<String>,
+    events: Events<K>,
+) -> Step<K> {
+    let is_listed = version.is_some();
+    if let Ok(WatchEvent::Added(object) | WatchEvent::Modified(object) | WatchEvent::Deleted(object)) = &event
+        && is_listed
+        && !is_placeholder(object.meta())
+    {
+        version = object
+            .meta()
+            .resource_version
+            .clone()
+            .filter(|version| !version.is_empty());
+        if version.is_none() {
+            return (Some(Err(Error::NoResourceVersion)), State::Start);
+        }
+    }
+    let event = match event {
+        Ok(WatchEvent::Added(object) | WatchEvent::Modified(object)) if is_listed => {
+            Some(Ok(Event::Apply(object)))
+        }
+        Ok(WatchEvent::Added(object) | WatchEvent::Modified(object)) => Some(Ok(Event::InitApply(object))),
+        Ok(WatchEvent::Deleted(object)) => is_listed.then_some(Ok(Event::Delete(object))),
+        Ok(WatchEvent::Bookmark(bookmark)) => {
+            let ends_list = !is_listed && bookmark.metadata.annotations.contains_key(END_OF_LIST);
+            version = (is_listed || ends_list).then_some(bookmark.metadata.resource_version);
+            ends_list.then_some(Ok(Event::InitDone))
+        }
+        Ok(WatchEvent::Error(status)) if status.code == 410 => {
+            return (Some(Err(Error::WatchError(status))), State::Start);
+        }
+        Ok(WatchEvent::Error(status)) => Some(Err(Error::WatchError(status))),
+        // An unreadable object without a placeholder. List again, since going on would lose its change unnoticed.
+        Err(error @ kube::Error::SerdeError(_)) => {
+            return (Some(Err(Error::WatchFailed(error))), State::Start);
+        }
+        Err(error) => Some(Err(Error::WatchFailed(error))),
+    };
+    (event, State::Watching(version, events))
+}
