@@ -1,8 +1,24 @@
-//! Formats times and durations for messages.
+//! Formats times and durations for messages, and tells whether a time on an object is recent.
 
 use drydock_machinery::table::time_since;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+/// No clock of a working cluster is further ahead of another.
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_hours(24);
+
+/// Whether `moment` lies further in the future than a difference of clocks can explain. Whoever writes an object can choose its
+/// times, and such a time says nothing about when something has happened.
+#[must_use]
+pub fn is_far_future(moment: Timestamp, now: Timestamp) -> bool {
+    moment.duration_since(now) > MAX_CLOCK_SKEW
+}
+
+/// Whether `moment` was less than `limit` ago. A time in the far future is not recent, or it would stay so for ever.
+#[must_use]
+pub fn is_recent(moment: Timestamp, now: Timestamp, limit: SignedDuration) -> bool {
+    now.duration_since(moment) < limit && !is_far_future(moment, now)
+}
 
 /// How long ago `moment` was, as `kubectl` prints ages; `?` if `moment` is `None`.
 #[must_use]
@@ -36,6 +52,19 @@ pub fn timestamp(time: Option<&Time>) -> Option<Timestamp> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_is_recent_despite_clock_skew_but_not_in_the_far_future() {
+        let now = Timestamp::from_second(1000).unwrap();
+        for (age, expected) in [(60, false), (59, true), (-3600, true), (-90_000, false)] {
+            let moment = now - SignedDuration::from_secs(age);
+            assert_eq!(
+                is_recent(moment, now, SignedDuration::from_mins(1)),
+                expected,
+                "{age}"
+            );
+        }
+    }
 
     #[test]
     fn times_are_told_from_now() {

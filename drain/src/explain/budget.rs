@@ -160,7 +160,8 @@ fn recovery(facts: &Facts<'_>, pod: &Pod, budget: &PodDisruptionBudget) -> Optio
     // list pods.
     let mut conditions = budget.status.as_ref()?.conditions.iter().flatten();
     let is_new = conditions.any(|one| {
-        one.type_ == "DisruptionAllowed" && now.duration_since(one.last_transition_time.0) < LONG_WAIT
+        one.type_ == "DisruptionAllowed"
+            && crate::times::is_recent(one.last_transition_time.0, now, LONG_WAIT)
     });
     wait("the PDB lost a healthy pod only in the last few minutes, and a replacement may be on its way")
         .filter(|_| is_new && selected.iter().all(|one| pod_fields::is_ready(one)))

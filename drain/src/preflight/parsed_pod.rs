@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use drydock_client::evictionrequest::DEPLOYMENT_INTERCEPTOR;
+use drydock_machinery::codec;
 use drydock_machinery::interceptors::Declarations;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{FieldsV1, ObjectMeta};
@@ -66,7 +67,8 @@ impl ParsedPod {
     /// The whole pod, as input for CEL expressions. Each call parses the JSON again.
     #[must_use]
     pub fn object(&self) -> Value {
-        serde_json::from_str(&self.json).unwrap_or_default()
+        // Not `serde_json::from_str`, which gives one key of a map a meaning of its own.
+        codec::json::decode(self.json.as_bytes()).map_or(Value::Null, |decoded| decoded.value)
     }
 
     /// The fields of [`Self::object`] that determine the pod's interceptors, as long as no CEL expression has to be evaluated.
