@@ -330,9 +330,10 @@ impl<F: FnMut(&mut Value) -> Result<(), ApiError> + Send> Change for Edit<F> {
 /// # Errors
 /// 500 for a value that cannot be decoded.
 pub(crate) fn read(key: &Key, entry: &Entry) -> Result<Value, ApiError> {
-    let mut object: Value = serde_json::from_slice(&entry.value.bytes).map_err(|error| {
+    let decoded = drydock_machinery::codec::json::decode(&entry.value.bytes).map_err(|error| {
         ApiError::storage_read(format!("the stored object {key} cannot be decoded")).because(error)
     })?;
+    let mut object = decoded.value;
     let Revision(revision) = entry.modified;
     set(
         member_mut(&mut object, "metadata"),

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 
 use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
+use drydock_connect::objects::decode_value;
 use drydock_machinery::interceptors::hook::Selection;
 use drydock_machinery::interceptors::rule::Rule;
 use drydock_machinery::interceptors::{Declarations, RuleSource, resolve};
@@ -210,7 +211,7 @@ async fn labelled_namespace(host: &dyn Host, name: &str) -> Result<KubeNamespace
 /// Reads the whole Namespace for CEL conditions; `None` if it is missing or cannot be decoded.
 async fn complete_namespace(host: &dyn Host, name: &str) -> Result<Option<KubeNamespace>, ApiError> {
     let object = read_namespace(host, name).await?;
-    Ok(object.and_then(|object| serde_json::from_value(object).ok()))
+    Ok(object.and_then(|object| decode_value(&object).ok()))
 }
 
 /// Whether the pod belongs to a Workload or `PodGroup`. The controller reads the disruption mode of a `PodGroup`, and this

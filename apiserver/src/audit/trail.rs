@@ -386,7 +386,7 @@ fn response_json(body: &ResponseContents, omit_managed_fields: bool) -> Option<B
     let bytes = body.chunks.concat();
     let decoded: Value = match body.media_type.as_str() {
         "application/json" if !omit_managed_fields => return raw(compact_json(&bytes)),
-        "application/json" => serde_json::from_slice(&bytes).ok()?,
+        "application/json" => drydock_machinery::codec::json::decode(&bytes).ok()?.value,
         "application/yaml" => yaml::decode(&bytes).ok()?.value,
         "application/cbor" => cbor::decode(&bytes).ok()?,
         protobuf::MEDIA_TYPE => protobuf::decode(&bytes, body.message?, None).ok()?,
@@ -400,7 +400,9 @@ fn response_json(body: &ResponseContents, omit_managed_fields: bool) -> Option<B
 }
 
 fn raw(json: Vec<u8>) -> Option<Box<RawValue>> {
-    RawValue::from_string(String::from_utf8(json).ok()?).ok()
+    // `RawValue` rejects one key of a map. A client must not keep its object out of the log with that key.
+    let json = String::from_utf8(json).ok()?;
+    drydock_connect::objects::decode_with(&json, |json| RawValue::from_string(json.to_owned())).ok()
 }
 
 fn agent(headers: &HeaderMap) -> String {

@@ -15,6 +15,7 @@ mod settings;
 
 use std::{fmt, panic::AssertUnwindSafe, path::Path, sync::Arc, time::Duration};
 
+use drydock_connect::objects::{self, Api};
 use drydock_connect::{Options, Protocol, Target};
 use drydock_machinery::clock::Clock;
 use futures_util::{FutureExt, future::BoxFuture};
@@ -23,7 +24,7 @@ use k8s_openapi::api::{
     core::v1::{Namespace as KubeNamespace, Node},
     events::v1::Event as KubeEvent,
 };
-use kube::{Api, Client, api::PostParams, core::PartialObjectMeta};
+use kube::{Client, api::PostParams, core::PartialObjectMeta};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{
@@ -252,11 +253,17 @@ impl Host for KubeHost {
             if !self.namespaces.is_synced() {
                 return Err(HostError::NotSynced("namespaces"));
             }
-            if let Some(namespace) = self.namespaces.get(name) {
+            // A placeholder may lack labels, and so match a policy's exemption. The read below then fails with the cause.
+            let cached = || {
+                self.namespaces
+                    .get(name)
+                    .filter(|namespace| !namespace.is_placeholder)
+            };
+            if let Some(namespace) = cached() {
                 return Ok(namespace.state());
             }
             sleep(NEW_NAMESPACE_WAIT).await;
-            if let Some(namespace) = self.namespaces.get(name) {
+            if let Some(namespace) = cached() {
                 return Ok(namespace.state());
             }
             let api = Api::<PartialObjectMeta<KubeNamespace>>::all(self.client.clone());
@@ -286,7 +293,7 @@ impl Host for KubeHost {
             let request = Request::get(path)
                 .body(Vec::new())
                 .map_err(|error| HostError::Unreachable(Arc::new(error)))?;
-            match with_timeout(self.client.request::<Value>(request)).await {
+            match with_timeout(objects::request(&self.client, request)).await {
                 Ok(pod) => Ok(Some(pod)),
                 Err(HostError::Status { code: 404, .. }) => Ok(None),
                 Err(error) => Err(error),
@@ -297,14 +304,8 @@ impl Host for KubeHost {
 
     fn nodes(&self) -> BoxFuture<'_, Result<Arc<[NodeMetadata]>, HostError>> {
         let result = if self.nodes.is_synced() {
-            let mut nodes: Vec<NodeMetadata> = self
-                .nodes
-                .lock()
-                .values()
-                .map(|node| NodeMetadata::clone(node))
-                .collect();
-            nodes.sort_by(|one, other| one.name.cmp(&other.name));
-            Ok(nodes.into())
+            let nodes = self.nodes.lock();
+            Ok(nodes.values().map(|node| NodeMetadata::clone(node)).collect())
         } else {
             Err(HostError::NotSynced("nodes"))
         };
@@ -316,7 +317,7 @@ impl Host for KubeHost {
             let request = Request::get("/apis/apiregistration.k8s.io/v1/apiservices")
                 .body(Vec::new())
                 .map_err(|error| HostError::Unreachable(Arc::new(error)))?;
-            let list: ApiServices = with_timeout(self.client.request(request)).await?;
+            let list: ApiServices = with_timeout(objects::request(&self.client, request)).await?;
             let local = list
                 .items
                 .into_iter()

@@ -172,8 +172,9 @@ impl Resource {
     pub fn decode(&self, value: &drydock_storage::Value) -> Result<Value, ApiError> {
         let storage = self.storage_version();
         let undecodable = || ApiError::storage_read("a stored object cannot be decoded");
-        let object: Value =
-            serde_json::from_slice(&value.bytes).map_err(|error| undecodable().because(error))?;
+        // Not `serde_json::from_slice`, which gives one key of a map a meaning of its own. Clients choose the keys.
+        let decoded = drydock_machinery::codec::json::decode(&value.bytes);
+        let object = decoded.map_err(|error| undecodable().because(error))?.value;
         if value.form == storage.api_version {
             return Ok(object);
         }

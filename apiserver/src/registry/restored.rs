@@ -7,9 +7,9 @@
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
+use drydock_connect::objects::decode_value;
 use drydock_proto::kinds::{evictionrequest, nodemaintenance, noderollout};
 use jiff::Timestamp;
-use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::metadata::{metadata_mut, time_text};
@@ -63,7 +63,7 @@ pub(super) fn annotate_if_updated_by_velero(kind: &str, new: &mut Value, old: &V
 fn annotation(kind: &str, object: &Value) -> Option<&'static str> {
     if kind == nodemaintenance::KIND.kind {
         let is_complete =
-            NodeMaintenance::deserialize(object).is_ok_and(|it| it.spec.stage == Stage::Complete);
+            decode_value::<NodeMaintenance>(object).is_ok_and(|it| it.spec.stage == Stage::Complete);
         (!is_complete).then_some(nodemaintenance::RESTORED_ANNOTATION)
     } else if kind == noderollout::KIND.kind {
         let conditions = object
@@ -75,7 +75,7 @@ fn annotation(kind: &str, object: &Value) -> Option<&'static str> {
             .any(|it| it["type"] == noderollout::COMPLETE && it["status"] == "True");
         (!is_complete).then_some(nodemaintenance::RESTORED_ANNOTATION)
     } else if kind == evictionrequest::KIND.kind {
-        let is_finished = EvictionRequest::deserialize(object).is_ok_and(|it| it.is_finished());
+        let is_finished = decode_value::<EvictionRequest>(object).is_ok_and(|it| it.is_finished());
         (!is_finished).then_some(evictionrequest::RESTORED_ANNOTATION)
     } else {
         None

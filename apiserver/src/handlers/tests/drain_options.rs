@@ -5,7 +5,7 @@ use super::versions::{EVACUATIONS, causes};
 use super::*;
 
 const NOON: &str = "2026-06-01T12:00:00Z";
-const MAINTENANCES: Sample = Sample::new(
+pub(super) const MAINTENANCES: Sample = Sample::new(
     &crate::registry::nodemaintenance::REGISTRATION,
     "/apis/coordination.k8s.io/v1alpha3/nodemaintenances",
 );

@@ -12,6 +12,7 @@ mod limits;
 mod lists;
 mod namespaces;
 mod objects;
+mod odd_objects;
 mod reports;
 mod sealed;
 mod served_versions;

@@ -1,20 +1,17 @@
 //! Lists and watches all objects of a kind, in the first of its versions that kube-apiserver serves.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Weak},
     time::Duration,
 };
 
+use drydock_connect::objects::{self, Api, Reflector};
 use futures_util::StreamExt;
 use http::Request;
 use kube::{
-    Api, Client,
+    Client,
     core::{ApiResource, DynamicObject, GroupVersionKind, TypeMeta},
-    runtime::{
-        WatchStreamExt,
-        watcher::{self, Event},
-    },
+    runtime::{WatchStreamExt, watcher},
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -98,7 +95,7 @@ async fn get<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Option<
     let request = Request::get(path)
         .body(Vec::new())
         .map_err(|error| HostError::Unreachable(Arc::new(error)))?;
-    match with_timeout(client.request(request)).await {
+    match with_timeout(objects::request(client, request)).await {
         Ok(found) => Ok(Some(found)),
         Err(HostError::Status { code: 404, .. }) => Ok(None),
         Err(error) => Err(error),
@@ -158,56 +155,13 @@ pub(super) async fn read(
     get(client, &path).await
 }
 
-/// The key of an object among those of its kind: namespace and name.
-type Key = (String, String);
-
-fn keyed(mut object: DynamicObject, resource: &ApiResource) -> Option<(Key, Arc<Value>)> {
-    let key = (
-        object.metadata.namespace.clone().unwrap_or_default(),
-        object.metadata.name.clone().unwrap_or_default(),
-    );
+fn value_of(mut object: DynamicObject, resource: &ApiResource) -> Option<Arc<Value>> {
     // Fill in `apiVersion` and `kind`, which the items of a list response lack if their kind is built in.
     object.types.get_or_insert_with(|| TypeMeta {
         api_version: resource.api_version.clone(),
         kind: resource.kind.clone(),
     });
-    let object = serde_json::to_value(object).ok()?;
-    Some((key, Arc::new(object)))
-}
-
-/// The objects of a kind, built up from watch events and sorted by namespace and name.
-#[derive(Default)]
-struct ReflectorState {
-    current: BTreeMap<Key, Arc<Value>>,
-    /// The objects received so far from a list that is still in progress.
-    listing: BTreeMap<Key, Arc<Value>>,
-}
-
-impl ReflectorState {
-    /// Applies a watch event. Returns whether `current` may have changed.
-    fn apply(&mut self, event: Event<DynamicObject>, resource: &ApiResource) -> bool {
-        match event {
-            Event::Init => {
-                self.listing.clear();
-                false
-            }
-            Event::InitApply(object) => {
-                self.listing.extend(keyed(object, resource));
-                false
-            }
-            Event::InitDone => {
-                self.current = std::mem::take(&mut self.listing);
-                true
-            }
-            Event::Apply(object) => {
-                self.current.extend(keyed(object, resource));
-                true
-            }
-            Event::Delete(object) => keyed(object, resource)
-                .and_then(|(key, _)| self.current.remove(&key))
-                .is_some(),
-        }
-    }
+    serde_json::to_value(object).ok().map(Arc::new)
 }
 
 /// Keeps the cache `followed` up to date, until the cache is dropped or kube-apiserver stops serving this version of the kind.
@@ -216,9 +170,9 @@ impl ReflectorState {
 /// cache, because each update copies the list of all objects.
 async fn watch(api: Api<DynamicObject>, resource: &ApiResource, followed: &Weak<KindCache>) {
     let config = watcher::Config::default().timeout(WATCH_SECONDS);
-    let events = watcher::watcher(api, config).default_backoff().boxed();
+    let events = api.watcher(config).default_backoff().boxed();
     let mut events = events.ready_chunks(EVENTS_AT_ONCE);
-    let mut mirror = ReflectorState::default();
+    let mut mirror = Reflector::default();
     while let Some(together) = events.next().await {
         let Some(followed) = followed.upgrade() else {
             return;
@@ -227,7 +181,7 @@ async fn watch(api: Api<DynamicObject>, resource: &ApiResource, followed: &Weak<
         let mut is_gone = false;
         for event in together {
             match event {
-                Ok(event) => changed |= mirror.apply(event, resource),
+                Ok(event) => changed |= mirror.apply(event, |object| value_of(object, resource)),
                 Err(error) => {
                     report(&followed, resource, &error);
                     is_gone |= status_code(&error) == Some(404);
@@ -235,7 +189,7 @@ async fn watch(api: Api<DynamicObject>, resource: &ApiResource, followed: &Weak<
             }
         }
         if changed {
-            followed.replace(mirror.current.values().cloned().collect());
+            followed.replace(mirror.values().cloned().collect());
         }
         if is_gone {
             return;
@@ -279,39 +233,12 @@ mod tests {
 
     use super::*;
 
-    fn object(name: &str) -> DynamicObject {
-        serde_json::from_value(json!({"metadata": {"name": name}})).unwrap()
-    }
-
     #[test]
-    fn objects_are_those_of_the_last_complete_list_and_the_events_after_it() {
-        let resource = ApiResource {
-            group: "g".to_owned(),
-            version: "v1".to_owned(),
-            api_version: "g/v1".to_owned(),
-            kind: "Thing".to_owned(),
-            plural: "things".to_owned(),
-        };
-        let mut mirror = ReflectorState::default();
-        for (event, changes, expected) in [
-            (Event::Init, false, &[][..]),
-            (Event::InitApply(object("b")), false, &[]),
-            (Event::InitApply(object("a")), false, &[]),
-            (Event::InitDone, true, &["a", "b"]),
-            (Event::Delete(object("c")), false, &["a", "b"]),
-            (Event::Apply(object("aa")), true, &["a", "aa", "b"]),
-            (Event::Delete(object("b")), true, &["a", "aa"]),
-            (Event::Init, false, &["a", "aa"]),
-            (Event::InitApply(object("z")), false, &["a", "aa"]),
-            (Event::InitDone, true, &["z"]),
-        ] {
-            assert_eq!(mirror.apply(event, &resource), changes);
-            let names: Vec<&str> = mirror.current.keys().map(|(_, name)| name.as_str()).collect();
-            assert_eq!(names, expected);
-        }
-        let found = mirror.current.values().next().unwrap();
+    fn an_item_of_a_list_gets_its_api_version_and_kind() {
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("g", "v1", "Thing"));
+        let object = serde_json::from_value(json!({"metadata": {"name": "z"}})).unwrap();
         assert_eq!(
-            **found,
+            *value_of(object, &resource).unwrap(),
             json!({"apiVersion": "g/v1", "kind": "Thing", "metadata": {"name": "z"}})
         );
     }

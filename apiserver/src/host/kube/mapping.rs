@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use drydock_connect::objects;
 use http::Request;
 use kube::Client;
 use serde::Deserialize;
@@ -104,7 +105,7 @@ async fn discover(client: &Client, api_version: &str) -> Result<Arc<[DiscoveredR
     let request = Request::get(path)
         .body(Vec::new())
         .map_err(|error| HostError::Unreachable(Arc::new(error)))?;
-    match with_timeout(client.request::<DiscoveredResourceList>(request)).await {
+    match with_timeout(objects::request::<DiscoveredResourceList>(client, request)).await {
         Ok(list) => Ok(list.resources.into()),
         Err(HostError::Status { code: 404, .. }) => Ok(Arc::default()),
         Err(error) => Err(error),

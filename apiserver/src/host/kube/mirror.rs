@@ -1,15 +1,14 @@
 //! Watch caches ("mirrors") of the cluster's namespaces and nodes, with metadata only.
 
 use std::{
-    collections::{BTreeMap, HashMap},
-    fmt,
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use drydock_connect::objects::{Api, Reflector, is_placeholder};
 use futures_util::{Stream, StreamExt};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::{
-    Api,
     core::PartialObjectMeta,
     runtime::{
         WatchStreamExt,
@@ -17,47 +16,39 @@ use kube::{
     },
 };
 
-use crate::{
-    health::OnceFlag,
-    host::{Namespace, NodeMetadata},
-};
+use crate::host::{Namespace, NodeMetadata};
 
 /// The `timeoutSeconds` of a watch, which kube-apiserver enforces. If a watch stays silent for a few seconds beyond this time,
 /// the `kube` crate assumes that the connection is dead, and reconnects.
 pub(super) const WATCH_SECONDS: u32 = 290;
 
 /// A watch cache of cluster-scoped objects, by name.
-pub(super) struct ClusterObjectCache<T> {
-    objects: Mutex<HashMap<String, Arc<T>>>,
-    synced: OnceFlag,
-}
+pub(super) struct ClusterObjectCache<T>(Mutex<Reflector<Arc<T>>>);
 
 impl<T> Default for ClusterObjectCache<T> {
     fn default() -> Self {
-        Self {
-            objects: Mutex::default(),
-            synced: OnceFlag::default(),
-        }
+        Self(Mutex::default())
     }
 }
 
 impl<T> ClusterObjectCache<T> {
     /// Whether the first list is complete.
     pub(super) fn is_synced(&self) -> bool {
-        self.synced.is_set()
+        self.lock().is_synced()
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, HashMap<String, Arc<T>>> {
-        self.objects.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn lock(&self) -> MutexGuard<'_, Reflector<Arc<T>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn get(&self, name: &str) -> Option<Arc<T>> {
-        self.lock().get(name).cloned()
+        self.lock().get("", name).cloned()
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub(super) struct MirroredNamespace {
+    pub(super) is_placeholder: bool,
     pub(super) uid: Option<String>,
     terminating: bool,
     labels: Arc<BTreeMap<String, String>>,
@@ -76,6 +67,7 @@ impl MirroredNamespace {
 
 pub(super) fn mirrored_namespace(metadata: ObjectMeta) -> MirroredNamespace {
     MirroredNamespace {
+        is_placeholder: is_placeholder(&metadata),
         uid: metadata.uid,
         terminating: metadata.deletion_timestamp.is_some(),
         labels: Arc::new(metadata.labels.unwrap_or_default()),
@@ -94,52 +86,26 @@ pub(super) type Events<K> =
 
 pub(super) fn watch_all<K>(api: Api<PartialObjectMeta<K>>) -> Events<K>
 where
-    K: kube::Resource<DynamicType = ()>
-        + Clone
-        + fmt::Debug
-        + Send
-        + Sync
-        + serde::de::DeserializeOwned
-        + 'static,
+    K: kube::Resource<DynamicType = ()> + Clone + Send + serde::de::DeserializeOwned + 'static,
 {
-    watcher::watcher(api, watcher::Config::default().timeout(WATCH_SECONDS))
+    api.watcher(watcher::Config::default().timeout(WATCH_SECONDS))
         .default_backoff()
         .boxed()
 }
 
-/// Applies the watch `events` to the cache `mirror`. A list fills a separate map, which replaces the cache's contents once the
-/// list is complete, so readers never see a partial list.
-pub(super) async fn mirror<K, T>(
+/// Applies the watch `events` to the cache `mirror`.
+pub(super) async fn mirror<K: kube::Resource, T: PartialEq>(
     mut events: Events<K>,
     mirror: Arc<ClusterObjectCache<T>>,
     what: &'static str,
     convert: fn(ObjectMeta) -> T,
 ) {
-    let mut listing = HashMap::new();
-    let entry = |object: PartialObjectMeta<K>| {
-        let name = object.metadata.name.clone().unwrap_or_default();
-        (name, Arc::new(convert(object.metadata)))
-    };
     while let Some(event) = events.next().await {
         match event {
-            Ok(Event::Init) => listing.clear(),
-            Ok(Event::InitApply(object)) => {
-                let (name, object) = entry(object);
-                listing.insert(name, object);
-            }
-            Ok(Event::InitDone) => {
-                *mirror.lock() = std::mem::take(&mut listing);
-                mirror.synced.set();
-                tracing::debug!(what, "informer cache is synced");
-            }
-            Ok(Event::Apply(object)) => {
-                let (name, object) = entry(object);
-                mirror.lock().insert(name, object);
-            }
-            Ok(Event::Delete(object)) => {
+            Ok(event) => {
                 mirror
                     .lock()
-                    .remove(object.metadata.name.as_deref().unwrap_or_default());
+                    .apply(event, |object| Some(Arc::new(convert(object.metadata))));
             }
             Err(error) => tracing::warn!(what, %error, "watching kube-apiserver failed"),
         }
@@ -195,7 +161,7 @@ mod tests {
             .await
             .unwrap();
         settled().await;
-        assert!(copy.get("a").is_none() && !copy.synced.is_set());
+        assert!(copy.get("a").is_none() && !copy.is_synced());
         events.send(Event::InitDone).await.unwrap();
         settled().await;
         tokio::task::yield_now().await;

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use drydock_connect::objects;
 use http::Request;
 use kube::Client;
 use serde::Deserialize;
@@ -51,7 +52,9 @@ pub(super) async fn post_review(
                 .map_err(|error| HostError::Unreachable(Arc::new(error)))?;
             propagate(request.headers_mut());
             let before = Instant::now();
-            let result = client.request::<Value>(request).await.map_err(host_error);
+            let result = objects::request::<Value>(client, request)
+                .await
+                .map_err(host_error);
             let code = match &result {
                 Ok(_) => Some(201),
                 Err(HostError::Status { code, .. }) => Some(*code),

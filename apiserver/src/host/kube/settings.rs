@@ -6,10 +6,11 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
+use drydock_connect::objects::Api;
 use futures_util::StreamExt;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{
-    Api, Client,
+    Client,
     runtime::{
         WatchStreamExt,
         watcher::{self, Event},
@@ -78,7 +79,7 @@ impl AuthenticationSettings {
         let only = watcher::Config::default()
             .timeout(WATCH_SECONDS)
             .fields(&format!("metadata.name={}", published::NAME));
-        let mut maps = watcher::watcher(maps, only).default_backoff().boxed();
+        let mut maps = maps.watcher(only).default_backoff().boxed();
         let mut poll = tokio::time::interval(FILE_POLL_INTERVAL);
         loop {
             tokio::select! {

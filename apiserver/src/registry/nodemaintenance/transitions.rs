@@ -6,11 +6,12 @@
 use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::{
-    Blocker, MAX_BLOCKER_MESSAGE_BYTES, MAX_BLOCKERS, MAX_CORDONED_BEFORE, NodeMaintenanceSpec,
-    NodeMaintenanceStatus, Stage, StageStatus,
+    Blocker, DrainPlanEntry, MAX_BLOCKER_MESSAGE_BYTES, MAX_BLOCKERS, MAX_CORDONED_BEFORE,
+    NodeMaintenanceSpec, NodeMaintenanceStatus, Stage, StageStatus,
 };
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath, quoted};
 use drydock_machinery::names::dns_subdomain_errors;
+use drydock_machinery::selector::label::validate_label_selector;
 use serde_json::{Value, json};
 
 use super::options;
@@ -68,6 +69,11 @@ pub(super) fn validate_status_change(new: &NodeMaintenanceStatus, old: &NodeMain
     );
     if let Some(drain) = &new.drain_status {
         let path = path.child("drainStatus");
+        errors.extend(target_errors(
+            &drain.reached_drain_targets,
+            old.drain_status.as_ref().map(|old| &*old.reached_drain_targets),
+            &path.child("reachedDrainTargets"),
+        ));
         errors.extend(negative_error(
             &path.child("podsPendingEvictionRequest"),
             drain.pods_pending_eviction_request,
@@ -82,6 +88,11 @@ pub(super) fn validate_status_change(new: &NodeMaintenanceStatus, old: &NodeMain
             return errors;
         }
         let path = path.child("nodeStatuses").index(index);
+        errors.extend(target_errors(
+            &node.drain_targets,
+            old.node_statuses.get(index).map(|old| &*old.drain_targets),
+            &path.child("drainTargets"),
+        ));
         if node.node_ref.name.is_empty() {
             errors.push(FieldError::required(&path.child("nodeRef").child("name"), ""));
         }
@@ -108,6 +119,23 @@ pub(super) fn validate_status_change(new: &NodeMaintenanceStatus, old: &NodeMain
     ));
     errors.extend(blocker_errors(&new.blockers, &path.child("blockers")));
     errors.extend(validate_conditions(&new.conditions, &path.child("conditions")));
+    errors
+}
+
+/// The errors of the selectors in a list of drain targets. An unchanged list passes, since a stored one may be invalid.
+fn target_errors(new: &[DrainPlanEntry], old: Option<&[DrainPlanEntry]>, path: &FieldPath) -> ErrorList {
+    let mut errors = ErrorList::new();
+    if old == Some(new) {
+        return errors;
+    }
+    for (index, entry) in new.iter().enumerate() {
+        if let Some(selector) = entry.pod_selector.as_ref().filter(|_| !errors.is_full()) {
+            errors.extend(validate_label_selector(
+                selector,
+                &path.index(index).child("podSelector"),
+            ));
+        }
+    }
     errors
 }
 

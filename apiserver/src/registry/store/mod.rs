@@ -30,6 +30,7 @@ mod update;
 
 use std::sync::Arc;
 
+use drydock_connect::objects::decode_value;
 use drydock_machinery::apply::managed_fields::{self, Writer, default_manager, record_update};
 use drydock_machinery::clock::Clock;
 use drydock_machinery::field_error::ErrorList;
@@ -323,7 +324,7 @@ impl<S: Store> ResourceStore<S> {
     pub async fn objects<T: DeserializeOwned + Send>(&self, scope: Scope) -> Result<Vec<T>, ApiError> {
         let read = |object: &CachedObject| {
             let value = self.decode(object.key(), &object.entry().value)?;
-            serde_json::from_value(value).map_err(|error| {
+            decode_value(&value).map_err(|error| {
                 ApiError::storage_read(format!("the stored object {} has another shape", object.key()))
                     .because(error)
             })
