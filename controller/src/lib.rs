@@ -43,5 +43,8 @@ pub mod history;
 pub mod integrations;
 pub mod interceptors;
 pub mod last_checks;
+#[cfg(test)]
+#[path = "../../connect/src/objects/odd_values.rs"]
+mod odd_values;
 pub mod registry;
 pub mod runtime;

@@ -1,5 +1,7 @@
 //! Tests that register all controllers together, against a fake API server.
 
+mod odd_objects;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -82,8 +82,8 @@ impl Context {
 #[cfg(test)]
 mod tests {
     use drydock_client::noderollout::NodeRollout;
+    use drydock_connect::objects::Api;
     use drydock_machinery::clock::SystemClock;
-    use kube::Api;
     use serde_json::json;
 
     use super::*;
@@ -96,7 +96,7 @@ mod tests {
             let (clients, _) = api_double(move |_| failure(code, "Failed", "too large", json!({})));
             let clock: Arc<dyn Clock> = Arc::new(SystemClock);
             let (recorder, queued) = EventRecorder::new(Arc::clone(&clock), "test");
-            let written = call(Api::<NodeRollout>::all(clients.drydock.clone()).get_status("pool")).await;
+            let written = call(Api::<NodeRollout>::all(clients.drydock.clone()).get("pool")).await;
             let context = Context {
                 stores: empty_stores(),
                 clients,

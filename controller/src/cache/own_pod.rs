@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drydock_connect::objects::Api;
 use k8s_openapi::api::core::v1::ObjectReference;
-use kube::Api;
 use tokio::time::{sleep, timeout};
 
 use crate::cache::context::Context;

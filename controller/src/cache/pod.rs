@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use drydock_connect::objects::Api;
 use drydock_drain::busy::{self, DoNotEvict};
 use drydock_drain::pods::{self, CordonBypass, MIRROR_ANNOTATION};
 use drydock_drain::scheduling_gate::DRAIN_ANNOTATION;
@@ -12,8 +13,8 @@ use drydock_machinery::excerpt;
 use drydock_machinery::interceptors::{declares_interceptors, is_misspelled_key};
 use k8s_openapi::api::core::v1::{self, ContainerState, PersistentVolumeClaimVolumeSource, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
+use kube::Client;
 use kube::api::{ApiResource, DynamicObject};
-use kube::{Api, Client};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 

@@ -6,9 +6,10 @@
 use std::collections::HashMap;
 use std::sync::Mutex;
 
+use drydock_connect::objects::Api;
 use drydock_drain::groups::{VERSIONS, is_disrupted_together};
+use kube::Client;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
-use kube::{Api, Client};
 
 use super::pod::Pod;
 use crate::runtime::api::{Error, call};

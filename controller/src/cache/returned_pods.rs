@@ -1,7 +1,8 @@
 //! Checks whether a pod really exists when it is still in the cache after its eviction. The cache may just lag, or a restore of
 //! etcd may have [brought the pod back](drydock_drain::returned_pods).
 
-use kube::{Api, Client};
+use drydock_connect::objects::Api;
+use kube::Client;
 
 use super::pod::Pod;
 use crate::runtime::api::{Error, find};

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use drydock_drain::node_drain::is_being_drained;
+use drydock_drain::times;
 use jiff::{SignedDuration, Timestamp};
 
 use super::pod::Pod;
@@ -39,7 +40,7 @@ pub(crate) fn component(pod: &Pod) -> Option<&str> {
 /// Whether the pod is unready, or became ready so recently that kube-apiserver may not reach it yet.
 fn may_be_unreachable(pod: &Pod, now: Timestamp) -> bool {
     pod.ready_since()
-        .is_none_or(|since| now.duration_since(since) < FAIL_OPEN_TIMEOUT)
+        .is_none_or(|since| times::is_recent(since, now, FAIL_OPEN_TIMEOUT))
 }
 
 impl Stores {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use drydock_connect::objects::Api;
 use drydock_drain::history::{CONFIG_MAP, History, UnreadableHistory};
 use k8s_openapi::api::core::v1::{ConfigMap, ObjectReference};
+use kube::Client;
 use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
-use kube::{Api, Client};
 use serde_json::json;
 
 use crate::runtime::api::{self, call};

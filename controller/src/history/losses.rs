@@ -10,6 +10,7 @@ use std::sync::Arc;
 use drydock_drain::history::{
     AffectedWorkload, AvailabilityTracker, DrainedNode, IndirectLoss, Outcome, WorkloadRef,
 };
+use drydock_drain::times;
 use jiff::{SignedDuration, Timestamp};
 
 use super::drained_nodes::DrainedNodes;
@@ -61,9 +62,9 @@ impl ClusterSnapshot<'_> {
                 let id = WorkloadRef::of(&pod.metadata).id();
                 scan.drained.entry(id).or_default().insert(node.clone());
             }
-            let is_new = pod
-                .bound_at
-                .is_some_and(|at| self.now.duration_since(at) <= JUST_BOUND);
+            let is_new = pod.bound_at.is_some_and(|at| {
+                self.now.duration_since(at) <= JUST_BOUND && !times::is_far_future(at, self.now)
+            });
             if (node.is_none() || is_new) && !pod.is_terminating() {
                 let node = node
                     .cloned()

@@ -1,10 +1,11 @@
 //! Reads a workload's scale subresource for the history of drains. A failed read is tolerated: the history needs only pods and
 //! nodes.
 
+use drydock_connect::objects::Api;
 use drydock_drain::history::{WantsReplicas, WorkloadRef};
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::autoscaling::v1::Scale;
-use kube::{Api, Client};
+use kube::Client;
 
 use crate::cache::stores::Stores;
 use crate::runtime::api::{Error, call};

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use drydock_connect::objects::{self, Unreadable};
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Body;
@@ -79,7 +80,7 @@ pub(super) enum InvalidReview {
     #[error("the body could not be read, or has more than {MAX_BODY_BYTES} bytes")]
     Body,
     #[error("the body is not an AdmissionReview: {0}")]
-    Json(#[from] serde_json::Error),
+    Json(#[from] Unreadable),
     #[error("the AdmissionReview has apiVersion {0:.64} and not {API_VERSION}")]
     Version(String),
     /// The webhook's configuration matches operations or resources that the webhook does not serve.
@@ -96,7 +97,9 @@ pub(super) fn read<T: Default + DeserializeOwned>(
     operation: &str,
     subresource: &str,
 ) -> Result<AdmissionRequest<T>, InvalidReview> {
-    let Wire::<T> { api_version, request } = serde_json::from_slice(body)?;
+    let json = String::from_utf8_lossy(body);
+    let Wire::<T> { api_version, request } =
+        objects::decode(&json).map_err(|error| Unreadable::new("it", "", &error))?;
     if api_version != API_VERSION {
         return Err(InvalidReview::Version(api_version));
     }

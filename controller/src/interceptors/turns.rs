@@ -9,9 +9,10 @@ use std::time::Duration;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::interceptor::{BoxError, Clock, Feed, Turn};
 use drydock_client::reason::Reason;
+use drydock_connect::objects::Api;
 use drydock_drain::node_drain::deadlines::{self, GAVE_UP_ANNOTATION};
 use jiff::{SignedDuration, Timestamp};
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use serde_json::json;
 
 use crate::cache::context::Context;

@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use drydock_connect::objects::Api;
 use drydock_drain::leaves_last::{NodePin, confining_terms, is_met_by, node_criteria, nodes_of};
 use drydock_drain::pods::workload;
 use k8s_openapi::api::core::v1::{Node, NodeSelector, PersistentVolume, PersistentVolumeClaim};
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use tokio::time::{Instant, timeout_at};
 
 use crate::cache::context::Context;

@@ -10,6 +10,7 @@
 use std::fmt::{self, Debug};
 use std::sync::Arc;
 
+use drydock_connect::objects::Api;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::field_error::quoted;
 use http::StatusCode;
@@ -17,8 +18,8 @@ use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, UserInf
 use k8s_openapi::api::authorization::v1::{
     NonResourceAttributes, ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
 };
+use kube::Client;
 use kube::api::PostParams;
-use kube::{Api, Client};
 
 use crate::runtime::api::call;
 use crate::runtime::token_bucket::TokenBucket;

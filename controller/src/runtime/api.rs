@@ -6,11 +6,12 @@ use std::fmt::Debug;
 use std::future::Future;
 use std::time::Duration;
 
+use drydock_connect::objects::Api;
+use kube::Client;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::client::Body;
 use kube::core::Status;
 use kube::core::response::StatusDetails;
-use kube::{Api, Client};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

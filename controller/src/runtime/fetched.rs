@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kube::api::{GetParams, ListParams, ObjectList};
+use drydock_connect::objects::Api;
+use kube::api::ListParams;
 use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -69,15 +70,13 @@ impl<K: Resource<DynamicType = ()> + Clone + DeserializeOwned> FetchedObjects<K>
     }
 
     async fn read(client: &Client, namespace: &str, name: &str) -> kube::Result<Option<K>> {
-        let kind = kube::core::Request::new(K::url_path(&(), Some(namespace)));
+        let api = Api::<K>::new(client.clone(), Some(namespace), &());
         // The controller's RBAC roles allow `get` on ReplicaSets, but not on Deployments or StatefulSets. So read any other kind
         // with a list that selects the object by name.
         if K::kind(&()) == "ReplicaSet" {
-            let get = kind.get(name, &GetParams::default());
-            return client.request(get.map_err(kube::Error::BuildRequest)?).await;
+            return api.get(name).await.map(Some);
         }
-        let list = kind.list(&ListParams::default().fields(&format!("metadata.name={name}")));
-        let mut list: ObjectList<K> = client.request(list.map_err(kube::Error::BuildRequest)?).await?;
-        Ok(list.items.pop())
+        let named = ListParams::default().fields(&format!("metadata.name={name}"));
+        Ok(api.list(&named).await?.items.pop())
     }
 }

@@ -7,9 +7,10 @@ use std::fmt::Debug;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
+use drydock_connect::objects::Api;
 use futures_util::StreamExt;
-use kube::runtime::watcher::{self, Event, watcher};
-use kube::{Api, Client, Resource};
+use kube::runtime::watcher::{self, Event};
+use kube::{Client, Resource};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -243,7 +244,7 @@ where
     where
         W: Object,
     {
-        let mut events = watcher(api.clone(), config).boxed();
+        let mut events = api.clone().watcher(config).boxed();
         let mut backoff = WatchBackoff::default();
         let mut is_listed = !is_streaming;
         // Whether a streaming list has begun and is not complete.

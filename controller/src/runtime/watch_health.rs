@@ -9,6 +9,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use drydock_connect::objects;
 use futures_util::FutureExt as _;
 use http::{Request, Response, StatusCode};
 use kube::Client;
@@ -402,10 +403,13 @@ async fn is_behind(client: &Client, path: &str, version: u64) -> bool {
     let Ok(request) = Request::get(format!("{path}?limit=1")).body(Vec::new()) else {
         return false;
     };
-    let newest = client.request::<Value>(request).await.ok().and_then(|list| {
-        let newest = list.pointer("/metadata/resourceVersion")?.as_str()?;
-        newest.parse::<u64>().ok()
-    });
+    let newest = objects::request::<Value>(client, request)
+        .await
+        .ok()
+        .and_then(|list| {
+            let newest = list.pointer("/metadata/resourceVersion")?.as_str()?;
+            newest.parse::<u64>().ok()
+        });
     let is_behind = newest.is_some_and(|newest| newest < version);
     if is_behind {
         tracing::warn!(

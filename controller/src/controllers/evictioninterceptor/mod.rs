@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drydock_client::evictioninterceptor::{ACCEPTED, EvictionInterceptor, EvictionInterceptorStatus};
+use drydock_connect::objects::Api;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use kube::Api;
 use kube::api::{DynamicObject, ListParams};
 
 use crate::cache::context::Context;

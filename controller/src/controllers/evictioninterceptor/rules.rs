@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use drydock_client::evictioninterceptor::{EvictionInterceptor, InterceptorRole};
+use drydock_connect::objects::is_placeholder;
 pub use drydock_machinery::interceptors::rule::{InvalidRule, Rule};
 use kube::Client;
 use serde_json::Value;
@@ -81,6 +82,7 @@ impl InterceptorRuleCache {
     /// [`Error`] of reading the full pod from kube-apiserver, which only rules with CEL conditions need.
     pub async fn matching(&self, stores: &Stores, host: &Client, pod: &Pod) -> Result<RuleMatches, Error> {
         let namespace = stores.namespaces.get("", pod.namespace());
+        let namespace = namespace.filter(|namespace| !is_placeholder(&namespace.metadata));
         let mut complete_pod: Option<Arc<Value>> = None;
         let mut matching = Vec::new();
         for object in stores.interceptors.all() {
@@ -88,6 +90,9 @@ impl InterceptorRuleCache {
                 let name = object.metadata.name.clone().unwrap_or_default();
                 Ok(RuleMatches::Unknown(UnusableRule { name, why }))
             };
+            if is_placeholder(&object.metadata) {
+                return unknown("it cannot be decoded".to_owned());
+            }
             // Do not evaluate a namespace selector without the namespace: the watch of namespaces may be behind that of pods.
             if namespace.is_none() && object.spec.namespace_selector.is_some() {
                 return unknown(format!("namespace {} is not known yet", pod.namespace()));

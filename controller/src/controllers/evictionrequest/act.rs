@@ -12,10 +12,10 @@ use std::sync::Arc;
 use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::metadata::Lean;
 use drydock_client::reason::Reason;
+use drydock_connect::objects::Api;
 use drydock_drain::budgets::selects;
 use k8s_openapi::api::policy::v1::{Eviction, PodDisruptionBudget};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{DeleteOptions, ObjectMeta, Preconditions};
-use kube::Api;
 use kube::api::{DeleteParams, ListParams};
 use serde_json::{Map, json};
 

@@ -13,7 +13,6 @@ use jiff::Timestamp;
 
 use super::refusal::truncate_cause;
 use super::snapshot::{EvictionExemption, InterceptorState, PodDeletion, StoredCondition};
-use crate::controllers::evictioninterceptor::rules::UnusableRule;
 
 /// How long an active interceptor may take to send its first heartbeat before the request is `Blocked`.
 pub const UNRESPONSIVE_AFTER: Duration = Duration::from_mins(2);
@@ -210,12 +209,12 @@ pub fn by_restore(now: Timestamp) -> BlockedUpdate {
     })
 }
 
-/// The condition `Blocked` for a pod whose interceptors are unknown, because an EvictionInterceptor cannot be evaluated.
+/// The condition `Blocked` for a pod whose interceptors are unknown, as when an EvictionInterceptor cannot be evaluated.
 #[must_use]
-pub fn by_rule(rule: &UnusableRule, stored: Option<&StoredCondition>, now: Timestamp) -> BlockedUpdate {
+pub fn by_rule(cause: &impl ToString, stored: Option<&StoredCondition>, now: Timestamp) -> BlockedUpdate {
     BlockedUpdate::Set(Blocked {
         reason: Reason::InterceptorRule,
-        message: rule.to_string(),
+        message: cause.to_string(),
         since: stored.map_or(now, |stored| stored.since),
     })
 }

@@ -11,12 +11,13 @@ use drydock_client::evictionhook::{EvictionHook, interceptor_name};
 use drydock_client::evictionrequest::{
     DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, REPLICA_SET_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR,
 };
+use drydock_connect::objects::{Api, is_placeholder};
 use drydock_drain::hooks::calls_or_runs_job;
 use drydock_machinery::interceptors::{Declarations, resolve_with_hooks};
 pub use drydock_machinery::interceptors::{RuleSource, TooManyInterceptors};
 use drydock_machinery::names::AllowedNames;
 use kube::api::ListParams;
-use kube::{Api, Client, ResourceExt};
+use kube::{Client, ResourceExt};
 
 use crate::cache::hooks::intercepts;
 use crate::cache::pod::Pod;
@@ -70,6 +71,8 @@ pub enum OrderError {
     TooMany(TooManyInterceptors),
     /// An EvictionInterceptor cannot be evaluated, so it is unknown whether its interceptor applies to the pod.
     Unknown(UnusableRule),
+    /// The pod, or a hook in its namespace, cannot be decoded. The text names that object.
+    Unreadable(String),
     /// No watch has delivered the pod's owner yet, or reading the owner failed. A workload interceptor may apply to the pod, but
     /// would skip it while the owner is missing from the cache.
     UnlistedOwner,
@@ -79,6 +82,8 @@ struct HookInterceptor {
     name: String,
     priority: i32,
     acts: bool,
+    /// The name of the EvictionHook, if it cannot be decoded.
+    unreadable: Option<String>,
 }
 
 /// Orders the interceptors of pods.
@@ -128,6 +133,7 @@ impl InterceptorOrderer {
             name: interceptor_name(&hook.name_any()),
             priority: hook.spec.effective_priority(),
             acts: calls_or_runs_job(&hook.spec),
+            unreadable: is_placeholder(&hook.metadata).then(|| hook.name_any()),
         });
         let warning = failure.map(|cause| {
             format!("access to EvictionHooks: the controller cannot read them, so the eviction may skip the pod's hooks: {cause}")
@@ -158,6 +164,15 @@ impl InterceptorOrderer {
         allowed: &AllowedNames,
         pod: &Pod,
     ) -> Result<Result<InterceptorOrder, OrderError>, Error> {
+        let unreadable = |kind: &str, name: &str| {
+            Ok(Err(OrderError::Unreadable(format!(
+                "The pod's interceptors are unknown, since {kind} {}/{name} cannot be decoded. The controller's log has the cause.",
+                pod.namespace()
+            ))))
+        };
+        if is_placeholder(&pod.metadata) {
+            return unreadable("Pod", pod.name());
+        }
         Ok(match rules.matching(stores, host, pod).await? {
             RuleMatches::Unknown(rule) => Err(OrderError::Unknown(rule)),
             RuleMatches::Known(matched) => {
@@ -167,6 +182,9 @@ impl InterceptorOrderer {
                     is_controller: rule.is_controller,
                 });
                 let (hooks, warning) = self.hooks(stores, pod).await?;
+                if let Some(name) = hooks.iter().find_map(|hook| hook.unreadable.as_deref()) {
+                    return unreadable("EvictionHook", name);
+                }
                 let acting = hooks.iter().filter(|hook| hook.acts);
                 let acting: Vec<_> = acting.map(|hook| hook.name.as_str()).collect();
                 let hooks = hooks
@@ -315,6 +333,46 @@ mod tests {
             .await
             .unwrap();
         assert_eq!((hooks.len(), warning), (1, None));
+    }
+
+    #[tokio::test]
+    async fn an_unreadable_pod_or_hook_is_named_and_blocks_only_what_depends_on_it() {
+        let error = serde_json::from_str::<u8>("").unwrap_err();
+        let placeholder = |kind: &str, namespace: &str| {
+            let json = json!({"metadata": {"namespace": namespace, "name": "odd"}}).to_string();
+            let unreadable = drydock_connect::objects::Unreadable::new(kind, &json, &error);
+            serde_json::from_str::<Value>(&unreadable.placeholder(&json).unwrap()).unwrap()
+        };
+        let (clients, _) = api_double(|_| failure(500, "Failed", "no", json!({})));
+        for (pod, hook_namespace, expected) in [
+            (pod(&json!({})), "other", None),
+            (
+                pod(&json!({})),
+                "shop",
+                Some("EvictionHook shop/odd cannot be decoded"),
+            ),
+            (
+                typed(placeholder("Pod", "shop")),
+                "other",
+                Some("Pod shop/odd cannot be decoded"),
+            ),
+        ] {
+            let (stores, orders) = (empty_stores(), InterceptorOrderer::default());
+            stores
+                .hooks
+                .put(typed(placeholder("EvictionHook", hook_namespace)));
+            let (rules, allowed) = (InterceptorRuleCache::default(), AllowedNames::default());
+            let order = orders
+                .order_of(&rules, &stores, &clients.host, &allowed, &pod)
+                .await;
+            match (order.unwrap(), expected) {
+                (Ok(_), None) => {}
+                (Err(OrderError::Unreadable(why)), Some(expected)) => {
+                    assert!(why.contains(expected), "{why}");
+                }
+                other => panic!("{other:?}"),
+            }
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::evictionrequest::{CANCELED, EvictionRequest, NODE_MAINTENANCE_REQUESTER};
+use drydock_connect::objects::Api;
 pub use drydock_drain::budgets::selector_of;
 use drydock_drain::budgets::{EvictionHealth, PdbVerdict, exempts, verdict};
 use drydock_drain::node_drain::deadlines;
@@ -14,7 +15,7 @@ use drydock_machinery::interceptors::EVACUATORS_ANNOTATION;
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::{Api, ResourceExt as _};
+use kube::ResourceExt as _;
 
 use super::budget::Budget;
 use super::gone_pods::GonePods;

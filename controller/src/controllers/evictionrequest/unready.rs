@@ -17,13 +17,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use drydock_connect::objects::Api;
 use drydock_drain::budgets::{self, PdbVerdict};
 use drydock_drain::surge::{Detachment, is_backend, lacks_pre_stop};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{self as core, Service, ServiceSpec};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use kube::Api;
 use kube::api::{ListParams, Patch, PatchParams};
 use serde_json::json;
 

@@ -1,6 +1,7 @@
 //! Checks by dry runs whether kube-apiserver would admit a Job and its pod. The pod needs its own dry run, because many admission
 //! policies look only at the pod, which the Job controller creates later.
 
+use drydock_connect::objects::{Api, Unreadable, decode};
 use http::header::WARNING;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
@@ -8,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::PostParams;
 use kube::client::Body;
 use kube::core::Request;
-use kube::{Api, Resource, ResourceExt};
+use kube::{Resource, ResourceExt};
 
 use super::{JobTemplateError, pod_security};
 use crate::cache::context::Context;
@@ -60,7 +61,7 @@ fn classify_pod_error(error: Error) -> Result<(), JobTemplateError> {
 }
 
 /// Creates the Job in a dry run. Returns the pod that the admitted Job would create, and the response's warnings, which
-/// `kube::Api` does not expose.
+/// `Api` does not expose.
 async fn dry_run_job(jobs: &Api<Job>, job: &Job) -> kube::Result<(Box<Pod>, Vec<String>)> {
     let body = serde_json::to_vec(job).map_err(kube::Error::SerdeError)?;
     let request = Request::new(jobs.resource_url()).create(&DRY_RUN, body);
@@ -71,7 +72,8 @@ async fn dry_run_job(jobs: &Api<Job>, job: &Job) -> kube::Result<(Box<Pod>, Vec<
         let status = error_status(parts.status.as_u16(), &body, None);
         return Err(kube::Error::Api(Box::new(status)));
     }
-    let admitted = serde_json::from_slice(&body).map_err(kube::Error::SerdeError)?;
+    let json = String::from_utf8_lossy(&body);
+    let admitted = decode(&json).map_err(|error| Unreadable::new("Job", &json, &error))?;
     let warnings = parts.headers.get_all(WARNING).into_iter();
     let warnings = warnings.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
     Ok((Box::new(pod_of(&admitted)), warnings.collect()))

@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use drydock_connect::objects::Api;
 use drydock_drain::request_labels::{self, NO_BACKUP, RequestLabels};
 use drydock_drain::rollout::legacy_messages::REJECTS_POD;
 use drydock_machinery::excerpt::cut;
 use k8s_openapi::api::batch::v1::{CronJob, Job, JobCondition, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Event;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::Client;
 use kube::api::{DeleteParams, ListParams};
-use kube::{Api, Client};
 
 pub use self::admission::dry_run;
 use crate::runtime::api::{self, Error, call};

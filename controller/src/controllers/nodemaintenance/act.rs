@@ -23,11 +23,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, NodeMaintenanceStatus, Stage};
+use drydock_connect::objects::Api;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, ObjectReference};
-use kube::Api;
 use kube::api::Preconditions;
 use serde_json::{Value, json};
 

@@ -18,9 +18,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_connect::objects::Api;
 use futures_util::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
-use kube::Api;
 use kube::api::ListParams;
 
 use super::model::{

@@ -175,7 +175,8 @@ impl InterceptorLookups {
                 Some(Ok(order)) => Some(order.names.iter().any(|name| is_application_interceptor(name))),
                 // Built-in interceptors alone never exceed the limit, so the pod has an application's interceptor.
                 Some(Err(OrderError::TooMany(_))) => Some(true),
-                Some(Err(OrderError::Unknown(_) | OrderError::UnlistedOwner)) | None => None,
+                Some(Err(OrderError::Unknown(_) | OrderError::Unreadable(_) | OrderError::UnlistedOwner))
+                | None => None,
             },
             Question::TooManyInterceptors => {
                 let order = self.order(pod).await;

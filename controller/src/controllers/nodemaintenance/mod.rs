@@ -38,12 +38,12 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
+use drydock_connect::objects::Api;
 use drydock_drain::plan::{DrainRules, entries, targeted_from};
 use drydock_machinery::node_release::is_excluded;
 use drydock_machinery::own_pods::PART_OF;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Node};
-use kube::Api;
 use kube::api::ListParams;
 
 use crate::cache::context::Context;

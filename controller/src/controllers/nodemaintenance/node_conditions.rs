@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drydock_client::nodemaintenance::Stage;
+use drydock_connect::objects::Api;
 use drydock_machinery::node_conditions::{
     DRAIN_IN_PROGRESS, DRAINED, MAINTENANCE_IN_PROGRESS, MAINTENANCE_PLANNED, REASON, find, is_ours, removal,
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
+use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
-use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
 use super::nodes::is_unchanged;

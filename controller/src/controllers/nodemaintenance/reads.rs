@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector};
+use drydock_connect::objects::Api;
 use drydock_machinery::names::label_value_errors;
 use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::Node;
+use kube::Client;
 use kube::api::ListParams;
-use kube::{Api, Client};
 
 use super::model::NodeBinding;
 use super::nodes::is_selected;

@@ -8,10 +8,10 @@ use std::collections::HashMap;
 use drydock_client::metadata::Lean;
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::NodeRollout;
+use drydock_connect::objects::Api;
 use futures_util::{StreamExt, stream};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Node;
-use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams, Preconditions};
 use serde_json::{Value, json};
 

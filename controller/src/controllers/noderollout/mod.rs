@@ -28,10 +28,10 @@ use std::time::Duration;
 
 use drydock_client::metadata::Lean;
 use drydock_client::noderollout::NodeRollout;
+use drydock_connect::objects::Api;
 use drydock_drain::rollout::is_complete;
 use drydock_machinery::rollout::Gates;
 use jiff::Timestamp;
-use kube::Api;
 use kube::api::ListParams;
 
 use self::changes::Changes;

@@ -13,9 +13,10 @@ use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
 use k8s_openapi::api::core::v1::Node;
 
+use drydock_connect::objects::Api;
+use kube::ResourceExt;
 use kube::api::ListParams;
 use kube::core::{ApiResource, NotUsed, Object};
-use kube::{Api, ResourceExt};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 

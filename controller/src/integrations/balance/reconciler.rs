@@ -8,10 +8,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
+use drydock_connect::objects::Api;
 use drydock_drain::balance::{self, DEFAULT_TOPOLOGY_KEY};
 use drydock_drain::pods::is_application_interceptor;
 use drydock_drain::surge::{self, deletion_cost};
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use tokio::time::sleep;
 
 use super::metrics::BalanceMetrics;

@@ -7,12 +7,13 @@
 
 use std::sync::Arc;
 
+use drydock_connect::objects::Api;
 use drydock_drain::karpenter;
 use drydock_drain::node_drain::deadlines;
 use drydock_drain::node_drain::drainer_of;
 use drydock_drain::node_drain::drainers::RetryBehavior;
 use futures_util::{StreamExt, stream};
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use serde_json::json;
 
 use super::decide::{OutageDecision, decide_in_outage};

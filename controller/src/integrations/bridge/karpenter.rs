@@ -6,13 +6,14 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
+use drydock_connect::objects::Api;
 use drydock_drain::node_drain::NodeClaim;
 use drydock_drain::node_drain::drainers::SPOT_INTERRUPTED;
 use drydock_drain::times::timestamp;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Event, Node};
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, ListParams};
-use kube::{Api, Client, ResourceExt};
+use kube::{Client, ResourceExt};
 use serde_json::json;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::{Instant, timeout_at};

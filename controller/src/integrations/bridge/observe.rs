@@ -10,14 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
+use drydock_connect::objects::Api;
 use drydock_drain::node_drain::deadlines::DrainDeadlines;
 use drydock_drain::node_drain::{is_being_drained, is_cordoned_or_tainted_after};
 use drydock_drain::returned_pods::was_evicted_long_ago;
 use drydock_drain::times::timestamp;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Node;
+use kube::Client;
 use kube::api::ListParams;
-use kube::{Api, Client};
 use tokio::time::{Instant, timeout_at};
 
 use super::review::{Answer, EvictionReview, retry_later};

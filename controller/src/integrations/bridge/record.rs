@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 
+use drydock_connect::objects::Api;
 use drydock_drain::node_drain::drainers::RetryBehavior;
 use drydock_drain::node_drain::{Attempts, DrainEvidence, NodeDrain, is_being_drained};
 use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use serde_json::json;
 
 use super::{Bridge, ReviewedEviction, is_bridged};

@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
+use drydock_connect::objects::Api;
 use drydock_drain::node_drain::deadlines::{DrainDeadlines, gave_up};
 use jiff::Timestamp;
-use kube::{Api, Client};
+use kube::Client;
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};

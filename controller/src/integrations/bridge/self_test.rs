@@ -7,14 +7,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drydock_connect::objects::Api;
 use drydock_drain::hints::{BRIDGE_PROBE_CAUSE, BRIDGE_PROBE_POD, BRIDGE_PROBE_REPLY, DOCTOR};
 use drydock_drain::rehearsal::NO_UID;
 use drydock_drain::self_test::{BridgeFailure, FAILURE_ANNOTATION};
 use http::header::WARNING;
 use http::{HeaderMap, StatusCode};
+use kube::Client;
 use kube::api::PostParams;
 use kube::client::Body;
-use kube::{Api, Client};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

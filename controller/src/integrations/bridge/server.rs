@@ -14,9 +14,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_connect::objects::Api;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::authentication::v1::SelfSubjectReview;
-use kube::Api;
 use kube::api::{ListParams, PostParams};
 
 use super::failures::PodFailures;

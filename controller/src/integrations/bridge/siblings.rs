@@ -8,10 +8,11 @@
 use std::collections::HashSet;
 
 use drydock_client::evictionrequest::EvictionRequest;
+use drydock_connect::objects::Api;
 use drydock_drain::pods::controller;
 use drydock_drain::surge::controller_of;
+use kube::Client;
 use kube::api::ListParams;
-use kube::{Api, Client};
 
 use super::is_bridged;
 use super::review::EvictionReview;

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drydock_client::evictionrequest::NODE_MAINTENANCE_REQUESTER;
+use drydock_connect::objects::Api;
 use drydock_drain::scheduling_gate::{GATE, removal};
+use kube::Client;
 use kube::api::{Patch, PatchParams, Preconditions};
-use kube::{Api, Client};
 
 use super::decide::{GatedPodAction, gated_pod_action};
 use super::metrics::GateMetrics;

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use clap::ValueEnum;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
+use drydock_connect::objects::Api;
 use drydock_drain::node_drain::deadlines::delays_eviction;
-use kube::Api;
 use serde_json::{Map, Value, json};
 
 use crate::cache::context::Context;

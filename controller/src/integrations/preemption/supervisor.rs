@@ -6,9 +6,10 @@
 use std::sync::Arc;
 
 use drydock_client::evictionrequest::EvictionRequest;
+use drydock_connect::objects::Api;
 use drydock_drain::preemption::Preemption;
+use drydock_drain::times;
 use jiff::SignedDuration;
-use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
@@ -120,7 +121,7 @@ impl Supervisor {
         // Only renew an existing condition, and never add one: the request's annotation is no proof of a preemption, because
         // other requesters can write that annotation too.
         if self.waits.is_none()
-            || since.is_none_or(|since| now.duration_since(since.0) < DISRUPTION_TARGET_RENEWAL)
+            || since.is_none_or(|since| times::is_recent(since.0, now, DISRUPTION_TARGET_RENEWAL))
         {
             return;
         }

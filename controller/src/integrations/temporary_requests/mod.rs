@@ -14,9 +14,10 @@ pub mod register;
 use std::collections::BTreeMap;
 
 use drydock_client::evictionrequest::{EvictionRequest, Requester};
+use drydock_connect::objects::Api;
 pub use drydock_drain::temporary_requests::{EvictionAttempt, PodToRequest, recorded_name};
+use kube::Client;
 use kube::api::Preconditions;
-use kube::{Api, Client};
 use serde_json::{Map, Value, json};
 
 use crate::cache::context::Context;

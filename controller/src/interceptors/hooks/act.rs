@@ -8,12 +8,13 @@ use std::sync::{Arc, Mutex};
 use drydock_client::evictionhook::{EvictionHook, HttpAction, Slot, interceptor_name};
 use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::interceptor::{Turn, is_turn_of};
+use drydock_connect::objects::Api;
 use drydock_drain::hooks::target;
 use http::Method;
 use jiff::SignedDuration;
 use k8s_openapi::api::batch::v1::Job;
+use kube::ResourceExt;
 use kube::api::PostParams;
-use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
 use super::http::{ASK_AGAIN_AFTER, Answer, CallLimits, send};

@@ -21,8 +21,9 @@ use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::returned_pods::was_evicted_long_ago;
 use drydock_machinery::interceptors::hook::{Conditions, InvalidHook, Selection};
 
+use drydock_connect::objects::{Api, decode_value};
 use jiff::{SignedDuration, Timestamp};
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 
 use super::act::{HookRunner, namespace};
 use super::conditions::{self, HookFault};
@@ -417,7 +418,7 @@ impl ReconcilePass<'_> {
                 request => drop(observed.requests.insert(slot.uid.clone(), Arc::new(request?))),
             }
             let pod = runner.pod(&self.key.0, &slot.pod, &slot.uid).await?;
-            match pod.and_then(|pod| serde_json::from_value::<Pod>(pod).ok()) {
+            match pod.and_then(|pod| decode_value::<Pod>(&pod).ok()) {
                 Some(pod) => drop(observed.pods.insert(slot.uid.clone(), Arc::new(pod))),
                 None => drop(observed.pods.remove(&slot.uid)),
             }

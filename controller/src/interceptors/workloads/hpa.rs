@@ -10,12 +10,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use drydock_connect::objects::Api;
 use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::interceptors::RuleSource;
 use drydock_drain::surge::{self, HPA_INTERCEPTOR, MinReplicasRaise, NoSurgeReason, Peers, TemplateFacts};
 use jiff::Timestamp;
+use kube::Client;
 use kube::api::ListParams;
-use kube::{Api, Client};
 
 use super::blocked_surges::blocking_pdb;
 use super::cluster::WorkloadCaches;

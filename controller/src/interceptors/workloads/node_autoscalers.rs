@@ -8,12 +8,14 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 
+use drydock_connect::objects::Api;
 use drydock_drain::karpenter::node_pool;
 use drydock_drain::node_drain::is_being_drained;
+use drydock_drain::times;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Event, Node};
+use kube::Client;
 use kube::api::ListParams;
-use kube::{Api, Client};
 use tokio::sync::OnceCell;
 
 use crate::cache::context::Context;
@@ -83,10 +85,10 @@ struct AutoscalerDecisions {
 }
 
 impl AutoscalerDecisions {
-    async fn read(host: &Client) -> Option<Self> {
+    async fn read(host: &Client, now: Timestamp) -> Option<Self> {
         let (events, mut all) = (Api::<Event>::all(host.clone()), Self::default());
         let listed = for_each_listed(&events, ListParams::default().fields(SELECTOR), |event| {
-            all.add(event);
+            all.add(event, now);
         })
         .await;
         if let Err(error) = listed {
@@ -96,7 +98,7 @@ impl AutoscalerDecisions {
         Some(all)
     }
 
-    fn add(&mut self, event: Event) {
+    fn add(&mut self, event: Event, now: Timestamp) {
         let Some(decision) = AutoscalerDecision::of(&event) else {
             return;
         };
@@ -105,6 +107,8 @@ impl AutoscalerDecisions {
         let time = repeated
             .map(|time| time.0)
             .or(last.map(|time| time.0))
+            // Such a time would hide every later Event.
+            .filter(|time| !times::is_far_future(*time, now))
             .unwrap_or_default();
         if decision == AutoscalerDecision::ScaleUp {
             self.last_scale_up = self.last_scale_up.max(Some(time));
@@ -126,7 +130,7 @@ impl AutoscalerDecisions {
 }
 
 fn is_recent(time: Timestamp, now: Timestamp) -> bool {
-    now.duration_since(time) < JOIN_TIME
+    times::is_recent(time, now, JOIN_TIME)
 }
 
 fn is_starting(node: &Node, now: Timestamp) -> bool {
@@ -167,7 +171,7 @@ impl NodeAutoscalers {
         }
         let listing = self.listing(context.clock.now());
         let decisions = listing
-            .get_or_init(|| AutoscalerDecisions::read(&context.clients.host))
+            .get_or_init(|| AutoscalerDecisions::read(&context.clients.host, context.clock.now()))
             .await;
         let (nodes, now) = (&context.stores.nodes, context.clock.now());
         if let Some(decisions) = decisions {
@@ -252,7 +256,14 @@ mod tests {
         let mut starting = failed("karpenter", 5);
         starting["message"] =
             json!("Failed to schedule pod, would schedule against uninitialized nodeclaim/default-x");
+        let in_year_9999 = |mut event: Value| {
+            event["lastTimestamp"] = json!("9999-12-31T23:59:59Z");
+            event
+        };
         for (node, events, expected) in [
+            (&plain, vec![in_year_9999(other(0))], false),
+            (&plain, vec![in_year_9999(other(0)), other(1)], true),
+            (&plain, vec![in_year_9999(nominated(0)), refused.clone()], false),
             (&pooled, vec![nominated(6), starting.clone()], true),
             (&pooled, vec![starting, failed("karpenter", 4)], false),
             (&plain, vec![], false),

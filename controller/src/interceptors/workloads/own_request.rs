@@ -4,8 +4,9 @@
 //! is canceled, but the pod cannot safely be given back, the interceptor may request the eviction itself.
 
 use drydock_client::evictionrequest::EvictionRequest;
+use drydock_connect::objects::Api;
 use kube::api::{ObjectMeta, Preconditions};
-use kube::{Api, Client, Resource};
+use kube::{Client, Resource};
 use serde_json::json;
 
 use crate::runtime::api::{Error, apply, delete};

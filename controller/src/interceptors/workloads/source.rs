@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use drydock_client::GROUP;
+use drydock_connect::objects::Api;
 use drydock_drain::interceptors::RuleSource;
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SelfSubjectAccessReview};
+use kube::Client;
 use kube::api::PostParams;
-use kube::{Api, Client};
 
 use super::cluster::WorkloadCaches;
 use super::reconciler::WorkloadInterceptor;

@@ -6,13 +6,14 @@
 
 use std::collections::HashMap;
 
+use drydock_connect::objects::Api;
 use drydock_drain::surge::{StartupTimes, lease};
 use drydock_machinery::clock::Clock;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
+use kube::Client;
 use kube::api::ListParams;
-use kube::{Api, Client};
 
 use super::model::{AwaitedLease, SLOW_AFTER, WorkloadPod, active};
 use crate::runtime::api::{Error, call};

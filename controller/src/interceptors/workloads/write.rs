@@ -4,10 +4,11 @@
 //! A *surge* starts a pod's replacement before the pod is evicted. It either raises an HPA's `minReplicas`, or *detaches* the pod
 //! from its ReplicaSet, which then creates the replacement. To *reattach* the pod is to give it back to that ReplicaSet.
 
+use drydock_connect::objects::Api;
 use drydock_drain::karpenter::retry_without_do_not_disrupt;
 use drydock_drain::surge::{Detachment, reattach};
+use kube::Client;
 use kube::api::{ObjectMeta, Patch, PatchParams};
-use kube::{Api, Client};
 use serde_json::Value;
 
 use super::objects::{Autoscaler, ReplicaSet, Slim};

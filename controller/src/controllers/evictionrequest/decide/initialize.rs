@@ -66,6 +66,9 @@ pub(super) fn initialize(snapshot: &Snapshot<'_>, pod: &TargetPod) -> Decision {
         Some(Ok(order)) => start_if_readable(snapshot, pod, order),
         Some(Err(OrderError::UnlistedOwner)) => Decision::wait_until(after(now, OWNER_RETRY)),
         Some(Err(OrderError::TooMany(error))) => invalid(&error.to_string()),
+        Some(Err(OrderError::Unreadable(why))) => {
+            update(blocked::by_rule(why, request.blocked.as_ref(), now))
+        }
         Some(Err(OrderError::Unknown(rule))) => update(blocked::by_rule(rule, request.blocked.as_ref(), now)),
     }
 }

@@ -230,7 +230,8 @@ async fn times_in_objects_are_those_of_the_server() {
             Arc::default(),
         );
         // Learn the server's time from a first response. In production the watches do that before any write.
-        let requests: kube::Api<EvictionRequest> = kube::Api::namespaced(client, "shop");
+        let requests: drydock_connect::objects::Api<EvictionRequest> =
+            drydock_connect::objects::Api::namespaced(client, "shop");
         requests.get("uid-1").await.unwrap();
         controller.reconcile(key()).await;
         let last = &scenario.stored()["status"]["podEvictionStatus"]["lastAttemptTime"];

@@ -1,9 +1,10 @@
 //! Patches a node, even if other clients write it so often that the cached resource version is always out of date.
 
 use drydock_client::nodemaintenance::RELEASED_ANNOTATION;
+use drydock_connect::objects::{self, Api};
 use drydock_drain::scale_down::ScaleDownProtector;
 use k8s_openapi::api::core::v1::Node;
-use kube::{Api, Client};
+use kube::Client;
 use serde_json::{Value, json};
 
 use crate::runtime::api::{self, Error, merge_patch};
@@ -21,7 +22,7 @@ pub(super) async fn write(host: &Client, node: &Node, patch: &Value) -> Result<N
         .header(http::header::CONTENT_TYPE, "application/json-patch+json")
         .body(json_patch(node, patch).to_string().into_bytes());
     let written = api::write(&nodes, async {
-        host.request(request.map_err(kube::Error::HttpError)?).await
+        objects::request(host, request.map_err(kube::Error::HttpError)?).await
     })
     .await;
     // On a 422, return the original conflict, because kube-apiserver reports a failed `test` operation with that code.

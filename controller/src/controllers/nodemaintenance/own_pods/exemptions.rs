@@ -19,13 +19,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
+use drydock_connect::objects::Api;
 use drydock_drain::node_drain::{
     Attempts, cordon_manager, drainer_of, is_being_drained, is_drained_by_other, listed_manager, signaled_at,
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::{Api, Client, ResourceExt as _};
+use kube::{Client, ResourceExt as _};
 use serde_json::json;
 
 use crate::cache::pod::Pod;

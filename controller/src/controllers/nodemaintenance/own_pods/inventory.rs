@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use drydock_connect::objects::Api;
 use drydock_drain::stand_in::server_service;
 use drydock_machinery::own_pods::{API_SERVICE, DNS_LABEL, DNS_NAMESPACE, is_own, needs_dns};
 use drydock_machinery::placement::{Placement, Volumes, claims};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use kube::api::ListParams;
-use kube::{Api, Client, ResourceExt};
+use kube::{Client, ResourceExt};
 use tokio::time::{Instant, timeout};
 
 use crate::runtime::api::{Error, call};

@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
+use drydock_connect::objects::Api;
 use drydock_drain::cordoned_label::correction;
 use drydock_drain::nodes::CORDONED_LABEL;
 use k8s_openapi::api::core::v1::Node;
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 
 use crate::cache::context::Context;
 use crate::cache::related::is_controller;

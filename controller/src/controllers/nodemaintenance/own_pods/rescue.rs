@@ -13,12 +13,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drydock_client::nodemaintenance::{DRAIN_TAINT, DRAIN_TAINT_EFFECT};
+use drydock_connect::objects::Api;
 use drydock_drain::node_drain::is_being_drained;
+use drydock_drain::times;
 use drydock_machinery::own_pods::{is_serving, other_replicas};
 use drydock_machinery::placement::{CORDON_TAINT, Pinned, Placement, is_node_ready, node_name, tolerates};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
-use kube::{Api, Client, ResourceExt};
+use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -195,7 +197,7 @@ pub(super) fn tolerations_patch(pod: &Pod, placement: &Placement<'_>, now: Times
     let is_recent = rejected
         .last_transition_time
         .as_ref()
-        .is_some_and(|since| now.duration_since(since.0) < SCHEDULING_GRACE);
+        .is_some_and(|since| times::is_recent(since.0, now, SCHEDULING_GRACE));
     let mut in_maintenance = placement.nodes.values().filter(|node| is_in_maintenance(node));
     let would_help = in_maintenance
         .any(|node| matches!(placement.fits(pod, node), Ok(()) | Err(Pinned::UnknownVolume(_))));

@@ -8,11 +8,12 @@
 use std::collections::{HashMap, HashSet};
 
 use drydock_client::evictionhook::{EvictionHookStatus, Slot};
+use drydock_connect::objects::Api;
 use drydock_drain::hooks::{calls_or_runs_job, slots};
 use futures_util::future::join_all;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::ResourceExt;
 use kube::api::ListParams;
-use kube::{Api, ResourceExt};
 
 use super::{CONFLICT_DELAY, ReconcilePass};
 use crate::cache::pod::Pod;

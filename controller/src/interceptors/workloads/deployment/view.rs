@@ -7,6 +7,7 @@
 use std::collections::{HashMap, HashSet};
 
 use drydock_drain::surge::{Deployment, Detachment};
+use drydock_drain::times;
 use jiff::{SignedDuration, Timestamp};
 
 use super::older::{exclude_unsafe_reattachments, older};
@@ -154,7 +155,7 @@ impl<'a> View<'a> {
     /// PDB allows no disruption, a pod that has just become ready is also treated as starting, since the PDB's status counts that
     /// pod only a moment later.
     pub(super) fn last_refill(&self) -> Option<Timestamp> {
-        let is_uncounted = |since| !self.budget_allows && self.timer.now.duration_since(since) < BUDGET_LAG;
+        let is_uncounted = |since| !self.budget_allows && times::is_recent(since, self.timer.now, BUDGET_LAG);
         let coming = self.owned().filter(|pod| {
             (self.is_pending(pod) && self.is_starting(pod)) || pod.ready_since.is_some_and(is_uncounted)
         });
