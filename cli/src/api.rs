@@ -1,22 +1,27 @@
-//! Calls to the Kubernetes API through [`kube::Api`], with the plugin's errors.
+//! Calls to the Kubernetes API through [`Api`], with the plugin's errors.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use drydock_connect::objects::{self, Api, Unreadable};
 use drydock_drain::trim;
 use drydock_machinery::clock::Clock;
 use drydock_machinery::codec::FieldValidation;
 use drydock_machinery::patch::merge;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
-use kube::api::{ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, Preconditions};
-use kube::{Api, Client, ResourceExt as _};
-use serde::de::DeserializeOwned;
+use kube::api::{
+    ApiResource, DeleteParams, DynamicObject, GetParams, ListParams, Patch, PatchParams, Preconditions,
+};
+use kube::{Client, ResourceExt as _};
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::error::Error;
 use crate::same_cluster::SameCluster;
+use crate::terminal::{note, printable};
 use crate::transport::Transport;
 
 /// The field manager of the creates and patches that this module builds.
@@ -33,12 +38,30 @@ pub(crate) trait ApiKind: kube::Resource<DynamicType = ()> + DeserializeOwned {}
 
 impl<K: kube::Resource<DynamicType = ()> + DeserializeOwned> ApiKind for K {}
 
+/// A page of a list. Its items are `&str` of JSON, once it is parsed.
 #[derive(Deserialize)]
-struct Page<'a> {
+struct Page<Item> {
     #[serde(default)]
     metadata: ListMeta,
-    #[serde(borrow)]
-    items: Option<Vec<&'a RawValue>>,
+    items: Option<Vec<Item>>,
+}
+
+impl<'a> Page<&'a str> {
+    fn parse(text: &'a str) -> Result<Self, Error> {
+        let (metadata, items) = if let Ok(page) = serde_json::from_str::<Page<&RawValue>>(text) {
+            (
+                page.metadata,
+                page.items.into_iter().flatten().map(RawValue::get).collect(),
+            )
+        } else {
+            let page: Page<IgnoredAny> = decoded(serde_json::from_str(text))?;
+            (page.metadata, objects::items(text))
+        };
+        Ok(Self {
+            metadata,
+            items: Some(items),
+        })
+    }
 }
 
 /// Whether writes take effect.
@@ -73,6 +96,7 @@ pub struct Session {
     pub(crate) http1: Client,
     transport: Arc<Transport>,
     same_cluster: SameCluster,
+    unreadable: Mutex<BTreeSet<Unreadable>>,
     /// How many objects a page of a list has; 0 turns paging off.
     pub(crate) chunk_size: u32,
     /// The value of `--dry-run`. `patch_status`, `patch_object`, `post_path` and `try_patch` ignore it.
@@ -87,6 +111,7 @@ impl Session {
             client,
             transport,
             same_cluster,
+            unreadable: Mutex::default(),
             chunk_size: PAGE,
             dry_run: DryRun::None,
         }
@@ -144,8 +169,21 @@ impl Session {
         self.transport.received().warnings.len()
     }
 
-    /// The API of kind `K`. It is untyped, so that no field that `K` lacks is lost. The plugin needs such fields to print whole
-    /// objects, and to read a pod's `spec.evictionInterceptors`.
+    /// The objects for which lists have returned a placeholder.
+    pub(crate) fn unreadable(&self) -> MutexGuard<'_, BTreeSet<Unreadable>> {
+        self.unreadable.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records an object that cannot be decoded, and warns about it once.
+    pub(crate) fn add_unreadable(&self, object: Unreadable) {
+        if object.is_new() {
+            warn_about(&object);
+        }
+        self.unreadable().insert(object);
+    }
+
+    /// The API for writes of kind `K`. It is untyped, so that no field that `K` lacks is lost. The plugin needs such fields to
+    /// print whole objects.
     fn api<K: ApiKind>(&self, namespace: Option<&str>) -> Api<DynamicObject> {
         let resource = ApiResource::erase::<K>(&());
         match namespace {
@@ -178,7 +216,7 @@ impl Session {
     pub(crate) async fn get_path(&self, path: &str) -> Result<Value, Error> {
         let request = http::Request::get(path).body(Vec::new());
         let request = request.map_err(|error| Error::Usage(error.to_string()))?;
-        let response = self.client.request(request).await;
+        let response = objects::request(&self.client, request).await;
         response.map_err(|error| Error::of_call(&error, path == DRYDOCK))
     }
 
@@ -210,7 +248,9 @@ impl Session {
         if name.contains(['/', '%']) {
             return Err(Error::NotFound(format!("{} {name:?} not found", K::plural(&()))));
         }
-        typed(checked::<K, _>(self.api::<K>(namespace).get(name).await)?)
+        let request = kube::core::Request::new(K::url_path(&(), namespace)).get(name, &GetParams::default());
+        let request = request.map_err(|error| Error::Usage(error.to_string()))?;
+        checked::<K, _>(objects::request(&self.client, request).await)
     }
 
     /// Reads an object; `None` when it does not exist.
@@ -262,7 +302,7 @@ impl Session {
     /// and the server does not say how many.
     pub(crate) async fn count<K: ApiKind>(&self) -> Result<Option<usize>, Error> {
         let text = self.page::<K>(None, &ListParams::default().limit(1)).await?;
-        let page: Page<'_> = decoded(serde_json::from_str(&text))?;
+        let page = Page::parse(&text)?;
         let is_last = page.metadata.continue_.is_none_or(|token| token.is_empty());
         let remaining = page.metadata.remaining_item_count.or(is_last.then_some(0));
         Ok(remaining.and_then(|count| {
@@ -283,6 +323,7 @@ impl Session {
     }
 
     /// Lists objects page by page, and passes the JSON of each to `keep`. Only what `keep` returns stays in memory.
+    /// If `keep` fails, it is called again with the repaired JSON, and then with that of a placeholder.
     pub(crate) async fn list_with<K: ApiKind, T>(
         &self,
         namespace: Option<&str>,
@@ -293,7 +334,7 @@ impl Session {
         let mut items = Vec::new();
         let mut next = Some(Box::pin(self.page::<K>(namespace, &params)).await?);
         while let Some(text) = next {
-            let page: Page<'_> = decoded(serde_json::from_str(&text))?;
+            let page = Page::parse(&text)?;
             params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
             // Fetch the next page while this one is parsed, so that the server encodes and compresses it meanwhile.
             let fetch = async {
@@ -304,7 +345,7 @@ impl Session {
             };
             let parse = async {
                 for (index, item) in page.items.iter().flatten().enumerate() {
-                    items.extend(decoded(keep(item.get()))?);
+                    items.extend(self.item::<K, _>(item, &mut keep)?);
                     if index % ITEMS_PER_TURN == ITEMS_PER_TURN - 1 {
                         tokio::task::yield_now().await;
                     }
@@ -314,6 +355,21 @@ impl Session {
             next = tokio::try_join!(fetch, parse)?.0;
         }
         Ok(items)
+    }
+
+    fn item<K: ApiKind, T>(
+        &self,
+        json: &str,
+        mut parse: impl FnMut(&str) -> serde_json::Result<T>,
+    ) -> Result<T, Error> {
+        objects::decode_with(json, &mut parse).or_else(|error| {
+            let object = Unreadable::new(&K::kind(&()), json, &error);
+            let Some(Ok(placeholder)) = object.placeholder(json).map(|json| parse(&json)) else {
+                return Err(Error::Decode(object.to_string()));
+            };
+            self.add_unreadable(object);
+            Ok(placeholder)
+        })
     }
 
     /// Creates a cluster-scoped object; [`Error::Conflict`] when it exists already.
@@ -345,7 +401,7 @@ impl Session {
             .header(http::header::CONTENT_TYPE, "application/json")
             .body(object.to_string().into_bytes())
             .map_err(|error| kube::Error::BuildRequest(kube::core::request::Error::BuildRequest(error)))?;
-        self.client.request(request).await
+        objects::request(&self.client, request).await
     }
 
     /// Sends a merge patch for a cluster-scoped object.
@@ -393,8 +449,13 @@ impl Session {
             ..DeleteParams::default()
         };
         let api = self.api::<K>(object.namespace().as_deref());
-        checked::<K, _>(api.delete(&object.name_any(), &params).await).map(drop)
+        checked::<K, _>(api.delete(&object.name_any(), &params).await)
     }
+}
+
+/// Tells the user that an object cannot be decoded.
+pub(crate) fn warn_about(object: &Unreadable) {
+    note(&format!("Warning: {}", printable(&object.to_string())));
 }
 
 fn checked<K: ApiKind, T>(response: Result<T, kube::Error>) -> Result<T, Error> {
@@ -427,7 +488,7 @@ pub(crate) fn merged(object: &Value, changes: &Value) -> Result<Value, Error> {
 
 /// Converts a value to another type by way of JSON.
 pub(crate) fn typed<T: DeserializeOwned>(object: impl Serialize) -> Result<T, Error> {
-    decoded(serde_json::to_value(object).and_then(serde_json::from_value))
+    decoded(serde_json::to_value(object).and_then(|value| objects::decode_value(&value)))
 }
 
 fn decoded<T>(result: serde_json::Result<T>) -> Result<T, Error> {

@@ -33,6 +33,9 @@ mod kubectl_filter;
 #[cfg(test)]
 mod mock;
 mod node_state;
+#[cfg(test)]
+#[path = "../../connect/src/objects/odd_values.rs"]
+mod odd_values;
 mod other_drains;
 mod output;
 mod plan;
@@ -49,6 +52,7 @@ mod transport;
 mod trigger;
 mod ui;
 mod unread;
+mod unreadable;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

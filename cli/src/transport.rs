@@ -80,7 +80,7 @@ pub(crate) struct Settings {
     pub(crate) target: Option<Target>,
 }
 
-/// The layer beneath [`kube::Api`].
+/// The layer beneath [`drydock_connect::objects::Api`].
 pub(crate) struct Transport {
     inner: Client,
     settings: Settings,

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::NodeMaintenanceSpec;
 use drydock_client::noderollout::{MaintenanceTemplate, NodeRolloutSpec};
+use drydock_connect::objects::is_placeholder;
 use drydock_drain::node_drain::DeadlineSetting;
 use drydock_drain::preflight::check::{BridgeSettings, UpgradeScenario, predict};
 use drydock_drain::preflight::{ClusterFacts, PackedPod, ParsedPod, PodPacker};
@@ -262,6 +263,10 @@ async fn forecast(
     let bridge_failure = bridge.as_ref().and_then(|bridge| bridge.failure.clone());
     scope.scenario.bridge = bridge.filter(|_| !scope.scenario.is_rollout);
     let mut upgrade = predict(&facts, &scope.scenario, session.cluster_time(clock));
+    for object in &*session.unreadable() {
+        crate::unreadable::weaken_prediction(&mut upgrade, &facts, object);
+        read.unread().explain("an object", object.to_string());
+    }
     let effects = upgrade.workloads.iter_mut().flat_map(|one| &mut one.findings);
     let of_nodes = upgrade.node_findings.iter_mut().flat_map(|one| &mut one.command);
     for command in effects.flat_map(|one| &mut one.command).chain(of_nodes) {
@@ -321,6 +326,9 @@ async fn read_facts(
         )),
     )?;
     add_workloads(&mut facts);
+    // These placeholders select every pod of their namespace, and would predict with a certainty that nobody has.
+    facts.budgets.retain(|one| !is_placeholder(&one.metadata));
+    facts.hooks.retain(|one| !is_placeholder(&one.metadata));
     Ok((facts, installation, bridge))
 }
 

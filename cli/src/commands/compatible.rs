@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec};
 use drydock_client::reason::Reason;
+use drydock_connect::objects::Api;
 use drydock_drain::budgets::{self, EvictionHealth};
 use drydock_drain::busy::NOT_WAITING;
 use drydock_drain::pod_fields;
@@ -19,7 +20,7 @@ use drydock_machinery::clock::Clock;
 use drydock_machinery::selector::Selector;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use kube::{Api, ResourceExt as _};
+use kube::ResourceExt as _;
 
 use super::follow::{DrainGoal, observe};
 use super::interrupt::{interruptible, within};

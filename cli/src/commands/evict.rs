@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::{EvictionRequest, EvictionRequestStatus};
 use drydock_client::requester::Requester;
+use drydock_connect::objects::Api;
+use drydock_connect::objects::repairing_client;
 use drydock_drain::explain::{Explanation, PodEvictionState, why_not_cancelable};
 use drydock_drain::pod_fields;
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Pod;
-use kube::Api;
 use serde_json::{Value, json};
 
 use super::explain::{explain_one, one_line};
@@ -84,7 +85,7 @@ pub(super) async fn run(session: &Session, flags: &EvictFlags, clock: &dyn Clock
 /// request.
 async fn change_request(session: &Session, pod: &Pod, withdraws: bool) -> Result<Value, Error> {
     let (namespace, uid) = (Some(session.namespace()), pod_fields::uid(pod));
-    let requester = Requester::new(session.client(), REQUESTER);
+    let requester = Requester::new(repairing_client(session.client()), REQUESTER);
     let (error, what) = if withdraws {
         match requester.withdraw(&session.get(namespace, uid).await?).await {
             Ok(()) => return session.get_as::<EvictionRequest, _>(namespace, uid).await,

@@ -5,11 +5,11 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, Stage};
+use drydock_connect::objects::Api;
 use drydock_drain::times::timestamp;
 use drydock_machinery::clock::Clock;
 use futures_util::future::OptionFuture;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::Api;
 
 use super::installation;
 use super::intercepted::{hook_hints, intercepted, keep_earlier};

@@ -4,9 +4,9 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
+use drydock_connect::objects::Api;
 use futures_util::StreamExt as _;
 use futures_util::stream::LocalBoxStream;
-use kube::Api;
 use kube::api::{WatchEvent, WatchParams};
 
 use crate::api::ApiKind;
@@ -23,7 +23,7 @@ pub(super) struct PollPause<K> {
     has_watched: bool,
 }
 
-impl<K: ApiKind + Clone + Debug + 'static> PollPause<K> {
+impl<K: ApiKind + Clone + Debug + Send + 'static> PollPause<K> {
     pub(super) const fn new(api: Api<K>) -> Self {
         Self {
             api,

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
+use drydock_connect::objects::{self, Api};
 use drydock_drain::karpenter::retry_without_do_not_disrupt;
 use drydock_drain::rehearsal::{self, NO_UID, SurgeCandidate, SurgeRules};
 use drydock_drain::request_labels::{BRIDGE_MANAGER, MANAGER};
@@ -24,7 +25,7 @@ use k8s_openapi::api::authorization::v1::SelfSubjectAccessReview;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::ListParams;
-use kube::{Api, Client, Resource as _, ResourceExt as _};
+use kube::{Client, Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
@@ -322,7 +323,7 @@ async fn send(client: &Client, method: Method, path: &str, body: &Value) -> Opti
         .uri(path)
         .header(CONTENT_TYPE, content_type);
     let request = request.body(body.to_string().into_bytes()).ok()?;
-    timeout(CALL_DEADLINE, Box::pin(client.request(request)))
+    timeout(CALL_DEADLINE, Box::pin(objects::request(client, request)))
         .await
         .ok()
 }

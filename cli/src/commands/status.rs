@@ -289,10 +289,7 @@ pub(super) fn warn_if_stale(session: &Session, controller: &ControllerLiveness) 
 }
 
 fn decode(objects: Vec<Value>) -> Result<Vec<NodeMaintenance>, Error> {
-    objects
-        .into_iter()
-        .map(|object| serde_json::from_value(object).map_err(|error| Error::Decode(error.to_string())))
-        .collect()
+    objects.into_iter().map(typed).collect()
 }
 
 /// A row of the table of all maintenances.

@@ -4,11 +4,12 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use drydock_client::noderollout::NodeRollout;
+use drydock_connect::objects::Api;
 use drydock_drain::plain_names;
 use drydock_machinery::clock::Clock;
 use http::{Response, StatusCode};
 use k8s_openapi::api::core::v1::Node;
-use kube::{Api, ResourceExt as _};
+use kube::ResourceExt as _;
 use serde::Serialize;
 
 use super::explain::{ExplainTarget, explain_subject};

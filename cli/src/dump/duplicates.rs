@@ -1,6 +1,7 @@
 //! Chooses between two objects of the same kind and name in the files that `check` reads. Such duplicates occur, for example, if
 //! a directory has manifests beside a cluster dump.
 
+use drydock_connect::objects::decode;
 use serde_json::Value;
 
 /// Which of two objects with the same name is kept.
@@ -47,8 +48,7 @@ fn origin(object: &Value) -> ObjectOrigin {
 }
 
 pub(super) fn choose(earlier: &str, later: &str) -> DuplicateChoice {
-    let [earlier, later] =
-        [earlier, later].map(|json| serde_json::from_str::<Value>(json).unwrap_or_default());
+    let [earlier, later] = [earlier, later].map(|json| decode::<Value>(json).unwrap_or_default());
     let is_same_version =
         matches!(identity(&earlier), [_, Some(_)]) && identity(&earlier) == identity(&later);
     match (origin(&earlier), origin(&later)) {
@@ -59,7 +59,12 @@ pub(super) fn choose(earlier: &str, later: &str) -> DuplicateChoice {
     }
 }
 
+/// Whether the object has the identity that a cluster gives it.
+pub(super) fn is_stored(json: &str) -> bool {
+    decode::<Value>(json).is_ok_and(|object| origin(&object) == ObjectOrigin::Stored)
+}
+
 /// Whether nothing shows that the object is from a cluster.
 pub(super) fn is_manifest(json: &str) -> bool {
-    serde_json::from_str::<Value>(json).is_ok_and(|object| origin(&object) == ObjectOrigin::Manifest)
+    decode::<Value>(json).is_ok_and(|object| origin(&object) == ObjectOrigin::Manifest)
 }

@@ -11,6 +11,7 @@ pub(super) const MAX_OBJECT_BYTES: usize = 8 << 20;
 /// The most objects that a dump may have, counting the kinds that `check` reads, and list items whose kind is not known yet.
 /// Kubernetes supports 150,000 pods.
 pub(super) const MAX_OBJECTS: usize = 500_000;
+/// A map or list at this depth is emptied. Only free content, which `check` does not read, is nested so deeply.
 pub(super) const MAX_JSON_DEPTH: usize = 100;
 /// The nesting limit of [`drydock_machinery::codec::yaml`], repeated here for the error message.
 pub(super) const MAX_YAML_DEPTH: usize = 64;

@@ -29,6 +29,8 @@ struct Scanner {
     /// The document's text so far, without the list items that were already passed on.
     json: Vec<u8>,
     depth: usize,
+    /// Where in `json` the content of the latest map or list at `MAX_JSON_DEPTH` begins.
+    too_deep: usize,
     is_in_string: bool,
     is_escaped: bool,
     /// While the scanner is inside the array of list items: that array's nesting depth.
@@ -77,7 +79,7 @@ impl Scanner {
                 b' ' | b'\t' | b'\r' => {}
                 b'\n' => *line += 1,
                 b',' if self.items == Some(self.depth) => {}
-                b'{' | b'[' => self.open(byte, *line)?,
+                b'{' | b'[' => self.open(byte, *line),
                 b'}' | b']' => {
                     self.close(byte, dump)?;
                     if self.depth == 0 {
@@ -93,7 +95,7 @@ impl Scanner {
         Ok(None)
     }
 
-    fn open(&mut self, bracket: u8, line: usize) -> Result<(), DumpError> {
+    fn open(&mut self, bracket: u8, line: usize) {
         let begins_items = self.depth == 0 || (self.depth == 1 && self.json.ends_with(br#""items":"#));
         if self.items == Some(self.depth) {
             self.item = (self.json.len(), line);
@@ -102,13 +104,15 @@ impl Scanner {
         }
         self.depth += 1;
         self.json.push(bracket);
-        if self.depth > MAX_JSON_DEPTH {
-            return Err(DumpError::TooDeep(line, MAX_JSON_DEPTH));
+        if self.depth == MAX_JSON_DEPTH {
+            self.too_deep = self.json.len();
         }
-        Ok(())
     }
 
     fn close(&mut self, bracket: u8, dump: &mut impl Sink) -> Result<(), DumpError> {
+        if self.depth == MAX_JSON_DEPTH {
+            self.json.truncate(self.too_deep);
+        }
         self.json.push(bracket);
         self.items.take_if(|depth| *depth == self.depth);
         self.depth -= 1;

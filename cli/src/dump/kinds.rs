@@ -22,8 +22,8 @@ use kube::api::ApiResource;
 
 use crate::api::ApiKind;
 
-pub(super) struct KnownKind {
-    pub(super) resource: ApiResource,
+pub(crate) struct KnownKind {
+    pub(crate) resource: ApiResource,
     /// Whether `check` tells the user if a dump has no object of this kind. For EvictionHooks, `Dump::open` decides that instead.
     pub(super) is_absence_reported: bool,
     /// Checks that the JSON parses as this kind. That is done while the file is read, so that an error can name the file.
@@ -38,7 +38,7 @@ fn known<K: ApiKind>(is_absence_reported: bool) -> KnownKind {
     }
 }
 
-pub(super) static KNOWN: LazyLock<Vec<KnownKind>> = LazyLock::new(|| {
+pub(crate) static KNOWN: LazyLock<Vec<KnownKind>> = LazyLock::new(|| {
     vec![
         known::<Pod>(true),
         known::<Node>(true),

@@ -8,7 +8,7 @@ mod coverage;
 mod duplicates;
 mod error;
 mod json;
-mod kinds;
+pub(crate) mod kinds;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -20,6 +20,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use drydock_connect::objects::{self, Unreadable, decode_with, is_repaired_time};
 use drydock_drain::names::truncated;
 use drydock_drain::packed::{PackedText, TextPacker};
 use drydock_drain::preflight::{PackedPod, ParsedPod, PodPacker};
@@ -27,7 +28,6 @@ use drydock_drain::{pod_fields, trim};
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 use self::api::Objects;
 use self::duplicates::DuplicateChoice;
@@ -62,12 +62,6 @@ struct TypeHeader {
     kind: Value,
 }
 
-#[derive(Deserialize)]
-struct List<'a> {
-    #[serde(borrow)]
-    items: Option<Vec<&'a RawValue>>,
-}
-
 /// The objects that have been read from the dump's files.
 #[derive(Default)]
 pub(crate) struct Dump {
@@ -98,6 +92,8 @@ pub(crate) struct Dump {
     /// For each known kind that the dump has as a typed list, such as a `PodList`: whether the dump includes the list's last
     /// page.
     has_last_page: BTreeMap<String, bool>,
+    /// The objects for which `objects` has a placeholder.
+    unreadable: Vec<Unreadable>,
 }
 
 /// A dump, ready to be used in place of a cluster.
@@ -202,12 +198,10 @@ impl Dump {
     }
 
     fn add(&mut self, api_version: &str, kind: &str, json: &str, line: usize) -> Result<(), DumpError> {
-        let Some(KnownKind {
-            resource, validate, ..
-        }) = kinds::find(api_version, kind)
-        else {
+        let Some(known) = kinds::find(api_version, kind) else {
             return Ok(());
         };
+        let resource = &known.resource;
         if kind != resource.kind {
             // The kind is spelled in the wrong case. Tolerate that in an object without an apiVersion, which may belong to
             // another tool.
@@ -219,41 +213,29 @@ impl Dump {
         }
         self.within_limit(1)?;
         self.count += 1;
-        let invalid =
-            |error: serde_json::Error| DumpError::Invalid(line, format!("the {kind} is not valid: {error}"));
-        let json: Cow<'_, str> = if api_version == resource.api_version {
-            json.into()
-        } else {
-            // Rewrite the apiVersion to the expected one. This assumes that the fields that `check` reads are the same in all
-            // versions.
-            let mut object: serde_json::Map<String, Value> = parse(json, line)?;
-            object.insert("apiVersion".to_owned(), resource.api_version.as_str().into());
-            Value::from(object).to_string().into()
-        };
-        let (key, json, pod) = if kind == "Pod" {
-            let found = ParsedPod::parse(&json).map_err(invalid)?;
-            let key = pod_key(&found);
-            if found
-                .pod
-                .status
-                .as_ref()
-                .is_none_or(|status| status.phase.is_none())
-            {
-                self.manifests.push((key, line));
-                return Ok(());
+        let (key, json, pod) = match self.decode(known, api_version, json, line)? {
+            DumpedObject::Pod(found) => {
+                let key = pod_key(&found);
+                if found
+                    .pod
+                    .status
+                    .as_ref()
+                    .is_none_or(|status| status.phase.is_none())
+                {
+                    self.manifests.push((key, line));
+                    return Ok(());
+                }
+                let packed = self.pod_packer.pack(&found);
+                (key, packed.json(), Some((found, packed)))
             }
-            let packed = self.pod_packer.pack(&found);
-            (key, packed.json(), Some((found, packed)))
-        } else {
-            let json = trim::json(&json);
-            validate(&json).map_err(invalid)?;
-            let object: ObjectTimes = parse(&json, line)?;
-            self.time = self.time.max(object.time(kind));
-            (
-                (object.metadata.namespace, object.metadata.name),
-                self.packer.pack(&json),
-                None,
-            )
+            DumpedObject::Other(object, json) => {
+                self.time = self.time.max(object.time(kind));
+                (
+                    (object.metadata.namespace, object.metadata.name),
+                    self.packer.pack(&json),
+                    None,
+                )
+            }
         };
         let all = self.objects.entry(&resource.plural).or_default();
         match all
@@ -276,6 +258,33 @@ impl Dump {
         Ok(())
     }
 
+    /// Decodes an object. One that a cluster has stored gets a placeholder if that fails. In any other, the failure is a mistake
+    /// that the file's author can correct.
+    fn decode(
+        &mut self,
+        known: &KnownKind,
+        api_version: &str,
+        json: &str,
+        line: usize,
+    ) -> Result<DumpedObject, DumpError> {
+        let read = |json: &str| DumpedObject::parse(known, api_version, json);
+        decode_with(json, read).or_else(|error| {
+            let kind = &known.resource.kind;
+            if !duplicates::is_stored(json) {
+                return Err(DumpError::Invalid(
+                    line,
+                    format!("the {kind} is not valid: {error}"),
+                ));
+            }
+            let object = Unreadable::new(kind, json, &error);
+            let Some(Ok(placeholder)) = object.placeholder(json).map(|json| read(&json)) else {
+                return Err(DumpError::Invalid(line, object.to_string()));
+            };
+            self.unreadable.push(object);
+            Ok(placeholder)
+        })
+    }
+
     fn add_pod(&mut self, found: &ParsedPod, packed: PackedPod) {
         let pod = &found.pod;
         self.has_stored_pods |= pod.metadata.resource_version.is_some();
@@ -288,6 +297,7 @@ impl Dump {
             changes
                 .chain(&pod.metadata.creation_timestamp)
                 .map(|time| time.0)
+                .filter(|time| !is_repaired_time(*time))
                 .max(),
         );
         let position = *self.positions.entry(pod_key(found)).or_insert(self.pods.len());
@@ -324,7 +334,7 @@ impl Dump {
         if self.is_cluster_info && is_absent("poddisruptionbudgets") {
             missing_subjects.push((UnreadResource::Budgets, "not in the dump".to_owned()));
         }
-        OpenedDump {
+        let opened = OpenedDump {
             absent_kinds: absent.map(|known| known.resource.kind.as_str()).collect(),
             missing_subjects,
             warning: coverage::few_missing_nodes(&self.objects, &self.pods),
@@ -334,7 +344,11 @@ impl Dump {
                 self.time.map_or(now, |time| time.min(now)),
                 same_cluster,
             ),
+        };
+        for object in self.unreadable {
+            opened.session.add_unreadable(object);
         }
+        opened
     }
 }
 
@@ -346,8 +360,9 @@ impl Sink for Dump {
         let head: TypeHeader = parse(json, line)?;
         // Unpack an item that is itself a list: `jq --slurp` makes an array of lists.
         if head.kind == "List" {
-            let mut items = parse::<List<'_>>(json, line)?.items.into_iter().flatten();
-            return items.try_for_each(|item| self.add_item(item.get(), line));
+            return objects::items(json)
+                .into_iter()
+                .try_for_each(|item| self.add_item(item, line));
         }
         if let Some(kind) = head.kind.as_str() {
             return self.add(head.api_version.as_str().unwrap_or_default(), kind, json, line);
@@ -393,6 +408,35 @@ impl Sink for Dump {
     }
 }
 
+enum DumpedObject {
+    Pod(Box<ParsedPod>),
+    /// An object of another kind, and its trimmed JSON.
+    Other(ObjectTimes, String),
+}
+
+impl DumpedObject {
+    fn parse(known: &KnownKind, api_version: &str, json: &str) -> serde_json::Result<Self> {
+        let json: Cow<'_, str> = if api_version == known.resource.api_version {
+            json.into()
+        } else {
+            // Rewrite the apiVersion to the expected one. This assumes that the fields that `check` reads are the same in all
+            // versions.
+            let mut object: serde_json::Map<String, Value> = serde_json::from_str(json)?;
+            object.insert(
+                "apiVersion".to_owned(),
+                known.resource.api_version.as_str().into(),
+            );
+            Value::from(object).to_string().into()
+        };
+        if known.resource.kind == "Pod" {
+            return Ok(Self::Pod(Box::new(ParsedPod::parse(&json)?)));
+        }
+        let json = trim::json(&json);
+        (known.validate)(&json)?;
+        Ok(Self::Other(serde_json::from_str(&json)?, json.into_owned()))
+    }
+}
+
 /// An object's name, and the fields that may have timestamps from which to estimate when the dump was made.
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -411,7 +455,10 @@ struct Name {
 
 impl ObjectTimes {
     fn time(&self, kind: &str) -> Option<Timestamp> {
-        let time = |value: Option<&Value>| value?.as_str()?.parse::<Timestamp>().ok();
+        let time = |value: Option<&Value>| {
+            let time = value?.as_str()?.parse::<Timestamp>().ok();
+            time.filter(|time| !is_repaired_time(*time))
+        };
         match kind {
             "Node" => {
                 let conditions = self.status.get("conditions")?.as_array()?.iter();

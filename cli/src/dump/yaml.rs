@@ -170,11 +170,26 @@ impl Block {
         Ok(())
     }
 
+    /// Drops the lines that may be nested too deeply. Only free content, which `check` does not read, is indented so far. kubectl
+    /// indents by at least one column a level.
+    fn without_deep_lines(&self, text: &str) -> String {
+        let limit = self.indent.unwrap_or_default() + MAX_YAML_DEPTH - 4;
+        let lines = text.split_inclusive('\n');
+        lines
+            .filter(|line| line.len() - line.trim_start_matches([' ', '-']).len() < limit)
+            .collect()
+    }
+
     fn decode(&self) -> Result<Value, DumpError> {
         if self.text.is_empty() {
             return Ok(Value::Null);
         }
-        match yaml::decode(utf8(&self.text, self.line)?.as_bytes()) {
+        let text = utf8(&self.text, self.line)?;
+        let decoded = yaml::decode(text.as_bytes()).or_else(|error| match error {
+            DecodeError::TooDeep => yaml::decode(self.without_deep_lines(text).as_bytes()).map_err(|_| error),
+            error => Err(error),
+        });
+        match decoded {
             Ok(decoded) => Ok(decoded.value),
             Err(DecodeError::TooDeep) => Err(DumpError::TooDeep(self.line, MAX_YAML_DEPTH)),
             Err(DecodeError::ExcessiveAliasing) => Err(DumpError::TooManyValues(self.line)),

@@ -1,11 +1,10 @@
 //! The cache behind the web page: the parts of the watched objects that the page shows.
 
-use std::collections::BTreeMap;
-
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
 use drydock_client::metadata::Lean;
 use drydock_client::nodemaintenance::{NodeMaintenance, STATUS_ANNOTATION};
 use drydock_client::noderollout::{FINISHED_ANNOTATION_PREFIX, NodeRollout, TRIGGER_ANNOTATION_PREFIX};
+use drydock_connect::objects::Reflector;
 use drydock_drain::explain::{Blocked, blocked_since};
 use drydock_drain::history::{DrainRecord, StoreLoss};
 use drydock_drain::node_drain::deadlines::DrainDeadlines;
@@ -14,7 +13,6 @@ use drydock_drain::nodes::BRIDGED_DRAIN_ANNOTATION;
 use drydock_drain::{leaves_last, plain_names};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus};
-use kube::ResourceExt as _;
 use kube::api::ObjectMeta;
 use kube::runtime::watcher::Event;
 use serde::Serialize;
@@ -73,15 +71,11 @@ pub(crate) trait Cached: ApiKind {
     fn keep(self) -> Option<Self::Kept>;
 }
 
-type Key = (Option<String>, String);
-
 /// The objects of one kind, ordered by namespace and name.
 #[derive(Default)]
 pub(crate) struct Store<K: Cached> {
     pub(crate) source: WatchStatus,
-    objects: BTreeMap<Key, K::Kept>,
-    /// The objects of a list that is in progress. They replace `objects` when the list is complete.
-    listed: BTreeMap<Key, K::Kept>,
+    objects: Reflector<K::Kept>,
 }
 
 impl<K: Cached> Store<K> {
@@ -91,37 +85,16 @@ impl<K: Cached> Store<K> {
 
     /// Applies a watch event. Returns whether anything that the page shows may have changed.
     pub(crate) fn apply(&mut self, event: Event<K>) -> bool {
-        let key = |object: &K| (object.namespace(), object.name_any());
-        match event {
-            Event::Init => {
-                self.listed.clear();
-                false
-            }
-            Event::InitApply(object) => {
-                self.listed.extend(Some(key(&object)).zip(object.keep()));
-                false
-            }
-            Event::InitDone => {
-                self.objects = std::mem::take(&mut self.listed);
-                self.source = WatchStatus::Live;
-                true
-            }
-            Event::Delete(object) => self.objects.remove(&key(&object)).is_some(),
-            Event::Apply(object) => match (key(&object), object.keep()) {
-                (key, None) => self.objects.remove(&key).is_some(),
-                (key, Some(kept)) => {
-                    let is_new = self.objects.get(&key) != Some(&kept);
-                    self.objects.insert(key, kept);
-                    is_new
-                }
-            },
+        if matches!(event, Event::InitDone) {
+            self.source = WatchStatus::Live;
         }
+        self.objects.apply(event, K::keep)
     }
 
     /// Records a failed watch. The cached objects are kept during an outage, but dropped if the user may no longer read them.
     pub(crate) fn fail(&mut self, error: &Error, same_cluster: &SameCluster) {
         self.source = if error.is_forbidden() {
-            self.objects.clear();
+            self.objects = Reflector::default();
             WatchStatus::Forbidden(error.to_string())
         } else {
             WatchStatus::Failed(error.with_advice(same_cluster))

@@ -4,13 +4,13 @@ use std::cell::RefCell;
 use std::fmt::Debug;
 use std::time::Duration;
 
+use drydock_connect::objects::Api;
 use futures_util::StreamExt as _;
-use kube::Api;
-use kube::runtime::watcher::{self, Config, watcher};
+use kube::runtime::watcher::{self, Config};
 use tokio::time::{Instant, sleep};
 
 use super::cache::{Cache, Cached, Store};
-use crate::api::DRYDOCK;
+use crate::api::{DRYDOCK, warn_about};
 use crate::error::Error;
 use crate::same_cluster::SameCluster;
 
@@ -29,10 +29,14 @@ pub(crate) async fn watch<K>(
 ) where
     K: Cached + Clone + Debug + Send + 'static,
 {
+    let api = api.reporting_to(warn_about);
     let mut backoff = MIN_BACKOFF;
     loop {
         let started = Instant::now();
-        let mut events = watcher(api.clone(), Config::default().timeout(WATCH_SECONDS)).boxed();
+        let mut events = api
+            .clone()
+            .watcher(Config::default().timeout(WATCH_SECONDS))
+            .boxed();
         while let Some(event) = events.next().await {
             let cache = &mut *cache.borrow_mut();
             match event {

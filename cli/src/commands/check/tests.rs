@@ -12,6 +12,7 @@ use crate::error::ExitStatus;
 use crate::{golden, mock};
 
 mod bridge;
+mod odd_objects;
 mod own_pods;
 
 /// The objects of a cluster, by resource.

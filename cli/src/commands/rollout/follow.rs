@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use drydock_client::noderollout::{NodeRollout, Phase};
+use drydock_connect::objects::Api;
 use drydock_drain::times::timestamp;
 use drydock_machinery::clock::Clock;
-use kube::Api;
 
 use super::exec::ExecRunner;
 use super::read::observe;

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use drydock_client::noderollout::{JobAction, NodeRollout, Phase, RolloutNode};
+use drydock_connect::objects::Api;
 use futures_util::{StreamExt as _, stream};
 use k8s_openapi::api::authorization::v1::SubjectAccessReview;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::Api;
 use kube::api::{ListParams, PostParams};
 use serde_json::json;
 
