@@ -4,10 +4,11 @@ use std::fmt::Debug;
 use std::path::Path;
 use std::time::Duration;
 
+use drydock_connect::objects::Api;
 use drydock_connect::{Options, Protocol, Target, with_causes};
 use k8s_openapi::NamespaceResourceScope;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, Preconditions};
-use kube::{Api, Client, Resource, ResourceExt};
+use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

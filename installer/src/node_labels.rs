@@ -6,12 +6,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use drydock_connect::objects::Api;
 use drydock_drain::cordoned_label::correction;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
 use kube::api::Patch;
 use kube::runtime::{WatchStreamExt as _, watcher};
-use kube::{Api, ResourceExt};
 use tokio::sync::Mutex;
 
 use crate::Error;
@@ -41,7 +42,9 @@ pub(crate) async fn keep(host: &Host) {
 
 async fn follow(watched: &Api<Node>, api: &Api<Node>, failed: &Failed) {
     loop {
-        let watch = watcher(watched.clone(), watcher::Config::default().page_size(PAGE))
+        let watch = watched
+            .clone()
+            .watcher(watcher::Config::default().page_size(PAGE))
             .applied_objects()
             .try_for_each_concurrent(CONCURRENT_WRITES, |node| async move {
                 // A conflict means that the watch brings a newer version.

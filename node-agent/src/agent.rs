@@ -7,11 +7,12 @@ use std::sync::Arc;
 
 use drydock_client::nodeagent::Duty;
 use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_connect::objects::Api;
 use futures_util::StreamExt;
 use k8s_openapi::api::core::v1::Node;
+use kube::Client;
 use kube::runtime::WatchStreamExt;
-use kube::runtime::watcher::{self, watcher};
-use kube::{Api, Client};
+use kube::runtime::watcher;
 use tokio::sync::watch;
 
 use crate::record::Record;
@@ -104,7 +105,8 @@ impl Agent {
 
     pub(crate) async fn watch_node(&self) -> Infallible {
         let api = Api::<Node>::all(self.watches.clone());
-        let mut nodes = watcher(api, by_name(&self.node_name))
+        let mut nodes = api
+            .watcher(by_name(&self.node_name))
             .applied_objects()
             .default_backoff()
             .boxed();

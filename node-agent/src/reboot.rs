@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, RESTORED_ANNOTATION, Stage};
 use drydock_client::noderollout::{NAME_LABEL, NodeRollout, Phase, REBOOT_ANNOTATION, UID_LABEL};
+use drydock_connect::objects::Api;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
 use kube::runtime::WatchStreamExt;
-use kube::runtime::watcher::watcher;
-use kube::{Api, ResourceExt};
 
 use crate::agent::{Agent, by_name};
 use crate::error::{Error, call};
@@ -77,7 +77,8 @@ async fn follow_drains(agent: &Agent, logind: &impl Logind) -> Infallible {
 /// Waits until the maintenance asks for the end of this boot, and tries until that is done or no longer asked for.
 async fn follow(agent: &Agent, logind: &impl Logind, name: &str) {
     let api = Api::<NodeMaintenance>::all(agent.watches.clone());
-    let mut versions = watcher(api, by_name(name).labels(UID_LABEL))
+    let mut versions = api
+        .watcher(by_name(name).labels(UID_LABEL))
         .applied_objects()
         .default_backoff()
         .boxed();

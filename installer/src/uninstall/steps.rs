@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use drydock_connect::objects::Api;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use k8s_openapi::NamespaceResourceScope;
+use kube::ResourceExt;
 use kube::api::{ListParams, Patch};
-use kube::{Api, ResourceExt};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 

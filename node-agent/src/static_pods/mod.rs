@@ -14,9 +14,10 @@ use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::interceptor::{BoxError, Feed, Turn};
 use drydock_client::nodeagent::{Duty, STATIC_POD_INTERCEPTOR};
 use drydock_client::reason::Reason;
+use drydock_connect::objects::Api;
 use futures_util::FutureExt;
 use k8s_openapi::api::core::v1::Pod;
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::manifests::Manifests;
