@@ -266,7 +266,7 @@ impl Response {
     /// # Errors
     /// It is not JSON.
     pub fn json(&self) -> Result<Value> {
-        serde_json::from_slice(&self.body)
+        drydock_connect::objects::decode(&String::from_utf8_lossy(&self.body))
             .with_context(|| format!("{}: {} {}", self.what, self.status, self.text()))
     }
 

@@ -179,6 +179,40 @@ fn pure_crates_do_no_io() {
     }
 }
 
+/// With `kube::Api` or `Client::request`, one odd object fails its whole list, and the list is logged.
+#[test]
+fn programs_decode_responses_only_through_connect() {
+    let mut files = Vec::new();
+    for program in ["apiserver", "controller", "cli", "installer", "node-agent"] {
+        rust_files(&root().join(program).join("src"), &mut files);
+    }
+    for file in files.iter().filter(|file| !file.ends_with("tests.rs")) {
+        let source = fs::read_to_string(file).expect("a source can be read");
+        let code = source.split("\nmod tests {").next().unwrap_or_default();
+        let lines = code.lines().filter(|line| !line.trim().starts_with("//"));
+        let code: String = lines.flat_map(str::split_whitespace).collect();
+        let mut imports = code
+            .split("usekube::")
+            .skip(1)
+            .filter_map(|rest| rest.split(';').next());
+        let imports_api = imports.any(|import| import.split(['{', '}', ',', ':']).any(|name| name == "Api"));
+        let calls = [
+            "kube::Api<",
+            "kube::Api::",
+            "client.request(",
+            "client().request(",
+            "host.request(",
+            ".request::<",
+            ".request_events",
+        ];
+        assert!(
+            !imports_api && !calls.iter().any(|call| code.contains(call)),
+            "{} must use drydock_connect::objects",
+            file.display()
+        );
+    }
+}
+
 #[test]
 fn rocksdb_and_hyper_are_named_in_one_place() {
     for (name, places) in NAMED_ONLY_UNDER {

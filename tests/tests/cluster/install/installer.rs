@@ -446,6 +446,7 @@ async fn uninstall_in_mid_drain_refuses_or_returns_the_nodes() -> Result<()> {
         let request = cluster.start_drain().await?;
         let maintenance = format!("{ROOT}/nodemaintenances/kernel");
         let upgraded = cluster.start_bridged_drain().await?;
+        crate::surge::date(cluster, POD).await?;
         cluster
             .uninstall("", 1, "Unfinished rollouts: pool. Active maintenances: kernel. ")
             .await?;

@@ -17,7 +17,7 @@ pub(super) fn rollout(replicas: usize) -> Value {
     web("Rollout", replicas).spec(json!({"strategy": {"canary": {"maxUnavailable": 0}}}))
 }
 
-fn definition() -> Value {
+pub(super) fn definition() -> Value {
     let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
     object("CustomResourceDefinition", "rollouts.argoproj.io").spec(json!({
         "group": "argoproj.io",
@@ -39,7 +39,7 @@ fn has_watched(cluster: &Cluster) -> Result<bool> {
 }
 
 /// Creates a Rollout that opts in, and its ReplicaSet as Argo would. Returns the pod.
-async fn deploy(app: &Workload) -> Result<Value> {
+pub(super) async fn deploy(app: &Workload) -> Result<Value> {
     let owner = app.create(rollout(1).annotation(SURGE, "true")).await?;
     let set = web("ReplicaSet", 1)
         .named("web-h")

@@ -9,6 +9,7 @@ mod deadlines;
 mod deployments;
 mod differential;
 mod marks;
+mod odd_objects;
 mod others;
 mod replicas;
 mod restarts;
@@ -17,4 +18,5 @@ mod slow_starts;
 mod workload;
 
 pub(crate) use self::argo::leave_detached_from_rollout;
+pub(crate) use self::odd_objects::date;
 pub(crate) use self::others::Changes;
