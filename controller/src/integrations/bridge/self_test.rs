@@ -7,15 +7,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drydock_connect::objects::Api;
 use drydock_drain::hints::{BRIDGE_PROBE_POD, DOCTOR};
 use drydock_drain::self_test::{
     self, BridgeFailure, BridgeUntested, FAILURE_ANNOTATION, ProbeResult, UNTESTED_ANNOTATION,
 };
 use drydock_machinery::excerpt::cut;
 use http::header::WARNING;
+use kube::Client;
 use kube::api::PostParams;
 use kube::client::Body;
-use kube::{Api, Client};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
