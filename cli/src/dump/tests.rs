@@ -124,7 +124,7 @@ fn a_list_that_ends_early_is_never_taken_for_a_smaller_cluster() {
 #[test]
 fn a_limit_ends_the_reading_of_an_endless_input() {
     for (start, endless, limit) in [
-        ("{\"items\":", b'[', "100 levels"),
+        ("{\"items\":", b'[', "8 MiB"),
         ("{\"items\":[{\"a\":\"", b'a', "8 MiB"),
         ("kind: Pod\na: ", b'a', "8 MiB"),
     ] {

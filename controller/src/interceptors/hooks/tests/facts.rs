@@ -294,7 +294,7 @@ async fn a_pod_that_opts_in_and_its_sibling_each_get_their_own_surge_prediction(
             "metadata": {"name": "db", "namespace": "shop", "uid": "d"}, "spec": {"replicas": 2},
         })));
     scene.reconciler.replicas = registry.shared();
-    scene.stores.nodes.put(typed(json!({
+    registry.context.stores.nodes.put(typed(json!({
         "metadata": {"name": "one"}, "status": {"conditions": [{"type": "Ready", "status": "True"}]},
     })));
     let annotations = json!({drydock_machinery::interceptors::LIST_ANNOTATION: DEPLOYMENT_INTERCEPTOR});
