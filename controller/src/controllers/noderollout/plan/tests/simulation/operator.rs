@@ -74,6 +74,7 @@ impl Simulation {
             _ => {
                 self.log(format_args!("{name} is canceled"));
                 self.operator.canceled.insert(name.to_owned(), self.world.now);
+                self.count_cancellation(name);
                 self.world.delete_rollout(name);
             }
         }

@@ -108,6 +108,15 @@ impl Simulation {
         }
     }
 
+    /// Counts a cancellation as a case for its rule if the rollout has a drained node, on which an action could begin.
+    pub(super) fn count_cancellation(&mut self, rollout: &str) {
+        let all = self.world.maintenances.values();
+        let mut own = all.filter(|one| is_holding(one) && rollout_of(&***one) == Some(rollout));
+        if own.any(|one| self.is_drained(node_of(one).unwrap())) {
+            *self.judge.applied.entry(Rule::NoneAfterCancel).or_default() += 1;
+        }
+    }
+
     /// Judges the state of the nodes after a step.
     pub(super) fn judge_nodes(&mut self) {
         for node in self.scene.nodes.clone() {
