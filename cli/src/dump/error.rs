@@ -15,6 +15,8 @@ pub(super) const MAX_OBJECTS: usize = 500_000;
 pub(super) const MAX_JSON_DEPTH: usize = 100;
 /// The nesting limit of [`drydock_machinery::codec::yaml`], repeated here for the error message.
 pub(super) const MAX_YAML_DEPTH: usize = 64;
+/// More keys and values than fit into an object that etcd accepts.
+pub(super) const MAX_YAML_VALUES: usize = 1_000_000;
 /// At most this many bytes of a parser's or kubectl's message are quoted in an error.
 const MAX_MESSAGE_BYTES: usize = 300;
 
@@ -31,7 +33,9 @@ pub(super) enum DumpError {
     ObjectTooLarge(usize),
     #[error("line {0}: the nesting exceeds the limit of {1} levels")]
     TooDeep(usize, usize),
-    #[error("line {0}: an object exceeds YAML's limit of 20000 values or 100 aliases; dump it with -o json")]
+    #[error(
+        "line {0}: an object exceeds YAML's limit of {MAX_YAML_VALUES} values or 100 aliases; dump it with -o json"
+    )]
     TooManyValues(usize),
     #[error("line {0}: the pod {1} has no status, so this is a manifest or a truncated dump. {NEEDS_PODS}")]
     NoStatus(usize, String),

@@ -122,6 +122,24 @@ fn a_list_that_ends_early_is_never_taken_for_a_smaller_cluster() {
 }
 
 #[test]
+fn no_yaml_that_kubectl_writes_for_one_pod_fails_the_dump() {
+    let deep: Vec<_> = (2..3000).map(|level| "  ".repeat(level) + "a:").collect();
+    for odd in [
+        "    <<: a".to_owned(),
+        "    12e45678:\n    - - -1e999".to_owned(),
+        "    many:".to_owned() + &"\n    - a".repeat(21_000),
+        deep.join("\n") + " b",
+    ] {
+        let text = format!(
+            "apiVersion: v1\nkind: Pod\nmetadata:\n  labels:\n    commit: 12e45678\n  name: a\n  namespace: shop\n\
+             spec:\n  free:\n{odd}\nstatus:\n  phase: Running\n"
+        );
+        let pod = read(text.as_bytes()).unwrap().pods[0].unpack().object();
+        assert_eq!(pod["metadata"]["labels"], json!({"commit": "12e45678"}));
+    }
+}
+
+#[test]
 fn a_limit_ends_the_reading_of_an_endless_input() {
     for (start, endless, limit) in [
         ("{\"items\":", b'[', "8 MiB"),

@@ -4,7 +4,7 @@
 use drydock_machinery::codec::{DecodeError, yaml};
 use serde_json::Value;
 
-use super::error::{DumpError, MAX_OBJECT_BYTES, MAX_YAML_DEPTH};
+use super::error::{DumpError, MAX_OBJECT_BYTES, MAX_YAML_DEPTH, MAX_YAML_VALUES};
 use super::kinds;
 use super::text::{DumpText, Sink, utf8};
 
@@ -65,6 +65,29 @@ fn begins_with_word(line: &[u8], word: &[u8]) -> bool {
 fn indent(line: &[u8]) -> Option<usize> {
     let text = line.trim_ascii_start();
     (!matches!(text, [] | [b'#', ..])).then_some(line.len() - text.len())
+}
+
+/// Quotes the strings that kubectl leaves bare, although YAML gives them another meaning: the key `<<`, and a text that looks like
+/// a number too large for a float, such as the commit hash `12e45678`.
+fn with_missing_quotes(line: &str) -> String {
+    let mut rest = line.trim_start();
+    while let Some(item) = rest.strip_prefix("- ") {
+        rest = item;
+    }
+    let quoted = |text: &str| {
+        let overflows = text.parse().is_ok_and(f64::is_infinite);
+        if text == "<<" || overflows {
+            format!("'{text}'")
+        } else {
+            text.to_owned()
+        }
+    };
+    let start = line.strip_suffix(rest).unwrap_or_default();
+    match (rest.split_once(": "), rest.strip_suffix(':')) {
+        (Some((key, value)), _) => format!("{start}{}: {}", quoted(key), quoted(value)),
+        (None, Some(key)) => format!("{start}{}:", quoted(key)),
+        (None, None) => format!("{start}{}", quoted(rest)),
+    }
 }
 
 impl Document {
@@ -150,7 +173,8 @@ impl Block {
         if self.indent.is_none() {
             (self.indent, self.line) = (indent, number);
         }
-        if self.indent.is_none() {
+        // Free content that is nested by the thousand has more indentation than an object may have bytes.
+        if self.indent.is_none() || indent.is_some_and(|indent| indent > 4 * MAX_YAML_DEPTH) {
             return Ok(());
         }
         if let Some(kind) = line
@@ -170,14 +194,11 @@ impl Block {
         Ok(())
     }
 
-    /// Drops the lines that may be nested too deeply. Only free content, which `check` does not read, is indented so far. kubectl
+    /// Whether the line may be nested too deeply. Only free content, which `check` does not read, is indented so far. kubectl
     /// indents by at least one column a level.
-    fn without_deep_lines(&self, text: &str) -> String {
+    fn may_be_too_deep(&self, line: &str) -> bool {
         let limit = self.indent.unwrap_or_default() + MAX_YAML_DEPTH - 4;
-        let lines = text.split_inclusive('\n');
-        lines
-            .filter(|line| line.len() - line.trim_start_matches([' ', '-']).len() < limit)
-            .collect()
+        line.len() - line.trim_start_matches([' ', '-']).len() >= limit
     }
 
     fn decode(&self) -> Result<Value, DumpError> {
@@ -185,9 +206,10 @@ impl Block {
             return Ok(Value::Null);
         }
         let text = utf8(&self.text, self.line)?;
-        let decoded = yaml::decode(text.as_bytes()).or_else(|error| match error {
-            DecodeError::TooDeep => yaml::decode(self.without_deep_lines(text).as_bytes()).map_err(|_| error),
-            error => Err(error),
+        let decode = |text: &str| yaml::decode_up_to(text.as_bytes(), MAX_YAML_VALUES);
+        let decoded = decode(text).or_else(|error| {
+            let lines = text.lines().filter(|line| !self.may_be_too_deep(line));
+            decode(&lines.map(with_missing_quotes).collect::<Vec<_>>().join("\n")).map_err(|_| error)
         });
         match decoded {
             Ok(decoded) => Ok(decoded.value),

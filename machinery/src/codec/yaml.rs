@@ -32,12 +32,21 @@ const MAX_BRACKET_DEPTH: usize = 4_096;
 /// [`DecodeError::Yaml`] if the text is not YAML, or contains null keys or infinite numbers;
 /// [`DecodeError::ExcessiveAliasing`] above 20,000 nodes or 100 aliases; [`DecodeError::TooDeep`] above 64 levels.
 pub fn decode(bytes: &[u8]) -> Result<Decoded, DecodeError> {
+    decode_up_to(bytes, MAX_NODES)
+}
+
+/// As [`decode`], with another limit than 20,000 nodes. The limits for aliases stay.
+///
+/// # Errors
+///
+/// As for [`decode`].
+pub fn decode_up_to(bytes: &[u8], max_nodes: usize) -> Result<Decoded, DecodeError> {
     match decode_json(bytes) {
         Some(value) => Ok(Decoded {
             value,
             duplicates: Vec::new(),
         }),
-        None => decode_document(bytes),
+        None => decode_document(bytes, max_nodes),
     }
 }
 
@@ -78,9 +87,9 @@ fn is_same_in_yaml(value: &Value, depth: usize, nodes: &mut usize) -> bool {
     }
 }
 
-fn decode_document(bytes: &[u8]) -> Result<Decoded, DecodeError> {
+fn decode_document(bytes: &[u8], max_nodes: usize) -> Result<Decoded, DecodeError> {
     let mut reader = Cursor::new(bytes);
-    let mut documents = serde_saphyr::read_with_options::<_, Node>(&mut reader, options());
+    let mut documents = serde_saphyr::read_with_options::<_, Node>(&mut reader, options(max_nodes));
     match documents.next() {
         Some(Ok(node)) => Ok(Decoded {
             value: node.value,
@@ -94,11 +103,11 @@ fn decode_document(bytes: &[u8]) -> Result<Decoded, DecodeError> {
     }
 }
 
-fn options() -> Options {
+fn options(max_nodes: usize) -> Options {
     serde_saphyr::options! {
         budget: serde_saphyr::budget! {
-            max_nodes: MAX_NODES,
-            max_events: 2 * MAX_NODES,
+            max_nodes: max_nodes,
+            max_events: max_nodes.saturating_mul(2),
             max_aliases: MAX_ALIASES,
             max_anchors: MAX_ALIASES,
             max_depth: MAX_DEPTH,
@@ -437,7 +446,7 @@ mod tests {
         fn json_is_read_as_the_yaml_it_is(value in crate::codec::json::tests::any_json()) {
             let text = crate::codec::encode(&json!({ "a": value }));
             if let Some(value) = decode_json(&text) {
-                let decoded = decode_document(&text).unwrap();
+                let decoded = decode_document(&text, MAX_NODES).unwrap();
                 prop_assert_eq!(value, decoded.value);
                 prop_assert!(decoded.duplicates.is_empty());
             }
