@@ -319,7 +319,7 @@ impl Session {
         let request = requests
             .list(params)
             .map_err(|error| Error::Usage(error.to_string()))?;
-        checked::<K, _>(self.client.request_text(request).await)
+        checked::<K, _>(objects::request_text(&self.client, request).await)
     }
 
     /// Lists objects page by page, and passes the JSON of each to `keep`. Only what `keep` returns stays in memory.

@@ -20,7 +20,7 @@ mod tokens;
 mod unreadable;
 mod watch;
 
-pub use self::api::{Api, repairing_client, request};
+pub use self::api::{Api, repairing_client, request, request_text};
 pub use self::reflector::Reflector;
 pub use self::repair::{decode, decode_value, decode_with, is_repaired_time};
 pub use self::tokens::items;

@@ -8,6 +8,7 @@ use kube::Client;
 use kube::api::{GetParams, ListParams};
 use serde_json::{Map, Value};
 
+use super::api::request_text;
 use super::repair::{EARLIEST, LATEST, RENAMED_KEY, RESERVED_KEY, exceeded_bound};
 
 /// Puts the original values back into a request's body. Only a body with a repaired time costs a read of the stored object.
@@ -43,13 +44,11 @@ async fn read(client: &Client, path: &str) -> kube::Result<String> {
     let (collection, name) = path.rsplit_once('/').unwrap_or_default();
     let collection = kube::core::Request::new(collection);
     let get = collection.get(name, &GetParams::default());
-    match client.request_text(get.map_err(kube::Error::BuildRequest)?).await {
+    match request_text(client, get.map_err(kube::Error::BuildRequest)?).await {
         // Some of our roles allow `list`, but not `get`.
         Err(kube::Error::Api(status)) if status.code == 403 => {
             let list = collection.list(&ListParams::default().fields(&format!("metadata.name={name}")));
-            client
-                .request_text(list.map_err(kube::Error::BuildRequest)?)
-                .await
+            request_text(client, list.map_err(kube::Error::BuildRequest)?).await
         }
         read => read,
     }

@@ -23,7 +23,7 @@ const NEVER: &str = "9999-12-31T23:59:59Z";
 /// The requests that a mock has received, each as `METHOD URI BODY`.
 type Received = Arc<Mutex<Vec<String>>>;
 
-/// A client of a server that gives these responses in turn, and then none.
+/// A client of a server that gives these responses in turn, and then none. It sends a NUL as a byte that is invalid in UTF-8.
 fn server(responses: impl IntoIterator<Item = (u16, String)>) -> (Client, Received) {
     let (mut responses, received) = (Vec::from_iter(responses).into_iter(), Received::default());
     let requests = Arc::clone(&received);
@@ -37,9 +37,10 @@ fn server(responses: impl IntoIterator<Item = (u16, String)>) -> (Client, Receiv
             let Some((code, body)) = response else {
                 return std::future::pending().await;
             };
+            let bytes = body.bytes().map(|byte| if byte == 0 { 0xff } else { byte });
             http::Response::builder()
                 .status(code)
-                .body(Body::from(body.into_bytes()))
+                .body(Body::from(bytes.collect::<Vec<_>>()))
         }
     });
     (Client::new(service, "default"), received)
@@ -192,6 +193,16 @@ where
         Err(_) => "error".to_owned(),
     });
     Box::pin(words.collect()).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn invalid_utf8_fails_neither_a_list_nor_a_watch() {
+    let mut odd = named("odd", "2");
+    odd["metadata"]["managedFields"] = json!([{"fieldsV1": {"f:!": {}}}]);
+    let responses = [list(&[odd.clone()]), events(&[("MODIFIED", odd)])];
+    let (client, _) = server(responses.map(|(code, body)| (code, body.replace('!', "\0"))));
+    let events = watched::<Pod>(client, Config::default(), 4).await;
+    assert_eq!(events, ["init", "listed odd", "done", "+odd"]);
 }
 
 #[tokio::test(start_paused = true)]

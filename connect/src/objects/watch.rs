@@ -45,18 +45,23 @@ impl<K: Clone + DeserializeOwned + Send + 'static> Api<K> {
         request
             .headers_mut()
             .insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-        let lines = Box::pin(self.client.request_stream(request).await?).lines();
+        let body = Box::pin(self.client.request_stream(request).await?);
         let decoder = self.decoder.clone();
         // Read nothing after a failed read.
-        let lines = stream::unfold(Some(lines), |lines| async move {
-            let mut lines = lines?;
-            let line = lines.next().await?;
-            let rest = line.is_ok().then_some(lines);
-            Some((line, rest))
+        let lines = stream::unfold(Some(body), |body| async move {
+            let (mut body, mut line) = (body?, Vec::new());
+            match body.read_until(b'\n', &mut line).await {
+                Ok(0) => None,
+                Ok(_) => Some((Ok(line), Some(body))),
+                Err(error) => Some((Err(error), None)),
+            }
         });
         let events = lines.filter_map(move |line| {
             std::future::ready(match line {
-                Ok(line) => event(&decoder, &line),
+                Ok(line) => match str::from_utf8(&line) {
+                    Ok(line) => event(&decoder, line),
+                    Err(_) => event(&decoder, &String::from_utf8_lossy(&line)),
+                },
                 Err(error) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::UnexpectedEof) => None,
                 Err(error) => Some(Err(kube::Error::ReadEvents(error))),
             })
