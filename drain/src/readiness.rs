@@ -96,7 +96,9 @@ pub(crate) fn stuck_after(pod: &Pod) -> Timestamp {
         let allowed = StartupTimes::of(pod, None)
             .probe
             .max(STARTUP_TIMEOUT.unsigned_abs());
-        one.last_transition_time.as_ref()?.0.checked_add(allowed).ok()
+        let end = one.last_transition_time.as_ref()?.0.checked_add(allowed);
+        // A time at the end of the calendar is made up, and must not keep the pod starting for ever.
+        Some(end.unwrap_or(Timestamp::MIN))
     });
     end.unwrap_or(Timestamp::MAX)
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::drainers::AWS_NOTICE;
 use super::signs::cordon_time;
 use crate::nodes::BRIDGED_DRAIN_ANNOTATION;
+use crate::times::is_far_future;
 
 /// A cordon counts as the start of a new drain only if its timestamp is more than this after a user's first attempt. The margin
 /// is needed because the timestamp can be later than the actual cordon.
@@ -56,8 +57,8 @@ impl Attempts {
     /// Whether the record has not expired, and the node has not been cordoned anew since the user's first attempt.
     #[must_use]
     pub fn is_current(&self, node: &Node, now: Timestamp) -> bool {
-        let is_cordoned_again =
-            cordon_time(node).is_some_and(|time| time.duration_since(self.since) > CORDON_DELAY);
+        let cordoned = cordon_time(node).filter(|time| !is_far_future(*time, now));
+        let is_cordoned_again = cordoned.is_some_and(|time| time.duration_since(self.since) > CORDON_DELAY);
         now < self.until && !is_cordoned_again
     }
 

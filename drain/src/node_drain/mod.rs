@@ -31,7 +31,7 @@ pub(crate) use self::signs::is_drainer_taint;
 pub use self::signs::{
     cordon_fields, cordon_manager, cordon_time, is_cordoned_or_tainted_after, preemption_condition,
 };
-use crate::times::timestamp;
+use crate::times::{is_far_future, timestamp};
 
 /// The annotation on the controller's Lease that publishes the bridge's [`DeadlineSetting`], if one is configured.
 pub const DEADLINE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/bridge-deadline";
@@ -153,7 +153,7 @@ impl NodeDrain {
     #[must_use]
     pub fn of(node: &Node, evidence: &DrainEvidence, now: Timestamp) -> Option<Self> {
         let drainer = drainer_of(node)?;
-        let signaled = signal_time(node, drainer, evidence.node_claim);
+        let signaled = signal_time(node, drainer, evidence.node_claim).filter(|at| !is_far_future(*at, now));
         let attempted = evidence.first_attempt.unwrap_or(now);
         let since = signaled.unwrap_or(attempted);
         let from = |since, length| TimeSpan { since, length };
@@ -196,7 +196,7 @@ fn notice(
     // older, as when an earlier rebalance recommendation from AWS caused it.
     let evicting = evidence.resumed.or(evidence.first_attempt).unwrap_or(now);
     if let Some((at, length)) = announcement(node, evidence.interrupted) {
-        let at = at.unwrap_or(evicting);
+        let at = at.filter(|at| !is_far_future(*at, now)).unwrap_or(evicting);
         // If the drain began shortly before the notice's time, assume that the notice caused it, and count the notice period from
         // the start of the drain. A drain that began a whole period earlier had another cause.
         let since = if at.duration_since(since) < length {

@@ -501,6 +501,22 @@ fn only_a_mark_after_the_pod_begins_another_drain() {
 }
 
 #[test]
+fn a_time_in_the_far_future_dates_neither_a_drain_nor_a_notice() {
+    let record = json!({"admin": {"since": at(400), "until": at(1000)}});
+    let mut node = node()
+        .cordoned("kubectl")
+        .tainted(AWS_NOTICE_TAINT, "")
+        .annotated(BRIDGED_DRAIN_ANNOTATION, &record);
+    node.0["metadata"]["managedFields"][1]["time"] = json!(at(1_000_000));
+    node.0["spec"]["taints"][0]["timeAdded"] = json!(at(1_000_000));
+    assert_eq!(Attempts::all(&node.build(), at(410)).len(), 1);
+    let (notice, _) = at_second_410(&node, "admin", 400, None);
+    assert_eq!(notice, Some(ShutdownNotice::Announced(two_minutes(400))));
+    let drain = NodeDrain::of(&node.build(), &DrainEvidence::default(), at(410));
+    assert_eq!(drain.unwrap().since, at(410));
+}
+
+#[test]
 fn attempts_expire_and_do_not_outlast_their_cordon() {
     for (since, now, expected) in [(90, 999, 1), (90, 1000, 0), (69, 200, 0)] {
         let record = json!({"admin": {"since": at(since), "until": at(1000)}});

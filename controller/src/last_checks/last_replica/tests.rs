@@ -16,6 +16,8 @@ const SCOPES: [ReplicaScope; 7] = [
     ReplicaScope::Staying,
 ];
 
+const FAR_FUTURE: i64 = 1_000_000;
+
 fn at(second: i64) -> Timestamp {
     Timestamp::from_second(second).unwrap()
 }
@@ -105,6 +107,8 @@ fn a_pod_whose_surge_has_run_out_of_time_becomes_last_if_the_other_replica_fails
             (&readiness("True", 101), false),
             // The surge has already waited for this replica, and a new one would end in the same way.
             (&readiness("False", 100), false),
+            // This time would follow the end of every later surge too.
+            (&readiness("False", FAR_FUTURE), false),
         ] {
             let (pod, request) = (
                 replica("m", Some("own"), &json!({})),
@@ -114,5 +118,15 @@ fn a_pod_whose_surge_has_run_out_of_time_becomes_last_if_the_other_replica_fails
             let found = has_become_last(&empty_stores(), &request, &pod, replicas, at(200));
             assert_eq!(found, expected, "{ending:?} {other}");
         }
+    }
+}
+
+#[test]
+fn a_skipped_surge_is_repeated_if_the_pod_has_become_ready_but_not_for_a_time_in_the_far_future() {
+    for (second, expected) in [(99, false), (101, true), (FAR_FUTURE, false)] {
+        let pod = replica("m", Some("own"), &ready_since(second));
+        let request = request("m", (DEPLOYMENT_INTERCEPTOR, InterceptorOutcome::Skipped, 100));
+        let found = has_become_last(&empty_stores(), &request, &pod, || Some(Vec::new()), at(200));
+        assert_eq!(found, expected, "{second}");
     }
 }

@@ -23,6 +23,7 @@ use drydock_connect::objects::Api;
 use drydock_drain::node_drain::{
     Attempts, cordon_manager, drainer_of, is_being_drained, is_drained_by_other, listed_manager, signaled_at,
 };
+use drydock_drain::times::is_recent;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -211,7 +212,7 @@ fn may_await_server(stores: &Stores, node: &Node, own_namespace: &str, now: Time
     let attempts = Attempts::all(node, now).into_values().map(|one| one.since);
     let fail_open_timeout = fail_open_timeout(stores.is_server_starting(own_namespace, now));
     let began = attempts.min().or_else(|| signaled_at(node));
-    began.is_some_and(|since| now.duration_since(since) < fail_open_timeout)
+    began.is_some_and(|since| is_recent(since, now, fail_open_timeout))
         && stores
             .pods_on(&node.name_any())
             .iter()

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use drydock_client::noderollout::{NodeReason, ReadyAtStart, RolloutNode};
 use drydock_drain::karpenter::node_pool;
 use drydock_drain::rollout::is_control_plane;
+use drydock_drain::times::is_far_future;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 
@@ -84,11 +85,14 @@ impl<'a> NodePods<'a> {
     }
 
     /// Checks that each pod is ready, and became ready at `earliest` or later.
-    pub(super) fn check_ready(&self, earliest: Option<Timestamp>) -> Result<(), CheckFailure<NodeReason>> {
-        let unready = self
-            .pods
-            .iter()
-            .filter(|pod| !pod.is_ready() || pod.ready_since() < earliest);
+    pub(super) fn check_ready(
+        &self,
+        earliest: Option<Timestamp>,
+        now: Timestamp,
+    ) -> Result<(), CheckFailure<NodeReason>> {
+        let unready = self.pods.iter().filter(|pod| {
+            !pod.is_ready() || pod.ready_since().filter(|at| !is_far_future(*at, now)) < earliest
+        });
         let Some(pod) = unready.min_by_key(|pod| (pod.namespace(), pod.name())) else {
             return Ok(());
         };

@@ -186,7 +186,7 @@ fn check_returned_node(attempt: &NodeAttempt<'_>, node: &Node) -> Check {
         .as_ref()
         .filter(|_| is_fresh_boot)
         .map(|time| time.0);
-    on_node.check_ready(earliest)?;
+    on_node.check_ready(earliest, pass.now)?;
     if let Some(message) = on_node.missing_static_pod(node) {
         return Err(CheckFailure::because(NodeReason::StaticPodNotReady, message));
     }
