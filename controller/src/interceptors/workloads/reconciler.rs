@@ -17,6 +17,7 @@ use std::time::Duration;
 use drydock_client::evictionhook::hook_name;
 use drydock_client::evictionrequest::{EvictionRequest, HPA_INTERCEPTOR};
 use drydock_client::interceptor::Turn;
+use drydock_client::reason::Reason;
 use drydock_drain::hooks::{EvictionRank, EvictionRanking};
 use drydock_drain::interceptor_outcome::InterceptorOutcome;
 use drydock_drain::interceptors::RuleSource;
@@ -49,6 +50,7 @@ use crate::last_checks::hand_over::{
     HandOver, halfway_to_kill, latest_hook_start, progresses_until, ranking, surge_end,
 };
 use crate::last_checks::prolongs_outage;
+use crate::last_checks::worth_waiting::blocked_reason;
 use crate::runtime::events::EventContent;
 use crate::runtime::sync::lock;
 use crate::runtime::work_queue::{Outcome, WorkQueue};
@@ -450,17 +452,19 @@ impl Reconciler {
             .status
             .iter()
             .flat_map(|status| &status.active_interceptors);
-        member.is_at_hook = active.any(|name| hook_name(name).is_some())
+        // A later hook waits for the pod's PDB without a limit, so the queued pods must not wait for that hook.
+        let awaits_pdb = member.stage == WorkloadStage::Later
+            && blocked_reason(&request).is_some_and(Reason::is_by_budget);
+        member.is_at_hook = (active.any(|name| hook_name(name).is_some()) && !awaits_pdb)
             || self
                 .cluster
                 .last_checks
                 .rechecks
                 .is_delayed_by_hook(&member.request_uid);
         member.is_unready_by_hook = HandOver::of(&context.stores, pod).has_ended_readiness();
-        // After a failure the drainer evicts the pod, so the request does not show that a PDB rejects the eviction. A detached
-        // pod would seem about to leave, and the pods that await its place in the surge would never time out.
+        // After a failure the drainer evicts the pod, so the request does not show that a PDB rejects the eviction. The pod
+        // would seem about to leave, and the pods that await their turn would never time out.
         if member.stage == WorkloadStage::Evicting
-            && member.detachment.is_some()
             && awaits_caller(&context.stores, &request, pod)
             && blocking_pdb(&self.cluster, pod, member.is_unready_by_hook, Peers::default()).is_some()
         {

@@ -476,12 +476,16 @@ async fn a_renewed_wait_pauses_the_queue_only_while_it_delays_the_eviction() {
         "metadata": {"annotations": {EVICTION_BRIDGE_ANNOTATION: "{}", deadlines::GAVE_UP_ANNOTATION: idle}},
         "spec": {"requesters": [{"name": EVICTION_BRIDGE_REQUESTER}]}, "status": {"conditions": []},
     }));
+    let mut attached = json!({"pods": {"old": {"metadata": owned_by("ReplicaSet", "web-a")}}});
+    attached["pods"]["old"]["metadata"]["annotations"] = Value::Null;
+    merge(&mut attached, &left_to_caller);
     for (change, pdb, still_pauses) in [
         (&json!({}), closed_pdb(), false),
         (&blocking, closed_pdb(), true),
         (&overdue, closed_pdb(), false),
         (&left_to_caller, closed_pdb(), false),
         (&left_to_caller, json!({}), true),
+        (&attached, closed_pdb(), false),
     ] {
         let clock = clock_at(NOW);
         let cluster = cluster_with_clock(web(true), &[&busy, change, &pdb], &clock);
@@ -501,5 +505,25 @@ async fn a_renewed_wait_pauses_the_queue_only_while_it_delays_the_eviction() {
             assert_eq!(workload.members[0].pauses_queue(), expected, "{change} {pdb}");
             clock.advance(Duration::from_mins(1));
         }
+    }
+}
+
+#[tokio::test]
+async fn a_later_hook_pauses_the_queue_unless_it_waits_for_a_pdb() {
+    let (surge, hook) = (
+        deployment::INTERCEPTOR.declaration.name,
+        interceptor_name("hand-over"),
+    );
+    for (reason, expected) in [("HookSlot", true), ("Budget", false)] {
+        let blocked = json!({"type": "Blocked", "status": "True", "reason": reason, "message": "", "lastTransitionTime": at(0)});
+        let at_hook = json!({"evictionrequests": {"old": {"status": {
+            "targetInterceptors": [{"name": surge}, {"name": hook}], "processedInterceptors": [surge], "activeInterceptors": [hook],
+            "conditions": [blocked],
+        }}}});
+        let cluster = cluster(web(true), &[&at_hook]);
+        let reconciler = reconciler(&deployment::INTERCEPTOR, &cluster);
+        let pod = cluster.context.stores.pods.get("shop", "old").unwrap();
+        let workload = reconciler.observe(&reconciler.key(&pod), &WorkloadState::default());
+        assert_eq!(workload.members[0].pauses_queue(), expected, "{reason}");
     }
 }
