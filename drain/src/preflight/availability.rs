@@ -89,26 +89,36 @@ fn no_second_writer(volume: &str) -> String {
 }
 
 /// Adds a reason, and usually advice, to the finding about a blocking PDB that a surge would satisfy. Does nothing unless the
-/// surge is skipped because two pods would write to one volume.
-pub(super) fn with_second_writer_advice(
+/// surge is skipped because a second instance could do harm.
+pub(super) fn with_second_instance_advice(
     cluster: &IndexedCluster<'_>,
     pod: &Pod,
     surge_outcome: &SurgeOutcome,
     mut finding: Finding,
 ) -> Finding {
-    let SurgeOutcome::Skipped(skip @ NoSurgeReason::SecondWriter(_, volume)) = surge_outcome else {
+    let SurgeOutcome::Skipped(skip) = surge_outcome else {
         return finding;
     };
-    finding.cause = format!("{}, and {}", finding.summary(), no_second_writer(volume));
+    let (cause, remedy) = match skip {
+        NoSurgeReason::SecondWriter(_, volume) => (
+            no_second_writer(volume),
+            "If two instances may write to the volume at once, annotate the workload with \
+                evictionrequest.coordination.k8s.io/surge=true. Otherwise give the PDB maxUnavailable: 1, remove any \
+                minAvailable, and accept downtime.",
+        ),
+        NoSurgeReason::Coordinator(_) => (
+            skip.to_string(),
+            "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true. \
+                Otherwise give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime.",
+        ),
+        _ => return finding,
+    };
+    finding.cause = format!("{}, and {cause}", finding.summary());
     finding.message = format!("{} No replacement starts first: {skip}.", finding.message);
     if operators::custom_ancestor(&pod.metadata, &cluster.facts.workloads).is_some() {
         return finding;
     }
-    finding.with_remedy(
-        "If two instances may write to the volume at once, annotate the workload with \
-            evictionrequest.coordination.k8s.io/surge=true. Otherwise give the PDB maxUnavailable: 1, remove any \
-            minAvailable, and accept downtime.",
-    )
+    finding.with_remedy(remedy)
 }
 
 /// The cause of a finding: `state`, followed by why the pod of `last` gets no surge, if a reason is known.

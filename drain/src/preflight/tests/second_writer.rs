@@ -124,7 +124,12 @@ fn only_the_workload_itself_consents_to_a_second_coordinator() {
         &only_a("a").with("sets", child),
     ] {
         assert!(coordinator.ends("Down Down").mentions("controls other pods"));
-        coordinator.pdb(1, 1).ends("Blocks Blocks");
+        assert!(
+            coordinator
+                .pdb(1, 1)
+                .ends("Blocks Blocks")
+                .mentions("controls other pods")
+        );
         coordinator
             .with("namespace.metadata.annotations", opt_in.clone())
             .ends("Down Down");
