@@ -22,6 +22,7 @@ use super::{
 use crate::hints::hint;
 use crate::hooks::group::NOT_READY;
 use crate::missing_nodes::MissingNodes;
+use crate::owner::ReplicaSetOwner;
 use crate::pods::{self, CordonBypass};
 use crate::surge::Detachment;
 use crate::times::until;
@@ -584,9 +585,14 @@ impl PodAdviser<'_> {
             ]);
         }
         let object = format!("{} -n {}", workload.name, self.explanation.namespace);
-        let undo = match object.strip_prefix("rollout/") {
-            Some(rollout) => format!("kubectl argo rollouts undo {rollout}"),
-            None => format!("kubectl rollout undo {object}"),
+        let undo = match workload.deployment.as_ref().map(|one| one.kind) {
+            Some(ReplicaSetOwner::Rollout) => {
+                format!(
+                    "kubectl argo rollouts undo {}",
+                    object.trim_start_matches("rollout/")
+                )
+            }
+            Some(ReplicaSetOwner::Deployment) | None => format!("kubectl rollout undo {object}"),
         };
         Some(with_undo(
             format!(
