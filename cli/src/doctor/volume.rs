@@ -24,7 +24,7 @@ const BACKUPS: &str = "backups";
 enum Obstacle {
     /// The nodes that fit the volume are not ready. Holds the first of them.
     UnreadyNode(String),
-    /// No Node is in the zone or region of a network volume. Holds the volume's node affinity, in words.
+    /// No Node is in the zone, region or other place of a network volume. Holds the volume's node affinity, in words.
     EmptyZone(String),
     /// No Node fits a local volume. Holds the volume's node affinity, in words.
     MissingNode(String),
@@ -93,13 +93,19 @@ fn obstacle(facts: &Facts, nodes: &[Node], claim: &str) -> Option<Obstacle> {
         format!("{} {} [{}]", rule.key, rule.operator, values.join(", "))
     });
     let words = abridged(&words.collect::<Vec<_>>());
-    Some(
-        if rules.all(|rule| rule.key.ends_with("zone") || rule.key.ends_with("region")) {
-            Obstacle::EmptyZone(words)
-        } else {
-            Obstacle::MissingNode(words)
-        },
-    )
+    Some(if rules.any(|rule| names_machine(&rule.key)) {
+        Obstacle::MissingNode(words)
+    } else {
+        Obstacle::EmptyZone(words)
+    })
+}
+
+/// Whether a key of a volume's node affinity stands for one machine. Storage drivers choose their own keys, so any other key may
+/// stand for a place in which a new node would reach the data.
+fn names_machine(key: &str) -> bool {
+    let key = key.to_lowercase().replace(['-', '_'], "");
+    let ends = ["hostname", "host", "node", "nodename", "nodeid", "metadata.name"];
+    ends.iter().any(|end| key.ends_with(end))
 }
 
 impl Unreachable<'_> {

@@ -101,7 +101,12 @@ fn only_the_lost_claims_are_deleted_and_only_surviving_backups_are_offered() {
 #[test]
 fn no_deletion_is_offered_while_the_data_may_be_within_reach() {
     type Change = fn(&mut Facts);
-    let rows: [(_, Change, _); 7] = [
+    let rows: [(_, Change, _); 8] = [
+        (
+            ("csi.example.com/location", "l1"),
+            |_| {},
+            "Add a node with csi.example.com/location In [l1]",
+        ),
         (
             ("topology.kubernetes.io/zone", "z1"),
             |_| {},
