@@ -47,3 +47,14 @@ fn a_namespace_that_exists_or_cannot_be_read_is_not_called_gone() {
         );
     }
 }
+
+#[test]
+fn a_namespace_that_no_readable_object_names_is_not_called_gone() {
+    let mut facts = emptied(Ok(typed(json!([{"metadata": {"name": "default"}}]))));
+    facts.webhook = forbidden();
+    for (_, read) in &mut facts.api_services {
+        *read = forbidden();
+    }
+    let (checks, text) = alarms(&facts);
+    assert!(!checks.contains(&"Namespace"), "{text}");
+}
