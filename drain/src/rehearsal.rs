@@ -69,17 +69,31 @@ impl SurgeCandidate {
         )
     }
 
-    /// The candidate for an Argo Rollout; `None` if the Rollout's selector is invalid or missing.
+    /// The candidate for an Argo Rollout; `None` if the Rollout's selector is invalid or missing. `deployment` finds the
+    /// candidate of a Deployment by its namespace and name, from which the Rollout may take its template and its selector.
     #[must_use]
-    pub fn of_rollout(rollout: &ArgoRollout) -> Option<Self> {
-        let (selector, template) = (rollout.spec("/selector")?, rollout.spec("/template/metadata"));
-        Self::new(
+    pub fn of_rollout<'a>(
+        rollout: &ArgoRollout,
+        deployment: impl FnOnce(&str, &str) -> Option<&'a Self>,
+    ) -> Option<Self> {
+        let namespace = rollout.metadata.namespace.as_deref().unwrap_or_default();
+        let referenced = rollout
+            .referenced_deployment()
+            .and_then(|name| deployment(namespace, name));
+        let selector: Option<LabelSelector> = rollout.spec("/selector");
+        let mut candidate = Self::new(
             ReplicaSetOwner::Rollout,
             &rollout.metadata,
-            &selector,
+            &selector.clone().unwrap_or_default(),
             rollout.spec("/replicas"),
-            template,
-        )
+            referenced
+                .map(|one| one.template.clone())
+                .or_else(|| rollout.spec("/template/metadata")),
+        )?;
+        if selector.is_none() {
+            candidate.selector.clone_from(&referenced?.selector);
+        }
+        Some(candidate)
     }
 
     fn new(
@@ -407,6 +421,20 @@ mod tests {
                 "{mode} {patch}"
             );
         }
+    }
+
+    #[test]
+    fn a_rollout_takes_a_missing_selector_from_its_deployment() {
+        let spec = json!({"workloadRef": {"kind": "Deployment", "name": "web"}});
+        let rollout = typed(json!({"metadata": {"name": "canary", "namespace": "shop"}, "spec": spec}));
+        let web = SurgeCandidate::of_deployment(&web(&json!({}))).unwrap();
+        let find = |namespace: &str, name: &str| ((namespace, name) == ("shop", "web")).then_some(&web);
+        let candidate = SurgeCandidate::of_rollout(&rollout, find).unwrap();
+        assert_eq!(
+            (candidate.name().as_str(), &candidate.selector),
+            ("rollout/canary", &web.selector)
+        );
+        assert!(SurgeCandidate::of_rollout(&rollout, |_, _| None).is_none());
     }
 
     #[test]

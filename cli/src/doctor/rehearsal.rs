@@ -18,6 +18,7 @@ use kube::core::Status;
 
 use super::store::STORE;
 use super::{Check, Facts, Finding, Fix, bridge};
+use crate::error::is_webhook_denial;
 use crate::output::{abridged, counted};
 use crate::terminal::printable;
 
@@ -146,12 +147,13 @@ impl DryRunOutcome {
         // Recognize a quota's rejection by its text, because quota admission gives no structured cause:
         // https://github.com/kubernetes/apiserver/blob/v0.34.3/pkg/admission/plugin/resourcequota/controller.go
         let is_quota = text.starts_with("exceeded quota: ") || text.starts_with("status unknown for quota: ");
-        // Treat a 401 as an expired login, unless it comes from a webhook, which may choose that code for its denial.
-        let is_login = status.code == 401 && !text.starts_with("admission webhook ");
-        if status.code == 429 || is_login {
+        // A webhook may choose any code for its denial. Otherwise 401 is an expired login, and 404 and 409 are races.
+        let has_own_code = !is_webhook_denial(status);
+        if status.code == 429 || (status.code == 401 && has_own_code) {
             return Self::Unanswered;
         }
-        if matches!(status.code, 404 | 409) || is_quota || cause("NamespaceTerminating").is_some() {
+        let is_race = matches!(status.code, 404 | 409) && has_own_code;
+        if is_race || is_quota || cause("NamespaceTerminating").is_some() {
             return Self::Inconclusive;
         }
         Self::Denied(printable(&cut(text, MAX_CAUSE_BYTES)))

@@ -59,16 +59,19 @@ impl Plan {
         };
         let mut untried = Vec::new();
         let mut note = |what: &str, error: &dyn std::fmt::Display| {
-            untried.push(Untried::new(what, format!("a list failed: {error}")));
+            untried.push(Untried::new(what, format!("a read failed: {error}")));
         };
-        let (listed, rollouts, own_pods) = tokio::join!(
+        let (listed, rollouts, own_pods, agents) = tokio::join!(
             Box::pin(list(session)),
             Box::pin(rollouts),
-            Box::pin(own_pods(session, facts))
+            Box::pin(own_pods(session, facts)),
+            Box::pin(agent_pods(session, facts))
         );
         let rollouts = rollouts.inspect_err(|error| note("the surges of Argo Rollouts", error));
         let listed = listed.inspect_err(|error| note("the detach and the replacement of pods", error));
         let own_pods = own_pods.inspect_err(|error| note("Drydock's own pods", error));
+        let agents =
+            agents.inspect_err(|error| note("the pods of the node agent, if it is installed", error));
         if let Err(error) = &facts.namespaces {
             note("the dry runs in each namespace", error);
         }
@@ -77,7 +80,7 @@ impl Plan {
             .map(|listed| listed.with(mode, &rollouts.unwrap_or_default()));
         Self {
             namespaces: by_namespace(facts, rules),
-            own_pods: own_pods.unwrap_or_default(),
+            own_pods: own_pods.into_iter().chain(agents).flatten().collect(),
             untried,
         }
     }
@@ -123,9 +126,16 @@ fn by_namespace(
     namespaces
 }
 
-/// The Deployments that have a ready pod, and the objects that can rule out a surge.
+struct ListedDeployment {
+    summary: WorkloadSummary,
+    candidate: SurgeCandidate,
+    /// Without one, the Deployment can still be the template of an Argo Rollout.
+    has_ready_pod: bool,
+}
+
+/// The Deployments, and the objects that can rule out a surge.
 struct Listed {
-    deployments: Vec<(WorkloadSummary, SurgeCandidate)>,
+    deployments: Vec<ListedDeployment>,
     claims: Vec<PersistentVolumeClaim>,
     budgets: Vec<PodDisruptionBudget>,
 }
@@ -133,8 +143,23 @@ struct Listed {
 impl Listed {
     /// The workloads that might be surged, and the rules that decide whether they are.
     fn with(self, mode: SurgeMode, rollouts: &[ArgoRollout]) -> (SurgeRules, Vec<SurgeCandidate>) {
-        let (workloads, mut candidates): (Vec<_>, Vec<_>) = self.deployments.into_iter().unzip();
-        candidates.extend(rollouts.iter().filter_map(SurgeCandidate::of_rollout));
+        let all = self.deployments.iter().map(|one| &one.candidate);
+        let by_name: BTreeMap<_, _> = all
+            .map(|one| ((one.namespace().to_owned(), one.name()), one))
+            .collect();
+        let find = |namespace: &str, name: &str| {
+            by_name
+                .get(&(namespace.to_owned(), format!("deployment/{name}")))
+                .copied()
+        };
+        let running = self.deployments.iter().filter(|one| one.has_ready_pod);
+        let mut candidates: Vec<_> = running.map(|one| one.candidate.clone()).collect();
+        candidates.extend(
+            rollouts
+                .iter()
+                .filter_map(|one| SurgeCandidate::of_rollout(one, find)),
+        );
+        let workloads = self.deployments.into_iter().map(|one| one.summary);
         let rules = SurgeRules {
             mode,
             workloads: Workloads::join(workloads, rollouts, &[]),
@@ -148,12 +173,15 @@ impl Listed {
 /// Fails also if only PVCs or PDBs cannot be listed, since `doctor` must not warn about a pod that would never be surged.
 async fn list(session: &Session) -> Read<Listed> {
     let all = ListParams::default();
-    let with_ready_pod = |one: Deployment| {
-        one.status.as_ref()?.ready_replicas.filter(|ready| *ready > 0)?;
-        Some((WorkloadSummary::from(&one), SurgeCandidate::of_deployment(&one)?))
+    let listed = |one: Deployment| {
+        Some(ListedDeployment {
+            summary: WorkloadSummary::from(&one),
+            candidate: SurgeCandidate::of_deployment(&one)?,
+            has_ready_pod: one.status.and_then(|status| status.ready_replicas) > Some(0),
+        })
     };
     let (deployments, claims, budgets) = tokio::try_join!(
-        session.list_trimmed(None, &all, with_ready_pod),
+        session.list_trimmed(None, &all, listed),
         session.list_trimmed(None, &all, |one| surge::is_exclusive(&one)
             .then(|| trim::claim(one))),
         session.list_trimmed(None, &all, |one| surge::never_allows(&one).then_some(one)),
@@ -165,19 +193,18 @@ async fn list(session: &Session) -> Read<Listed> {
     })
 }
 
+async fn agent_pods(session: &Session, facts: &Facts) -> Read<Vec<OwnPod>> {
+    // Take the node agent's namespace from a cluster-scoped object, which a tenant cannot forge.
+    let binding = session.get_as::<ClusterRoleBinding, Value>(None, NODE_AGENT);
+    let binding = optional(binding.await)?.unwrap_or_default();
+    match binding.pointer("/subjects/0/namespace").and_then(Value::as_str) {
+        Some(namespace) => own_pods_of::<DaemonSet>(session, facts, namespace, "DaemonSet").await,
+        None => Ok(Vec::new()),
+    }
+}
+
 async fn own_pods(session: &Session, facts: &Facts) -> Read<Vec<OwnPod>> {
-    let agents = async {
-        // Take the node agent's namespace from a cluster-scoped object, which a tenant cannot forge.
-        let binding = session
-            .get_as::<ClusterRoleBinding, Value>(None, NODE_AGENT)
-            .await;
-        let binding = binding.unwrap_or_default();
-        match binding.pointer("/subjects/0/namespace").and_then(Value::as_str) {
-            Some(namespace) => own_pods_of::<DaemonSet>(session, facts, namespace, "DaemonSet").await,
-            None => Ok(Vec::new()),
-        }
-    };
-    let (sets, deployments, agents) = tokio::try_join!(
+    let (sets, deployments) = tokio::try_join!(
         Box::pin(own_pods_of::<StatefulSet>(
             session,
             facts,
@@ -190,9 +217,8 @@ async fn own_pods(session: &Session, facts: &Facts) -> Read<Vec<OwnPod>> {
             &facts.namespace,
             "ReplicaSet"
         )),
-        Box::pin(agents),
     )?;
-    Ok(sets.into_iter().chain(deployments).chain(agents).collect())
+    Ok(sets.into_iter().chain(deployments).collect())
 }
 
 async fn own_pods_of<K: ApiKind>(

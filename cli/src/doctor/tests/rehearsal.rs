@@ -85,13 +85,13 @@ fn a_denial_is_a_warning_with_its_cause_and_its_remedy() {
 }
 
 #[test]
-fn a_webhook_that_denies_with_401_is_a_denial() {
-    let status =
-        json!({"code": 401, "message": "admission webhook \"w.example.com\" denied the request: no"});
-    assert!(matches!(
-        rejected("shop", SurgeWrite::Detach, status).outcome,
-        DryRunOutcome::Denied(_)
-    ));
+fn a_webhook_denies_with_any_code() {
+    for code in [401, 404, 409] {
+        let status =
+            json!({"code": code, "message": "admission webhook \"w.example.com\" denied the request: no"});
+        let outcome = rejected("shop", SurgeWrite::Detach, status).outcome;
+        assert!(matches!(outcome, DryRunOutcome::Denied(_)), "{code}");
+    }
 }
 
 #[test]
