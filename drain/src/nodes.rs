@@ -13,6 +13,12 @@ pub const BRIDGED_DRAIN_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/
 /// tolerate the cordon, and a node affinity cannot select on `spec.unschedulable`.
 pub const CORDONED_LABEL: &str = "evictionrequest.coordination.k8s.io/cordoned";
 
+/// Whether the node is cordoned.
+#[must_use]
+pub fn is_cordoned(node: &Node) -> bool {
+    node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
+}
+
 /// The merge patch that removes [`BRIDGED_DRAIN_ANNOTATION`] and [`CORDONED_LABEL`] from the node; `None` if it has neither.
 #[must_use]
 pub fn bridge_removal(node: &Node) -> Option<Value> {

@@ -29,7 +29,7 @@ pub(super) async fn warn_for(session: &Session, maintenances: &[NodeMaintenance]
         warnings(
             session,
             &nodes.into_iter().map(|node| node.name_any()).collect(),
-            false,
+            is_working,
         )
         .await
     };
@@ -39,7 +39,15 @@ pub(super) async fn warn_for(session: &Session, maintenances: &[NodeMaintenance]
 /// Warns of the unfinished Jobs on this node. `release` is meant for when the controller is down, so it includes the pods that are
 /// not working yet.
 pub(super) async fn warn_on(session: &Session, node: &str) {
-    print(warnings(session, &BTreeSet::from([node.to_owned()]), true).await);
+    print(warnings(session, &BTreeSet::from([node.to_owned()]), is_unfinished).await);
+}
+
+fn is_unfinished(pod: &Pod) -> bool {
+    is_working(pod) || !pod_fields::is_terminal(pod)
+}
+
+fn is_working(pod: &Pod) -> bool {
+    PodProgress::of_pod(pod) == PodProgress::Working
 }
 
 /// A failed read is only a warning too, because it must not keep a node from returning to service.
@@ -57,7 +65,7 @@ fn print(warnings: Result<Vec<String>, Error>) {
 async fn warnings(
     session: &Session,
     nodes: &BTreeSet<String>,
-    includes_waiting: bool,
+    is_worth_warning: fn(&Pod) -> bool,
 ) -> Result<Vec<String>, Error> {
     if nodes.is_empty() {
         return Ok(Vec::new());
@@ -65,11 +73,7 @@ async fn warnings(
     let mut pods: Vec<Pod> = session
         .list(None, &ListParams::default().labels(UID_LABEL))
         .await?;
-    let is_working = |pod: &Pod| PodProgress::of_pod(pod) == PodProgress::Working;
-    pods.retain(|pod| {
-        nodes.contains(pod_fields::node(pod))
-            && (is_working(pod) || (includes_waiting && !pod_fields::is_terminal(pod)))
-    });
+    pods.retain(|pod| nodes.contains(pod_fields::node(pod)) && is_worth_warning(pod));
     let warning = |pod: &Pod| {
         let (state, advice) = if is_working(pod) {
             (
@@ -112,11 +116,11 @@ mod tests {
             });
             (200, json!({"items": pods}))
         });
-        for (includes_waiting, expected) in [
-            (false, &["ops/working"][..]),
-            (true, &["ops/working", "ops/pulling"]),
+        for (filter, expected) in [
+            (is_working as fn(&Pod) -> bool, &["ops/working"][..]),
+            (is_unfinished, &["ops/working", "ops/pulling"]),
         ] {
-            let found = warnings(&session, &BTreeSet::from(["a".to_owned()]), includes_waiting)
+            let found = warnings(&session, &BTreeSet::from(["a".to_owned()]), filter)
                 .await
                 .unwrap();
             let named: Vec<_> = found.iter().filter_map(|one| one.split(' ').nth(1)).collect();

@@ -10,7 +10,7 @@ use super::drainers::{
     SPOT_LABELS,
 };
 use crate::node_record::is_under_maintenance;
-use crate::nodes::AUTOSCALER_TAINT;
+use crate::nodes::{AUTOSCALER_TAINT, is_cordoned};
 use crate::times::timestamp;
 
 /// The taint that Kubernetes adds shortly after a cordon. See
@@ -57,10 +57,6 @@ pub(super) fn taint<'a>(node: &'a Node, key: &str) -> Option<&'a Taint> {
 
 pub(super) fn label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
     Some(node.metadata.labels.as_ref()?.get(key)?)
-}
-
-fn is_cordoned(node: &Node) -> bool {
-    node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
 }
 
 fn cordon_entry(node: &Node) -> Option<&ManagedFieldsEntry> {

@@ -14,7 +14,7 @@ use drydock_drain::rollout::node_to_verify;
 use drydock_machinery::rollout::maintenance_spec;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobTemplateSpec};
-use k8s_openapi::api::core::v1::{Node, Toleration};
+use k8s_openapi::api::core::v1::Toleration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::{Resource, ResourceExt};
 
@@ -28,12 +28,6 @@ pub fn uid_of(object: &impl Resource) -> &str {
 /// The name of an object.
 pub fn name_of(object: &impl Resource) -> &str {
     object.meta().name.as_deref().unwrap_or_default()
-}
-
-/// Whether the node is cordoned.
-#[must_use]
-pub fn is_cordoned(node: &Node) -> bool {
-    node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
 }
 
 /// The UID of the rollout that created the object.

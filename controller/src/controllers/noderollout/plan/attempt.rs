@@ -8,6 +8,7 @@ use drydock_client::noderollout::{
     BlockedReason, Cause, MAX_NODE_MESSAGE_BYTES, NodeReason, NodeRollout, Phase, REBOOT_ANNOTATION,
     RolloutNode, Until,
 };
+use drydock_drain::nodes::is_cordoned;
 use drydock_drain::rollout::{RolloutPool, has_failed_before, node_to_verify, until};
 use drydock_machinery::excerpt::cut;
 use drydock_machinery::placement::is_node_ready;
@@ -17,7 +18,7 @@ use kube::ResourceExt;
 use super::pass::{CheckFailure, NeedsRead, PlannerPass};
 use super::quorum::QuorumChecks;
 use crate::controllers::noderollout::children::{
-    child_name, drained_since, is_cordoned, is_ended, is_released, name_of, rollout_of, uid_of,
+    child_name, drained_since, is_ended, is_released, name_of, rollout_of, uid_of,
 };
 use crate::controllers::noderollout::model::Explanation;
 use crate::runtime::conditions::whole_seconds;

@@ -27,7 +27,6 @@ use crate::cache::pod::Pod;
 use crate::cache::selectors::Selectors;
 use crate::controllers::nodemaintenance::ClusterIndex;
 use crate::controllers::nodemaintenance::own_pods::inventory::OwnPodInventory;
-pub(super) use crate::controllers::noderollout::children::is_cordoned;
 use crate::controllers::noderollout::children::{
     drained_since, has_finalizer, is_ended, name_of, node_of, rollout_of, uid_of,
 };
@@ -40,6 +39,7 @@ use crate::controllers::noderollout::surges::SurgePredictor;
 use crate::controllers::noderollout::workloads::WorkloadPodCounts;
 use crate::fixtures::{merge, typed};
 use crate::runtime::informer::{Change, Store};
+pub(super) use drydock_drain::nodes::is_cordoned;
 
 pub(super) type Objects<K> = BTreeMap<String, Arc<K>>;
 
