@@ -3,7 +3,10 @@
 use drydock_drain::busy::SAFE_TO_EVICT;
 use serde_json::{Value, json};
 
-use crate::fixture::{Build as _, GUARD, SURGE, is_terminating, node_selector, object, pdb, pod, workload};
+use crate::fixture::{
+    Build as _, GUARD, SURGE, deployment, is_terminating, node_selector, object, pdb, pod, workload,
+};
+use crate::surge::argo::HASH;
 
 pub(super) const NODES: usize = 3;
 const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -51,6 +54,12 @@ pub(super) enum Quirk {
     /// A task whose hook names a CronJob that does not exist.
     HookWithoutCronJob,
     HostPort,
+    SidecarHostPort,
+    /// It directly controls a pod that is none of its replicas.
+    ControlsPod,
+    ControlsDeployment,
+    /// An Argo Rollout whose pods are a canary behind a traffic router.
+    RoutedCanary,
     /// It writes to a `ReadWriteMany` volume.
     SharedVolume,
     /// It selects a label that only its own node has.
@@ -63,7 +72,7 @@ pub(super) enum Quirk {
 
 impl Quirk {
     const fn has_host_port(self) -> bool {
-        matches!(self, Self::HostPort)
+        matches!(self, Self::HostPort | Self::SidecarHostPort)
     }
 
     pub(super) const fn has_broken_hook(self) -> bool {
@@ -283,6 +292,7 @@ impl App {
             "StatefulSet" => {
                 workload(self.kind, name, self.replicas).spec(json!({"podManagementPolicy": "Parallel"}))
             }
+            "Rollout" => workload(self.kind, name, self.replicas).spec(json!({"strategy": {"canary": {}}})),
             kind => workload(kind, name, self.replicas),
         };
         base = base.pod_spec(json!({"schedulingGates": [{"name": "example.com/start"}]}));
@@ -305,7 +315,7 @@ impl App {
         let needs = |resource: &str| json!({"containers": [{"name": "main", "image": "main", "resources": {"limits": {resource: "1"}}}]});
         let mut objects = Vec::new();
         let one = match self.quirk {
-            Quirk::None | Quirk::Group | Quirk::Failing | Quirk::OneFailing => base,
+            Quirk::None | Quirk::Group | Quirk::Failing | Quirk::OneFailing | Quirk::ControlsPod | Quirk::ControlsDeployment => base,
             Quirk::Recreate => base.spec(json!({"strategy": {"type": "Recreate"}})),
             Quirk::NoSurge => base.spec(json!({"strategy": {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}})),
             Quirk::OptedOut => base.annotation(SURGE, "false"),
@@ -341,6 +351,13 @@ impl App {
             }
             Quirk::HookWithoutPort | Quirk::HookWithoutCronJob => base.pod_spec(can_finish),
             Quirk::HostPort => base.pod_spec(json!({"containers": [{"name": "main", "image": "main", "ports": self.host_ports()}]})),
+            Quirk::SidecarHostPort => base.pod_spec(json!({"initContainers": [
+                {"name": "sidecar", "image": "main", "restartPolicy": "Always", "ports": self.host_ports()},
+            ]})),
+            Quirk::RoutedCanary => base.with(json!({
+                "spec": {"strategy": {"canary": {"trafficRouting": {"nginx": {}}}}},
+                "status": {"currentPodHash": "h", "stableRS": "older"},
+            })),
             Quirk::OnlyNode => base.pod_spec(json!({"nodeSelector": {format!("example.com/{name}"): "true"}})),
             Quirk::OtherController => base.interceptor_priority(GUARD, "10000/controller"),
             Quirk::BesidePinned => base.pod_spec(json!({"affinity": {"podAffinity": {
@@ -349,6 +366,22 @@ impl App {
         };
         objects.push(one);
         objects
+    }
+
+    /// What the workload controls without Kubernetes' help. `workload` is the object as it was created.
+    pub(super) fn dependent(&self, workload: &Value) -> Option<Value> {
+        let worker = format!("{}-worker", self.name);
+        // A worker that ran would be evicted too, and the outcome would depend on which pod left first.
+        let dependent = match (self.kind, self.quirk) {
+            (_, Quirk::ControlsPod) => pod(&worker).unscheduled(),
+            (_, Quirk::ControlsDeployment) => deployment(&worker, 0),
+            ("Rollout", _) => object("ReplicaSet", &format!("{}-h", self.name))
+                .spec(workload["spec"].clone().with(json!({"strategy": null})))
+                .with(json!({"metadata": {"annotations": workload["metadata"]["annotations"]}}))
+                .with_pod(json!({"metadata": {"labels": {HASH: "h"}}})),
+            _ => return None,
+        };
+        Some(dependent.owned_by(workload))
     }
 
     pub(super) fn budgets(&self) -> Vec<Value> {

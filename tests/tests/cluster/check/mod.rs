@@ -24,6 +24,7 @@ use self::upgrade::{Drainer, Harm, Harms};
 use crate::fixture::{Api, BarePlane, Build as _, POOL, Shell, TIMEOUT, condition, object, path_of};
 use crate::plugin::{COMMAND_DEADLINE, Plugin};
 use crate::scenes::scene::parse_seeds;
+use crate::surge::argo;
 
 /// The user with the role `view` in the whole cluster.
 const VIEWER: &str = "check-viewer";
@@ -32,7 +33,8 @@ const OWNER: &str = "check-owner";
 /// Chooses the seeds of the slow test, such as `17` or `0..100`.
 const SEEDS: &str = "DRYDOCK_CHECK_SEEDS";
 const WOULD_HANG: i32 = 8;
-const DRYDOCK_KINDS: &str = ",evictionhooks,evictioninterceptors,evictionrequests,nodemaintenances";
+const MORE_KINDS: &str =
+    ",evictionhooks,evictioninterceptors,evictionrequests,nodemaintenances,rollouts.argoproj.io";
 
 /// The output of one `check`.
 struct Prediction {
@@ -117,7 +119,7 @@ impl Prediction {
     }
 }
 
-/// The manual's dump gives the result of its cluster. `more` are the kinds that the manual adds for Drydock.
+/// The manual's dump gives the result of its cluster. `more` are the kinds that the manual adds for Drydock and Argo.
 async fn compare_dump(shell: &Shell, format: &str, more: &str) -> Result<()> {
     let command = manual::block("docs/guides/check.md", "dump")?;
     shell
@@ -203,6 +205,8 @@ async fn create_hooks(scene: &Scene) -> Result<()> {
 async fn compare(seeds: &[u64], nodes: Nodes) -> Result<()> {
     let plane = BarePlane::take().await?;
     let (api, plugin) = (Api::new(&plane)?, Plugin::with(plane.admin()).await?);
+    let crd = path_of(&api.create(argo::definition()).await?);
+    api.becomes(&crd, "Established").await?;
     let twins: Vec<_> = seeds
         .iter()
         .flat_map(|&seed| [(seed, Drainer::Kubectl), (seed, Drainer::Drydock)])
@@ -232,17 +236,17 @@ async fn compare(seeds: &[u64], nodes: Nodes) -> Result<()> {
     }
 
     let drydock = Drydock::start(&*plane).await?;
-    // The default of the chart, which `check` assumes.
+    // The README's values, which `check` assumes.
     drydock.stop_part(Part::Controller).await?;
     drydock
-        .start_part_with(Part::Controller, &["--surge=all"])
+        .start_part_with(Part::Controller, &["--surge=all", argo::FLAG])
         .await?;
     for (scene, own) in scenes.iter().zip(&mut predictions) {
         create_hooks(scene).await?;
         own.push(of_pool(&plugin, scene).await?);
     }
     let format = if nodes == Nodes::Return { "json" } else { "yaml" };
-    compare_dump(&Shell::new(&plane).await?, format, DRYDOCK_KINDS).await?;
+    compare_dump(&Shell::new(&plane).await?, format, MORE_KINDS).await?;
     let upgrades = scenes
         .iter()
         .zip(&twins)

@@ -48,12 +48,17 @@ impl Scene {
             scene.add_node(&format!("{name}-{index}"), index).await?;
             for app in scene.apps.iter().filter(|app| app.node == index) {
                 count += app.replicas;
+                let mut workload = Value::Null;
                 for object in app.objects(&name, nodes) {
-                    scope.create(object).await?;
+                    workload = scope.create(object).await?;
+                }
+                if let Some(dependent) = app.dependent(&workload) {
+                    scope.create(dependent).await?;
                 }
             }
             eventually(&format!("{count} pods in {name}"), TIMEOUT, async || {
-                let pods = scope.pods().await?;
+                let mut pods = scope.pods().await?;
+                pods.retain(|pod| pod["spec"]["schedulerName"] != "nobody");
                 scene.start_pods(&Vec::from_iter(&pods)).await?;
                 let unready: Vec<_> = pods.iter().filter(|pod| !is_true(pod, "Ready")).collect();
                 ensure!(pods.len() == count && unready.is_empty(), "{}", json!(unready));

@@ -9,15 +9,15 @@ use super::controller::{controller, exclusive};
 use super::workload::{MARK, Workload, web};
 use crate::fixture::{Api, Build as _, Cluster, SURGE, TIMEOUT, object, path, path_of, pdb, pod};
 
-pub(super) const HASH: &str = "rollouts-pod-template-hash";
-pub(super) const FLAG: &str = "--surge-argo-rollouts";
+pub(crate) const HASH: &str = "rollouts-pod-template-hash";
+pub(crate) const FLAG: &str = "--surge-argo-rollouts";
 
 /// The Rollout `web`, which replaces its pods without steps.
 pub(super) fn rollout(replicas: usize) -> Value {
     web("Rollout", replicas).spec(json!({"strategy": {"canary": {"maxUnavailable": 0}}}))
 }
 
-pub(super) fn definition() -> Value {
+pub(crate) fn definition() -> Value {
     let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
     object("CustomResourceDefinition", "rollouts.argoproj.io").spec(json!({
         "group": "argoproj.io",

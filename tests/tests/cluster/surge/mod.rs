@@ -1,7 +1,7 @@
 //! The workload interceptors against the real controller manager, with the shipped roles.
 
 mod aborts;
-mod argo;
+pub(crate) mod argo;
 mod argo_controller;
 mod controller;
 mod crashes;
