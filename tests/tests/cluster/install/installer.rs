@@ -47,19 +47,19 @@ const ROLLOUT: &str = "/apis/coordination.k8s.io/v1alpha3/noderollouts/pool";
 const AGENT: &str = "/apis/apps/v1/namespaces/default/daemonsets/drydock-node-agent";
 
 /// A Drydock that was installed without the installer: its Secret has a certificate whose CA key is not in the cluster.
-pub(super) struct Installation<'a> {
-    pub(super) drydock: Drydock<'a>,
+pub(crate) struct Installation<'a> {
+    pub(crate) drydock: Drydock<'a>,
     api: Api,
     program: PathBuf,
     kubeconfig: PathBuf,
 }
 
-pub(super) struct Installer {
+pub(crate) struct Installer {
     pub(super) process: Process,
     port: u16,
 }
 
-pub(super) async fn with_cluster(test: impl AsyncFnOnce(&Installation<'_>) -> Result<()>) -> Result<()> {
+pub(crate) async fn with_cluster(test: impl AsyncFnOnce(&Installation<'_>) -> Result<()>) -> Result<()> {
     let plane = BarePlane::take().await?;
     let drydock = Drydock::start(&*plane).await?;
     for document in page("deploy/base/drydock.yaml")?.split("\n---\n") {
@@ -124,7 +124,7 @@ impl Installer {
     }
 
     /// Waits until it is ready, then stops it.
-    async fn finish(self) -> Result<()> {
+    pub(crate) async fn finish(self) -> Result<()> {
         self.reports("200 OK").await?;
         self.stop().await
     }
@@ -153,7 +153,7 @@ impl Installation<'_> {
         command
     }
 
-    pub(super) fn run(&self, flags: &str) -> Result<Installer> {
+    pub(crate) fn run(&self, flags: &str) -> Result<Installer> {
         let port = Ports::reserve(1)?.take()?.port();
         let flags = format!(
             "{flags} --health-port={port} --service-port={}",
@@ -169,7 +169,7 @@ impl Installation<'_> {
         Ok(Installer { process, port })
     }
 
-    pub(super) async fn uninstall(&self, flags: &str, code: i32, expected: &str) -> Result<()> {
+    pub(crate) async fn uninstall(&self, flags: &str, code: i32, expected: &str) -> Result<()> {
         let output = tokio::process::Command::from(self.command("uninstall", flags))
             .output()
             .await?;
@@ -200,7 +200,7 @@ impl Installation<'_> {
     }
 
     /// Only the installer reads the endpoint: the aggregator follows the `ExternalName` of the Service.
-    pub(super) async fn set_server_ready(&self, ready: bool) -> Result<()> {
+    pub(crate) async fn set_server_ready(&self, ready: bool) -> Result<()> {
         let slice = json!({
             "apiVersion": "discovery.k8s.io/v1",
             "kind": "EndpointSlice",

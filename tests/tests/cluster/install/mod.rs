@@ -2,7 +2,7 @@
 
 mod chart;
 mod drained_nodes;
-mod installer;
+pub(crate) mod installer;
 mod least_privilege;
 mod managed;
 mod manifests;

@@ -4,31 +4,35 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use drydock_tests::clients::{Kubectl, eventually};
-use drydock_tests::cluster::{helm, own_binaries};
+use drydock_tests::cluster::{ControlPlane, helm, own_binaries};
 use serde_json::{Value, json};
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 
-use crate::fixture::{Cluster, Shell, TIMEOUT, fails};
+use crate::fixture::{Api, Cluster, Shell, TIMEOUT, fails, path};
 
 /// The name of the node, of its pool, and of the namespace of the agent and of the static pods.
 const NAME: &str = "with-agent";
 const OTHER: &str = "without-agent";
 const PREFIX: &str = "nodemaintenance.coordination.k8s.io";
 
-/// Installs the agent's objects, and returns a kubectl with the token of its pod, and the name of that pod.
-async fn install(cluster: &Cluster, shell: &Shell, directory: &Path) -> Result<(Kubectl, String)> {
+/// Adds a node with an agent, and returns a kubectl with the token of the agent's pod, and the name of that pod. `name` is that of
+/// the node and of the namespace, which must exist.
+pub(crate) async fn install(plane: &ControlPlane, name: &str, directory: &Path) -> Result<(Kubectl, String)> {
+    let labels = [("pool", name), ("kubernetes.io/os", "linux")];
+    plane.add_node(name, &labels).await?;
+    let shell = Shell::new(plane).await?;
     shell.link("helm", &helm().await?)?;
     let pod = shell
         .run(&format!(
             "helm template drydock deploy/chart --kube-version 1.32.0 --show-only 'templates/node-agent/*' \
-               --set nodeAgent.enabled=true,nodeAgent.createNamespace=false,nodeAgent.namespace={NAME},nodeAgent.nodeSelector.pool={NAME} \
+               --set nodeAgent.enabled=true,nodeAgent.createNamespace=false,nodeAgent.namespace={name},nodeAgent.nodeSelector.pool={name} \
                --set nodeAgent.staticPods.enabled=true,nodeAgent.shutdown.enabled=true | kubectl apply -f - >&2
-             kubectl -n {NAME} rollout status daemonset/drydock-node-agent --timeout=1m >&2
-             kubectl -n {NAME} get pods -o 'jsonpath={{.items[0].metadata.name}}'"
+             kubectl -n {name} rollout status daemonset/drydock-node-agent --timeout=1m >&2
+             kubectl -n {name} get pods -o 'jsonpath={{.items[0].metadata.name}}'"
         ))
         .await?;
     let token = format!(
-        "kubectl -n {NAME} create token drydock-node-agent --bound-object-kind Pod --bound-object-name {pod}"
+        "kubectl -n {name} create token drydock-node-agent --bound-object-kind Pod --bound-object-name {pod}"
     );
     let mut config: Value = serde_json::from_str(
         &shell
@@ -36,10 +40,40 @@ async fn install(cluster: &Cluster, shell: &Shell, directory: &Path) -> Result<(
             .await?,
     )?;
     config["users"][0]["user"] = json!({"token": shell.run(&token).await?.trim()});
-    let mut kubectl = cluster.kubectl();
+    let mut kubectl = plane.admin();
     kubectl.kubeconfig = directory.join(".kubeconfig");
     std::fs::write(&kubectl.kubeconfig, config.to_string())?;
     Ok((kubectl, pod))
+}
+
+/// Writes the manifests of the static pods `web` and `etcd`, and starts the agent that [`install`] has prepared. Returns when the
+/// agent has reported on its node.
+pub(crate) async fn start(plane: &ControlPlane, name: &str, pod: &str, directory: &Path) -> Result<Child> {
+    for app in ["web", "etcd"] {
+        let mut pod = json!({
+            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": app, "namespace": name},
+            "spec": {"nodeName": name, "automountServiceAccountToken": false, "containers": [{"name": "main", "image": "main"}]},
+        });
+        std::fs::write(directory.join(app), pod.to_string())?;
+        pod["metadata"]["name"] = json!(format!("{app}-{name}"));
+        pod["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "x"});
+        plane.admin().apply(&pod.to_string()).await?;
+    }
+    let agent = Command::new(own_binaries().await?.join("drydock-node-agent"))
+        .args(["--node-name", name, "--pod", &format!("{name}/{pod}")])
+        .args(["--static-pod-dir=.", "--kubeconfig=.kubeconfig"])
+        .current_dir(directory)
+        .kill_on_drop(true)
+        .spawn()?;
+    let (key, web) = (
+        format!("{PREFIX}/agent-static-pods"),
+        format!("{name}/web-{name}"),
+    );
+    let has_reported = |node: &Value| node["metadata"]["annotations"][&key] == web;
+    Api::new(plane)?
+        .until(&path("Node", "", name), has_reported)
+        .await?;
+    Ok(agent)
 }
 
 async fn the_policy_confines_the_token(agent: &Kubectl) -> Result<()> {
@@ -105,36 +139,11 @@ async fn an_agent_stops_static_pods_for_a_drain_and_changes_nothing_else() -> Re
     let cluster = Cluster::shared().await?;
     let (shell, directory) = (Shell::new(cluster.control_plane()).await?, tempfile::tempdir()?);
     cluster.namespace(NAME).await?;
-    cluster
-        .control_plane()
-        .add_node(NAME, &[("pool", NAME), ("kubernetes.io/os", "linux")])
-        .await?;
     cluster.control_plane().add_node(OTHER, &[]).await?;
-    let (agent, pod) = install(&cluster, &shell, directory.path()).await?;
+    let (agent, pod) = install(cluster.control_plane(), NAME, directory.path()).await?;
     the_policy_confines_the_token(&agent).await?;
 
-    for name in ["web", "etcd"] {
-        let mut pod = json!({
-            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "namespace": NAME},
-            "spec": {"nodeName": NAME, "automountServiceAccountToken": false, "containers": [{"name": "main", "image": "main"}]},
-        });
-        std::fs::write(directory.path().join(name), pod.to_string())?;
-        pod["metadata"]["name"] = json!(format!("{name}-{NAME}"));
-        pod["metadata"]["annotations"] = json!({"kubernetes.io/config.mirror": "x"});
-        cluster.kubectl().apply(&pod.to_string()).await?;
-    }
-    let _agent = Command::new(own_binaries().await?.join("drydock-node-agent"))
-        .args([
-            "--node-name",
-            NAME,
-            "--pod",
-            &format!("{NAME}/{pod}"),
-            "--static-pod-dir=.",
-            "--kubeconfig=.kubeconfig",
-        ])
-        .current_dir(directory.path())
-        .kill_on_drop(true)
-        .spawn()?;
+    let _agent = start(cluster.control_plane(), NAME, &pod, directory.path()).await?;
     let has_web = async |wanted: bool| {
         let is_reached = async || Ok((directory.path().join("web").exists() == wanted).then_some(()));
         eventually("the manifest is moved", TIMEOUT, is_reached).await
@@ -144,9 +153,7 @@ async fn an_agent_stops_static_pods_for_a_drain_and_changes_nothing_else() -> Re
     );
     shell
         .run(&format!(
-            "kubectl wait node/{NAME} --timeout=1m \
-               '--for=jsonpath={{.metadata.annotations.nodemaintenance\\.coordination\\.k8s\\.io/agent-static-pods}}={NAME}/web-{NAME}'
-             kubectl drydock drain {NAME} --name {NAME} --wait=false"
+            "kubectl drydock drain {NAME} --name {NAME} --wait=false"
         ))
         .await?;
     has_web(false).await?;
