@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Runs the commands of the on-call page: stops everything, repairs the embedded store, and restores a snapshot of the chart's etcd.
+# Runs the commands of the on-call page: stops everything, repairs the embedded store, and restores a snapshot of the chart's etcd on new volumes.
 source tests/nodes/steps.sh
 
 page=$PWD/docs/operations/on-call.md
@@ -58,7 +58,12 @@ paste_block snapshot
 paste_block free-space "${page%/*}/etcd.md"
 kubectl drydock cancel "cordon-$node" --wait --timeout 2m
 
-step "Restore it: the maintenance is back, and waits for its review"
+step "Move etcd to new volumes of another class"
+ln -s "$OLDPWD/deploy" .
+CLASS=movable paste_block reinstall-etcd "${page%/*}/volume.md"
+prints movable system get pvc data-drydock-etcd-2 -o 'jsonpath={.spec.storageClassName}'
+
+step "Restore the snapshot: the maintenance is back, and waits for its review"
 paste_block stop-etcd
 paste_block restore-members
 paste_block start-etcd
