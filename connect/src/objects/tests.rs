@@ -3,6 +3,7 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::StreamExt as _;
 use k8s_openapi::api::admissionregistration::v1 as admission;
+use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Event as KubeEvent, Namespace, Node, Pod, Secret, Service};
@@ -120,29 +121,63 @@ where
     }
 }
 
+/// The resources that the chart lets the server, the installer or the node agent list or watch, except for Drydock's own.
+fn listed_resources() -> Vec<&'static str> {
+    let roles = [
+        include_str!("../../../deploy/chart/templates/rbac/apiserver.yaml"),
+        include_str!("../../../deploy/chart/templates/installer/rbac.yaml"),
+        include_str!("../../../deploy/chart/templates/node-agent/rbac.yaml"),
+    ];
+    let rules = roles.into_iter().flat_map(|role| role.split("apiGroups:"));
+    let resources = rules.filter_map(|rule| {
+        let (resources, verbs) = rule.split_once("resources:")?.1.split_once("verbs:")?;
+        let verbs = verbs.split(']').next()?;
+        (verbs.contains("list") || verbs.contains("watch")).then_some(resources.split(']').next()?)
+    });
+    let names = resources.flat_map(|list| list.split(|c: char| !c.is_ascii_lowercase()));
+    let is_own = |name: &str| {
+        ["eviction", "nodemaintenances", "noderollouts"]
+            .iter()
+            .any(|own| name.starts_with(own))
+    };
+    names.filter(|name| !name.is_empty() && !is_own(name)).collect()
+}
+
 /// The kinds of the server, the installer and the node agent, and those that the controller reads without a watch. The controller
-/// and the plugin have such a test too.
+/// and the plugin have such a test too, with Drydock's own kinds.
 #[tokio::test]
 async fn no_extreme_value_fails_a_list() {
     macro_rules! typed {
-        ($($kind:ty),*) => {$(Box::pin(lists_every_odd_object::<$kind, $kind>(Api::all)).await;)*};
+        ($($kind:ty),*) => {[$({
+            Box::pin(lists_every_odd_object::<$kind, $kind>(Api::all)).await;
+            <$kind as k8s_openapi::Resource>::URL_PATH_SEGMENT
+        }),*]};
     }
-    typed!(
+    let tested = typed!(
         APIService,
         ConfigMap,
         CronJob,
         EndpointSlice,
+        HorizontalPodAutoscaler,
         Job,
         KubeEvent,
         Lease,
+        Namespace,
         Node,
         Pod,
         Secret,
-        Service
-    );
-    typed!(
+        Service,
+        admission::MutatingAdmissionPolicy,
+        admission::MutatingAdmissionPolicyBinding,
         admission::MutatingWebhookConfiguration,
+        admission::ValidatingAdmissionPolicy,
+        admission::ValidatingAdmissionPolicyBinding,
         admission::ValidatingWebhookConfiguration
+    );
+    let listed = listed_resources();
+    assert!(
+        listed.contains(&"nodes") && listed.iter().all(|one| tested.contains(one)),
+        "{listed:?}"
     );
     lists_every_odd_object::<Namespace, PartialObjectMeta<Namespace>>(Api::all).await;
     let untyped = |client| Api::all_with(client, &ApiResource::erase::<Pod>(&()));

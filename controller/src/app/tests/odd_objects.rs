@@ -255,3 +255,19 @@ async fn no_extreme_value_stops_a_controller() {
     }
     Box::pin(run(&objects, true)).await;
 }
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow: make test-all"]
+async fn no_single_extreme_value_in_a_drain_stops_a_controller() {
+    let kinds = kinds();
+    for kind in &kinds {
+        for odd in (kind.one_at_a_time)(&kind.ordinary) {
+            let mut objects = Objects::new();
+            kind.add(&mut objects, "web", odd);
+            for other in kinds.iter().filter(|other| other.resource != kind.resource) {
+                other.add(&mut objects, "web", other.ordinary.clone());
+            }
+            Box::pin(run(&objects, true)).await;
+        }
+    }
+}

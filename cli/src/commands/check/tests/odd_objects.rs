@@ -118,8 +118,15 @@ async fn nothing_that_depends_on_an_unreadable_object_is_unharmed() {
     }
 }
 
+/// Which of the generated objects `check` judges. All of them are listed in either case.
+#[derive(Clone, Copy)]
+enum Judged {
+    Few,
+    All,
+}
+
 /// Checks a dump with odd objects of one kind, and returns the kind. `ordinary` is what the kind has in `tenant`.
-async fn check_kind<K: ApiKind>() -> String {
+async fn check_kind<K: ApiKind>(judged: Judged) -> String {
     let all = two_tenants();
     let mut items = all.dump()["items"].take().as_array().unwrap().clone();
     let of_tenant = |item: &&Value| item["metadata"]["namespace"] == "tenant";
@@ -144,7 +151,11 @@ async fn check_kind<K: ApiKind>() -> String {
         (count, None)
     );
 
-    for (number, odd) in few::<K>(&ordinary).into_iter().enumerate() {
+    let odd_objects = match judged {
+        Judged::Few => few::<K>(&ordinary),
+        Judged::All => singles,
+    };
+    for (number, odd) in odd_objects.into_iter().enumerate() {
         let others = tenant.iter().filter(|item| item["kind"] != odd["kind"]).cloned();
         for mut item in others.collect::<Vec<_>>().into_iter().chain([odd]) {
             let key = if item["kind"] == "Node" {
@@ -169,8 +180,18 @@ async fn check_kind<K: ApiKind>() -> String {
 
 #[tokio::test]
 async fn no_extreme_value_fails_a_list_or_a_check() {
+    check_every_kind(Judged::Few).await;
+}
+
+#[tokio::test]
+#[ignore = "slow: make test-all"]
+async fn no_single_extreme_value_fails_a_check() {
+    check_every_kind(Judged::All).await;
+}
+
+async fn check_every_kind(judged: Judged) {
     macro_rules! check_kinds {
-        ($($kind:ty),*) => {[$(Box::pin(check_kind::<$kind>()).await),*]};
+        ($($kind:ty),*) => {[$(Box::pin(check_kind::<$kind>(judged)).await),*]};
     }
     let tested = check_kinds!(
         core::Pod,
