@@ -262,12 +262,14 @@ impl<K: Clone + DeserializeOwned> Api<K> {
         self.call(self.requests.create(params, body)).await
     }
 
-    /// Replaces an object.
+    /// Replaces an object. Sends no `managedFields`, which a repair may have changed; the server then keeps its own.
     pub async fn replace(&self, name: &str, params: &PostParams, object: &K) -> kube::Result<K>
     where
-        K: Serialize,
+        K: Resource + Serialize,
     {
-        let body = serde_json::to_vec(object).map_err(kube::Error::SerdeError)?;
+        let mut object = object.clone();
+        object.meta_mut().managed_fields = None;
+        let body = serde_json::to_vec(&object).map_err(kube::Error::SerdeError)?;
         self.call(self.requests.replace(name, params, body)).await
     }
 

@@ -1,4 +1,4 @@
-//! Rewrites the values of a JSON document that kube-apiserver accepts and our types cannot hold. One pass, without recursion.
+//! Rewrites the values of a JSON document that kube-apiserver accepts and our types cannot hold. Linear, and without recursion.
 
 use std::borrow::Cow;
 
@@ -65,15 +65,12 @@ pub(super) fn repair(json: &str) -> Cow<'_, str> {
     let mut open: Vec<bool> = Vec::new();
     // The key of the value that follows; `None` in a list.
     let mut key = None;
-    let mut tokens = Tokens(json);
+    let shallow = shallow(json);
+    let mut tokens = Tokens(&shallow);
     while let Some(token) = tokens.next() {
         let is_free_text = open.last() == Some(&true) || key.is_some_and(|key| FREE_TEXT.contains(&key));
         let mut replacement = None;
         match token.as_bytes() {
-            [b'{' | b'['] if open.len() == MAX_DEPTH => {
-                tokens.skip_nested();
-                replacement = Some(if token == "{" { "{}" } else { "[]" }.to_owned());
-            }
             [b'{' | b'['] => {
                 open.push(is_free_text);
                 key = None;
@@ -107,6 +104,24 @@ pub(super) fn repair(json: &str) -> Cow<'_, str> {
     } else {
         Cow::Owned(repaired)
     }
+}
+
+/// Empties the maps and lists that are nested too deeply.
+pub(super) fn shallow(json: &str) -> String {
+    let (mut kept, mut tokens, mut depth) = (String::with_capacity(json.len()), Tokens(json), 0_usize);
+    while let Some(token) = tokens.next() {
+        kept.push_str(token);
+        match token {
+            "{" | "[" if depth == MAX_DEPTH => {
+                tokens.skip_nested();
+                kept.push(if token == "{" { '}' } else { ']' });
+            }
+            "{" | "[" => depth += 1,
+            "}" | "]" => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    kept
 }
 
 /// A JSON string with `\u` escapes, written anew without lone surrogates.

@@ -9,7 +9,7 @@ use kube::api::{GetParams, ListParams};
 use serde_json::{Map, Value};
 
 use super::api::request_text;
-use super::repair::{EARLIEST, LATEST, RENAMED_KEY, RESERVED_KEY, exceeded_bound};
+use super::repair::{EARLIEST, LATEST, RENAMED_KEY, RESERVED_KEY, exceeded_bound, shallow};
 
 /// Puts the original values back into a request's body. Only a body with a repaired time costs a read of the stored object.
 pub(super) async fn restore(client: &Client, request: &mut Request<Vec<u8>>) -> kube::Result<()> {
@@ -26,7 +26,7 @@ pub(super) async fn restore(client: &Client, request: &mut Request<Vec<u8>>) -> 
             Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
             stored => stored?,
         };
-        let (mut body, mut stored) = (value_of(request.body())?, value_of(stored.as_bytes())?);
+        let (mut body, mut stored) = (value_of(request.body())?, value_of(shallow(&stored).as_bytes())?);
         restore_times(&mut body, &mut stored);
         *request.body_mut() = body.to_string().into_bytes();
     }

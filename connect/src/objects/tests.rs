@@ -321,7 +321,9 @@ async fn a_write_repeats_the_original_values_and_not_the_repaired_ones() {
         taint("b", "9999-12-31T00:00:00Z"),
         taint("c", "9999-12-30T22:00:00Z"),
     ];
-    let stored = json!({"metadata": {"name": "one"}, "spec": {"taints": taints}});
+    let deep = (0..300).fold(json!({}), |inner, _| Value::from_iter([("f:a", inner)]));
+    let managers = json!([{"time": NEVER, "fieldsV1": deep}]);
+    let stored = json!({"metadata": {"name": "one", "managedFields": managers}, "spec": {"taints": taints}});
     let node = (200, stored.to_string());
     let (client, received) = server([
         node.clone(),
@@ -351,7 +353,7 @@ async fn a_write_repeats_the_original_values_and_not_the_repaired_ones() {
     );
 
     let key = "$serde_json::private::RawValue";
-    let stored = json!({"metadata": {"annotations": {key: "a"}}, "spec": {"acquireTime": "9999-12-31T23:59:59.000000Z"}});
+    let stored = json!({"metadata": {"annotations": {key: "a"}, "managedFields": managers}, "spec": {"acquireTime": "9999-12-31T23:59:59.000000Z"}});
     let (client, received) = server(vec![(200, stored.to_string()); 3]);
     let leases = Api::<Lease>::namespaced(client, "shop");
     let mut lease = leases.get("l").await.unwrap();
@@ -362,6 +364,7 @@ async fn a_write_repeats_the_original_values_and_not_the_repaired_ones() {
         sent.contains("9999-12-31T23:59:59.000000Z") && sent.contains(&format!("\"{key}\"")),
         "{sent}"
     );
+    assert!(!sent.contains("managedFields"), "{sent}");
 }
 
 #[test]

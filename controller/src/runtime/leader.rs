@@ -426,7 +426,7 @@ impl Election {
                     }
                 }
                 Err(error) if error.is_conflict() => {}
-                Err(error) => tracing::warn!(%error, "acquiring the lease failed"),
+                Err(error) => tracing::warn!(%error, cause = error.cause(), "acquiring the lease failed"),
             }
             // Jitter keeps candidates that started together from conflicting at every attempt.
             let pause = self.timing.retry_period.mul_f64(1.0 + 0.2 * fastrand::f64());
@@ -454,7 +454,7 @@ impl Election {
                 match self.renew(&is_current, &mut unconfirmed).await {
                     Ok(true) => {}
                     Ok(false) => return,
-                    Err(error) => tracing::warn!(%error, "renewing the lease failed"),
+                    Err(error) => tracing::warn!(%error, cause = error.cause(), "renewing the lease failed"),
                 }
             }
         };
@@ -551,7 +551,9 @@ fn log_release(released: Result<bool, Error>) {
     match released {
         Ok(true) => tracing::info!("released the lease"),
         Ok(false) => {}
-        Err(error) => tracing::warn!(%error, "releasing the lease failed: others wait until it expires"),
+        Err(error) => {
+            tracing::warn!(%error, cause = error.cause(), "releasing the lease failed: others wait until it expires")
+        }
     }
 }
 
