@@ -1,10 +1,11 @@
 //! Splits a JSON dump into its objects, and strips their whitespace. The items of a top-level list are passed on one by one, so
 //! the scanner does not buffer the whole list.
 
+use std::borrow::Cow;
 use std::io::BufRead as _;
 
 use super::error::{DumpError, MAX_JSON_DEPTH, MAX_OBJECT_BYTES};
-use super::text::{DumpText, Sink, utf8};
+use super::text::{DumpText, Sink};
 
 pub(super) fn read(text: &mut DumpText<'_>, dump: &mut impl Sink) -> Result<(), DumpError> {
     let mut bracket_line = None;
@@ -55,7 +56,7 @@ fn document(text: &mut DumpText<'_>, dump: &mut impl Sink) -> Result<(), DumpErr
         if end.is_some() {
             let is_array = scanner.json.starts_with(b"[");
             let json = if is_array { b"{}" } else { scanner.json.as_slice() };
-            return dump.add_document(utf8(json, first_line)?, first_line);
+            return dump.add_document(&lossy(json), first_line);
         }
     }
 }
@@ -118,9 +119,15 @@ impl Scanner {
         self.depth -= 1;
         if self.items == Some(self.depth) {
             let (start, line) = self.item;
-            dump.add_item(utf8(self.json.get(start..).unwrap_or_default(), line)?, line)?;
+            dump.add_item(&lossy(self.json.get(start..).unwrap_or_default()), line)?;
             self.json.truncate(start);
         }
         Ok(())
     }
+}
+
+/// `kubectl get --raw` passes on invalid UTF-8 in an object's `fieldsV1`.
+fn lossy(json: &[u8]) -> Cow<'_, str> {
+    // The strict conversion is the faster one.
+    str::from_utf8(json).map_or_else(|_| String::from_utf8_lossy(json), Cow::Borrowed)
 }

@@ -122,6 +122,13 @@ fn a_list_that_ends_early_is_never_taken_for_a_smaller_cluster() {
 }
 
 #[test]
+fn invalid_utf8_in_a_raw_list_does_not_fail_the_dump() {
+    let text = json_text().replace("\"status\"", "\"!\": {}, \"status\"");
+    let bytes = text.bytes().map(|byte| if byte == b'!' { 0xff } else { byte });
+    has_both_pods(&bytes.collect::<Vec<_>>());
+}
+
+#[test]
 fn no_yaml_that_kubectl_writes_for_one_pod_fails_the_dump() {
     let deep: Vec<_> = (2..3000).map(|level| "  ".repeat(level) + "a:").collect();
     for odd in [
