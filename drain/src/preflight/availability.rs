@@ -84,29 +84,36 @@ pub(super) fn findings<'a>(
     findings
 }
 
+const NO_ROOM: &str = "there is no room for a replacement";
+const MAKE_ROOM: &str = "Make room for a replacement pod, on another node and in the namespace's quota. If your upgrade adds a node, \
+    run check with --spare-nodes 1.";
+
 fn no_second_writer(volume: &str) -> String {
     format!("no replacement starts first, since two pods would write to the volume named {volume}")
 }
 
 /// Adds a reason, and usually advice, to the finding about a blocking PDB that a surge would satisfy. Does nothing unless the
-/// surge is skipped because a second instance could do harm.
-pub(super) fn with_second_instance_advice(
+/// replacement lacks room, or a second instance could do harm.
+pub(super) fn with_surge_advice(
     cluster: &IndexedCluster<'_>,
     pod: &Pod,
     surge_outcome: &SurgeOutcome,
     mut finding: Finding,
 ) -> Finding {
-    let SurgeOutcome::Skipped(skip) = surge_outcome else {
-        return finding;
-    };
-    let (cause, remedy) = match skip {
-        NoSurgeReason::SecondWriter(_, volume) => (
+    let (skip, cause, remedy) = match surge_outcome {
+        SurgeOutcome::Aborted(_) | SurgeOutcome::TimesOut(..) => {
+            finding.cause = format!("{}, and {NO_ROOM}", finding.summary());
+            return finding.with_remedy(MAKE_ROOM);
+        }
+        SurgeOutcome::Skipped(skip @ NoSurgeReason::SecondWriter(_, volume)) => (
+            skip,
             no_second_writer(volume),
             "If two instances may write to the volume at once, annotate the workload with \
                 evictionrequest.coordination.k8s.io/surge=true. Otherwise give the PDB maxUnavailable: 1, remove any \
                 minAvailable, and accept downtime.",
         ),
-        NoSurgeReason::Coordinator(_) => (
+        SurgeOutcome::Skipped(skip @ NoSurgeReason::Coordinator(_)) => (
+            skip,
             skip.to_string(),
             "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true. \
                 Otherwise give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime.",
@@ -140,9 +147,7 @@ fn cause(state: &str, last: &SimulatedEviction<'_>) -> String {
         }
         (SurgeOutcome::Skipped(NoSurgeReason::NoNode), _) => "no other node can run a replacement".to_owned(),
         (SurgeOutcome::Skipped(skip), _) => skip.to_string(),
-        (SurgeOutcome::Aborted(_) | SurgeOutcome::TimesOut(..), _) => {
-            "there is no room for a replacement".to_owned()
-        }
+        (SurgeOutcome::Aborted(_) | SurgeOutcome::TimesOut(..), _) => NO_ROOM.to_owned(),
         (_, Some("StatefulSet")) => {
             return format!("{state}, and a StatefulSet cannot start a replacement first");
         }
@@ -171,9 +176,7 @@ fn remedy(
         }
         SurgeOutcome::Skipped(NoSurgeReason::NoNode)
         | SurgeOutcome::Aborted(_)
-        | SurgeOutcome::TimesOut(..) => {
-            "Make room for a replacement pod, on another node and in the namespace's quota. If your upgrade adds a node, run check with --spare-nodes 1."
-        }
+        | SurgeOutcome::TimesOut(..) => MAKE_ROOM,
         SurgeOutcome::Skipped(NoSurgeReason::Off | NoSurgeReason::RolloutsOff) => {
             "Let Drydock start a replacement first: see surge.mode and surge.argoRollouts in the chart."
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::admission::QuotaAdmission;
-use super::availability::{SimulatedEviction, with_second_instance_advice};
+use super::availability::{SimulatedEviction, with_surge_advice};
 use super::cluster::IndexedCluster;
 use super::disruptions::SimulatedDisruptions;
 use super::hooks::SimulatedHooks;
@@ -246,7 +246,7 @@ impl<'a> Simulation<'a> {
         }
         let mut finding = budget_advice::finding(self.cluster, pod, rejection, has_capacity);
         if self.disruptions.check(pod, true).is_none() {
-            finding = with_second_instance_advice(self.cluster, pod, surge_outcome, finding);
+            finding = with_surge_advice(self.cluster, pod, surge_outcome, finding);
         }
         let skip = self.drain.escalation().skip_interceptors_after_seconds;
         // Mention an application's interceptor that may still make the eviction succeed. A hook that limits how many of its pods

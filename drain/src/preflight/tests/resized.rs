@@ -34,6 +34,16 @@ fn the_outcome_is_uncertain_if_only_one_size_fits() {
 }
 
 #[test]
+fn a_pdb_that_blocks_for_lack_of_room_gets_the_advice_to_make_room() {
+    let findings = resized("3", "3").pdb(1, 1).predict().findings;
+    let blocker = findings
+        .iter()
+        .find(|one| one.severity == Severity::Blocks)
+        .unwrap();
+    assert!(format!("{blocker:?}").contains("Make room"), "{blocker:?}");
+}
+
+#[test]
 fn a_pod_that_a_webhook_has_sized_keeps_its_size() {
     for (scene, expected) in [
         (resized("3", "1"), "Down Unharmed"),
