@@ -1,7 +1,8 @@
 //! Sends the writes of a surge as dry runs, so that `doctor` can tell whether a surge would work.
 //!
 //! A surge starts a pod's replacement before the eviction. Three of its writes are tried: creating the pod's EvictionRequest,
-//! detaching the pod from its ReplicaSet, and creating the replacement. A new pod of each of Drydock's own workloads is tried too.
+//! detaching the pod from its ReplicaSet, and creating the replacement. An eviction, and a new pod of each of Drydock's own
+//! workloads, are tried too.
 //! Each dry run impersonates the service account that makes the write in a real drain, since admission policies often exempt that
 //! account. A write whose account the user may not impersonate is left out.
 
@@ -53,6 +54,8 @@ const MAX_SEARCHED: usize = 3;
 const MAX_PODS: u32 = 10;
 /// How many ReplicaSets of a workload are tried. During an update, several have ready pods, and each has its own template.
 const MAX_REPLICA_SETS: usize = 3;
+/// The name of the pod whose eviction is tried.
+const ABSENT_POD: &str = "drydock-doctor-rehearsal";
 /// The deadline of a dry run. It outlasts the 30 s for which a server may wait for a webhook, so that the server's error arrives.
 ///
 /// A dry run without impersonation can time out sooner: it uses the session's client, which by default waits only 30 s.
@@ -295,6 +298,7 @@ impl Rehearser<'_> {
                     )
                     .await,
                 ];
+                attempts.extend(broken_eviction_webhook(client, namespace).await);
                 for attempt in &mut attempts {
                     attempt.names.push(name.to_owned());
                 }
@@ -302,7 +306,11 @@ impl Rehearser<'_> {
             }
         }
         Ok(match self.running_pods(namespace, "", 1).await?.first() {
-            Some(pod) => vec![request(client, self.facts, &pod.metadata).await],
+            Some(pod) => {
+                let mut attempts = vec![request(client, self.facts, &pod.metadata).await];
+                attempts.extend(broken_eviction_webhook(client, namespace).await);
+                attempts
+            }
             None => Vec::new(),
         })
     }
@@ -364,12 +372,38 @@ async fn detach(client: &Client, pod: &Pod, mut patch: Value) -> DryRunAttempt {
         "{pods}/{}?dryRun=All&fieldManager={MANAGER}",
         pod_fields::name(pod)
     );
+    let mut start = Instant::now();
     let mut response = send(client, Method::PATCH, &uri, &patch).await;
     if matches!(&response, Some(Err(kube::Error::Api(status))) if retry_without_do_not_disrupt(&mut patch, status.code))
     {
+        start = Instant::now();
         response = send(client, Method::PATCH, &uri, &patch).await;
     }
-    attempt(SurgeWrite::Detach, &pod.metadata, response)
+    timed(attempt(SurgeWrite::Detach, &pod.metadata, response), start)
+}
+
+/// Sends the dry run of an eviction, and returns it if a webhook could not be called for it.
+///
+/// The pod does not exist, since operators act on the eviction of their pods, and so a denial proves nothing. The pod is not that of
+/// the bridge's probe either, whose reply could hide another webhook's error.
+async fn broken_eviction_webhook(client: &Client, namespace: &str) -> Option<DryRunAttempt> {
+    let path = format!(
+        "{}/{ABSENT_POD}/eviction?dryRun=All",
+        Pod::url_path(&(), Some(namespace))
+    );
+    let mut eviction = drydock_drain::self_test::probe();
+    *eviction.pointer_mut("/metadata/name")? = ABSENT_POD.into();
+    let response = send(client, Method::POST, &path, &eviction).await;
+    Some(attempt(SurgeWrite::Eviction, &absent_pod(namespace), response))
+        .filter(|sent| sent.outcome.is_broken_webhook())
+}
+
+/// The attempt as the controller would see it, if the attempt was sent at `start` and has just ended.
+fn timed(sent: DryRunAttempt, start: Instant) -> DryRunAttempt {
+    DryRunAttempt {
+        outcome: sent.outcome.for_controller_after(start.elapsed()),
+        ..sent
+    }
 }
 
 /// The metadata of a pod that does not exist. That suffices for a dry run: only the older API versions of an EvictionRequest
@@ -390,15 +424,8 @@ async fn request(client: &Client, facts: &Facts, pod: &ObjectMeta) -> DryRunAtte
     let path = format!("{requests}?dryRun=All&fieldManager={BRIDGE_MANAGER}");
     let body = rehearsal::request(pod, facts.user.as_deref().unwrap_or_default(), facts.now);
     let start = Instant::now();
-    let sent = attempt(
-        SurgeWrite::Request,
-        pod,
-        send(client, Method::POST, &path, &body).await,
-    );
-    DryRunAttempt {
-        outcome: sent.outcome.for_controller_after(start.elapsed()),
-        ..sent
-    }
+    let response = send(client, Method::POST, &path, &body).await;
+    timed(attempt(SurgeWrite::Request, pod, response), start)
 }
 
 /// Sends one API request. Returns `None` if there is no response within [`CALL_DEADLINE`].

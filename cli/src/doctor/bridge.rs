@@ -15,6 +15,7 @@ use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::ResourceExt as _;
 
 use super::registration::ready;
+use super::rehearsal::{FAILED_CALL, REPAIR_WEBHOOK};
 use super::{Check, Facts, Finding, Fix, SERVER, Status, WEBHOOK, certificates, chart, scheduling, versions};
 use crate::components;
 use crate::controller::CONTROLLER;
@@ -178,10 +179,14 @@ fn probed(facts: &Facts) -> Finding {
         )),
         (Err(Error::Refused(cause)), _) => CHECK.warning(
             format!("The bridge could not be tested, because admission denied the dry run of an eviction. Cause: {cause}"),
-            Fix::advice(&format!(
-                "Exempt dry runs of an eviction of the pod {BRIDGE_PROBE_POD}, which does not exist, from the policy or \
-                 webhook that the cause names."
-            )),
+            if cause.starts_with(FAILED_CALL) {
+                Fix::advice(REPAIR_WEBHOOK)
+            } else {
+                Fix::advice(&format!(
+                    "Exempt dry runs of an eviction of the pod {BRIDGE_PROBE_POD}, which does not exist, from the policy or \
+                     webhook that the cause names."
+                ))
+            },
         ),
         (Err(error), _) => CHECK.unread(&format!("Whether kube-apiserver reaches {WEBHOOK}"), error),
     }

@@ -1,7 +1,8 @@
 //! Turns the dry runs of a surge into `doctor`'s findings. `commands::rehearsal` sends the dry runs.
 //!
 //! A surge starts a pod's replacement before the eviction. Three of its writes are tried: creating the pod's EvictionRequest,
-//! detaching the pod from its ReplicaSet, and creating the replacement. An admission policy or webhook may deny any of them.
+//! detaching the pod from its ReplicaSet, and creating the replacement. An admission policy or webhook may deny any of them. The
+//! eviction itself counts only if a webhook for it is out of order.
 //!
 //! The text of a denial is not trusted, because tenants can choose it. The text therefore comes last in the finding's message,
 //! and none of it goes into the advice. A denial is at most a warning, unless its status cause reports a full store.
@@ -30,8 +31,10 @@ pub(crate) const MAX_WORKLOADS: usize = 500;
 /// How the message begins if a webhook that fails closed cannot be called.
 pub(super) const FAILED_CALL: &str = "Internal error occurred: failed calling webhook ";
 pub(super) const REPAIR_WEBHOOK: &str = "Repair this webhook, which kube-apiserver cannot call.";
-/// How the cause begins if a dry run has outlasted the controller's deadline.
-const TOO_SLOW: &str = "The controller gives up after ";
+/// How the cause begins if a dry run has timed out, or has taken so long that the real write would.
+pub(super) const TOO_SLOW: &str = "Admission is too slow: ";
+pub(super) const SPEED_UP_WEBHOOKS: &str = "kube-apiserver waits for an admission webhook that it cannot reach, even if that webhook \
+    fails open. Repair the webhooks that match pods, or lower their timeoutSeconds.";
 /// The maximum number of distinct denials that get a finding each. The rest share one finding.
 const MAX_CAUSES: usize = 20;
 /// At most this many bytes of a denial's text are quoted.
@@ -91,6 +94,7 @@ pub(crate) enum SurgeWrite {
     Request,
     Detach,
     Replacement,
+    Eviction,
 }
 
 /// The dry run of a new pod of one of Drydock's own workloads.
@@ -152,6 +156,9 @@ impl DryRunOutcome {
         if status.code == 429 || (status.code == 401 && has_own_code) {
             return Self::Unanswered;
         }
+        if status.code == 504 && has_own_code {
+            return Self::Denied(format!("{TOO_SLOW}the dry run timed out."));
+        }
         let is_race = matches!(status.code, 404 | 409) && has_own_code;
         if is_race || is_quota || cause("NamespaceTerminating").is_some() {
             return Self::Inconclusive;
@@ -169,18 +176,25 @@ impl DryRunOutcome {
         Self::of_rejection(SurgeWrite::Replacement, status)
     }
 
-    /// The outcome for the controller, if the dry run of an EvictionRequest has taken this long. The other writes go to
-    /// kube-apiserver, which gives up before their senders do.
+    /// The outcome for the controller, if the dry run of an EvictionRequest or of a detach has taken this long.
+    ///
+    /// The controller waits longer for a detach. But kube-apiserver repeats the admission of a patch if the pod changes meanwhile,
+    /// and times out after 34 s.
     pub(crate) fn for_controller_after(self, time: Duration) -> Self {
         match self {
             Self::Allowed | Self::Inconclusive | Self::Unanswered if time > REQUEST_DEADLINE => {
+                let seconds = REQUEST_DEADLINE.as_secs();
                 Self::Denied(format!(
-                    "{TOO_SLOW}{} s, and the dry run took longer.",
-                    REQUEST_DEADLINE.as_secs()
+                    "{TOO_SLOW}the dry run took more than {seconds} s, so the controller's write can time out."
                 ))
             }
             other => other,
         }
+    }
+
+    /// Whether a webhook could not be called in time. That, unlike a denial, does not depend on the object.
+    pub(crate) fn is_broken_webhook(&self) -> bool {
+        matches!(self, Self::Denied(cause) if cause.starts_with(FAILED_CALL) || cause.starts_with(TOO_SLOW))
     }
 }
 
@@ -439,6 +453,7 @@ fn warning(denial: &Denial<'_>) -> Finding {
         SurgeWrite::Replacement => {
             "a ReplicaSet cannot create a replacement pod, so a drain waits. A plain drain would lose the pod too."
         }
+        SurgeWrite::Eviction => "no pod can be evicted, so a drain waits. A plain drain would wait too.",
     };
     let affected = if workloads.is_empty() {
         String::new()
@@ -472,6 +487,8 @@ fn remedy(step: SurgeWrite, cause: &str) -> &'static str {
              kube-apiserver. Check the NetworkPolicies, the firewall and the webhook's client certificates, or exclude the \
              API group coordination.k8s.io from the webhook: see docs/reference/admission.md#webhook-connections."
         }
+        _ if cause.starts_with(TOO_SLOW) => SPEED_UP_WEBHOOKS,
+        SurgeWrite::Eviction => REPAIR_WEBHOOK,
         _ if is_unreachable => REPAIR_WEBHOOK,
         SurgeWrite::Request => {
             "Let the service account drydock-controller create EvictionRequests: exempt that account, or the API group \

@@ -185,10 +185,13 @@ fn cause(facts: &Facts, workload: &Workload, pod: &Pod, waits_for_api: bool) -> 
         return found;
     }
     if is_on_unready_node(facts, pod) {
-        let fix = Fix::new(
-            "Start the node, or repair its kubelet:",
-            format!("kubectl describe node {node}"),
-        );
+        let text = if components::component(pod) == Some(ETCD) {
+            "If the machine is gone for good, see docs/operations/volume.md#an-etcd-member. Otherwise start the node, or repair \
+             its kubelet:"
+        } else {
+            "Start the node, or repair its kubelet:"
+        };
+        let fix = Fix::new(text, format!("kubectl describe node {node}"));
         return (format!("The node {node} of {name} is not ready."), fix);
     }
     if is_outdated(workload, pod) {

@@ -21,7 +21,7 @@ Kubernetes would reject the StatefulSet only after Helm has changed the other wo
     {{- $advice := list }}
     {{- $class := .spec.storageClassName | default "" }}
     {{- if ne $class $storage.className }}
-      {{- $keep = append $keep (printf "storage.className=%s" $class) }}
+      {{- $keep = append $keep (printf "storage.className=%s" ($class | default "\"\"")) }}
     {{- end }}
     {{- if ne (first .spec.accessModes) $storage.accessMode }}
       {{- $keep = append $keep (printf "storage.accessMode=%s" (first .spec.accessModes)) }}

@@ -310,60 +310,47 @@ async fn what_the_user_may_impersonate_is_rehearsed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_request_that_outlasts_the_deadline_of_the_controller_is_a_warning() {
-    let cases: [(Admission, bool); 4] = [
-        (
-            |path, _| {
-                (
-                    if path.ends_with("/evictionrequests") {
-                        21
-                    } else {
-                        0
-                    },
-                    None,
-                )
-            },
-            true,
-        ),
-        (
-            |path, _| {
-                (
-                    if path.ends_with("/evictionrequests") {
-                        99
-                    } else {
-                        0
-                    },
-                    None,
-                )
-            },
-            true,
-        ),
-        (
-            |path, _| {
-                (
-                    if path.ends_with("/evictionrequests") {
-                        14
-                    } else {
-                        0
-                    },
-                    None,
-                )
-            },
-            false,
-        ),
-        (
-            |path, _| (if path.ends_with("/pods/pod") { 21 } else { 0 }, None),
-            false,
-        ),
+async fn a_write_of_the_controller_that_takes_too_long_is_a_warning() {
+    fn takes(path: &str, end: &str, seconds: u64) -> (u64, Option<&'static str>) {
+        (if path.ends_with(end) { seconds } else { 0 }, None)
+    }
+    let cases: [(Admission, bool); 5] = [
+        (|path, _| takes(path, "/evictionrequests", 21), true),
+        (|path, _| takes(path, "/evictionrequests", 99), true),
+        (|path, _| takes(path, "/evictionrequests", 14), false),
+        (|path, _| takes(path, "/pods/pod", 21), true),
+        (|path, _| takes(path, "/pods/pod", 14), false),
     ];
     for (admission, is_late) in cases {
         let Printed { text, last_line, .. } = Cluster::new(&["shop"], 1, admission).rehearse().await;
         assert_eq!(
-            text.contains("gives up after 15 s") && text.contains("timeoutSeconds"),
+            text.contains("more than 15 s") && text.contains("timeoutSeconds"),
             is_late,
             "{text}"
         );
         assert_eq!(last_line.contains("healthy"), !is_late, "{text}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_eviction_webhook_is_a_warning_if_it_cannot_be_called_but_not_if_it_denies_an_absent_pod() {
+    const DEAD: &str = "Internal error occurred: failed calling webhook \"w.example.com\": no endpoints";
+    const DENIAL: &str = "admission webhook \"w.example.com\" denied the request: no such pod";
+    let cases: [(Admission, bool); 2] = [
+        (|path, _| (0, path.ends_with("/eviction").then_some(DEAD)), true),
+        (
+            |path, _| (0, path.ends_with("/eviction").then_some(DENIAL)),
+            false,
+        ),
+    ];
+    for (admission, is_broken) in cases {
+        let Printed { text, last_line, .. } = Cluster::new(&["shop"], 1, admission).rehearse().await;
+        assert_eq!(
+            text.contains("no pod can be evicted") && text.contains("Repair"),
+            is_broken,
+            "{text}"
+        );
+        assert_eq!(last_line.contains("healthy"), !is_broken, "{text}");
     }
 }
 

@@ -258,3 +258,15 @@ fn a_self_test_that_proves_nothing_is_a_warning_that_names_its_flag() {
         assert_eq!(last_line(&facts), "Drydock is healthy, with warnings.");
     }
 }
+
+#[test]
+fn a_webhook_that_cannot_be_called_before_the_bridge_is_to_be_repaired() {
+    let mut facts = protected();
+    let cause = "Internal error occurred: failed calling webhook \"w.example.com\": no endpoints";
+    facts.is_bridge_reached = Err(Error::Refused(cause.to_owned()));
+    let report = format!("{:?}", diagnose(&facts));
+    assert!(
+        report.contains("Repair this webhook") && !report.contains("Exempt"),
+        "{report}"
+    );
+}

@@ -95,6 +95,16 @@ fn a_webhook_denies_with_any_code() {
 }
 
 #[test]
+fn a_timeout_of_the_server_gets_advice_about_slow_webhooks() {
+    for step in [SurgeWrite::Request, SurgeWrite::Detach, SurgeWrite::Replacement] {
+        let status =
+            json!({"code": 504, "message": "Timeout: request did not complete within requested timeout"});
+        let found = format!("{:?}", warnings(&rehearsed(vec![rejected("shop", step, status)])));
+        assert!(found.contains("timeoutSeconds"), "{found}");
+    }
+}
+
+#[test]
 fn races_rate_limits_and_a_full_quota_are_no_warnings() {
     let terminating = json!({"code": 403, "details": {"causes": [{"reason": "NamespaceTerminating"}]}});
     let quota = json!({"code": 403, "message": "exceeded quota: q, requested: pods=1"});
