@@ -172,6 +172,18 @@ async fn doctor_tries_its_own_pods_and_every_workload_as_far_as_the_user_may() -
     )
     .await?;
 
+    let webhook = Webhook::start(&cluster, "shop", Answer::Fail).await?;
+    finds(
+        &plugin,
+        "",
+        "Rehearsal",
+        &["no pod can be evicted", "Repair"],
+        &[],
+    )
+    .await?;
+    webhook.answer(Answer::Deny);
+    finds(&plugin, "", "Rehearsal", &[], &["Warning"]).await?;
+
     let has_limit = "object.spec.containers.all(one, 'cpu' in one.resources.limits)";
     deny(&cluster, NAMESPACE, "pods", has_limit, "no-limit").await?;
     deny(
