@@ -514,8 +514,9 @@ fn database_options(recovery: Recovery, create: bool, volume: Volume) -> Result<
     options.set_max_subcompactions(1);
     // Opens every file at the start, which checks each footer.
     options.set_max_open_files(-1);
-    // Applies to flushes and compactions, not to the log, which they must not starve.
-    options.set_auto_tuned_ratelimiter(64 << 20, 100_000, 10);
+    // Applies to flushes and compactions, not to the log, which they must not starve. The rate is fixed: an auto-tuned one sinks to
+    // a twentieth under a light load, and a burst of writes then stalls for half a minute while its flush creeps.
+    options.set_ratelimiter(64 << 20, 100_000, 10);
     // The manifest grows with each flush, by default to 1 GiB, and each backup copies it.
     options.set_max_manifest_file_size(MIB);
     options.set_keep_log_file_num(4);
