@@ -174,6 +174,17 @@ async fn let_view(api: &Api, plugin: &Plugin, user: &str, namespace: &str) -> Re
     .await
 }
 
+/// Creates the CRD of Rollouts, and lets the role `view` read them, as Argo's manifests do.
+async fn install_argo_api(api: &Api) -> Result<()> {
+    let rule = json!({"apiGroups": ["argoproj.io"], "resources": ["rollouts"], "verbs": ["get", "list"]});
+    let role = object("ClusterRole", "rollouts-view")
+        .label("rbac.authorization.k8s.io/aggregate-to-view", "true")
+        .label("app.kubernetes.io/part-of", "drydock");
+    api.apply(role.with(json!({"rules": [rule]}))).await?;
+    let crd = path_of(&api.create(argo::definition()).await?);
+    api.becomes(&crd, "Established").await.map(drop)
+}
+
 /// What `check` predicts for the scene's pool.
 async fn of_pool(plugin: &Plugin, scene: &Scene) -> Result<Prediction> {
     let spares = u8::from(scene.nodes == Nodes::Replaced);
@@ -205,8 +216,7 @@ async fn create_hooks(scene: &Scene) -> Result<()> {
 async fn compare(seeds: &[u64], nodes: Nodes) -> Result<()> {
     let plane = BarePlane::take().await?;
     let (api, plugin) = (Api::new(&plane)?, Plugin::with(plane.admin()).await?);
-    let crd = path_of(&api.create(argo::definition()).await?);
-    api.becomes(&crd, "Established").await?;
+    install_argo_api(&api).await?;
     let twins: Vec<_> = seeds
         .iter()
         .flat_map(|&seed| [(seed, Drainer::Kubectl), (seed, Drainer::Drydock)])
