@@ -123,12 +123,12 @@ where
 
 /// The resources that the chart lets the server, the installer or the node agent list or watch, except for Drydock's own.
 fn listed_resources() -> Vec<&'static str> {
-    let roles = [
+    let templates = [
         include_str!("../../../deploy/chart/templates/rbac/apiserver.yaml"),
         include_str!("../../../deploy/chart/templates/installer/rbac.yaml"),
         include_str!("../../../deploy/chart/templates/node-agent/rbac.yaml"),
     ];
-    let rules = roles.into_iter().flat_map(|role| role.split("apiGroups:"));
+    let rules = templates.into_iter().flat_map(|text| text.split("apiGroups:"));
     let resources = rules.filter_map(|rule| {
         let (resources, verbs) = rule.split_once("resources:")?.1.split_once("verbs:")?;
         let verbs = verbs.split(']').next()?;

@@ -552,7 +552,7 @@ fn log_release(released: Result<bool, Error>) {
         Ok(true) => tracing::info!("released the lease"),
         Ok(false) => {}
         Err(error) => {
-            tracing::warn!(%error, cause = error.cause(), "releasing the lease failed: others wait until it expires")
+            tracing::warn!(%error, cause = error.cause(), "releasing the lease failed: others wait until it expires");
         }
     }
 }
