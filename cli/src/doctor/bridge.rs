@@ -14,8 +14,8 @@ use k8s_openapi::api::admissionregistration::v1::{RuleWithOperations, Validating
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::ResourceExt as _;
 
+use super::broken_webhooks::{FAILED_CALL, REPAIR_WEBHOOK};
 use super::registration::ready;
-use super::rehearsal::{FAILED_CALL, REPAIR_WEBHOOK};
 use super::{Check, Facts, Finding, Fix, SERVER, Status, WEBHOOK, certificates, chart, scheduling, versions};
 use crate::components;
 use crate::controller::CONTROLLER;

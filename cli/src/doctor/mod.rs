@@ -8,6 +8,7 @@
 mod aggregation;
 mod backups;
 pub(crate) mod bridge;
+mod broken_webhooks;
 mod causes;
 mod certificates;
 mod chart;

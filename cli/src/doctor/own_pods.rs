@@ -1,9 +1,8 @@
 //! Warns if admission would deny a new pod of one of Drydock's own workloads. A policy that was added after the installation does
 //! not affect the running pods, but a pod that a drain evicts then never comes back.
 
-use super::rehearsal::{
-    CHECK, DryRunOutcome, FAILED_CALL, OwnPodAttempt, REPAIR_WEBHOOK, SPEED_UP_WEBHOOKS, TOO_SLOW,
-};
+use super::broken_webhooks::{FAILED_CALL, REPAIR_WEBHOOK, SPEED_UP_WEBHOOKS, TOO_SLOW};
+use super::rehearsal::{CHECK, DryRunOutcome, OwnPodAttempt};
 use super::{ETCD, Facts, Finding, Fix, INSTALLER, SERVER};
 use crate::controller::CONTROLLER;
 

@@ -17,6 +17,7 @@ use drydock_machinery::excerpt::cut;
 use drydock_machinery::policy_expression::Quantity;
 use kube::core::Status;
 
+use super::broken_webhooks::{FAILED_CALL, REPAIR_WEBHOOK, SPEED_UP_WEBHOOKS, TOO_SLOW};
 use super::store::STORE;
 use super::{Check, Facts, Finding, Fix, bridge};
 use crate::error::is_webhook_denial;
@@ -28,13 +29,6 @@ pub(super) const CHECK: Check = Check("Rehearsal");
 pub(crate) const MAX_NAMESPACES: usize = 100;
 /// For how many workloads a replacement is tried at most.
 pub(crate) const MAX_WORKLOADS: usize = 500;
-/// How the message begins if a webhook that fails closed cannot be called.
-pub(super) const FAILED_CALL: &str = "Internal error occurred: failed calling webhook ";
-pub(super) const REPAIR_WEBHOOK: &str = "Repair this webhook, which kube-apiserver cannot call.";
-/// How the cause begins if a dry run has timed out, or has taken so long that the real write would.
-pub(super) const TOO_SLOW: &str = "Admission is too slow: ";
-pub(super) const SPEED_UP_WEBHOOKS: &str = "kube-apiserver waits for an admission webhook that it cannot reach, even if that webhook \
-    fails open. Repair the webhooks that match pods, or lower their timeoutSeconds.";
 /// The maximum number of distinct denials that get a finding each. The rest share one finding.
 const MAX_CAUSES: usize = 20;
 /// At most this many bytes of a denial's text are quoted.

@@ -21,6 +21,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::repair::{decode, repair};
 use super::restore::restore;
+use super::text::request_text;
 use super::tokens::items;
 use super::unreadable::{Members, Unreadable};
 
@@ -39,14 +40,6 @@ async fn send(client: &Client, request: Built) -> kube::Result<String> {
     let mut request = request.map_err(kube::Error::BuildRequest)?;
     restore(client, &mut request).await?;
     request_text(client, request).await
-}
-
-/// Replaces `Client::request_text`, which fails for invalid UTF-8. kube-apiserver passes such bytes through in `fieldsV1`.
-pub async fn request_text(client: &Client, request: Request<Vec<u8>>) -> kube::Result<String> {
-    match client.request_text(request).await {
-        Err(kube::Error::FromUtf8(error)) => Ok(String::from_utf8_lossy(error.as_bytes()).into_owned()),
-        response => response,
-    }
 }
 
 /// A client that repairs every response, for a library that decodes with `kube::Api` and writes nothing back. It cannot watch.

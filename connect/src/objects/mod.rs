@@ -16,12 +16,14 @@ mod repair;
 mod restore;
 #[cfg(test)]
 mod tests;
+mod text;
 mod tokens;
 mod unreadable;
 mod watch;
 
-pub use self::api::{Api, repairing_client, request, request_text};
+pub use self::api::{Api, repairing_client, request};
 pub use self::reflector::Reflector;
 pub use self::repair::{decode, decode_value, decode_with, is_repaired_time};
+pub use self::text::request_text;
 pub use self::tokens::items;
 pub use self::unreadable::{Unreadable, is_placeholder};

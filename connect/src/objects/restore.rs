@@ -8,8 +8,8 @@ use kube::Client;
 use kube::api::{GetParams, ListParams};
 use serde_json::{Map, Value};
 
-use super::api::request_text;
 use super::repair::{EARLIEST, LATEST, RENAMED_KEY, RESERVED_KEY, exceeded_bound, shallow};
+use super::text::request_text;
 
 /// Puts the original values back into a request's body. Only a body with a repaired time costs a read of the stored object.
 pub(super) async fn restore(client: &Client, request: &mut Request<Vec<u8>>) -> kube::Result<()> {
