@@ -6,8 +6,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::evictioninterceptor::DEFAULT_PRIORITY;
-use crate::kubernetes_resource;
 use crate::metadata::lean;
+use crate::resource::kubernetes_resource;
 use crate::string_enum::string_enum;
 
 /// Condition type: the hook can work. Otherwise its reason is an [`AcceptedReason`] that says why not.
@@ -364,12 +364,10 @@ pub struct Slot {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
     /// Why the last attempt has failed: `JobFailed`, `TimedOut` or `Error`.
-    #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<SlotCause>,
     /// When the hook first started a Job or an HTTP call for the pod while the pod was ready. If the pod becomes unready
     /// after this time, the hook may be the cause.
-    #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::time")]
     pub hand_over_time: Option<Time>,

@@ -4,8 +4,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, O
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::kubernetes_resource;
 use crate::metadata::lean;
+use crate::resource::kubernetes_resource;
 use crate::string_enum::string_enum;
 
 /// Condition type: the rule is valid and in effect.

@@ -6,9 +6,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::kubernetes_resource;
 use crate::metadata::lean;
 use crate::reason::Reason;
+use crate::resource::kubernetes_resource;
 use crate::string_enum::string_enum;
 
 /// Condition type: the target pod is gone.

@@ -6,7 +6,6 @@
 pub mod cause;
 #[cfg(feature = "sdk")]
 mod error;
-#[cfg(feature = "v0_2")]
 pub mod evictionhook;
 pub mod evictioninterceptor;
 pub mod evictionrequest;

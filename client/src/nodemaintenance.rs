@@ -4,9 +4,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, O
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::kubernetes_resource;
 use crate::metadata::lean;
 use crate::reason::Reason;
+use crate::resource::kubernetes_resource;
 use crate::string_enum::string_enum;
 
 /// Condition type: every targeted pod of every selected node is gone.
@@ -178,13 +178,11 @@ pub struct NodeMaintenanceSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_seconds_after_complete: Option<i32>,
     /// Takes drained nodes out of external load balancers. May change only before the stage Drain.
-    #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_balancers: Option<LoadBalancers>,
     /// The longest wait, in seconds, for a busy pod to finish before it is evicted. A busy pod is one that can finish,
     /// such as a Job's, and has a do-not-evict mark, such as karpenter.sh/do-not-disrupt. If unset, the drain does not
     /// wait for busy pods.
-    #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_pod_timeout_seconds: Option<i32>,
 }

@@ -14,11 +14,10 @@ pub use self::status::{
     BlockedReason, Cause, Counts, NodeReason, NodeRolloutStatus, Phase, ReadyAtStart, RolloutNode, Workload,
 };
 pub use self::trigger::{Breaker, BreakerStatus, NodeStart, Trigger};
-use crate::kubernetes_resource;
 use crate::metadata::lean;
-#[cfg(feature = "v0_2")]
 use crate::nodemaintenance::LoadBalancers;
 use crate::nodemaintenance::{DaemonSetPods, DrainPlanEntry, Escalation, NodeSelector, PodPolicy};
+use crate::resource::kubernetes_resource;
 use crate::string_enum::string_enum;
 
 /// Condition type: every member is done, skipped or gone. It is final.
@@ -146,15 +145,12 @@ pub struct NodeRolloutSpec {
     /// Runs the action only on the nodes for which an expression becomes true. Unavailable nodes of the pool count
     /// against maxUnavailable even if they are not triggered. Requires continuous to be true. A trigger cannot be
     /// removed.
-    #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trigger: Option<Trigger>,
     /// A circuit breaker, which stops the rollout when too many nodes are triggered. Requires a trigger.
-    #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub breaker: Option<Breaker>,
     /// Takes drained nodes out of external load balancers. A change applies only to nodes that start afterwards.
-    #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_balancers: Option<LoadBalancers>,
 }
@@ -205,7 +201,6 @@ pub struct MaintenanceTemplate {
     pub escalation: Option<Escalation>,
     /// The longest wait, in seconds, for a job that is marked do-not-disrupt, as in a NodeMaintenance. This wait does not
     /// count against timeouts.drainSeconds.
-    #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_pod_timeout_seconds: Option<i32>,
 }
@@ -273,7 +268,7 @@ string_enum! {
         /// The node is drained, and stays out of service.
         Drained = "Drained",
         /// The trigger is false again for the node.
-        Recovered = "Recovered" if "v0_2",
+        Recovered = "Recovered",
     }
 }
 

@@ -1,26 +1,26 @@
 //! Why a pod or a drain is blocked.
 
 macro_rules! reasons {
-    (requests { $($(#[$doc:meta])* $name:ident $(if $since:literal)?,)+ } maintenances { $($(#[$own_doc:meta])* $own:ident $(if $feature:literal)?,)+ }) => {
+    (requests { $($(#[$doc:meta])* $name:ident,)+ } maintenances { $($(#[$own_doc:meta])* $own:ident,)+ }) => {
         /// The reason of a request's condition `Blocked`, or of a maintenance's blocker.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Reason {
-            $($(#[$doc])* $(#[cfg(feature = $since)])? $name,)+
-            $($(#[$own_doc])* $(#[cfg(feature = $feature)])? $own,)+
+            $($(#[$doc])* $name,)+
+            $($(#[$own_doc])* $own,)+
         }
 
         impl Reason {
             /// Every reason.
-            pub const ALL: &'static [Self] = &[$($(#[cfg(feature = $since)])? Self::$name,)+ $($(#[cfg(feature = $feature)])? Self::$own,)+];
+            pub const ALL: &'static [Self] = &[$(Self::$name,)+ $(Self::$own,)+];
             /// The reasons of the condition `Blocked`. The others occur only in blockers.
-            pub const OF_REQUESTS: &'static [Self] = &[$($(#[cfg(feature = $since)])? Self::$name,)+];
+            pub const OF_REQUESTS: &'static [Self] = &[$(Self::$name,)+];
 
             /// The reason as it is written.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
-                    $($(#[cfg(feature = $since)])? Self::$name => stringify!($name),)+
-                    $($(#[cfg(feature = $feature)])? Self::$own => stringify!($own),)+
+                    $(Self::$name => stringify!($name),)+
+                    $(Self::$own => stringify!($own),)+
                 }
             }
         }
@@ -95,13 +95,13 @@ reasons! {
         ReplacementNotReady,
         /// The group of an EvictionHook has no free slot.
         /// Check the pods that the message names.
-        HookSlot if "v0_2",
+        HookSlot,
         /// The Job of an EvictionHook has no running pod.
         /// Add capacity or quota, or correct the CronJob's template.
-        HookJobPending if "v0_2",
+        HookJobPending,
         /// The action of an EvictionHook failed or timed out under `onFailure: Block`, or the expression of a `wait` hook fails before its timeout.
         /// Read the message and the Job's log. The action is retried; deleting the hook lets the eviction go on.
-        HookFailed if "v0_2",
+        HookFailed,
     }
     maintenances {
         /// The server rejects the pod's request.
@@ -142,13 +142,13 @@ reasons! {
         CancellationForbidden,
         /// The node's pods are gone, and external load balancers get time to stop sending to it.
         /// Wait for `spec.loadBalancers.delaySeconds`.
-        LoadBalancer if "v0_2",
+        LoadBalancer,
         /// The pod can finish, and is marked as not to be disrupted.
         /// Wait for it, remove its mark, or lower `spec.busyPodTimeoutSeconds`.
-        BusyPod if "v0_2",
+        BusyPod,
         /// The pod belongs to the Job of an EvictionHook that still runs.
         /// Wait for the Job or the hook's timeout, or escalate the maintenance.
-        HookJob if "v0_2",
+        HookJob,
     }
 }
 

@@ -1,8 +1,6 @@
 //! The traits of a Kubernetes resource.
 
 /// Makes the Rust type of a kind usable with `kube`'s typed clients.
-#[doc(hidden)]
-#[macro_export]
 macro_rules! kubernetes_resource {
     ($kind:ident, $scope:ident, $plural:literal) => {
         impl k8s_openapi::Resource for $kind {
@@ -42,3 +40,4 @@ macro_rules! kubernetes_resource {
         }
     };
 }
+pub(crate) use kubernetes_resource;

@@ -1,27 +1,26 @@
 //! String enumerations of the API that keep values this release does not know.
 
 /// Declares a string enumeration of the API. Known values are variants; any other value is kept as text, so that
-/// validation can name the value it rejects and clients can read objects of a newer server. A variant that ends
-/// with `if "FEATURE"` exists only with that Cargo feature.
+/// validation can name the value it rejects and clients can read objects of a newer server.
 macro_rules! string_enum {
-    ($(#[$meta:meta])* $name:ident { $($(#[$variant_meta:meta])* $variant:ident = $text:literal $(if $feature:literal)?),+ $(,)? }) => {
+    ($(#[$meta:meta])* $name:ident { $($(#[$variant_meta:meta])* $variant:ident = $text:literal),+ $(,)? }) => {
         $(#[$meta])*
         #[derive(Debug, Clone, PartialEq, Eq, Hash)]
         pub enum $name {
-            $($(#[$variant_meta])* $(#[cfg(feature = $feature)])? $variant,)+
+            $($(#[$variant_meta])* $variant,)+
             /// A value this release does not know.
             Other(String),
         }
 
         impl $name {
             /// The known values, as written in JSON.
-            pub const KNOWN: &'static [&'static str] = &[$($(#[cfg(feature = $feature)])? $text),+];
+            pub const KNOWN: &'static [&'static str] = &[$($text),+];
 
             /// The value as written in JSON.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 match self {
-                    $($(#[cfg(feature = $feature)])? Self::$variant => $text,)+
+                    $(Self::$variant => $text,)+
                     Self::Other(text) => text,
                 }
             }
@@ -30,7 +29,7 @@ macro_rules! string_enum {
         impl From<String> for $name {
             fn from(text: String) -> Self {
                 match text.as_str() {
-                    $($(#[cfg(feature = $feature)])? $text => Self::$variant,)+
+                    $($text => Self::$variant,)+
                     _ => Self::Other(text),
                 }
             }

@@ -7,7 +7,6 @@
 
 mod keys;
 mod reserved;
-#[cfg(feature = "v0_2")]
 pub(crate) mod schemas;
 
 use serde_json::Value;
@@ -176,7 +175,6 @@ impl Expression {
     }
 
     /// Warnings about likely mistakes of the expression at `field`, whose variable has this schema. Blocks.
-    #[cfg(feature = "v0_2")]
     pub(crate) fn warnings(
         &self,
         field: &str,

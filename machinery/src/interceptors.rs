@@ -21,11 +21,9 @@
 //! eviction, which never evicts pods of DaemonSets, is left out where both do not fit.
 
 mod annotation;
-#[cfg(feature = "v0_2")]
 mod daemon_set;
 mod declarations;
 mod evacuators;
-#[cfg(feature = "v0_2")]
 pub mod hook;
 pub mod rule;
 mod surge;
@@ -209,7 +207,6 @@ enum Rank {
     Responder,
     ListAnnotation,
     PriorityAnnotationOrRule,
-    #[cfg(feature = "v0_2")]
     ActingHook,
     BuiltIn,
 }
@@ -264,7 +261,6 @@ impl Collector<'_> {
             ));
             return None;
         }
-        #[cfg(feature = "v0_2")]
         if drydock_client::evictionhook::is_reserved_name(&name) {
             self.warnings.push(format!(
                 "{source}: {name} is reserved for EvictionHooks, which select their pods themselves, and is skipped"
@@ -337,7 +333,6 @@ impl Collector<'_> {
         let mut sorted: Vec<_> = rules.iter().collect();
         sorted.sort();
         for rule in sorted {
-            #[cfg(feature = "v0_2")]
             if let Some(hook) = drydock_client::evictionhook::hook_name(rule.name) {
                 let rank = if self.acting_hooks.contains(&rule.name) {
                     Rank::ActingHook
@@ -411,7 +406,6 @@ impl Collector<'_> {
             })
             .collect();
         surge::move_before_hand_over(&mut interceptors, self.acting_hooks);
-        #[cfg(feature = "v0_2")]
         daemon_set::move_after_hooks(&mut interceptors);
         let declared: Vec<&str> = interceptors
             .iter()

@@ -27,22 +27,17 @@ pub struct Gate {
     pub when: GateTime,
     /// A CEL expression that must be true for the gate to pass. It reads the variable node or, if the field objects is
     /// set, the variable object. An evaluation error counts as false. Required, unless the field prometheus is set.
-    #[serde(default)]
-    #[cfg_attr(feature = "v0_2", serde(skip_serializing_if = "String::is_empty"))]
-    #[cfg_attr(not(feature = "v0_2"), schemars(extend("required" = true)))]
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub expression: String,
     /// Selects objects to check instead of the node. The gate passes if the expression is true for every selected object,
     /// and fails if no object is selected. Requires permission to list the objects.
-    #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objects: Option<GateObjects>,
     /// A Prometheus query. The gate passes while the query returns no series.
-    #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prometheus: Option<GatePrometheus>,
 }
 
-#[cfg(feature = "v0_2")]
 impl Gate {
     /// Whether its expression is over the variable `node`.
     #[must_use]

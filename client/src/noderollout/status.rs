@@ -4,7 +4,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "v0_2")]
 use super::trigger::BreakerStatus;
 use crate::string_enum::string_enum;
 
@@ -60,13 +59,13 @@ string_enum! {
         /// The controller cannot read nodes, pods, maintenances or Jobs.
         ReadFailed = "ReadFailed",
         /// Another control-plane node has a static pod that is not ready.
-        ControlPlane = "ControlPlane" if "v0_2",
+        ControlPlane = "ControlPlane",
         /// The nodes that could start have a systemd inhibitor that blocks a reboot.
-        RebootBlocked = "RebootBlocked" if "v0_2",
+        RebootBlocked = "RebootBlocked",
         /// The breaker has tripped, and somebody must resume the rollout.
-        Breaker = "Breaker" if "v0_2",
+        Breaker = "Breaker",
         /// The trigger cannot be evaluated, or the triggered nodes wait for `forSeconds` or for their backoff.
-        Trigger = "Trigger" if "v0_2",
+        Trigger = "Trigger",
     }
 }
 
@@ -110,11 +109,11 @@ string_enum! {
         /// It missed `returnSeconds`.
         ReturnTimeout = "ReturnTimeout",
         /// Its action waits for another control-plane node.
-        ControlPlane = "ControlPlane" if "v0_2",
+        ControlPlane = "ControlPlane",
         /// One of its static pods is not ready.
-        StaticPodNotReady = "StaticPodNotReady" if "v0_2",
+        StaticPodNotReady = "StaticPodNotReady",
         /// A systemd inhibitor blocks its reboot, or logind rejects it.
-        RebootBlocked = "RebootBlocked" if "v0_2",
+        RebootBlocked = "RebootBlocked",
     }
 }
 
@@ -162,19 +161,15 @@ pub struct NodeRolloutStatus {
     #[schemars(schema_with = "crate::schema::conditions")]
     pub conditions: Vec<Condition>,
     /// The state of the breaker.
-    #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub breaker: Option<BreakerStatus>,
     /// The specific cause, while the condition Blocked has the reason `OwnStore` or `JobTemplate`.
-    #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_cause: Option<Cause>,
     /// The name of the gate that does not pass, while the condition Blocked has the reason Gate.
-    #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub blocked_gate: String,
     /// The names of the nodes in counts.stillTriggered. At most 500.
-    #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub still_triggered_nodes: Vec<String>,
@@ -206,7 +201,6 @@ pub struct Counts {
     #[serde(default)]
     pub gone: i32,
     /// Nodes that are done, but whose trigger stayed true throughout the action, so the action did not help.
-    #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub still_triggered: Option<i32>,
 }
@@ -271,20 +265,16 @@ pub struct RolloutNode {
     pub workloads: Vec<Workload>,
     /// The DaemonSets and static pods that had a ready pod on the node when its drain started. The node counts as done
     /// only when these are ready again; others are not waited for.
-    #[cfg(feature = "v0_2")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready_at_start: Option<ReadyAtStart>,
     /// The specific cause, while the node's reason is `OwnStore` or `JobTemplate`.
-    #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Cause>,
     /// The name of the gate that does not pass, while the node's reason is Gate.
-    #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub gate: String,
     /// True if the Node was deleted before the action could have replaced it. A continuous rollout then verifies the
     /// replacement, and afterwards treats the replacement like any new node of the pool.
-    #[cfg(feature = "v0_9")]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replacement_needs_action: bool,
 }
@@ -324,7 +314,6 @@ pub struct ReadyAtStart {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub control_plane: bool,
     /// Whether the node belonged to the pool of a node autoscaler, which decides whether it is replaced.
-    #[cfg(feature = "v0_3")]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub autoscaled: bool,
 }

@@ -25,7 +25,7 @@ pub(super) fn move_before_hand_over(order: &mut Vec<Interceptor>, acting_hooks: 
     order.splice(index..index, surges);
 }
 
-#[cfg(all(test, feature = "v0_2"))]
+#[cfg(test)]
 mod tests {
     use super::super::{Declarations, RuleSource, resolve_with_hooks};
     use super::*;

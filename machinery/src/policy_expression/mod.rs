@@ -22,7 +22,6 @@ mod equality;
 mod eval;
 mod functions;
 mod large_stack;
-#[cfg(feature = "v0_2")]
 pub(crate) mod lint;
 mod macros;
 mod meter;

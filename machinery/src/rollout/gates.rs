@@ -3,13 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-#[cfg(feature = "v0_2")]
 use drydock_client::noderollout::NodeRolloutSpec;
 use drydock_client::noderollout::{Gate, GateTime, MAX_GATES};
 use serde_json::Value;
 
 use super::condition::{self, NODE};
-#[cfg(feature = "v0_2")]
 use super::{gate_sources, guards};
 use crate::expression::{EvaluateError, Expression};
 use crate::field_error::{ErrorList, FieldError, FieldPath, quoted};
@@ -20,7 +18,6 @@ use crate::names::label_key_errors;
 pub struct Gates {
     on_node: Vec<(Gate, Expression)>,
     /// By the name of the gate.
-    #[cfg(feature = "v0_2")]
     on_objects: Vec<(String, Expression)>,
 }
 
@@ -56,7 +53,6 @@ impl Gates {
     ///
     /// # Errors
     /// All errors, with paths below `spec.gates`.
-    #[cfg(feature = "v0_2")]
     pub fn of(spec: &NodeRolloutSpec) -> Result<Self, ErrorList> {
         Self::compile_except(&spec.gates, |gate| guards::is_open_guard(spec, gate))
     }
@@ -78,7 +74,6 @@ impl Gates {
             if is_ignored(gate) {
                 continue;
             }
-            #[cfg(feature = "v0_2")]
             if !gate.is_on_node() {
                 let expression = gate_sources::compile(gate, &path, &mut errors);
                 compiled
@@ -117,7 +112,6 @@ impl Gates {
     ///
     /// # Errors
     /// The gate is false, cannot be evaluated, or is not a gate on objects.
-    #[cfg(feature = "v0_2")]
     pub fn check_object(&self, gate: &str, object: &Value) -> Result<(), ClosedGate> {
         let result = match self.on_objects.iter().find(|(name, _)| name == gate) {
             Some((_, expression)) => expression.evaluate(&[(gate_sources::OBJECT, object)]),
@@ -177,7 +171,6 @@ mod tests {
         assert!(gates.has(&GateTime::Before) && !gates.has(&GateTime::After));
     }
 
-    #[cfg(feature = "v0_2")]
     #[test]
     fn a_gate_on_objects_is_evaluated_on_objects_only() {
         let gates = compile(

@@ -3,9 +3,7 @@
 use drydock_client::nodemaintenance::{
     DaemonSetPods, NodeMaintenanceSpec, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Stage,
 };
-use drydock_client::noderollout::MaintenanceTemplate;
-#[cfg(feature = "v0_2")]
-use drydock_client::noderollout::NodeRolloutSpec;
+use drydock_client::noderollout::{MaintenanceTemplate, NodeRolloutSpec};
 use drydock_proto::kinds::noderollout::v1alpha3::{ENTRY_TIMEOUT_SECONDS, VOLUME_DETACH_TIMEOUT_SECONDS};
 
 /// The selector that names one node.
@@ -23,26 +21,24 @@ pub fn selector_of(node: &str) -> NodeSelector {
     }
 }
 
-/// Binds the fields of a template. With the newest feature the pattern is exhaustive, so a new option cannot be forgotten.
-/// Without it, the client may have fields that this crate does not know.
-macro_rules! destructure {
-    ($template:expr => $($fields:tt)*) => {
-        #[cfg(feature = "v0_3")]
-        let MaintenanceTemplate { $($fields)* } = $template;
-        #[cfg(not(feature = "v0_3"))]
-        let MaintenanceTemplate { $($fields)* .. } = $template;
-    };
-}
-
 /// The spec that drains `node` with the options of the template, and with its defaults.
 #[must_use]
 pub fn child_spec(template: &MaintenanceTemplate, node: &str) -> NodeMaintenanceSpec {
-    destructure! {
-        template.clone() =>
-        drain_plan, reason, pod_selector, daemon_set_pods, unmanaged_pods, empty_dir_pods, complete_on_uncordon,
-        entry_timeout_seconds, volume_detach_timeout_seconds, grace_period_seconds, escalation,
-        #[cfg(feature = "v0_2")] busy_pod_timeout_seconds,
-    }
+    // The pattern is exhaustive, so that a new option cannot be forgotten.
+    let MaintenanceTemplate {
+        drain_plan,
+        reason,
+        pod_selector,
+        daemon_set_pods,
+        unmanaged_pods,
+        empty_dir_pods,
+        complete_on_uncordon,
+        entry_timeout_seconds,
+        volume_detach_timeout_seconds,
+        grace_period_seconds,
+        escalation,
+        busy_pod_timeout_seconds,
+    } = template.clone();
     NodeMaintenanceSpec {
         node_selector: Some(selector_of(node)),
         stage: Stage::Drain,
@@ -57,14 +53,12 @@ pub fn child_spec(template: &MaintenanceTemplate, node: &str) -> NodeMaintenance
         volume_detach_timeout_seconds: volume_detach_timeout_seconds.or(Some(VOLUME_DETACH_TIMEOUT_SECONDS)),
         grace_period_seconds,
         escalation,
-        #[cfg(feature = "v0_2")]
         busy_pod_timeout_seconds,
         ..NodeMaintenanceSpec::default()
     }
 }
 
 /// [`child_spec`], with the options that a rollout has outside its template.
-#[cfg(feature = "v0_2")]
 #[must_use]
 pub fn maintenance_spec(spec: &NodeRolloutSpec, node: &str) -> NodeMaintenanceSpec {
     NodeMaintenanceSpec {
@@ -93,7 +87,6 @@ mod tests {
         );
     }
 
-    #[cfg(feature = "v0_2")]
     #[test]
     fn the_wait_for_busy_pods_reaches_the_child() {
         assert_eq!(

@@ -4,14 +4,12 @@
 //! first face, so that face needs no conversion. Every other face has a pair of functions that convert a whole object to
 //! the hub and back without loss ([`Conversion`]). A face may be another resource, with names of its own ([`Alias`]).
 
-#[cfg(feature = "v0_2")]
 pub mod evictionhook;
 pub mod evictioninterceptor;
 pub mod evictionrequest;
 mod hidden;
 pub mod nodemaintenance;
 pub mod noderollout;
-mod released;
 
 pub use drydock_client::GROUP;
 use serde_json::Value;
@@ -206,17 +204,7 @@ impl Kind {
     }
 }
 
-/// Calls the macro `$table` with the module names of the four kinds of release 0.1. This list never grows, since a
-/// program that uses it needs a module for each name.
-#[macro_export]
-macro_rules! for_each_kind {
-    ($table:ident) => {
-        $table! { evictionrequest, nodemaintenance, evictioninterceptor, noderollout }
-    };
-}
-
-/// The list of kinds, in the order of discovery. Calls the macro `$table` with the module name of every kind. It grows
-/// with each new kind, and requires the newest Cargo feature.
+/// The list of kinds, in the order of discovery. Calls the macro `$table` with the module name of every kind.
 ///
 /// Each crate that has something for every kind builds its table with this macro: [`KINDS`] here, the rules and columns
 /// in the server. If the module of a kind is missing there, the crate does not compile.
@@ -234,10 +222,7 @@ macro_rules! kinds {
     };
 }
 
-#[cfg(feature = "v0_2")]
 for_each_served_kind!(kinds);
-#[cfg(not(feature = "v0_2"))]
-for_each_kind!(kinds);
 
 #[cfg(test)]
 mod tests {

@@ -9,7 +9,6 @@ pub mod v1alpha3;
 pub use drydock_client::evictionrequest::*;
 use serde_json::Value;
 
-pub use super::released::{EvictionRequest, EvictionRequestSpec, Requester};
 use super::{Face, Kind, Scope};
 
 /// Sets the interceptors of a stored request that has none: the first name acts first.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::single::{self, Fields};
-use super::{CancellationPolicy, EvictionType, PodReference, Requester, TargetInterceptor};
+use super::{CancellationPolicy, EvictionType, PodReference, TargetInterceptor};
 use crate::kinds::hidden::{hide, keep_hidden, members, members_mut, object_mut, set, text};
 use crate::kinds::{Context, Conversion, ConversionError, Face};
 
@@ -67,6 +67,17 @@ const SPEC: &[&str] = &[
 ];
 /// The members of a requester in this version.
 const REQUESTER: &[&str] = &["name"];
+
+/// A person or program that wants the pod evicted.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-map-type" = "atomic"))]
+pub struct Requester {
+    /// The name of the requester: a fully qualified domain name, optionally followed by a path. Unique in the list.
+    #[serde(default)]
+    #[schemars(extend("required" = true))]
+    pub name: String,
+}
 
 /// The desired eviction.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

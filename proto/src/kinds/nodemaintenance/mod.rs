@@ -5,7 +5,6 @@ pub mod v1alpha3;
 
 pub use drydock_client::nodemaintenance::*;
 
-pub use super::released::{NodeMaintenance, NodeMaintenanceSpec};
 use super::{Face, Kind, Scope};
 
 /// The names, scope and faces of the kind.

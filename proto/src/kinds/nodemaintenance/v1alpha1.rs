@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{DrainPlanEntry, NodeMaintenanceSpec, StageStatus};
+use super::{DrainPlanEntry, NodeSelector, Stage, StageStatus};
 use crate::kinds::hidden::{hide, keep_hidden, members_mut};
 use crate::kinds::{Context, Conversion, ConversionError, Face};
 
@@ -30,6 +30,28 @@ const DRAIN_STATUS: &[&str] = &[
     "podsPendingEvictionRequest",
     "activeEvictionRequests",
 ];
+
+/// The desired maintenance.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeMaintenanceSpec {
+    /// The nodes to take out of service. May change only while the stage is Idle.
+    #[serde(default)]
+    pub node_selector: Option<NodeSelector>,
+    /// The stage that the maintenance is to reach. Idle changes nothing, Cordon cordons the nodes, Drain also evicts
+    /// their pods, and Complete returns the nodes to service. The stage may only move forward, and may skip stages.
+    #[serde(default)]
+    #[schemars(extend("default" = "Idle"))]
+    pub stage: Stage,
+    /// The steps of the drain, which set the order in which pods are evicted. When the maintenance is created, the server
+    /// adds default entries and sorts the plan. Immutable.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub drain_plan: Vec<DrainPlanEntry>,
+    /// A human readable reason. Shown in events and messages.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+}
 
 /// The observed progress of the maintenance.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

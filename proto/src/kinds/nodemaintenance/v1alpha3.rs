@@ -1,11 +1,11 @@
 //! Version v1alpha3. It is the stored form itself, so no conversion is needed.
 
-pub use super::{NodeMaintenance, NodeMaintenanceSpec, NodeMaintenanceStatus};
+use super::{NodeMaintenanceSpec, NodeMaintenanceStatus};
 
 /// The JSON schema of `spec`.
 #[must_use]
 pub fn spec_schema() -> serde_json::Value {
-    crate::schema::inlined::<drydock_client::nodemaintenance::NodeMaintenanceSpec>()
+    crate::schema::inlined::<NodeMaintenanceSpec>()
 }
 
 /// The JSON schema of `status`.
