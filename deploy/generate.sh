@@ -33,7 +33,7 @@ plain() {
   local name
   for name in "${@:2}"; do
     generate "$name.yaml" chart render --show-only "templates/$name.yaml" --set "$1" \
-      --set storage.accessMode=ReadWriteOncePod,certificates.mode=cert-manager,networkPolicy.enabled=true,surge.mode=annotated \
+      --set storage.accessMode=ReadWriteOncePod,certificates.mode=cert-manager,networkPolicy.enabled=true \
       --set surge.unreadyDelaySeconds=0,controller.avoidDrainedNodes=preferred \
       --set 'networkPolicy.controlPlane.cidrs={192.0.2.0/24},networkPolicy.controlPlane.konnectivity=true' \
       --set 'bridge.annotations.cert-manager\.io/inject-ca-from=drydock-system/drydock-controller'
@@ -48,10 +48,10 @@ generate chart/README.md chart/values.yaml awk -f "$deploy/values-table.awk" "$d
 # The kustomization must also apply on GKE, which restricts FlowSchemas.
 generate base/drydock.yaml chart render --set flowSchema=false
 generate jobs/uninstall.yaml chart render --show-only templates/installer/uninstall.yaml --set uninstall.templateHooks=true
-plain storage.backend=rocksdb rbac/{apiserver,controller,people,quota} apiserver/{service,statefulset} controller/deployment \
+plain bridge.mode=off rbac/{apiserver,controller,people,quota} apiserver/{service,statefulset} controller/deployment \
   certificates/cert-manager network/policy flowcontrol/flowschema
 # The released quota: a larger database than the new one allows would stop taking writes.
-plain storage.backend=etcd,etcd.quotaGiB=8 etcd/{apiserver,etcd,network,rbac,certificates/cert-manager}
-plain bridge.enabled=true bridge/{cert-manager,rbac,service,webhook}
+plain bridge.mode=off,storage.backend=etcd,etcd.quotaGiB=8 etcd/{apiserver,etcd,network,rbac,certificates/cert-manager}
+plain bridge.mode=drains bridge/{cert-manager,rbac,service,webhook}
 
 ((stale == 0)) || { echo "manifests are out of date: edit their source, then run deploy/generate.sh" >&2; exit 1; }

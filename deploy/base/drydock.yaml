@@ -12,6 +12,21 @@ spec:
     matchExpressions:
     - {scopeName: PriorityClass, operator: In, values: ["system-cluster-critical"]}
 ---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: drydock-controller
+  namespace: "drydock-system"
+  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock, app.kubernetes.io/version: "0.12.0"}
+  annotations: {downscaler/exclude: "true"}
+spec:
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: {app.kubernetes.io/name: drydock-controller}
+    # The controllers set this label when a replacement fits on no node, so that the drain can end.
+    matchExpressions: [{key: evictionrequest.coordination.k8s.io/pdb-exempt, operator: DoesNotExist}]
+---
 # The installer has its own account, so that neither server nor controller may read Secrets or write APIServices. It creates
 # objects by server-side apply, where resourceNames also restrict "create".
 apiVersion: v1
@@ -71,6 +86,20 @@ metadata:
   name: drydock-history
   namespace: "drydock-system"
   labels: {app.kubernetes.io/part-of: drydock}
+---
+# What drydock-controller may in addition with --eviction-bridge: annotate pods for the descheduler, and read Karpenter's time limit.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: drydock-controller-bridge
+  labels: {app.kubernetes.io/part-of: drydock}
+rules:
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [patch]
+- apiGroups: [karpenter.sh]
+  resources: [nodeclaims]
+  verbs: [get]
 ---
 # This role owns the APIServices: when it is deleted, the garbage collector deletes them.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -610,6 +639,20 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
+  name: drydock-controller-bridge
+  labels: {app.kubernetes.io/part-of: drydock}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: drydock-controller-bridge
+subjects:
+- kind: ServiceAccount
+  name: drydock-controller
+  namespace: "drydock-system"
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
   name: drydock-installer
   labels: {app.kubernetes.io/part-of: drydock}
 roleRef:
@@ -901,6 +944,18 @@ spec:
     port: 443
     targetPort: https
 ---
+# Where kube-apiserver reaches the webhooks, and Prometheus the metrics: every ready replica of the controller.
+apiVersion: v1
+kind: Service
+metadata:
+  name: drydock-controller
+  namespace: "drydock-system"
+  labels: {app.kubernetes.io/name: drydock-controller, app.kubernetes.io/part-of: drydock}
+spec:
+  selector: {app.kubernetes.io/name: drydock-controller}
+  ports:
+  - {name: https, port: 443, targetPort: https}
+---
 # While no server is available, the installers point the APIServices at this Service, so that namespaces can be deleted.
 apiVersion: v1
 kind: Service
@@ -986,14 +1041,24 @@ spec:
         - --apiserver-kubeconfig=/etc/drydock/config/apiserver.kubeconfig
         - --bind-address=0.0.0.0
         - --secure-port=10258
-        - --surge=all
         - --surge-unready-delay=2s
+        - --surge-argo-rollouts
+        - --eviction-bridge
+        - --eviction-bridge-mode=drains
+        - --eviction-bridge-self-test-namespace=default
+        - --eviction-bridge-deadline=auto
+        - --tls-cert-file=/etc/drydock/serving/tls.crt
+        - --tls-private-key-file=/etc/drydock/serving/tls.key
         env:
         # On the host's network, the hostname is the node's.
         - name: POD_NAME
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
         ports:
         - {name: https, containerPort: 10258}
+        # The webhooks fail open, so a pod serves until it is out of its Service. Not 5 s, which is when drainers retry.
+        lifecycle:
+          preStop:
+            sleep: {seconds: 7}
         livenessProbe:
           httpGet: {path: /livez, port: https, scheme: HTTPS}
           periodSeconds: 10
@@ -1018,6 +1083,7 @@ spec:
         volumeMounts:
         - {name: config, mountPath: /etc/drydock/config, readOnly: true}
         - {name: authority, mountPath: /etc/drydock/authority, readOnly: true}
+        - {name: serving, mountPath: /etc/drydock/serving, readOnly: true}
       volumes:
       - name: config
         configMap: {name: drydock-controller}
@@ -1027,6 +1093,8 @@ spec:
           secretName: drydock-apiserver-serving
           items:
           - {key: ca.crt, path: ca.crt}
+      - name: serving
+        secret: {secretName: drydock-controller-serving}
 ---
 # drydock-installer keeps the certificates, and registers the APIServices once a server is ready. It is ready when they are
 # available, so waiting for it means waiting until Drydock is usable.
@@ -1085,6 +1153,7 @@ spec:
         - run
         - --namespace=drydock-system
         - --certificates=self-managed
+        - --bridge
         - --owner-cluster-role=drydock-installer
         - --stand-in-port=8443
         - --health-port=8081
@@ -1219,6 +1288,65 @@ spec:
       accessModes: [ReadWriteOnce]
       resources:
         requests: {storage: 10Gi}
+---
+# Keeps the bridge working while another program drains Drydock's own node: a single server leaves last. Without an answer the
+# eviction goes on.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
+metadata:
+  name: drydock-own-evictions
+  labels: {app.kubernetes.io/part-of: drydock}
+  annotations:
+    admissions.enforcer/disabled: "true"
+webhooks:
+- name: own-evictions.drydock.local
+  clientConfig:
+    service: {namespace: "drydock-system", name: drydock-controller, port: 443, path: /admit/own-evictions}
+  rules:
+  - {apiGroups: [""], apiVersions: ["*"], resources: [pods/eviction], operations: [CREATE], scope: Namespaced}
+  namespaceSelector:
+    matchLabels: {kubernetes.io/metadata.name: "drydock-system"}
+  # An objectSelector would see the labels of the Eviction, not those of the pod.
+  matchConditions:
+  - {name: pods, expression: "request.name.startsWith('drydock-apiserver-')"}
+  - {name: by-others, expression: "request.userInfo.username != 'system:serviceaccount:drydock-system:drydock-controller'"}
+  failurePolicy: Ignore
+  matchPolicy: Equivalent
+  sideEffects: NoneOnDryRun
+  timeoutSeconds: 3
+  admissionReviewVersions: [v1]
+---
+# Registers the eviction bridge. Without an answer within 3 s an eviction goes on as without the bridge.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
+metadata:
+  name: drydock-eviction-bridge
+  labels: {app.kubernetes.io/part-of: drydock}
+  # Without admissions.enforcer/disabled, AKS rewrites the namespaceSelector, and the next server-side apply conflicts with it.
+  annotations:
+    admissions.enforcer/disabled: "true"
+webhooks:
+- name: eviction-bridge.drydock.local
+  clientConfig:
+    service: {namespace: "drydock-system", name: drydock-controller, port: 443, path: /admit/evictions}
+  rules:
+  - {apiGroups: [""], apiVersions: ["*"], resources: [pods/eviction], operations: [CREATE], scope: Namespaced}
+  # Pods in these namespaces get no surge and no hooks. Drydock's own must stay on the list.
+  namespaceSelector:
+    matchExpressions:
+    - {key: kubernetes.io/metadata.name, operator: NotIn, values: ["drydock-system"]}
+  # The evictions of the controller itself need no review, except for the dry run by which the leader tests the bridge.
+  matchConditions:
+  - name: by-others
+    expression: >-
+      request.userInfo.username != 'system:serviceaccount:drydock-system:drydock-controller'
+      || (request.dryRun && request.name == 'drydock-doctor-probe')
+  failurePolicy: Ignore
+  matchPolicy: Equivalent
+  sideEffects: NoneOnDryRun
+  # Cluster API gives up on an eviction after 10 s.
+  timeoutSeconds: 3
+  admissionReviewVersions: [v1]
 ---
 # Reports faulty interceptor annotations when a workload is applied.
 apiVersion: admissionregistration.k8s.io/v1

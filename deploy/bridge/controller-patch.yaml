@@ -10,9 +10,12 @@ spec:
         - --apiserver-kubeconfig=/etc/drydock/config/apiserver.kubeconfig
         - --bind-address=0.0.0.0
         - --secure-port=10258
+        - --surge-argo-rollouts
         - --eviction-bridge
+        - --eviction-bridge-mode=drains
         # A namespace that webhook.yaml does not exclude.
         - --eviction-bridge-self-test-namespace=default
+        - --eviction-bridge-deadline=auto
         - --tls-cert-file=/etc/drydock/serving/tls.crt
         - --tls-private-key-file=/etc/drydock/serving/tls.key
         # The bridge fails open, so it serves until it is out of its Service.

@@ -18,7 +18,7 @@ webhooks:
   # Pods in these namespaces get no surge and no hooks. Drydock's own must stay on the list.
   namespaceSelector:
     matchExpressions:
-    - {key: kubernetes.io/metadata.name, operator: NotIn, values: ["kube-system","drydock-system"]}
+    - {key: kubernetes.io/metadata.name, operator: NotIn, values: ["drydock-system"]}
   # The evictions of the controller itself need no review, except for the dry run by which the leader tests the bridge.
   matchConditions:
   - name: by-others

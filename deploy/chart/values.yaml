@@ -1,4 +1,3 @@
-# For a new installation, add -f recommended.yaml to these defaults.
 # values.schema.json rejects unknown keys. The comment above a value is its description in README.md.
 
 image:
@@ -103,16 +102,17 @@ admissionPolicies:
   # If you pass names to the flag --allowed-reserved-names, list them here too, so that the policies accept them.
   allowedReservedNames: []
 
-# Which Deployments are surged, so that a replacement pod starts before the old pod is evicted: all, annotated or off.
+# A surge starts a replacement pod before the old pod is evicted, so two instances run at once. See docs/guides/surge.md.
 surge:
-  mode: all
+  # Which workloads are surged. annotated: those that opt in. all: those that do not opt out. off: none.
+  mode: annotated
   # Before a surged pod without a preStop hook is evicted, Drydock takes it out of its Services for this many seconds, at most 5. With 0, the pod is
   # evicted at once.
   unreadyDelaySeconds: 2
   # How many pods of a Deployment a drain replaces at a time, such as 3 or 100%. If empty, the Deployment's own maxSurge applies.
   maxSurge: ""
   # Surges Argo Rollouts in the same way as Deployments. See docs/integrations/argo-rollouts.md.
-  argoRollouts: false
+  argoRollouts: true
 
 balance:
   # Keeps the pods of annotated Deployments and ReplicaSets spread over their topology when they scale down. See docs/concepts/disruptions.md.
@@ -141,20 +141,18 @@ rollouts:
 bridge:
   # Which evictions the bridge handles. off: none. drains: evictions from nodes that are being drained. all: every eviction, including those by the
   # Vertical Pod Autoscaler and the descheduler.
-  mode: "off"
-  # If true, the bridge runs in the mode all, whatever bridge.mode says.
-  enabled: false
+  mode: drains
   # How long your upgrade or kubectl drain waits for a node, in h, m or s. The bridge lets evictions through in time for that limit. auto uses the
   # known limits of EKS, AKS and GKE upgrades, NVIDIA's operators and aws-node-termination-handler, and no limit for other drainers. If empty, there
   # is no limit.
-  deadline: ""
+  deadline: auto
   # Evictions in these namespaces bypass the bridge. Drydock's own namespace is always excluded.
-  excludedNamespaces: [kube-system]
+  excludedNamespaces: []
   # Every five minutes, the leading controller tests whether kube-apiserver reaches the bridge. The test is a dry run in the first of these
   # namespaces that is not excluded: default, kube-public, kube-node-lease, kube-system.
   selfTest: true
   # The field managers of drainers that fail when an eviction is rejected with 429, instead of retrying. If such a drainer has cordoned a node, the
-  # node's pods are evicted without surges and hooks.
+  # node's pods are evicted without surges and hooks. drainers/ansible.yaml sets this for Ansible.
   unprotectedManagers: []
   # Annotations of the ValidatingWebhookConfiguration.
   annotations: {}

@@ -88,6 +88,7 @@ spec:
         - --apiserver-kubeconfig=/etc/drydock/config/apiserver.kubeconfig
         - --bind-address=0.0.0.0
         - --secure-port=10258
+        - --surge-argo-rollouts
         env:
         # On the host's network, the hostname is the node's.
         - name: POD_NAME

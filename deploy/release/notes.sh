@@ -19,7 +19,7 @@ curl -fsSL "$url/kubectl-drydock-$version-\$(uname -s | tr LD ld)-\$(uname -m | 
 Drydock itself. **On EKS, GKE, AKS, kOps or Talos, use the command that \`kubectl drydock doctor\` prints**, which adds your platform's file.
 
 \`\`\`sh test=install
-helm install drydock $url/drydock-$version.tgz -n drydock-system --create-namespace --wait -f $url/recommended.yaml
+helm install drydock $url/drydock-$version.tgz -n drydock-system --create-namespace --wait
 \`\`\`
 
 From then on, a drain starts a Deployment's replacement pod before it evicts the old one. If an application must never run twice, [opt it out](docs/guides/application-owners.md#opt-out) first.

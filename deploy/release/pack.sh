@@ -109,7 +109,7 @@ fi
 "$helm" package "$work/chart" --destination "$dist" >/dev/null
 sbom "drydock-$version" "$dist/drydock-$version.tgz"
 # Helm reads no values file from inside a chart's archive, and a GitHub release has no directories.
-(cd "$work/chart" && for file in recommended.yaml {platforms,drainers}/*.yaml; do cp "$file" "$dist/${file/\//-}"; done)
+(cd "$work/chart" && for file in {platforms,drainers}/*.yaml; do cp "$file" "$dist/${file/\//-}"; done)
 
 "$root/deploy/release/licenses.py" <"$work/crates" >"$dist/THIRD-PARTY-LICENSES.txt"
 "$root/deploy/release/notes.sh" >"$dist/RELEASE-NOTES.md"

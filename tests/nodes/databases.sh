@@ -16,7 +16,7 @@ trap 'report_examples $? "$BASH_COMMAND"' EXIT
 install_apart() {
   kubectl_drain -l "kubernetes.io/hostname!=$1"
   kubectl label node "$1" pool=system
-  install_drydock --set nodeSelector.pool=system,bridge.enabled=true
+  install_drydock --set nodeSelector.pool=system,bridge.mode=all
   bridge_is_called
   kubectl taint node "$1" pool=system:NoSchedule
   kubectl uncordon -l kubernetes.io/hostname

@@ -50,11 +50,11 @@ paste_block() {
 }
 
 install_drydock() { show helm install drydock "${CHART:-deploy/chart}" -n drydock-system --create-namespace --wait "$@"; }
-# install_recommended HELM-ARGUMENT...: the README's command, with the images that are on the nodes.
-install_recommended() {
+# install_as_in_readme HELM-ARGUMENT...: the README's command, with the images that are on the nodes.
+install_as_in_readme() {
   local command
   command=$(awk '/^ *helm install drydock/ { found = 1 } found { print } found && !/\\$/ { exit }' README.md)
-  [[ $command == *recommended.yaml* ]]
+  [ -n "$command" ]
   eval "show $command" --set image.registry= '"$@"'
 }
 upgrade_drydock() { show helm upgrade drydock deploy/chart -n drydock-system --reuse-values --wait "$@"; }

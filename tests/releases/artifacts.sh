@@ -80,7 +80,7 @@ sha256sum --check --strict --quiet SHA256SUMS
 diff <(cut -c 67- SHA256SUMS | sort) <(find . -type f ! -name 'SHA256SUMS*' ! -name '.*' -printf '%P\n' | sort)
 has_license Preact
 has_license 'aws-lc-sys .*: aws-lc/LICENSE'
-(cd "$root/deploy/chart" && for file in recommended.yaml {platforms,drainers}/*; do cmp "$file" "$dist/${file/\//-}"; done)
+(cd "$root/deploy/chart" && for file in {platforms,drainers}/*; do cmp "$file" "$dist/${file/\//-}"; done)
 for platform in "$@"; do
   name=kubectl-drydock-$version-${platform/\//-}
   grep -A 1 "uri: .*/$name.tar.gz" drydock.yaml | grep -q "sha256: $(sha256sum <"$name.tar.gz" | cut -d ' ' -f 1)" \

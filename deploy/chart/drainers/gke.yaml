@@ -1,5 +1,5 @@
 # Node upgrades of GKE, which removes a node that is not drained within an hour.
-# recommended.yaml already applies that limit to them. This file applies it to kubectl drain too.
+# The bridge applies that limit to them by default. This file applies it to kubectl drain too.
 bridge:
   mode: drains
   deadline: 1h

@@ -180,12 +180,12 @@ volumeClaimTemplates:
 
 {{/* The mode of the eviction bridge: all or drains. Empty if it is off. */}}
 {{- define "drydock.bridge" -}}
-{{ if .Values.bridge.enabled }}all{{ else if has .Values.bridge.mode (list "all" "drains") }}{{ .Values.bridge.mode }}{{ end }}
+{{ if has .Values.bridge.mode (list "all" "drains") }}{{ .Values.bridge.mode }}{{ end }}
 {{- end }}
 
 {{/* The namespaces whose evictions the bridge never sees, as JSON. */}}
 {{- define "drydock.excludedNamespaces" -}}
-{{ append (dig "excludedNamespaces" (list "kube-system") .Values.bridge) .Release.Namespace | uniq | toJson }}
+{{ append .Values.bridge.excludedNamespaces .Release.Namespace | uniq | toJson }}
 {{- end }}
 
 {{/* Where the leader tests the bridge: a namespace that every cluster has, and that is not excluded. Empty if the test is off. */}}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::eventually;
-use drydock_tests::cluster::{Part, Recommended};
+use drydock_tests::cluster::{ChartDefaults, Part};
 use drydock_tests::load::{Call, Report};
 use futures_util::TryStreamExt as _;
 use k8s_openapi::api::core::v1::Pod;
@@ -34,7 +34,7 @@ fn eviction(namespace: &str, name: &str, query: &str) -> Call {
 impl Bench<'_> {
     pub(crate) async fn measure_bridge(&self, report: &mut Report) -> Result<()> {
         let left_out = format!("bridge.excludedNamespaces={{{BARE}}}");
-        let installed = Recommended::install(self.drydock, &[&left_out], |_| ()).await?;
+        let installed = ChartDefaults::install(self.drydock, &["surge.mode=all", &left_out], |_| ()).await?;
         self.create_namespace(BARE).await?;
         self.create_namespace(BRIDGED).await?;
         let pods = workload(BRIDGED, PODS);

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::Kubectl;
-use drydock_tests::cluster::{Part, Recommended, own_binaries};
+use drydock_tests::cluster::{ChartDefaults, Part, own_binaries};
 use tokio::process::Command;
 use tokio::time::{Instant, timeout};
 
@@ -66,9 +66,9 @@ pub(crate) async fn medians(user: &Kubectl, first: Run<'_>, second: Run<'_>) -> 
 }
 
 impl Bench<'_> {
-    /// Installs the chart's recommended roles, policies and webhooks, starts the controller, and returns the plugin's path.
+    /// Installs the chart's roles, policies and webhooks, starts the controller, and returns the plugin's path.
     pub(crate) async fn install(&self) -> Result<PathBuf> {
-        let installed = Recommended::install(self.drydock, &[], |_| ()).await?;
+        let installed = ChartDefaults::install(self.drydock, &["surge.mode=all"], |_| ()).await?;
         self.drydock
             .start_part_with(Part::Controller, &installed.flags())
             .await?;

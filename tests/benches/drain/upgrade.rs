@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use drydock_tests::clients::eventually;
-use drydock_tests::cluster::{Part, Recommended};
+use drydock_tests::cluster::{ChartDefaults, Part};
 use drydock_tests::load::{Call, Goal, Report, Unit, show};
 use futures_util::future::try_join_all;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
@@ -76,7 +76,7 @@ impl Census {
 impl Bench<'_> {
     pub(crate) async fn measure_upgrade(&self, report: &mut Report) -> Result<()> {
         let (size, nodes) = (self.settings.pods, self.settings.nodes);
-        let installed = Recommended::install(self.drydock, &[], |_| ()).await?;
+        let installed = ChartDefaults::install(self.drydock, &["surge.mode=all"], |_| ()).await?;
         self.create_namespace(NAMESPACE).await?;
         let deployments = format!("/apis/apps/v1/namespaces/{NAMESPACE}/deployments");
         let create = |number| {

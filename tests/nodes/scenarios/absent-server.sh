@@ -19,7 +19,7 @@ drain_server_for_three_minutes() {
 
 step "The server on n1, and a single replica on each other node"
 hosts proxy
-only_on n1 install_recommended
+only_on n1 install_as_in_readme
 prints n1 server_node
 for node in n2 n3; do only_on $node start_web "web-$node" 1; done
 bridge_is_called

@@ -79,7 +79,7 @@ first_node() {
   start_web single 1 &
   start_worker hooked 1
   start_unprotectable
-  install_recommended --set storage.className=movable
+  install_as_in_readme --set storage.className=movable
   # The first controllers were scheduled before the cordoned nodes had their label.
   system delete pods -l app.kubernetes.io/name=drydock-controller
   system rollout status deployment/drydock-controller --timeout=3m

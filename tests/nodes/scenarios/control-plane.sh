@@ -36,7 +36,7 @@ for pod in "${pods[@]}" after-{outage,restart,upgrade}; do
   echo "---
 {apiVersion: v1, kind: Pod, metadata: {name: $pod, labels: {app: task}}, spec: {nodeName: n2, containers: [{name: task, image: 'pause:1'}]}}"
 done | kubectl create -f - >/dev/null
-only_on n1 install_recommended
+only_on n1 install_as_in_readme
 kubectl create -f - <<'YAML'
 apiVersion: coordination.k8s.io/v1alpha3
 kind: EvictionHook

@@ -3,7 +3,7 @@
 source tests/nodes/steps.sh
 
 step "Install Drydock"
-install_recommended
+install_as_in_readme
 show kubectl drydock doctor
 namespace_can_be_deleted
 

@@ -11,7 +11,7 @@ hosts load "$patroni/patroni.tar"
 for node in n1 n2; do
   nsenter --mount --net --target "$(cat "$CLUSTER/$node.pid")" ctr --namespace k8s.io images tag docker.io/library/{patroni:1,python:3}
 done
-install_drydock --set nodeSelector.pool=system,bridge.enabled=true
+install_drydock --set nodeSelector.pool=system,bridge.mode=all
 
 step "With the plugin's defaults, the CI job finishes"
 only_on n1 start_build

@@ -146,7 +146,7 @@ PRE_STOP_SECONDS=0 with_pdb --max-unavailable 1 \
   measure "four replicas without preStop, PDB maxUnavailable 1: kubectl drain" 4 n1,n2 kubectl_drain n1 n2
 with_pdb --min-available 1 measure "one replica, PDB minAvailable 1: kubectl drain" 1 n1 kubectl_drain n1 --timeout 30s
 
-only_on n3,n4 install_recommended --set nodeSelector.pool=system
+only_on n3,n4 install_as_in_readme --set nodeSelector.pool=system
 bridge_is_called
 is_installed=1
 drains Drydock drain

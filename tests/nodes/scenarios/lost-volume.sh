@@ -35,7 +35,7 @@ step "The README's install, with the server on a local volume of n3"
 kubectl patch pv n3-a -p '{"spec": {"claimRef": {"namespace": "drydock-system", "name": "data-drydock-apiserver-0"}}}'
 only_on n1,n2 start_web single 1
 url=$(url_of single)
-install_recommended --set backup.enabled=true,backup.storageClass=movable,backup.interval=3s
+install_as_in_readme --set backup.enabled=true,backup.storageClass=movable,backup.interval=3s
 kubectl create -f - <<YAML
 apiVersion: coordination.k8s.io/v1alpha3
 kind: EvictionHook

@@ -31,7 +31,7 @@ start_four_replicas() {
 
 install_with_workloads() {
   start_single_replicas &
-  install_recommended -f deploy/chart/drainers/talos.yaml --set storage.className=movable
+  install_as_in_readme -f deploy/chart/drainers/talos.yaml --set storage.className=movable
   wait $!
 }
 

@@ -4,7 +4,7 @@ source tests/nodes/steps.sh
 
 kubectl create namespace drydock-system
 helm template drydock deploy/chart -n drydock-system --set-json 'controller.extraArgs=["--authorization-always-allow-paths=/livez,/readyz,/metrics"]' \
-  --set bridge.enabled=true,certificates.lifetime=60s,certificates.caLifetime=120s | kubectl apply -f -
+  --set bridge.mode=all,certificates.lifetime=60s,certificates.caLifetime=120s | kubectl apply -f -
 system wait --for=condition=Available deployment --all --timeout=5m
 server=$(system get pod drydock-apiserver-0 -o 'jsonpath={.status.podIP}')
 name=drydock-apiserver.drydock-system.svc

@@ -52,7 +52,7 @@ mount -o loop "$volume.img" "$volume"
 for node in n1 n2; do nsenter --mount --target "$(cat "$CLUSTER/$node.pid")" mount "$(findmnt -no SOURCE "$volume")" "$volume"; done
 kubectl get pv movable-1 -o json | jq --arg path "$volume" '.metadata = {name: "small"} | del(.status)
   | .spec += {storageClassName: "small", capacity: {storage: "1Gi"}, local: {path: $path}}' | kubectl create -f -
-install_recommended --set storage.className=small,storage.size=1Gi
+install_as_in_readme --set storage.className=small,storage.size=1Gi
 is_healthy
 start_web single 1
 url=$(url_of single)

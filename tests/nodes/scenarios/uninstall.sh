@@ -2,7 +2,7 @@
 # `helm uninstall` in mid-drain.
 source tests/nodes/steps.sh
 
-install_recommended
+install_as_in_readme
 show kubectl drydock doctor
 node=$(server_node)
 drain "$(other_node "$node")"

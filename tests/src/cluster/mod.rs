@@ -5,6 +5,7 @@
 mod audit_policy;
 mod balancer;
 mod binaries;
+mod chart_defaults;
 mod control_plane;
 mod detached;
 mod drydock;
@@ -19,7 +20,6 @@ mod on_demand;
 pub mod pki;
 mod ports;
 mod process;
-mod recommended;
 mod sample_apiserver;
 mod server;
 mod webhooks;
@@ -30,6 +30,7 @@ pub use self::binaries::{
     Binaries, DEFAULT_KUBERNETES_VERSION, any_prometheus, argo_rollouts, descheduler, helm, karpenter,
     kubectl, own as own_binaries, prometheus, vpa,
 };
+pub use self::chart_defaults::ChartDefaults;
 pub(crate) use self::control_plane::client as client_of;
 pub use self::control_plane::{Component, ControlPlane, Options};
 pub use self::detached::end_detached;
@@ -44,7 +45,6 @@ pub use self::node::node;
 pub use self::on_demand::OnDemand;
 pub use self::ports::Ports;
 pub use self::process::{Lifetime, Process, Processes};
-pub use self::recommended::Recommended;
 pub use self::sample_apiserver::SampleApiServer;
 pub use self::server::Server;
 pub use self::webhooks::Webhooks;

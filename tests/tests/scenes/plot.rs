@@ -140,12 +140,12 @@ impl Drainer {
         }
     }
 
-    /// What the chart needs for it besides `recommended.yaml`. The deadline is [`LIMIT`].
+    /// What the chart needs for it besides its defaults. Every plot needs surges, and some have Ansible. The deadline is [`LIMIT`].
     pub(crate) fn chart_values(self) -> &'static [&'static str] {
         if self == Self::Limited {
-            &["bridge.deadline=45s"]
+            &["surge.mode=all", "drainers/ansible.yaml", "bridge.deadline=45s"]
         } else {
-            &[]
+            &["surge.mode=all", "drainers/ansible.yaml"]
         }
     }
 

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use drydock_tests::cluster::Recommended;
+use drydock_tests::cluster::ChartDefaults;
 use drydock_tests::lock;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -167,7 +167,7 @@ impl Launcher {
     pub(crate) async fn new() -> Result<Self> {
         let mut charts = Vec::new();
         for values in [Drainer::Patient, Drainer::Limited].map(Drainer::chart_values) {
-            charts.push((values, Recommended::describe(values).await?.to_string()));
+            charts.push((values, ChartDefaults::describe(values).await?.to_string()));
         }
         Ok(Self { charts })
     }

@@ -65,7 +65,7 @@ impl Listener {
 }
 
 impl Stage {
-    /// `chart` is what `Recommended::describe` returns.
+    /// `chart` is what `ChartDefaults::describe` returns.
     pub(crate) async fn new(chart: &Value) -> Result<Self> {
         let front = Front::new(Server::start().await?, chart["webhook"].clone());
         let cluster = Api::of(front.admin());

@@ -7,7 +7,7 @@ mod proxy;
 mod templates;
 
 use anyhow::{Context as _, Result};
-use drydock_tests::cluster::{Part, Recommended};
+use drydock_tests::cluster::{ChartDefaults, Part};
 use drydock_tests::load::Report;
 
 use self::generated::Generated;
@@ -17,7 +17,7 @@ use super::Bench;
 impl Bench<'_> {
     /// The control plane must have no nodes or workloads yet.
     pub(crate) async fn measure_large(&self, report: &mut Report) -> Result<()> {
-        let installed = Recommended::install(self.drydock, &[], |_| ()).await?;
+        let installed = ChartDefaults::install(self.drydock, &["surge.mode=all"], |_| ()).await?;
         for &nodes in &self.settings.sizes {
             let cluster = Generated::new(nodes);
             let (_, pod) = cluster.leaving.first().context("a pod")?;

@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::eventually;
-use drydock_tests::cluster::{Part, Recommended};
+use drydock_tests::cluster::{ChartDefaults, Part};
 use drydock_tests::manual;
 use serde_json::{Value, json};
 use tokio::process::Command;
@@ -84,7 +84,8 @@ impl Ansible<'_> {
 async fn the_module_of_ansible_succeeds_with_a_warning_and_the_task_of_the_manual_surges() -> Result<()> {
     let python = python(&Path::new(env!("CARGO_MANIFEST_DIR")).join("clients/ansible")).await?;
     let cluster = &Cluster::exclusive().await?;
-    let installed = Recommended::install(&cluster.drydock, &[], |_| ()).await?;
+    let values = ["surge.mode=all", "drainers/ansible.yaml"];
+    let installed = ChartDefaults::install(&cluster.drydock, &values, |_| ()).await?;
     cluster.restart_controller(&installed.flags()).await?;
     installed.await_bridge().await?;
     let drained = Box::pin(Ansible { cluster, python }.drain_both_ways()).await;

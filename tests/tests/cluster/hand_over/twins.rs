@@ -1,11 +1,11 @@
-//! Runs twins and stories on the real control plane, with the flags and webhooks of `deploy/chart/recommended.yaml`.
+//! Runs twins and stories on the real control plane, with the flags and webhooks that the chart renders.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use drydock_tests::cluster::{Namespaces, Part, Recommended};
+use drydock_tests::cluster::{ChartDefaults, Namespaces, Part};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, stream};
 use serde_json::{Value, json};
@@ -46,8 +46,8 @@ fn adapt(webhook: &mut Value) {
     webhook["timeoutSeconds"] = json!(10);
 }
 
-async fn install(stage: &Stage, values: &[&str]) -> Result<Recommended> {
-    let installed = Recommended::install(&stage.cluster.drydock, values, adapt).await?;
+async fn install(stage: &Stage, values: &[&str]) -> Result<ChartDefaults> {
+    let installed = ChartDefaults::install(&stage.cluster.drydock, values, adapt).await?;
     stage.restart_controller_with(&installed.flags()).await?;
     installed.await_bridge().await?;
     Ok(installed)

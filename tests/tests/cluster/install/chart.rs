@@ -19,9 +19,13 @@ const TEMPLATE: &str =
 
 /// Values, what their manifests contain, and what they do not.
 const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
-    ("{}", &["[ReadWriteOnce]", "--certificates=self-managed", "--surge=all"], &["kind: PodDisruptionBudget", "cert-manager.io", "- --eviction-bridge"]),
-    ("{bridge: {mode: drains}}", &["- --eviction-bridge\n", "- --eviction-bridge-mode=drains", "/admit/evictions", "- --bridge"], &[]),
-    ("{bridge: {mode: drains, enabled: true}}", &["- --eviction-bridge\n"], &["--eviction-bridge-mode"]),
+    ("{}", &["[ReadWriteOnce]", "--certificates=self-managed", "- --surge-argo-rollouts"], &["cert-manager.io", "- --surge="]),
+    (
+        "{bridge: {enabled: null}}",
+        &["- --eviction-bridge\n", "- --eviction-bridge-mode=drains", "- --eviction-bridge-deadline=auto", "/admit/evictions", "- --bridge"],
+        &["unprotected-managers"],
+    ),
+    ("{surge: {mode: all}}", &["- --surge=all"], &[]),
     ("{bridge: {mode: all}}", &["kind: PodDisruptionBudget", "startsWith('drydock-apiserver-')"], &["--eviction-bridge-mode"]),
     ("{bridge: {mode: drains}, storage: {backend: etcd}}", &["/admit/evictions"], &["/admit/own-evictions"]),
     (
@@ -35,8 +39,7 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
     ("{bridge: {mode: drains, selfTest: false}}", &["- --eviction-bridge\n"], &["self-test-namespace"]),
     ("{bridge: {mode: drains, excludedNamespaces: [default]}}", &["self-test-namespace=kube-public\n"], &[]),
     ("{bridge: {mode: all, excludedNamespaces: [default, kube-public, kube-node-lease, kube-system]}}", &[], &["self-test-namespace"]),
-    ("{bridge: {mode: off}}", &[], &["- --eviction-bridge", "/admit/evictions"]),
-    ("{bridge: {mode: null}}", &[], &["- --eviction-bridge", "/admit/evictions"]),
+    ("{bridge: {mode: off}}", &[], &["- --eviction-bridge", "/admit/evictions", "kind: PodDisruptionBudget"]),
     (
         "{image: {registry: 'registry.example.com:5000/a', tag: '2', pullSecrets: [pull]}, storage: {backend: etcd, className: fast}}",
         &["5000/a/drydock-apiserver:2", "5000/a/etcd:", "version: \"2\"", "--etcd-members=3", "kind: PodDisruptionBudget"],
@@ -47,9 +50,9 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
         &["- migrate\n", "tls.key\n        - \"--etcd-prefix=/p\"\n        - \"--encryption-provider-config=/e\"", "drydock-etcd-2", "/admit/own-evictions"],
         &["replicas: 5"],
     ),
-    ("{storage: {backend: etcd}, etcd: {members: 1}, apiserver: {replicas: 1}}", &["drydock-etcd-0"], &["drydock-etcd-1", "kind: PodDisruptionBudget"]),
+    ("{storage: {backend: etcd}, etcd: {members: 1}, apiserver: {replicas: 1}, bridge: {mode: off}}", &["drydock-etcd-0"], &["drydock-etcd-1", "kind: PodDisruptionBudget"]),
     (
-        "{storage: {backend: etcd}, etcd: {members: 5}, certificates: {mode: cert-manager}, bridge: {enabled: true},
+        "{storage: {backend: etcd}, etcd: {members: 5}, certificates: {mode: cert-manager}, bridge: {mode: all},
           monitoring: {enabled: true, serviceAccount: prometheus, labels: {release: main}},
           networkPolicy: {enabled: true, controlPlane: {cidrs: ['2001:db8::/64'], konnectivity: true}}}",
         &["- drydock-etcd-4.", "--certificates=external", "--eviction-bridge", "DrydockEtcdFull", "konnectivity-agent"],
@@ -122,18 +125,18 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
         &["runAsUser: 0", "/host/dbus", "/host/manifests", "kind: Namespace"],
     ),
     (
-        "{daemonSetGate: {enabled: true}, certificates: {mode: cert-manager}}",
+        "{daemonSetGate: {enabled: true}, bridge: {mode: off}, certificates: {mode: cert-manager}}",
         &["- --daemonset-gate", "- --bridge", "--tls-cert-file=/etc/drydock/serving", "secretName: drydock-controller-serving\n"],
         &["- --eviction-bridge", "priorityclasses"],
     ),
     (
-        "{preemption: {enabled: true, schedulers: [second]}, surge: {unreadyDelaySeconds: 0}}",
+        "{preemption: {enabled: true, schedulers: [second]}, bridge: {mode: off}, surge: {unreadyDelaySeconds: 0}}",
         &["- --preemption-bridge", "- --bridge", "second", "condition DisruptionTarget to True"],
         &["- --daemonset-gate", "Ready to False"],
     ),
-    ("{preemption: null, daemonSetGate: null}", &[], &["/admit/", "DisruptionTarget to True"]),
-    ("{surge: {mode: off}}", &["- --surge=off"], &["- --surge-argo-rollouts"]),
-    ("{surge: {argoRollouts: true}}", &["- --surge-argo-rollouts"], &[]),
+    ("{preemption: null, daemonSetGate: null, bridge: {mode: off}}", &[], &["/admit/", "DisruptionTarget to True"]),
+    ("{surge: {mode: off}}", &["- --surge=off"], &[]),
+    ("{surge: {argoRollouts: false}}", &[], &["- --surge-argo-rollouts"]),
     ("{balance: {enabled: true}, noticeTaints: [a.io/b, c]}", &["- --balance", "- --notice-taints=a.io/b,c"], &[]),
     ("{balance: null, noticeTaints: null}", &[], &["- --balance", "--notice-taints"]),
     ("{surge: null}", &[], &["- --surge"]),
@@ -183,7 +186,10 @@ const BAD_VALUES: &[(&str, &str)] = &[
     ("bridge.mode=drain", "mode"),
     ("bridge.mode=drains,bridge.deadline=15", "deadline"),
     ("bridge.mode=drains,bridge.deadline=99999999999h", "deadline"),
-    ("bridge.deadline=15m", "bridge.mode=drains"),
+    ("bridge.mode=off,bridge.deadline=15m", "bridge.mode=drains"),
+    ("bridge.mode=null", "mode"),
+    ("bridge.enabled=true", "bridge.mode=all"),
+    ("bridge.enabled=false", "bridge.mode=off"),
     ("bridge.excludedNamespaces={Kube_System}", "excludedNamespaces"),
     ("bridge.unprotectedManagers={a\\,b}", "unprotectedManagers"),
     ("image.digests.controller=abc", "digests"),
@@ -584,7 +590,7 @@ async fn nothing_is_left_of_rendered_manifests_whose_namespace_was_deleted() -> 
     shell
         .run(
             "kubectl create namespace drydock-system
-             helm template drydock deploy/chart -n drydock-system -f deploy/chart/recommended.yaml >all.yaml
+             helm template drydock deploy/chart -n drydock-system >all.yaml
              kubectl apply -f all.yaml",
         )
         .await?;

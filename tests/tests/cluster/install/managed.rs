@@ -244,11 +244,9 @@ async fn the_enforcer_of_aks_leaves_the_webhook_to_helm() -> Result<()> {
     let release = Release::new("aks").await?;
     // As in a release that did not opt out.
     let opt_out = r"--set-string 'bridge.annotations.admissions\.enforcer/disabled=false'";
-    release
-        .upgrade(&format!("--set bridge.enabled=true {opt_out}"))
-        .await?;
+    release.upgrade(opt_out).await?;
     release.shell.run(ENFORCE).await?;
-    let defaults = "--reset-values --set bridge.enabled=true";
+    let defaults = "--reset-values";
     release.upgrade_fails(defaults, "admissionsenforcer").await?;
     release.upgrade(&format!("{defaults} --force-conflicts")).await?;
     release.shell.run(ENFORCE).await?;
@@ -389,7 +387,7 @@ spec: {policyName: protected, validationActions: [Deny]}
 
 #[tokio::test]
 #[ignore = "slow: make test-all"]
-async fn an_upgrade_removes_the_binding_in_kube_system_and_an_install_writes_nothing_there() -> Result<()> {
+async fn an_install_writes_nothing_into_kube_system() -> Result<()> {
     let release = Release::new("automatic").await?;
     let shell = &release.shell;
     let can_i = "kubectl auth can-i -n kube-system --as system:serviceaccount:automatic:drydock-apiserver";
@@ -397,25 +395,12 @@ async fn an_upgrade_removes_the_binding_in_kube_system_and_an_install_writes_not
         "for verb in get list watch; do {can_i} $verb configmaps/extension-apiserver-authentication; \
          if {can_i} $verb configmaps/other; then exit 1; fi; done"
     );
-    // 0.7.0 is the last release with the binding.
-    let install_old = "mkdir old; git -C deploy/.. archive 7f4a7a9b deploy | tar -xC old; \
-        helm install drydock old/deploy/chart -n automatic --create-namespace";
-    let binding = "kubectl -n kube-system get rolebinding drydock-apiserver-authentication-reader";
-    shell.run(install_old).await?;
-    shell.run(binding).await?;
-    release.upgrade("").await?;
-    shell.ends(binding, 1).await?;
-    shell.run(&reads_only_the_settings).await?;
-    shell.run("helm uninstall drydock -n automatic --wait").await?;
-
     release.plane.admin().apply(PROTECTED_NAMESPACE).await?;
     eventually("the policy", TIMEOUT, async || {
         let write = "kubectl -n kube-system create configmap drydock --dry-run=server 2>&1";
         Ok(shell.ends(write, 1).await?.contains("is protected").then_some(()))
     })
     .await?;
-    release
-        .upgrade("-f deploy/chart/recommended.yaml -f deploy/chart/platforms/aks.yaml")
-        .await?;
+    release.upgrade("-f deploy/chart/platforms/aks.yaml").await?;
     shell.run(&reads_only_the_settings).await.map(drop)
 }

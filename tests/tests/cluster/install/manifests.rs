@@ -91,7 +91,9 @@ async fn the_patch_for_the_bridge_adds_flags_and_a_certificate_to_the_controller
         after.get(before.len()..).unwrap_or_default(),
         [
             "--eviction-bridge",
+            "--eviction-bridge-mode=drains",
             "--eviction-bridge-self-test-namespace=default",
+            "--eviction-bridge-deadline=auto",
             "--tls-cert-file=/etc/drydock/serving/tls.crt",
             "--tls-private-key-file=/etc/drydock/serving/tls.key"
         ]

@@ -8,7 +8,7 @@ mod managed;
 mod manifests;
 mod on_call;
 mod pages;
+mod platforms;
 mod policies;
-mod recommended;
 mod stand_in;
 mod volume;

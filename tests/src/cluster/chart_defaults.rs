@@ -1,4 +1,4 @@
-//! What `deploy/chart/recommended.yaml` installs, for the controller on this machine: its flags, webhooks, roles and policies.
+//! What the chart installs by default, for the controller on this machine: its flags, webhooks, roles and policies.
 
 use std::time::Duration;
 
@@ -47,17 +47,17 @@ const KINDS: [(&str, &str, &str); 6] = [
     ),
 ];
 
-/// The recommended installation. It starts no controller.
-pub struct Recommended {
+/// An installation with the chart's defaults. It starts no controller.
+pub struct ChartDefaults {
     flags: Vec<String>,
     admin: Caller,
     /// The paths of the objects that the cluster did not have before.
     created: Vec<String>,
 }
 
-impl Recommended {
-    /// Creates the objects that the cluster lacks. `values` are further values of the chart, as `KEY=VALUE`, and `adapt` may
-    /// change each webhook.
+impl ChartDefaults {
+    /// Creates the objects that the cluster lacks. `values` are further values of the chart, each `KEY=VALUE` or a file such as
+    /// `drainers/ansible.yaml`, and `adapt` may change each webhook.
     ///
     /// # Errors
     /// The chart does not render, or an object is rejected.
@@ -78,7 +78,7 @@ impl Recommended {
                 webhooks.iter_mut().for_each(&adapt);
                 // Other tests leave a configuration of the chart's name behind, for namespaces of their own.
                 if let Some(Value::String(name)) = object.pointer_mut("/metadata/name") {
-                    name.push_str("-recommended");
+                    name.push_str("-defaults");
                 }
             }
             this.create(&object).await?;
@@ -162,10 +162,15 @@ fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
 }
 
 fn arguments(values: &[&str]) -> Vec<String> {
-    let file = repository().join("deploy/chart/recommended.yaml");
-    let mut arguments = vec![format!("--values={}", file.display())];
-    arguments.extend(values.iter().map(|value| format!("--set={value}")));
-    arguments
+    let chart = repository().join("deploy/chart");
+    let arguments = values.iter().map(|value| {
+        if value.contains('=') {
+            format!("--set={value}")
+        } else {
+            format!("--values={}", chart.join(value).display())
+        }
+    });
+    arguments.collect()
 }
 
 fn find<'a>(objects: &'a [Value], kind: &str, name: &str) -> Option<&'a Value> {

@@ -1,4 +1,4 @@
-//! The recommended values, and the files of platforms.
+//! The bridge's defaults, and the files of platforms.
 
 use anyhow::{Context as _, Result, ensure};
 use drydock_tests::clients::eventually;
@@ -9,8 +9,6 @@ use tokio::sync::watch;
 use super::chart::{rendered, shell};
 use crate::fixture::{Build as _, Cluster, TIMEOUT, name, path_of, pod};
 
-const RECOMMENDED: &str = "-f deploy/chart/recommended.yaml";
-
 fn reviews_evictions(object: &Value) -> bool {
     object["webhooks"][0]["rules"][0]["resources"] == json!(["pods/eviction"])
 }
@@ -19,19 +17,10 @@ fn reviews_evictions(object: &Value) -> bool {
 async fn kube_system_is_bridged_unless_the_platform_objects() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let shell = shell(cluster.control_plane()).await?;
-    let platform = |file: &str| format!("{RECOMMENDED} -f deploy/chart/platforms/{file}.yaml");
+    let platform = |file: &str| format!("-f deploy/chart/platforms/{file}.yaml");
     let gke = json!(["kube-system", "kube-node-lease", "ops"]);
     for (flags, left_out) in [
-        (
-            "--set bridge.mode=drains".to_owned(),
-            &json!(["kube-system", "ops"]),
-        ),
-        // As after --reuse-values from a release without the value.
-        (
-            "--set bridge.mode=drains,bridge.excludedNamespaces=null".to_owned(),
-            &json!(["kube-system", "ops"]),
-        ),
-        (RECOMMENDED.to_owned(), &json!(["ops"])),
+        (String::new(), &json!(["ops"])),
         (platform("eks"), &json!(["ops"])),
         (platform("aks"), &json!(["kube-system", "ops"])),
         (platform("gke"), &gke),
@@ -49,9 +38,8 @@ async fn kube_system_is_bridged_unless_the_platform_objects() -> Result<()> {
 #[tokio::test]
 async fn on_autopilot_a_pod_with_a_required_anti_affinity_requests_half_a_core() -> Result<()> {
     let cluster = Cluster::shared().await?;
-    let flags =
-        format!("{RECOMMENDED} -f deploy/chart/platforms/gke-autopilot.yaml --set storage.backend=etcd");
-    let objects = rendered(&shell(cluster.control_plane()).await?, &flags).await?;
+    let flags = "-f deploy/chart/platforms/gke-autopilot.yaml --set storage.backend=etcd";
+    let objects = rendered(&shell(cluster.control_plane()).await?, flags).await?;
     let pods = objects.iter().map(|object| &object["spec"]["template"]["spec"]);
     let requests: Vec<_> = pods
         .filter(|pod| {
@@ -68,7 +56,7 @@ async fn on_autopilot_a_pod_with_a_required_anti_affinity_requests_half_a_core()
 async fn an_eviction_passes_in_time_when_the_bridge_never_answers() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let scope = cluster.scope("silent-bridge").await?;
-    let mut configurations = rendered(&shell(cluster.control_plane()).await?, RECOMMENDED).await?;
+    let mut configurations = rendered(&shell(cluster.control_plane()).await?, "").await?;
     configurations.retain(reviews_evictions);
     let timeouts = configurations
         .iter()
