@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Removes what `kubectl apply -k deploy` installed, with its namespace and data. It refuses while nodes are under maintenance
-# or a rollout is unfinished: see docs/install/uninstall.md.
+# Removes what `kubectl apply -k deploy` installed, and keeps its namespace and data unless given --delete-data. It refuses while
+# nodes are under maintenance or a rollout is unfinished: see docs/install/uninstall.md.
 set -euo pipefail
 
 usage() {
-  echo "usage: $0 [--return-nodes] [--force] [--namespace=NAME] [KUSTOMIZATION-DIRECTORY]" >&2
+  echo "usage: $0 [--return-nodes] [--force] [--no-job] [--delete-data] [--namespace=NAME] [KUSTOMIZATION-DIRECTORY]" >&2
   exit 2
 }
 
@@ -17,14 +17,19 @@ deploy=$(dirname "$0")
 kustomization=$deploy
 namespace=drydock-system
 flags=
+runs_job=true
+deletes_data=false
 for argument; do
   case $argument in
     --return-nodes | --force) flags+=", $argument" ;;
+    --no-job) runs_job=false ;;
+    --delete-data) deletes_data=true ;;
     --namespace=?*) namespace=${argument#*=} ;;
     -*) usage ;;
     *) kustomization=$argument ;;
   esac
 done
+$runs_job || [[ -z $flags ]] || fail "--return-nodes and --force are options of the Job, so they exclude --no-job"
 
 k() { kubectl --namespace "$namespace" "$@"; }
 field() { k get "$1" --ignore-not-found --output "jsonpath={$2}"; }
@@ -35,7 +40,7 @@ start_job() {
   # An interrupted removal may have deleted the installer already.
   [[ $(field $from .kind) ]] || from=$job
   image=$(field "$from" "$pod.containers[0].image")
-  [[ $image ]] || fail "no drydock-installer in $namespace. To delete what is left: kubectl delete -k $kustomization"
+  [[ $image ]] || fail "no drydock-installer in $namespace. To delete what is left, add --no-job"
   tolerations=$(field "$from" "$pod.tolerations")
   own=$(kubectl patch --local -f "$deploy/jobs/uninstall.yaml" --patch '{}' --output "jsonpath={$pod.tolerations}")
   tolerations=${tolerations:-[]}
@@ -71,7 +76,21 @@ wait_for_job() {
   done
   # It must not start later, when nobody expects it.
   k delete "$job" --wait=false
-  fail "$job did not run to its end. To remove Drydock without returning nodes: kubectl delete -k $kustomization"
+  fail "$job did not run to its end. To remove Drydock without returning nodes, add --no-job"
+}
+
+# Filters the output of kustomize. An overlay may add volumes, and Secrets with the keys that decrypt the data.
+without_data() {
+  awk -v namespace="$namespace" '
+    function flush() {
+      if (kind !~ /^(PersistentVolume|PersistentVolumeClaim|Secret)$/ && !(kind == "Namespace" && name == namespace)) printf "---\n%s", text
+      text = kind = name = ""
+    }
+    /^---$/ { flush(); next }
+    /^kind: / { kind = $2 }
+    /^  name: / { name = $2; gsub(/"/, "", name) }
+    { text = text $0 "\n" }
+    END { flush() }'
 }
 
 job=job/drydock-uninstall
@@ -79,7 +98,17 @@ resources=$(kubectl kustomize "$kustomization")
 grep -qE "^  namespace: \"?$namespace\"?$" <<<"$resources" || fail "$kustomization does not install into $namespace"
 release=$(field serviceaccount/drydock-installer '.metadata.annotations.meta\.helm\.sh/release-name')
 [[ -z $release ]] || fail "Helm manages this installation: helm uninstall $release -n $namespace"
-start_job
-wait_for_job
+if $runs_job; then
+  start_job
+  wait_for_job
+fi
+$deletes_data || resources=$(without_data <<<"$resources")
 kubectl delete -f "$deploy/flowcontrol" --ignore-not-found
 kubectl delete -f - --ignore-not-found --timeout=5m <<<"$resources"
+k delete "$job" --ignore-not-found
+if $deletes_data; then
+  # The kustomization may lack the namespace.
+  k delete persistentvolumeclaims -l 'app.kubernetes.io/name in (drydock-apiserver, drydock-etcd)' --timeout=5m
+else
+  echo "Drydock is removed. Its data is kept in the namespace $namespace. To delete the data too, run this again with --no-job --delete-data."
+fi

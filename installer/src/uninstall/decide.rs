@@ -68,7 +68,7 @@ fn sentence(what: &str, names: &[String]) -> String {
 /// How to repeat the uninstall with an option. After a refusal, Helm lists the release as `uninstalling`.
 fn again_with(flag: &str, value: &str, namespace: &str) -> String {
     format!(
-        "with Helm, set uninstall.{value}=true; with kustomize, run `deploy/uninstall.sh {flag}`, which deletes the data. \
+        "with Helm, set uninstall.{value}=true; with kustomize, run `deploy/uninstall.sh {flag}`. \
          To keep or upgrade a Helm release, first run `helm -n {namespace} rollback drydock REVISION` (the last in helm history)."
     )
 }
@@ -156,7 +156,7 @@ mod tests {
             "refusing to uninstall; nothing was changed. Active maintenances: kernel. Nodes under \
              maintenance: n1. Return the nodes to service (kubectl drydock complete NAME). Then uninstall \
              again. Or in one step: with Helm, set uninstall.returnNodes=true; with kustomize, run \
-             `deploy/uninstall.sh --return-nodes`, which deletes the data. To keep or upgrade a Helm \
+             `deploy/uninstall.sh --return-nodes`. To keep or upgrade a Helm \
              release, first run `helm -n ns rollback drydock REVISION` (the last in helm history)."
         );
     }

@@ -28,6 +28,15 @@ eventually 180 is_available
 complete_drain drain-n1
 nodes_are_in_service
 
-step "Removal is one command"
+step "Removal is one command, and a new installation finds the data"
+kubectl create -f examples/ci-job/hook.yaml
 show deploy/uninstall.sh
 nothing_is_left
+show kubectl apply -k deploy
+system wait --for=condition=Available deployment --all --timeout=5m
+eventually 60 kubectl get evictionhook build
+
+step "When asked to, it deletes the data"
+show deploy/uninstall.sh --delete-data
+nothing_is_left
+prints "" kubectl get namespace drydock-system --ignore-not-found -o name

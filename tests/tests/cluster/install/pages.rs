@@ -268,7 +268,7 @@ async fn operate(shell: &Shell, drydock: &Drydock<'_>) -> Result<String> {
     }
     drydock.stop_part(Part::Controller).await?;
     shell
-        .run(&manual::block("docs/install/uninstall.md", "plain")?)
+        .run(&manual::blocks("docs/install/uninstall.md", "plain")?.concat())
         .await?;
     Ok(printed)
 }
