@@ -22,7 +22,7 @@ Drydock itself. **On EKS, GKE, AKS, kOps or Talos, use the command that \`kubect
 helm install drydock $url/drydock-$version.tgz -n drydock-system --create-namespace --wait
 \`\`\`
 
-From then on, a drain starts a Deployment's replacement pod before it evicts the old one. If an application must never run twice, [opt it out](docs/guides/application-owners.md#opt-out) first.
+Then run \`kubectl drydock check\`, which prints the commands that opt Deployments in to [surges](docs/guides/surge.md). A drain starts the replacement of such a Deployment's pod before it evicts the old pod.
 
 The manual covers [krew and Windows](docs/reference/plugin.md#install), [mirrors and signatures](docs/install/images.md#install-from-a-release), and [upgrades](docs/install/upgrade.md).
 

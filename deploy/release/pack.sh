@@ -104,8 +104,6 @@ if [ -n "${REGISTRY:-}" ]; then
   sed -i "s|^  registry: \"\"$|  registry: \"${REGISTRY%/}\"|" "$work/chart/values.yaml"
   "$helm" lint --quiet "$work/chart" >&2 || fail "the chart rejects REGISTRY=$REGISTRY"
 fi
-# The chart's notes read it.
-[ -z "$published" ] || echo "annotations: {drydock/release-url: \"$published\"}" >>"$work/chart/Chart.yaml"
 "$helm" package "$work/chart" --destination "$dist" >/dev/null
 sbom "drydock-$version" "$dist/drydock-$version.tgz"
 # Helm reads no values file from inside a chart's archive, and a GitHub release has no directories.

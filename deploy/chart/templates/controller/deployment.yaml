@@ -95,18 +95,17 @@ spec:
         - --apiserver-kubeconfig=/etc/drydock/config/apiserver.kubeconfig
         - --bind-address=0.0.0.0
         - --secure-port={{ include "drydock.controllerPort" . }}
-        {{- /* Without the value, as after helm upgrade --reuse-values, the flag's default applies. */}}
-        {{- $surge := dig "surge" "mode" "annotated" .Values.AsMap | default "off" }}
+        {{- $surge := .Values.surge.mode | default "off" }}
         {{- if ne $surge "annotated" }}
         - --surge={{ $surge }}
         {{- end }}
-        {{- with (.Values.surge).unreadyDelaySeconds }}
+        {{- with .Values.surge.unreadyDelaySeconds }}
         - --surge-unready-delay={{ . }}s
         {{- end }}
-        {{- if (.Values.surge).argoRollouts }}
+        {{- if .Values.surge.argoRollouts }}
         - --surge-argo-rollouts
         {{- end }}
-        {{- with (.Values.surge).maxSurge }}
+        {{- with .Values.surge.maxSurge }}
         - --max-surge={{ . }}
         {{- end }}
         {{- if (.Values.balance).enabled }}

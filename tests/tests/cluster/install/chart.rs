@@ -139,7 +139,6 @@ const COMBINATIONS: &[(&str, &[&str], &[&str])] = &[
     ("{surge: {argoRollouts: false}}", &[], &["- --surge-argo-rollouts"]),
     ("{balance: {enabled: true}, noticeTaints: [a.io/b, c]}", &["- --balance", "- --notice-taints=a.io/b,c"], &[]),
     ("{balance: null, noticeTaints: null}", &[], &["- --balance", "--notice-taints"]),
-    ("{surge: null}", &[], &["- --surge"]),
     ("{admissionPolicies: {enabled: false}, surge: {unreadyDelaySeconds: 0}}", &[], &["drydock-interceptor-annotations", "drydock-uncordon"]),
     ("{admissionPolicies: {denyFaultyAnnotations: true, allowedReservedNames: [mine.k8s.io]}}", &["[Deny]", "[Warn]", "mine.k8s.io"], &[]),
     (
@@ -183,6 +182,7 @@ const BAD_VALUES: &[(&str, &str)] = &[
         "storage.backend=rocksdb",
     ),
     ("surge.mode=on", "mode"),
+    ("surge=null", "surge"),
     ("bridge.mode=drain", "mode"),
     ("bridge.mode=drains,bridge.deadline=15", "deadline"),
     ("bridge.mode=drains,bridge.deadline=99999999999h", "deadline"),
@@ -295,20 +295,26 @@ async fn each_drainer_has_a_file_with_its_time_limit() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let shell = shell(cluster.control_plane()).await?;
     for (file, limit) in [
-        ("aks", Some("30m")),
-        ("cluster-autoscaler", None),
-        ("eks", Some("15m")),
-        ("gke", Some("1h")),
-        ("karpenter", None),
-        ("kops", Some("15m")),
-        ("talos", Some("5m")),
+        ("aks", "30m"),
+        ("ansible", "auto"),
+        ("cluster-autoscaler", "auto"),
+        ("eks", "15m"),
+        ("gke", "1h"),
+        ("karpenter", "auto"),
+        ("kops", "15m"),
+        ("talos", "5m"),
     ] {
         let manifests = shell
             .run(&format!("{TEMPLATE} -f deploy/chart/drainers/{file}.yaml"))
             .await?;
         let flag = |name: &str| manifests.lines().find_map(|line| line.trim().strip_prefix(name));
         assert_eq!(flag("- --eviction-bridge-mode="), Some("drains"), "{file}");
-        assert_eq!(flag("- --eviction-bridge-deadline="), limit, "{file}");
+        assert_eq!(flag("- --eviction-bridge-deadline="), Some(limit), "{file}");
+        assert_eq!(
+            flag("- \"--eviction-bridge-unprotected-managers="),
+            (file == "ansible").then_some("OpenAPI-Generator\""),
+            "{file}"
+        );
     }
     let overlay = "-f deploy/chart/drainers/eks.yaml -f deploy/chart/platforms/eks-overlay.yaml";
     let manifests = shell.run(&format!("{TEMPLATE} {overlay}")).await?;
@@ -559,7 +565,8 @@ async fn helm_installs_upgrades_and_uninstalls_both_layouts_on_three_nodes() -> 
         let volume = volume(&format!("data-drydock-etcd-{member}"), "ReadWriteOnce");
         plane.admin().apply(&volume.to_string()).await?;
     }
-    follow(&shell, "helm", "install").await?;
+    let notes = follow(&shell, "helm", "install").await?;
+    ensure!(notes.contains("kubectl annotate deployment"), "{notes}");
     follow(&shell, "upgrade", "helm").await?;
     let refusal = shell.ends("deploy/uninstall.sh 2>&1", 1).await?;
     ensure!(refusal.contains("helm uninstall drydock"), "{refusal}");
@@ -612,7 +619,7 @@ async fn helm_adopts_the_plain_manifests_in_place() -> Result<()> {
         .run("kubectl apply -f deploy/namespace.yaml -f deploy/rbac/ -f deploy/controller/ -f deploy/apiserver/service.yaml -f deploy/apiserver/statefulset.yaml")
         .await?;
     follow(&shell, "upgrade", "plain").await?;
-    let identities = "kubectl -n drydock-system get sts,pvc,services --field-selector 'metadata.name!=drydock-stand-in' -o 'jsonpath={.items[*].metadata.uid}'";
+    let identities = "kubectl -n drydock-system get sts,pvc,services --field-selector 'metadata.name!=drydock-stand-in,metadata.name!=drydock-controller' -o 'jsonpath={.items[*].metadata.uid}'";
     let before = shell.run(identities).await?;
     let adopt = manual::block("docs/install/upgrade.md", "adopt")?;
     let digests = ["apiserver", "controller", "nodeAgent"]
@@ -632,7 +639,7 @@ async fn helm_adopts_the_plain_manifests_in_place() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_kustomization_is_removed_with_and_without_its_script() -> Result<()> {
+async fn the_kustomization_is_removed_and_its_data_only_on_request() -> Result<()> {
     let (plane, shell) = own_cluster("ReadWriteOnce").await?;
     let overlay = manual::block("docs/install/manifests.md", "overlay")?;
     shell.write("kustomization.yaml", &overlay)?;
@@ -642,8 +649,24 @@ async fn the_kustomization_is_removed_with_and_without_its_script() -> Result<()
         "{images}"
     );
     follow(&shell, "manifests", "kustomize").await?;
+    let data = "kubectl -n drydock-system get namespace/drydock-system pvc/data-drydock-apiserver-0 --ignore-not-found \
+        -o 'jsonpath={.items[*].metadata.uid}{..deletionTimestamp}'";
+    let before = shell.run(data).await?;
+    assert_eq!(before.split_whitespace().count(), 2, "{before}");
     follow(&shell, "uninstall", "kustomize").await?;
     nothing_is_left(&shell).await?;
+    assert_eq!(shell.run(data).await?, before);
+
+    // An overlay's key decrypts the data that is kept.
+    let key = "secretGenerator: [{name: key, namespace: drydock-system, literals: [a=b], options: {disableNameSuffixHash: true}}]";
+    shell.write("kustomization.yaml", &format!("{overlay}\n{key}"))?;
+    shell
+        .run(
+            "kubectl -n drydock-system create secret generic key
+             deploy/uninstall.sh --no-job .
+             kubectl -n drydock-system get secret key",
+        )
+        .await?;
 
     // An APIService with the installer's owner and no server must not keep the namespace from being deleted.
     follow(&shell, "manifests", "kustomize").await?;
@@ -661,6 +684,7 @@ async fn the_kustomization_is_removed_with_and_without_its_script() -> Result<()
         },
     });
     plane.admin().apply(&api_service.to_string()).await?;
-    shell.run("kubectl delete -k deploy").await?;
+    shell.run("deploy/uninstall.sh --no-job --delete-data").await?;
+    assert_eq!(shell.run(data).await?, "");
     nothing_is_left(&shell).await
 }
