@@ -1,6 +1,10 @@
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: worker, labels: {app: worker}}
+metadata:
+  name: worker
+  labels: {app: worker}
+  # A drain starts a third worker before it stops one.
+  annotations: {evictionrequest.coordination.k8s.io/surge: "true"}
 spec:
   replicas: 2
   selector: {matchLabels: {app: worker}}

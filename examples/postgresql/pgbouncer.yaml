@@ -53,7 +53,10 @@ spec:
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: pgbouncer}
+metadata:
+  name: pgbouncer
+  # A drain starts a third pool before it stops one.
+  annotations: {evictionrequest.coordination.k8s.io/surge: "true"}
 spec:
   replicas: 2
   selector: {matchLabels: {app: pgbouncer}}

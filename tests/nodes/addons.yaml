@@ -43,7 +43,10 @@ spec:
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: coredns, namespace: kube-system}
+metadata:
+  name: coredns
+  namespace: kube-system
+  annotations: {evictionrequest.coordination.k8s.io/surge: "true"}
 spec:
   replicas: 2
   selector:

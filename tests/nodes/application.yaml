@@ -1,7 +1,9 @@
 # A well-behaved web server: a readiness probe, a PDB, and time for its endpoint to be removed before it stops.
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: web}
+metadata:
+  name: web
+  annotations: {evictionrequest.coordination.k8s.io/surge: "true"}
 spec:
   replicas: 3
   selector:

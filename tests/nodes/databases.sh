@@ -12,11 +12,11 @@ report_examples() {
 } >&2
 trap 'report_examples $? "$BASH_COMMAND"' EXIT
 
-# install_apart NODE: Drydock, with the bridge, and DNS run on this node, which gets no other pods.
+# install_apart NODE: Drydock and DNS run on this node, which gets no other pods.
 install_apart() {
   kubectl_drain -l "kubernetes.io/hostname!=$1"
   kubectl label node "$1" pool=system
-  install_drydock --set nodeSelector.pool=system,bridge.mode=all
+  install_drydock --set nodeSelector.pool=system
   bridge_is_called
   kubectl taint node "$1" pool=system:NoSchedule
   kubectl uncordon -l kubernetes.io/hostname

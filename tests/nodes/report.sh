@@ -19,6 +19,7 @@ spec:
   selector: {matchLabels: {app: recreated}}
   template: {metadata: {labels: {app: recreated}}, $pod}
 YAML
+  opt_in recreated
   kubectl rollout status statefulset/db deployment/recreated --timeout=2m
 }
 

@@ -57,7 +57,8 @@ install_as_in_readme() {
   [ -n "$command" ]
   eval "show $command" --set image.registry= '"$@"'
 }
-upgrade_drydock() { show helm upgrade drydock deploy/chart -n drydock-system --reuse-values --wait "$@"; }
+upgrade_drydock() { show helm upgrade drydock deploy/chart -n drydock-system --reset-then-reuse-values --wait "$@"; }
+opt_in() { show kubectl annotate deployment "$1" evictionrequest.coordination.k8s.io/surge=true; }
 uninstall_drydock() { show helm uninstall drydock -n drydock-system --wait "$@"; }
 drain() { show kubectl drydock drain --wait --timeout 4m "$@"; }
 complete_drain() { show kubectl drydock complete --wait --timeout 3m "$@"; }

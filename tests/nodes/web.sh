@@ -10,6 +10,7 @@ only_on() {
 }
 
 # start_web NAME REPLICAS: PRE_STOP_SECONDS=0 leaves the hook out, MAX_SURGE sets that annotation, and GRACE_SECONDS the grace period.
+# The Deployment opts in to surges, unless OPT_IN=no. With HAS_GATE=1, later pods stay unready until open_gates.
 start_web() {
   local lifecycle="preStop: {sleep: {seconds: ${PRE_STOP_SECONDS:-3}}}"
   [ "${PRE_STOP_SECONDS:-}" != 0 ] || lifecycle=
@@ -24,6 +25,7 @@ spec:
     metadata: {labels: {app: $1}}
     spec:
       terminationGracePeriodSeconds: ${GRACE_SECONDS:-30}
+      readinessGates: [${HAS_GATE:+conditionType: example.com/open}]
       topologySpreadConstraints:
       - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {app: $1}}}
       containers:
@@ -35,10 +37,18 @@ spec:
         volumeMounts: [{name: www, mountPath: /www}]
       volumes: [{name: www, emptyDir: {}}]
 YAML
+  [ "${OPT_IN:-}" = no ] || opt_in "$1"
   [ -z "${MAX_SURGE:-}" ] || kubectl annotate deployment "$1" "evictionrequest.coordination.k8s.io/max-surge=$MAX_SURGE"
   kubectl expose deployment "$1" --port 80 --target-port 8080
   eventually 120 is_settled "$1"
+  [ -z "${HAS_GATE:-}" ] || open_gates "$1"
   eventually 60 request "$(url_of "$1")"
+}
+
+# open_gates NAME: for all present pods of the Deployment.
+open_gates() {
+  kubectl get pods -l "app=$1" -o name \
+    | xargs kubectl patch --subresource status --patch '{"status": {"conditions": [{"type": "example.com/open", "status": "True"}]}}'
 }
 
 url_of() { kubectl get service "$1" -o 'jsonpath=http://{.spec.clusterIP}'; }

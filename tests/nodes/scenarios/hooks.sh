@@ -5,13 +5,13 @@ source tests/nodes/examples.sh
 # events_of POD: what a worker has logged, on one line.
 events_of() { sed -nE 's/^task (.*)/\1/p; s/.*"([A-Z]+) \/handover.* ([0-9]{3}) .*/\1:\2/p' "$CLUSTER/$1.log" | uniq | tr '\n' ' '; }
 
-step "Install Drydock on n2, with the bridge"
+step "Install Drydock on n2"
 kubectl label node n2 pool=system
 hosts load "$patroni/patroni.tar"
 for node in n1 n2; do
   nsenter --mount --net --target "$(cat "$CLUSTER/$node.pid")" ctr --namespace k8s.io images tag docker.io/library/{patroni:1,python:3}
 done
-install_drydock --set nodeSelector.pool=system,bridge.mode=all
+install_drydock --set nodeSelector.pool=system
 
 step "With the plugin's defaults, the CI job finishes"
 only_on n1 start_build

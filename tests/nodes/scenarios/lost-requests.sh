@@ -157,7 +157,7 @@ with_pdb --min-available 1 measure "one replica, PDB minAvailable 1: kubectl dra
 MAX_SURGE=100% with_pdb --max-unavailable 1 \
   measure "four replicas, PDB, max-surge 100%: kubectl drain through the bridge" 4 n1,n2 kubectl_drain n1 n2
 if [ -n "${1:-}" ]; then
-  # The descheduler does not cordon, so the recommended mode lets its evictions pass.
+  # The descheduler does not cordon, so the default mode lets its evictions pass.
   only_on n3,n4 upgrade_drydock --set bridge.mode=all
   bridge_is_called
   measure "one replica: the descheduler through the bridge" 1 n1 deschedule "$1"

@@ -73,7 +73,8 @@ start_database() {
 
 kubectl_drain n1 n2 n3
 kubectl label node n4 pool=system
-install_drydock --set nodeSelector.pool=system
+# The rows with kubectl drain show what happens without Drydock.
+install_drydock --set nodeSelector.pool=system,bridge.mode=off
 kubectl cordon n4
 kubectl uncordon n1 n2 n3
 

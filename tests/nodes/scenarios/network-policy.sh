@@ -14,7 +14,7 @@ spec: {podSelector: {}, policyTypes: [Ingress, Egress]}'
 enforce_network_policies
 
 step "Without the chart's policies, the installer names the address that it cannot reach"
-helm install drydock deploy/chart -n drydock-system -f deploy/chart/recommended.yaml
+helm install drydock deploy/chart -n drydock-system
 eventually 90 mentions '10\.96\.0\.1:443.*refused' system logs deployment/drydock-installer
 
 step "With them, Drydock starts"

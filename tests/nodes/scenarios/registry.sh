@@ -43,13 +43,11 @@ no_request_failed
 kubectl uncordon n1
 nodes_are_in_service
 
-step "With the registry's chart and its defaults, the notes and doctor say how to turn the bridge on"
-show helm upgrade drydock oci://127.0.0.1:5000/team/drydock --version "$version" --plain-http -n drydock-system --reset-values --wait
-notes() { helm get notes drydock -n drydock-system; }
-notes | grep -o 'http://[^ ]*' | while read -r file; do request --output /dev/null "$file"; done
+step "With the registry's chart and without the bridge, doctor says how to turn the bridge on"
+show helm upgrade drydock oci://127.0.0.1:5000/team/drydock --version "$version" --plain-http -n drydock-system --wait --set bridge.mode=off
 kubectl label node n1 kubernetes.azure.com/cluster=any
-upgrade="$(helm_command upgrade notes) $(notes | grep -o -- '-f .*aks.yaml')"
-eventually 90 prints "$upgrade" helm_command upgrade kubectl drydock doctor
+eventually 90 mentions platforms-aks.yaml helm_command upgrade kubectl drydock doctor
+upgrade=$(helm_command upgrade kubectl drydock doctor)
 eval "show $upgrade"
 bridge_is_called
 helm get values drydock -n drydock-system -o json | jq -e '.bridge.excludedNamespaces == ["kube-system"]'

@@ -37,8 +37,8 @@ reported() { kubectl drydock report n1 -o json | jq -r "$1"; }
 harms() { reported "[.$1[] | .name + \":\" + .outcome] | unique | join(\" \")"; }
 is_at_hook() { mentions ci kubectl get er -l "task=$1" -o 'jsonpath={.items[0].status.activeInterceptors}'; }
 
-step "Install Drydock as the README does"
-only_on n3 install_as_in_readme
+step "Install Drydock as the README does, but surge every Deployment"
+only_on n3 install_as_in_readme --set surge.mode=all
 bridge_is_called
 
 step "Two workloads take the only two devices; a web server and three tasks run on n1"

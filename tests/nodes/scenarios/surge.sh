@@ -1,11 +1,18 @@
 # shellcheck shell=bash
-# Deployments lose no request in a drain, without a change to them: by Drydock, and by kubectl through the bridge.
+# Deployments that opt in lose no request in a drain: by Drydock, and by kubectl through the bridge. Another one never runs twice.
+source tests/nodes/report.sh
 source tests/nodes/web.sh
 # On a busy machine kube-proxy can take seconds to remove an endpoint.
 export PRE_STOP_SECONDS=6
 
-step "Install Drydock with its default values"
-only_on n3 install_drydock
+install_beside_plain() {
+  OPT_IN=no PRE_STOP_SECONDS=0 start_web plain 1 &
+  install_as_in_readme
+  wait $!
+}
+
+step "Install Drydock as the README does, beside a Deployment that does not opt in"
+only_on n3 install_beside_plain
 
 step "One replica, one replica under a PDB, two replicas on two nodes, and one without preStop"
 only_on n1 start_web single 1
@@ -44,11 +51,30 @@ is_denied '{"metadata": {"labels": {"app": "other"}}, "status": {"conditions": [
 kubectl delete deployments,services,pods -l app=abrupt
 
 step "kubectl drain, through the bridge"
-upgrade_drydock -f deploy/chart/recommended.yaml
 bridge_is_called
-kubectl_drain n3 --pod-selector 'app in (single,guarded,pair)'
+old=$(kubectl get pods -l app=plain -o 'jsonpath={.items[0].metadata.name}')
+kubectl get pods -l app=plain --watch --no-headers -o 'custom-columns=:.metadata.name,:.metadata.deletionTimestamp' >"$CLUSTER/plain.log" &
+observers=($!)
+curl --silent --rate 10/s --max-time 1 --write-out '%{stderr}%{http_code}\n' "$(url_of plain)/?[1-100000]" >/dev/null 2>"$CLUSTER/plain.requests" &
+observers+=($!)
+eventually 30 grep "$old" "$CLUSTER/plain.log"
+eventually 30 grep -x 200 "$CLUSTER/plain.requests"
+kubectl_drain n3 --pod-selector app 2>&1 | tee "$CLUSTER/drain.log"
 is_empty n3
 kubectl uncordon n3
+
+step "The Deployment that has not opted in was evicted as without Drydock, and only that one was down"
+eventually 60 is_settled plain
+kill "${observers[@]}"
+grep -q 'evicting pods/"single-.*Eviction triggered evacuation' "$CLUSTER/drain.log"
+fails grep 'evicting pods/"plain-' "$CLUSTER/drain.log"
+prints "" kubectl get er -l app=plain -o name
+# The old pod was terminating before its replacement existed.
+prints "$old" awk -v old="$old" '$1 != old || $2 != "<none>" { print $1; exit }' "$CLUSTER/plain.log"
+echo "plain: $(grep -cvx 200 "$CLUSTER/plain.requests") of $(wc -l <"$CLUSTER/plain.requests") requests failed."
+eventually 60 prints plain reported_down
+show kubectl drydock report
+kubectl delete deployments,services,pods -l app=plain
 
 step "Uninstall while a replacement cannot start"
 kubectl create quota full --hard pods=4

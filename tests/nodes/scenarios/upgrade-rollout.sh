@@ -8,7 +8,6 @@ load_release "$release"
 surged_pod() { kubectl get pods -l evictionrequest.coordination.k8s.io/surged -o 'jsonpath={.items[*].metadata.name}'; }
 cordoned_node() { kubectl get nodes --field-selector spec.unschedulable=true -o 'jsonpath={.items[0].metadata.name}'; }
 maintenance_uid() { kubectl get nm -o json | jq -er --arg node "$1" '.items[].metadata | select(.name | contains($node)).uid'; }
-open_gate() { kubectl patch pod "$1" --subresource status --patch '{"status": {"conditions": [{"type": "example.com/open", "status": "True"}]}}'; }
 
 step "The last release starts to reboot all nodes"
 CHART=$release/deploy/chart install_with_agent --set image.tag=released
@@ -28,9 +27,10 @@ kubectl create deployment single --image pause:1 --dry-run=client -o json | jq '
   .metadata.annotations["evictionrequest.coordination.k8s.io/surge-timeout"] = "20m"
   | .spec.template.spec += {nodeSelector: {"example.com/fits": "true"}, readinessGates: [{conditionType: "example.com/open"}],
     terminationGracePeriodSeconds: 1}' | kubectl create -f -
+opt_in single
 eventually 120 is_settled single
 pod=$(kubectl get pods -l app=single -o 'jsonpath={.items[0].metadata.name}')
-open_gate "$pod"
+open_gates single
 kubectl wait "pod/$pod" --for=condition=Ready --timeout=1m
 kubectl label node "$first" example.com/fits=true
 kubectl delete pdb database
@@ -39,7 +39,7 @@ eventually 60 prints 1 rollout_status kernel .counts.done
 maintenance=$(maintenance_uid "$second")
 
 step "Upgrade"
-show helm upgrade drydock deploy/chart -n drydock-system --reset-then-reuse-values --wait --set image.tag=
+upgrade_drydock --set image.tag=
 eventually 120 runs_no_released_image
 eventually 60 prints "$maintenance" maintenance_uid "$second"
 prints 1 rollout_status kernel .counts.done
@@ -48,7 +48,7 @@ prints "$pod" surged_pod
 is_running "$pod"
 
 step "The surge and the rollout end, and each node was rebooted once"
-open_gate "$(kubectl get pods -l app=single --field-selector "spec.nodeName=$first" -o 'jsonpath={.items[0].metadata.name}')"
+open_gates single
 eventually 480 prints 3 rollout_status kernel .counts.done
 for node in n1 n2 n3; do prints 1 reboots_of $node; done
 eventually 120 is_settled single

@@ -175,13 +175,13 @@ async fn a_lost_quorum_blocks_no_namespace_deletion() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "needs a build of an earlier release: make test-all"]
-async fn an_upgrade_adds_the_stand_in_and_a_rollback_removes_it_during_an_outage() -> Result<()> {
+async fn an_upgrade_during_kubectl_drain_keeps_only_the_surge_that_has_opted_in() -> Result<()> {
     if is_skipped()? {
         return Ok(());
     }
-    // The last release without a stand-in.
-    let release = run(script("tests/releases/build.sh").arg("0909cdd")).await?;
-    scenario("outage-upgrade", 2, &[&release]).await
+    // 0.11.0, the last release whose chart surges every Deployment.
+    let release = run(script("tests/releases/build.sh").arg("5c5ac7d9")).await?;
+    scenario("upgrade-drain", 2, &[&release]).await
 }
 
 #[tokio::test]

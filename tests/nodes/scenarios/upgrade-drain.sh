@@ -1,0 +1,62 @@
+# shellcheck shell=bash
+# Helm upgrades 0.11.0, which surges every Deployment, while kubectl drain waits for two surges. Only one Deployment opts in.
+# The argument is from tests/releases/build.sh.
+source tests/nodes/web.sh
+source tests/nodes/outages.sh
+# On a busy machine kube-proxy can take seconds to remove an endpoint.
+export PRE_STOP_SECONDS=6
+
+release=$1
+load_release "$release"
+surged_apps() { kubectl get pods -l evictionrequest.coordination.k8s.io/surged -o 'jsonpath={.items[*].metadata.labels.app}'; }
+
+start_both() {
+  OPT_IN=no HAS_GATE=1 start_web opted 1 &
+  OPT_IN=no HAS_GATE=1 start_web plain 1
+  wait $!
+}
+
+step "0.11.0, installed as its README says, surges both; a readiness gate keeps the replacements unready"
+hosts proxy
+CHART=$release/deploy/chart only_on n2 install_drydock -f "$release/deploy/chart/recommended.yaml" --set image.tag=released
+only_on n1 start_both
+bridge_is_called
+start_load request "$(url_of opted)"
+pod=$(kubectl get pods -l app=opted -o 'jsonpath={.items[0].metadata.name}')
+kubectl_drain n1 --timeout 10m &>"$CLUSTER/drain.log" &
+drainer=$!
+eventually 60 prints "opted plain" surged_apps
+
+step "Opt in, and upgrade; the old chart's defaults are rejected"
+opt_in opted
+mentions bridge.enabled fails helm upgrade drydock deploy/chart -n drydock-system --reuse-values
+upgrade_drydock --set image.tag=
+eventually 120 runs_no_released_image
+
+step "One surge goes on; the other pod leaves as without Drydock"
+eventually 120 is_empty n1 -l app=plain
+prints opted surged_apps
+is_running "$pod"
+
+step "The drain ends"
+open_gates opted
+open_gates plain
+wait $drainer
+is_empty n1
+for app in opted plain; do eventually 60 is_settled $app; done
+were_replaced opted 1
+no_request_failed
+kubectl uncordon n1
+nodes_are_in_service
+show kubectl drydock report
+show kubectl drydock doctor
+
+step "An upgrade breaks the server, and Helm does not take the stand-in for it"
+fails upgrade_drydock --set 'apiserver.extraArgs={--no-such-flag}' --timeout 40s
+eventually 60 stand_in_answers
+namespace_can_be_deleted
+
+step "A rollback to 0.11.0 brings the API back"
+show helm rollback drydock 1 -n drydock-system --wait
+eventually 120 is_available
+is_served_by drydock-apiserver
