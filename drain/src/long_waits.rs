@@ -155,7 +155,7 @@ fn awaits_replacement(
     let lasting = PodFacts {
         is_coordinator: has_workers || workload.controls_workload,
         never_allowing_budget: surge::never_allowing_budget(selecting),
-        ..workload.configured_facts(&deployment.template, found.names_surge(), &facts.claims)
+        ..workload.configured_facts(&deployment.template, &facts.claims)
     };
     surge::method(consent, &deployment, &lasting).is_ok()
 }

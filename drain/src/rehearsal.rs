@@ -192,7 +192,7 @@ impl SurgeRules {
         let labels = candidate.template.labels.as_ref().unwrap_or(&no_labels);
         let all = self.budgets.iter();
         let own = all.filter(|budget| budgets::selects(budget, candidate.namespace(), labels));
-        let mut facts = workload.configured_facts(&deployment.template, is_named, &self.claims);
+        let mut facts = workload.configured_facts(&deployment.template, &self.claims);
         facts.never_allowing_budget = surge::never_allowing_budget(own);
         surge::method(consent, &deployment, &facts).ok()
     }

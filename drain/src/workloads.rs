@@ -197,7 +197,7 @@ impl WorkloadSummary {
                 && one.max_surge > 0
                 && !one.template.is_pinned
                 && one.template.claims.is_empty()
-                && (one.template.shared_volume.is_none() || self.supports_replicas())
+                && (one.template.shared_volume.is_none() || self.allows_second_writer())
                 && !has_opted_out
                 && !self.is_data_store
         })
@@ -206,14 +206,13 @@ impl WorkloadSummary {
     /// Whether the workload's settings show that it supports several replicas. Many programs, such as a backup controller, must
     /// run as a single instance.
     pub(crate) fn supports_replicas(&self) -> bool {
-        self.allows_second_writer(false)
+        self.allows_second_writer() || surge::opt_in(&self.metadata) == Ok(Some(true))
     }
 
     /// See [`surge::allows_second_writer`].
-    pub(crate) fn allows_second_writer(&self, is_named_on_pod: bool) -> bool {
+    pub(crate) fn allows_second_writer(&self) -> bool {
         surge::allows_second_writer(
             &self.metadata,
-            is_named_on_pod,
             usize::try_from(self.replicas).unwrap_or_default(),
             self.autoscaler
                 .as_ref()
@@ -226,7 +225,6 @@ impl WorkloadSummary {
     pub(crate) fn configured_facts<'a>(
         &self,
         template: &'a TemplateFacts,
-        is_named_on_pod: bool,
         claims: &[PersistentVolumeClaim],
     ) -> PodFacts<'a> {
         let is_exclusive = |name: &&String| {
@@ -246,7 +244,7 @@ impl WorkloadSummary {
             is_routed_canary: false,
             double_counting_budget: None,
             exclusive_claim: template.claims.iter().find(is_exclusive).map(String::as_str),
-            allows_second_writer: self.allows_second_writer(is_named_on_pod),
+            allows_second_writer: self.allows_second_writer(),
             is_coordinator: self.controls_workload,
             never_allowing_budget: None,
             is_needed_by_budget: false,

@@ -496,9 +496,9 @@ fn an_only_writer_is_offered_the_opt_in_where_that_helps_and_never_a_second_repl
     };
     scene.related.workloads = web("nfs", json!({}));
     scene.related.is_surge_off = true;
-    scene.says("PDB", "surge=true");
+    scene.says("PDB", "surge=always");
     scene.related.is_surge_off = false;
-    scene.says("kubectl annotate deployment/web -n shop", "2 replicas");
+    scene.says("surge=always", "2 replicas");
     scene.request = None;
     scene.related.workloads = web("persistentVolumeClaim", json!({"claimName": "a"}));
     scene.says("volume files", "2 replicas");

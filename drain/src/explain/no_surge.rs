@@ -4,12 +4,12 @@
 //! not list that interceptor.
 
 use drydock_client::reason::Reason;
-use drydock_machinery::interceptors::Declarations;
-use serde_json::json;
 
 use super::steps::{Advice, text_only, with_undo};
 use super::{Explanation, Facts};
-use crate::surge::{self, DEPLOYMENT_INTERCEPTOR, NoSurgeReason, SURGE_ANNOTATION, SurgeMethod, SurgeOptIn};
+use crate::surge::{
+    self, ALWAYS, DEPLOYMENT_INTERCEPTOR, NoSurgeReason, SURGE_ANNOTATION, SurgeMethod, SurgeOptIn,
+};
 use crate::workloads::owner;
 use crate::{budgets, pod_fields, role, shell};
 
@@ -26,8 +26,7 @@ fn method(facts: &Facts<'_>) -> Option<Result<SurgeMethod, NoSurgeReason>> {
     let workload = facts.related.workloads.of(pod);
     let workload = workload.filter(|one| surge::opt_in(&one.metadata) != Ok(Some(false)))?;
     let deployment = workload.deployment.as_ref()?;
-    let is_named = Declarations::of_pod(&json!({"metadata": pod.metadata})).names(DEPLOYMENT_INTERCEPTOR);
-    let mut lasting = workload.configured_facts(&deployment.template, is_named, &facts.related.claims);
+    let mut lasting = workload.configured_facts(&deployment.template, &facts.related.claims);
     lasting.never_allowing_budget = surge::never_allowing_budget(budgets::of_pod(pod, facts.budgets));
     let own = Some((pod_fields::namespace(pod), workload.name.clone()));
     let mut unfinished = facts
@@ -36,9 +35,8 @@ fn method(facts: &Facts<'_>) -> Option<Result<SurgeMethod, NoSurgeReason>> {
         .iter()
         .filter(|other| !pod_fields::is_terminal(other));
     lasting.is_coordinator |= unfinished.any(|other| role::coordinator_of(&other.metadata) == own);
-    let has_opted_in = is_named || surge::opt_in(&workload.metadata) == Ok(Some(true));
-    let consent = if has_opted_in {
-        SurgeOptIn::Explicit
+    let consent = if surge::lifts_guards(&workload.metadata) {
+        SurgeOptIn::Always
     } else {
         SurgeOptIn::Implied
     };
@@ -81,7 +79,7 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
 fn second_writer_advice(facts: &Facts<'_>, skip: &NoSurgeReason) -> Option<Vec<Advice>> {
     let pod = facts.pod?;
     let workload = facts.related.workloads.of(pod)?;
-    let text = "A second writer can corrupt the data. Only if two instances may write to the volume at once, opt in to surges";
+    let text = "A second writer can corrupt the data. Only if two instances may write to the volume at once, lift that guard";
     let [name, namespace] = [workload.name.as_str(), pod_fields::namespace(pod)].map(shell::quoted);
     let annotate = format!("kubectl annotate {name} -n {namespace}");
     let mut advice = vec![text_only(format!(
@@ -91,7 +89,7 @@ fn second_writer_advice(facts: &Facts<'_>, skip: &NoSurgeReason) -> Option<Vec<A
         Some(owner) => vec![text_only(format!("{text} through {owner}.")).risky()],
         None => with_undo(
             format!("{text}:"),
-            format!("{annotate} --overwrite {SURGE_ANNOTATION}=true"),
+            format!("{annotate} --overwrite {SURGE_ANNOTATION}={ALWAYS}"),
             format!("{annotate} {SURGE_ANNOTATION}-"),
         ),
     });

@@ -105,18 +105,17 @@ pub(super) fn with_surge_advice(
             finding.cause = format!("{}, and {NO_ROOM}", finding.summary());
             return finding.with_remedy(MAKE_ROOM);
         }
-        SurgeOutcome::Skipped(skip @ NoSurgeReason::SecondWriter(_, volume)) => (
+        SurgeOutcome::Skipped(skip @ NoSurgeReason::SecondWriter(volume)) => (
             skip,
             no_second_writer(volume),
-            "If two instances may write to the volume at once, annotate the workload with \
-                evictionrequest.coordination.k8s.io/surge=true. Otherwise give the PDB maxUnavailable: 1, remove any \
-                minAvailable, and accept downtime.",
+            "Give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime. Only if two instances may write to \
+                the volume at once, see docs/guides/surge.md#lift-the-guards.",
         ),
         SurgeOutcome::Skipped(skip @ NoSurgeReason::Coordinator(_)) => (
             skip,
             skip.to_string(),
-            "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true. \
-                Otherwise give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime.",
+            "Give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime. Only if two instances may control \
+                the same workers, see docs/guides/surge.md#lift-the-guards.",
         ),
         _ => return finding,
     };
@@ -141,7 +140,7 @@ fn cause(state: &str, last: &SimulatedEviction<'_>) -> String {
         (SurgeOutcome::Skipped(NoSurgeReason::ExclusiveClaim(_)), _) => {
             "an extra pod cannot share the ReadWriteOnce volume".to_owned()
         }
-        (SurgeOutcome::Skipped(NoSurgeReason::SecondWriter(_, volume)), _) => no_second_writer(volume),
+        (SurgeOutcome::Skipped(NoSurgeReason::SecondWriter(volume)), _) => no_second_writer(volume),
         (SurgeOutcome::Skipped(NoSurgeReason::BudgetNeverAllows(_)), _) => {
             "the PDB never allows a disruption".to_owned()
         }
@@ -186,25 +185,26 @@ fn remedy(
         SurgeOutcome::Skipped(NoSurgeReason::NoSurge(_)) | SurgeOutcome::Paced(None) if !is_set => {
             "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/max-surge=1."
         }
-        SurgeOutcome::Skipped(
-            NoSurgeReason::NotAnnotated(_) | NoSurgeReason::OptedOut(_) | NoSurgeReason::Coordinator(_),
-        ) => {
+        SurgeOutcome::Skipped(NoSurgeReason::Coordinator(_)) => {
+            "Accept the downtime. Only if two instances may control the same workers, see docs/guides/surge.md#lift-the-guards."
+        }
+        SurgeOutcome::Skipped(NoSurgeReason::NotAnnotated(_) | NoSurgeReason::OptedOut(_)) => {
             "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true."
         }
         SurgeOutcome::Skipped(NoSurgeReason::Recreate) if has_exclusive_claim => {
-            "If two instances may share the data, use a ReadWriteMany volume and the strategy RollingUpdate, and \
-                annotate the workload with evictionrequest.coordination.k8s.io/surge=true."
+            "Accept the downtime. Only if two instances may share the data, use a ReadWriteMany volume and the strategy \
+                RollingUpdate, and see docs/guides/surge.md#lift-the-guards."
         }
         SurgeOutcome::Skipped(NoSurgeReason::Recreate) => {
             "If two instances may run at once, use the strategy RollingUpdate."
         }
         SurgeOutcome::Skipped(NoSurgeReason::SecondWriter(..)) => {
-            "If two instances may write to the volume at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true."
+            "Accept the downtime. Only if two instances may write to the volume at once, see docs/guides/surge.md#lift-the-guards."
         }
         SurgeOutcome::Skipped(NoSurgeReason::Pinned) => "Let the workload's pods run on other nodes too.",
         SurgeOutcome::Skipped(NoSurgeReason::ExclusiveClaim(_)) => {
-            "If two instances may share the data, use a ReadWriteMany volume, and annotate the workload with \
-                evictionrequest.coordination.k8s.io/surge=true."
+            "Accept the downtime. Only if two instances may share the data, use a ReadWriteMany volume, and see \
+                docs/guides/surge.md#lift-the-guards."
         }
         // Do not advise a second PDB: the eviction API rejects a pod that has two. See
         // <https://github.com/kubernetes/kubernetes/blob/v1.37.2/pkg/registry/core/pod/storage/eviction.go>.

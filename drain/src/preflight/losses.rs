@@ -263,7 +263,7 @@ pub(super) fn shared_claim(cluster: &IndexedCluster<'_>, pod: &Pod) -> Option<Fi
         .facts
         .workloads
         .of(pod)
-        .filter(|workload| !workload.supports_replicas())?;
+        .filter(|workload| !workload.allows_second_writer())?;
     let message = format!(
         "While a replacement starts first (a surge), two instances of {} write to the claim {}.",
         workload.name,

@@ -316,18 +316,10 @@ impl SurgeContext<'_, '_> {
                 "this is an assumption, since the pod's {kind} could not be read"
             )),
             (None, _) => none(ONLY_DEPLOYMENTS),
-            // The workload lacks the opt-in annotation. If the strategy `Recreate`, a template that is pinned to one node, or a
-            // volume also prevents a surge, report that more specific reason instead.
+            // The workload has not opted in. If an opt-in would bring no surge either, report that reason instead.
             (Some((deployment, Err(skip @ NoSurgeReason::NotAnnotated(_)))), _) => {
-                match self.of_deployment(found, deployment, SurgeOptIn::Explicit) {
-                    Err(
-                        lasting @ (NoSurgeReason::Recreate
-                        | NoSurgeReason::Pinned
-                        | NoSurgeReason::ExclusiveClaim(_)
-                        | NoSurgeReason::SecondWriter(..)),
-                    ) => skipped(lasting),
-                    _ => skipped(skip),
-                }
+                let opted_in = self.of_deployment(found, deployment, SurgeOptIn::Ordinary);
+                skipped(opted_in.err().unwrap_or(skip))
             }
             (Some((_, Err(skip))), _) => skipped(skip),
             _ if !has(DEPLOYMENT_INTERCEPTOR) => skipped(NoSurgeReason::OtherController),
@@ -383,7 +375,7 @@ impl SurgeContext<'_, '_> {
                 .find(|one| self.is_double_counted(one, pod, deployment))
                 .map(|one| budgets::name(one)),
             exclusive_claim: self.exclusive_claim(pod, deployment),
-            allows_second_writer: workload.is_some_and(|one| one.allows_second_writer(found.names_surge())),
+            allows_second_writer: workload.is_some_and(WorkloadSummary::allows_second_writer),
             is_coordinator: workload.is_some_and(|one| {
                 one.controls_workload
                     || self

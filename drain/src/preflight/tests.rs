@@ -565,7 +565,7 @@ fn only_an_opt_in_waits_when_the_other_node_is_tainted() {
     tainted
         .with(
             "deployment.metadata.annotations",
-            json!({SURGE_ANNOTATION: "true"}),
+            json!({SURGE_ANNOTATION: "always"}),
         )
         .says("ReplacementUnschedulable");
 }

@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::argo::ArgoRollout;
 use super::constraints::HOSTNAME_LABEL;
 use super::second_writer::shared_volume;
-use super::settings::{self, MaxSurge, SURGE_ANNOTATION, SurgeMode, opt_in};
+use super::settings::{self, MaxSurge, SURGE_ANNOTATION, SurgeMode, lifts_guards, opt_in};
 use super::topology::SchedulingObstacle;
 use crate::names::sanitized;
 use crate::owner::ReplicaSetOwner;
@@ -297,18 +297,19 @@ pub fn needs_every_replica(budget: &PodDisruptionBudget, replicas: usize, detach
 pub enum SurgeOptIn {
     /// By `--surge=all` alone.
     Implied,
-    /// By the annotation of its Namespace.
-    Inherited,
-    /// By the workload's own annotation, or because the pod names the interceptor.
-    Explicit,
+    /// By the annotation of the workload or of its Namespace, or because the pod names the interceptor. The effect is that of
+    /// `Implied`.
+    Ordinary,
+    /// By the value `always` on the workload itself. That lifts the *guards*: the rules that prevent a surge because it may do
+    /// harm or be in vain, as with shared storage, a coordinator, a topology spread, or a PDB that never allows a disruption.
+    Always,
 }
 
 impl SurgeOptIn {
-    /// Whether a `ScheduleAnyway` spread may prevent or delay a surge. An owner who wrote both the spread and an explicit opt-in
-    /// prefers the surge.
+    /// Whether the guards apply.
     #[must_use]
-    pub fn keeps_soft_spread(self) -> bool {
-        self != Self::Explicit
+    pub fn is_guarded(self) -> bool {
+        self != Self::Always
     }
 }
 
@@ -320,7 +321,7 @@ pub enum NoSurgeReason {
     Off,
     #[error("the controller runs without --surge-argo-rollouts (Helm: surge.argoRollouts)")]
     RolloutsOff,
-    #[error("neither the {0} nor its Namespace has the annotation {SURGE_ANNOTATION}=true")]
+    #[error("the {0} has not opted in to surges")]
     NotAnnotated(ReplicaSetOwner),
     #[error("the {0} has the annotation {SURGE_ANNOTATION}=false")]
     OptedOut(&'static str),
@@ -340,14 +341,9 @@ pub enum NoSurgeReason {
     NoSurge(ReplicaSetOwner),
     #[error("a replacement cannot share the claim {0} (ReadWriteOnce or ReadWriteOncePod)")]
     ExclusiveClaim(String),
-    #[error(
-        "a second pod would write to the volume {1}, and the {0} itself lacks the annotation {SURGE_ANNOTATION}=true"
-    )]
-    SecondWriter(ReplicaSetOwner, String),
-    #[error(
-        "the {0} directly controls other pods or workloads, whose work a second pod could repeat, and the {0} itself lacks \
-         the annotation {SURGE_ANNOTATION}=true"
-    )]
+    #[error("a second pod would write to the volume {0}")]
+    SecondWriter(String),
+    #[error("the {0} directly controls other pods or workloads, whose work a second pod could repeat")]
     Coordinator(ReplicaSetOwner),
     #[error("the pod template can only run on one node")]
     Pinned,
@@ -388,13 +384,18 @@ pub fn select(
     namespace: Option<&ObjectMeta>,
 ) -> Result<SurgeOptIn, NoSurgeReason> {
     let of_namespace = namespace.and_then(|namespace| opt_in(namespace).ok()?);
+    let own = if lifts_guards(owner) {
+        SurgeOptIn::Always
+    } else {
+        SurgeOptIn::Ordinary
+    };
     match (mode, opt_in(owner).ok().flatten(), of_namespace) {
         (SurgeMode::Off, ..) => Err(NoSurgeReason::Off),
-        _ if is_named_on_pod => Ok(SurgeOptIn::Explicit),
+        _ if is_named_on_pod => Ok(own),
         _ if has_other_controller => Err(NoSurgeReason::OtherController),
-        (_, Some(true), _) => Ok(SurgeOptIn::Explicit),
+        (_, Some(true), _) => Ok(own),
         (_, Some(false), _) => Err(NoSurgeReason::OptedOut(kind.kind())),
-        (_, None, Some(true)) => Ok(SurgeOptIn::Inherited),
+        (_, None, Some(true)) => Ok(SurgeOptIn::Ordinary),
         (_, None, Some(false)) => Err(NoSurgeReason::OptedOut("Namespace")),
         (SurgeMode::Annotated, None, None) => Err(NoSurgeReason::NotAnnotated(kind)),
         (SurgeMode::All, None, None) => Ok(SurgeOptIn::Implied),
@@ -469,18 +470,18 @@ pub fn method(
     deployment: &Deployment,
     pod: &PodFacts<'_>,
 ) -> Result<SurgeMethod, NoSurgeReason> {
-    let is_implied = consent == SurgeOptIn::Implied;
+    let is_guarded = consent.is_guarded();
     let obstacle = pod.obstacle.filter(|obstacle| match obstacle {
         // Ignore any obstacle for a single replica: only a surge keeps it serving.
         _ if deployment.replicas == 1 => false,
-        // Surge in spite of the spread if the owner opted in and the PDB needs every replica: a skewed spread is better than a
+        // Surge in spite of the spread if the guards are lifted and the PDB needs every replica: a skewed spread is better than a
         // blocked drain.
-        SchedulingObstacle::Spread => is_implied || !pod.is_needed_by_budget,
-        SchedulingObstacle::SoftSpread => consent.keeps_soft_spread() && !pod.is_needed_by_budget,
+        SchedulingObstacle::Spread => is_guarded || !pod.is_needed_by_budget,
+        SchedulingObstacle::SoftSpread => is_guarded && !pod.is_needed_by_budget,
         SchedulingObstacle::Occupied if pod.is_in_pool => false,
-        // Surge although no node fits now if the owner opted in or set a timeout, or if the PDB needs every replica. It is then
-        // worth waiting for an autoscaler other than Karpenter to add a node.
-        SchedulingObstacle::Occupied => is_implied && !pod.is_needed_by_budget && !deployment.has_own_timeout,
+        // Surge although no node fits now if the guards are lifted, the owner has set a timeout, or the PDB needs every replica.
+        // It is then worth waiting for an autoscaler other than Karpenter to add a node.
+        SchedulingObstacle::Occupied => is_guarded && !pod.is_needed_by_budget && !deployment.has_own_timeout,
     });
     let forbids_second_writer = !pod.allows_second_writer && deployment.max_surge > 0;
     match (
@@ -496,19 +497,19 @@ pub fn method(
         _ if pod.template.is_pinned => Err(NoSurgeReason::Pinned),
         (Some(claim), ..) => Err(NoSurgeReason::ExclusiveClaim(claim.to_owned())),
         _ if forbids_second_writer && let Some(volume) = &pod.template.shared_volume => {
-            Err(NoSurgeReason::SecondWriter(deployment.kind, volume.clone()))
+            Err(NoSurgeReason::SecondWriter(volume.clone()))
         }
-        _ if pod.is_coordinator && consent != SurgeOptIn::Explicit && deployment.max_surge > 0 => {
+        _ if pod.is_coordinator && is_guarded && deployment.max_surge > 0 => {
             Err(NoSurgeReason::Coordinator(deployment.kind))
         }
-        (_, Some(budget), _) if is_implied => Err(NoSurgeReason::BudgetNeverAllows(budget.to_owned())),
-        _ if deployment.max_surge == 0 && is_implied => Err(NoSurgeReason::NoSurge(deployment.kind)),
+        (_, Some(budget), _) if is_guarded => Err(NoSurgeReason::BudgetNeverAllows(budget.to_owned())),
+        _ if deployment.max_surge == 0 && is_guarded => Err(NoSurgeReason::NoSurge(deployment.kind)),
         _ if deployment.max_surge == 0 => Ok(SurgeMethod::Paced),
         _ if pod.is_routed_canary => Err(NoSurgeReason::RoutedCanary),
         (.., Some(budget)) => Err(NoSurgeReason::DoubleCount(budget.to_owned())),
-        // Skip the surge if no node suits the replacement, Karpenter cannot add one, and only `--surge=all` asks for the surge.
-        // An owner who has opted in keeps the surge, because that owner may count on another node autoscaler.
-        _ if !pod.has_schedulable_node && !pod.is_in_pool && is_implied => Err(NoSurgeReason::NoNode),
+        // Skip the surge if no node suits the replacement, and Karpenter cannot add one. An owner who has lifted the guards
+        // keeps the surge, because that owner may count on another node autoscaler.
+        _ if !pod.has_schedulable_node && !pod.is_in_pool && is_guarded => Err(NoSurgeReason::NoNode),
         _ => Ok(obstacle.map_or(SurgeMethod::Surge, SurgeMethod::EvictFirst)),
     }
 }

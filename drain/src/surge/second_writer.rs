@@ -7,16 +7,22 @@ use std::collections::HashSet;
 use k8s_openapi::api::core::v1::{PodSpec, Volume};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::settings::opt_in;
+use super::settings::lifts_guards;
 use crate::local_data::can_have_data;
 
-/// The CSI drivers whose inline volumes are shared file systems. Most others supply secrets, sockets or scratch space.
-const SHARED_FILE_SYSTEMS: [&str; 5] = [
-    "blob.csi.azure.com",
-    "file.csi.azure.com",
-    "gcsfuse.csi.storage.gke.io",
-    "nfs.csi.k8s.io",
-    "smb.csi.k8s.io",
+/// The CSI drivers whose inline volumes are known to serve one pod: they supply secrets, certificates, sockets, images or a
+/// monitoring agent. The volume of any other driver may be a file system that the pods share.
+const SINGLE_POD_DRIVERS: [&str; 10] = [
+    "container-image.csi.k8s.io",
+    "csi.cert-manager.io",
+    "csi.oneagent.dynatrace.com",
+    "csi.sharedresource.openshift.io",
+    "csi.spiffe.io",
+    "csi.vso.hashicorp.com",
+    "image.csi.k8s.io",
+    "k8s.csi.datadoghq.com",
+    "secrets-store.csi.k8s.io",
+    "spiffe.csi.cert-manager.io",
 ];
 
 /// The `maxReplicas` that KEDA gives its HPA if the `ScaledObject` has no `maxReplicaCount`.
@@ -36,27 +42,21 @@ pub(super) fn is_of_keda(hpa: &ObjectMeta) -> bool {
 
 /// Whether somebody has chosen to let this HPA run several replicas.
 ///
-/// A `maxReplicas` that is the default of KEDA or Knative shows no such choice: many people use KEDA only to scale between 0 and
-/// 1. Such a default counts only if the HPA is annotated to opt in to surges.
+/// A `maxReplicas` that is the default of KEDA or Knative shows no such choice: many people use KEDA only to scale
+/// between 0 and 1.
 #[must_use]
 pub fn is_meant_to_scale_out(hpa: &ObjectMeta, max_replicas: usize) -> bool {
     let is_default = max_replicas == UNLIMITED || (is_of_keda(hpa) && max_replicas == KEDA_DEFAULT_MAX);
-    max_replicas > 1 && (!is_default || opt_in(hpa) == Ok(Some(true)))
+    max_replicas > 1 && !is_default
 }
 
-/// Whether the workload's configuration shows that several of its pods may write at once. An opt-in on the Namespace does not
-/// count, since it says nothing about this workload.
+/// Whether the workload's configuration shows that several of its pods may write at once. An ordinary opt-in does not show that:
+/// it is often set on many workloads at a time, without a look at their volumes.
 ///
-/// `is_named_on_pod` says whether the pod itself asks for a surge, by naming Drydock's Deployment interceptor. `scales_out` says
-/// whether the workload's HPA [`is_meant_to_scale_out`].
+/// `scales_out` says whether the workload's HPA [`is_meant_to_scale_out`].
 #[must_use]
-pub fn allows_second_writer(
-    workload: &ObjectMeta,
-    is_named_on_pod: bool,
-    replicas: usize,
-    scales_out: bool,
-) -> bool {
-    replicas > 1 || scales_out || is_named_on_pod || opt_in(workload) == Ok(Some(true))
+pub fn allows_second_writer(workload: &ObjectMeta, replicas: usize, scales_out: bool) -> bool {
+    replicas > 1 || scales_out || lifts_guards(workload)
 }
 
 /// The name of a volume that two pods with this spec can both write to. Init containers count, since the replacement's init
@@ -86,7 +86,7 @@ fn is_shared_and_writable(volume: &Volume) -> bool {
         };
     }
     if let Some(csi) = &volume.csi {
-        return csi.read_only != Some(true) && SHARED_FILE_SYSTEMS.contains(&csi.driver.as_str());
+        return csi.read_only != Some(true) && !SINGLE_POD_DRIVERS.contains(&csi.driver.as_str());
     }
     is_writable!(
         persistent_volume_claim,
@@ -129,8 +129,7 @@ mod tests {
             (&json!({"name": "keda-hpa-web"}), 100, false),
             (&keda, 100, false),
             (&keda, 3, true),
-            (&opted_in, 100, true),
-            (&opted_in, 1, false),
+            (&opted_in, 100, false),
         ] {
             let found = is_meant_to_scale_out(&from_value(hpa.clone()).unwrap(), max_replicas);
             assert_eq!(found, expected, "{hpa} {max_replicas}");
@@ -151,16 +150,15 @@ mod tests {
             ("hostPath", json!({"path": "/var/run/datadog"}), false),
             ("hostPath", json!({"path": "/srv/a", "type": "Socket"}), false),
             ("csi", json!({"driver": "file.csi.azure.com"}), true),
-            ("csi", json!({"driver": "blob.csi.azure.com"}), true),
-            ("csi", json!({"driver": "gcsfuse.csi.storage.gke.io"}), true),
-            ("csi", json!({"driver": "nfs.csi.k8s.io"}), true),
-            ("csi", json!({"driver": "smb.csi.k8s.io"}), true),
+            ("csi", json!({"driver": "unknown.example.com"}), true),
+            ("csi", json!({}), true),
             (
                 "csi",
                 json!({"driver": "smb.csi.k8s.io", "readOnly": true}),
                 false,
             ),
             ("csi", json!({"driver": "secrets-store.csi.k8s.io"}), false),
+            ("csi", json!({"driver": "csi.cert-manager.io"}), false),
             ("ephemeral", json!({}), false),
             ("emptyDir", json!({}), false),
             ("secret", json!({}), false),

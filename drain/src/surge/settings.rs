@@ -9,8 +9,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::annotation;
 
-/// Opts in to surges with `"true"`, or out with `"false"`. Set on a workload, an HPA or a Namespace.
+/// Opts in to surges with `"true"`, or out with `"false"`. Set on a workload, an HPA or a Namespace. On a Deployment or an Argo
+/// Rollout, [`ALWAYS`] also lifts the guards; elsewhere that value means `"true"`.
 pub const SURGE_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge";
+/// The value of [`SURGE_ANNOTATION`] that [lifts the guards](super::SurgeOptIn::Always).
+pub const ALWAYS: &str = "always";
 /// Overrides `--surge-timeout` for one workload or HPA. The leading controller also publishes the flag's value under this key on
 /// its Lease.
 pub const TIMEOUT_ANNOTATION: &str = "evictionrequest.coordination.k8s.io/surge-timeout";
@@ -134,13 +137,26 @@ pub fn misplaced_annotations<'a>(
     misplaced.map(|key| format!("The annotation {key} has no effect in spec.template.metadata. Move it to the workload's own metadata."))
 }
 
-/// The value of [`SURGE_ANNOTATION`].
+/// Whether [`SURGE_ANNOTATION`] opts in or out.
 ///
 /// # Errors
 ///
-/// If it is neither true nor false.
+/// If it is none of true, false and [`ALWAYS`].
 pub fn opt_in(object: &ObjectMeta) -> Result<Option<bool>, InvalidAnnotation> {
-    boolean_annotation(object, SURGE_ANNOTATION)
+    if lifts_guards(object) {
+        return Ok(Some(true));
+    }
+    read(
+        object,
+        SURGE_ANNOTATION,
+        r#""true", "false" or "always""#,
+        boolean,
+    )
+}
+
+/// Whether [`SURGE_ANNOTATION`] is [`ALWAYS`].
+pub(crate) fn lifts_guards(workload: &ObjectMeta) -> bool {
+    annotation(workload, SURGE_ANNOTATION).is_some_and(|text| text.trim().eq_ignore_ascii_case(ALWAYS))
 }
 
 /// The value of an annotation that is true or false.
@@ -148,9 +164,11 @@ pub(crate) fn boolean_annotation(
     object: &ObjectMeta,
     key: &'static str,
 ) -> Result<Option<bool>, InvalidAnnotation> {
-    read(object, key, r#""true" or "false""#, |text| {
-        text.to_ascii_lowercase().parse().ok()
-    })
+    read(object, key, r#""true" or "false""#, boolean)
+}
+
+fn boolean(text: &str) -> Option<bool> {
+    text.to_ascii_lowercase().parse().ok()
 }
 
 /// The value of [`TIMEOUT_ANNOTATION`].

@@ -65,7 +65,7 @@ fn the_pod_overrides_the_deployment_the_namespace_and_the_mode() {
             false,
             "false",
             "",
-            Ok(SurgeOptIn::Explicit),
+            Ok(SurgeOptIn::Ordinary),
         ),
         (
             SurgeMode::Annotated,
@@ -73,7 +73,7 @@ fn the_pod_overrides_the_deployment_the_namespace_and_the_mode() {
             false,
             " True",
             "false",
-            Ok(SurgeOptIn::Explicit),
+            Ok(SurgeOptIn::Ordinary),
         ),
         (
             SurgeMode::Annotated,
@@ -81,7 +81,31 @@ fn the_pod_overrides_the_deployment_the_namespace_and_the_mode() {
             false,
             "yes",
             "true",
-            Ok(SurgeOptIn::Inherited),
+            Ok(SurgeOptIn::Ordinary),
+        ),
+        (
+            SurgeMode::Annotated,
+            false,
+            false,
+            " Always",
+            "false",
+            Ok(SurgeOptIn::Always),
+        ),
+        (
+            SurgeMode::Annotated,
+            true,
+            false,
+            "always",
+            "",
+            Ok(SurgeOptIn::Always),
+        ),
+        (
+            SurgeMode::Annotated,
+            false,
+            false,
+            "",
+            "always",
+            Ok(SurgeOptIn::Ordinary),
         ),
         (SurgeMode::All, false, false, "", "", Ok(SurgeOptIn::Implied)),
         (
@@ -171,24 +195,22 @@ fn a_template_is_pinned_if_it_allows_one_node() {
             template: &deployment.template,
             ..HEALTHY
         };
-        let found = method(SurgeOptIn::Explicit, &deployment, &facts);
+        let found = method(SurgeOptIn::Always, &deployment, &facts);
         assert_eq!(found.err(), is_pinned.then_some(NoSurgeReason::Pinned), "{pod}");
     }
 }
 
 #[test]
-fn opting_in_overrides_only_what_is_a_precaution() {
-    let check = |change: fn(&mut Deployment, &mut PodFacts<'_>),
-                 skip: NoSurgeReason,
-                 explicit: Option<SurgeMethod>| {
-        let (mut deployment, mut pod) = (deployment(&json!({})), HEALTHY);
-        change(&mut deployment, &mut pod);
-        assert_eq!(method(SurgeOptIn::Implied, &deployment, &pod), Err(skip.clone()));
-        assert_eq!(
-            method(SurgeOptIn::Explicit, &deployment, &pod),
-            explicit.ok_or(skip)
-        );
-    };
+fn only_always_lifts_a_guard_and_nothing_lifts_what_is_impossible() {
+    let check =
+        |change: fn(&mut Deployment, &mut PodFacts<'_>), skip: NoSurgeReason, always: Option<SurgeMethod>| {
+            let (mut deployment, mut pod) = (deployment(&json!({})), HEALTHY);
+            change(&mut deployment, &mut pod);
+            for consent in [SurgeOptIn::Implied, SurgeOptIn::Ordinary] {
+                assert_eq!(method(consent, &deployment, &pod), Err(skip.clone()));
+            }
+            assert_eq!(method(SurgeOptIn::Always, &deployment, &pod), always.ok_or(skip));
+        };
     check(|_, pod| pod.is_ready = false, NoSurgeReason::NotReady, None);
     check(
         |_, pod| pod.is_terminating = true,
@@ -224,6 +246,11 @@ fn opting_in_overrides_only_what_is_a_precaution() {
     check(
         |_, pod| pod.never_allowing_budget = Some("b"),
         NoSurgeReason::BudgetNeverAllows("b".into()),
+        Some(SurgeMethod::Surge),
+    );
+    check(
+        |_, pod| pod.is_coordinator = true,
+        NoSurgeReason::Coordinator(ReplicaSetOwner::Deployment),
         Some(SurgeMethod::Surge),
     );
     check(
@@ -274,21 +301,21 @@ fn replicas_that_must_share_a_node_are_pinned() {
 #[test]
 fn an_obstacle_gives_way_where_only_a_surge_helps() {
     use SchedulingObstacle::{Occupied, SoftSpread, Spread};
-    use SurgeOptIn::{Explicit, Implied, Inherited};
+    use SurgeOptIn::{Always, Implied, Ordinary};
     for (obstacle, consent, replicas, is_needed_by_budget, is_surged) in [
         (Spread, Implied, 3, false, false),
-        (Spread, Explicit, 3, false, false),
+        (Spread, Always, 3, false, false),
         (Spread, Implied, 3, true, false),
-        (Spread, Explicit, 3, true, true),
+        (Spread, Always, 3, true, true),
         (Spread, Implied, 1, false, true),
-        (Spread, Inherited, 3, true, true),
+        (Spread, Ordinary, 3, true, false),
         (SoftSpread, Implied, 8, false, false),
-        (SoftSpread, Inherited, 8, false, false),
-        (SoftSpread, Explicit, 8, false, true),
+        (SoftSpread, Ordinary, 8, false, false),
+        (SoftSpread, Always, 8, false, true),
         (SoftSpread, Implied, 8, true, true),
-        (Occupied, Inherited, 3, false, true),
+        (Occupied, Ordinary, 3, false, false),
         (Occupied, Implied, 3, false, false),
-        (Occupied, Explicit, 3, false, true),
+        (Occupied, Always, 3, false, true),
         (Occupied, Implied, 3, true, true),
         (Occupied, Implied, 1, false, true),
     ] {

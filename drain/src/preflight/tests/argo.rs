@@ -39,7 +39,7 @@ fn a_rollout_is_one_workload_and_follows_the_mode_and_its_annotations() {
     canary
         .with("surge", "annotated")
         .finds("?AllReplicas")
-        .says("neither the Rollout nor");
+        .says("the Rollout has not opted in");
     rollout("a")
         .with("rollout.metadata.annotations", json!({SURGE_ANNOTATION: "false"}))
         .finds("?SingleReplica")
@@ -121,8 +121,7 @@ fn an_hpa_that_its_owner_overwrites_is_not_raised_and_the_owner_is_named() {
                 .with("hpa.metadata.annotations", json!({}))
                 .mentions(program)
         );
-        // If the Deployment is surged, the HPA's opt-in gets no warning: that annotation can also allow a second writer to a
-        // volume, so it need not be a mistake.
+        // If the Deployment is surged, the HPA's opt-in gets no warning: the workload stays up all the same.
         let surged = scaled.with("deployment.metadata.annotations", opt_in);
         assert!(!surged.ends("Down Unharmed").mentions(program));
     }

@@ -161,7 +161,7 @@ fn a_rollout_with_several_slots_may_take_all_replicas_at_once() {
     apart("ab").ends_as(&two, "MayGoDown Unharmed");
     let paced = apart("ab").with(
         "deployment.metadata.annotations",
-        json!({SURGE_ANNOTATION: "true"}),
+        json!({SURGE_ANNOTATION: "always"}),
     );
     for (limit, expected) in [("50%", "MayGoDown Unharmed"), ("100%", "MayGoDown MayGoDown")] {
         paced
@@ -378,7 +378,7 @@ fn no_remedy_has_max_unavailable_for_pods_without_a_scale_subresource() {
 #[test]
 fn a_missing_annotation_is_the_cause_only_if_it_would_help() {
     let single = upgraded("a").with("surge", "annotated");
-    assert!(single.mentions("has the annotation"));
+    assert!(single.mentions("has not opted in"));
     for scene in [
         single.with("deployment.spec.strategy.type", "Recreate"),
         single.volume(&json!({})),
@@ -422,7 +422,10 @@ fn a_surge_behind_a_service_needs_a_readiness_probe() {
 
 #[test]
 fn an_assumption_about_the_controller_is_in_the_finding() {
-    let assumed = upgraded("a").with("surge", "annotated").with("assumed", true);
+    let assumed = upgraded("a")
+        .with("drain", json!(["a"]))
+        .with("surge", "annotated")
+        .with("assumed", true);
     assumed.ends("Down MayGoDown").says("may be down");
     assumed.says("This assumes that the controller runs with --surge=annotated.");
 }
@@ -573,7 +576,7 @@ fn the_remedy_for_a_workload_that_goes_down_with_drydock_cures_it() {
     let annotated = |key: &str, value: &str| ("deployment.metadata.annotations", json!({key: value}));
     let strategy = |value: Value| upgraded("a").with("deployment.spec.strategy", value);
     let no_surge = strategy(json!({"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}));
-    let (path, opt_in) = annotated(SURGE_ANNOTATION, "true");
+    let (path, opt_in) = annotated(SURGE_ANNOTATION, "always");
     for (scene, remedy, (path, cure)) in [
         (
             no_surge.clone(),

@@ -21,7 +21,7 @@ fn writer(pods: &str) -> Scene {
 
 #[test]
 fn only_the_workload_itself_consents_to_a_second_writer() {
-    let opt_in = json!({SURGE_ANNOTATION: "true"});
+    let [opt_in, always] = ["true", "always"].map(|value| json!({SURGE_ANNOTATION: value}));
     let hpa = |max: i32| {
         let target = json!({"kind": "Deployment", "name": "web"});
         json!({"metadata": {"namespace": "shop", "annotations": opt_in}, "spec": {"scaleTargetRef": target, "maxReplicas": max}})
@@ -33,15 +33,16 @@ fn only_the_workload_itself_consents_to_a_second_writer() {
     for (path, value, expected) in [
         ("surge", json!("all"), "Down Down"),
         ("surge", json!("annotated"), "Down Down"),
-        ("namespace.metadata.annotations", opt_in.clone(), "Down Down"),
+        ("namespace.metadata.annotations", always.clone(), "Down Down"),
         ("hpa", hpa(1), "Down Down"),
         ("hpa", of_keda, "Down Down"),
         ("hpa", plain_hpa, "Down Unharmed"),
-        ("deployment.metadata.annotations", opt_in.clone(), "Down Unharmed"),
+        ("deployment.metadata.annotations", opt_in.clone(), "Down Down"),
+        ("deployment.metadata.annotations", always.clone(), "Down Unharmed"),
         (
             "pods.0.metadata.annotations",
             json!({LIST_ANNOTATION: DEPLOYMENT_INTERCEPTOR}),
-            "Down Unharmed",
+            "Down Down",
         ),
     ] {
         let is_named = writer("a")
@@ -54,7 +55,7 @@ fn only_the_workload_itself_consents_to_a_second_writer() {
 }
 
 #[test]
-fn the_pdb_of_an_only_writer_blocks_and_its_finding_names_the_opt_in() {
+fn the_pdb_of_an_only_writer_blocks_and_its_finding_names_the_volume() {
     writer("a").says("will be down");
     writer("a").pdb(1, 1).says("stays up while its PDB blocks");
     let upgrade = writer("a").pdb(1, 1).ends("Blocks Blocks").upgrade(0);
@@ -64,7 +65,7 @@ fn the_pdb_of_an_only_writer_blocks_and_its_finding_names_the_opt_in() {
         .unwrap();
     assert_eq!(ours.pdbs, ["web"]);
     assert!(
-        ours.cause.contains("volume named files") && ours.remedy.unwrap().contains(SURGE_ANNOTATION),
+        ours.cause.contains("volume named files") && ours.remedy.unwrap().contains("#lift-the-guards"),
         "{ours:?}"
     );
 }
@@ -101,13 +102,16 @@ fn a_rollout_consents_for_itself_also_with_the_template_of_a_deployment() {
         );
     assert!(rollout.ends("Down Down").mentions("volume named files"));
     rollout
-        .with("rollout.metadata.annotations", json!({SURGE_ANNOTATION: "true"}))
+        .with(
+            "rollout.metadata.annotations",
+            json!({SURGE_ANNOTATION: "always"}),
+        )
         .ends("Down Unharmed");
 }
 
 #[test]
 fn only_the_workload_itself_consents_to_a_second_coordinator() {
-    let opt_in = json!({SURGE_ANNOTATION: "true"});
+    let [opt_in, always] = ["true", "always"].map(|value| json!({SURGE_ANNOTATION: value}));
     let owners = json!([{"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "controller": true}]);
     let child = json!([{"metadata": {"name": "tasks", "namespace": "shop", "ownerReferences": owners}}]);
     let only_a = |pods| {
@@ -131,10 +135,13 @@ fn only_the_workload_itself_consents_to_a_second_coordinator() {
                 .mentions("controls other pods")
         );
         coordinator
-            .with("namespace.metadata.annotations", opt_in.clone())
+            .with("namespace.metadata.annotations", always.clone())
             .ends("Down Down");
         coordinator
             .with("deployment.metadata.annotations", opt_in.clone())
+            .ends("Down Down");
+        coordinator
+            .with("deployment.metadata.annotations", always.clone())
             .ends("Down Unharmed");
     }
     with_worker
@@ -143,7 +150,7 @@ fn only_the_workload_itself_consents_to_a_second_coordinator() {
 
     // The opt-in brings the worker no surge, so nothing opens its PDB.
     let worker = with_worker
-        .with("deployment.metadata.annotations", opt_in)
+        .with("deployment.metadata.annotations", always)
         .with("drain", json!(["b"]));
     worker
         .with("pods.1.metadata.labels.app", "web")

@@ -73,7 +73,7 @@ fn one_replica_per_node_is_evicted_without_waiting() {
         .finds("?NoRoom Paced")
         .says("No replacement starts first: pod anti-affinity");
     apart
-        .with(ANNOTATIONS, json!({SURGE_ANNOTATION: "true"}))
+        .with(ANNOTATIONS, json!({SURGE_ANNOTATION: "always"}))
         .says("waits 30 s");
 }
 
@@ -90,7 +90,7 @@ fn a_hard_spread_is_kept_unless_the_owner_prefers_the_surge() {
     let closed = even.pdb(2, 2);
     closed.finds("!BudgetNever ?NoRoom Protected");
     closed
-        .with(ANNOTATIONS, json!({SURGE_ANNOTATION: "true"}))
+        .with(ANNOTATIONS, json!({SURGE_ANNOTATION: "always"}))
         .finds("?SpreadAtRisk Surged");
 }
 
@@ -153,7 +153,7 @@ fn a_new_node_of_karpenter_does_not_have_the_old_name_in_a_drivers_label() {
 fn replicas_that_were_unready_before_use_up_max_unavailable() {
     let paced = surged("abbb").with(
         ANNOTATIONS,
-        json!({SURGE_ANNOTATION: "true", MAX_SURGE_ANNOTATION: "0"}),
+        json!({SURGE_ANNOTATION: "always", MAX_SURGE_ANNOTATION: "0"}),
     );
     paced.finds("Paced");
     paced
@@ -198,7 +198,7 @@ fn for_a_soft_spread_a_pod_goes_first_only_if_it_can_be_spared() {
         .finds("Protected")
         .says("preferred topology spread");
     even.pdb(2, 2).finds("Surged");
-    let opt_in = json!({SURGE_ANNOTATION: "true"});
+    let opt_in = json!({SURGE_ANNOTATION: "always"});
     even.with("namespace.metadata.annotations", opt_in.clone())
         .finds("Paced");
     even.with("deployment.metadata.annotations", opt_in)
@@ -296,7 +296,7 @@ fn a_last_replica_without_a_pin_stays_only_for_independent_surges() {
     };
     let near =
         json!({"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "zone"}]}});
-    let paced = json!({SURGE_ANNOTATION: "true", MAX_SURGE_ANNOTATION: "0"});
+    let paced = json!({SURGE_ANNOTATION: "always", MAX_SURGE_ANNOTATION: "0"});
     for (scene, expected) in [
         (both.clone(), true),
         (both.with("nodes.1.status.allocatable.pods", "0"), true),

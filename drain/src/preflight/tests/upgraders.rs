@@ -78,7 +78,7 @@ fn a_drainer_that_never_begins_is_not_helped_by_the_bridge() {
 fn aks_is_known_to_refuse_only_a_max_unavailable_of_zero() {
     let closed = upgraded("a").pdb(1, 1).on(AKS).with(
         "deployment.metadata.annotations",
-        json!({SURGE_ANNOTATION: "true"}),
+        json!({SURGE_ANNOTATION: "always"}),
     );
     assert!(
         !json!(closed.upgrade_as(&recommended()))

@@ -21,7 +21,7 @@ async fn surging_without_room(scope: &Scope, marks: Value) -> Result<Value> {
     let full = json!({"status": {"allocatable": {"pods": "1"}, "capacity": {"pods": "1"}}});
     let node = path_of(&scope.add_node(node(&scope.name).with(full)).await?);
     let web = deployment("web", 1)
-        .annotation(SURGE, "true")
+        .annotation(SURGE, "always")
         .annotation(SURGE_TIMEOUT, "10m");
     scope.create(web).await?;
     let web = scope.ready_pods(1).await?.remove(0);

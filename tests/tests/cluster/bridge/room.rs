@@ -29,7 +29,7 @@ async fn add_nodes(scope: &Scope, suffixes: &[&str]) -> Result<()> {
 async fn fill(scope: &Scope, suffixes: &[&str]) -> Result<Vec<Value>> {
     add_nodes(scope, suffixes).await?;
     let container = json!({"name": "main", "image": "main", "resources": {"limits": {GPU: "1"}}});
-    let web = deployment("web", suffixes.len()).annotation(SURGE, "true");
+    let web = deployment("web", suffixes.len()).annotation(SURGE, "always");
     scope
         .create(web.pod_spec(json!({"containers": [container]})))
         .await?;

@@ -1,4 +1,4 @@
-//! A single replica on shared storage, in a Namespace that has opted in.
+//! A single replica on shared storage, that has opted in, as has its Namespace.
 
 use anyhow::{Result, ensure};
 use serde_json::json;
@@ -9,15 +9,15 @@ use crate::fixture::{Build as _, Cluster, SURGE, deployment, name, object, pdb, 
 use crate::plugin::Plugin;
 
 #[tokio::test]
-async fn the_only_writer_of_a_volume_is_surged_only_with_its_own_consent() -> Result<()> {
+async fn the_only_writer_of_a_volume_is_surged_only_if_it_says_always() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let scope = bridged_scope(&cluster, "writer").await?;
-    let opt_in = json!({}).annotation(SURGE, "true");
+    let always = json!({}).annotation(SURGE, "always");
     scope
-        .patch(&scope.path("Namespace", "writer"), opt_in.clone())
+        .patch(&scope.path("Namespace", "writer"), always.clone())
         .await?;
-    let web = deployment("web", 1).pod_spec(json!({
-        "volumes": [{"name": "files", "nfs": {"server": "storage.example.com", "path": "/"}}],
+    let web = deployment("web", 1).annotation(SURGE, "true").pod_spec(json!({
+        "volumes": [{"name": "files", "csi": {"driver": "files.example.com"}}],
         "initContainers": [{"name": "migrate", "image": "main", "volumeMounts": [{"name": "files", "mountPath": "/data"}]}],
     }));
     let first = one_replica(&scope, web).await?;
@@ -44,12 +44,12 @@ async fn the_only_writer_of_a_volume_is_surged_only_with_its_own_consent() -> Re
         .await?;
     ensure!(explained.contains("volume files"), "{explained}");
 
-    // An opt-in reaches a request that is blocked already.
+    // The annotation reaches a request that is blocked already.
     scope.request_eviction(&second).await?;
     scope.shows(&request_of(&second), "volume files").await?;
     assert_eq!(scope.pods().await?.len(), 1);
     let workload = scope.path("Deployment", "web");
-    scope.patch(&workload, opt_in).await?;
+    scope.patch(&workload, always).await?;
     scope.becomes(&request_of(&second), "Evicted").await?;
 
     let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});

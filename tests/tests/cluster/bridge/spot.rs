@@ -38,7 +38,7 @@ async fn all_replicas_leave_in_time(scope_name: &str, taint: Option<&str>) -> Re
     let spot = node(&scope.name).label("eks.amazonaws.com/capacityType", "SPOT");
     let spot = scope.add_node(spot).await?;
     let web = deployment("web", 3)
-        .annotation(SURGE, "true")
+        .annotation(SURGE, "always")
         .annotation(&format!("{SURGE}-timeout"), "10m")
         .pod_spec(json!({"terminationGracePeriodSeconds": 30}));
     scope.create(web).await?;

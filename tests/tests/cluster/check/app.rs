@@ -124,8 +124,8 @@ pub(super) struct App {
     pub(super) replicas: usize,
     pub(super) budget: Option<Budget>,
     pub(super) quirk: Quirk,
-    /// Whether it has the annotation that asks for a surge or, for a StatefulSet, for batches.
-    pub(super) has_opted_in: bool,
+    /// Whether it has `surge: always`, which lifts the guards or, for a StatefulSet, asks for batches.
+    pub(super) is_always: bool,
     /// The newest node when it is created. The replicas of an early workload share a node.
     pub(super) node: usize,
 }
@@ -164,7 +164,7 @@ impl App {
         let mut app = Self {
             name: format!("app{number}"),
             node: quirk.first_node(replicas, random),
-            has_opted_in: false,
+            is_always: false,
             kind,
             replicas,
             budget: None,
@@ -192,7 +192,7 @@ impl App {
             replicas,
             budget,
             quirk,
-            has_opted_in: false,
+            is_always: false,
             node,
         };
         let mut apps = vec![
@@ -251,7 +251,7 @@ impl App {
 
     /// Whether its pods are evicted in batches, each after the replacements of the one before.
     pub(super) fn is_paced(&self) -> bool {
-        self.has_opted_in && (self.kind == "StatefulSet" || self.quirk == Quirk::NoSurge)
+        self.is_always && (self.kind == "StatefulSet" || self.quirk == Quirk::NoSurge)
     }
 
     /// The name of the workload beside which it must run.
@@ -300,8 +300,8 @@ impl App {
             // The prediction for these pods holds however long their surge waits.
             base = base.annotation(&format!("{SURGE}-timeout"), "3s");
         }
-        if self.has_opted_in {
-            base = base.annotation(SURGE, "true");
+        if self.is_always {
+            base = base.annotation(SURGE, "always");
         }
         base
     }

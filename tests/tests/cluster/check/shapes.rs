@@ -5,7 +5,7 @@ use super::app::{App, Budget, NODES, Quirk};
 /// How many shapes a scene has. Consecutive seeds take consecutive rows of [`SHAPES`], so a few seeds cover all.
 pub(super) const PER_SCENE: usize = 8;
 
-/// The kind, the replicas, the quirk, whether the workload opts in, and its PDB.
+/// The kind, the replicas, the quirk, whether the workload has `surge: always`, and its PDB.
 type Shape = (&'static str, usize, Quirk, bool, Option<Budget>);
 
 /// CI plays the first rows, so those wait for no timeout longer than a second.
@@ -70,14 +70,14 @@ pub(super) fn of_seed(seed: u64, random: &mut fastrand::Rng) -> Vec<App> {
     let first = usize::try_from(seed).unwrap_or_default() % SHAPES.len() * PER_SCENE;
     let rows = SHAPES.iter().enumerate().cycle().skip(first).take(PER_SCENE);
     let mut apps = Vec::new();
-    for (row, &(kind, replicas, quirk, has_opted_in, budget)) in rows {
+    for (row, &(kind, replicas, quirk, is_always, budget)) in rows {
         let app = App {
             name: format!("shape{row}"),
             kind,
             replicas,
             budget,
             quirk,
-            has_opted_in,
+            is_always,
             node: quirk.first_node(replicas, random),
         };
         apps.extend((quirk == Quirk::BesidePinned).then(|| App {

@@ -15,7 +15,7 @@ const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
 const RESUMED: &str = "The wait of EvictionHook idle has begun again";
 
 fn surged(replicas: usize) -> Value {
-    deployment(DB, replicas).annotation(SURGE, "true")
+    deployment(DB, replicas).annotation(SURGE, "always")
 }
 
 /// A worker on `NAME-a`. Its replacement cannot be scheduled until [`open`].

@@ -32,7 +32,8 @@ fn objects(case: &str, node: &str) -> Vec<Value> {
     let annotations = match case {
         // No advice scales a Deployment that has opted out of a second instance.
         "every-replica" => json!({}),
-        _ => json!({SURGE: (case == "surge").to_string()}),
+        "surge" => json!({SURGE: "always"}),
+        _ => json!({SURGE: "false"}),
     };
     let (kind, replicas, spec) = match case {
         "comes-back" => (

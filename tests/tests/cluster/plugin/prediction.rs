@@ -29,7 +29,10 @@ fn generate(seed: u64) -> (Vec<Value>, String) {
         let kind =
             ["Deployment", "Deployment", "ReplicaSet", "DaemonSet", "Pod"][usize::from(random.u8(..5))];
         let is_surged = kind == "Deployment" && random.bool();
-        let (mut annotations, mut spec) = (json!({SURGE: is_surged.to_string()}), json!({}));
+        let (mut annotations, mut spec) = (
+            json!({SURGE: if is_surged { "always" } else { "false" }}),
+            json!({}),
+        );
         let room = random.u8(..4);
         if room == 0 || kind == "DaemonSet" {
             spec["nodeSelector"]["spare"] = json!("false");

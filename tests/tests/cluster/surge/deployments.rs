@@ -75,9 +75,9 @@ async fn a_pod_that_matches_no_node_is_evicted_without_a_surge() -> Result<()> {
 #[tokio::test]
 async fn a_replacement_that_finds_no_room_times_out() -> Result<()> {
     let (_cluster, app) = concurrent("no-room").await?;
-    // Only an opt-in waits for a node to be added.
+    // Only `always` waits for a node to be added.
     let pod = app
-        .deploy(deployment("web", 1).annotation(SURGE, "true"))
+        .deploy(deployment("web", 1).annotation(SURGE, "always"))
         .await?
         .remove(0);
     tokio::try_join!(

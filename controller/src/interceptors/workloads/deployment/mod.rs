@@ -216,9 +216,8 @@ impl ReplicaSetSurgeFacts {
             .map(|(constraints, pod)| stores.topology(constraints, pod, workload.pods.values()))
             .unwrap_or_default();
         let host = next.and_then(|pod| stores.node_of(pod));
-        let keeps_soft_spread = next.is_some_and(|pod| {
-            opt_in(cluster, identity(deployment), pod).is_ok_and(SurgeOptIn::keeps_soft_spread)
-        });
+        let keeps_soft_spread = next
+            .is_some_and(|pod| opt_in(cluster, identity(deployment), pod).is_ok_and(SurgeOptIn::is_guarded));
         Self {
             has_schedulable_node: constraints
                 .filter(|_| view.needs_node())
@@ -267,7 +266,6 @@ fn method(
         exclusive_claim: cluster.exclusive_claim(pod.namespace(), template),
         allows_second_writer: surge::allows_second_writer(
             &deployment.metadata,
-            is_named(pod, DEPLOYMENT_INTERCEPTOR),
             deployment.facts.replicas,
             autoscaler.is_some_and(|hpa| surge::is_meant_to_scale_out(&hpa.metadata, hpa.facts.max_replicas)),
         ),

@@ -27,7 +27,7 @@ pub(super) struct View<'a> {
     /// Whether the source's pods have a `DoNotSchedule` topology spread constraint.
     pub(super) has_spread: bool,
     /// Whether the pods have a `ScheduleAnyway` topology spread that is worth waiting for: it affects where a replacement is
-    /// scheduled, the workload has not opted in to surges explicitly, and no waiting pod has a deadline.
+    /// scheduled, the workload has not lifted the guards, and no waiting pod has a deadline.
     pub(super) awaits_soft_spread: bool,
     /// Whether the PDB allows a disruption now.
     pub(super) budget_allows: bool,

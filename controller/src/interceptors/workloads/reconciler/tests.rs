@@ -164,7 +164,7 @@ async fn a_single_writer_is_surged_only_if_its_own_hpa_is_meant_to_scale_out() {
         (owned_by("ScaledObject", "web"), own, 100, false),
         (json!({"name": "keda-hpa-web"}), own, 100, false),
         (owned_by("ScaledObject", "web"), own, 5, true),
-        (opted_in, own, 100, true),
+        (opted_in, own, 100, false),
     ] {
         let hpa = autoscaler(&metadata, target, max_replicas);
         let cluster = cluster(web(false), &[&of_operator, &hpa]);
@@ -173,19 +173,23 @@ async fn a_single_writer_is_surged_only_if_its_own_hpa_is_meant_to_scale_out() {
 }
 
 #[tokio::test]
-async fn a_single_writer_is_surged_only_if_its_deployment_or_pod_opts_in() {
+async fn a_single_writer_is_surged_only_if_its_deployment_says_always() {
     let named = json!({"evictionInterceptors": [{"name": DEPLOYMENT_INTERCEPTOR}]});
     for (change, expected) in [
         (json!({}), false),
         (
-            json!({"namespaces": {"shop": {"metadata": annotated("true")}}}),
+            json!({"namespaces": {"shop": {"metadata": annotated("always")}}}),
             false,
         ),
         (
             json!({"deployments": {"web": {"metadata": annotated("true")}}}),
+            false,
+        ),
+        (
+            json!({"deployments": {"web": {"metadata": annotated("always")}}}),
             true,
         ),
-        (json!({"pods": {"old": {"spec": named}}}), true),
+        (json!({"pods": {"old": {"spec": named}}}), false),
         // A read-only mount in the Deployment's template does not help: the replacement gets the ReplicaSet's template.
         (json!({"deployments": web(true)["deployments"]}), false),
     ] {
@@ -336,11 +340,12 @@ fn coordinated() -> [Value; 4] {
 }
 
 #[tokio::test]
-async fn a_coordinator_is_evicted_at_once_unless_it_opts_in_itself() {
-    let inherited = json!({"namespaces": {"shop": {"metadata": annotated("true")}}});
-    let opted_in = json!({"deployments": {"web": {"metadata": annotated("true")}}});
+async fn a_coordinator_is_evicted_at_once_unless_it_says_always() {
+    let inherited = json!({"namespaces": {"shop": {"metadata": annotated("always")}}});
+    let [ordinary, always] =
+        ["true", "always"].map(|value| json!({"deployments": {"web": {"metadata": annotated(value)}}}));
     for workers in coordinated() {
-        for consent in [&json!({}), &inherited] {
+        for consent in [&json!({}), &inherited, &ordinary] {
             let cluster = cluster(web(true), &[&workers, consent]);
             let plan = plan(&deployment::INTERCEPTOR, &cluster, &["old"]);
             let verdict = &plan.verdicts["old"];
@@ -355,7 +360,7 @@ async fn a_coordinator_is_evicted_at_once_unless_it_opts_in_itself() {
         assert!(
             adds_pod(
                 &deployment::INTERCEPTOR,
-                &cluster(web(true), &[&workers, &opted_in])
+                &cluster(web(true), &[&workers, &always])
             ),
             "{workers}"
         );

@@ -52,7 +52,7 @@ fn is_never_worse(scene: &Scene, kubectl: &Outcome, drydock: &Outcome) -> Result
     ensure!(drydock.lowest >= lowest, "fewer replicas during the drain");
     ensure!(drydock.ready >= kubectl.ready, "fewer replicas after the drain");
     // A skew must buy something that kubectl did not get.
-    let moves_blocked_pod = scene.opts_in && drydock.ready_on_drained < kubectl.ready_on_drained;
+    let moves_blocked_pod = scene.lifts_guards && drydock.ready_on_drained < kubectl.ready_on_drained;
     let prevents_outage = kubectl.guaranteed == 0;
     let is_worth_it = (moves_blocked_pod && drydock.lowest >= drydock.ready_before)
         || (prevents_outage && drydock.lowest > 0 && drydock.ready > kubectl.ready);
@@ -212,7 +212,7 @@ async fn drydock_is_never_worse_than_kubectl_drain() -> Result<()> {
         (
             "host-port",
             Scene {
-                opts_in: true,
+                lifts_guards: true,
                 ..Scene::new(Rule::HostPort, 3, &[0, 1, 2], &[0])
             },
         ),

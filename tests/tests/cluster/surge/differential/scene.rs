@@ -94,7 +94,7 @@ pub(super) struct Scene {
     pub(super) rollout: Rollout,
     /// Whether the last replica is in `CrashLoopBackOff`.
     pub(super) has_failing_replica: bool,
-    pub(super) opts_in: bool,
+    pub(super) lifts_guards: bool,
     pub(super) max_surge: Option<&'static str>,
 }
 
@@ -112,7 +112,7 @@ impl Scene {
             pdbs: Vec::new(),
             rollout: Rollout::Complete,
             has_failing_replica: false,
-            opts_in: false,
+            lifts_guards: false,
             max_surge: None,
         }
     }
@@ -164,7 +164,7 @@ impl Scene {
                 _ => Rollout::Complete,
             },
             has_failing_replica: replicas > 1 && random.u8(..8) == 0,
-            opts_in: random.u8(..4) == 0,
+            lifts_guards: random.u8(..4) == 0,
             max_surge: (random.u8(..4) == 0).then_some("100%"),
             ..Self::new(rule, nodes, &placement, &drained)
         };
@@ -188,7 +188,7 @@ impl Scene {
             let placement: Vec<_> = (0..random.usize(1..=3)).map(|replica| replica % 2).collect();
             Self {
                 app,
-                opts_in: any.opts_in,
+                lifts_guards: any.opts_in,
                 max_surge: any.max_surge,
                 ..Self::new(Rule::None, any.nodes, &placement, &any.drained)
             }
@@ -246,7 +246,7 @@ impl Scene {
             },
         });
         let annotations = json!({
-            SURGE: self.opts_in.then_some("true"),
+            SURGE: self.lifts_guards.then_some("always"),
             "evictionrequest.coordination.k8s.io/max-surge": self.max_surge,
         });
         // Otherwise the rollout would delete pods, and other ones in each twin.

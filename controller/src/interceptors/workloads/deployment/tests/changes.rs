@@ -2,7 +2,7 @@
 
 use drydock_client::reason::Reason;
 use drydock_drain::hooks::EvictionRank;
-use drydock_drain::surge::{NoSurgeReason, ReplicaSetOwner, SurgeMethod};
+use drydock_drain::surge::{NoSurgeReason, SurgeMethod};
 use serde_json::json;
 
 use super::super::decide::decide;
@@ -43,7 +43,7 @@ fn denied(replicas: usize) -> World {
 }
 
 fn second_writer() -> NoSurgeReason {
-    NoSurgeReason::SecondWriter(ReplicaSetOwner::Deployment, "data".to_owned())
+    NoSurgeReason::SecondWriter("data".to_owned())
 }
 
 #[test]
