@@ -1,8 +1,8 @@
 //! Keeps Cluster Autoscaler from adding nodes for the pods of a node that it is removing.
 //!
 //! The autoscaler counts such pods as pending until they terminate. So while a pod on that node has an unfinished
-//! EvictionRequest, Drydock annotates the pod with a [very long scale-up delay](scale_up_delay). DaemonSet pods, terminating pods
-//! and finished pods are left alone.
+//! EvictionRequest that [may delay the autoscaler's eviction](may_delay_others), Drydock annotates the pod with a [very long
+//! scale-up delay](scale_up_delay). DaemonSet pods, terminating pods and finished pods are left alone.
 //!
 //! The delay is not limited to pods whose replacement starts before their eviction, since the autoscaler may fail to find
 //! capacity for any pod of the node.
@@ -20,6 +20,7 @@ use serde_json::Value;
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
+use crate::integrations::lookup::may_delay_others;
 use crate::registry::{Register, Registry};
 use crate::runtime::api::merge_patch;
 use crate::runtime::informer::{ObjectKey, key_of};
@@ -91,7 +92,10 @@ fn correction(stores: &Stores, pod: &Pod) -> Option<Value> {
         return None;
     }
     let node = stores.node_of(pod);
-    let is_wanted = node.as_deref().is_some_and(is_scaled_down) && stores.open_request_of(pod).is_some();
+    let is_wanted = node.as_deref().is_some_and(is_scaled_down)
+        && stores
+            .open_request_of(pod)
+            .is_some_and(|request| may_delay_others(&request));
     match (scale_up_delay::is_raised(&pod.metadata), is_wanted) {
         (false, true) => Some(scale_up_delay::raise(&pod.metadata)),
         (true, false) => Some(scale_up_delay::restore(&pod.metadata)),

@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
+use drydock_client::evictionrequest::{EVICTION_BRIDGE_REQUESTER, EvictionRequest};
 use drydock_drain::agent;
+use drydock_drain::node_drain::deadlines::delays_eviction;
 use drydock_drain::pods::is_application_interceptor;
 use drydock_machinery::interceptors::TooManyInterceptors;
 use drydock_machinery::names::AllowedNames;
@@ -30,6 +32,19 @@ pub enum PredictedInterceptors {
     /// The pod can be evicted only together with its pod group. Its request would be canceled, unless a NodeMaintenance is among
     /// the requesters.
     Grouped,
+}
+
+/// Whether another program's eviction may have to wait because of this request: the request lists an interceptor that delays
+/// evictions, or the bridge (our eviction webhook) has made it. False for a maintenance's request of a pod without interceptors.
+#[must_use]
+pub fn may_delay_others(request: &EvictionRequest) -> bool {
+    let mut targets = request
+        .status
+        .iter()
+        .flat_map(|status| &status.target_interceptors);
+    let mut requesters = request.spec.requesters.iter();
+    targets.any(|target| delays_eviction(&target.name))
+        || requesters.any(|one| one.name == EVICTION_BRIDGE_REQUESTER)
 }
 
 /// Finds a pod's interceptors, from the same sources as the EvictionRequest controller.

@@ -13,7 +13,9 @@ use drydock_client::evictionrequest::{
 };
 use drydock_connect::objects::{Api, is_placeholder};
 use drydock_drain::hooks::calls_or_runs_job;
-use drydock_machinery::interceptors::{Declarations, resolve_with_hooks};
+use drydock_machinery::interceptors::{
+    Declarations, declares_interceptors, is_misspelled_key, resolve_with_hooks,
+};
 pub use drydock_machinery::interceptors::{RuleSource, TooManyInterceptors};
 use drydock_machinery::names::AllowedNames;
 use kube::api::ListParams;
@@ -268,6 +270,17 @@ impl InterceptorOrderer {
 #[must_use]
 pub fn is_named(pod: &Pod, name: &str) -> bool {
     declarations(pod).names(name)
+}
+
+/// Whether the pod's spec or annotations name any interceptor, or try to. A responder counts only if it is built in.
+#[must_use]
+pub fn names_any(pod: &Pod) -> bool {
+    let mut declared = declarations(pod);
+    declared.keep_responders(|_| false);
+    let mut keys = declared.annotations.keys();
+    !declared.eviction_interceptors.is_empty()
+        || !declared.eviction_responders.is_empty()
+        || keys.any(|key| declares_interceptors(key) || is_misspelled_key(key))
 }
 
 fn declarations(pod: &Pod) -> Declarations<'_> {

@@ -17,7 +17,7 @@ use super::verdict::{InterceptorVerdict, PassReason, by_prediction};
 use super::{Bridge, ReviewedEviction, name_of};
 use crate::cache::context::Context;
 use crate::cache::pod::Pod;
-use crate::integrations::lookup::{InterceptorFinder, PredictedInterceptors};
+use crate::integrations::lookup::{InterceptorFinder, PredictedInterceptors, may_delay_others};
 use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::last_checks::{
     CurrentDrain, EvictionOrder, EvictorFacts, InterceptorLookup, LastCheckFacts, LastChecks,
@@ -59,6 +59,8 @@ impl Bridge {
                 reads.until,
             )
             .await;
+        // The checks assume that a neighbor waits if its interceptors cannot be read in time.
+        let stay = stay.filter(|_| self.may_have_to_wait(eviction.pod));
         drain.deadlines.stays_because = stay.as_ref().map(LeavesLast::cause);
         drain.deadlines.is_unpinned = stay.as_ref().map_or(stored.is_unpinned, |stay| {
             !stay.pin.as_ref().is_some_and(NodePin::is_known)
@@ -94,7 +96,9 @@ impl Bridge {
         let request = eviction
             .request
             .filter(|_| *verdict == InterceptorVerdict::Pass(PassReason::Done));
-        if let Ok(facts) = timeout_at(reads.until, observe(request)).await {
+        if let Ok(mut facts) = timeout_at(reads.until, observe(request)).await {
+            // A request without interceptors, as from a maintenance, has no progress that a restore could have undone.
+            facts.is_catching_up &= request.is_some_and(may_delay_others);
             return facts;
         }
         reads.failed_read = Some(format!("pod {} could not be read in time", name_of(eviction.pod)));

@@ -11,6 +11,7 @@
 //! | --- | --- |
 //! | receive a review | [`endpoint`], [`review`] |
 //! | gather facts | the pod and its node ([`observe`]), the node's drain ([`drains`]), the facts for the last [`checks`] |
+//! | in doubt | reject only where somebody has asked for [`protection`] |
 //! | detect outages | of drydock-apiserver ([`server`]), of the controller's leader ([`leaderless`]) |
 //! | decide, in pure functions | [`verdict`] of the interceptors, [`deadline`], [`replicas`], then [`mod@decide`] |
 //! | write | the pod's request ([`requests`]), the node's [`record`] of eviction attempts, the [`log`] |
@@ -38,6 +39,7 @@ pub mod metrics;
 mod observe;
 mod outcomes;
 mod own_pods;
+mod protection;
 mod record;
 pub mod register;
 mod replicas;
@@ -251,9 +253,8 @@ impl Bridge {
         let pod = match pod {
             Ok(pod) => pod,
             Err(pass) => {
-                return Ok(self
-                    .reject_after_failed_read(review, &reads)
-                    .unwrap_or(allow(pass)));
+                let later = self.reject_after_failed_read(review, &reads);
+                return Ok(later.filter(|_| self.may_delay(review)).unwrap_or(allow(pass)));
             }
         };
         let request = self.context.stores.request_of(&pod);
@@ -323,7 +324,10 @@ impl Bridge {
         // Ignore a failed read if the drainer is listed in `unprotected_managers`. Such a drainer does not retry, so a rejection
         // would fail its drain.
         let may_retry = drain.as_ref().is_none_or(|drain| drain.unprotected_by.is_none());
-        if may_retry && let Some(later) = self.reject_after_failed_read(review, &reads) {
+        if may_retry
+            && let Some(later) = self.reject_after_failed_read(review, &reads)
+            && self.may_have_to_wait(pod)
+        {
             return Ok(later);
         }
         let dependent = self.pod_needing_daemon_set(pod, drain.as_ref(), &reads).await;

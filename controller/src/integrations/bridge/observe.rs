@@ -3,7 +3,8 @@
 //!
 //! A drainer such as `kubectl drain` cordons and evicts within milliseconds, faster than the caches may follow. So the bridge
 //! reads a pod or a node from kube-apiserver where a stale cache is likely to admit the eviction wrongly. If such a read fails or
-//! is slow, the bridge normally rejects the eviction until the caches have had time to catch up, and then decides from them.
+//! is slow, and the pod [may have to wait](super::protection), the bridge rejects the eviction until the caches have had time to
+//! catch up, and then decides from them.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use kube::api::ListParams;
 use tokio::time::{Instant, timeout_at};
 
 use super::review::{Answer, EvictionReview, retry_later};
-use super::verdict::{InterceptorVerdict, by_prediction, by_request, passes_anyway};
+use super::verdict::{InterceptorVerdict, PassReason, by_prediction, by_request, passes_anyway};
 use super::{Bridge, FAIL_OPEN_TIMEOUT, Reply};
 use crate::cache::pod::Pod;
 use crate::integrations::lookup::PredictedInterceptors;
@@ -166,10 +167,19 @@ impl Bridge {
         request: Option<&EvictionRequest>,
         reads: &ReviewReads,
     ) -> InterceptorVerdict {
-        let stores = &self.context.stores;
         if let Some(verdict) = request.and_then(by_request) {
             return verdict;
         }
+        match self.predicted_verdict(pod, reads).await {
+            verdict if verdict.is_in_doubt() && !self.may_be_protected(pod) => {
+                InterceptorVerdict::Pass(PassReason::NoInterceptors)
+            }
+            verdict => verdict,
+        }
+    }
+
+    async fn predicted_verdict(&self, pod: &Arc<Pod>, reads: &ReviewReads) -> InterceptorVerdict {
+        let stores = &self.context.stores;
         let verdict = self.declared_verdict(pod, reads).await;
         if !matches!(verdict, InterceptorVerdict::Pass(_)) || !stores.may_lack_owners() {
             return verdict;

@@ -19,6 +19,7 @@ use crate::integrations::temporary_requests::EvictionAttempt;
 use crate::runtime::informer::{Change, Store};
 use crate::runtime::listener::Peer;
 
+mod defaults;
 mod drains;
 mod leaves_last;
 mod outages;

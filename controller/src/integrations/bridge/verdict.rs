@@ -76,6 +76,17 @@ pub(super) enum InterceptorVerdict {
     Reject(String),
 }
 
+impl InterceptorVerdict {
+    /// Whether the eviction would be rejected, although it is not known to wait for anything.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        match self {
+            Self::Pass(_) => false,
+            Self::Wait(wait) => wait.pending.is_empty() && wait.blocker.is_none(),
+            Self::Reject(_) => true,
+        }
+    }
+}
+
 /// What a delayed eviction waits for: interceptors that are not done yet, or one of the last checks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct InterceptorWait {

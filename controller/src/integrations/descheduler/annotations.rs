@@ -5,9 +5,9 @@
 //! the pod also has [`EVICTION_IN_PROGRESS`], the descheduler counts the pod against its limits, even after a restart, and does
 //! not evict the pod again.
 //!
-//! A pod gets both annotations while its unfinished EvictionRequest ("request") is blocked, or lists an interceptor that delays
-//! the eviction. `--descheduler-annotations=none` turns that off. A terminating pod is not changed. Annotations that others have
-//! set are left unchanged.
+//! A pod gets both annotations while its unfinished EvictionRequest ("request") lists an interceptor that delays the eviction,
+//! or is blocked before it can list any. `--descheduler-annotations=none` turns that off. A pod that only its PDB blocks is not
+//! changed, since the bridge does not delay its eviction. Neither is a terminating pod, or an annotation that others have set.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ const FIELD_MANAGER: &str = "drydock-descheduling";
 pub enum Annotated {
     /// No pods; annotations that Drydock has set are removed.
     None,
-    /// Pods whose request is intercepted or blocked.
+    /// Pods whose request is intercepted.
     Requested,
     /// Also `request-evict-only` in advance on pods whose interceptors can delay an eviction, so that the descheduler treats even
     /// the first eviction of such a pod as in progress.
@@ -135,10 +135,11 @@ fn wanted(pod: &Pod, request: Option<&EvictionRequest>) -> DeschedulerAnnotation
         let status = request.status.as_ref();
         let mut targets = status.iter().flat_map(|status| &status.target_interceptors);
         let mut conditions = status.iter().flat_map(|status| &status.conditions);
+        let has_unknown_interceptors = targets.clone().next().is_none()
+            && conditions.any(|condition| condition.type_ == BLOCKED && condition.status == "True");
         !request.is_finished()
             && request.aborted_at().is_none()
-            && (targets.any(|target| delays_eviction(&target.name))
-                || conditions.any(|condition| condition.type_ == BLOCKED && condition.status == "True"))
+            && (has_unknown_interceptors || targets.any(|target| delays_eviction(&target.name)))
     });
     let is_wanted = takes_time && !pod.is_terminal();
     DeschedulerAnnotations {
@@ -309,9 +310,11 @@ mod tests {
         let bare = json!({});
         for (pod, request, expected) in [
             (&bare, intercepted(), both.clone()),
-            // A pod without interceptors gets the annotations only if its request is blocked.
+            // A pod without interceptors gets no annotations, unless a fault may hide them.
             (&bare, plain("Other"), None),
-            (&bare, plain("Blocked"), both.clone()),
+            (&bare, plain("Blocked"), None),
+            (&bare, Some(request(&[], "Other")), None),
+            (&bare, Some(request(&[], "Blocked")), both.clone()),
             (&ours, intercepted(), None),
             (&ours, plain("Canceled"), none.clone()),
             (&ours, None, none.clone()),

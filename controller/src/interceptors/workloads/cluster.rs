@@ -63,6 +63,10 @@ impl<F: WorkloadFacts> WatchedKind<F> {
             .unwrap_or_default()
     }
 
+    pub(super) fn has_opt_in(&self, namespace: &str) -> bool {
+        self.in_namespace(namespace).iter().any(|one| one.has_opted_in())
+    }
+
     /// The object of this kind that controls the pod directly, if any.
     pub(super) fn of(&self, pod: &Pod) -> Option<Arc<Slim<F>>> {
         self.get(&Key::of_controller(pod)?)

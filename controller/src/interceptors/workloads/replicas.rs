@@ -16,7 +16,7 @@ use kube::api::ObjectMeta;
 use super::cluster::WorkloadCaches;
 use super::objects::{Slim, WorkloadFacts};
 use super::surge_result::SurgeResult;
-use super::{deployment, hpa, statefulset};
+use super::{deployment, hpa, replicaset, statefulset};
 use crate::cache::index::Key;
 use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
@@ -140,6 +140,34 @@ impl WorkloadLookup {
         .filter(|one| (one.applies)(cluster, pod) || is_named(pod, one.declaration.name))
         .map(|one| one.declaration.name)
         .collect()
+    }
+
+    /// Whether the pod's workload has opted in. While the cache lacks that workload, any opt-in in the namespace counts.
+    pub(crate) fn may_have_opted_in(&self, pod: &Pod) -> bool {
+        let Some(cluster) = self.0.get() else {
+            return false;
+        };
+        let is_cached = |key: Key| cluster.owner(&key).is_some() || cluster.stateful_sets.get(&key).is_some();
+        let lacks_workload = || {
+            matches!(pod.controller_owner(), Some(("ReplicaSet" | "StatefulSet", _)))
+                && !cluster.owners(pod).any(is_cached)
+        };
+        !self.interceptors(pod).is_empty()
+            || (replicaset::INTERCEPTOR.applies)(cluster, pod)
+            || (lacks_workload() && self.has_opt_in(pod.namespace()))
+    }
+
+    /// Whether `--surge=all`, the Namespace or anything in it opts in. A ReplicaSet has the annotations of its Deployment or Argo
+    /// Rollout, so it shows the opt-in of an owner that is not cached.
+    pub(crate) fn has_opt_in(&self, namespace: &str) -> bool {
+        self.0.get().is_some_and(|cluster| {
+            deployment::needs_no_annotation(cluster, namespace)
+                || cluster.deployments.has_opt_in(namespace)
+                || cluster.rollouts.has_opt_in(namespace)
+                || cluster.replica_sets.has_opt_in(namespace)
+                || cluster.stateful_sets.has_opt_in(namespace)
+                || cluster.autoscalers.has_opt_in(namespace)
+        })
     }
 
     /// Whether this interceptor may block the pod's eviction until a new pod is ready: the pod's own replacement, or that of an

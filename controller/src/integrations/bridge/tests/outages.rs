@@ -13,7 +13,7 @@ use crate::runtime::recovery::WatchImportance;
 
 /// Returns a bridge whose calls with this HTTP method take `delay`, the count of such calls that have ended, and its clock. Calls
 /// to the path of the node `one` are not delayed.
-fn slow(
+pub(super) fn slow(
     stores: Stores,
     method: &'static str,
     delay: Duration,
@@ -298,7 +298,11 @@ async fn without_the_server_each_ready_replacement_lets_one_detached_pod_without
 
 #[tokio::test(start_paused = true)]
 async fn while_a_new_kind_is_listed_the_process_stays_ready_and_the_pods_of_replica_sets_wait() {
-    for (kind, expected) in [("ReplicaSet", "refused"), ("StatefulSet", "no_interceptors")] {
+    for (kind, surge, expected) in [
+        ("ReplicaSet", "all", "refused"),
+        ("ReplicaSet", "annotated", "no_interceptors"),
+        ("StatefulSet", "all", "no_interceptors"),
+    ] {
         let stores = on_cordoned_node(stores(&replica(kind, 1, "one"), None));
         let (_, unlisted) = crate::cache::stores::Informers::new();
         // This store stands for a new kind, which counted as empty while its CRD was missing.
@@ -309,7 +313,10 @@ async fn while_a_new_kind_is_listed_the_process_stays_ready_and_the_pods_of_repl
             .unwrap()
             .push(Arc::new(unlisted.namespaces));
         assert_eq!(stores.not_ready(Duration::ZERO), None);
-        let (bridge, _, _) = bridge(stores, answers);
+        let (mut bridge, _, _) = bridge(stores.clone(), answers);
+        let new_kind = stores.registered.lock().unwrap().pop().unwrap();
+        relists::relisting(&mut bridge, surge);
+        *stores.registered.lock().unwrap() = vec![new_kind];
         assert_eq!(outcome(&bridge, &json!({})).await, expected);
     }
 }
@@ -406,7 +413,10 @@ async fn a_server_that_throttles_every_write_holds_evictions_for_five_minutes() 
 #[tokio::test(start_paused = true)]
 async fn no_error_of_a_starting_kube_apiserver_says_that_a_pod_is_gone() {
     for (code, reason) in [(403, "Forbidden"), (404, "NotFound"), (500, "InternalError")] {
-        let (bridge, _, _) = bridge(empty_stores(), move |_| failure(code, reason, "no", json!({})));
+        let other = all(&[&intercepted(), &json!({"metadata": {"name": "other"}})]);
+        let (bridge, _, _) = bridge(stores(&other, None), move |_| {
+            failure(code, reason, "no", json!({}))
+        });
         assert_eq!(outcome(&bridge, &json!({})).await, "refused", "{code}");
     }
 }

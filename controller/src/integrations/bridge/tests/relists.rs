@@ -36,7 +36,7 @@ fn with_owners(call: &ReceivedRequest) -> (u16, Value) {
 }
 
 /// Gives the bridge the workload interceptors, whose caches are empty and are being relisted.
-fn relisting(bridge: &mut Bridge, surge: &str) -> Registry {
+pub(super) fn relisting(bridge: &mut Bridge, surge: &str) -> Registry {
     let mut registry = crate::fixtures::registry(&bridge.clients);
     registry.context = Arc::clone(&bridge.context);
     let flags = Flags::augment_args(clap::Command::new("test")).get_matches_from(["test", "--surge", surge]);
@@ -49,6 +49,7 @@ fn relisting(bridge: &mut Bridge, surge: &str) -> Registry {
         watch.state().listing();
     }
     (bridge.lookup, bridge.options.mode) = (InterceptorFinder::new(&mut registry), Mode::Drains);
+    bridge.workloads = registry.shared();
     registry
 }
 

@@ -117,6 +117,13 @@ fn applies(cluster: &WorkloadCaches, pod: &Pod) -> bool {
         }
 }
 
+/// Whether a Deployment of this namespace is surged without an opt-in of its own.
+pub(super) fn needs_no_annotation(cluster: &WorkloadCaches, namespace: &str) -> bool {
+    let namespace = cluster.context.stores.namespaces.get("", namespace);
+    let namespace = namespace.as_ref().map(|namespace| &namespace.metadata);
+    surge::select(cluster.mode, false, false, identity(&Slim::default()), namespace).is_ok()
+}
+
 fn report_annotations(cluster: &WorkloadCaches, pod: &Pod) {
     if !has_replica_set(pod) {
         return;
