@@ -140,12 +140,12 @@ impl Drainer {
         }
     }
 
-    /// What the chart needs for it besides its defaults. Every plot needs surges, and some have Ansible. The deadline is [`LIMIT`].
+    /// What the chart needs for it besides its defaults. Some plots have Ansible. The deadline is [`LIMIT`].
     pub(crate) fn chart_values(self) -> &'static [&'static str] {
         if self == Self::Limited {
-            &["surge.mode=all", "drainers/ansible.yaml", "bridge.deadline=45s"]
+            &["drainers/ansible.yaml", "bridge.deadline=45s"]
         } else {
-            &["surge.mode=all", "drainers/ansible.yaml"]
+            &["drainers/ansible.yaml"]
         }
     }
 
@@ -278,6 +278,7 @@ impl Plot {
             targets,
             room: Room::Plenty,
             apps: apps.collect(),
+            opts_in: true,
             has_gate: false,
             disruption: if drainer.is_drydock() {
                 Disruption::Drain

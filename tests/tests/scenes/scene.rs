@@ -22,6 +22,8 @@ pub(crate) struct Scene {
     pub(crate) targets: usize,
     pub(crate) room: Room,
     pub(crate) apps: Vec<App>,
+    /// Whether the Deployments have the annotation that opts in to surges.
+    pub(crate) opts_in: bool,
     /// Whether the controller has `--daemonset-gate`.
     pub(crate) has_gate: bool,
     pub(crate) disruption: Disruption,
@@ -139,7 +141,7 @@ pub(crate) enum Strategy {
     Surge,
     NoSurge,
     Recreate,
-    /// It could be surged, but a story annotates it or its Namespace.
+    /// It could be surged, but does not opt in.
     OptedOut,
 }
 
@@ -268,6 +270,7 @@ impl Scene {
                 nodes.min(targets)
             },
             room,
+            opts_in: true,
             has_gate: !(has_daemon_set && one_in(random, 3)),
             apps,
             disruption,

@@ -52,6 +52,7 @@ fn workload_of(scene: &Scene, app: &App, port: u16) -> Value {
     let of_kind = |kind| workload(kind, app.name, app.replicas());
     let workload = match app.kind {
         Kind::Deployment(strategy) => {
+            let opt_in = (scene.opts_in && strategy != Strategy::OptedOut).then_some("true");
             let strategy = match strategy {
                 Strategy::Surge | Strategy::OptedOut => Value::Null,
                 Strategy::NoSurge => json!({"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}),
@@ -61,7 +62,7 @@ fn workload_of(scene: &Scene, app: &App, port: u16) -> Value {
             let timeout = (!scene.fits_replacements()).then_some("6s");
             of_kind("Deployment")
                 .spec(json!({"strategy": strategy}))
-                .with(json!({"metadata": {"annotations": {format!("{SURGE}-timeout"): timeout}}}))
+                .with(json!({"metadata": {"annotations": {SURGE: opt_in, format!("{SURGE}-timeout"): timeout}}}))
         }
         Kind::StatefulSet => of_kind("StatefulSet").spec(json!({"podManagementPolicy": "Parallel"})),
         Kind::DaemonSet => of_kind("DaemonSet"),

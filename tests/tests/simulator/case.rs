@@ -20,7 +20,7 @@ use crate::runtime::simulate;
 use crate::scenes::findings::Findings;
 use crate::scenes::plot::{Change, Drainer, Plot};
 use crate::scenes::scene::{Action, App, Kind};
-use crate::scenes::story::{Rule, Story, tell};
+use crate::scenes::story::{Rule, Story, defaults, tell};
 use crate::scenes::tally::Tally;
 use crate::scenes::twins::comparison::compare;
 use crate::stage::Stage;
@@ -35,6 +35,8 @@ const MARK: &str = "outcome: ";
 const HUNG: Duration = Duration::from_mins(10);
 /// The most plays in which the story of a limit must reach its excuse.
 const CHANCES: u64 = 16;
+/// The further values of the chart for a story in which nothing opts in.
+const DEFAULTS: &[&str] = &[];
 
 #[derive(Debug, Clone)]
 pub(crate) enum Case {
@@ -69,20 +71,28 @@ impl fmt::Display for Case {
 }
 
 impl Case {
-    /// The story of a seed, and its twins unless they need Jobs or an outage of the server, which are not simulated.
+    /// The story of a seed in which nothing opts in.
+    pub(crate) fn defaults(seed: u64) -> Self {
+        Self::Story(format!("{}{seed}", defaults::PREFIX))
+    }
+
+    /// Both stories of a seed, and its twins unless they need Jobs or an outage of the server, which are not simulated.
     pub(crate) fn all_of(seed: u64) -> impl Iterator<Item = Self> {
         let plot = Plot::draw(seed);
         let has_job = |app: &App| {
             matches!(app.kind, Kind::Job { .. }) || app.hooks.iter().any(|hook| hook.action == Action::Job)
         };
         let is_simulated = plot.change != Change::AbsentServer && !plot.scene.apps.iter().any(has_job);
-        std::iter::once(Self::Story(seed.to_string())).chain(is_simulated.then_some(Self::Twins(seed)))
+        [Self::Story(seed.to_string()), Self::defaults(seed)]
+            .into_iter()
+            .chain(is_simulated.then_some(Self::Twins(seed)))
     }
 
     /// The simpler forms of a story keep its seed.
     fn seed(&self) -> u64 {
         match self {
             Self::Story(path) => path
+                .trim_start_matches(defaults::PREFIX)
                 .split('/')
                 .next()
                 .and_then(|seed| seed.parse().ok())
@@ -102,7 +112,9 @@ impl Case {
         let story = Story::find(path)?;
         let told = Box::pin(tell(stage, "n", &story, async |fault| stage.inject(fault).await)).await?;
         let mut findings = told.findings;
-        if findings.violations.is_empty() {
+        if story.has_defaults() {
+            findings.add(std::mem::take(&mut lock(&stage.network.front.settings).interference).judge());
+        } else if findings.violations.is_empty() {
             let noise = stage.rests().await.err().map(|error| error.to_string());
             findings.expect(Rule::RestIsQuiet, noise.is_none(), &noise.unwrap_or_default());
         }
@@ -165,9 +177,16 @@ pub(crate) struct Launcher {
 
 impl Launcher {
     pub(crate) async fn new() -> Result<Self> {
+        Self::with(&[]).await
+    }
+
+    /// Every case gets these values of the chart too.
+    pub(crate) async fn with(more: &[&str]) -> Result<Self> {
         let mut charts = Vec::new();
-        for values in [Drainer::Patient, Drainer::Limited].map(Drainer::chart_values) {
-            charts.push((values, ChartDefaults::describe(values).await?.to_string()));
+        let of_plots = [Drainer::Patient, Drainer::Limited].map(Drainer::chart_values);
+        for values in of_plots.into_iter().chain([DEFAULTS]) {
+            let chart = ChartDefaults::describe(&[values, more].concat()).await?;
+            charts.push((values, chart.to_string()));
         }
         Ok(Self { charts })
     }
@@ -198,7 +217,8 @@ impl Launcher {
     async fn launch(&self, case: &Case, seed: u64) -> Result<Outcome> {
         let values = match case {
             Case::Twins(seed) => Plot::draw(*seed).drainer.chart_values(),
-            Case::Story(_) | Case::OldAge => &[],
+            Case::Story(path) if Story::find(path)?.has_defaults() => DEFAULTS,
+            Case::Story(_) | Case::OldAge => Drainer::Patient.chart_values(),
         };
         let (_, chart) = self
             .charts

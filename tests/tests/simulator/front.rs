@@ -22,6 +22,7 @@ use serde_json::{Map, Value, json};
 use tokio::time::{sleep, timeout};
 use tower::BoxError;
 
+use crate::defaults::Interference;
 use crate::evictions::Eviction;
 use crate::fixture::{Build as _, name, now, path, pod};
 use crate::leases::Leases;
@@ -42,10 +43,10 @@ pub(crate) type Reply = Response<UnsyncBoxBody<Bytes, BoxError>>;
 /// What a path names. The parts that it lacks are empty.
 #[derive(Clone, Copy)]
 pub(crate) struct Target<'a> {
-    namespace: &'a str,
+    pub(crate) namespace: &'a str,
     pub(crate) resource: &'a str,
     name: &'a str,
-    subresource: &'a str,
+    pub(crate) subresource: &'a str,
 }
 
 impl<'a> Target<'a> {
@@ -115,6 +116,7 @@ pub(crate) struct Settings {
     pub(crate) is_away: bool,
     /// Of the rules that only the simulator can check.
     pub(crate) findings: Findings,
+    pub(crate) interference: Interference,
     /// The namespace in which creating a request is slow.
     pub(crate) slow: Option<String>,
     /// By namespace, how many pods its quota allows.
@@ -170,6 +172,9 @@ impl Front {
         let (target, body) = (Target::of(uri.path()), || {
             serde_json::from_slice::<Value>(&bytes).unwrap_or_default()
         });
+        if user == CONTROLLER {
+            lock(&self.settings).interference.called(&method, &uri);
+        }
         if let Some(reply) = self.intercept(&method, target, body) {
             return reply;
         }
@@ -398,7 +403,7 @@ impl Front {
             "userInfo": {"username": header("impersonate-user").next().unwrap_or(ADMIN), "groups": groups},
         }});
         let endpoint = fastrand::choice(lock(&self.settings).service.endpoints.values()).cloned();
-        let rejection = match &endpoint {
+        let response = match &endpoint {
             Some(Endpoint { port, ended, .. }) => ended
                 .run_until_cancelled(self.call_webhook(port, &review))
                 .await
@@ -409,6 +414,8 @@ impl Front {
             lock(&self.settings),
             eviction["deleteOptions"]["preconditions"]["uid"].as_str(),
         );
+        settings.interference.reviewed(target.name, response.as_ref());
+        let rejection = response.as_ref().and_then(rejection);
         if settings.service.reviewed(
             pod.unwrap_or_default(),
             endpoint.map(|one| one.replica),
@@ -422,7 +429,8 @@ impl Front {
         rejection
     }
 
-    async fn call_webhook(&self, port: &Caller, review: &Value) -> Option<Reply> {
+    /// The bridge's response, unless the call fails.
+    async fn call_webhook(&self, port: &Caller, review: &Value) -> Option<Value> {
         let path = self.webhook["clientConfig"]["service"]["path"].as_str()?;
         let patience = Duration::from_secs(self.webhook["timeoutSeconds"].as_u64()?);
         let answer = timeout(patience, port.post(path, review))
@@ -431,9 +439,13 @@ impl Front {
             .ok()?
             .json()
             .ok()?;
-        let status = (answer["response"]["allowed"] == false).then_some(&answer["response"]["status"])?;
-        let text = |member: &str| status[member].as_str().unwrap_or_default();
-        let code = status["code"].as_u64().and_then(|code| code.try_into().ok());
-        Some(failure(code.unwrap_or(400), text("reason"), text("message")))
+        answer.get("response").cloned()
     }
+}
+
+fn rejection(response: &Value) -> Option<Reply> {
+    let status = (response["allowed"] == false).then_some(&response["status"])?;
+    let text = |member: &str| status[member].as_str().unwrap_or_default();
+    let code = status["code"].as_u64().and_then(|code| code.try_into().ok());
+    Some(failure(code.unwrap_or(400), text("reason"), text("message")))
 }

@@ -95,6 +95,8 @@ fn a_line_needs_a_seed_one_of_its_checks_and_a_cause() {
         "17 Panic A race.",
         "17 NoLongerDown A race.",
         "0..20 BudgetHolds A race.",
+        // What goes wrong with the defaults is fixed, and never listed.
+        "defaults-17 NoRejection A race.",
         "hook_blocks BudgetHolds A race.",
     ] {
         assert!(Known::parse(line).is_err(), "{line}");

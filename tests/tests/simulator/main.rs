@@ -18,6 +18,7 @@
 )]
 
 mod case;
+mod defaults;
 mod evictions;
 mod front;
 mod known;
@@ -60,8 +61,9 @@ use anyhow::{Context as _, Result, ensure};
 use self::case::{Case, Launcher};
 use self::scenes::scene::parse_seeds;
 use self::scenes::story::NAMED;
+use self::scenes::story::defaults::PREFIX;
 
-/// The seeds of the search, as in `3,200..400`.
+/// The seeds of the search, as in `3,200..400`. `defaults-0..5000` plays only their stories in which nothing opts in.
 const SEEDS: &str = "DRYDOCK_SIMULATOR_SEEDS";
 /// One case to print instead of a search.
 const SEED: &str = "DRYDOCK_SIMULATOR_SEED";
@@ -76,6 +78,22 @@ async fn the_named_stories_keep_the_rules() -> Result<()> {
         .map(|(name, _)| Case::Story((*name).to_owned()))
         .collect();
     search::search(&launcher, &cases, None).await
+}
+
+#[tokio::test]
+async fn surging_every_deployment_breaks_each_rule_of_the_defaults() -> Result<()> {
+    let launcher = Launcher::with(&["surge.mode=all"]).await?;
+    let mut verdicts = String::new();
+    for name in ["defaults_leave_a_drain_alone", "defaults_without_a_server"] {
+        verdicts += &launcher.run(&name.parse()?).await?.verdict;
+    }
+    for rule in defaults::DefaultsRule::ALL {
+        ensure!(
+            verdicts.contains(&format!("{rule:?}:")),
+            "{rule:?} held:\n{verdicts}"
+        );
+    }
+    Ok(())
 }
 
 #[tokio::test]
@@ -115,8 +133,13 @@ fn seeds_keep_the_rules() -> Result<()> {
         if let Some(case) = variable(SEED) {
             return search::explain(&launcher, case.parse().context(SEED)?).await;
         }
-        let seeds = parse_seeds(variable(SEEDS).as_deref().unwrap_or("0..200")).context(SEEDS)?;
-        let cases: Vec<_> = seeds.into_iter().flat_map(Case::all_of).collect();
+        let text = variable(SEEDS).unwrap_or_else(|| "0..200".to_owned());
+        let seeds = parse_seeds(text.trim_start_matches(PREFIX)).context(SEEDS)?;
+        let cases: Vec<_> = if text.starts_with(PREFIX) {
+            seeds.into_iter().map(Case::defaults).collect()
+        } else {
+            seeds.into_iter().flat_map(Case::all_of).collect()
+        };
         search::search(&launcher, &cases, variable(RECORD).as_deref().map(Path::new)).await
     })
 }

@@ -88,7 +88,8 @@ impl Network {
                 let until = Instant::now() + Duration::from_secs(seconds);
                 self.begin(fault, until);
                 sleep_until(until).await;
-                lock(&self.front.settings).is_away = false;
+                let mut settings = lock(&self.front.settings);
+                (settings.is_away, settings.interference.has_outage) = (false, false);
                 self.trouble.send_replace(None);
             }
         }
@@ -98,6 +99,7 @@ impl Network {
         let (mut settings, mut conditions) = (lock(&self.front.settings), lock(&self.conditions));
         conditions.leader = settings.leases.leader().map(str::to_owned);
         conditions.excuses_exit |= !matches!(fault, Fault::Relist { .. } | Fault::Gone { .. });
+        settings.interference.has_outage = true;
         settings.is_away = matches!(fault, Fault::Away { .. });
         if let Fault::Broken { calls, .. } = fault {
             settings

@@ -9,9 +9,10 @@ use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
 
 use crate::case::{Case, Launcher, Outcome, rule_of};
+use crate::defaults::DefaultsRule;
 use crate::evictions;
 use crate::known::{self, Known};
-use crate::scenes::story::{Rule, Story};
+use crate::scenes::story::{Rule, Story, defaults};
 use crate::scenes::tally::Tally;
 use crate::scenes::twins::checks::Check;
 
@@ -61,7 +62,13 @@ pub(crate) async fn search(launcher: &Launcher, cases: &[Case], record: Option<&
         }
     }
     eprintln!("\nStories\n{stories}");
-    let mut unused = stories.unused(Rule::ALL);
+    let mut unused = stories.unused(&DefaultsRule::ALL);
+    if cases
+        .iter()
+        .any(|case| !case.to_string().starts_with(defaults::PREFIX))
+    {
+        unused.extend(stories.unused(Rule::ALL));
+    }
     if cases.iter().any(|case| matches!(case, Case::Twins(_))) {
         eprintln!("Twins\n{twins}");
         unused.extend(twins.unused(&Check::ALL));

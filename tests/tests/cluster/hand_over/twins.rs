@@ -171,7 +171,7 @@ async fn stories_keep_the_rules() -> Result<()> {
     let stories = names.split(',').map(|name| Ok((name, Story::find(name)?)));
     let stories: Vec<_> = stories.collect::<Result<_>>().context(STORIES)?;
     let stage = Box::pin(Stage::new()).await?;
-    let installed = install(&stage, &[]).await?;
+    let installed = install(&stage, Drainer::Patient.chart_values()).await?;
     let told = stream::iter(stories.iter().enumerate()).map(async |(index, (name, story))| {
         let told = Box::pin(tell(&stage, &format!("story-{index}"), story, async |_| Ok(()))).await?;
         remove(&told.scope).await?;

@@ -11,7 +11,7 @@ use crate::scenes::scene::{
     pick,
 };
 
-const RESOURCES: [&str; 6] = [
+pub(super) const RESOURCES: [&str; 6] = [
     "pods",
     "nodes",
     "evictionrequests",
@@ -44,7 +44,7 @@ struct Author {
     has_tasks: bool,
 }
 
-fn any<T: Copy>(random: &mut Rng, all: &[T]) -> T {
+pub(super) fn any<T: Copy>(random: &mut Rng, all: &[T]) -> T {
     all[random.usize(..all.len())]
 }
 

@@ -2,8 +2,9 @@
 //!
 //! A seed [`draw`]s one, and [`named`] has those that are written out. [`tell`] plays it. Meanwhile [`waits`] checks that no pod waits
 //! in vain, and afterwards [`rules`] judges the history and [`report`] what Drydock says of it.
-//! A story that fails is shrunk through its [`simpler`] forms.
+//! A story that fails is shrunk through its [`simpler`] forms. Each seed also has a form in which nothing opts in: see [`defaults`].
 
+pub(crate) mod defaults;
 mod draw;
 mod facts;
 mod mishaps;
@@ -80,7 +81,8 @@ enum Act {
         app: &'static str,
         replicas: usize,
     },
-    /// Sets one of the surge's annotations, by its name without the prefix: on the app, or else on the Namespace.
+    /// Sets one of the surge's annotations, by its name without the prefix: on the app, or else on the Namespace. An empty value
+    /// removes it.
     Annotate(Option<&'static str>, &'static str, &'static str),
     Fault(Fault),
     /// What a named story expects by now: the node has so many pods.
@@ -181,29 +183,35 @@ pub(crate) enum Calls {
     All,
 }
 
+impl Act {
+    fn is_outage(&self) -> bool {
+        use Fault::{Away, Broken, Gone, Relist, Slow};
+        matches!(
+            self,
+            Self::Fault(Away { .. } | Slow { .. } | Relist { .. } | Broken { .. } | Gone { .. })
+        )
+    }
+}
+
 impl Story {
     /// Whether it has a fault of the control plane, which only the simulator injects.
     pub(crate) fn has_outage(&self) -> bool {
-        use Fault::{Away, Broken, Gone, Relist, Slow};
-        self.acts.iter().any(|(_, act)| {
-            matches!(
-                act,
-                Act::Fault(Away { .. } | Slow { .. } | Relist { .. } | Broken { .. } | Gone { .. })
-            )
-        })
+        self.acts.iter().any(|(_, act)| act.is_outage())
     }
 
-    /// The story of a name or a seed. Each `/N` after that chooses one of its simpler forms.
+    /// The story of a name, a seed, or a seed after `defaults-`. Each `/N` after that chooses one of its simpler forms.
     pub(crate) fn find(path: &str) -> Result<Self> {
         let mut parts = path.split('/');
         let first = parts.next().unwrap_or_default();
-        let story = match NAMED.iter().find(|(name, _)| *name == first) {
-            Some((_, story)) => story(),
-            None => Self::draw(
-                first
-                    .parse()
-                    .with_context(|| format!("{first} is no seed or name of a story"))?,
-            ),
+        let seed = |text: &str| {
+            text.parse()
+                .with_context(|| format!("{first} is no seed or name of a story"))
+        };
+        let named = NAMED.iter().find(|(name, _)| *name == first);
+        let story = match (named, first.strip_prefix(defaults::PREFIX)) {
+            (Some((_, story)), _) => story(),
+            (None, Some(rest)) => Self::draw_defaults(seed(rest)?),
+            (None, None) => Self::draw(seed(first)?),
         };
         parts.try_fold(story, |story, part| {
             let simpler = story.simpler().into_iter().nth(part.parse()?);

@@ -9,7 +9,7 @@ use drydock_tests::clients::eventually;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::facts::{Drained, Facts, Period};
 use super::waits::{REACTION, Watcher};
@@ -75,6 +75,10 @@ pub(crate) async fn tell(
     );
     let narrator = Narrator::new(story, trial, facts, true);
     let script = async {
+        if story.has_defaults() {
+            let acts = timeout(story.length(), Box::pin(narrator.perform_all(&inject)));
+            return acts.await.unwrap_or(Ok(()));
+        }
         let whole = async {
             Box::pin(narrator.perform_all(&inject)).await?;
             Box::pin(narrator.end()).await
@@ -86,7 +90,11 @@ pub(crate) async fn tell(
     };
     let played = Box::pin(play(trial, Box::pin(script))).await;
     let timeline = trial.history.print(&[]);
-    let mut findings = rules::judge(trial, &facts.borrow());
+    let mut findings = if story.has_defaults() {
+        Findings::default()
+    } else {
+        rules::judge(trial, &facts.borrow())
+    };
     findings.add(facts.take().findings);
     played.map_err(|error| error.context(timeline.clone()))?;
     Ok(Told {
@@ -308,7 +316,8 @@ impl<'a> Narrator<'a> {
 
     async fn annotate(&self, app: Option<&str>, name: &str, value: &str) -> Result<()> {
         let scope = &self.trial.scope;
-        let patch = json!({}).annotation(&format!("evictionrequest.coordination.k8s.io/{name}"), value);
+        let key = format!("evictionrequest.coordination.k8s.io/{name}");
+        let patch = json!({"metadata": {"annotations": {key: (!value.is_empty()).then_some(value)}}});
         match app {
             Some(app) => self.patch_app(app, patch).await,
             None => scope

@@ -1,5 +1,6 @@
 //! The stories that CI plays.
 
+mod defaults;
 mod hand_overs;
 mod limits;
 mod neighbors;
@@ -40,6 +41,12 @@ pub(crate) const NAMED: &[Named] = named![
     promises::namespace_opts_out,
     promises::namespace_opts_in_and_sets_the_pace,
     promises::surge_outlasts_the_autoscaler,
+    defaults::defaults_leave_a_drain_alone,
+    defaults::defaults_without_a_server,
+    defaults::defaults_without_a_leader,
+    defaults::defaults_while_the_controller_is_cut_off,
+    defaults::defaults_while_calls_are_slow,
+    defaults::defaults_beside_a_blocked_maintenance,
     outages::kube_apiserver_is_away_for_a_minute,
     outages::kube_apiserver_is_away_for_five_minutes,
     outages::kube_apiserver_is_slow,
@@ -176,6 +183,7 @@ pub(crate) fn scene(room: Room, apps: Vec<App>) -> Scene {
         targets: 1,
         room,
         apps,
+        opts_in: true,
         has_gate: false,
         disruption: Disruption::Drain,
         twist: None,

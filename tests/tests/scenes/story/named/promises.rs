@@ -182,6 +182,7 @@ pub(super) fn namespace_opts_in_and_sets_the_pace() -> Story {
         },
     )
     .with(0, Act::Annotate(None, "surge", "true"))
+    .with(0, Act::Annotate(Some("web"), "surge", ""))
     .with(0, Act::Annotate(None, "max-surge", "100%"))
     .with(0, Act::Annotate(Some("cache"), "surge", "false"))
 }
