@@ -63,16 +63,14 @@ kubectl_drain n3 --pod-selector app 2>&1 | tee "$CLUSTER/drain.log"
 is_empty n3
 kubectl uncordon n3
 
-step "The Deployment that has not opted in was evicted as without Drydock, and only that one was down"
-eventually 60 is_settled plain
+step "The Deployment that has not opted in left last, without a surge, and only that one was down"
 kill "${observers[@]}"
-grep -q 'evicting pods/"single-.*Eviction triggered evacuation' "$CLUSTER/drain.log"
-fails grep 'evicting pods/"plain-' "$CLUSTER/drain.log"
-prints "" kubectl get er -l app=plain -o name
+grep -q '"single-.*waiting for its replacement' "$CLUSTER/drain.log"
+grep -q '"plain-.*last replica' "$CLUSTER/drain.log"
 # The old pod was terminating before its replacement existed.
 prints "$old" awk -v old="$old" '$1 != old || $2 != "<none>" { print $1; exit }' "$CLUSTER/plain.log"
-echo "plain: $(grep -cvx 200 "$CLUSTER/plain.requests") of $(wc -l <"$CLUSTER/plain.requests") requests failed."
-eventually 60 prints plain reported_down
+echo "plain: $(grep -cvx 200 "$CLUSTER/plain.requests") of $(wc -l <"$CLUSTER/plain.requests") requests failed during the drain."
+eventually 60 mentions '^plain( still)?$' reported_down
 show kubectl drydock report
 kubectl delete deployments,services,pods -l app=plain
 

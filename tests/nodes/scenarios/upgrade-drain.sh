@@ -33,17 +33,18 @@ mentions bridge.enabled fails helm upgrade drydock deploy/chart -n drydock-syste
 upgrade_drydock --set image.tag=
 eventually 120 runs_no_released_image
 
-step "One surge goes on; the other pod leaves as without Drydock"
-eventually 120 is_empty n1 -l app=plain
-prints opted surged_apps
+step "One surge goes on; the other is undone, and its pod waits to leave last"
+eventually 120 prints opted surged_apps
+eventually 60 is_settled plain
+eventually 60 grep '"plain-.*last replica' "$CLUSTER/drain.log"
 is_running "$pod"
 
 step "The drain ends"
 open_gates opted
-open_gates plain
 wait $drainer
 is_empty n1
 for app in opted plain; do eventually 60 is_settled $app; done
+open_gates plain
 were_replaced opted 1
 no_request_failed
 kubectl uncordon n1
