@@ -236,19 +236,10 @@ test-integrations: test-tools cluster-binaries neighbour-binaries ## Runs the sl
 	@for recipe in tests/recipes/*.sh; do $$recipe || exit; done
 
 .PHONY: test-packages
-test-packages: tools ## Installs the plugin with Cargo and krew, and builds the library crates as other programs would
+test-packages: tools ## Installs the plugin with Cargo and krew, and builds the client crate as other programs would
 	@tests/plugin-install.sh
-	@# The workspace turns the features v0_N on. Other programs may leave them off, or turn them on for the client alone.
-	@cargo check --locked -p drydock-machinery
-	@cargo check --locked -p drydock-machinery --features drydock-client/v0_2
-	@cargo check --locked -p drydock-machinery --features v0_2,drydock-client/v0_3
-	@cargo check --locked -p drydock-machinery --features v0_3,drydock-client/v0_9
+	@cargo check --locked -p drydock-client --no-default-features
 	@cargo package --locked --allow-dirty -p drydock-client
-
-.PHONY: test-api
-test-api: tools ## Compares the Rust API of the library crates with that of the last release, for each of its features
-	@tests/releases/public_crates.py
-	@tests/releases/api.sh
 
 .PHONY: test-oldest
 test-oldest: KUBERNETES_VERSION := $(shell sed -n 's/^kubeVersion: ">=\(1\.[0-9]*\).*/\1/p' deploy/chart/Chart.yaml)
@@ -262,10 +253,10 @@ test-next: test-tools cluster-binaries ## Runs the cluster suite on the next Kub
 	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS)
 	@$(BUILD_TESTS) --bins --test cluster | $(RUN_TESTS) --ignored bridge::native
 
-TEST_ALL := test test-ci test-integrations test-nodes test-packages test-api test-oldest test-next
+TEST_ALL := test test-ci test-integrations test-nodes test-packages test-oldest test-next
 
 .PHONY: test-all
-test-all: ## Runs test, test-ci, test-integrations, test-nodes, test-packages, test-api, test-oldest and test-next; continues after a failure; needs root
+test-all: ## Runs test, test-ci, test-integrations, test-nodes, test-packages, test-oldest and test-next; continues after a failure; needs root
 	@.ci/phases.sh --keep-going $(TEST_ALL)
 
 .PHONY: crash

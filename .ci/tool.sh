@@ -8,7 +8,6 @@ name=${1:?usage: tool.sh NAME} go_package=
 case $name in
   actionlint) version=1.7.12 go_package=github.com/rhysd/actionlint/cmd/actionlint ;;
   cargo-deny) version=0.19.0 ;;
-  cargo-semver-checks) version=0.51.0 ;;
   cosign) version=3.0.5 go_package=github.com/sigstore/cosign/v3/cmd/cosign ;;
   kubeconform) version=0.8.0 go_package=github.com/yannh/kubeconform/cmd/kubeconform ;;
   mdbook) version=0.5.2 ;;

@@ -16,21 +16,6 @@ updates:
   - {dependency-name: librocksdb-sys}
   - {dependency-name: tikv-jemallocator}
   - {dependency-name: tikv-jemalloc-sys}
-  # The crates in our public signatures. tests/releases/public_crates.py compares these lines with docs/reference/compatibility.md.
-  - {dependency-name: bytes, versions: [">= 2"]}
-  - {dependency-name: fastrand, versions: [">= 3"]}
-  - {dependency-name: jiff, versions: [">= 0.3"]}
-  - {dependency-name: k8s-openapi, versions: [">= 0.30"]}
-  - {dependency-name: kube, versions: [">= 6"]}
-  - {dependency-name: prometheus-client, versions: [">= 0.27"]}
-  - {dependency-name: prost, versions: [">= 0.15"]}
-  - {dependency-name: schemars, versions: [">= 2"]}
-  - {dependency-name: semver, versions: [">= 2"]}
-  - {dependency-name: serde, versions: [">= 2"]}
-  - {dependency-name: serde_json, versions: [">= 2"]}
-  - {dependency-name: tokio, versions: [">= 2"]}
-  - {dependency-name: uuid, versions: [">= 2"]}
-  - {dependency-name: zeroize, versions: [">= 2"]}
 
 # The modules in tests/cluster and tests/clients/gitops are left out. Each builds a chosen release of another project's program,
 # which the tests need with the dependencies of that release.

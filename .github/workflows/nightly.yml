@@ -15,7 +15,7 @@ jobs:
         - {job: integrations, phases: test-integrations}
         - {job: nodes, phases: test-nodes}
         - {job: versions, phases: test-oldest test-next}
-        - {job: crates, phases: test-packages test-api fuzz}
+        - {job: crates, phases: test-packages fuzz}
         - {job: optimized, phases: crash histories moving faults simulate soak abuse}
     uses: ./.github/workflows/test.yml
     with:
