@@ -194,11 +194,7 @@ async fn names(before: &[String], resources: &[Resource]) -> Result<Vec<(String,
         let found: Vec<Value> = match resource {
             Resource::Namespaces => session.list_as::<Namespace, _>(None, all).await?,
             Resource::NodeMaintenances => session.list_as::<NodeMaintenance, _>(None, all).await?,
-            // Ignore a failure: an older Drydock does not serve NodeRollouts.
-            Resource::NodeRollouts => session
-                .list_as::<NodeRollout, _>(None, all)
-                .await
-                .unwrap_or_default(),
+            Resource::NodeRollouts => session.list_as::<NodeRollout, _>(None, all).await?,
             Resource::Nodes => session.list_as::<Node, _>(None, all).await?,
             Resource::Pods => session.list_as::<Pod, _>(Some(session.namespace()), all).await?,
         };

@@ -23,7 +23,7 @@ pub enum ExitStatus {
     NotFound = 3,
     /// The user is not authenticated or lacks a permission, or the dump that `check` reads is incomplete.
     Forbidden = 4,
-    /// Drydock is not installed in the cluster, its server is unavailable, or it is too old for rollouts.
+    /// Drydock is not installed in the cluster, or its server is unavailable.
     NotInstalled = 5,
     /// A wait has timed out: `--timeout` has passed, or the controller has not carried out a change in time.
     TimedOut = 6,
@@ -107,11 +107,6 @@ pub enum Error {
     /// Drydock's API is registered, but its server is unavailable: a call got a 503, or discovery came from the stand-in.
     #[error("Drydock is installed, and its server is not available: {0}")]
     NotAvailable(String),
-    /// Drydock's server is of a version without NodeRollouts.
-    #[error(
-        "this cluster's Drydock is too old for rollouts: it does not serve noderollouts. Upgrade it: see docs/install/upgrade.md"
-    )]
-    NoRollouts,
     /// An object does not exist, or a selector matches nothing.
     #[error("{0}")]
     NotFound(String),
@@ -230,7 +225,7 @@ impl Error {
             Self::WaitEnded { cause, .. } => cause.exit_status(),
             Self::Usage(_) => ExitStatus::Usage,
             Self::Kubeconfig(_) | Self::Unreachable(_) | Self::NoResponse(_) => ExitStatus::Unreachable,
-            Self::NotInstalled | Self::NotAvailable(_) | Self::NoRollouts => ExitStatus::NotInstalled,
+            Self::NotInstalled | Self::NotAvailable(_) => ExitStatus::NotInstalled,
             Self::NotFound(_) | Self::NoLongerServed { code: 404, .. } => ExitStatus::NotFound,
             Self::Forbidden(_)
             | Self::Unauthorized(_)

@@ -31,7 +31,7 @@ use super::read::list_nodes;
 use super::rehearsal::{self, SurgeSettings};
 use super::tolerant_reader::TolerantReader;
 use super::{bridge_probe, installation, report};
-use crate::api::{ApiKind, Session, is_served, optional};
+use crate::api::{ApiKind, Session, optional};
 use crate::args::{DoctorFlags, Format};
 use crate::concurrent::try_flat;
 use crate::controller::{CONTROLLER, ControllerLiveness};
@@ -209,8 +209,8 @@ async fn liveness(session: &Session, namespace: Option<&str>, clock: &dyn Clock)
 async fn api_and_hooks(session: &Session) -> (Read<()>, Read<Vec<EvictionHook>>, Read<Vec<HookFailure>>) {
     let api = session.discovery().await;
     let hooks = match &api {
-        Ok(discovery) if is_served::<EvictionHook>(discovery) => session.all(None).await,
-        _ => Ok(Vec::new()),
+        Ok(_) => session.all(None).await,
+        Err(_) => Ok(Vec::new()),
     };
     let failures = hook_failures(session, hooks.as_deref().unwrap_or_default()).await;
     (api.map(drop), hooks, failures)

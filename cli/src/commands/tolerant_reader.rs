@@ -23,7 +23,7 @@ use kube::api::ListParams;
 use serde::Deserialize;
 
 use super::installation;
-use crate::api::{ApiKind, DRYDOCK, Session, is_served};
+use crate::api::{ApiKind, Session, is_served};
 use crate::concurrent::try_flat;
 use crate::doctor::{DEFAULT_NAMESPACE, WEBHOOK};
 use crate::error::Error;
@@ -144,12 +144,8 @@ impl<'a> TolerantReader<'a> {
         .await
     }
 
-    /// Lists the EvictionHooks. Checks discovery first: an older Drydock does not serve them, and its RBAC roles do not cover
-    /// them, so the list would fail with 403.
+    /// Lists the EvictionHooks.
     pub(super) async fn hooks(&self, namespaces: &BTreeSet<&str>) -> Result<Vec<EvictionHook>, Error> {
-        if namespaces.is_empty() || !is_served::<EvictionHook>(&self.session.get_path(DRYDOCK).await?) {
-            return Ok(Vec::new());
-        }
         self.within("EvictionHooks", namespaces).await
     }
 
@@ -280,19 +276,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn hooks_are_missed_only_where_the_server_has_the_kind() {
-        for (resource, code, unread) in [
-            ("nodemaintenances", 404, None),
-            ("nodemaintenances", 403, None),
-            ("evictionhooks", 403, Some("EvictionHooks (forbidden)")),
-        ] {
-            let session = mock::session(move |path| match path {
-                DRYDOCK => (200, json!({"resources": [{"name": resource}]})),
-                _ => (code, json!({"code": code, "message": "rejected"})),
-            });
-            let read = TolerantReader::new(&session);
-            assert_eq!(read.hooks(&["shop"].into()).await.unwrap(), []);
-            assert_eq!(read.unread().iter().next(), unread);
-        }
+    async fn hooks_that_may_not_be_read_are_named_as_unread() {
+        let session = mock::session(|_| (403, json!({"code": 403, "message": "rejected"})));
+        let read = TolerantReader::new(&session);
+        assert_eq!(read.hooks(&["shop"].into()).await.unwrap(), []);
+        assert_eq!(read.unread().iter().next(), Some("EvictionHooks (forbidden)"));
     }
 }

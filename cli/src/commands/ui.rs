@@ -3,7 +3,6 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
-use drydock_client::noderollout::NodeRollout;
 use drydock_connect::objects::Api;
 use drydock_drain::plain_names;
 use drydock_machinery::clock::Clock;
@@ -14,7 +13,7 @@ use serde::Serialize;
 
 use super::explain::{ExplainTarget, explain_subject};
 use super::{check, installation, read, report};
-use crate::api::{Session, is_served};
+use crate::api::Session;
 use crate::args::CheckFlags;
 use crate::check::Detail;
 use crate::controller::DOCTOR;
@@ -180,8 +179,7 @@ async fn check_health(session: &Session, cache: &RefCell<Cache>, clock: &dyn Clo
             Err(error) if !error.is_forbidden() => {
                 health.unreachable = Some(error.with_advice(session.same_cluster()));
             }
-            discovery => {
-                health.lacks_rollouts = discovery.is_ok_and(|found| !is_served::<NodeRollout>(&found));
+            _ => {
                 let controller = installation::controller(session, clock).await;
                 health.controller_down = controller.problem(None, clock.now()).map(str::to_owned);
                 if let Some(history) = Box::pin(report::history(session)).await {

@@ -17,7 +17,6 @@ use serde_json::{Value, json};
 
 use super::{Check, Facts, Finding, Fix};
 use crate::controller::ControllerLiveness;
-use crate::error::Error;
 use crate::restored::is_restored;
 
 const CHECK: Check = Check("Nodes");
@@ -51,9 +50,8 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     }
     match &facts.rollouts {
         Ok(rollouts) => findings.extend(rollouts.iter().filter_map(restored_rollout)),
-        // Report nothing if Drydock's server does not serve NodeRollouts, as in an older release. Also report nothing if
-        // NodeMaintenances could not be listed either, since that failure is reported above.
-        Err(error) if matches!(error, Error::NotInstalled) || facts.maintenances.is_err() => {}
+        // A failure to list the NodeMaintenances too is reported above.
+        Err(_) if facts.maintenances.is_err() => {}
         Err(error) => findings.push(CHECK.unread("Rollouts", error)),
     }
     if findings.is_empty() {

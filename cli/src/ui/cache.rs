@@ -47,9 +47,6 @@ pub(crate) struct Health {
     pub(crate) controller_down: Option<String>,
     #[serde(skip)]
     pub(crate) store_loss: Option<StoreLoss>,
-    /// Whether Drydock's server is too old to serve NodeRollouts. The page then does not report their failing watch.
-    #[serde(skip)]
-    pub(crate) lacks_rollouts: bool,
 }
 
 /// The state of the watch that fills a [`Store`].

@@ -66,7 +66,7 @@ export type State = {
   revision: number;
   namespace: string | null;
   doctor: string;
-  sources: Record<"nodes" | "nodemaintenances" | "evictionrequests", Source> & { noderollouts?: Source };
+  sources: Record<"nodes" | "nodemaintenances" | "evictionrequests" | "noderollouts", Source>;
   health: { unreachable: string | null; controllerDown: string | null };
   lost: { message: string; advice: string; command: string | null }[];
   zones: Zone[];

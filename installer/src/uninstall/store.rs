@@ -34,14 +34,7 @@ async fn unfinished_rollouts(host: &Host) -> Result<Vec<NodeRollout>, Error> {
             .any(|name| name == noderollout::FINALIZER);
         (is_held || !is_complete(&rollout)).then_some(rollout)
     };
-    match host::list(&host.all(), unfinished).await {
-        // Beside an older server, or under older roles, no rollout runs.
-        Err(Error::Api {
-            code: Some(403 | 404),
-            ..
-        }) => Ok(Vec::new()),
-        other => other,
-    }
+    host::list(&host.all(), unfinished).await
 }
 
 /// Whether a rollout's Job or reboot may be under way on the maintenance's node. A canceled rollout withdraws its reboot request,

@@ -5,7 +5,7 @@ use drydock_machinery::clock::Clock;
 use kube::api::ListParams;
 
 use super::job;
-use super::read::{explain_old_server, observe, own_nodes, postponed, prefixed};
+use super::read::{observe, own_nodes, postponed, prefixed};
 use crate::api::Session;
 use crate::args::ExplainFlags;
 use crate::commands::read::list_nodes;
@@ -24,7 +24,7 @@ pub(in crate::commands) async fn explain_any(
     clock: &dyn Clock,
 ) -> Result<(), Error> {
     if let Some(name) = prefixed(&flags.what) {
-        return explain_old_server(session, run(session, name, flags, clock).await).await;
+        return run(session, name, flags, clock).await;
     }
     let result = Box::pin(crate::commands::explain::run(session, flags, clock)).await;
     if result.as_ref().is_err_and(Error::is_not_found)

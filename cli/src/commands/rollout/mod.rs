@@ -22,7 +22,7 @@ use crate::same_cluster::SameCluster;
 use crate::terminal::quoted;
 
 pub(super) async fn run(session: &Session, command: &RolloutCommand, clock: &dyn Clock) -> Result<(), Error> {
-    let result = match command {
+    match command {
         RolloutCommand::Start(flags) => Box::pin(start::run(session, flags, clock)).await,
         RolloutCommand::Status(flags) => Box::pin(status::run(session, flags, clock)).await,
         RolloutCommand::Pause(target) => change::pause(session, target).await,
@@ -32,8 +32,7 @@ pub(super) async fn run(session: &Session, command: &RolloutCommand, clock: &dyn
         RolloutCommand::Cancel { target, wait } => {
             Box::pin(change::cancel(session, target, *wait, clock)).await
         }
-    };
-    read::explain_old_server(session, result).await
+    }
 }
 
 /// The message after Ctrl-C: the rollout continues, and these commands pause or cancel it.

@@ -15,7 +15,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
 use kube::api::ListParams;
 
-use crate::api::{DRYDOCK, Session, is_served};
+use crate::api::Session;
 use crate::commands::{check, installation, read};
 use crate::components::component;
 use crate::concurrent::each;
@@ -128,50 +128,4 @@ pub(super) async fn postponed(
     });
     postponed.last.extend(found.await.into_iter().flatten().flatten());
     postponed
-}
-
-/// Replaces the error with `NoRollouts` if Drydock's server is too old for rollouts. The original error does not name that cause:
-/// it is the old server's 404, or a 403 because the old roles do not cover NodeRollouts.
-pub(super) async fn explain_old_server(session: &Session, result: Result<(), Error>) -> Result<(), Error> {
-    if matches!(
-        result,
-        Err(Error::NotInstalled | Error::NotFound(_) | Error::Forbidden(_))
-    ) && let Ok(discovery) = session.get_path(DRYDOCK).await
-        && !is_served::<NodeRollout>(&discovery)
-    {
-        return Err(Error::NoRollouts);
-    }
-    result
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-    use crate::mock;
-
-    #[tokio::test]
-    async fn only_a_server_without_the_kind_is_called_too_old() {
-        for (resource, code, expected) in [
-            ("nodemaintenances", 404, "too old"),
-            ("nodemaintenances", 403, "too old"),
-            ("noderollouts", 403, "rejected"),
-            ("", 404, "not installed"),
-        ] {
-            let session = mock::session(move |path| {
-                if path == DRYDOCK && !resource.is_empty() {
-                    (200, json!({"resources": [{"name": resource}]}))
-                } else {
-                    (code, json!({"code": code, "message": "rejected"}))
-                }
-            });
-            let result = session.get::<NodeRollout>(None, "a").await.map(drop);
-            let error = explain_old_server(&session, result)
-                .await
-                .unwrap_err()
-                .to_string();
-            assert!(error.contains(expected), "{resource} {code}: {error}");
-        }
-    }
 }

@@ -46,8 +46,7 @@ struct Sources<'a> {
     nodes: &'a WatchStatus,
     nodemaintenances: &'a WatchStatus,
     evictionrequests: &'a WatchStatus,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    noderollouts: Option<&'a WatchStatus>,
+    noderollouts: &'a WatchStatus,
 }
 
 #[derive(Serialize)]
@@ -160,7 +159,7 @@ pub(crate) fn state<'a>(cache: &'a Cache, same_cluster: &SameCluster, now: Times
             nodes: &cache.nodes.source,
             nodemaintenances: &cache.maintenances.source,
             evictionrequests: &cache.requests.source,
-            noderollouts: (!cache.health.lacks_rollouts).then_some(&cache.rollouts.source),
+            noderollouts: &cache.rollouts.source,
         },
         health: &cache.health,
         lost: data_loss_warnings(

@@ -207,18 +207,6 @@ fn a_tile_has_the_phases_of_its_node_in_unfinished_rollouts() {
 }
 
 #[test]
-fn a_server_without_rollouts_is_no_outage() {
-    let mut cache = Cache::default();
-    cache.rollouts.fail(&Error::NotInstalled, &SameCluster::default());
-    let source = |cache: &Cache| {
-        json!(state(cache, &SameCluster::default(), Timestamp::UNIX_EPOCH))["sources"]["noderollouts"]["status"].clone()
-    };
-    assert_eq!(source(&cache), "Failed");
-    cache.health.lacks_rollouts = true;
-    assert_eq!(source(&cache), Value::Null);
-}
-
-#[test]
 fn a_lost_store_is_named_with_the_nodes_that_stay_cordoned() {
     let mut cache = Cache::default();
     for (name, vanished, is_cordoned) in [("a", &["m"][..], true), ("b", &[], true), ("c", &["m"], false)] {
