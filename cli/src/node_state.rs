@@ -1,17 +1,9 @@
 //! Whether a node is cordoned, and which NodeMaintenances select it or keep it cordoned. Pure functions.
 
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
+use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_machinery::node_release::{Mark, release, released_from};
-use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::Node;
-
-/// Whether the node's name and labels match this node selector.
-pub(crate) fn matches(matcher: &NodeMatcher, node: &Node) -> bool {
-    let labels = node.metadata.labels.as_ref();
-    matcher.matches(node.metadata.name.as_deref().unwrap_or_default(), |key| {
-        labels?.get(key).map(String::as_str)
-    })
-}
 
 /// Whether a node is unschedulable.
 pub(crate) fn is_cordoned(node: &Node) -> bool {
@@ -30,14 +22,6 @@ pub(crate) fn is_released_from(node: &Node, maintenance: &NodeMaintenance) -> bo
     released_from(node).any(|uid| maintenance.metadata.uid.as_deref() == Some(uid))
 }
 
-/// Whether a maintenance selects one of the nodes.
-pub(crate) fn selects_any(maintenance: &NodeMaintenance, nodes: &[Node]) -> bool {
-    let selector = maintenance.spec.node_selector.as_ref();
-    selector
-        .and_then(|selector| NodeMatcher::try_from(selector).ok())
-        .is_some_and(|matcher| nodes.iter().any(|node| matches(&matcher, node)))
-}
-
 /// The nodes that the maintenance's status names, if its stage is `Cordon` or `Drain`. The status of a large maintenance names
 /// only some nodes.
 pub(crate) fn reported_nodes(maintenance: &NodeMaintenance) -> impl Iterator<Item = &String> {
@@ -52,5 +36,5 @@ pub(crate) fn reported_nodes(maintenance: &NodeMaintenance) -> impl Iterator<Ite
 /// Whether the maintenance selects the node, and is in the stage `Cordon` or `Drain`.
 pub(crate) fn is_active_on(maintenance: &NodeMaintenance, node: &Node) -> bool {
     matches!(maintenance.spec.stage, Stage::Cordon | Stage::Drain)
-        && selects_any(maintenance, std::slice::from_ref(node))
+        && MaintenanceNodes::of(maintenance).contains(node)
 }

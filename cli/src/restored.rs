@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::{Blocker, NodeMaintenance, RESTORED, RESTORED_ANNOTATION, Stage};
-use drydock_drain::rollout::NodeSelection;
+use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_machinery::node_release::{Mark, release};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
@@ -26,7 +26,7 @@ pub(crate) fn add_restored_blockers<'a>(
         return;
     }
     let name = maintenance.name_any();
-    let selection = NodeSelection::of(maintenance.spec.node_selector.as_ref());
+    let selection = MaintenanceNodes::of(maintenance);
     let mut skipped: BTreeSet<String> = nodes
         .into_iter()
         .filter(|node| selection.contains(node))

@@ -45,6 +45,8 @@ pub const MAX_PLAN_ENTRIES: usize = 64;
 /// The largest size of a node selector: its terms, requirements and values together. Every node is compared with them.
 pub const MAX_SELECTOR_SIZE: usize = 20_000;
 
+/// The maximum number of names in `status.leftOutNodes`.
+pub const MAX_LEFT_OUT_NODES: usize = 100;
 /// The maximum number of blockers in a status.
 pub const MAX_BLOCKERS: usize = 20;
 /// The maximum length of a blocker's message, in bytes.
@@ -329,6 +331,10 @@ pub struct NodeMaintenanceStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub stage_statuses: Vec<StageStatus>,
+    /// When the maintenance left the stage Idle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::time")]
+    pub start_time: Option<Time>,
     /// The progress of the drain, summed over all selected nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_status: Option<DrainStatus>,
@@ -343,6 +349,11 @@ pub struct NodeMaintenanceStatus {
     /// The number of selected nodes that are drained.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drained_nodes: Option<i32>,
+    /// The nodes that the selector lists by name or hostname, but that were created after startTime. The maintenance does
+    /// not select them. At most 100.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub left_out_nodes: Vec<String>,
     /// What blocks the drain now, the oldest first. At most 20.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]

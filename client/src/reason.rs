@@ -107,13 +107,16 @@ reasons! {
         /// The server rejects the pod's request.
         /// Read the message, and check admission webhooks and policies.
         RequestRefused,
+        /// kube-apiserver rejects a change of the node, such as its cordon, or the server rejects a change of the maintenance.
+        /// Read the message, and check admission webhooks, policies and the size of the node's annotations. The write is retried.
+        WriteRejected,
         /// The pod's request cannot be replaced: it keeps being canceled, names another pod, or has a foreign finalizer.
         /// Delete the request, or remove the finalizer.
         RequestObstructed,
         /// A controller keeps recreating its pod on the node.
         /// Remove the toleration or the `nodeName` from the workload that the message names.
         ComesBack,
-        /// The selector matches no node.
+        /// The selector matches no node, or only names nodes that are newer than the maintenance.
         /// Label the nodes, or create a maintenance with another selector.
         NoNodeSelected,
         /// A pod that Drydock needs stays. It does not count against `Drained`.

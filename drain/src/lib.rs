@@ -42,6 +42,7 @@
 //! - [`node_record`], [`nodes`], [`scale_down`]: Drydock's annotations and labels on a Node, including those that prevent its
 //!   removal.
 //! - [`scheduling_gate`]: the scheduling gate that keeps DaemonSet pods off a drained node.
+//! - [`maintenance_nodes`]: which nodes a NodeMaintenance selects.
 //! - [`rollout`]: a NodeRollout's nodes, their order, and the checks that must pass before the next node starts.
 //! - [`agent`], [`reboots`]: the static pods that the node agent stops, and what it reports about reboots.
 //!
@@ -77,6 +78,7 @@ pub mod karpenter;
 pub mod leaves_last;
 pub mod local_data;
 pub mod long_waits;
+pub mod maintenance_nodes;
 pub mod missing_nodes;
 pub mod names;
 pub mod node_criteria;

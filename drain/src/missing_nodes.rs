@@ -1,17 +1,16 @@
-//! Warns that a NodeMaintenance's selector names nodes that do not exist. The maintenance stays active, which its user may not
-//! expect: a reinstalled machine is cordoned again when it rejoins.
+//! Warns that a NodeMaintenance's selector names nodes that are gone, or that never existed. The maintenance stays until somebody
+//! completes it, and does not select a later node of such a name.
 
 use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector, Stage};
 use k8s_openapi::api::core::v1::Node;
 
+use crate::maintenance_nodes::HOSTNAME;
 use crate::names::truncated;
 
 /// How many nodes a warning names.
 const MAX_NAMED: usize = 5;
-/// The hostname label. Its value is often the node's name, but need not be.
-const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// The warning about a maintenance that names nodes that do not exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +42,7 @@ impl MissingNodes {
             count,
             selected,
             verb,
+            left_out,
             ..
         } = missing;
         let names: Vec<_> = missing.candidates.keys().copied().collect();
@@ -53,14 +53,19 @@ impl MissingNodes {
         } else {
             format!("{count} of {}", count + selected)
         };
-        let message = if missing.hostnames().next().is_some() {
+        let message = if !left_out.is_empty() {
+            let new: Vec<_> = left_out.iter().take(MAX_NAMED).map(String::as_str).collect();
+            format!(
+                "The maintenance {name} does not {verb} the nodes that were created after it started ({}).",
+                new.join(", ")
+            )
+        } else if missing.hostnames().next().is_some() {
             let values = if count == 1 { "a value" } else { "values" };
             let found = missing
                 .hostnames()
                 .filter_map(|hostname| other_hostname(hostname, nodes));
             format!(
-                "The maintenance {name} selects {values} of the label {HOSTNAME} that no node has ({which}).{} It would {verb} \
-                 a node that gets such a label.",
+                "The maintenance {name} selects {values} of the label {HOSTNAME} that no node has ({which}).{}",
                 found.take(MAX_NAMED).collect::<String>()
             )
         } else {
@@ -70,13 +75,13 @@ impl MissingNodes {
                 "nodes that are gone"
             };
             format!(
-                "The maintenance {name} names {gone} ({which}). It would {verb} a new node of the same name."
+                "The maintenance {name} names {gone} ({which}). It will not {verb} a new node of the same name."
             )
         };
         Some(Self {
             message,
             advice: if selected == 0 {
-                "If you do not want that, complete the maintenance:"
+                "The maintenance selects no node, so complete it:"
             } else {
                 "Complete the maintenance once its other nodes may return to service:"
             },
@@ -114,6 +119,8 @@ struct UnmatchedEntries<'a> {
     selected: usize,
     /// What the maintenance does to a node: "cordon" or "drain".
     verb: &'static str,
+    /// The nodes that have one of the names, but are newer than the maintenance.
+    left_out: &'a [String],
 }
 
 impl<'a> UnmatchedEntries<'a> {
@@ -139,6 +146,7 @@ impl<'a> UnmatchedEntries<'a> {
             count,
             selected,
             verb,
+            left_out: &status.left_out_nodes,
         })
     }
 
@@ -205,7 +213,7 @@ mod tests {
         let by_label = selecting("matchExpressions", HOSTNAME);
         assert_eq!(MissingNodes::nodes_to_read(&by_label), ["a"]);
         for (name, labels, expected) in [
-            ("b", json!({HOSTNAME: "b"}), "no node has (a). It would"),
+            ("b", json!({HOSTNAME: "b"}), "no node has (a)."),
             (
                 "a",
                 json!({HOSTNAME: "a.example.com"}),

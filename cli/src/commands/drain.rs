@@ -62,8 +62,7 @@ pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock
         };
         let complete = session.for_same_cluster(&format!("kubectl drydock complete {name}"));
         note(&format!(
-            "To return the nodes to service (kubectl uncordon {uncordon}):\n  {complete}\nRun that even if you delete a \
-             node, or a new node with its name gets drained."
+            "To return the nodes to service (kubectl uncordon {uncordon}):\n  {complete}"
         ));
     }
     result
@@ -88,7 +87,11 @@ async fn start(
     let object: Option<Value> = optional(session.get_as::<NodeMaintenance, _>(None, &name).await)?;
     let found: Option<NodeMaintenance> = typed(&object)?;
     let warned_by_pause = losses::warned_checks(session, given);
-    let Some(found) = found.as_ref().filter(|found| !has_ended(found)) else {
+    let is_outdated = match (&found, &nodes) {
+        (Some(found), Ok(nodes)) => maintenance::is_for_predecessors(found, nodes)?,
+        _ => false,
+    };
+    let Some(found) = found.as_ref().filter(|found| !has_ended(found) && !is_outdated) else {
         let spec = flags.options.with_defaults(given.clone());
         if let (Some(selector), Ok(all @ [_, _, ..])) = (&flags.nodes.selector, nodes.as_deref()) {
             let rollout = format!("kubectl drydock rollout start -l {} --dry-run", quoted(selector));
@@ -103,7 +106,11 @@ async fn start(
         let mut done = "created";
         if let Some(old) = &found {
             maintenance::remove(session, old).await?;
-            done = "created, replacing a completed maintenance";
+            done = if has_ended(old) {
+                "created, replacing a completed maintenance"
+            } else {
+                "created, replacing the maintenance of a deleted node"
+            };
         }
         let object = with_busy_pod_default(flags.options.default_busy_pod_timeout(), |seconds| {
             let spec = NodeMaintenanceSpec {

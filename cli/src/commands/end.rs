@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::{NodeMaintenance, Stage};
+use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::missing_nodes::MissingNodes;
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Node;
@@ -173,13 +174,17 @@ pub(super) async fn confined_to(session: &Session, nodes: &[Node]) -> Result<Vec
     let given: BTreeSet<String> = nodes.iter().map(Node::name_any).collect();
     let mut found = Vec::new();
     let mut all = session.all::<NodeMaintenance>(None).await?;
-    all.retain(|one| one.spec.stage != Stage::Idle && node_state::selects_any(one, nodes));
+    // The name of a reinstalled machine still finds the maintenance of its predecessor.
+    all.retain(|one| {
+        let selection = MaintenanceNodes::of(one);
+        one.spec.stage != Stage::Idle && nodes.iter().any(|node| selection.matches(node))
+    });
     let selected = try_each(&all, |one| read::node_names_of(session, one)).await?;
     for (one, selected) in all.into_iter().zip(selected) {
         let others = Vec::from_iter(&selected - &given);
         if others.is_empty() {
             found.push(one);
-        } else if is_active(&one) {
+        } else if is_active(&one) && !selected.is_disjoint(&given) {
             let name = one.name_any();
             return Err(Error::Refused(format!(
                 "the maintenance {name} also selects {}. To return all its nodes to service:\n  {}",
@@ -200,8 +205,7 @@ async fn still_cordoned(
     let statuses = ended.iter().flat_map(|one| &one.status);
     let before: BTreeSet<&String> = statuses.flat_map(|status| &status.cordoned_before).collect();
     let mut causes = BTreeMap::<_, BTreeSet<_>>::new();
-    let selectors = ended.iter().flat_map(|one| &one.spec.node_selector);
-    for node in try_flat(selectors, |selector| read::selected_nodes(session, selector)).await? {
+    for node in try_flat(ended, |one| read::selected_nodes(session, one)).await? {
         let mut remaining = node_state::recorded_maintenances(&node);
         remaining.retain(|recorded| !names.contains(recorded));
         let why = if !remaining.is_empty() {

@@ -357,10 +357,7 @@ pub(super) async fn read_nodes(
     session: &Session,
     maintenance: &NodeMaintenance,
 ) -> Result<DrainSnapshot, Error> {
-    let nodes: Vec<Node> = match &maintenance.spec.node_selector {
-        Some(selector) => selected_nodes(session, selector).await?,
-        None => Vec::new(),
-    };
+    let nodes: Vec<Node> = selected_nodes(session, maintenance).await?;
     let names: Vec<String> = nodes
         .iter()
         .filter_map(|node| node.metadata.name.clone())

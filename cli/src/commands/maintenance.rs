@@ -7,8 +7,9 @@ use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodeagent::NODE_UID_ANNOTATION;
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeMaintenanceSpec, Stage};
 use drydock_drain::explain::why_not_cancelable;
+use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::{plain_names, pod_fields};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
 use kube::api::ObjectMeta;
 use serde_json::{Value, json};
@@ -20,6 +21,7 @@ use crate::api::{DryRun, Session, optional};
 use crate::concurrent::try_flat;
 use crate::controller::DOCTOR;
 use crate::error::Error;
+use crate::output::abridged;
 use crate::terminal::{note, printable};
 
 /// How long the controller may take to cordon or release a node.
@@ -52,6 +54,22 @@ pub(super) fn has_ended(maintenance: &NodeMaintenance) -> bool {
 /// Whether the maintenance keeps its nodes cordoned.
 pub(super) fn is_active(maintenance: &NodeMaintenance) -> bool {
     maintenance.spec.stage != Stage::Idle && !has_ended(maintenance)
+}
+
+/// Whether all of `nodes` are newer than the maintenance, which names them and so was made for their predecessors. Fails if only
+/// some are: the maintenance would leave those in service, and replacing it would uncordon the others.
+pub(super) fn is_for_predecessors(maintenance: &NodeMaintenance, nodes: &[Node]) -> Result<bool, Error> {
+    let selection = MaintenanceNodes::of(maintenance);
+    let new = nodes.iter().filter(|node| selection.leaves_out(node));
+    let new: Vec<String> = new.map(Node::name_any).collect();
+    if new.is_empty() || new.len() == nodes.len() || has_ended(maintenance) {
+        return Ok(!new.is_empty());
+    }
+    Err(Error::Refused(format!(
+        "the maintenance {} exists, and leaves out the nodes that were created after it started ({}): choose another name with --name",
+        maintenance.name_any(),
+        abridged(&new)
+    )))
 }
 
 /// Creates a maintenance. With `node_uid`, an annotation makes the maintenance end when that Node is deleted.

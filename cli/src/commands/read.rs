@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector, PodType};
 use drydock_drain::hooks::ExpressionBudget;
+use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::pods::PodProfile;
 use drydock_drain::{pod_fields, trim, wait_hooks};
 use drydock_machinery::selector::NodeMatcher;
@@ -19,7 +20,7 @@ use crate::api::Session;
 use crate::args::NodesFlags;
 use crate::concurrent::{each, try_each, try_flat};
 use crate::error::Error;
-use crate::node_state::{is_active_on, matches};
+use crate::node_state::is_active_on;
 use crate::other_drains::PodsLeft;
 use crate::restored;
 use crate::terminal::note;
@@ -48,16 +49,25 @@ pub(super) async fn nodes(session: &Session, flags: &NodesFlags) -> Result<Vec<N
     try_each(flags.names(), |name| node(session, name)).await
 }
 
-/// The nodes that a selector selects.
-pub(super) async fn selected_nodes(session: &Session, selector: &NodeSelector) -> Result<Vec<Node>, Error> {
+/// The nodes that a maintenance selects.
+pub(super) async fn selected_nodes(
+    session: &Session,
+    maintenance: &NodeMaintenance,
+) -> Result<Vec<Node>, Error> {
+    let Some(selector) = &maintenance.spec.node_selector else {
+        return Ok(Vec::new());
+    };
+    NodeMatcher::try_from(selector).map_err(|errors| Error::Decode(errors.to_string()))?;
+    let selection = MaintenanceNodes::of(maintenance);
     if let Some(names) = names_only(selector)
         && names.len() <= FEW_NODES
     {
         // Skip a named node that does not exist: a deleted node is no longer selected.
-        return try_flat(names, |name| session.find::<Node>(None, name)).await;
+        let mut nodes = try_flat(names, |name| session.find::<Node>(None, name)).await?;
+        nodes.retain(|node| !selection.leaves_out(node));
+        return Ok(nodes);
     }
-    let matcher = NodeMatcher::try_from(selector).map_err(|errors| Error::Decode(errors.to_string()))?;
-    let keep = |node| matches(&matcher, &node).then(|| trim::node(node));
+    let keep = |node| selection.contains(&node).then(|| trim::node(node));
     session.list_trimmed(None, &ListParams::default(), keep).await
 }
 
@@ -65,8 +75,7 @@ pub(super) async fn selected_nodes(session: &Session, selector: &NodeSelector) -
 /// each node that the maintenance skips until the user confirms the maintenance. Changes nothing if the nodes cannot be read.
 pub(super) async fn correct_restored_status(session: &Session, maintenance: &mut NodeMaintenance) {
     if restored::is_restored(maintenance)
-        && let Some(selector) = &maintenance.spec.node_selector
-        && let Ok(nodes) = selected_nodes(session, selector).await
+        && let Ok(nodes) = selected_nodes(session, maintenance).await
     {
         restored::add_restored_blockers(maintenance, &nodes);
     }
@@ -155,8 +164,7 @@ pub(super) async fn node_names_of(
     session: &Session,
     maintenance: &NodeMaintenance,
 ) -> Result<BTreeSet<String>, Error> {
-    let selector = maintenance.spec.node_selector.clone().unwrap_or_default();
-    let nodes = selected_nodes(session, &selector).await?;
+    let nodes = selected_nodes(session, maintenance).await?;
     Ok(nodes.into_iter().filter_map(|node| node.metadata.name).collect())
 }
 

@@ -53,10 +53,7 @@ pub(super) async fn one_node(session: &Session, name: &str) -> Result<SelectedOb
 pub(super) async fn nodes_under(session: &Session, name: &str) -> Result<SelectedObjects, Error> {
     let maintenance: NodeMaintenance = session.get(None, name).await?;
     let mut selection = SelectedObjects::default();
-    let Some(selector) = &maintenance.spec.node_selector else {
-        return Ok(selection);
-    };
-    match selected_nodes(session, selector).await {
+    match selected_nodes(session, &maintenance).await {
         Err(Error::Forbidden(_)) => {
             let stored = DrainSnapshot::from_status(&maintenance);
             selection.unread = reported_nodes(&maintenance).cloned().collect();

@@ -23,9 +23,8 @@ use crate::terminal::{note, printable};
 pub(super) async fn warn_for(session: &Session, maintenances: &[NodeMaintenance]) {
     let with_job = maintenances.iter();
     let with_job = with_job.filter(|one| one.annotations().contains_key(JOB_ANNOTATION));
-    let selectors = with_job.flat_map(|one| &one.spec.node_selector);
     let found = async {
-        let nodes = try_flat(selectors, |selector| read::selected_nodes(session, selector)).await?;
+        let nodes = try_flat(with_job, |one| read::selected_nodes(session, one)).await?;
         warnings(
             session,
             &nodes.into_iter().map(|node| node.name_any()).collect(),

@@ -8,9 +8,9 @@ use drydock_client::evictionrequest::{EvictionRequest, NODE_MAINTENANCE_REQUESTE
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, Stage};
 use drydock_client::noderollout::UID_LABEL;
 use drydock_drain::history::is_replica;
+use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::plan::{self, DrainRules, PodTreatment};
 use drydock_drain::pods::{self, PodProfile};
-use drydock_drain::rollout::NodeSelection;
 use drydock_drain::times::timestamp;
 use jiff::Timestamp;
 use kube::ResourceExt;
@@ -69,9 +69,9 @@ pub(super) fn is_for_ended_maintenance(
     }
     // Match by the maintenance's node selector. The node's annotation stops listing the maintenance before the maintenance
     // withdraws from its requests.
-    stores.node_of(pod).is_some_and(|node| {
-        ending.any(|one| NodeSelection::of(one.spec.node_selector.as_ref()).contains(&node))
-    })
+    stores
+        .node_of(pod)
+        .is_some_and(|node| ending.any(|one| MaintenanceNodes::of(one).contains(&node)))
 }
 
 /// The maintenances that drain the pod's node, each with the start of its stage Drain.

@@ -112,6 +112,19 @@ impl Error {
         })
     }
 
+    /// Whether an admission webhook has denied the call. The webhook chooses the code, which then says nothing about the object.
+    #[must_use]
+    pub fn is_webhook_denial(&self) -> bool {
+        self.status()
+            .is_some_and(|status| status.message.starts_with("admission webhook \""))
+    }
+
+    /// Whether a write failed only because its object has changed or is gone, which a watch will report.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        (self.is_conflict() || self.is_not_found()) && !self.is_webhook_denial()
+    }
+
     /// The source of the error, for the log.
     #[must_use]
     pub fn cause(&self) -> Option<String> {

@@ -148,6 +148,7 @@ impl PodAdviser<'_> {
                 .collect(),
             Reason::Webhook => vec![with_command(text::ASK_ABOUT_WEBHOOK, GET_ADMISSION)],
             Reason::RequestRefused => vec![with_command(text::REQUEST_IS_REJECTED, GET_ADMISSION)],
+            Reason::WriteRejected => vec![with_command(text::WRITE_IS_REJECTED, GET_ADMISSION)],
             Reason::Throttled | Reason::EvictionFailed => {
                 vec![with_command(text::EVICTION_IS_RETRIED, GET_READINESS)]
             }

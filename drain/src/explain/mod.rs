@@ -35,6 +35,7 @@ use drydock_client::evictionrequest::{
 use drydock_client::nodemaintenance::{
     Blocker, NodeMaintenance, OWN_POD, PodType, RELEASED, RESTORED, Stage,
 };
+use drydock_client::reason::Reason;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, Node, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -373,8 +374,8 @@ pub fn explain_blocker(
 
 /// The blocker that a maintenance reports for the pod, and the name of that maintenance.
 ///
-/// A pod that has neither a request nor a blocker of its own gets a blocker of its node with the reason `Restored` or `Released`.
-/// If it is a DaemonSet pod, the reason may also be `OwnPod`.
+/// A pod that has neither a request nor a blocker of its own gets a blocker of its node with the reason `Restored`, `Released`
+/// or `WriteRejected`. If it is a DaemonSet pod, the reason may also be `OwnPod`.
 fn blocker<'a>(facts: &Facts<'a>) -> Option<(&'a str, &'a Blocker)> {
     let pod = facts.pod?;
     let mut all = facts.maintenances.iter().flat_map(|maintenance| {
@@ -390,7 +391,7 @@ fn blocker<'a>(facts: &Facts<'a>) -> Option<(&'a str, &'a Blocker)> {
         .find(|(_, one)| one.namespace == pod_fields::namespace(pod) && one.pod == pod_fields::name(pod));
     let of_node = all.find(|(_, one)| {
         one.node == pod_fields::node(pod)
-            && ([RESTORED, RELEASED].contains(&one.reason.as_str())
+            && ([RESTORED, RELEASED, Reason::WriteRejected.as_str()].contains(&one.reason.as_str())
                 || (one.reason == OWN_POD && pods::is_daemon_set_pod(&pod.metadata)))
     });
     of_pod.or(of_node.filter(|_| facts.request.is_none()))

@@ -30,6 +30,8 @@ pub(super) const COMPARE_CLOCKS: &str = "Synchronize the clocks of the machines 
     drydock-controller: they differ by more than 10 s.";
 pub(super) const REMOVE_OBSTRUCTION: &str = "Another EvictionRequest is in the way. Ask its owner to delete it. If \
     you remove its finalizer instead, you skip that owner's cleanup. See the requests:";
+pub(super) const WRITE_IS_REJECTED: &str = "Remove the cause that the blocker's message names; Drydock retries the \
+    write. If an admission webhook or policy rejects the write, find it:";
 pub(super) const REQUEST_IS_REJECTED: &str = "Drydock cannot create the EvictionRequest for this pod. Look for the \
     admission webhook or policy that the blocker's message names:";
 pub(super) const CORRECT_TEMPLATE: &str = "The workload recreates its pod on this node. Remove nodeName, or the toleration for cordoned nodes, from the \

@@ -155,6 +155,7 @@ impl<'a> RequestIndex<'a> {
             | R::StaticPod
             | R::DaemonSetPod
             | R::RequestRefused
+            | R::WriteRejected
             | R::RequestObstructed
             | R::ComesBack
             | R::NoNodeSelected

@@ -10,7 +10,8 @@ use drydock_client::noderollout::{NodeRollout, Phase, RolloutNode, UID_LABEL};
 use drydock_machinery::placement::is_node_ready;
 use k8s_openapi::api::core::v1::Node;
 
-use super::state::{NodeSelection, entries, holds_slot, name_of, node_to_verify};
+use super::state::{entries, holds_slot, name_of, node_to_verify};
+use crate::maintenance_nodes::MaintenanceNodes;
 
 /// Why a node counts against `maxUnavailable`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,7 +94,7 @@ impl<'a> NodeActivity<'a> {
                 && one.status.iter().all(|status| status.selected_nodes != Some(0))
         });
         for maintenance in new {
-            let selection = NodeSelection::of(maintenance.spec.node_selector.as_ref());
+            let selection = MaintenanceNodes::of(maintenance);
             let selected = nodes.iter().filter(|node| selection.contains(node));
             activity
                 .about_to_cordon

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::{
     Blocker, DrainPlanEntry, MAX_BLOCKER_MESSAGE_BYTES, MAX_BLOCKERS, MAX_CORDONED_BEFORE,
-    NodeMaintenanceSpec, NodeMaintenanceStatus, Stage, StageStatus,
+    MAX_LEFT_OUT_NODES, NodeMaintenanceSpec, NodeMaintenanceStatus, Stage, StageStatus,
 };
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath, quoted};
 use drydock_machinery::names::dns_subdomain_errors;
@@ -117,6 +117,14 @@ pub(super) fn validate_status_change(new: &NodeMaintenanceStatus, old: &NodeMain
         &new.cordoned_before,
         &path.child("cordonedBefore"),
     ));
+    if new.left_out_nodes.len() > MAX_LEFT_OUT_NODES {
+        let path = path.child("leftOutNodes");
+        errors.push(FieldError::too_many(
+            &path,
+            new.left_out_nodes.len(),
+            MAX_LEFT_OUT_NODES,
+        ));
+    }
     errors.extend(blocker_errors(&new.blockers, &path.child("blockers")));
     errors.extend(validate_conditions(&new.conditions, &path.child("conditions")));
     errors

@@ -14,9 +14,10 @@ mod completion;
 mod freshness;
 mod log;
 mod node_write;
+mod rejections;
 mod requests;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -32,7 +33,7 @@ use kube::api::Preconditions;
 use serde_json::{Value, json};
 
 use super::model::{
-    MaintenanceAction, MaintenanceEvent, Plan, PodFacts, RequestAction, RequestObstacle, RequesterDeadlines,
+    MaintenanceAction, MaintenanceEvent, Plan, PodFacts, RejectedWrites, RequestAction, RequesterDeadlines,
 };
 use super::observe::ObservedCluster;
 use super::write_backoff::{WriteBackoff, WriteTarget};
@@ -81,6 +82,7 @@ pub struct PlanExecutor {
     request_writer: MaintenanceRequestWriter,
     deleted: Arc<DeletedRequests>,
     backoff: Mutex<WriteBackoff>,
+    rejected: Mutex<RejectedWrites>,
 }
 
 impl PlanExecutor {
@@ -93,13 +95,14 @@ impl PlanExecutor {
             context,
             deleted,
             backoff: Mutex::default(),
+            rejected: Mutex::default(),
         }
     }
 
-    /// Why requests could not be written, by the UID of their pod.
+    /// The writes of earlier plans that were rejected.
     #[must_use]
-    pub fn refusals(&self) -> HashMap<String, RequestObstacle> {
-        self.request_writer.refusals()
+    pub fn rejected_writes(&self) -> RejectedWrites {
+        lock(&self.rejected).clone()
     }
 
     /// Executes the plan. A failed write is retried later, and the other writes go on. No eviction is requested for a node whose
@@ -154,12 +157,13 @@ impl PlanExecutor {
         Box::pin(run_concurrently(requests)).await;
         // Maintenances are written even after the time limit: they are few, and users wait for a maintenance's status to change.
         let maintenances = plan.maintenances.iter().map(|(index, action)| {
-            let item = WriteTarget::Maintenance(maintenance_name(observed, *index).to_owned());
+            let item = rejections::target_of(maintenance_name(observed, *index), action);
             self.with_backoff(item, None, self.change_maintenance(observed, *index, action))
         });
         Box::pin(run_concurrently(maintenances)).await;
         let known: HashSet<&str> = observed.state.pods.iter().map(|pod| pod.uid.as_str()).collect();
         self.request_writer.forget(|uid| known.contains(uid));
+        lock(&self.rejected).retain_planned(observed, plan);
 
         let now = self.context.clock.now();
         let next = lock(&self.backoff).next(now);
@@ -182,7 +186,10 @@ impl PlanExecutor {
         if !lock(&self.backoff).is_due(&item, now) || round.is_some_and(|round| round.is_over(now)) {
             return None;
         }
-        match write.await {
+        let result = write.await;
+        let now = self.context.clock.now();
+        lock(&self.rejected).note(&item, result.as_ref().err(), now);
+        match result {
             Ok(written) => {
                 if !matches!(item, WriteTarget::Repair(_)) {
                     lock(&self.backoff).succeeded(&item);
@@ -190,12 +197,11 @@ impl PlanExecutor {
                 Some(written)
             }
             Err(error) => {
-                let is_conflict = error.is_conflict() || error.is_not_found();
+                let is_conflict = error.is_outdated();
                 if !is_conflict {
                     let cause = error.cause();
                     tracing::warn!(?item, %error, cause, "a write for node maintenances failed");
                 }
-                let now = self.context.clock.now();
                 lock(&self.backoff).failed(item, is_conflict, now, fastrand::f64());
                 None
             }

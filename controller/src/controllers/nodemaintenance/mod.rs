@@ -105,11 +105,11 @@ impl Controller {
             .checked_add(own.max_age())
             .ok()
             .filter(|_| has_own_pods && is_draining);
-        let (source, refused) = (Arc::clone(&self.observer), self.executor.refusals());
+        let (source, rejected) = (Arc::clone(&self.observer), self.executor.rejected_writes());
         let Some(mut observation) = compute(move || source.observe(&own, begun)).await else {
             return Outcome::Retry;
         };
-        observation.cluster.state.refused = refused;
+        observation.cluster.state.rejected = rejected;
         let expiry = self.lookups.resolve(&mut observation.cluster.state, begun).await;
         let Some((mut plan, observation)) = Box::pin(self.confirmed_plan(observation, begun)).await else {
             return Outcome::Retry;

@@ -8,14 +8,15 @@
 
 mod event;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use drydock_client::nodemaintenance::{DRAINED, NodeMaintenance, NodeMaintenanceStatus, PodType, Stage};
-use drydock_client::noderollout::{MEMBER_UID_ANNOTATION, UID_LABEL};
-use drydock_drain::agent::{Agent, NODE_UID_ANNOTATION};
+use drydock_client::noderollout::UID_LABEL;
+use drydock_drain::agent::Agent;
 use drydock_drain::busy::DoNotEvict;
+use drydock_drain::maintenance_nodes::bound_uid;
 use drydock_drain::plan::DrainRules;
 use drydock_drain::pods::{CordonBypass, PodProfile};
 use jiff::Timestamp;
@@ -64,6 +65,10 @@ pub struct Maintenance {
     /// By node name: the nodes that its selector matches but that it must not change, each with the reason. They are not in
     /// `nodes`.
     pub skipped_nodes: BTreeMap<String, SkippedNodeReason>,
+    /// When it left the stage Idle, if that is known yet.
+    pub start_time: Option<Timestamp>,
+    /// The nodes that its selector names, but that were created after `start_time`. They are not in `nodes`.
+    pub left_out_nodes: BTreeSet<String>,
     /// Whether it is restricted to one Node object.
     pub binding: NodeBinding,
 }
@@ -86,14 +91,12 @@ pub enum NodeBinding {
 
 impl NodeBinding {
     pub(super) fn of(maintenance: &NodeMaintenance) -> Self {
-        let annotations = maintenance.metadata.annotations.as_ref();
-        let uid = |key| annotations?.get(key).filter(|uid| !uid.is_empty());
         let is_of_rollout = maintenance
             .metadata
             .labels
             .iter()
             .any(|all| all.contains_key(UID_LABEL));
-        match uid(NODE_UID_ANNOTATION).or(uid(MEMBER_UID_ANNOTATION)) {
+        match bound_uid(maintenance) {
             Some(uid) => Self::Node(uid.clone()),
             None if is_of_rollout => Self::Selected,
             None => Self::Unbound,
@@ -146,6 +149,13 @@ impl Maintenance {
     /// Whether the maintenance selects the node with this index into [`ClusterState::nodes`].
     pub(super) fn selects(&self, node: usize) -> bool {
         self.nodes.binary_search(&node).is_ok()
+    }
+
+    /// Whether the maintenance may change the node, provided that its selector matches the node, or once did.
+    pub(super) fn may_change(&self, node: &NodeFacts) -> bool {
+        self.binding.allows(&node.uid)
+            && !self.skipped_nodes.contains_key(&node.name)
+            && !self.left_out_nodes.contains(&node.name)
     }
 
     /// Whether the stage in the spec has started.
@@ -408,7 +418,18 @@ pub struct BlockedDeletion {
     pub finalizers: Vec<String>,
 }
 
-/// Why a request does not evict its pod, or why the server rejects writes of the request.
+/// Why writes were rejected when they were last tried.
+#[derive(Debug, Clone, Default)]
+pub struct RejectedWrites {
+    /// By the name of the node.
+    pub nodes: HashMap<String, RequestObstacle>,
+    /// By the UID of the request's pod.
+    pub requests: HashMap<String, RequestObstacle>,
+    /// Changes other than those of the status, by the name of the maintenance.
+    pub maintenances: HashMap<String, RequestObstacle>,
+}
+
+/// Why a request does not evict its pod, or why a server rejects a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestObstacle {
     /// When the obstacle arose.
@@ -453,8 +474,8 @@ pub struct ClusterState {
     /// The past and ongoing evictions of pods that may be recreated on these nodes despite the cordon. They are read from an
     /// annotation on the pods' requests.
     pub evictions: Vec<RecordedEviction>,
-    /// Why requests could not be written, by the UID of their pod.
-    pub refused: HashMap<String, RequestObstacle>,
+    /// The writes of earlier plans that were rejected.
+    pub rejected: RejectedWrites,
     /// Whether the static pods that no node agent stops keep a node from counting as drained.
     pub static_pods: StaticPods,
     /// Whether each of Drydock's own pods is evicted, waits or stays.

@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use drydock_client::nodemaintenance::{EXCLUDE_FROM_LOAD_BALANCERS_LABEL, HELD_LABEL};
-use drydock_drain::nodes::{AUTOSCALER_TAINT, selectable_label};
+use drydock_drain::maintenance_nodes::MaintenanceNodes;
+use drydock_drain::nodes::AUTOSCALER_TAINT;
 use drydock_machinery::node_release::{exclusion_changes, is_excluded, released_from};
-use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt;
 
@@ -70,7 +70,7 @@ impl SortedNodes {
     /// `selected` stays in ascending order.
     pub(super) fn select(
         &self,
-        matcher: &NodeMatcher,
+        matcher: &MaintenanceNodes,
         indexes: impl IntoIterator<Item = usize>,
         selected: &mut Vec<usize>,
     ) {
@@ -78,19 +78,13 @@ impl SortedNodes {
             let Some(node) = self.objects.get(index) else {
                 continue;
             };
-            match (selected.binary_search(&index), is_selected(matcher, node)) {
+            match (selected.binary_search(&index), matcher.matches(node)) {
                 (Err(at), true) => selected.insert(at, index),
                 (Ok(at), false) => drop(selected.remove(at)),
                 _ => {}
             }
         }
     }
-}
-
-/// Whether the selector matches the node.
-pub(super) fn is_selected(matcher: &NodeMatcher, node: &Node) -> bool {
-    let name = node.metadata.name.as_deref().unwrap_or_default();
-    matcher.matches(name, |key| selectable_label(node, key))
 }
 
 /// Whether the update leaves the cached node's spec, status, labels and annotations as they were, and neither deletes nor

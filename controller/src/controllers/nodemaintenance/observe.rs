@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, RESTORED_ANNOTATION, Stage};
+use drydock_drain::maintenance_nodes::{MaintenanceNodes, start_time};
 use drydock_drain::plan::DrainRules;
 use drydock_drain::{pods, surge};
-use drydock_machinery::selector::NodeMatcher;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 
@@ -112,7 +112,7 @@ struct Cache {
 struct CachedMaintenance {
     generation: Option<i64>,
     spec: CompiledSpec,
-    /// Its nodes, by index.
+    /// The nodes that its selector matches, by index.
     nodes: Vec<usize>,
 }
 
@@ -135,8 +135,7 @@ struct CachedPod {
 /// The spec of a maintenance, compiled.
 #[derive(Debug)]
 struct CompiledSpec {
-    /// `None` if the node selector is missing or invalid. The maintenance then selects no node.
-    matcher: Option<NodeMatcher>,
+    selection: MaintenanceNodes,
     rules: Arc<DrainRules>,
 }
 
@@ -209,7 +208,7 @@ impl Observer {
                 .maintenances
                 .iter()
                 .filter_map(|index| maintenances.get(*index))
-                .map(|one| (&one.skipped_nodes, &one.binding))
+                .map(|one| (&one.skipped_nodes, &one.left_out_nodes, &one.binding))
                 .collect();
             let outdated_metadata: Vec<_> = group
                 .nodes
@@ -442,17 +441,17 @@ impl Cache {
                 spec: CompiledSpec::of(object, has_gate),
                 nodes: Vec::new(),
             });
-            if let Some(matcher) = &cached.spec.matcher {
-                if let Some(changed) = changed {
-                    self.nodes
-                        .select(matcher, changed.iter().copied(), &mut cached.nodes);
-                } else {
-                    cached.nodes.clear();
-                    self.nodes
-                        .select(matcher, 0..self.nodes.facts.len(), &mut cached.nodes);
-                }
+            cached.spec.selection.refresh(object);
+            let matcher = &cached.spec.selection;
+            if let Some(changed) = changed {
+                self.nodes
+                    .select(matcher, changed.iter().copied(), &mut cached.nodes);
+            } else {
+                cached.nodes.clear();
+                self.nodes
+                    .select(matcher, 0..self.nodes.facts.len(), &mut cached.nodes);
             }
-            maintenances.push(maintenance(object, &cached));
+            maintenances.push(maintenance(object, &cached, &self.nodes));
             self.maintenances.insert(uid, cached);
         }
         maintenances
@@ -482,16 +481,22 @@ impl Cache {
 
 impl CompiledSpec {
     fn of(object: &NodeMaintenance, has_gate: bool) -> Self {
-        let selector = object.spec.node_selector.as_ref();
         Self {
-            matcher: selector.and_then(|selector| NodeMatcher::try_from(selector).ok()),
+            selection: MaintenanceNodes::of(object),
             rules: Arc::new(DrainRules::of_stored(object.spec.clone()).with_gate(has_gate)),
         }
     }
 }
 
-fn maintenance(object: &NodeMaintenance, cached: &CachedMaintenance) -> Maintenance {
+fn maintenance(object: &NodeMaintenance, cached: &CachedMaintenance, all: &SortedNodes) -> Maintenance {
     let metadata = &object.metadata;
+    let is_left_out = |index: &usize| {
+        all.objects
+            .get(*index)
+            .is_some_and(|node| cached.spec.selection.leaves_out(node))
+    };
+    let (left_out, nodes): (Vec<usize>, _) = cached.nodes.iter().copied().partition(is_left_out);
+    let left_out = left_out.into_iter().filter_map(|index| all.facts.get(index));
     Maintenance {
         name: metadata.name.clone().unwrap_or_default(),
         uid: metadata.uid.clone().unwrap_or_default(),
@@ -508,7 +513,9 @@ fn maintenance(object: &NodeMaintenance, cached: &CachedMaintenance) -> Maintena
             .flatten()
             .any(|one| one == COMPLETION_FINALIZER),
         rules: Arc::clone(&cached.spec.rules),
-        nodes: cached.nodes.clone(),
+        nodes,
+        start_time: start_time(object),
+        left_out_nodes: left_out.map(|node| node.name.clone()).collect(),
         status: object.status.clone().unwrap_or_default(),
         is_restored: metadata
             .annotations

@@ -28,6 +28,7 @@ mod maintenances;
 mod nodes;
 mod own_pods;
 mod progress;
+mod rejections;
 mod remaining;
 mod report;
 mod requests;
@@ -46,6 +47,7 @@ use super::model::{ClusterState, Plan};
 use cluster::Cluster;
 use ids::Id;
 use progress::Progress;
+use rejections::RejectedNodes;
 pub(crate) use report::first_names;
 use timer::Timer;
 
@@ -60,9 +62,9 @@ pub fn plan(state: &ClusterState, now: Timestamp) -> Plan {
         .nodes
         .map(|node| taint::decide(progress.node(node.id), &cordon_owners[node.id], &timer));
     let excluded = load_balancers::labels(&cluster, |node| progress.remaining[node.id].exclusion.is_some());
-    let blockers = blockers::find(&progress);
 
     let mut plan = Plan::default();
+    let mut rejected = RejectedNodes::default();
     for node in cluster.nodes.iter() {
         let (action, events) = nodes::plan(
             &progress,
@@ -71,8 +73,10 @@ pub fn plan(state: &ClusterState, now: Timestamp) -> Plan {
             &taints[node.id],
             excluded[node.id],
         );
-        plan.nodes
-            .extend(action.map(|action| (node.id.position(), action)));
+        if let Some(action) = action {
+            plan.nodes.push((node.id.position(), action));
+            rejected.add_planned(&cluster, node.id);
+        }
         plan.events.extend(events);
     }
     for pod in cluster.pods.iter() {
@@ -82,8 +86,11 @@ pub fn plan(state: &ClusterState, now: Timestamp) -> Plan {
                 .extend(deadlines.map(|deadlines| (pod.position, deadlines)));
         }
     }
+    let written = plan.requests.iter().map(|(pod, _)| *pod).collect();
+    let blockers = blockers::find(&progress, &written);
     for maintenance in cluster.maintenances.iter() {
-        let (action, events) = maintenances::plan(&progress, &cordon_owners, &blockers, maintenance);
+        let (action, events) =
+            maintenances::plan(&progress, &cordon_owners, &blockers, &rejected, maintenance);
         plan.maintenances
             .extend(action.map(|action| (maintenance.position, action)));
         plan.events.extend(events);

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use drydock_client::nodemaintenance::{NodeMaintenance, NodeSelector};
 use drydock_connect::objects::Api;
+use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_machinery::names::label_value_errors;
 use drydock_machinery::selector::NodeMatcher;
 use k8s_openapi::api::core::v1::Node;
@@ -11,7 +12,6 @@ use kube::Client;
 use kube::api::ListParams;
 
 use super::model::NodeBinding;
-use super::nodes::is_selected;
 use crate::cache::pod::Pod;
 use crate::runtime::api::{Error, call, for_each_listed};
 
@@ -36,8 +36,8 @@ pub(super) async fn visit_nodes(
     mut visit: impl FnMut(&Node, bool),
 ) -> Result<(), Error> {
     let selector = maintenance.spec.node_selector.as_ref();
-    let matcher = selector.and_then(|selector| NodeMatcher::try_from(selector).ok());
-    let selector = selector.filter(|_| matcher.is_some());
+    let selector = selector.filter(|selector| NodeMatcher::try_from(*selector).is_ok());
+    let selection = MaintenanceNodes::of(maintenance);
     // If the selector names a few nodes, read only those: a rollout has a maintenance for each node, and must not list the whole
     // cluster for each. The named nodes are also enough for `EverSelected`, because the selector cannot change after the stage
     // Idle.
@@ -58,10 +58,7 @@ pub(super) async fn visit_nodes(
     for list in lists {
         for_each_listed(&nodes, list, |node| {
             let is_allowed = binding.allows(node.metadata.uid.as_deref().unwrap_or_default());
-            let is_match = matcher
-                .as_ref()
-                .is_some_and(|matcher| is_selected(matcher, &node));
-            visit(&node, is_allowed && is_match);
+            visit(&node, is_allowed && selection.contains(&node));
         })
         .await?;
     }

@@ -33,9 +33,7 @@ pub fn recover_records(state: &mut ClusterState) {
             let Some(index) = lost.get(name).copied() else {
                 continue;
             };
-            if maintenance.skipped_nodes.contains_key(name)
-                || !should_recover(state, maintenance, &cordoned_before, index)
-            {
+            if !should_recover(state, maintenance, &cordoned_before, index) {
                 continue;
             }
             let record = recovered.entry(index).or_default();
@@ -75,7 +73,7 @@ fn should_recover(
     index: usize,
 ) -> bool {
     let node = state.nodes.get(index);
-    let Some(node) = node.filter(|node| maintenance.binding.allows(&node.uid)) else {
+    let Some(node) = node.filter(|node| maintenance.may_change(node)) else {
         return false;
     };
     if maintenance.is_active() {

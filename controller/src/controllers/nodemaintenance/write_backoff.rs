@@ -30,8 +30,10 @@ pub enum WriteTarget {
     Repair(String),
     /// The EvictionRequest of the pod with this UID.
     Request(String),
-    /// The maintenance of this name.
+    /// The maintenance of this name, apart from its status.
     Maintenance(String),
+    /// The status of the maintenance of this name.
+    Status(String),
     /// The check whether the maintenance of this name has released all its nodes.
     Completion(String),
 }

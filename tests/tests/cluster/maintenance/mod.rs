@@ -5,6 +5,7 @@ mod drain;
 mod node_lifecycle;
 mod options;
 mod own_pods;
+mod rejected_writes;
 mod servers;
 mod vanished;
 mod velero;

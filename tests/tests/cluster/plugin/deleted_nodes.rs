@@ -1,6 +1,9 @@
 //! Nodes are deleted under drains and rollouts, and new ones get their names.
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
+use drydock_tests::clients::eventually;
 use serde_json::{Value, json};
 
 use super::Plugin;
@@ -68,7 +71,7 @@ async fn the_maintenance_of_a_retired_node_ends_with_it_after_the_rollout() -> R
 
 #[tokio::test]
 #[ignore = "slow: make test-all"]
-async fn another_drain_waits_for_the_next_node_and_says_so() -> Result<()> {
+async fn another_drain_says_that_its_node_is_gone_and_leaves_the_next_node_alone() -> Result<()> {
     const NAME: &str = "deleted-plain";
     let cluster = Cluster::shared().await?;
     let (scope, plugin) = (cluster.scope(NAME).await?, Plugin::new(&cluster).await?);
@@ -94,7 +97,18 @@ async fn another_drain_waits_for_the_next_node_and_says_so() -> Result<()> {
         let ends_it = |line: &str| line.contains("drydock complete") && line.contains(NAME);
         ensure!(text.lines().any(ends_it), "{line}: {text}");
     }
+    let drain = scope.path("NodeMaintenance", &format!("drain-{NAME}"));
+    let started: jiff::Timestamp =
+        serde_json::from_value(scope.get(&drain).await?["status"]["startTime"].clone())?;
+    // Kubernetes stores whole seconds.
+    let next_second = async || Ok((jiff::Timestamp::now().as_second() > started.as_second()).then_some(()));
+    eventually("the next second", Duration::from_secs(5), next_second).await?;
     scope.add_node(node(NAME)).await?;
+    scope
+        .until(&drain, |it| it["status"]["leftOutNodes"] == json!([NAME]))
+        .await?;
+    ensure!(scope.cordoned().await?.is_empty());
+    plugin.ok(&format!("drain {NAME} --wait")).await?;
     scope.until(&path, is_cordoned).await?;
     scope.remove().await
 }

@@ -15,7 +15,7 @@ pub(super) async fn write(host: &Client, node: &Node, patch: &Value) -> Result<N
     let name = node.metadata.name.as_deref().unwrap_or_default();
     let nodes: Api<Node> = Api::all(host.clone());
     let conflict = match merge_patch(&nodes, name, patch).await {
-        Err(error) if error.is_conflict() => error,
+        Err(error) if error.is_conflict() && error.is_outdated() => error,
         written => return written,
     };
     let request = http::Request::patch(format!("{}/{name}", nodes.resource_url()))
@@ -25,9 +25,18 @@ pub(super) async fn write(host: &Client, node: &Node, patch: &Value) -> Result<N
         objects::request(host, request.map_err(kube::Error::HttpError)?).await
     })
     .await;
-    // On a 422, return the original conflict, because kube-apiserver reports a failed `test` operation with that code.
+    // Return the original conflict if a `test` operation has failed. kube-apiserver reports that with a 422 that, unlike the one for
+    // an invalid node, names no object.
     // <https://github.com/kubernetes/kubernetes/blob/v1.37.2/staging/src/k8s.io/apiserver/pkg/endpoints/handlers/patch.go>
-    written.map_err(|error| if error.is_invalid() { conflict } else { error })
+    written.map_err(|error| {
+        let details = error.status().and_then(|status| status.details.as_ref());
+        let names_node = details.is_some_and(|details| !details.name.is_empty());
+        if error.is_invalid() && !names_node && !error.is_webhook_denial() {
+            conflict
+        } else {
+            error
+        }
+    })
 }
 
 /// Converts the merge patch to a JSON patch. Before it writes a field, the JSON patch tests that the field still has its cached

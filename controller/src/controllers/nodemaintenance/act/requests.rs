@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex};
 
 use drydock_client::evictionrequest::{self, EvictionRequest, NODE_MAINTENANCE_REQUESTER};
 use drydock_client::metadata::Lean;
-use drydock_client::reason::Reason;
 use drydock_connect::objects::Api;
 use drydock_drain::request_labels::{self, RequestLabels};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -18,9 +17,7 @@ use serde_json::{Value, json};
 
 use crate::cache::context::Context;
 use crate::cache::request::has_all_requesters;
-use crate::controllers::nodemaintenance::model::{
-    PodFacts, RequestAction, RequestFacts, RequestObstacle, RequesterDeadlines,
-};
+use crate::controllers::nodemaintenance::model::{PodFacts, RequestAction, RequestFacts, RequesterDeadlines};
 use crate::controllers::nodemaintenance::replacement::REPLACED_ANNOTATION;
 use crate::controllers::nodemaintenance::request_facts::entry_for_deadlines;
 use crate::controllers::nodemaintenance::successor::{KEPT_SECONDS, Origin, SUCCESSOR_ANNOTATION};
@@ -37,18 +34,9 @@ const MAX_REMEMBERED: usize = 100_000;
 #[derive(Debug)]
 pub(super) struct MaintenanceRequestWriter {
     context: Arc<Context>,
-    memory: Mutex<Memory>,
-}
-
-/// What the writer remembers between plans. Losing it, as in a restart, only resets the counts in `replaced` and the start times
-/// in `refused`.
-#[derive(Debug, Default)]
-struct Memory {
     /// By pod UID: how many finished requests were deleted to make way for a new one. The pod's next request gets this number as
-    /// an annotation.
-    replaced: HashMap<String, u32>,
-    /// By pod UID: why the server rejected a write of the pod's request, and since when.
-    refused: HashMap<String, RequestObstacle>,
+    /// an annotation. A restart only resets the counts.
+    replaced: Mutex<HashMap<String, u32>>,
 }
 
 /// The effect of a successful `MaintenanceRequestWriter::write`.
@@ -69,14 +57,8 @@ impl MaintenanceRequestWriter {
     pub(super) fn new(context: Arc<Context>) -> Self {
         Self {
             context,
-            memory: Mutex::default(),
+            replaced: Mutex::default(),
         }
-    }
-
-    /// Why requests could not be written, by the UID of their pod.
-    #[must_use]
-    pub(super) fn refusals(&self) -> HashMap<String, RequestObstacle> {
-        lock(&self.memory).refused.clone()
     }
 
     /// Applies the action to the pod's request. `node` is the name of the pod's node, and `request` is the request that the plan
@@ -93,43 +75,16 @@ impl MaintenanceRequestWriter {
         action: RequestAction,
         deadlines: RequesterDeadlines,
     ) -> Result<RequestWriteResult, Error> {
-        let written = self.try_write(node, pod, request, action, deadlines).await;
-        let mut memory = lock(&self.memory);
-        match &written {
-            Err(error) => {
-                if let Some((reason, message)) = refusal(error) {
-                    if memory.refused.len() >= MAX_REMEMBERED {
-                        memory.refused.clear();
-                    }
-                    let now = self.context.clock.now();
-                    let known = memory
-                        .refused
-                        .get(&pod.uid)
-                        .filter(|known| known.reason == reason);
-                    let since = known.map_or(now, |known| known.since);
-                    let obstacle = RequestObstacle {
-                        since,
-                        reason: reason.to_owned(),
-                        message,
-                    };
-                    memory.refused.insert(pod.uid.clone(), obstacle);
-                }
-            }
-            Ok(written) => {
-                memory.refused.remove(&pod.uid);
-                if *written == RequestWriteResult::Requested {
-                    memory.replaced.remove(&pod.uid);
-                }
-            }
+        let written = self.try_write(node, pod, request, action, deadlines).await?;
+        if written == RequestWriteResult::Requested {
+            lock(&self.replaced).remove(&pod.uid);
         }
-        written
+        Ok(written)
     }
 
     /// Forgets each pod for whose UID `is_known` returns false.
     pub(super) fn forget(&self, is_known: impl Fn(&str) -> bool) {
-        let mut memory = lock(&self.memory);
-        memory.refused.retain(|uid, _| is_known(uid));
-        memory.replaced.retain(|uid, _| is_known(uid));
+        lock(&self.replaced).retain(|uid, _| is_known(uid));
     }
 
     async fn try_write(
@@ -169,7 +124,7 @@ impl MaintenanceRequestWriter {
     ) -> Result<RequestWriteResult, Error> {
         let requests: &Api<Lean<EvictionRequest>> =
             &Api::namespaced(self.context.clients.drydock.clone(), &pod.namespace);
-        let replaced = lock(&self.memory).replaced.get(&pod.uid).copied();
+        let replaced = lock(&self.replaced).get(&pod.uid).copied();
         let config = full_apply_config(&self.context.labels, pod, origin, replaced, Some(deadlines));
         match api::apply(requests, &pod.uid, FIELD_MANAGER, &config).await {
             // Another requester has created the request with conflicting values, such as other labels or another TTL. Add only
@@ -288,35 +243,13 @@ impl MaintenanceRequestWriter {
             resource_version: request.metadata.resource_version,
         };
         api::delete(requests, &pod.uid, preconditions).await?;
-        let mut memory = lock(&self.memory);
-        if memory.replaced.len() >= MAX_REMEMBERED {
-            memory.replaced.clear();
+        let mut replaced = lock(&self.replaced);
+        if replaced.len() >= MAX_REMEMBERED {
+            replaced.clear();
         }
-        memory.replaced.insert(pod.uid.clone(), count);
+        replaced.insert(pod.uid.clone(), count);
         Ok(RequestWriteResult::Deleted)
     }
-}
-
-/// The reason and message with which the maintenance's status reports a rejected write of a request. `None` if the error carries
-/// no `Status` response, as after a timeout. Also `None` for a conflict or a missing object, which usually mean that another
-/// client has just written or deleted the request.
-fn refusal(error: &Error) -> Option<(&'static str, String)> {
-    let status = error.status()?;
-    if error.is_conflict() || error.is_not_found() {
-        return None;
-    }
-    let mut causes = status.details.iter().flat_map(|details| &details.causes);
-    let reason = if causes.any(|cause| cause.reason == "NamespaceTerminating") {
-        Reason::NamespaceTerminating
-    } else if status.code == 429 {
-        Reason::Throttled
-    } else {
-        Reason::RequestRefused
-    };
-    Some((
-        reason.as_str(),
-        format!("The eviction request was rejected: {error}"),
-    ))
 }
 
 /// The entry of the maintenance requester.

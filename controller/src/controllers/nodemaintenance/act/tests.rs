@@ -297,7 +297,7 @@ async fn failing_node_or_pod_holds_up_no_other() {
         "the pod of the failed node is not requested"
     );
     // The executor remembers the pod whose EvictionRequest the server rejected, and the server's message.
-    let refused = executor.refusals();
+    let refused = executor.rejected_writes().requests;
     assert_eq!(refused["uid-2"].reason, "RequestRefused");
     assert!(refused["uid-2"].message.ends_with("no (500)"), "{refused:?}");
     assert_eq!(refused.len(), 1);

@@ -6,6 +6,7 @@
 //! retry.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 
 use drydock_client::nodemaintenance::{
     Blocker, MAX_BLOCKER_MESSAGE_BYTES, MAX_BLOCKERS, OWN_POD, OWN_POD_WAITING, RELEASED,
@@ -70,18 +71,27 @@ impl<'a> NodeBlocker<'a> {
 /// The blockers of all nodes.
 pub(super) type Blockers<'a> = ByNode<Vec<NodeBlocker<'a>>>;
 
-pub(super) fn find<'a>(progress: &'a Progress<'a>) -> Blockers<'a> {
+/// `written` has the positions of the pods whose requests the plan writes.
+pub(super) fn find<'a>(progress: &'a Progress<'a>, written: &HashSet<usize>) -> Blockers<'a> {
     progress
         .cluster
         .nodes
-        .map(|node| of_node(progress, progress.node(node.id)))
+        .map(|node| of_node(progress, progress.node(node.id), written))
 }
 
-fn of_node<'a>(progress: &Progress<'a>, one: NodeProgress<'a>) -> Vec<NodeBlocker<'a>> {
+fn of_node<'a>(
+    progress: &Progress<'a>,
+    one: NodeProgress<'a>,
+    written: &HashSet<usize>,
+) -> Vec<NodeBlocker<'a>> {
     let name = one.node.facts.name.as_str();
     let mut blockers = Vec::new();
     for &pod in &one.node.pods {
-        blockers.extend(of_pod(progress, one, pod).map(|cause| NodeBlocker::new(name, Some(pod), cause)));
+        // A rejected write comes first: it may be the escalation or the withdrawal that would end the pod's other blocker.
+        let rejected = progress.cluster.state.rejected.requests.get(&pod.uid);
+        let rejected = rejected.filter(|_| written.contains(&pod.position));
+        let cause = rejected.map(of_obstacle).or_else(|| of_pod(progress, one, pod));
+        blockers.extend(cause.map(|cause| NodeBlocker::new(name, Some(pod), cause)));
     }
     if let Some(detach) = one
         .remaining
@@ -211,20 +221,26 @@ pub(super) fn of_drain(
 
 /// The blocker of a maintenance that selects no node. Its message names the nodes that were selected before, if any.
 fn no_node_selected(progress: &Progress<'_>, maintenance: &Maintenance<'_>) -> Blocker {
-    let known = maintenance.status.blockers.first();
-    if let Some(known) = known.filter(|known| known.reason == NO_NODE_SELECTED) {
+    let mut known = maintenance.status.blockers.iter();
+    let known = known.find(|known| known.reason == NO_NODE_SELECTED);
+    let left_out = report::describe_left_out(maintenance);
+    if let Some(known) = known.filter(|_| left_out.is_none() && maintenance.status.left_out_nodes.is_empty())
+    {
         return known.clone();
     }
     let now = progress.timer.now;
-    let (since, message) = match report::describe_vanished(progress.cluster, maintenance) {
-        Some(names) => (
-            now,
-            format!("No node is selected any more. Selected before: {names}."),
-        ),
-        None => (
-            maintenance.drain_start().unwrap_or(now),
-            "No node is selected.".to_owned(),
-        ),
+    let vanished = report::describe_vanished(progress.cluster, maintenance);
+    let since = maintenance
+        .drain_start()
+        .filter(|_| vanished.is_none())
+        .unwrap_or(now);
+    let since = known
+        .and_then(|known| known.since.as_ref())
+        .map_or(since, |known| known.0);
+    let message = match (left_out, vanished) {
+        (Some(left_out), _) => format!("No node is selected. {left_out}"),
+        (None, Some(names)) => format!("No node is selected any more. Selected before: {names}."),
+        (None, None) => "No node is selected.".to_owned(),
     };
     Blocker {
         reason: NO_NODE_SELECTED.to_owned(),
@@ -289,7 +305,6 @@ fn of_targeted<'a>(state: &'a ClusterState, pod: Pod<'a>, timer: &Timer) -> Opti
             .map(|since| (since, Reason::StaticPod.as_str(), message));
     }
     let found = pod.request.and_then(|request| of_request(pod, request, timer));
-    let refused = || state.refused.get(&pod.uid).map(of_obstacle);
     let terminating = || {
         let message = Cow::Borrowed(
             "The pod's namespace is being deleted. The drain waits until Kubernetes deletes the pod too.",
@@ -297,7 +312,7 @@ fn of_targeted<'a>(state: &'a ClusterState, pod: Pod<'a>, timer: &Timer) -> Opti
         pod.namespace_deleted
             .map(|since| (since, Reason::NamespaceTerminating.as_str(), message))
     };
-    found.or_else(terminating).or_else(refused)
+    found.or_else(terminating)
 }
 
 /// Why the request has not evicted its pod.
@@ -346,20 +361,25 @@ fn of_obstacle(obstacle: &RequestObstacle) -> BlockerCause<'_> {
 pub(super) fn oldest(blockers: &Blockers<'_>, nodes: impl Iterator<Item = NodeId>) -> Vec<Blocker> {
     let mut found: Vec<&NodeBlocker<'_>> = nodes.flat_map(|node| &blockers[node]).collect();
     found.sort();
-    found
-        .into_iter()
-        .take(MAX_BLOCKERS)
-        .map(|blocker| {
-            let end = blocker.message.floor_char_boundary(MAX_BLOCKER_MESSAGE_BYTES);
-            Blocker {
-                node: blocker.node.to_owned(),
-                namespace: blocker.namespace.to_owned(),
-                pod: blocker.pod.to_owned(),
-                request: blocker.request.to_owned(),
-                reason: blocker.reason.to_owned(),
-                message: blocker.message.get(..end).unwrap_or_default().to_owned(),
-                since: Some(whole_seconds(blocker.since)),
-            }
-        })
-        .collect()
+    found.into_iter().take(MAX_BLOCKERS).map(Blocker::from).collect()
+}
+
+/// The blocker for a rejected write that concerns no pod.
+pub(super) fn blocker_of(node: &str, obstacle: &RequestObstacle) -> Blocker {
+    Blocker::from(&NodeBlocker::new(node, None, of_obstacle(obstacle)))
+}
+
+impl From<&NodeBlocker<'_>> for Blocker {
+    fn from(blocker: &NodeBlocker<'_>) -> Self {
+        let end = blocker.message.floor_char_boundary(MAX_BLOCKER_MESSAGE_BYTES);
+        Self {
+            node: blocker.node.to_owned(),
+            namespace: blocker.namespace.to_owned(),
+            pod: blocker.pod.to_owned(),
+            request: blocker.request.to_owned(),
+            reason: blocker.reason.to_owned(),
+            message: blocker.message.get(..end).unwrap_or_default().to_owned(),
+            since: Some(whole_seconds(blocker.since)),
+        }
+    }
 }

@@ -9,6 +9,7 @@ use super::cluster::{Cluster, Maintenance, Pod};
 use super::cordon_owners::CordonOwners;
 use super::ids::ByNode;
 use super::progress::Progress;
+use super::rejections::{self, RejectedNodes};
 use super::{events, status};
 use crate::controllers::nodemaintenance::model::{MaintenanceAction, MaintenanceEvent, NodeBinding};
 use crate::runtime::conditions::whole_seconds;
@@ -17,47 +18,48 @@ pub(super) fn plan(
     progress: &Progress<'_>,
     cordon_owners: &ByNode<CordonOwners>,
     blockers: &Blockers<'_>,
+    rejected: &RejectedNodes<'_>,
     maintenance: &Maintenance<'_>,
 ) -> (Option<MaintenanceAction>, Vec<MaintenanceEvent>) {
-    let only = |action| (action, Vec::new());
-    let first_node = maintenance.nodes.first();
-    let is_uncordoned =
-        first_node.is_some_and(|node| cordon_owners[*node].uncordoned.contains(&maintenance.id));
-    let (mut status, mut events) = match maintenance.stage {
-        Stage::Cordon | Stage::Drain if maintenance.is_deleting => {
-            return only(
-                maintenance
-                    .has_finalizer
-                    .then_some(MaintenanceAction::SetStageComplete),
-            );
+    let rejection = progress
+        .cluster
+        .state
+        .rejected
+        .maintenances
+        .get(&maintenance.name);
+    if let Some(action) = first_change(cordon_owners, maintenance) {
+        let mut status = maintenance.status.clone();
+        if let Some(rejection) = rejection {
+            rejections::report_own(rejection, &mut status);
         }
-        Stage::Cordon | Stage::Drain if maintenance.binding == NodeBinding::Missing => {
-            return only(Some(MaintenanceAction::CompleteWithoutNode));
+        if status == maintenance.status {
+            return (Some(action), Vec::new());
         }
-        Stage::Cordon | Stage::Drain if !maintenance.has_finalizer => {
-            let is_restored = maintenance.has_started();
-            return only(Some(MaintenanceAction::AddFinalizer { is_restored }));
-        }
-        Stage::Cordon | Stage::Drain if is_uncordoned => {
-            return only(Some(MaintenanceAction::SetStageComplete));
-        }
-        Stage::Cordon => {
-            let status = status::of_cordon(progress, cordon_owners, maintenance);
-            let events = events::of_new_blockers(maintenance, &status);
-            (status, events)
-        }
-        Stage::Drain => {
-            let status = status::of_drain(progress, cordon_owners, blockers, maintenance);
-            let events = events::of_drain(progress, maintenance, &status);
-            (status, events)
-        }
-        Stage::Complete => (status::of_completion(progress, blockers, maintenance), Vec::new()),
-        // Remove the finalizer at once: a maintenance in the stage Idle has changed no node, so there is nothing to undo.
-        Stage::Idle if maintenance.is_deleting && maintenance.has_finalizer => {
-            return only(Some(MaintenanceAction::RemoveFinalizer));
-        }
-        Stage::Idle | Stage::Other(_) => return only(None),
+        let events = events::of_new_blockers(maintenance, &status);
+        return (Some(MaintenanceAction::WriteStatus(Box::new(status))), events);
+    }
+    let mut status = match maintenance.stage {
+        Stage::Cordon | Stage::Drain if maintenance.is_deleting => return (None, Vec::new()),
+        Stage::Cordon => status::of_cordon(progress, cordon_owners, maintenance),
+        Stage::Drain => status::of_drain(progress, cordon_owners, blockers, maintenance),
+        Stage::Complete => status::of_completion(progress, blockers, maintenance),
+        Stage::Idle | Stage::Other(_) => return (None, Vec::new()),
     };
+    let is_completed = || is_completed(progress.cluster, cordon_owners, maintenance);
+    let is_releasable = maintenance.stage == Stage::Complete && maintenance.has_finalizer && is_completed();
+    rejected.report(progress.cluster, maintenance, &mut status);
+    if let Some(rejection) = rejection.filter(|_| is_releasable) {
+        rejections::report_own(rejection, &mut status);
+    }
+    let mut events = match maintenance.stage {
+        Stage::Drain => events::of_drain(progress, maintenance, &status),
+        _ => events::of_new_blockers(maintenance, &status),
+    };
+    if !maintenance.has_started() {
+        status.start_time = Some(whole_seconds(
+            maintenance.start_time.unwrap_or(progress.timer.now),
+        ));
+    }
     if !maintenance.has_started_stage() {
         status.stage_statuses.push(StageStatus {
             name: maintenance.stage.clone(),
@@ -68,10 +70,9 @@ pub(super) fn plan(
             stage: maintenance.stage.clone(),
         });
     }
-    let is_completed = || is_completed(progress.cluster, cordon_owners, maintenance);
     let action = if status != maintenance.status {
         Some(MaintenanceAction::WriteStatus(Box::new(status)))
-    } else if maintenance.stage == Stage::Complete && maintenance.has_finalizer && is_completed() {
+    } else if is_releasable {
         events.push(MaintenanceEvent::Completed {
             maintenance: maintenance.name.clone(),
         });
@@ -80,6 +81,33 @@ pub(super) fn plan(
         (progress.timer.is_due(expiry(maintenance)) && is_completed()).then_some(MaintenanceAction::Delete)
     };
     (action, events)
+}
+
+/// The change of the finalizer or the stage that must be made before the maintenance goes on.
+fn first_change(
+    cordon_owners: &ByNode<CordonOwners>,
+    maintenance: &Maintenance<'_>,
+) -> Option<MaintenanceAction> {
+    let first_node = maintenance.nodes.first();
+    let is_uncordoned =
+        first_node.is_some_and(|node| cordon_owners[*node].uncordoned.contains(&maintenance.id));
+    match maintenance.stage {
+        Stage::Cordon | Stage::Drain if maintenance.is_deleting => maintenance
+            .has_finalizer
+            .then_some(MaintenanceAction::SetStageComplete),
+        Stage::Cordon | Stage::Drain if maintenance.binding == NodeBinding::Missing => {
+            Some(MaintenanceAction::CompleteWithoutNode)
+        }
+        Stage::Cordon | Stage::Drain if !maintenance.has_finalizer => Some(MaintenanceAction::AddFinalizer {
+            is_restored: maintenance.has_started(),
+        }),
+        Stage::Cordon | Stage::Drain if is_uncordoned => Some(MaintenanceAction::SetStageComplete),
+        // Remove the finalizer at once: a maintenance in the stage Idle has changed no node, so there is nothing to undo.
+        Stage::Idle if maintenance.is_deleting && maintenance.has_finalizer => {
+            Some(MaintenanceAction::RemoveFinalizer)
+        }
+        _ => None,
+    }
 }
 
 /// When the `ttlSecondsAfterComplete` of a completed maintenance expires, so that the maintenance can be deleted.

@@ -170,7 +170,14 @@ pub(super) fn drained_condition(
         .chain(describe_own(progress.cluster, &nodes))
         .collect();
     let staying = (!staying.is_empty()).then(|| format!("Left alone: {}.", staying.join("; ")));
-    let sentences = [Some(summary), detach, unconfirmed, returning, staying];
+    let sentences = [
+        Some(summary),
+        detach,
+        unconfirmed,
+        returning,
+        staying,
+        describe_left_out(maintenance),
+    ];
     (
         status,
         reason,
@@ -282,6 +289,17 @@ fn describe_own(cluster: &Cluster<'_>, nodes: &[NodeProgress<'_>]) -> Option<Str
     let mut names: Vec<&str> = staying.map(|(pod, _)| cluster.pods[*pod].name.as_str()).collect();
     names.sort_unstable();
     (!names.is_empty()).then(|| format!("pods that Drydock needs ({OWN_POD}): {}", first_names(&names)))
+}
+
+/// Names the nodes that the selector lists, but that are newer than the maintenance; `None` if there are none.
+pub(super) fn describe_left_out(maintenance: &Maintenance<'_>) -> Option<String> {
+    let names = &maintenance.left_out_nodes;
+    (!names.is_empty()).then(|| {
+        format!(
+            "Not selected, because they were created after the maintenance started: {}.",
+            first_names(names)
+        )
+    })
 }
 
 /// Names the nodes that the maintenance's stored status lists, but that are gone or no longer selected; `None` if there are none.

@@ -5,7 +5,8 @@
 use std::collections::{BTreeSet, HashSet};
 
 use drydock_client::nodemaintenance::{
-    DRAINED, DrainStatus, MAX_CORDONED_BEFORE, NodeMaintenanceStatus, NodeReference, NodeStatus,
+    DRAINED, DrainStatus, MAX_CORDONED_BEFORE, MAX_LEFT_OUT_NODES, NodeMaintenanceStatus, NodeReference,
+    NodeStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
@@ -29,6 +30,12 @@ pub(super) fn of_cordon(
 ) -> NodeMaintenanceStatus {
     NodeMaintenanceStatus {
         selected_nodes: Some(selected_nodes(maintenance)),
+        left_out_nodes: maintenance
+            .left_out_nodes
+            .iter()
+            .take(MAX_LEFT_OUT_NODES)
+            .cloned()
+            .collect(),
         cordoned_before: cordoned_before(progress.cluster, cordon_owners, maintenance),
         node_statuses: node_statuses(progress, maintenance),
         blockers: blockers::of_skipped_nodes(maintenance, progress.timer.now),
@@ -105,9 +112,7 @@ fn lost_nodes<'a>(cluster: &'a Cluster<'_>, maintenance: &Maintenance<'_>) -> Ha
     cluster
         .nodes
         .iter()
-        .filter(|node| {
-            !maintenance.skipped_nodes.contains_key(&node.name) && maintenance.binding.allows(&node.uid)
-        })
+        .filter(|node| maintenance.may_change(node))
         .filter(|node| node.record.is_none() || node.record_source == RecordSource::Recovered)
         .filter(|node| node.is_tainted || (node.is_unschedulable && !before.contains(node.name.as_str())))
         .map(|node| node.name.as_str())

@@ -5,6 +5,8 @@ mod data;
 mod lagging_watches;
 mod load_balancers;
 mod lookups;
+mod new_nodes;
+mod rejected_writes;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -41,6 +43,8 @@ struct Api {
     version: u64,
     /// The resource that cannot be read.
     unreadable: Option<&'static str>,
+    /// The resource that cannot be written, except for its status, with the code and the message of the response.
+    denied: Option<(&'static str, u16, &'static str)>,
 }
 
 impl Api {
@@ -72,6 +76,13 @@ impl Api {
         };
         let name = segments.next();
         let stored = name.and_then(|name| self.objects.get(&(resource, name.to_owned())));
+        if let Some((denied, code, message)) = self.denied
+            && denied == resource
+            && request.method != "GET"
+            && request.last_segment() != "status"
+        {
+            return failure(code, "", message, json!({}));
+        }
         let version = &request.body["metadata"]["resourceVersion"];
         match (request.method.as_str(), name, stored) {
             ("GET", ..) if self.unreadable == Some(resource) => {

@@ -221,7 +221,11 @@ fn refused_requests_are_named_and_told_once() {
         reason: "RequestRefused".to_owned(),
         message: "The eviction request was rejected: no (403)".to_owned(),
     };
-    cluster.state.refused.insert("uid-1".to_owned(), obstacle);
+    cluster
+        .state
+        .rejected
+        .requests
+        .insert("uid-1".to_owned(), obstacle);
     cluster.execute();
     assert_eq!(blocker(&cluster).unwrap().0, "RequestRefused");
     assert_eq!(cluster.status(0).blockers[0].request, "");

@@ -220,7 +220,7 @@ proptest! {
         let (state, now) = (&cluster.state, cluster.now());
         let (resolved, timer) = (cluster::Cluster::new(state), Timer::new(now));
         let progress = Progress::new(&resolved, &timer);
-        let found = find(&progress);
+        let found = find(&progress, &std::collections::HashSet::new());
         for &pod in resolved.pods.iter() {
             let is_static = Some(pod.pod_type) == PodType::Static.rank();
             let counts = !is_static || state.static_pods == StaticPods::Required;
