@@ -9,6 +9,7 @@
 //! Those of 0.9.0 are from standalone mode: a cordon, and a continuous rollout whose node was deleted during its drain. That node
 //! and its maintenance are from just before the deletion.
 //! That of 0.10.0 is from a control plane without the bridge's webhook: the Lease of a leader whose self-test has failed.
+//! Those of 0.11.0 are from a control plane too: the Lease of a leader whose self-test has no result, and a drain by hostname.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +22,10 @@ use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::noderollout::{MEMBER_UID_ANNOTATION, NodeRollout, Phase};
 use drydock_drain::agent::Agent;
 use drydock_drain::history::{History, HookResult, Outcome, WorkloadEffect};
+use drydock_drain::maintenance_nodes::MaintenanceNodes;
 use drydock_drain::node_drain::{Attempts, deadlines};
 use drydock_drain::rollout::{RolloutNodeMetadata, RolloutPool, TriggerRecord, entries, holds_slot};
-use drydock_drain::self_test::BridgeFailure;
+use drydock_drain::self_test::{BridgeFailure, BridgeUntested};
 use drydock_drain::surge::{self, Detachment, MinReplicasRaise, deletion_cost};
 use drydock_tests::clients::Protocol;
 use drydock_tests::cluster::{Etcd, own_binaries};
@@ -438,5 +440,28 @@ fn the_failed_self_test_that_release_0_10_noted_on_its_lease_is_read() -> Result
         failure.since,
         "2027-01-04T15:54:54.0426793Z".parse::<Timestamp>()?
     );
+    Ok(())
+}
+
+#[test]
+fn the_self_test_without_a_result_that_release_0_11_noted_on_its_lease_is_read() -> Result<()> {
+    let marks: Value = fixture("0.11.0", "marks.json")?;
+    let lease: Lease = serde_json::from_value(marks["leases"][0].clone())?;
+    let untested = BridgeUntested::of(&lease).context("the note of the Lease's holder")?;
+    assert_eq!(untested.namespace, "absent");
+    assert_eq!(untested.cause, r#"namespaces "absent" not found (404)"#);
+    assert_eq!(BridgeFailure::of(&lease), None);
+    Ok(())
+}
+
+#[test]
+fn a_drain_of_release_0_11_keeps_its_node_and_leaves_out_the_next_one() -> Result<()> {
+    let marks: Value = fixture("0.11.0", "marks.json")?;
+    let maintenance: NodeMaintenance = serde_json::from_value(marks["nodemaintenances"][0].clone())?;
+    let mut node: Node = serde_json::from_value(marks["nodes"][0].clone())?;
+    let selection = MaintenanceNodes::of(&maintenance);
+    ensure!(selection.contains(&node));
+    node.metadata.creation_timestamp = serde_json::from_value(json!("2027-02-01T00:00:00Z"))?;
+    ensure!(selection.leaves_out(&node));
     Ok(())
 }
