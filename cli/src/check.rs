@@ -1,9 +1,11 @@
 //! The result of `check`, which predicts a node upgrade, and its summary for the terminal and the web page.
 //!
-//! Each workload has two outcomes: without Drydock and with it. The *bridge* is our eviction webhook, through which other
+//! Each workload has two outcomes: without Drydock and with it. If workloads would gain from opting in to surges, a third column
+//! shows the outcomes after that. The *bridge* is our eviction webhook, through which other
 //! programs' evictions wait for Drydock. A finding is *accepted* if an annotation or `--ignore` says to disregard it.
 
 mod bridge;
+mod opt_in;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +18,7 @@ use drydock_drain::self_test::BridgeFailure;
 use serde::Serialize;
 
 pub(crate) use self::bridge::InstallationState;
+use self::opt_in::OptIn;
 use crate::output::{abridged, by_namespace, counted};
 use crate::table::table;
 use crate::terminal::{Colour, TextStyle, printable, wrap, wrap_with};
@@ -50,6 +53,14 @@ const OUTCOMES: [(UpgradeOutcome, &str, &str); 4] = [
         "may go down",
         "Workloads that may go down",
     ),
+];
+
+/// The title of a column in the table, and the outcome that it counts.
+type Column = (&'static str, fn(&WorkloadPrediction) -> UpgradeOutcome);
+const COLUMNS: [Column; 3] = [
+    ("without Drydock", |one| one.kubectl_drain),
+    ("with Drydock", |one| one.drydock),
+    ("after opt-in", |one| one.after_opt_in),
 ];
 
 /// For one outcome: whether a workload has it without Drydock, and whether the workload has it with Drydock.
@@ -90,12 +101,16 @@ pub(crate) enum Detail {
 }
 
 #[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct Summary {
     heading: String,
-    /// The table of counts. Each row has a label, and the numbers of workloads without Drydock and with it.
+    /// The titles of the table's columns of numbers.
+    columns: Vec<&'static str>,
+    /// The table of counts. Each row has a label, and a number of workloads for each column.
     rows: Vec<Vec<String>>,
     sections: Vec<Section>,
     notes: Vec<String>,
+    opt_in: Option<OptIn>,
 }
 
 #[derive(Debug, Serialize)]
@@ -145,7 +160,8 @@ impl Forecast {
         })
     }
 
-    /// The section of the workloads that have this outcome in one of `cases`: without Drydock, with it, or either way.
+    /// The section of the workloads that have this outcome in one of `cases`: without Drydock, with it, or either way. Those
+    /// that are proposed to opt in have a section of their own.
     fn outcome_section(
         &self,
         title: String,
@@ -153,7 +169,11 @@ impl Forecast {
         cases: &[OutcomeCase],
         detail: Detail,
     ) -> Section {
-        let all = self.upgrade.workloads.iter();
+        let all = self
+            .upgrade
+            .workloads
+            .iter()
+            .filter(|one| one.opt_in_command.is_none());
         let all = all.filter(|one| cases.contains(&(one.kubectl_drain == outcome, one.drydock == outcome)));
         let members = members(all, |workload, one| {
             let with = if workload.drydock == outcome {
@@ -170,6 +190,27 @@ impl Forecast {
             advice: advice.chain(exclusion).collect(),
             ..section(title, outcome, members, detail)
         }
+    }
+
+    /// The section of the workloads that have this outcome until they opt in. The commands at the end are their remedy.
+    fn opt_in_section(&self, title: &str, outcome: UpgradeOutcome, detail: Detail) -> Section {
+        let all = self.upgrade.workloads.iter();
+        let proposed = all.filter(|one| one.opt_in_command.is_some() && one.drydock == outcome);
+        let members = members(proposed, |workload, one| {
+            // Prefer the finding without Drydock, whose cause does not repeat the title.
+            let with = if workload.kubectl_drain == outcome {
+                DrainerKind::KubectlDrain
+            } else {
+                DrainerKind::Drydock
+            };
+            one.with == with && one.outcome == outcome && !one.is_accepted
+        });
+        let advice = advice(&members, detail).into_iter().map(str::to_owned).collect();
+        let mut section = section(format!("{title} until they opt in"), outcome, members, detail);
+        for group in &mut section.groups {
+            group.remedy = None;
+        }
+        Section { advice, ..section }
     }
 
     /// The section of the workloads that have this outcome only without Drydock. They need neither an alarming colour nor a remedy.
@@ -216,6 +257,7 @@ impl Forecast {
         };
         let mut sections = Vec::new();
         for (outcome, _, title) in OUTCOMES {
+            sections.push(self.opt_in_section(title, outcome, detail));
             for (when, cases) in parts {
                 sections.push(self.outcome_section(format!("{title}{when}"), outcome, cases, detail));
             }
@@ -258,11 +300,15 @@ impl Forecast {
                 .advice
                 .retain(|text| text != NEVER_BEGUN || said.insert(text.clone()));
         }
+        let opt_in = OptIn::of(&self.upgrade.workloads, self.installation, detail);
+        let columns = Vec::from_iter(COLUMNS.into_iter().take(2 + usize::from(opt_in.is_some())));
         Summary {
             heading: self.heading(detail),
-            rows: self.rows(),
+            columns: columns.iter().map(|(title, _)| *title).collect(),
+            rows: self.rows(&columns),
             sections,
             notes: self.notes(detail),
+            opt_in,
         }
     }
 
@@ -302,7 +348,7 @@ impl Forecast {
         self.not_checked.has(UnreadResource::Nodes)
     }
 
-    fn rows(&self) -> Vec<Vec<String>> {
+    fn rows(&self, columns: &[Column]) -> Vec<Vec<String>> {
         let mut rows = Vec::new();
         for (outcome, label, _) in OUTCOMES {
             let count = |of: fn(&WorkloadPrediction) -> UpgradeOutcome| {
@@ -312,19 +358,25 @@ impl Forecast {
                     .filter(|one| of(one) == outcome)
                     .count()
             };
-            let counts = [count(|one| one.kubectl_drain), count(|one| one.drydock)];
-            if counts != [0, 0] || matches!(outcome, UpgradeOutcome::Blocks | UpgradeOutcome::Down) {
+            let counts: Vec<_> = columns.iter().map(|(_, of)| count(*of)).collect();
+            if counts.iter().any(|count| *count > 0)
+                || matches!(outcome, UpgradeOutcome::Blocks | UpgradeOutcome::Down)
+            {
                 let is_unknown = (outcome == UpgradeOutcome::Blocks
                     && self.not_checked.has(UnreadResource::Budgets))
                     || self.not_checked.has(UnreadResource::Pods);
-                let [plain, ours] = counts.map(|count| {
+                let cells = counts.into_iter().map(|count| {
                     if is_unknown {
                         "unknown".to_owned()
                     } else {
                         count.to_string()
                     }
                 });
-                rows.push(vec![format!("workloads that {label}"), plain, ours]);
+                rows.push(
+                    std::iter::once(format!("workloads that {label}"))
+                        .chain(cells)
+                        .collect(),
+                );
             }
         }
         rows
@@ -571,7 +623,7 @@ fn details(members: &[WorkloadFinding<'_>]) -> Vec<(String, Option<String>)> {
 impl Summary {
     pub(crate) fn render(&self, columns: usize, colour: Colour) -> String {
         let mut lines = wrap(&self.heading, columns);
-        let counts = table(&["", "without Drydock", "with Drydock"], &self.rows);
+        let counts = table(&[&[""], self.columns.as_slice()].concat(), &self.rows);
         lines.push(format!("\n{}", counts.trim_end()));
         for section in &self.sections {
             let meaning = match section.outcome {
@@ -621,6 +673,11 @@ impl Summary {
                     .flat_map(|note| indented(note, 0, HANGING_INDENT, columns)),
             );
         }
+        lines.extend(
+            self.opt_in
+                .iter()
+                .flat_map(|opt_in| opt_in.lines(columns, colour)),
+        );
         lines.join("\n") + "\n"
     }
 }

@@ -9,6 +9,7 @@ use drydock_drain::preflight::check::{
 use drydock_drain::preflight::{Check, ClusterFacts, PodSummary};
 
 /// Turns the outcome `Unharmed` into `MayBlock` in the namespaces that the object concerns, with a finding that names the object.
+/// No opt-in is proposed there.
 pub(crate) fn weaken_prediction(upgrade: &mut UpgradePrediction, facts: &ClusterFacts, object: &Unreadable) {
     let namespaces: Option<BTreeSet<&str>> = match object.kind.as_str() {
         "Namespace" => Some([object.name.as_str()].into()),
@@ -36,6 +37,7 @@ pub(crate) fn weaken_prediction(upgrade: &mut UpgradePrediction, facts: &Cluster
                 workload.findings.sort();
             }
         }
+        (workload.after_opt_in, workload.opt_in_command) = (workload.drydock, None);
     }
 }
 

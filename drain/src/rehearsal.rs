@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drydock_client::evictionrequest::{EVICTION_BRIDGE_ANNOTATION, EVICTION_BRIDGE_REQUESTER};
-use drydock_machinery::interceptors::Declarations;
 use drydock_machinery::names::AllowedNames;
 use drydock_machinery::selector::Selector;
 use jiff::Timestamp;
@@ -175,7 +174,7 @@ impl SurgeRules {
         let defaults = Some(&namespace.metadata);
         let deployment = workload.deployment.as_ref()?.with_defaults(defaults, None);
         let pod = json!({"metadata": candidate.template});
-        let is_named = Declarations::of_pod(&pod).names(DEPLOYMENT_INTERCEPTOR);
+        let is_named = surge::is_named_on(&pod);
         let built_in = [RuleSource {
             name: DEPLOYMENT_INTERCEPTOR,
             priority: 10_000,

@@ -14,7 +14,10 @@ use serde_json::json;
 
 use crate::names::sanitized;
 use crate::resize::TemplateSize;
-use crate::surge::{ArgoRollout, PodFacts, TemplateFacts};
+use crate::surge::{
+    ArgoRollout, NoSurgeReason, PodFacts, ReplicaSetOwner, SURGE_ANNOTATION, SurgeMode, SurgeOptIn,
+    TemplateFacts,
+};
 use crate::{budgets, pod_fields, pods, role, shell, surge, trim};
 
 /// What the keys of Drydock's annotations have in common.
@@ -101,7 +104,7 @@ struct Autoscaler {
     name: String,
     has_opted_in: bool,
     /// Why Drydock must not raise the HPA's `minReplicas`.
-    obstacle: Option<surge::NoSurgeReason>,
+    obstacle: Option<NoSurgeReason>,
     max_replicas: i32,
     is_meant_to_scale_out: bool,
     /// Who would revert a manual change of the HPA.
@@ -158,6 +161,52 @@ impl WorkloadSummary {
         }
     }
 
+    /// How the workload has opted in to surges, or why it has not, under the controller's `--surge` and `--surge-argo-rollouts`.
+    /// `None` for a StatefulSet.
+    pub(crate) fn surge_opt_in(
+        &self,
+        mode: SurgeMode,
+        surges_rollouts: bool,
+        is_named_on_pod: bool,
+        namespace: Option<&ObjectMeta>,
+    ) -> Option<Result<SurgeOptIn, NoSurgeReason>> {
+        let kind = self.deployment.as_ref()?.kind;
+        Some(match kind {
+            ReplicaSetOwner::Rollout if mode != SurgeMode::Off && !surges_rollouts => {
+                Err(NoSurgeReason::RolloutsOff)
+            }
+            ReplicaSetOwner::Rollout | ReplicaSetOwner::Deployment => {
+                surge::select(mode, is_named_on_pod, false, (kind, &self.metadata), namespace)
+            }
+        })
+    }
+
+    /// The command that opts the workload in to surges. It leaves the pod template alone, so no pod restarts. It lacks
+    /// `--overwrite`, so it fails if the workload has opted out meanwhile.
+    ///
+    /// `None` if the workload has the annotation with any value, if an operator may revert the change, or if the workload looks
+    /// like a data store, whose second pod would answer from data of its own.
+    pub(crate) fn opt_in_command(&self) -> Option<String> {
+        let resource = match self.deployment.as_ref()?.kind {
+            ReplicaSetOwner::Deployment => "deployment",
+            // Other projects also have a kind named Rollout.
+            ReplicaSetOwner::Rollout => "rollout.argoproj.io",
+        };
+        let (name, namespace) = (
+            self.metadata.name.as_deref()?,
+            self.metadata.namespace.as_deref()?,
+        );
+        let is_offered = surge::annotation(&self.metadata, SURGE_ANNOTATION).is_none()
+            && self.metadata.owner_references.as_ref().is_none_or(Vec::is_empty)
+            && !self.is_data_store
+            && [name, namespace].into_iter().all(shell::can_print);
+        let (object, namespace) = (
+            shell::quoted(&format!("{resource}/{name}")),
+            shell::quoted(namespace),
+        );
+        is_offered.then(|| format!("kubectl annotate {object} -n {namespace} {SURGE_ANNOTATION}=true"))
+    }
+
     /// Who would revert a manual change of the workload's replica count.
     pub(crate) fn scaled_by(&self) -> Option<String> {
         let autoscaler = self.autoscaler.as_ref();
@@ -177,7 +226,7 @@ impl WorkloadSummary {
 
     /// Why Drydock never raises the HPA's `minReplicas`, although the HPA has opted in or the pod names the HPA interceptor
     /// (`is_named`).
-    pub(crate) fn ignored_raise(&self, is_named: bool) -> Option<&surge::NoSurgeReason> {
+    pub(crate) fn ignored_raise(&self, is_named: bool) -> Option<&NoSurgeReason> {
         let autoscaler = self.autoscaler.as_ref()?;
         autoscaler
             .obstacle
@@ -369,6 +418,20 @@ impl Workloads {
             }
         }
         Self(all)
+    }
+
+    /// Does to these workloads what their [`WorkloadSummary::opt_in_command`] would do, or undoes that.
+    pub(crate) fn set_opt_in<'a>(&mut self, keys: impl Iterator<Item = &'a (String, String)>, is_on: bool) {
+        for key in keys {
+            if let Some(workload) = self.0.get_mut(key) {
+                let annotations = workload.metadata.annotations.get_or_insert_default();
+                if is_on {
+                    annotations.insert(SURGE_ANNOTATION.to_owned(), "true".to_owned());
+                } else {
+                    annotations.remove(SURGE_ANNOTATION);
+                }
+            }
+        }
     }
 
     pub(crate) fn of(&self, pod: &Pod) -> Option<&WorkloadSummary> {

@@ -22,7 +22,7 @@ items:
     namespace: shop
     labels: {app: web, pod-template-hash: 7d9f}
     ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: web-7d9f, controller: true}]
-  spec: {nodeName: node-a, containers: [{name: main}]}
+  spec: {nodeName: node-a, containers: [{name: main, readinessProbe: {tcpSocket: {port: 80}}}]}
   status: {phase: Running, conditions: [{type: Ready, status: "True"}]}
 - apiVersion: v1
   kind: Pod
@@ -31,14 +31,14 @@ items:
     namespace: shop
     labels: {app: web, pod-template-hash: 7d9f}
     ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: web-7d9f, controller: true}]
-  spec: {nodeName: node-b, containers: [{name: main}]}
+  spec: {nodeName: node-b, containers: [{name: main, readinessProbe: {tcpSocket: {port: 80}}}]}
   status: {phase: Running, conditions: [{type: Ready, status: "True"}]}
 - apiVersion: policy/v1
   kind: PodDisruptionBudget
   metadata: {name: web, namespace: shop}
   spec: {minAvailable: 1, selector: {matchLabels: {app: web}}}
   status: {expectedPods: 2, currentHealthy: 2, desiredHealthy: 1, disruptionsAllowed: 1}
-# One replica: it goes down, unless a replacement starts first.
+# One replica: it goes down until it opts in, so that its replacement starts first.
 - apiVersion: apps/v1
   kind: Deployment
   metadata: {name: search, namespace: shop}
@@ -50,9 +50,9 @@ items:
     namespace: shop
     labels: {app: search, pod-template-hash: 7d9f}
     ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: search-7d9f, controller: true}]
-  spec: {nodeName: node-a, containers: [{name: main}]}
+  spec: {nodeName: node-a, containers: [{name: main, readinessProbe: {tcpSocket: {port: 80}}}]}
   status: {phase: Running, conditions: [{type: Ready, status: "True"}]}
-# One replica and a PDB that needs it: kubectl drain hangs.
+# One replica and a PDB that needs it: a drain hangs until it opts in.
 - apiVersion: apps/v1
   kind: Deployment
   metadata: {name: checkout, namespace: shop}
@@ -64,7 +64,7 @@ items:
     namespace: shop
     labels: {app: checkout, pod-template-hash: 7d9f}
     ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: checkout-7d9f, controller: true}]
-  spec: {nodeName: node-b, containers: [{name: main}]}
+  spec: {nodeName: node-b, containers: [{name: main, readinessProbe: {tcpSocket: {port: 80}}}]}
   status: {phase: Running, conditions: [{type: Ready, status: "True"}]}
 - apiVersion: policy/v1
   kind: PodDisruptionBudget

@@ -31,8 +31,7 @@ impl InstallationState {
         match (self, failure) {
             (_, Some(failure)) => format!("{BYPASSED}. {failure} Find the cause with {DOCTOR}."),
             (Self::NotInstalled, _) => {
-                "Drydock is not installed, so its column assumes an installation from recommended.yaml."
-                    .to_owned()
+                "Drydock is not installed, so check assumes the chart's defaults.".to_owned()
             }
             (Self::Installed, _) => format!("{BYPASSED}: its eviction bridge is off or down."),
             (Self::Unknown, _) => {

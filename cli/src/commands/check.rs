@@ -8,7 +8,7 @@ use drydock_client::nodemaintenance::NodeMaintenanceSpec;
 use drydock_client::noderollout::{MaintenanceTemplate, NodeRolloutSpec};
 use drydock_connect::objects::is_placeholder;
 use drydock_drain::node_drain::DeadlineSetting;
-use drydock_drain::preflight::check::{BridgeSettings, UpgradeScenario, predict};
+use drydock_drain::preflight::check::{BridgeSettings, UpgradeScenario, predict, propose_opt_ins};
 use drydock_drain::preflight::{ClusterFacts, PackedPod, ParsedPod, PodPacker};
 use drydock_drain::self_test::NAMESPACE_FLAG;
 use drydock_drain::surge::SurgeMode;
@@ -34,9 +34,10 @@ use crate::output::print_with_verdict;
 use crate::terminal::{Colour, Terminal, note, printable};
 use crate::unread::{UnreadReason, UnreadResource};
 
-/// The chart values `surge.mode`, `surge.argoRollouts` and `bridge.deadline` of an installation with
-/// `deploy/chart/recommended.yaml`. That file also leaves `bridge.excludedNamespaces` empty.
-const RECOMMENDED: (SurgeMode, bool, DeadlineSetting) = (SurgeMode::All, true, DeadlineSetting::Auto);
+/// The chart's defaults of `surge.mode`, `surge.argoRollouts` and `bridge.deadline`. By default, the bridge handles all drains, and
+/// excludes no namespace but Drydock's own.
+const CHART_DEFAULTS: (SurgeMode, bool, DeadlineSetting) =
+    (SurgeMode::Annotated, true, DeadlineSetting::Auto);
 
 /// What is checked.
 struct CheckScope<'a> {
@@ -255,21 +256,29 @@ async fn forecast(
     clock: &dyn Clock,
 ) -> Result<(Forecast, ClusterFacts), Error> {
     let mut read = TolerantReader::new(session);
-    let (facts, installation, bridge) = Box::pin(read_facts(session, &mut read, &mut scope, clock)).await?;
+    let (mut facts, installation, bridge) =
+        Box::pin(read_facts(session, &mut read, &mut scope, clock)).await?;
     let unbridged_namespaces = bridge
         .iter()
         .flat_map(|bridge| bridge.excluded_namespaces.clone())
         .collect();
     let bridge_failure = bridge.as_ref().and_then(|bridge| bridge.failure.clone());
     scope.scenario.bridge = bridge.filter(|_| !scope.scenario.is_rollout);
-    let mut upgrade = predict(&facts, &scope.scenario, session.cluster_time(clock));
+    let now = session.cluster_time(clock);
+    let mut upgrade = predict(&facts, &scope.scenario, now);
+    if !scope.scenario.is_rollout {
+        propose_opt_ins(&mut facts, &scope.scenario, now, &mut upgrade);
+    }
     for object in &*session.unreadable() {
         crate::unreadable::weaken_prediction(&mut upgrade, &facts, object);
         read.unread().explain("an object", object.to_string());
     }
-    let effects = upgrade.workloads.iter_mut().flat_map(|one| &mut one.findings);
+    let of_workloads = upgrade.workloads.iter_mut().flat_map(|workload| {
+        let of_effects = workload.findings.iter_mut().flat_map(|one| &mut one.command);
+        of_effects.chain(&mut workload.opt_in_command)
+    });
     let of_nodes = upgrade.node_findings.iter_mut().flat_map(|one| &mut one.command);
-    for command in effects.flat_map(|one| &mut one.command).chain(of_nodes) {
+    for command in of_workloads.chain(of_nodes) {
         *command = session.for_same_cluster(command);
     }
     let forecast = Forecast {
@@ -289,7 +298,6 @@ async fn read_facts(
     scope: &mut CheckScope<'_>,
     clock: &dyn Clock,
 ) -> Result<(ClusterFacts, InstallationState, Option<BridgeSettings>), Error> {
-    read.default_surge = RECOMMENDED.0;
     // If the whole cluster is checked, prefer one cluster-wide list to a list for each namespace. That is pointless for a dump,
     // which has no round trips to save.
     read.covers_cluster = scope.nodes.is_empty() && scope.namespace.is_none() && scope.pods.is_none();
@@ -346,8 +354,8 @@ fn require_namespace(facts: &ClusterFacts, name: &str) -> Result<(), Error> {
     Err(Error::NotFound(format!("{what} namespace {}", printable(name))))
 }
 
-/// Reads Drydock's objects and settings. If Drydock is not installed, assumes the [`RECOMMENDED`] settings. If its server is
-/// down, assumes the recommended surge settings, but no working bridge.
+/// Reads Drydock's objects and settings. If Drydock is not installed, assumes the [`CHART_DEFAULTS`]. If its server is
+/// down, assumes the default surge settings, but no working bridge.
 async fn read_installation(
     session: &Session,
     read: &TolerantReader<'_>,
@@ -357,7 +365,7 @@ async fn read_installation(
     clock: &dyn Clock,
 ) -> Result<(InstallationState, Option<BridgeSettings>), Error> {
     let deadline;
-    (facts.surge, facts.surges_rollouts, deadline) = RECOMMENDED;
+    (facts.surge, facts.surges_rollouts, deadline) = CHART_DEFAULTS;
     match discovery {
         Err(Error::NotInstalled) => {
             let bridge = BridgeSettings {
@@ -369,7 +377,7 @@ async fn read_installation(
         Err(Error::NotAvailable(_)) => {
             read.unread().explain(
                 "Drydock",
-                "its server is not available; assuming the recommended settings",
+                "its server is not available; assuming the chart's defaults",
             );
             return Ok((InstallationState::Installed, None));
         }

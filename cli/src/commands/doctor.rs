@@ -30,7 +30,7 @@ use serde_json::{Value, json};
 use super::read::list_nodes;
 use super::rehearsal::{self, SurgeSettings};
 use super::tolerant_reader::TolerantReader;
-use super::{bridge_probe, installation, report};
+use super::{bridge_probe, installation, opt_ins, report};
 use crate::api::{ApiKind, Session, optional};
 use crate::args::{DoctorFlags, Format};
 use crate::concurrent::try_flat;
@@ -176,6 +176,7 @@ async fn gather(session: &Session, given: Option<&str>, clock: &dyn Clock) -> Re
         rollouts,
         hook_failures,
         hooks,
+        lacks_opt_in: false,
         history,
         server_events,
         is_bridge_reached: Ok(None),
@@ -227,16 +228,21 @@ async fn probe(session: &Session, mut facts: Facts, flags: &DoctorFlags) -> Fact
         return facts;
     }
     let for_surges = async {
-        let (mode, _, surges_rollouts) = TolerantReader::new(session).controller_settings().await;
-        let settings = (mode, surges_rollouts);
+        let read = TolerantReader::new(session);
+        let (mode, _, surges_rollouts) = read.controller_settings().await;
+        // Do not demand permissions for Argo Rollouts on a guess.
+        let is_known = !read.is_surge_assumed.get();
+        let settings = (mode, surges_rollouts && is_known);
+        let matters = is_known && facts.hooks.as_ref().is_ok_and(Vec::is_empty);
         tokio::join!(
             Box::pin(review_components(session, &facts, settings)),
             Box::pin(rehearse(session, &facts, flags, settings)),
+            Box::pin(async { matters && opt_ins::are_absent(session, &facts, settings).await }),
         )
     };
     let lease_namespace =
         installation::lease_namespace(facts.pods.as_deref().unwrap_or_default(), &facts.namespace);
-    let (cordon_denial, is_bridge_reached, lease, network, (denied, rehearsal)) = tokio::join!(
+    let (cordon_denial, is_bridge_reached, lease, network, (denied, rehearsal, lacks_opt_in)) = tokio::join!(
         Box::pin(probe_cordon(session, &facts)),
         Box::pin(bridge_probe::run(session, &facts)),
         Box::pin(installation::lease(session, lease_namespace)),
@@ -249,6 +255,7 @@ async fn probe(session: &Session, mut facts: Facts, flags: &DoctorFlags) -> Fact
         self_test: lease.as_ref().and_then(BridgeFailure::of),
         untested: lease.as_ref().and_then(BridgeUntested::of),
         rehearsal,
+        lacks_opt_in,
         network,
         denied,
         cordon_denial,

@@ -16,6 +16,7 @@ mod interceptors;
 mod interrupt;
 mod losses;
 mod maintenance;
+mod opt_ins;
 mod past;
 mod poll_pause;
 mod preflight;

@@ -206,6 +206,7 @@ impl Rehearser<'_> {
         let workloads = plan.workloads();
         let mut rehearsal = Rehearsal {
             untried: plan.untried.clone(),
+            assumes_opt_in: plan.assumes_opt_in,
             more_namespaces: plan.namespaces.len().saturating_sub(MAX_NAMESPACES),
             more_workloads: workloads.len().saturating_sub(MAX_WORKLOADS),
             ..Rehearsal::default()

@@ -11,15 +11,17 @@ use drydock_drain::explain::{Facts, RelatedObjects, awaited_pod, explain, neighb
 use drydock_drain::interceptors::heartbeat_deadlines;
 use drydock_drain::pods::PodProfile;
 use drydock_drain::preemption::nominated_node;
-use drydock_drain::surge::{SurgeMode, shared_volume};
-use drydock_drain::{pod_fields, trim};
+use drydock_drain::surge::ReplicaSetOwner;
+use drydock_drain::{pod_fields, pods, trim};
+use drydock_machinery::placement;
 use futures_util::FutureExt as _;
-use k8s_openapi::api::core::v1::{Event, Node, Pod};
+use k8s_openapi::api::core::v1::{Event, Namespace, Node, Pod};
 use kube::api::ListParams;
 
 use super::read::pod_warnings;
 use super::tolerant_reader::TolerantReader;
 use crate::api::Session;
+use crate::concurrent::each;
 use crate::error::Error;
 
 /// Whether the advice for the pod needs the hooks of its namespace. That is so if a hook is among the pod's interceptors. It is
@@ -54,12 +56,14 @@ pub(super) async fn related_objects(
     let hooked: BTreeSet<&str> = hooked
         .filter_map(|facts| facts.pod.map(pod_fields::namespace))
         .collect();
-    let writing: BTreeSet<&str> = shown
-        .iter()
-        .filter_map(|facts| facts.pod)
-        .filter(|pod| pod.spec.as_ref().and_then(shared_volume).is_some())
-        .map(pod_fields::namespace)
-        .collect();
+    let surgeable = shown.iter().filter_map(|facts| facts.pod).filter(|pod| {
+        pods::workload(&pod.metadata).is_some_and(|(kind, _)| ReplicaSetOwner::named(kind).is_some())
+    });
+    let mounting = surgeable
+        .clone()
+        .filter(|pod| placement::claims(pod).next().is_some());
+    let mounting: BTreeSet<&str> = mounting.map(pod_fields::namespace).collect();
+    let surgeable: BTreeSet<&str> = surgeable.map(pod_fields::namespace).collect();
     let read = TolerantReader::new(session);
     let matters = neighbour_filter(shown);
     let nodes = async {
@@ -68,17 +72,16 @@ pub(super) async fn related_objects(
         }
         read.all_as("nodes", |node| Some(trim::node(node))).await
     };
-    let is_surge_off =
-        async { Ok(!writing.is_empty() && read.controller_settings().await.0 == SurgeMode::Off) };
-    let of_workloads = &namespaces | &writing;
-    let (neighbours, (requests, has_all_requests), hooks, nodes, workloads, claims, is_surge_off, rules) = tokio::try_join!(
+    let of_surges = async { Ok(Box::pin(surge_settings(session, &read, &surgeable)).await) };
+    let of_workloads = &namespaces | &surgeable;
+    let (neighbours, (requests, has_all_requests), hooks, nodes, workloads, claims, of_surges, rules) = tokio::try_join!(
         read.within_as("pods", &namespaces, |pod| matters(&pod).then(|| trim::pod(&pod))),
         Box::pin(other_requests(session, shown)),
         Box::pin(read.hooks(&hooked)),
         Box::pin(nodes),
         Box::pin(read.workloads(&of_workloads)),
-        read.within_as("volumes", &writing, |one| Some(trim::claim(one))),
-        Box::pin(is_surge_off),
+        read.within_as("volumes", &mounting, |one| Some(trim::claim(one))),
+        Box::pin(of_surges),
         Box::pin(interceptor_rules(session, shown).map(Ok)),
     )?;
     Ok(RelatedObjects {
@@ -89,12 +92,33 @@ pub(super) async fn related_objects(
         nodes,
         workloads,
         claims,
-        is_surge_off,
         requests,
         has_all_requests,
         heartbeat_deadlines: heartbeat_deadlines(rules.iter().flatten()),
         lacks_heartbeat_deadlines: rules.is_none(),
+        ..of_surges
     })
+}
+
+/// The controller's settings and those Namespaces that can be read, which decide whether a workload has opted in to surges.
+async fn surge_settings(
+    session: &Session,
+    read: &TolerantReader<'_>,
+    namespaces: &BTreeSet<&str>,
+) -> RelatedObjects {
+    if namespaces.is_empty() {
+        return RelatedObjects::default();
+    }
+    let ((surge, _, surges_rollouts), namespaces) = tokio::join!(
+        Box::pin(read.controller_settings()),
+        each(namespaces, |name| Box::pin(session.get::<Namespace>(None, name))),
+    );
+    RelatedObjects {
+        surge,
+        surges_rollouts,
+        namespaces: namespaces.into_iter().flatten().collect(),
+        ..RelatedObjects::default()
+    }
 }
 
 /// The EvictionInterceptors, if a shown pod waits for an interceptor whose heartbeat deadline they can shorten. `None` if they

@@ -43,12 +43,10 @@ fn trim_metadata<K: ApiKind>(mut object: K) -> K {
 pub(super) struct TolerantReader<'a> {
     session: &'a Session,
     unread: RefCell<UnreadResources>,
-    /// What is assumed if the controller's `--surge` cannot be read.
-    pub(super) default_surge: SurgeMode,
     /// Whether the report is about all pods of a live cluster (not a dump). A cluster-wide list then saves round trips, and
     /// returns little that the report does not need.
     pub(super) covers_cluster: bool,
-    /// Whether `--surge` could not be read, so that `default_surge` was assumed.
+    /// Whether `--surge` could not be read, so that the chart's defaults were assumed.
     pub(super) is_surge_assumed: Cell<bool>,
     /// The leading controller's `--surge-timeout`. Set by `controller_settings`.
     pub(super) surge_timeout: Cell<Option<Duration>>,
@@ -59,7 +57,6 @@ impl<'a> TolerantReader<'a> {
         Self {
             session,
             unread: RefCell::default(),
-            default_surge: SurgeMode::Annotated,
             covers_cluster: false,
             is_surge_assumed: Cell::new(false),
             surge_timeout: Cell::new(None),
@@ -218,7 +215,7 @@ impl<'a> TolerantReader<'a> {
     }
 
     /// The leading controller's `--surge`, `--daemonset-gate` and `--surge-argo-rollouts`, as published on its Lease. If they
-    /// cannot be read, assumes `default_surge`, and that the other two are off.
+    /// cannot be read, assumes the chart's defaults.
     pub(super) async fn controller_settings(&self) -> (SurgeMode, bool, bool) {
         let service = installation::service(self.session).await.ok().flatten();
         // If Drydock's namespace is unknown, also try `default`, where standalone mode may keep the controller's Lease.
@@ -241,9 +238,9 @@ impl<'a> TolerantReader<'a> {
         self.is_surge_assumed.set(true);
         self.unread().explain(
             "the controller's --surge",
-            format!("assuming {}", self.default_surge),
+            format!("assuming {}", SurgeMode::Annotated),
         );
-        (self.default_surge, false, false)
+        (SurgeMode::Annotated, false, true)
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) fn install(facts: &Facts, flags: Vec<String>) -> Fix {
     )
 }
 
-/// The fix that turns on the bridge (Drydock's eviction webhook), by upgrading the Helm release with the recommended values.
+/// The fix that turns on the bridge (Drydock's eviction webhook), by upgrading the Helm release.
 pub(super) fn turn_bridge_on(facts: &Facts, release: &str) -> Fix {
     let text = match facts.release_url {
         None => "To turn the bridge on, run this in Drydock's source directory:",
@@ -36,13 +36,14 @@ pub(super) fn turn_bridge_on(facts: &Facts, release: &str) -> Fix {
         // downgrade Drydock.
         Some(_) => {
             return Fix::advice(
-                "To turn the bridge on, run helm upgrade with the chart that you installed, its recommended.yaml, and \
-                 your platform's file.",
+                "To turn the bridge on, run helm upgrade with the chart that you installed, your platform's \
+                 file, and --set bridge.mode=drains.",
             );
         }
     };
     let verb = format!("upgrade {}", quoted(release));
-    Fix::new(text, helm(facts, &verb, "--reset-then-reuse-values"))
+    let upgrade = helm(facts, &verb, "--reset-then-reuse-values");
+    Fix::new(text, format!("{upgrade} --set bridge.mode=drains"))
 }
 
 /// Builds a Helm command. The file names of a published release must match those that `deploy/release/pack.sh` produces.
@@ -60,7 +61,7 @@ fn helm(facts: &Facts, verb: &str, flag: &str) -> String {
     words.join(" ")
 }
 
-/// The chart's values files for this platform and for the program that upgrades its nodes. The recommended values already cover the
+/// The chart's values files for this platform and for the program that upgrades its nodes. The chart's defaults already cover the
 /// upgrades of EKS, GKE and AKS.
 fn files(facts: &Facts) -> Vec<&'static str> {
     let version = facts.host_version.as_deref().unwrap_or_default();
@@ -75,7 +76,7 @@ fn files(facts: &Facts) -> Vec<&'static str> {
             .flat_map(|found| found.daemon_sets.iter().flatten())
             .any(|one| one.name_any() == name)
     };
-    let mut files = vec!["recommended"];
+    let mut files = Vec::new();
     if version.contains("-eks-") {
         let is_overlay = !runs("aws-node") && (runs("calico-node") || runs("cilium"));
         files.push(if is_overlay {

@@ -19,6 +19,7 @@ mod minikube;
 mod namespace;
 pub(crate) mod network;
 mod nodes;
+mod opt_in;
 pub(crate) mod own_pods;
 pub(crate) mod permissions;
 mod pods;
@@ -141,6 +142,8 @@ pub(crate) struct Facts {
     pub(crate) maintenances: Read<Vec<NodeMaintenance>>,
     pub(crate) rollouts: Read<Vec<NodeRollout>>,
     pub(crate) hooks: Read<Vec<EvictionHook>>,
+    /// Whether it is known that surges need an opt-in, and that nothing has opted in.
+    pub(crate) lacks_opt_in: bool,
     /// The pods that wait for a hook that has failed.
     pub(crate) hook_failures: Read<Vec<HookFailure>>,
     /// The facts that decide whether Drydock can be installed. They are gathered only if Drydock [is absent](Self::is_absent).
@@ -577,6 +580,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Report {
         findings.extend(backups::check(facts));
         findings.extend(nodes::check(facts));
         findings.extend(hooks::check(facts));
+        findings.extend(opt_in::check(facts));
     }
     Report {
         namespace: facts.namespace.clone(),

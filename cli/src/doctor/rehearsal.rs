@@ -44,6 +44,8 @@ pub(crate) struct Rehearsal {
     pub(crate) as_user: Option<DryRunOutcome>,
     /// The dry runs that were not sent, other than those beyond the limits.
     pub(crate) untried: Vec<Untried>,
+    /// Whether the detaches and the replacements were tried on workloads that have not opted in, because no workload is surged.
+    pub(crate) assumes_opt_in: bool,
     /// How many namespaces there are beyond [`MAX_NAMESPACES`].
     pub(crate) more_namespaces: usize,
     /// How many workloads that would be surged there are beyond [`MAX_WORKLOADS`].
@@ -243,7 +245,7 @@ pub(super) fn check(facts: &Facts) -> Vec<Finding> {
     findings.extend(
         shown
             .iter()
-            .map(|denial| warning(denial).leaves_unprotected(is_bridged(denial))),
+            .map(|denial| warning(denial, rehearsal.assumes_opt_in).leaves_unprotected(is_bridged(denial))),
     );
     if !rest.is_empty() {
         let namespaces: BTreeSet<_> = rest
@@ -347,6 +349,9 @@ fn summary(rehearsal: &Rehearsal) -> Option<Finding> {
         counted(sent(SurgeWrite::Replacement), "replacement pod"),
         counted(rehearsal.own_pods.len(), "pod"),
     )];
+    if rehearsal.assumes_opt_in {
+        sentences.push("No workload is surged yet, so the dry runs used those that could opt in.".to_owned());
+    }
     let rejected = count(|one| matches!(one, DryRunOutcome::Denied(_) | DryRunOutcome::StoreFull { .. }));
     let allowed = count(|one| *one == DryRunOutcome::Allowed);
     if rejected > 0 {
@@ -426,7 +431,7 @@ fn shared_part(attempt: &DryRunAttempt, cause: &str) -> String {
     words.join(" ")
 }
 
-fn warning(denial: &Denial<'_>) -> Finding {
+fn warning(denial: &Denial<'_>, assumes_opt_in: bool) -> Finding {
     let Denial {
         step,
         cause,
@@ -454,8 +459,13 @@ fn warning(denial: &Denial<'_>) -> Finding {
     } else {
         format!(" Affected: {}.", abridged(&names(workloads)))
     };
+    let when = if assumes_opt_in && matches!(step, SurgeWrite::Detach | SurgeWrite::Replacement) {
+        " Drains wait only for workloads that opt in."
+    } else {
+        ""
+    };
     CHECK.warning(
-        format!("{location}, {effect}{affected} Cause: {cause}"),
+        format!("{location}, {effect}{when}{affected} Cause: {cause}"),
         Fix::advice(remedy(*step, cause)),
     )
 }

@@ -125,6 +125,7 @@ fn installed(data: Certificates) -> Facts {
         rollouts: Ok(Vec::new()),
         detached: Vec::new(),
         hooks: Ok(Vec::new()),
+        lacks_opt_in: false,
         hook_failures: Ok(Vec::new()),
         prerequisites: None,
         history: Ok(History::default()),

@@ -2,7 +2,7 @@
 
 use super::history::DATA;
 use super::store::STORE;
-use super::{Check, LOGIN, Report, Status, aggregation, registration, resources};
+use super::{Check, LOGIN, Report, Status, aggregation, opt_in, registration, resources};
 use crate::terminal::{Colour, TextStyle, printable, wrap_untrusted};
 
 /// The width of each of the first two columns: the status, and the name of the check.
@@ -17,6 +17,7 @@ pub(crate) fn render(report: &Report, columns: usize, colour: Colour) -> String 
     for finding in &report.findings {
         let (label, meaning) = match finding.status {
             Status::Skipped => ("skipped", TextStyle::Faint),
+            Status::Ok if finding.check == opt_in::CHECK.0 => ("to do", TextStyle::Heading),
             Status::Ok => ("ok", TextStyle::Good),
             Status::Warning => ("WARNING", TextStyle::Warning),
             Status::NotChecked => ("not checked", TextStyle::Warning),

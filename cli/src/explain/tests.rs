@@ -4,6 +4,7 @@ use drydock_client::evictionrequest::{
 use drydock_client::nodemaintenance::NodeMaintenance;
 use drydock_client::reason::Reason;
 use drydock_drain::explain::{Facts, RelatedObjects, explain};
+use drydock_drain::surge::SurgeMode;
 use drydock_drain::workloads::Workloads;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -15,6 +16,7 @@ use crate::terminal::Colour;
 
 mod hooks;
 mod lag;
+mod opt_in;
 mod other_drainers;
 mod replacements;
 mod risks;
@@ -495,9 +497,9 @@ fn an_only_writer_is_offered_the_opt_in_where_that_helps_and_never_a_second_repl
         Workloads::new(&[typed(web)], &[], &[], &[])
     };
     scene.related.workloads = web("nfs", json!({}));
-    scene.related.is_surge_off = true;
+    scene.related.surge = SurgeMode::Off;
     scene.says("PDB", "surge=always");
-    scene.related.is_surge_off = false;
+    scene.related.surge = SurgeMode::Annotated;
     scene.says("surge=always", "2 replicas");
     scene.request = None;
     scene.related.workloads = web("persistentVolumeClaim", json!({"claimName": "a"}));

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use drydock_drain::history::{RecordingGap, WorkloadEffect};
+use drydock_drain::history::{Outcome, RecordingGap, WorkloadEffect};
 use drydock_drain::times;
 use jiff::Timestamp;
 use serde::Serialize;
@@ -318,7 +318,9 @@ impl Report {
         let (cut, time) = (&self.cut, |at| self.time(at, "%H:%MZ"));
         let unconfirmed: Vec<_> = self.unconfirmed.iter().map(ToString::to_string).collect();
         let (undrained, refilled) = (self.unfinished(false), self.unfinished(true));
+        let lacks_opt_in = self.rows().any(|row| row.outcome == Outcome::NotOptedIn);
         let notes = [
+            lacks_opt_in.then(|| "A workload that opts in gets its replacement pod first. For the commands, run kubectl drydock check.".to_owned()),
             (!undrained.is_empty()).then(|| format!("Not drained: {}.", abridged(&undrained))),
             (!refilled.is_empty()).then(|| format!("Drained once, but pods remain after a later drain: {}.", abridged(&refilled))),
             self.is_behind.then(|| {

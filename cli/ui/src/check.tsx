@@ -2,9 +2,9 @@
 
 import { useCheck } from "./api";
 import type { Summary } from "./types";
-import { Card } from "./widgets";
+import { Card, Command } from "./widgets";
 
-function Result({ heading, rows, sections, notes }: Summary) {
+function Result({ heading, columns, rows, sections, notes, optIn }: Summary) {
   return (
     <>
       <p>{heading}</p>
@@ -12,16 +12,20 @@ function Result({ heading, rows, sections, notes }: Summary) {
         <thead>
           <tr>
             <td />
-            <th scope="col">without Drydock</th>
-            <th scope="col">with Drydock</th>
+            {columns.map((title) => (
+              <th key={title} scope="col">
+                {title}
+              </th>
+            ))}
           </tr>
         </thead>
         <tbody>
-          {rows.map(([label, kubectlDrain, drydock]) => (
+          {rows.map(([label, ...counts]) => (
             <tr key={label}>
               <th scope="row">{label}</th>
-              <td>{kubectlDrain}</td>
-              <td>{drydock}</td>
+              {columns.map((title, index) => (
+                <td key={title}>{counts[index]}</td>
+              ))}
             </tr>
           ))}
         </tbody>
@@ -42,6 +46,15 @@ function Result({ heading, rows, sections, notes }: Summary) {
           {note}
         </p>
       ))}
+      {optIn && (
+        <div>
+          <h3>{optIn.title}</h3>
+          <p>{optIn.sentences.join(" ")}</p>
+          {optIn.commands.map((command) => (
+            <Command key={command} text={command} />
+          ))}
+        </div>
+      )}
     </>
   );
 }

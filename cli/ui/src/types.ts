@@ -129,7 +129,8 @@ export type Explained = {
 
 export type Summary = {
   heading: string;
-  rows: [label: string, kubectlDrain: string, drydock: string][];
+  columns: string[];
+  rows: [label: string, ...counts: string[]][];
   sections: {
     title: string;
     outcome: string;
@@ -137,6 +138,7 @@ export type Summary = {
     advice: string[];
   }[];
   notes: string[];
+  optIn: { title: string; sentences: string[]; commands: string[] } | null;
 };
 
 export type Report = {

@@ -217,6 +217,9 @@ impl LeavingPod {
                 .filter(|skip| is_inherent(*skip))
                 .unwrap_or(Outcome::Unknown);
         }
+        if matches!(result.outcome, Outcome::NoInterceptors | Outcome::NotEligible) {
+            result.outcome = self.without_opt_in(replicas).unwrap_or(result.outcome);
+        }
         // Report the pod's hook as not run: a request that has hit its deadline may have ended before it listed any interceptor.
         if result.outcome == Outcome::Deadline && result.hook == HookResult::None && has_hook() {
             result.hook = HookResult::NotRun;
@@ -250,12 +253,21 @@ impl LeavingPod {
             .map(Outcome::from)
     }
 
+    /// Why the pod got no surge, if its workload has not opted in. `None` for a pod that was not evicted, since no opt-in would
+    /// have helped it.
+    fn without_opt_in(&self, replicas: &WorkloadLookup) -> Option<Outcome> {
+        let outcome = replicas.without_opt_in(&self.pod).filter(|_| self.is_evicted)?;
+        (outcome == Outcome::NotOptedIn || is_inherent(outcome)).then_some(outcome)
+    }
+
     /// The outcome of a pod without a request. `admit_reason` may be missing, because the bridge in another controller replica
     /// may have allowed the eviction.
     fn outcome_without_request(&self, stores: &Stores, replicas: &WorkloadLookup, has_hook: bool) -> Outcome {
         let (is_down, skip) = (self.impact.down_since.is_some(), self.skipped_surge(replicas));
         let inherent = skip.filter(|skip| is_inherent(*skip));
         let known = inherent
+            // For a pod with a hook, it matters more why that hook was not run.
+            .or_else(|| self.without_opt_in(replicas).filter(|_| !has_hook))
             .or_else(|| self.bypass(stores))
             .or(self.admit_reason)
             .or(skip);

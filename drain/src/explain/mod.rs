@@ -15,6 +15,7 @@ mod interceptor_progress;
 mod limit;
 mod neighbours;
 mod no_surge;
+mod opt_in;
 mod order;
 mod other_drainer;
 mod replacement;
@@ -37,7 +38,7 @@ use drydock_client::nodemaintenance::{
 };
 use drydock_client::reason::Reason;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Event, Node, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{Event, Namespace, Node, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde::Serialize;
 use serde_json::Value;
@@ -52,7 +53,7 @@ pub use self::replacement::awaited_pod;
 pub use self::steps::{Advice, LONG_WAIT, patch, text_only, with_command};
 use crate::node_drain::deadlines;
 use crate::returned_pods::was_evicted_long_ago;
-use crate::surge::Detachment;
+use crate::surge::{Detachment, SurgeMode};
 use crate::times::timestamp;
 use crate::workloads::Workloads;
 use crate::{pod_fields, pods, taints};
@@ -115,11 +116,14 @@ pub struct RelatedObjects {
     pub nodes: Vec<Node>,
     /// The workloads of the pod's namespace, and possibly of other namespaces.
     pub workloads: Workloads,
-    /// The PVCs of the pod's namespace. Needed only if the pod has a volume that a replacement would share.
+    /// The PVCs of the pod's namespace. Needed only for a pod of a Deployment or an Argo Rollout that mounts one.
     pub claims: Vec<PersistentVolumeClaim>,
-    /// Whether the controller is known to run with `--surge=off`. Looked up only if an explained pod has a volume that a
-    /// replacement would share.
-    pub is_surge_off: bool,
+    /// The controller's `--surge`. This field and the next two are needed only for a pod of a Deployment or an Argo Rollout.
+    pub surge: SurgeMode,
+    /// The controller's `--surge-argo-rollouts`.
+    pub surges_rollouts: bool,
+    /// The pod's Namespace, and possibly others.
+    pub namespaces: Vec<Namespace>,
     /// Warning Events, including those of the unready pod that this pod waits for; see [`awaited_pod`].
     pub events: Vec<Event>,
     /// The EvictionHooks of the pod's namespace, and possibly of other namespaces.

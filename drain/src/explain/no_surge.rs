@@ -4,43 +4,54 @@
 //! not list that interceptor.
 
 use drydock_client::reason::Reason;
+use serde_json::json;
 
 use super::steps::{Advice, text_only, with_undo};
-use super::{Explanation, Facts};
+use super::{Explanation, Facts, opt_in};
 use crate::surge::{
-    self, ALWAYS, DEPLOYMENT_INTERCEPTOR, NoSurgeReason, SURGE_ANNOTATION, SurgeMethod, SurgeOptIn,
+    self, ALWAYS, DEPLOYMENT_INTERCEPTOR, NoSurgeReason, SURGE_ANNOTATION, SurgeMethod, SurgeMode, SurgeOptIn,
 };
 use crate::workloads::owner;
 use crate::{budgets, pod_fields, role, shell};
 
-/// The surge method that the pod's Deployment or Argo Rollout allows, or why it allows none. `None` if the pod is no replica of
-/// such a workload, the workload has opted out, a surge has already detached the pod from its ReplicaSet, or surges are known to
-/// be turned off.
+/// The surge method that the pod's Deployment or Argo Rollout allows, or why it allows none. A missing opt-in is the reason only
+/// if an opt-in would bring a surge.
+///
+/// `None` if the pod is no replica of such a workload, the workload has opted out, a surge has already detached the pod from its
+/// ReplicaSet, or surges are turned off.
 fn method(facts: &Facts<'_>) -> Option<Result<SurgeMethod, NoSurgeReason>> {
-    if facts.related.is_surge_off {
-        return None;
-    }
+    let related = facts.related;
     let pod = facts.pod.filter(|pod| {
         !surge::has_detachment_metadata(&pod.metadata) && !role::is_worker_of_workload(&pod.metadata)
     })?;
-    let workload = facts.related.workloads.of(pod);
-    let workload = workload.filter(|one| surge::opt_in(&one.metadata) != Ok(Some(false)))?;
+    let workload = related.workloads.of(pod)?;
     let deployment = workload.deployment.as_ref()?;
-    let mut lasting = workload.configured_facts(&deployment.template, &facts.related.claims);
+    let mut namespaces = related.namespaces.iter().map(|one| &one.metadata);
+    let namespace = namespaces.find(|one| one.name == pod.metadata.namespace);
+    // The request is better evidence than the mode, which is a guess for a user who may not read the controller's Lease.
+    let statuses = facts.request.iter().flat_map(|request| &request.status);
+    let mut listed = statuses.flat_map(|status| &status.target_interceptors);
+    let (mode, surges_rollouts) = if listed.any(|one| one.name == DEPLOYMENT_INTERCEPTOR) {
+        (SurgeMode::All, true)
+    } else {
+        (related.surge, related.surges_rollouts)
+    };
+    let is_named = surge::is_named_on(&json!({"metadata": pod.metadata}));
+    let mut lasting = workload.configured_facts(&deployment.template, &related.claims);
     lasting.never_allowing_budget = surge::never_allowing_budget(budgets::of_pod(pod, facts.budgets));
     let own = Some((pod_fields::namespace(pod), workload.name.clone()));
-    let mut unfinished = facts
-        .related
+    let mut unfinished = related
         .neighbours
         .iter()
         .filter(|other| !pod_fields::is_terminal(other));
     lasting.is_coordinator |= unfinished.any(|other| role::coordinator_of(&other.metadata) == own);
-    let consent = if surge::lifts_guards(&workload.metadata) {
-        SurgeOptIn::Always
-    } else {
-        SurgeOptIn::Implied
-    };
-    Some(surge::method(consent, deployment, &lasting))
+    match workload.surge_opt_in(mode, surges_rollouts, is_named, namespace)? {
+        Ok(consent) => Some(surge::method(consent, deployment, &lasting)),
+        Err(skip @ NoSurgeReason::NotAnnotated(_)) => {
+            Some(surge::method(SurgeOptIn::Ordinary, deployment, &lasting).and(Err(skip)))
+        }
+        Err(_) => None,
+    }
 }
 
 pub(super) fn allows_surge(facts: &Facts<'_>) -> bool {
@@ -48,6 +59,9 @@ pub(super) fn allows_surge(facts: &Facts<'_>) -> bool {
 }
 
 pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice> {
+    if allows_surge(facts) {
+        return opt_in::late(facts, explanation);
+    }
     let (Some(pod), Some(Err(skip))) = (facts.pod, method(facts)) else {
         return Vec::new();
     };
@@ -57,17 +71,23 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
         .iter()
         .any(|turn| turn.name == DEPLOYMENT_INTERCEPTOR);
     let is_unexplained = !has_message && blocked.any(|one| one.reason == Reason::Budget.as_str());
-    match skip {
-        NoSurgeReason::SecondWriter(..) => second_writer_advice(facts, &skip).unwrap_or_default(),
+    match (&skip, facts.related.workloads.of(pod)) {
+        // An unready pod is not surged, so an opt-in would not free it.
+        (NoSurgeReason::NotAnnotated(_), Some(workload)) if pod_fields::is_ready(pod) => {
+            opt_in::missing(facts, explanation, workload, &skip)
+        }
+        (NoSurgeReason::SecondWriter(_), _) => {
+            second_writer_advice(facts, explanation, &skip).unwrap_or_default()
+        }
         // Add nothing: the blocker's message already explains the PDB.
-        NoSurgeReason::BudgetNeverAllows(_) => Vec::new(),
+        (NoSurgeReason::BudgetNeverAllows(_), _) => Vec::new(),
         _ if !is_unexplained => Vec::new(),
         // Do not suggest `RollingUpdate` if the replacement would share a volume with the pod. That volume may still prevent
         // the surge.
-        NoSurgeReason::Recreate if pod.spec.as_ref().and_then(surge::shared_volume).is_none() => {
+        (NoSurgeReason::Recreate, _) if pod.spec.as_ref().and_then(surge::shared_volume).is_none() => {
             vec![text_only(format!(
                 "Drydock does not start a replacement before the eviction: {skip}. If two instances may run at once, \
-             change the strategy to RollingUpdate."
+             change the strategy to RollingUpdate, and opt in to surges."
             ))]
         }
         _ => vec![text_only(format!(
@@ -76,7 +96,11 @@ pub(super) fn advice(facts: &Facts<'_>, explanation: &Explanation) -> Vec<Advice
     }
 }
 
-fn second_writer_advice(facts: &Facts<'_>, skip: &NoSurgeReason) -> Option<Vec<Advice>> {
+fn second_writer_advice(
+    facts: &Facts<'_>,
+    explanation: &Explanation,
+    skip: &NoSurgeReason,
+) -> Option<Vec<Advice>> {
     let pod = facts.pod?;
     let workload = facts.related.workloads.of(pod)?;
     let text = "A second writer can corrupt the data. Only if two instances may write to the volume at once, lift that guard";
@@ -85,13 +109,28 @@ fn second_writer_advice(facts: &Facts<'_>, skip: &NoSurgeReason) -> Option<Vec<A
     let mut advice = vec![text_only(format!(
         "Drydock does not start a replacement before the eviction (a surge): {skip}."
     ))];
+    let undo = if surge::opt_in(&workload.metadata) == Ok(Some(true)) {
+        format!("{annotate} --overwrite {SURGE_ANNOTATION}=true")
+    } else {
+        format!("{annotate} {SURGE_ANNOTATION}-")
+    };
     advice.extend(match owner(&workload.metadata) {
-        Some(owner) => vec![text_only(format!("{text} through {owner}.")).risky()],
+        Some(owner) => vec![
+            text_only(format!(
+                "{text} through {owner}, with {SURGE_ANNOTATION}={ALWAYS}."
+            ))
+            .risky(),
+        ],
         None => with_undo(
             format!("{text}:"),
             format!("{annotate} --overwrite {SURGE_ANNOTATION}={ALWAYS}"),
-            format!("{annotate} {SURGE_ANNOTATION}-"),
+            undo,
         ),
     });
+    advice.extend(
+        opt_in::after_annotation(facts, explanation)
+            .into_iter()
+            .map(Advice::risky),
+    );
     Some(advice)
 }

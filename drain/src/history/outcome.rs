@@ -70,6 +70,7 @@ outcomes! {
     NotDraining: (NOT_SURGED, "not_draining"), "not protected: the pod's node was not being drained";
     Unprotected: (NOT_SURGED, "unprotected"), "not protected: the program that evicted the pod does not retry evictions";
     NoInterceptors: (NOT_SURGED, "no_interceptors"), "the pod has neither a surge (a replacement that starts first) nor a hook";
+    NotOptedIn: (NOT_SURGED, "no_interceptors"), "the workload has not opted in to surges";
     NotEligible: NOT_ELIGIBLE, "the pod is not eligible for a surge (a replacement that starts first)";
     Strategy: (NOT_SURGED, "strategy"), "the workload's update strategy allows no extra pod";
     Volume: (NOT_SURGED, "volume"), "a replacement cannot share the pod's volume";

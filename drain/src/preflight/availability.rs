@@ -93,7 +93,7 @@ fn no_second_writer(volume: &str) -> String {
 }
 
 /// Adds a reason, and usually advice, to the finding about a blocking PDB that a surge would satisfy. Does nothing unless the
-/// replacement lacks room, or a second instance could do harm.
+/// workload has not opted in, the replacement lacks room, or a second instance could do harm.
 pub(super) fn with_surge_advice(
     cluster: &IndexedCluster<'_>,
     pod: &Pod,
@@ -116,6 +116,12 @@ pub(super) fn with_surge_advice(
             skip.to_string(),
             "Give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime. Only if two instances may control \
                 the same workers, see docs/guides/surge.md#lift-the-guards.",
+        ),
+        SurgeOutcome::Skipped(skip @ NoSurgeReason::NotAnnotated(_)) => (
+            skip,
+            skip.to_string(),
+            "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true. \
+                Otherwise give the PDB maxUnavailable: 1, remove any minAvailable, and accept downtime.",
         ),
         _ => return finding,
     };
@@ -182,7 +188,11 @@ fn remedy(
         _ if operators::custom_ancestor(&last.pod.metadata, &cluster.facts.workloads).is_some() => {
             "If the application supports two replicas, configure its operator to run two, with a PDB."
         }
-        SurgeOutcome::Skipped(NoSurgeReason::NoSurge(_)) | SurgeOutcome::Paced(None) if !is_set => {
+        SurgeOutcome::Skipped(NoSurgeReason::NoSurge(_)) => {
+            "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/surge=true and \
+                evictionrequest.coordination.k8s.io/max-surge=1."
+        }
+        SurgeOutcome::Paced(None) if !is_set => {
             "If two instances may run at once, annotate the workload with evictionrequest.coordination.k8s.io/max-surge=1."
         }
         SurgeOutcome::Skipped(NoSurgeReason::Coordinator(_)) => {
@@ -196,7 +206,7 @@ fn remedy(
                 RollingUpdate, and see docs/guides/surge.md#lift-the-guards."
         }
         SurgeOutcome::Skipped(NoSurgeReason::Recreate) => {
-            "If two instances may run at once, use the strategy RollingUpdate."
+            "If two instances may run at once, use the strategy RollingUpdate, and opt in to surges."
         }
         SurgeOutcome::Skipped(NoSurgeReason::SecondWriter(..)) => {
             "Accept the downtime. Only if two instances may write to the volume at once, see docs/guides/surge.md#lift-the-guards."

@@ -15,6 +15,7 @@ pub use super::assumptions::Assumption;
 use super::cluster::IndexedCluster;
 use super::effects::{EffectCollector, key};
 use super::facts::ClusterFacts;
+pub use super::opt_in::propose as propose_opt_ins;
 use super::outcome::{FindingOutcome, OutcomePredictor};
 pub use super::outcome::{NEVER_BEGUN, UpgradeOutcome};
 use super::parsed_pod::ParsedPod;

@@ -187,6 +187,8 @@ impl<'a> EffectCollector<'a> {
                 name,
                 kubectl_drain: worst(DrainerKind::KubectlDrain),
                 drydock: worst(DrainerKind::Drydock),
+                after_opt_in: worst(DrainerKind::Drydock),
+                opt_in_command: None,
                 findings,
             }
         });

@@ -21,7 +21,7 @@ use serde::Deserialize;
 use super::parsed_pod::ParsedPod;
 use super::pod_summary::{PackedPod, PodSummary};
 use crate::interceptors::{self, DeclaredInterceptors, RuleSource};
-use crate::surge::{self, Deployment, NoSurgeReason, ReplicaSetOwner, SurgeMode, SurgeOptIn};
+use crate::surge::{self, Deployment, NoSurgeReason, SurgeMode, SurgeOptIn};
 use crate::workloads::Workloads;
 use crate::{agent, operators, pod_fields, pods, role};
 
@@ -80,8 +80,8 @@ pub struct ClusterFacts {
     pub surge: SurgeMode,
     /// The controller's `--surge-timeout`, if it is known.
     pub surge_timeout: Option<Duration>,
-    /// Whether `surge` is an assumption, since the controller's flag could not be read. False if `check` assumes the recommended
-    /// settings because Drydock is not installed, or its server is down.
+    /// Whether `surge` is an assumption, since the controller's flag could not be read. False if `check` assumes the chart's
+    /// defaults because Drydock is not installed, or its server is down.
     pub is_surge_assumed: bool,
     /// The controller's `--surge-argo-rollouts`.
     pub surges_rollouts: bool,
@@ -136,18 +136,8 @@ impl ClusterFacts {
             .workloads
             .of(&found.pod)
             .filter(|_| !role::is_worker_of_workload(&found.pod.metadata))?;
-        let kind = workload.deployment.as_ref()?.kind;
-        if self.is_kind_not_surged(kind) {
-            return Some(Err(NoSurgeReason::RolloutsOff));
-        }
         let namespace = self.namespace(&found.pod).map(|one| &one.metadata);
-        Some(surge::select(
-            self.surge,
-            found.names_surge(),
-            false,
-            (kind, &workload.metadata),
-            namespace,
-        ))
+        workload.surge_opt_in(self.surge, self.surges_rollouts, found.names_surge(), namespace)
     }
 
     /// The pod's Deployment or Argo Rollout, if surges are enabled for that workload. The namespace's `max-surge` annotation is
@@ -159,15 +149,6 @@ impl ClusterFacts {
             deployment.with_defaults(namespace, None),
             self.surge_opt_in(found)?.ok()?,
         ))
-    }
-
-    /// Whether surges are on, but not for this kind of workload: Argo Rollouts need `--surge-argo-rollouts`.
-    pub(super) fn is_kind_not_surged(&self, kind: ReplicaSetOwner) -> bool {
-        let is_enabled = match kind {
-            ReplicaSetOwner::Deployment => true,
-            ReplicaSetOwner::Rollout => self.surges_rollouts,
-        };
-        self.surge != SurgeMode::Off && !is_enabled
     }
 
     /// Whether this is a static pod that Drydock's node agent will stop.

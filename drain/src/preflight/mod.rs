@@ -27,6 +27,7 @@ mod memo;
 mod node_equivalence;
 mod node_groups;
 mod nodes;
+mod opt_in;
 mod outcome;
 mod parsed_pod;
 mod pinned;

@@ -129,10 +129,8 @@ pub(super) fn invalid_annotations(facts: &ClusterFacts, pod: &Pod) -> Vec<Findin
     };
     let misplaced = surge::misplaced_annotations(&pod.metadata, &workload.metadata)
         .map(|message| Warns.finding(Check::InvalidAnnotation, format!("{}: {message}", workload.name)));
-    let is_left_out = workload
-        .deployment
-        .as_ref()
-        .is_some_and(|one| facts.is_kind_not_surged(one.kind));
+    let is_left_out = workload.surge_opt_in(facts.surge, facts.surges_rollouts, false, None)
+        == Some(Err(NoSurgeReason::RolloutsOff));
     let ignored = (is_left_out && surge::opt_in(&workload.metadata) == Ok(Some(true))).then(|| {
         Warns.finding(
             Check::InvalidAnnotation,
@@ -318,8 +316,11 @@ impl SurgeContext<'_, '_> {
             (None, _) => none(ONLY_DEPLOYMENTS),
             // The workload has not opted in. If an opt-in would bring no surge either, report that reason instead.
             (Some((deployment, Err(skip @ NoSurgeReason::NotAnnotated(_)))), _) => {
-                let opted_in = self.of_deployment(found, deployment, SurgeOptIn::Ordinary);
-                skipped(opted_in.err().unwrap_or(skip))
+                match self.of_deployment(found, deployment, SurgeOptIn::Ordinary) {
+                    Err(lasting) => skipped(lasting),
+                    Ok(SurgeOutcome::Paced(Some(obstacle))) => SurgeOutcome::None(obstacle.to_string()),
+                    Ok(_) => skipped(skip),
+                }
             }
             (Some((_, Err(skip))), _) => skipped(skip),
             _ if !has(DEPLOYMENT_INTERCEPTOR) => skipped(NoSurgeReason::OtherController),

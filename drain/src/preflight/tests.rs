@@ -11,6 +11,7 @@ mod argo;
 mod check;
 mod hooks;
 mod operators;
+mod opt_in;
 mod resized;
 mod sampling;
 mod second_writer;

@@ -106,6 +106,11 @@ pub struct WorkloadPrediction {
     pub kubectl_drain: UpgradeOutcome,
     /// The worst outcome with Drydock, among the effects that the user has not accepted.
     pub drydock: UpgradeOutcome,
+    /// Like `drydock`, once the `opt_in_command` of every workload has been run.
+    pub after_opt_in: UpgradeOutcome,
+    /// The shell command that opts the workload in to surges, if that leaves it unharmed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub opt_in_command: Option<String>,
     /// The effects on the workload: first those with plain evictions, then those with Drydock. Each of the two groups is sorted
     /// by outcome, worst first.
     pub findings: Vec<UpgradeEffect>,

@@ -46,7 +46,7 @@ pub use self::serving::{
 pub use self::settings::{
     ALWAYS, DEFAULT_TIMEOUT, InvalidAnnotation, InvalidMaxSurge, MAX_SURGE_ANNOTATION, MODE_ANNOTATION,
     MaxSurge, SURGE_ANNOTATION, SurgeMode, TIMEOUT_ANNOTATION, UnknownSurgeMode, WORKLOAD_ANNOTATIONS,
-    max_surge, misplaced_annotations, opt_in, timeout,
+    is_named_on, max_surge, misplaced_annotations, opt_in, timeout,
 };
 pub(crate) use self::settings::{boolean_annotation, lifts_guards};
 pub use self::startup::{StartupTimes, start_time};

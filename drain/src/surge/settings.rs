@@ -5,9 +5,11 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use drydock_machinery::interceptors::Declarations;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::Value;
 
-use super::annotation;
+use super::{DEPLOYMENT_INTERCEPTOR, annotation};
 
 /// Opts in to surges with `"true"`, or out with `"false"`. Set on a workload, an HPA or a Namespace. On a Deployment or an Argo
 /// Rollout, [`ALWAYS`] also lifts the guards; elsewhere that value means `"true"`.
@@ -152,6 +154,12 @@ pub fn opt_in(object: &ObjectMeta) -> Result<Option<bool>, InvalidAnnotation> {
         r#""true", "false" or "always""#,
         boolean,
     )
+}
+
+/// Whether the pod or pod template opts in, by naming the Deployment interceptor.
+#[must_use]
+pub fn is_named_on(pod: &Value) -> bool {
+    Declarations::of_pod(pod).names(DEPLOYMENT_INTERCEPTOR)
 }
 
 /// Whether [`SURGE_ANNOTATION`] is [`ALWAYS`].

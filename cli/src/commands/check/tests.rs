@@ -13,6 +13,7 @@ use crate::{golden, mock};
 
 mod bridge;
 mod odd_objects;
+mod opt_in;
 mod own_pods;
 
 /// The objects of a cluster, by resource.
@@ -62,6 +63,13 @@ impl Objects {
         spec["replicas"] = json!(nodes.len());
         let object = json!({"metadata": {"name": name, "namespace": namespace}, "spec": spec});
         self.add(&format!("{}s", kind.to_lowercase()), object);
+    }
+
+    /// Opts all Deployments in to surges.
+    fn opt_in(&mut self) {
+        for deployment in self.0["deployments"].as_array_mut().unwrap() {
+            deployment["metadata"]["annotations"] = json!({drydock_drain::surge::SURGE_ANNOTATION: "true"});
+        }
     }
 
     fn pdb(&mut self, full_name: &str, pods: i32, wanted: i32) {
@@ -210,7 +218,6 @@ async fn an_ordinary_cluster_without_drydock_fits_on_a_screen() {
     assert!(forecast.not_checked.is_empty());
     let render = |detail| forecast.summary(detail).render(120, Colour::Off);
     golden::check("check/brief.txt", &render(Detail::Brief));
-    golden::check("check/rollout.txt", &render(Detail::Rollout));
     let wide = render(Detail::Wide);
     for one in &forecast.upgrade.workloads {
         assert!(
@@ -222,6 +229,19 @@ async fn an_ordinary_cluster_without_drydock_fits_on_a_screen() {
     assert!(
         !wide.contains("scale statefulset") && !wide.contains("scale deployment/files"),
         "{wide}"
+    );
+}
+
+#[tokio::test]
+async fn before_a_rollout_the_summary_has_only_what_will_happen() {
+    let (session, scope) = (
+        ordinary().session(|_| false),
+        rollout_scope(Vec::new(), default_drain()),
+    );
+    let (forecast, _) = Box::pin(forecast(&session, scope, &SystemClock)).await.unwrap();
+    golden::check(
+        "check/rollout.txt",
+        &forecast.summary(Detail::Rollout).render(120, Colour::Off),
     );
 }
 
@@ -245,7 +265,8 @@ async fn the_role_view_in_one_namespace_gets_the_findings_that_need_no_nodes() {
         ("/notChecked/0", "nodes (forbidden)"),
         ("/workloads/0/name", "deployment/web"),
         ("/workloads/0/kubectlDrain", "Blocks"),
-        ("/workloads/0/drydock", "Unharmed"),
+        ("/workloads/0/drydock", "Blocks"),
+        ("/workloads/0/afterOptIn", "Unharmed"),
         ("/workloads/0/findings/0/with", "kubectlDrain"),
         ("/workloads/0/findings/0/pdbs/0", "web"),
         ("/workloads/0/findings/0/nodes/0", "node-a"),
@@ -308,6 +329,7 @@ async fn the_bridge_saves_an_upgrade_only_in_the_namespaces_that_it_covers() {
         }
         objects.workload("Deployment", name, "a", json!({}), &json!({}));
         objects.pdb(name, 1, 1);
+        objects.opt_in();
         let forecast = objects
             .check(None, |path| path.contains("/drydock-system/"))
             .await
@@ -330,7 +352,9 @@ async fn the_bridge_saves_an_upgrade_only_in_the_namespaces_that_it_covers() {
 
 #[tokio::test]
 async fn once_drydock_is_installed_what_will_happen_comes_first() {
-    let mut forecast = ordinary().check(None, |_| false).await.unwrap();
+    let mut objects = ordinary();
+    objects.opt_in();
+    let mut forecast = objects.check(None, |_| false).await.unwrap();
     forecast.installation = InstallationState::Bridged;
     golden::check(
         "check/installed.txt",
@@ -617,27 +641,19 @@ async fn a_read_that_fails_once_is_repeated_and_an_expired_credential_is_no_miss
 }
 
 #[test]
-fn the_assumed_settings_are_those_of_the_recommended_file() {
-    let read = |name: &str| {
-        let path = format!("{}/../deploy/chart/{name}", env!("CARGO_MANIFEST_DIR"));
-        serde_saphyr::from_str::<Value>(&std::fs::read_to_string(path).unwrap()).unwrap()
-    };
-    let values = crate::api::merged(&read("values.yaml"), &read("recommended.yaml")).unwrap();
-    let (surge, bridge) = (&values["surge"], &values["bridge"]);
-    assert_eq!(
-        json!([
-            surge["mode"],
-            surge["argoRollouts"],
-            bridge["deadline"],
-            bridge["excludedNamespaces"]
-        ]),
-        json!([
-            RECOMMENDED.0.to_string(),
-            RECOMMENDED.1,
-            RECOMMENDED.2.to_string(),
-            []
-        ])
-    );
+fn the_assumed_settings_are_the_defaults_of_the_chart() {
+    let values: Value = serde_saphyr::from_str(include_str!("../../../../deploy/chart/values.yaml")).unwrap();
+    let (mode, surges_rollouts, deadline) = CHART_DEFAULTS;
+    for (pointer, expected) in [
+        ("/surge/mode", json!(mode.to_string())),
+        ("/surge/argoRollouts", json!(surges_rollouts)),
+        ("/bridge/mode", json!("drains")),
+        ("/bridge/deadline", json!(deadline.to_string())),
+        ("/bridge/excludedNamespaces", json!([])),
+        ("/bridge/unprotectedManagers", json!([])),
+    ] {
+        assert_eq!(values.pointer(pointer), Some(&expected), "{pointer}");
+    }
 }
 
 #[tokio::test]

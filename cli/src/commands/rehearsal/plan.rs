@@ -29,6 +29,8 @@ pub(super) struct Plan {
     /// The namespaces in the order in which to try them. Each comes with its workloads that would be surged, sorted by their
     /// number of replicas.
     pub(super) namespaces: Vec<(String, Vec<SurgeCandidate>)>,
+    /// Whether no workload would be surged, so that `namespaces` has those that would be after an opt-in.
+    pub(super) assumes_opt_in: bool,
     pub(super) own_pods: Vec<OwnPod>,
     /// What is missing from the plan, because a list has failed.
     pub(super) untried: Vec<Untried>,
@@ -75,11 +77,22 @@ impl Plan {
         if let Err(error) = &facts.namespaces {
             note("the dry runs in each namespace", error);
         }
-        let rules = listed
+        let mut rules = listed
             .ok()
             .map(|listed| listed.with(mode, &rollouts.unwrap_or_default()));
+        let mut namespaces = by_namespace(facts, rules.as_ref());
+        let has_workloads = |namespaces: &[(String, Vec<SurgeCandidate>)]| {
+            namespaces.iter().any(|(_, surged)| !surged.is_empty())
+        };
+        // A new installation has no opt-in, and is where a policy that denies surges should be found.
+        let lacks_opt_in = mode == SurgeMode::Annotated && !has_workloads(&namespaces);
+        if let Some(listed) = rules.as_mut().filter(|_| lacks_opt_in) {
+            listed.0.mode = SurgeMode::All;
+            namespaces = by_namespace(facts, Some(listed));
+        }
         Self {
-            namespaces: by_namespace(facts, rules),
+            assumes_opt_in: lacks_opt_in && has_workloads(&namespaces),
+            namespaces,
             own_pods: own_pods.into_iter().chain(agents).flatten().collect(),
             untried,
         }
@@ -97,7 +110,7 @@ impl Plan {
 
 fn by_namespace(
     facts: &Facts,
-    listed: Option<(SurgeRules, Vec<SurgeCandidate>)>,
+    listed: Option<&(SurgeRules, Vec<SurgeCandidate>)>,
 ) -> Vec<(String, Vec<SurgeCandidate>)> {
     let live = facts
         .namespaces
@@ -109,9 +122,9 @@ fn by_namespace(
     if let Some((rules, candidates)) = listed {
         for candidate in candidates {
             if let Some((namespace, surged)) = by_name.get_mut(candidate.namespace())
-                && rules.surges(&candidate, namespace)
+                && rules.surges(candidate, namespace)
             {
-                surged.push(candidate);
+                surged.push(candidate.clone());
             }
         }
     }

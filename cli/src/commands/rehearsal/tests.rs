@@ -21,6 +21,7 @@ struct Cluster {
     admission: Admission,
     /// The service accounts that the user may not impersonate.
     forbidden_accounts: &'static str,
+    mode: SurgeMode,
 }
 
 struct Printed {
@@ -87,6 +88,7 @@ impl Cluster {
             deployments: namespaces.iter().flat_map(|name| of(name.as_ref())).collect(),
             admission,
             forbidden_accounts: "",
+            mode: SurgeMode::All,
         }
     }
 
@@ -132,7 +134,7 @@ impl Cluster {
             controller: account(CONTROLLER),
             pod_creators: POD_CREATORS.map(|(kind, name)| (kind, account(name))).into(),
         };
-        let plan = Box::pin(Plan::read(&session, &facts, (SurgeMode::All, false))).await;
+        let plan = Box::pin(Plan::read(&session, &facts, (self.mode, false))).await;
         let rehearsal = Box::pin(rehearser.run(&plan)).await;
         facts.rehearsal = Some(rehearsal);
         let report = diagnose(&facts);
@@ -177,6 +179,20 @@ async fn each_own_template_and_each_running_replica_set_is_tried_once() {
         ]
     );
     printed.has(&["EvictionRequest in 1 namespace, the detach in 1, 2 replacement pods, and 3 pods of"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn before_any_opt_in_the_workloads_that_could_opt_in_are_tried() {
+    let mut cluster = Cluster::new(&["shop"], 2, |path, _| {
+        (0, path.ends_with("/pods/pod").then_some("frozen"))
+    });
+    cluster.mode = SurgeMode::Annotated;
+    cluster.rehearse().await.has(&[
+        "Drydock cannot detach a pod",
+        "only for workloads that opt in. Cause: frozen",
+        "the detach in 1, 2 replacement pods",
+        "those that could opt in",
+    ]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -49,7 +49,6 @@ fn diagnosed(change: impl FnOnce(&mut Facts, &mut Prerequisites)) -> (String, St
         .and_then(|command| {
             command.strip_prefix("helm install drydock deploy/chart -n ops --create-namespace --wait ")
         })
-        .and_then(|rest| rest.strip_prefix("-f deploy/chart/recommended.yaml"))
         .and_then(|rest| rest.strip_suffix("--set image.registry=registry.example.com/drydock"))
         .unwrap();
     let text = text::render(&report, 999, Colour::Off);

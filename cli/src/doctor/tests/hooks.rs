@@ -36,3 +36,23 @@ fn a_failing_hook_is_named_once_with_its_longest_wait() {
         assert!(matches!(&found[..], [one] if is_expected(one)), "{found:?}");
     }
 }
+
+#[test]
+fn an_installation_that_nothing_uses_yet_is_healthy_and_names_the_next_step() {
+    let mut facts = Facts {
+        lacks_opt_in: true,
+        ..protected()
+    };
+    let report = diagnose(&facts);
+    assert_eq!(report.status, Status::Ok);
+    let text = text::render(&report, 999, Colour::Off);
+    assert!(text.contains("No workload has opted in"), "{text}");
+    assert!(
+        text.ends_with("kubectl drydock check\nDrydock is healthy.\n"),
+        "{text}"
+    );
+    facts.hooks = Ok(typed(
+        json!([{"metadata": {"name": "h"}, "spec": {"podSelector": {}}}]),
+    ));
+    assert!(!format!("{:?}", diagnose(&facts)).contains("opted in"));
+}

@@ -22,7 +22,7 @@ fn commands(facts: &Facts) -> Vec<String> {
 #[test]
 fn helm_gets_the_chart_and_the_platforms_file_from_the_release() {
     let chart = format!("{URL}/drydock-{PLUGIN}.tgz -n ops");
-    let values = format!("--wait -f {URL}/recommended.yaml -f {URL}/platforms-eks.yaml");
+    let values = format!("--wait -f {URL}/platforms-eks.yaml");
     assert_eq!(
         chart::install(&released(), vec!["--set storage.className=fast".to_owned()])
             .command
@@ -32,7 +32,7 @@ fn helm_gets_the_chart_and_the_platforms_file_from_the_release() {
     assert_eq!(
         commands(&released()),
         [format!(
-            "helm upgrade dd {chart} --reset-then-reuse-values {values}"
+            "helm upgrade dd {chart} --reset-then-reuse-values {values} --set bridge.mode=drains"
         )]
     );
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 /// A scene with a Deployment's only replica on a cordoned node. The pod has no EvictionRequest, and its PDB allows no disruption.
-fn drained(strategy: &str) -> Scene {
+pub(super) fn drained(strategy: &str) -> Scene {
     let replica = pod(&json!({
         "/metadata/labels": {"pod-template-hash": "h"},
         "/metadata/ownerReferences/0/kind": "ReplicaSet", "/metadata/ownerReferences/0/name": "db-h",
@@ -11,6 +11,7 @@ fn drained(strategy: &str) -> Scene {
     let deployment =
         json!({"metadata": {"name": "db", "namespace": "shop"}, "spec": {"strategy": {"type": strategy}}});
     let mut scene = Scene::new(Some(replica), None);
+    scene.related.surge = SurgeMode::All;
     scene.maintenances.clear();
     scene.node.spec = typed(json!({"unschedulable": true}));
     scene.budgets = vec![budget("db", &json!({}), &counts(1, 1, 1, 0))];

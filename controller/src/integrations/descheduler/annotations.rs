@@ -12,6 +12,7 @@
 use std::sync::Arc;
 
 use clap::ValueEnum;
+use drydock_client::evictionhook::EvictionHook;
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_client::evictionrequest::{BLOCKED, EvictionRequest};
 use drydock_connect::objects::Api;
@@ -185,8 +186,8 @@ fn configuration(pod: &Pod, wanted: DeschedulerAnnotations) -> Value {
     })
 }
 
-/// Adds the event handlers that queue a pod whose annotations may have to change, after a change of the pod, of its request or of
-/// an EvictionInterceptor.
+/// Adds the event handlers that queue a pod whose annotations may have to change, after a change of the pod, of its request, of
+/// an EvictionHook or of an EvictionInterceptor.
 pub fn add_handlers(
     informers: &mut Informers,
     stores: &Stores,
@@ -223,6 +224,17 @@ pub fn add_handlers(
         }
     });
     if annotated == Annotated::Intercepted {
+        informers.hooks.add_handler({
+            let (queue, pods) = (Arc::clone(queue), stores.pods.clone());
+            move |change: &Change<EvictionHook>| {
+                let specs = [&change.old, &change.new].map(|state| state.as_ref().map(|hook| &hook.spec));
+                if let Some(hook) = change.latest().filter(|_| specs[0] != specs[1]) {
+                    for pod in pods.in_namespace(drydock_drain::hooks::namespace(hook)) {
+                        queue.add(key_of(&*pod));
+                    }
+                }
+            }
+        });
         let (queue, pods) = (Arc::clone(queue), stores.pods.clone());
         informers
             .interceptors

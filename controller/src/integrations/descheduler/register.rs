@@ -5,11 +5,14 @@ use std::sync::Arc;
 use super::annotations::{self, Annotated};
 use super::nominations::{NOMINATIONS, NominationRequester, Options, PATH, REQUESTER};
 use super::plan::{NominationLimits, Outcome};
+use crate::cache::pod::Pod;
 use crate::integrations::bridge;
 use crate::integrations::lookup::InterceptorFinder;
 use crate::integrations::temporary_requests::register::{check_lifetime, register_expiring_requester};
+use crate::interceptors::workloads::opt_ins::PodHandler;
+use crate::interceptors::workloads::replicas::WorkloadLookup;
 use crate::registry::{GoDuration, InvalidFlag, Register, Registry};
-use crate::runtime::informer::ObjectKey;
+use crate::runtime::informer::{ObjectKey, key_of};
 
 /// How many pods are annotated at a time.
 const WORKERS: usize = 4;
@@ -135,6 +138,11 @@ fn register_annotations(registry: &mut Registry, annotated: Annotated) {
         pods.get(&key.0, &key.1).is_none()
     });
     annotations::add_handlers(&mut registry.informers, &context.stores, &queue, annotated);
+    if annotated == Annotated::Intercepted {
+        let queue = Arc::clone(&queue);
+        let add: PodHandler = Arc::new(move |pod: &Pod| queue.add(key_of(pod)));
+        registry.shared::<WorkloadLookup>().follow_opt_ins(registry, &add);
+    }
     let controller = annotations::Controller::new(context, InterceptorFinder::new(registry), annotated);
     registry.workers(WORKERS, queue, controller, |controller, key| async move {
         controller.reconcile(key).await

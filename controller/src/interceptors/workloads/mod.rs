@@ -13,6 +13,7 @@ mod hpa;
 mod model;
 mod node_autoscalers;
 pub(crate) mod objects;
+pub(crate) mod opt_ins;
 mod order;
 mod own_request;
 mod partial_decode;

@@ -15,6 +15,7 @@ use kube::api::ObjectMeta;
 
 use super::cluster::WorkloadCaches;
 use super::objects::{Slim, WorkloadFacts};
+use super::opt_ins::{self, PodHandler};
 use super::surge_result::SurgeResult;
 use super::{deployment, hpa, replicaset, statefulset};
 use crate::cache::index::Key;
@@ -22,6 +23,7 @@ use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 use crate::controllers::evictionrequest::interceptors::is_named;
 use crate::controllers::noderollout::surges::SurgingInterceptor;
+use crate::registry::Registry;
 
 /// Answers other components' questions about workloads. With `--surge=off` it has no caches, and knows no workload.
 #[derive(Debug, Default)]
@@ -124,6 +126,19 @@ impl WorkloadLookup {
         let needs_request =
             end == SurgeResult::NotReady && may_be_counted(&cluster.context.stores, pod, &replicas());
         (!needs_request).then_some(end)
+    }
+
+    /// Why the pod gets no surge, if its workload has not opted in. That is the reason unless an opt-in would bring no surge
+    /// either.
+    pub(crate) fn without_opt_in(&self, pod: &Arc<Pod>) -> Option<history::Outcome> {
+        deployment::without_opt_in(self.0.get()?, pod)
+    }
+
+    /// Calls `handler` for each pod that may have gained or lost a workload interceptor.
+    pub(crate) fn follow_opt_ins(&self, registry: &mut Registry, handler: &PodHandler) {
+        if let Some(cluster) = self.0.get() {
+            opt_ins::follow(registry, cluster, handler);
+        }
     }
 
     /// The pod's built-in interceptors that can wait for a replacement.

@@ -27,7 +27,7 @@ fn bridged(left_out: &[&str], deadline: DeadlineSetting) -> UpgradeScenario {
     }
 }
 
-fn recommended() -> UpgradeScenario {
+fn chart_defaults() -> UpgradeScenario {
     bridged(&[], DeadlineSetting::Auto)
 }
 
@@ -69,7 +69,7 @@ fn a_drainer_that_never_begins_is_not_helped_by_the_bridge() {
     ] {
         closed
             .on(label)
-            .ends_as(&recommended(), expected)
+            .ends_as(&chart_defaults(), expected)
             .ends("Blocks Unharmed");
     }
 }
@@ -81,7 +81,7 @@ fn aks_is_known_to_refuse_only_a_max_unavailable_of_zero() {
         json!({SURGE_ANNOTATION: "always"}),
     );
     assert!(
-        !json!(closed.upgrade_as(&recommended()))
+        !json!(closed.upgrade_as(&chart_defaults()))
             .to_string()
             .contains("maxUnavailable")
     );
@@ -92,20 +92,22 @@ fn aks_is_known_to_refuse_only_a_max_unavailable_of_zero() {
     ] {
         closed
             .with("budgets.0.spec", json!({"selector": {}, field: value}))
-            .ends_as(&recommended(), expected);
+            .ends_as(&chart_defaults(), expected);
     }
     closed
         .owned_by("StatefulSet")
-        .ends_as(&recommended(), "Blocks Blocks");
+        .ends_as(&chart_defaults(), "Blocks Blocks");
 }
 
 #[test]
 fn a_start_that_outlasts_the_deadline_is_not_waited_for() {
     let slow = upgraded("a").started_in(1200);
-    slow.ends_as(&recommended(), "Down Unharmed");
-    slow.on(AKS).ends_as(&recommended(), "Down Unharmed");
-    slow.on(EKS).ends_as(&recommended(), "Down MayGoDown");
-    slow.on(EKS).pdb(1, 1).ends_as(&recommended(), "Blocks MayBlock");
+    slow.ends_as(&chart_defaults(), "Down Unharmed");
+    slow.on(AKS).ends_as(&chart_defaults(), "Down Unharmed");
+    slow.on(EKS).ends_as(&chart_defaults(), "Down MayGoDown");
+    slow.on(EKS)
+        .pdb(1, 1)
+        .ends_as(&chart_defaults(), "Blocks MayBlock");
     slow.ends_as(
         &bridged(&[], DeadlineSetting::Fixed(SignedDuration::from_mins(5))),
         "Down MayGoDown",
@@ -126,7 +128,7 @@ fn a_surge_gets_the_time_that_the_bridge_gives_it() {
         (upgraded("aaa").pdb(3, 2), 270),
     ] {
         let is_late = [longest_start, longest_start + 1].map(|start| {
-            let upgrade = scene.on(EKS).started_in(start).upgrade_as(&recommended());
+            let upgrade = scene.on(EKS).started_in(start).upgrade_as(&chart_defaults());
             upgrade.workloads[0]
                 .findings
                 .iter()
@@ -168,10 +170,10 @@ fn the_deadline_of_a_pinned_pod_ends_the_surges_on_its_node() {
 #[test]
 fn karpenter_never_replaces_the_node_of_a_server_that_asks_not_to_be_disrupted() {
     let marked = upgraded("ab").pdb(2, 1).with_do_not_disrupt();
-    marked.ends_as(&recommended(), "Unharmed Unharmed");
+    marked.ends_as(&chart_defaults(), "Unharmed Unharmed");
     let kept = marked.on(KARPENTER);
     assert!(
-        kept.ends_as(&recommended(), "Blocks Blocks")
+        kept.ends_as(&chart_defaults(), "Blocks Blocks")
             .mentions("Karpenter never replaces")
     );
     kept.ends("Blocks Unharmed");
@@ -183,7 +185,7 @@ fn karpenter_never_replaces_the_node_of_a_server_that_asks_not_to_be_disrupted()
         "Unharmed Unharmed",
     );
     kept.with("pods.*.metadata.annotations", json!({DO_NOT_DISRUPT: "1h"}))
-        .ends_as(&recommended(), "Unharmed Unharmed");
+        .ends_as(&chart_defaults(), "Unharmed Unharmed");
 }
 
 #[test]
@@ -206,13 +208,13 @@ fn work_that_is_killed_counts_and_work_that_is_waited_for_does_not() {
             .ends("Unharmed Unharmed");
         task.with_do_not_disrupt()
             .ends("Down Unharmed")
-            .ends_as(&recommended(), "Down Unharmed");
+            .ends_as(&chart_defaults(), "Down Unharmed");
         task.with_do_not_disrupt()
             .on(EKS)
-            .ends_as(&recommended(), "Down Down");
+            .ends_as(&chart_defaults(), "Down Down");
         task.with("hooks", hook.clone())
             .on(EKS)
-            .ends_as(&recommended(), "Down Unharmed");
+            .ends_as(&chart_defaults(), "Down Unharmed");
     }
 }
 
@@ -234,15 +236,15 @@ fn an_operator_never_reacts_on_a_node_that_karpenter_never_cordons() {
     let primary = upgraded("a")
         .with("pods.0.metadata.ownerReferences", owners)
         .pdb(1, 1);
-    primary.on(EKS).ends_as(&recommended(), "MayBlock MayBlock");
+    primary.on(EKS).ends_as(&chart_defaults(), "MayBlock MayBlock");
     let kept = primary.on(KARPENTER);
     assert!(
-        kept.ends_as(&recommended(), "Blocks Blocks")
+        kept.ends_as(&chart_defaults(), "Blocks Blocks")
             .mentions("Do not edit the PDB")
     );
     kept.ends("Blocks MayBlock");
     kept.with("pods.0.spec.restartPolicy", "Never")
-        .ends_as(&recommended(), "MayBlock MayBlock");
+        .ends_as(&chart_defaults(), "MayBlock MayBlock");
 }
 
 #[test]
@@ -257,8 +259,8 @@ fn karpenter_waits_in_vain_for_a_pod_that_could_end_and_does_not() {
     owned("example.com/v1", "Machine")
         .with("pods.0.status.startTime", "2025-12-01T00:00:00Z")
         .pdb(1, 1)
-        .ends_as(&recommended(), "Blocks Blocks");
+        .ends_as(&chart_defaults(), "Blocks Blocks");
     owned("apps/v1", "Deployment")
         .with_do_not_disrupt()
-        .ends_as(&recommended(), "Blocks Blocks");
+        .ends_as(&chart_defaults(), "Blocks Blocks");
 }

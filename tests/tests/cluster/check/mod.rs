@@ -1,10 +1,12 @@
 //! What `check` predicts for generated clusters, before Drydock is installed, is what their upgrade then does.
 //!
-//! Each seed gives two pools with the same workloads. A loop of `kubectl drain` upgrades one, and Drydock the other.
+//! Each seed gives two pools with the same workloads. A loop of `kubectl drain` upgrades one, and Drydock the other, after the
+//! workloads that `check` proposes have opted in.
 //! The nodes return after their drains, or are replaced.
 
 mod advice;
 mod app;
+mod opt_in;
 mod scene;
 mod shapes;
 mod upgrade;
@@ -76,9 +78,13 @@ impl Prediction {
         })
     }
 
+    fn workloads(&self) -> impl Iterator<Item = &Value> {
+        self.report["workloads"].as_array().into_iter().flatten()
+    }
+
     fn outcome(&self, scene: &Scene, name: &str) -> Option<&Value> {
-        let mut listed = self.report["workloads"].as_array()?.iter();
-        listed.find(|one| one["namespace"] == scene.scope.name && one["name"] == name)
+        self.workloads()
+            .find(|one| one["namespace"] == scene.scope.name && one["name"] == name)
     }
 
     /// Describes each workload for which it is wrong, or vague without a cause. Also counts the vague answers.
@@ -245,18 +251,25 @@ async fn compare(seeds: &[u64], nodes: Nodes) -> Result<()> {
         predictions.push(own);
     }
 
+    let shell = Shell::new(&plane).await?;
+    for ((scene, own), (_, drainer)) in scenes.iter().zip(&mut predictions).zip(&twins) {
+        if *drainer == Drainer::Drydock {
+            *own = Box::pin(opt_in::as_proposed(&shell, &plugin, scene, own)).await?;
+        }
+    }
+
     let drydock = Drydock::start(&*plane).await?;
-    // The README's values, which `check` assumes.
+    // The chart's defaults, which `check` assumes.
     drydock.stop_part(Part::Controller).await?;
     drydock
-        .start_part_with(Part::Controller, &["--surge=all", argo::FLAG])
+        .start_part_with(Part::Controller, &["--surge=annotated", argo::FLAG])
         .await?;
     for (scene, own) in scenes.iter().zip(&mut predictions) {
         create_hooks(scene).await?;
         own.push(of_pool(&plugin, scene).await?);
     }
     let format = if nodes == Nodes::Return { "json" } else { "yaml" };
-    compare_dump(&Shell::new(&plane).await?, format, MORE_KINDS).await?;
+    compare_dump(&shell, format, MORE_KINDS).await?;
     let upgrades = scenes
         .iter()
         .zip(&twins)

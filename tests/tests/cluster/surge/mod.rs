@@ -7,6 +7,7 @@ mod controller;
 mod crashes;
 mod deadlines;
 mod deployments;
+mod descheduler;
 mod differential;
 mod marks;
 mod odd_objects;

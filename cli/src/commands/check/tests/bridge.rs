@@ -18,8 +18,7 @@ fn bridged(excluded: &str) -> Objects {
     objects.0[DRYDOCK] = json!({"resources": []});
     objects.0[WEBHOOK] = json!({"webhooks": [{"namespaceSelector": except}]});
     objects.workload("Deployment", "shop/web", "a", json!({}), &json!({}));
-    objects.0["deployments"][0]["metadata"]["annotations"] =
-        json!({drydock_drain::surge::SURGE_ANNOTATION: "true"});
+    objects.opt_in();
     objects
 }
 

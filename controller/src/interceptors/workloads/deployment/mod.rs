@@ -35,7 +35,9 @@ use kube::{Resource, ResourceExt};
 
 use self::decide::{Decision, decide};
 use self::double_count::DoubleCounts;
-pub(super) use self::prediction::{awaits_replacement, protected_replicas, skip, would_surge};
+pub(super) use self::prediction::{
+    awaits_replacement, protected_replicas, skip, without_opt_in, would_surge,
+};
 use self::update::Revision;
 use self::view::{View, must_reattach_without_surge};
 use super::cluster::WorkloadCaches;
@@ -248,8 +250,20 @@ fn method(
     set_facts: &ReplicaSetSurgeFacts,
     double_counts: &DoubleCounts,
 ) -> Result<SurgeMethod, NoSurgeReason> {
-    let stores = &cluster.context.stores;
     let opt_in = opt_in(cluster, identity(deployment), pod)?;
+    method_with(opt_in, cluster, deployment, pod, set_facts, double_counts)
+}
+
+/// Like [`method`], as if the workload had opted in like this.
+fn method_with(
+    opt_in: SurgeOptIn,
+    cluster: &WorkloadCaches,
+    deployment: &Slim<Deployment>,
+    pod: &Pod,
+    set_facts: &ReplicaSetSurgeFacts,
+    double_counts: &DoubleCounts,
+) -> Result<SurgeMethod, NoSurgeReason> {
+    let stores = &cluster.context.stores;
     let node = pod.spec.node_name.as_ref().map(|name| stores.nodes.get("", name));
     let set = cluster.replica_set(pod);
     let template = set

@@ -3,10 +3,15 @@
 
 use std::sync::Arc;
 
-use drydock_drain::surge::{Detachment, NoSurgeReason, Peers, SchedulingObstacle, SurgeMethod, Topology};
+use drydock_drain::history::Outcome;
+use drydock_drain::surge::{
+    Detachment, NoSurgeReason, Peers, SchedulingObstacle, SurgeMethod, SurgeOptIn, Topology,
+};
 
 use super::double_count::DoubleCounts;
-use super::{ReplicaSetSurgeFacts, allows_eviction, deployment_of, key, method};
+use super::{
+    ReplicaSetSurgeFacts, allows_eviction, deployment_of, identity, key, method, method_with, opt_in,
+};
 use crate::cache::pod::Pod;
 use crate::interceptors::workloads::blocked_surges::blocking_pdb;
 use crate::interceptors::workloads::cluster::WorkloadCaches;
@@ -66,6 +71,34 @@ pub(in crate::interceptors::workloads) fn skip(
         && !is_lasting
         && blocking_pdb(cluster, pod, false, Peers::default()).is_some();
     (!is_kept).then(|| SurgeResult::from(&skip))
+}
+
+/// Why the pod gets no surge, if its workload has not opted in. The nodes are not considered, so the answer is cheap.
+pub(in crate::interceptors::workloads) fn without_opt_in(
+    cluster: &WorkloadCaches,
+    pod: &Arc<Pod>,
+) -> Option<Outcome> {
+    let deployment = deployment_of(cluster, pod)?;
+    let Err(NoSurgeReason::NotAnnotated(_)) = opt_in(cluster, identity(&deployment), pod) else {
+        return None;
+    };
+    let set_facts = ReplicaSetSurgeFacts {
+        has_schedulable_node: true,
+        topology: Topology::default(),
+        has_soft_spread: false,
+        is_coordinator: cluster.is_coordinator(&key(cluster, pod)?),
+        detached: 0,
+    };
+    let double_counts = DoubleCounts::new(cluster, &deployment, [pod].into_iter());
+    let method = method_with(
+        SurgeOptIn::Ordinary,
+        cluster,
+        &deployment,
+        pod,
+        &set_facts,
+        &double_counts,
+    );
+    Some(method.map_or_else(|skip| SurgeResult::from(&skip).into(), |_| Outcome::NotOptedIn))
 }
 
 /// What the interceptor would do if only this pod's eviction were requested. `None` if the pod is already detached from its

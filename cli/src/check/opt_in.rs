@@ -1,0 +1,76 @@
+//! The end of the summary of `check`: the commands that opt workloads in to surges, and what running one means.
+
+use drydock_drain::preflight::check::WorkloadPrediction;
+use serde::Serialize;
+
+use super::{Detail, InstallationState, indented};
+use crate::output::counted;
+use crate::terminal::{Colour, TextStyle, printable};
+
+/// How many commands are printed without `-o wide`.
+const MAX_COMMANDS: usize = 50;
+
+#[derive(Debug, Serialize)]
+pub(super) struct OptIn {
+    title: String,
+    sentences: Vec<String>,
+    /// Those for the workloads with the worst outcome come first.
+    commands: Vec<String>,
+}
+
+impl OptIn {
+    /// `None` if no workload is proposed.
+    pub(super) fn of(
+        workloads: &[WorkloadPrediction],
+        installation: InstallationState,
+        detail: Detail,
+    ) -> Option<Self> {
+        let proposed = workloads
+            .iter()
+            .filter_map(|one| Some((one.drydock, one.opt_in_command.as_ref()?)));
+        let mut proposed: Vec<_> = proposed.collect();
+        proposed.sort_by_key(|(outcome, _)| *outcome);
+        let (count, limit) = match (proposed.len(), detail) {
+            (0, _) => return None,
+            (count, Detail::Wide) => (count, count),
+            (count, Detail::Brief | Detail::Rollout) => (count, MAX_COMMANDS),
+        };
+        let when = match installation {
+            InstallationState::NotInstalled => "Once installed, Drydock",
+            InstallationState::Installed => "In its own drains, Drydock",
+            InstallationState::Bridged | InstallationState::Unknown => "Drydock",
+        };
+        let mut sentences = vec![
+            format!("{when} starts a replacement before it evicts a pod of such a workload. Opting in restarts no pod."),
+            "By running a command, you confirm that two instances of that workload may run at once, as in a rolling \
+             update. Leave out any that must run alone, such as a scheduler or a queue consumer without a lock."
+                .to_owned(),
+            "If you deploy a workload from Git or a chart, put the annotation there too.".to_owned(),
+        ];
+        sentences.extend(
+            (count > limit).then(|| format!("These are the first {limit} commands; -o wide lists all.")),
+        );
+        let commands = proposed.into_iter().take(limit);
+        Some(Self {
+            title: format!(
+                "Opt in, and {} will stay up and block no drain",
+                counted(count, "more workload")
+            ),
+            sentences,
+            commands: commands.map(|(_, command)| printable(command)).collect(),
+        })
+    }
+
+    /// The commands are never wrapped, so that they can be pasted.
+    pub(super) fn lines(&self, columns: usize, colour: Colour) -> Vec<String> {
+        let mut lines = vec![format!("\n{}", colour.paint(TextStyle::Good, &self.title))];
+        lines.extend(
+            self.sentences
+                .iter()
+                .flat_map(|text| indented(text, 2, "", columns)),
+        );
+        lines.push(String::new());
+        lines.extend(self.commands.iter().map(|command| format!("  {command}")));
+        lines
+    }
+}

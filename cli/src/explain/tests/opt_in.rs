@@ -1,0 +1,57 @@
+//! Tests of `explain` for a Deployment that could be surged, but has not opted in, or has done so during a drain.
+
+use drydock_drain::surge::SURGE_ANNOTATION;
+
+use super::other_drainers::drained;
+use super::*;
+
+const ANNOTATE: &str = "kubectl annotate deployment/db -n shop";
+
+fn not_opted_in() -> Scene {
+    let mut scene = drained("RollingUpdate");
+    scene.related.surge = SurgeMode::Annotated;
+    scene
+}
+
+/// The same, with a maintenance of this many nodes, whose request has no interceptor but the eviction.
+fn requested(nodes: i32) -> Scene {
+    let mut request = request(2, &json!({"conditions": blocked("Budget", "")}));
+    let status = request.status.as_mut().unwrap();
+    status.target_interceptors.drain(..2);
+    let mut maintenance = maintenance(&json!([]));
+    maintenance.status.as_mut().unwrap().selected_nodes = Some(nodes);
+    Scene {
+        request: Some(request),
+        maintenances: vec![maintenance],
+        ..not_opted_in()
+    }
+}
+
+fn opt_in_namespace(scene: &mut Scene) {
+    scene.related.namespaces =
+        typed(json!([{"metadata": {"name": "shop", "annotations": {SURGE_ANNOTATION: "true"}}}]));
+}
+
+#[test]
+fn without_a_request_the_opt_in_is_all_that_is_needed() {
+    let mut scene = not_opted_in();
+    assert_eq!(scene.explain().blocked.unwrap().reason, "Budget");
+    scene.says(ANNOTATE, "cancel");
+    scene.node.spec = None;
+    scene.says("has not opted in", "cancel");
+    opt_in_namespace(&mut scene);
+    scene.says("db-0", "opt");
+}
+
+#[test]
+fn a_request_has_to_be_replaced_after_the_opt_in() {
+    let mut scene = requested(1);
+    scene.check("not-opted-in");
+    opt_in_namespace(&mut scene);
+    scene.says(
+        "kubectl drydock cancel nodemaintenance/drain-node-a --wait",
+        ANNOTATE,
+    );
+    scene.says("kubectl drydock drain node-a", "kubectl delete");
+    requested(2).says("kubectl delete evictionrequests", "kubectl drydock cancel");
+}

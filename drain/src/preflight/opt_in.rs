@@ -1,0 +1,104 @@
+//! Finds the workloads that would neither block an upgrade nor go down, if they opted in to surges.
+//!
+//! Nothing here judges a workload by rules of its own. The upgrade is predicted again, as if the proposed commands had been run,
+//! so the promise is what `kubectl drydock check` says afterwards.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+
+use super::assumptions::Assumption;
+use super::check::predict;
+use super::facts::ClusterFacts;
+use super::outcome::UpgradeOutcome;
+use super::upgrade::{DrainerKind, UpgradeEffect, UpgradePrediction, UpgradeScenario, WorkloadPrediction};
+use crate::checks::Check;
+use crate::surge::NoSurgeReason;
+
+/// How often the upgrade is predicted again at most. Each round drops the workloads that an opt-in has not helped, which can
+/// change the room that is left for the others. One or two rounds are the rule.
+const MAX_ROUNDS: usize = 5;
+
+/// The command that opts in a workload, by the workload's namespace and name.
+type Commands = BTreeMap<(String, String), String>;
+
+/// Adds the commands that opt workloads in to `present`, the prediction for `facts`, and the outcomes after those commands.
+/// `facts` is unchanged afterwards.
+pub fn propose(
+    facts: &mut ClusterFacts,
+    scenario: &UpgradeScenario,
+    now: Timestamp,
+    present: &mut UpgradePrediction,
+) {
+    let candidates = present.workloads.iter();
+    let mut commands: Commands = candidates
+        .filter_map(|one| Some((key(one), command(facts, one)?)))
+        .collect();
+    for _ in 0..MAX_ROUNDS {
+        if commands.is_empty() {
+            return;
+        }
+        facts.workloads.set_opt_in(commands.keys(), true);
+        let after = predict(facts, scenario, now);
+        facts.workloads.set_opt_in(commands.keys(), false);
+        let tried = commands.len();
+        for one in after.workloads.iter().filter(|one| !is_helped(one)) {
+            commands.remove(&key(one));
+        }
+        if commands.len() == tried {
+            return add_promise(present, after, commands);
+        }
+    }
+}
+
+fn key(workload: &WorkloadPrediction) -> (String, String) {
+    (workload.namespace.clone(), workload.name.clone())
+}
+
+fn has(workload: &WorkloadPrediction, check: Check) -> bool {
+    workload.findings.iter().any(|one| one.check == check)
+}
+
+/// The command for a workload that is harmed and has not opted in. One with an invalid or misplaced annotation gets none, since
+/// its owner may have meant to opt out.
+fn command(facts: &ClusterFacts, workload: &WorkloadPrediction) -> Option<String> {
+    if workload.drydock == UpgradeOutcome::Unharmed || has(workload, Check::InvalidAnnotation) {
+        return None;
+    }
+    let summary = facts.workloads.get(&workload.namespace, &workload.name)?;
+    let namespace = facts.namespaces.get(&workload.namespace).map(|one| &one.metadata);
+    let selected = summary.surge_opt_in(facts.surge, facts.surges_rollouts, false, namespace)?;
+    matches!(selected, Err(NoSurgeReason::NotAnnotated(_))).then(|| summary.opt_in_command())?
+}
+
+/// Whether a surge keeps the workload unharmed, and puts no second writer on a volume that only its pods show.
+fn is_helped(workload: &WorkloadPrediction) -> bool {
+    workload.drydock == UpgradeOutcome::Unharmed
+        && has(workload, Check::Surged)
+        && !has(workload, Check::SharedVolume)
+}
+
+/// Copies the outcomes from `after`, with the warnings and the assumptions on which they depend.
+fn add_promise(present: &mut UpgradePrediction, after: UpgradePrediction, mut commands: Commands) {
+    let mut promised: BTreeMap<_, _> = after.workloads.into_iter().map(|one| (key(&one), one)).collect();
+    for workload in &mut present.workloads {
+        let Some(promised) = promised.remove(&key(workload)) else {
+            continue;
+        };
+        workload.after_opt_in = promised.drydock;
+        workload.opt_in_command = commands.remove(&key(workload));
+        if workload.opt_in_command.is_some() {
+            let is_caveat = |one: &UpgradeEffect| {
+                one.with == DrainerKind::Drydock && one.check == Check::NoReadinessProbe
+            };
+            workload
+                .findings
+                .extend(promised.findings.into_iter().filter(is_caveat));
+            workload.findings.sort();
+        }
+    }
+    present
+        .assumptions
+        .retain(|one| !matches!(one, Assumption::OnlyStarted(_)));
+    present.assumptions.extend(after.assumptions);
+}

@@ -1,0 +1,123 @@
+//! Tests which workloads `check` proposes to opt in to surges.
+
+use serde_json::json;
+
+use super::check::upgraded;
+use super::{NOW, Scene, anti_affinity};
+use crate::preflight::check::{
+    BridgeSettings, UpgradeOutcome, UpgradePrediction, UpgradeScenario, predict, propose_opt_ins,
+};
+use crate::surge::SURGE_ANNOTATION;
+
+const ANNOTATIONS: &str = "deployment.metadata.annotations";
+
+fn by_default(pods: &str) -> Scene {
+    upgraded(pods).with("surge", "annotated")
+}
+
+fn proposal(scene: &Scene, scenario: &UpgradeScenario) -> UpgradePrediction {
+    let (mut facts, now) = (scene.facts(), NOW.parse().unwrap());
+    let before = predict(&facts, scenario, now);
+    let mut proposal = before.clone();
+    propose_opt_ins(&mut facts, scenario, now, &mut proposal);
+    assert_eq!(predict(&facts, scenario, now), before, "the facts have changed");
+    proposal
+}
+
+#[test]
+fn a_workload_is_proposed_if_it_then_stays_up_or_stops_blocking() {
+    for (scene, harm) in [
+        (by_default("a"), UpgradeOutcome::Down),
+        (by_default("aa"), UpgradeOutcome::Down),
+        (by_default("ab"), UpgradeOutcome::MayGoDown),
+        (by_default("a").pdb(1, 1), UpgradeOutcome::Blocks),
+    ] {
+        let web = proposal(&scene, &UpgradeScenario::default()).workloads.remove(0);
+        assert_eq!((web.drydock, web.after_opt_in), (harm, UpgradeOutcome::Unharmed));
+        assert_eq!(
+            web.opt_in_command.unwrap(),
+            format!("kubectl annotate deployment/web -n shop {SURGE_ANNOTATION}=true")
+        );
+        let after = scene.with(ANNOTATIONS, json!({SURGE_ANNOTATION: "true"}));
+        assert_eq!(after.upgrade(0).workloads[0].drydock, UpgradeOutcome::Unharmed);
+    }
+}
+
+#[test]
+fn no_workload_is_proposed_that_a_guard_excludes_or_that_an_opt_in_would_not_help() {
+    let (single, template) = (by_default("a"), "deployment.spec.template.spec");
+    let mount = json!([{"volumeMounts": [{"name": "files"}]}]);
+    let inline =
+        json!({"volumes": [{"name": "files", "csi": {"driver": "files.example.com"}}], "containers": mount});
+    let owned_by = |api_version: &str, kind: &str| json!([{"apiVersion": api_version, "kind": kind, "name": "web", "controller": true}]);
+    let worker = json!([{"metadata": {"name": "tasks", "namespace": "shop", "ownerReferences": owned_by("apps/v1", "Deployment")}}]);
+    let spread = json!([{
+        "maxSkew": 1, "topologyKey": "host", "whenUnsatisfiable": "DoNotSchedule",
+        "labelSelector": {"matchLabels": {"app": "web"}},
+    }]);
+    let annotated = |path: &str, value: &str| single.with(path, json!({SURGE_ANNOTATION: value}));
+    let injected_claim = single
+        .volume(&json!({}))
+        .with("claims.0.spec.accessModes", json!(["ReadWriteMany"]))
+        .with("pods.0.spec.volumes.0.name", "files")
+        .with("pods.0.spec.containers", mount.clone());
+    let cases = [
+        single.with(template, inline),
+        injected_claim,
+        single.volume(&json!({})),
+        single.with("deployments", worker),
+        single.pdb(1, 1).with("budgets.0.spec.minAvailable", "100%"),
+        single.with("deployment.spec.strategy.type", "Recreate"),
+        single.with("deployment.spec.strategy.rollingUpdate.maxSurge", 0),
+        by_default("ab").with("pods.*.spec.topologySpreadConstraints", spread),
+        by_default("ab").with("pods.*.spec.affinity", anti_affinity()),
+        single.with("nodes.1.status.allocatable.pods", "0"),
+        single.with(
+            template,
+            json!({"containers": [{"ports": [{"containerPort": 6379}]}]}),
+        ),
+        single.with(
+            "deployment.metadata.ownerReferences",
+            owned_by("example.com/v1", "Shop"),
+        ),
+        annotated(ANNOTATIONS, "false"),
+        annotated(ANNOTATIONS, "no"),
+        annotated("namespace.metadata.annotations", "false"),
+        annotated("pods.0.metadata.annotations", "false"),
+        single.with("surge", "off"),
+        single.owned_by("StatefulSet"),
+        by_default("ab").pdb(2, 1),
+    ];
+    for (index, scene) in cases.iter().enumerate() {
+        let proposed = proposal(scene, &UpgradeScenario::default());
+        assert_eq!(proposed, scene.upgrade(0), "{index}");
+        assert!(!json!(proposed).to_string().contains("=always"), "{index}");
+    }
+}
+
+#[test]
+fn no_workload_is_proposed_in_a_namespace_that_the_bridge_excludes() {
+    let bridge = BridgeSettings {
+        excluded_namespaces: ["shop".to_owned()].into(),
+        ..BridgeSettings::default()
+    };
+    let scenario = UpgradeScenario {
+        bridge: Some(bridge),
+        ..UpgradeScenario::default()
+    };
+    let web = proposal(&by_default("a"), &scenario).workloads.remove(0);
+    assert_eq!(
+        (web.after_opt_in, web.opt_in_command),
+        (UpgradeOutcome::Down, None)
+    );
+}
+
+#[test]
+fn a_proposal_comes_with_the_warning_that_its_surge_will_get() {
+    let service =
+        json!([{"metadata": {"name": "front", "namespace": "shop"}, "spec": {"selector": {"app": "web"}}}]);
+    let served = by_default("a").with("services", service);
+    assert!(!served.mentions("NoReadinessProbe"));
+    let proposed = json!(proposal(&served, &UpgradeScenario::default())).to_string();
+    assert!(proposed.contains("NoReadinessProbe") && proposed.contains("only a leader"));
+}
