@@ -55,12 +55,14 @@ eventually 30 "the server did not become ready" test -s "$state/kubeconfig"
 eventually 30 "the server did not become ready" kubectl get --raw /readyz
 # The surge flags are the defaults of the chart.
 "$bin/drydock-controller" --kubeconfig "$state/kubeconfig" --leader-elect --leader-elect-resource-namespace default \
-  --surge=all --surge-unready-delay=2s --bind-address 127.0.0.1 --secure-port 0 >"$state/controller.log" 2>&1 &
+  --surge=annotated --surge-unready-delay=2s --bind-address 127.0.0.1 --secure-port 0 >"$state/controller.log" 2>&1 &
 children+=($!)
 kubectl apply -f "$here/nodes.yaml" -f "$here/application.yaml" >/dev/null || fail "the application could not be applied"
 kubectl wait --for=condition=Available deployment/web --timeout=30s >/dev/null || fail "web did not start"
 leads() { [ -n "$(kubectl get lease drydock-controller -o 'jsonpath={.spec.holderIdentity}')" ]; }
 eventually 30 "the controller did not start" leads
+
+opt_in="kubectl annotate deployment/web -n default evictionrequest.coordination.k8s.io/surge=true"
 
 if [ "$mode" = run ]; then
   # From here on, Ctrl-C is the normal way to end.
@@ -80,9 +82,12 @@ In the other, drain without Drydock. web is down until its new pod is ready:
   kubectl drain node-b
   kubectl uncordon node-b
 
-Predict a drain with Drydock, and start it. The old pod of web stays until the new one is ready:
-  kubectl drydock preflight node-a
-  kubectl drydock drain node-a
+See which workloads would stay up with Drydock, and opt web in with the command that check prints:
+  kubectl drydock check
+  $opt_in
+
+Drain with Drydock. The old pod of web stays until the new one is ready:
+  kubectl drydock drain node-a --wait=false
 
 Ask why the database is still there, and end the hook's wait:
   kubectl drydock explain database-0
@@ -90,8 +95,11 @@ Ask why the database is still there, and end the hook's wait:
 
 Now the PDB blocks. Add a second replica, wait until the node is empty, and return it to service:
   kubectl apply -f deploy/demo/second-replica.yaml
-  kubectl drydock drain node-a --wait
+  kubectl drydock drain node-a
   kubectl drydock complete node-a --wait
+
+See what both drains did:
+  kubectl drydock report
 
 At any time, this prints the URL of a live web page:
   kubectl drydock ui
@@ -183,17 +191,24 @@ plain_outage=$outage
 echo
 show_quietly uncordon node-b
 
-heading "2. With Drydock: the replacement starts first, and the pod is evicted when that is ready."
-show_quietly drydock drain node-a --reason replace-disk
+heading "2. check finds that web would stay up if it opted in, and ends with the command for that."
+proposes() { [ "$(kubectl drydock check --fail-on never | tail -n 1)" = "  $opt_in" ]; }
+eventually 30 "check does not propose the opt-in of web" proposes
+read -ra words <<<"$opt_in"
+echo "  \$ kubectl drydock check"
+show_quietly "${words[@]:1}"
+
+heading "3. With Drydock: the replacement starts first, and the pod is evicted when that is ready."
+show_quietly drydock drain node-a --reason replace-disk --wait=false
 report node-a node-b
 [ "$fewest" -gt 0 ] || fail "web was down for $outage in Drydock's drain"
 
-heading "3. A hook delays the eviction of the database until its backup is done, which a label of the pod shows."
+heading "4. A hook delays the eviction of the database until its backup is done, which a label of the pod shows."
 eventually 30 "the hook does not wait for the backup" explains 'Waiting for .*labels.backup'
 show drydock explain database-0
 show_quietly label pod database-0 backup=done --overwrite
 
-heading "4. Now its PodDisruptionBudget (PDB) protects the only replica, and Drydock says so. A second replica ends the wait."
+heading "5. Now its PodDisruptionBudget (PDB) protects the only replica, and Drydock says so. A second replica ends the wait."
 eventually 30 "the explanation does not name the PDB" explains 'Blocked: Budget'
 ! database_is_gone || fail "the database was evicted in spite of its PDB"
 is_cordoned || fail "node-a is not cordoned"
@@ -201,14 +216,14 @@ show drydock explain database-0
 cd "$here/../.."
 show_quietly apply -f deploy/demo/second-replica.yaml
 
-heading "5. The database is evicted, the drain finishes, and the node returns to service."
+heading "6. The database is evicted, the drain finishes, and the node returns to service."
 eventually 30 "the database was not evicted" database_is_gone
-show drydock drain node-a --wait --timeout 30s
+show drydock drain node-a --timeout 30s
 show_quietly drydock complete drain-node-a --wait --timeout 30s
 ! is_cordoned || fail "node-a is still cordoned"
 [ "$(wc -l <"$state/web.log")" = "$reported" ] || fail "web was disturbed after its move"
 
-heading "6. The report tells afterwards what each drain did, whoever ran it."
+heading "7. The report tells afterwards what each drain did, whoever ran it."
 is_recorded() { [[ $(kubectl drydock report) == *"3 pods of 2 workloads removed"* ]]; }
 eventually 30 "the report lacks a pod" is_recorded
 show drydock report

@@ -39,7 +39,7 @@ async fn on_make_run(commands: &str) -> Result<String> {
             trap 'kill $!; wait' EXIT
             until grep -qs Ctrl-C printed; do kill -0 $!; sleep 0.2; done
             eval "$(grep export printed)"
-            kubectl() {{ command kubectl "$@" || [ "$2 $?" = 'preflight 8' ]; }}
+            kubectl() {{ command kubectl "$@" || [ "$2 $?" = 'check 8' ]; }}
             {commands}
             kubectl get pods -o 'jsonpath=left: {{.items[*].metadata.labels.app}} on {{.items[*].spec.nodeName}}.'
             cat printed"#
@@ -61,7 +61,7 @@ async fn the_api_examples_run_on_make_run() -> Result<()> {
 #[tokio::test]
 async fn the_tour_runs_on_make_run() -> Result<()> {
     let plain = manual::block(TOUR, "plain")?;
-    let plugin = manual::block(TOUR, "preflight")? + &manual::blocks(TOUR, "plugin")?.concat();
+    let plugin = manual::block(TOUR, "check")? + &manual::blocks(TOUR, "plugin")?.concat();
     let printed = on_make_run(&format!("{plain}{plugin}")).await?;
     ensure!(
         printed.contains("left: database web on node-b node-b."),

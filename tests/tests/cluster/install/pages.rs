@@ -198,8 +198,9 @@ async fn get_started(shell: &Shell) -> Result<()> {
              kubectl wait --for=condition=Ready --timeout=50s pod/database-0",
         )
         .await?;
-    let preflight = manual::block("docs/getting-started.md", "preflight")?;
-    shell.ends(&preflight, 8).await?;
+    let check = manual::block("docs/getting-started.md", "check")?;
+    let printed = shell.ends(&check, 8).await?;
+    ensure!(printed.contains("kubectl annotate deployment/web"), "{printed}");
     let with_plugin = manual::blocks("docs/getting-started.md", "plugin")?.concat();
     let printed = shell.run(&with_plugin).await?;
     ensure!(printed.contains("pod default/database-0"), "{printed}");
