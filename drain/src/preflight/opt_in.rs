@@ -41,11 +41,12 @@ pub fn propose(
         facts.workloads.set_opt_in(commands.keys(), true);
         let after = predict(facts, scenario, now);
         facts.workloads.set_opt_in(commands.keys(), false);
-        let tried = commands.len();
+        let mut is_final = true;
         for one in after.workloads.iter().filter(|one| !is_helped(one)) {
-            commands.remove(&key(one));
+            // An opt-in that changes nothing for its own workload, as behind a guard, changes nothing for the others either.
+            is_final &= commands.remove(&key(one)).is_none() || is_unchanged(present, one);
         }
-        if commands.len() == tried {
+        if is_final && !commands.is_empty() {
             return add_promise(present, after, commands);
         }
     }
@@ -69,6 +70,12 @@ fn command(facts: &ClusterFacts, workload: &WorkloadPrediction) -> Option<String
     let namespace = facts.namespaces.get(&workload.namespace).map(|one| &one.metadata);
     let selected = summary.surge_opt_in(facts.surge, facts.surges_rollouts, false, namespace)?;
     matches!(selected, Err(NoSurgeReason::NotAnnotated(_))).then(|| summary.opt_in_command())?
+}
+
+fn is_unchanged(present: &UpgradePrediction, after: &WorkloadPrediction) -> bool {
+    let (all, wanted) = (&present.workloads, (&after.namespace, &after.name));
+    let found = all.binary_search_by(|one| (&one.namespace, &one.name).cmp(&wanted));
+    found.is_ok_and(|index| all.get(index) == Some(after))
 }
 
 /// Whether a surge keeps the workload unharmed, and puts no second writer on a volume that only its pods show.

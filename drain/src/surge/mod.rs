@@ -43,12 +43,12 @@ pub use self::second_writer::{allows_second_writer, is_meant_to_scale_out, share
 pub use self::serving::{
     describe_missing_pre_stop, describe_missing_probe, is_backend, lacks_pre_stop, lacks_readiness_probe,
 };
+pub(crate) use self::settings::boolean_annotation;
 pub use self::settings::{
     ALWAYS, DEFAULT_TIMEOUT, InvalidAnnotation, InvalidMaxSurge, MAX_SURGE_ANNOTATION, MODE_ANNOTATION,
     MaxSurge, SURGE_ANNOTATION, SurgeMode, TIMEOUT_ANNOTATION, UnknownSurgeMode, WORKLOAD_ANNOTATIONS,
     is_named_on, max_surge, misplaced_annotations, opt_in, timeout,
 };
-pub(crate) use self::settings::{boolean_annotation, lifts_guards};
 pub use self::startup::{StartupTimes, start_time};
 pub use self::stateful_set::StatefulSet;
 pub use self::timeout::{SurgeTimeout, TimeoutBasis};

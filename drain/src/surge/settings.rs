@@ -163,7 +163,7 @@ pub fn is_named_on(pod: &Value) -> bool {
 }
 
 /// Whether [`SURGE_ANNOTATION`] is [`ALWAYS`].
-pub(crate) fn lifts_guards(workload: &ObjectMeta) -> bool {
+pub(super) fn lifts_guards(workload: &ObjectMeta) -> bool {
     annotation(workload, SURGE_ANNOTATION).is_some_and(|text| text.trim().eq_ignore_ascii_case(ALWAYS))
 }
 

@@ -11,7 +11,9 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{add_node, hook, report, says};
-use crate::fixture::{Build as _, Cluster, Scope, TIMEOUT, deployment, path, path_of, text, texts, workload};
+use crate::fixture::{
+    Build as _, Cluster, SURGE, Scope, TIMEOUT, deployment, path, path_of, text, texts, workload,
+};
 use crate::plugin::Plugin;
 use crate::scenes::downtime;
 
@@ -48,7 +50,10 @@ async fn drain(
     let (a, b) = (add_node(&scope, "a").await?, add_node(&scope, "b").await?);
     scope.create(deployment("other", 1).on(&b)).await?;
     scope.set_unschedulable(&b, true).await?;
-    for object in [deployment("web", 2), workload("StatefulSet", "db", 1)] {
+    for object in [
+        deployment("web", 2).annotation(SURGE, "false"),
+        workload("StatefulSet", "db", 1),
+    ] {
         scope.create(object).await?;
     }
     scope.ready_pods(4).await?;

@@ -188,7 +188,7 @@ impl Scene {
             let placement: Vec<_> = (0..random.usize(1..=3)).map(|replica| replica % 2).collect();
             Self {
                 app,
-                lifts_guards: any.opts_in,
+                lifts_guards: any.lifts_guards,
                 max_surge: any.max_surge,
                 ..Self::new(Rule::None, any.nodes, &placement, &any.drained)
             }
