@@ -53,14 +53,6 @@ impl ParsedArgs {
     /// Parses a command line, applies what one flag implies for another, and rejects the conflicts that clap does not check.
     pub(crate) fn read(arguments: &[OsString]) -> Result<Self, clap::Error> {
         let mut program = Self::try_parse_from(arguments)?;
-        if let Command::Drain(flags) = &mut program.command
-            && let Some(timeout) = flags.timeout
-        {
-            flags.options.has_timeout = !timeout.is_zero();
-            if flags.wait.is_none() {
-                flags.options.kubectl_compatible.get_or_insert(true);
-            }
-        }
         if matches!(&program.command, Command::Check(flags) if flags.all_namespaces) {
             program.connection.namespace = None;
         }
@@ -83,7 +75,7 @@ pub(crate) fn resembles_kubectl(arguments: &[OsString]) -> bool {
         .get_arguments()
         .filter_map(clap::Arg::get_long)
         .chain(["kubectl-compatible"]);
-    let has_flag = flags.any(|flag| has(&format!("--{flag}"))) || (has("--timeout") && !has("--wait"));
+    let has_flag = flags.any(|flag| has(&format!("--{flag}")));
     has("cordon") || has("uncordon") || (has("drain") && has_flag)
 }
 
@@ -113,13 +105,13 @@ pub enum Command {
     /// Take nodes out of service: cordon them and evict their pods.
     #[command(after_help = "Examples:
   # Drain a node, and watch until it is empty
-  kubectl drydock drain node-a --reason 'replace a disk' --wait
+  kubectl drydock drain node-a --reason 'replace a disk'
 
   # Drain all nodes of a pool at once, and wait for at most an hour
-  kubectl drydock drain -l pool=old --wait --timeout 1h
+  kubectl drydock drain -l pool=old --timeout 1h
 
-  # Evict the pods in the order of a plan, and print the object
-  kubectl drydock drain node-a --plan plan.yaml -o yaml
+  # Evict the pods in the order of a plan, print the object, and return at once
+  kubectl drydock drain node-a --plan plan.yaml -o yaml --wait=false
 
   # Replace kubectl drain in a script; kubectl uncordon ends this drain
   kubectl drydock drain node-a --ignore-daemonsets --delete-emptydir-data")]
@@ -270,10 +262,6 @@ impl Command {
                 return (flags.wait == Some(false))
                     .then_some("--wait=false cannot be used with the flags of kubectl drain");
             }
-            Self::Drain(flags) => {
-                return (flags.timeout.is_some() && flags.wait.is_none())
-                    .then_some("--timeout requires --wait");
-            }
             Self::Evict(flags) => {
                 return (flags.withdraw && flags.wait.wait)
                     .then_some("--withdraw cannot be used with --wait");
@@ -316,13 +304,11 @@ pub struct DrainFlags {
     /// A human-readable reason, shown in events and messages.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub reason: String,
-    /// Wait until the nodes are drained.
+    /// Wait until the nodes are drained. With --wait=false, the command returns while pods may still be running [default: true].
     #[arg(long, optional_switch())]
     pub wait: Option<bool>,
-    /// How long to wait, such as 90s or 1h; 0 waits forever. Without --wait, this flag implies --kubectl-compatible. In a
-    /// kubectl-compatible drain, each node gets this much time, and then its drain is stopped. Any other drain continues when the
-    /// time is up. If this flag is not 0, a new drain does not wait for jobs that are marked do-not-disrupt, unless you add
-    /// --busy-pod-timeout.
+    /// How long the command waits, such as 90s or 1h; 0 waits forever. The drain continues when the time is up. In a
+    /// kubectl-compatible drain, each node gets this much time, and then its drain is stopped.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, overrides_with = "timeout")]
     pub timeout: Option<Duration>,
     /// `--dry-run`.
@@ -331,6 +317,13 @@ pub struct DrainFlags {
     /// The options of the drain.
     #[command(flatten)]
     pub options: DrainOptions,
+}
+
+impl DrainFlags {
+    /// Whether the command waits until the nodes are drained.
+    pub(crate) fn waits(&self) -> bool {
+        self.wait != Some(false)
+    }
 }
 
 /// `status`.
@@ -523,7 +516,9 @@ mod tests {
             ("drain -l a=b --dry-run=server", false),
             ("drain --dry-run a --only-pods a=b", false),
             ("release --force a", false),
-            ("drain a --timeout=0", true),
+            ("drain a --timeout=0", false),
+            ("drain a --timeout 4h", false),
+            ("drain a --timeout 4h --kubectl-compatible", true),
             ("drain --force a --wait", true),
             ("drain a --ignore-daemonsets=false", true),
             ("drain a --chunk-size 500", true),

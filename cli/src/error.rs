@@ -30,7 +30,7 @@ pub enum ExitStatus {
     /// The server or the plugin has refused the change: the object is invalid, exists already, has changed, or is in the wrong
     /// state.
     Refused = 7,
-    /// `preflight` found something that blocks a drain, or `check` has a finding that `--fail-on` selects.
+    /// `preflight`, `drain` or `rollout start` found something that blocks a drain, or `check` has a finding that `--fail-on` selects.
     Blocked = 8,
     /// The awaited result will not come: the drain, rollout or eviction has failed, or was completed, canceled or deleted first.
     Ended = 9,
@@ -55,10 +55,7 @@ impl ExitStatus {
         (Self::NotInstalled, "Drydock is not installed or not available"),
         (Self::TimedOut, "--timeout has passed"),
         (Self::Refused, "the server has rejected the write"),
-        (
-            Self::Blocked,
-            "check or preflight found something that blocks a drain",
-        ),
+        (Self::Blocked, "something blocks a drain"),
         (
             Self::Ended,
             "the awaited drain, rollout or eviction failed or was ended early",
@@ -168,6 +165,9 @@ pub enum Error {
     /// already been printed.
     #[error("something blocks a drain")]
     Blocked,
+    /// `drain` or `rollout start` found pods that would block, and no flag says what to do with them.
+    #[error("nothing was changed, since pods would block the drain.\n{0}")]
+    Protected(String),
     /// A check of `doctor` failed. The findings have already been printed.
     #[error("Drydock is not healthy")]
     Unhealthy,
@@ -212,9 +212,6 @@ pub enum Error {
     /// The user has pressed Ctrl-C, or `drain --kubectl-compatible` has received SIGTERM.
     #[error("interrupted")]
     Interrupted,
-    /// The user has pressed Ctrl-C before the drain began, while the plugin paused after warning that pods or data may be lost.
-    #[error("interrupted before anything was changed")]
-    NotStarted,
 }
 
 impl Error {
@@ -237,10 +234,10 @@ impl Error {
             }
             Self::TimedOut(_) => ExitStatus::TimedOut,
             Self::Ended(_) => ExitStatus::Ended,
-            Self::Blocked => ExitStatus::Blocked,
+            Self::Blocked | Self::Protected(_) => ExitStatus::Blocked,
             Self::Unhealthy => ExitStatus::Unhealthy,
             Self::NotChecked => ExitStatus::NotChecked,
-            Self::Interrupted | Self::NotStarted => ExitStatus::Interrupted,
+            Self::Interrupted => ExitStatus::Interrupted,
             Self::OutputClosed => ExitStatus::Success,
             Self::NotDrained
             | Self::History(_)

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use drydock_client::nodemaintenance::{DaemonSetPods, NodeMaintenanceSpec, PodPolicy, PodType};
+use drydock_drain::plan::Protection;
 use drydock_drain::pod_fields;
 use drydock_drain::pods::PodProfile;
 use jiff::Timestamp;
@@ -91,7 +92,7 @@ fn verdict(
             return KubectlVerdict::Keep(Some("ignoring DaemonSet-managed Pods"));
         }
     }
-    if profile.has_empty_dir && spec.empty_dir_pods != Some(PodPolicy::Evict) {
+    if Protection::EmptyDir.covers(spec, &profile) {
         return KubectlVerdict::Reject(
             "cannot delete Pods with local storage (use --delete-emptydir-data to override)",
         );

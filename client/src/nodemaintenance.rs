@@ -44,6 +44,8 @@ pub const DEFAULT_PLAN_PRIORITIES: [i32; 4] = [1_000_000_000, 2_000_000_000, 2_0
 pub const MAX_PLAN_ENTRIES: usize = 64;
 /// The largest size of a node selector: its terms, requirements and values together. Every node is compared with them.
 pub const MAX_SELECTOR_SIZE: usize = 20_000;
+/// The default of `busyPodTimeoutSeconds`.
+pub const BUSY_POD_TIMEOUT_SECONDS: i32 = 45 * 60;
 
 /// The maximum number of names in `status.leftOutNodes`.
 pub const MAX_LEFT_OUT_NODES: usize = 100;
@@ -148,12 +150,16 @@ pub struct NodeMaintenanceSpec {
     /// keep running, and the node gets no drain taint. May change only before the stage Drain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub daemon_set_pods: Option<DaemonSetPods>,
-    /// What happens to running pods that have no controller: Evict (the default) or Block. With Block, such a pod stays
-    /// on the node and blocks the drain, unless the pod has an interceptor of its own.
+    /// What happens to running pods that have no controller: Block (the default) or Evict. With Block, no eviction starts
+    /// on a node while it has such a pod. The pod's owner lifts the block with an EvictionHook that has an action, or with
+    /// an interceptor that the pod names or whose EvictionInterceptor has a podSelector.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("enum" = PodPolicy::FOR_UNMANAGED_PODS))]
     pub unmanaged_pods: Option<PodPolicy>,
-    /// What happens to running pods that have an emptyDir volume: Evict (the default) or Block. With Block, such a pod
-    /// stays on the node and blocks the drain, unless the pod has an interceptor of its own.
+    /// What happens to running pods that have an emptyDir volume: EvictDisposable (the default), Block or Evict. With
+    /// EvictDisposable, a pod is evicted only if its emptyDir volumes are in memory, are mounted read-only, or have the
+    /// name or path of a cache. A pod that is not evicted blocks its node's drain, as with unmanagedPods. A DaemonSet pod
+    /// keeps running instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub empty_dir_pods: Option<PodPolicy>,
     /// If true, uncordoning the node completes the maintenance. Otherwise Drydock cordons the node again. Only for a
@@ -183,10 +189,22 @@ pub struct NodeMaintenanceSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load_balancers: Option<LoadBalancers>,
     /// The longest wait, in seconds, for a busy pod to finish before it is evicted. A busy pod is one that can finish,
-    /// such as a Job's, and has a do-not-evict mark, such as karpenter.sh/do-not-disrupt. If unset, the drain does not
-    /// wait for busy pods.
+    /// such as a Job's, and has a do-not-evict mark, such as karpenter.sh/do-not-disrupt. Defaults to 2700, which is
+    /// 45 minutes. With 0, the drain does not wait for busy pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_pod_timeout_seconds: Option<i32>,
+}
+
+impl NodeMaintenanceSpec {
+    /// Sets `unmanagedPods`, `emptyDirPods` and `busyPodTimeoutSeconds`, where they are unset, to the values with which no pod
+    /// blocks or delays the drain. Such a drain deletes pods without a controller, emptyDir data and running work.
+    #[must_use]
+    pub fn evicting_every_pod(mut self) -> Self {
+        self.unmanaged_pods.get_or_insert(PodPolicy::Evict);
+        self.empty_dir_pods.get_or_insert(PodPolicy::Evict);
+        self.busy_pod_timeout_seconds.get_or_insert(0);
+        self
+    }
 }
 
 /// How a drained node leaves external load balancers.
@@ -236,11 +254,18 @@ string_enum! {
     #[derive(Default)]
     PodPolicy {
         /// They are evicted.
-        #[default]
         Evict = "Evict",
         /// They stay and block the drain.
+        #[default]
         Block = "Block",
+        /// Only for `emptyDirPods`: a pod is evicted if its emptyDir volumes look disposable, and blocks the drain otherwise.
+        EvictDisposable = "EvictDisposable",
     }
+}
+
+impl PodPolicy {
+    /// The values that `unmanagedPods` accepts.
+    pub const FOR_UNMANAGED_PODS: &'static [&'static str] = &["Evict", "Block"];
 }
 
 /// When a drain stops waiting.

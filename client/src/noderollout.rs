@@ -49,6 +49,11 @@ pub const EXEC_ANNOTATION: &str = "noderollout.coordination.k8s.io/exec";
 pub const JOB_ANNOTATION: &str = "noderollout.coordination.k8s.io/job";
 /// The annotation of a rollout's maintenance with the UID of its Node. The maintenance selects no other Node of that name.
 pub const MEMBER_UID_ANNOTATION: &str = "noderollout.coordination.k8s.io/member-uid";
+/// The annotation of a rollout's maintenance that records, as JSON, the mutable fields of `spec.template` as the controller last
+/// copied them. A field that somebody changes on the maintenance stays until that field changes in the template.
+pub const TEMPLATE_ANNOTATION: &str = "noderollout.coordination.k8s.io/template";
+/// The fields of `spec.template` that may change.
+pub const MUTABLE_TEMPLATE_FIELDS: [&str; 3] = ["unmanagedPods", "emptyDirPods", "busyPodTimeoutSeconds"];
 /// The taint of members until their action ends, so that evicted pods prefer nodes that are done.
 pub const PENDING_TAINT: &str = "noderollout.coordination.k8s.io/pending";
 /// The effect of [`PENDING_TAINT`].
@@ -91,7 +96,8 @@ pub struct NodeRolloutSpec {
     /// continuous rollout also includes newer nodes. Immutable.
     #[serde(default)]
     pub node_selector: Option<NodeSelector>,
-    /// The options of each node's NodeMaintenance. Immutable.
+    /// The options of each node's NodeMaintenance. Only unmanagedPods, emptyDirPods and busyPodTimeoutSeconds may change.
+    /// A change also applies to the nodes that are being drained.
     #[serde(default)]
     pub template: MaintenanceTemplate,
     /// How many selected nodes may be unavailable, for whatever reason: a number, or a percentage that is rounded down
@@ -174,12 +180,13 @@ pub struct MaintenanceTemplate {
     /// default is Ignore, because Jobs and a booting node need the DaemonSet pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub daemon_set_pods: Option<DaemonSetPods>,
-    /// Whether pods without a controller are evicted (Evict, the default) or block the drain (Block), as in a
+    /// Whether pods without a controller block the drain (Block, the default) or are evicted (Evict), as in a
     /// NodeMaintenance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("enum" = PodPolicy::FOR_UNMANAGED_PODS))]
     pub unmanaged_pods: Option<PodPolicy>,
-    /// Whether pods with an emptyDir volume are evicted (Evict, the default) or block the drain (Block), as in a
-    /// NodeMaintenance.
+    /// What happens to pods with an emptyDir volume, as in a NodeMaintenance: EvictDisposable (the default), Block or
+    /// Evict.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub empty_dir_pods: Option<PodPolicy>,
     /// If true, uncordoning a node completes its maintenance. Allowed only if action.external.until is Completed.
@@ -200,7 +207,7 @@ pub struct MaintenanceTemplate {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub escalation: Option<Escalation>,
     /// The longest wait, in seconds, for a job that is marked do-not-disrupt, as in a NodeMaintenance. This wait does not
-    /// count against timeouts.drainSeconds.
+    /// count against timeouts.drainSeconds. Defaults to 2700, which is 45 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_pod_timeout_seconds: Option<i32>,
 }

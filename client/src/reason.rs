@@ -131,10 +131,10 @@ reasons! {
         /// A volume of an evicted pod is still attached to the node, or the controller cannot read volume attachments.
         /// Check the CSI driver, or lower `spec.volumeDetachTimeoutSeconds`.
         VolumeAttached,
-        /// The pod has no controller, and `spec.unmanagedPods` is `Block`.
+        /// The pod has no controller, and `spec.unmanagedPods` is not `Evict`. No other eviction starts on its node.
         /// Save its data, then evict it or set the field to `Evict`.
         UnmanagedPod,
-        /// The pod has an emptyDir volume, and `spec.emptyDirPods` is `Block`.
+        /// The pod has an emptyDir volume that `spec.emptyDirPods` protects. No other eviction starts on its node.
         /// Save its data, then evict it or set the field to `Evict`.
         EmptyDirPod,
         /// The pod's group can only be disrupted together and another member must stay, or the group cannot be read.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use drydock_client::evictionhook::EvictionHook;
+use drydock_client::evictionhook::{EvictionHook, hook_name};
 use drydock_client::evictioninterceptor::EvictionInterceptor;
 use drydock_machinery::interceptors::hook::Selection;
 use drydock_machinery::interceptors::rule::{InvalidRule, Rule};
@@ -14,6 +14,8 @@ use drydock_machinery::names::AllowedNames;
 use k8s_openapi::api::core::v1::Namespace;
 use serde::Deserialize;
 use serde_json::Value;
+
+use crate::pods::is_application_interceptor;
 
 /// For each interceptor, the shortest heartbeat deadline that one of these EvictionInterceptors sets. It applies if it is shorter
 /// than the request's.
@@ -36,6 +38,35 @@ pub fn heartbeat_deadlines<'a>(
     deadlines
 }
 
+/// Whether this interceptor of a pod shows that the pod's owner has prepared for its eviction. A drain then evicts the pod even
+/// if it has no controller, or has emptyDir data. `is_named` says whether the pod itself names the interceptor, and `hooks` are
+/// those of its namespace.
+///
+/// A hook with only a `group` saves nothing, and neither does one that is not accepted. An EvictionInterceptor for all pods says
+/// nothing about this one.
+pub fn lifts_protection<'a>(
+    name: &str,
+    is_named: bool,
+    mut rules: impl Iterator<Item = &'a EvictionInterceptor>,
+    mut hooks: impl Iterator<Item = &'a EvictionHook>,
+) -> bool {
+    if let Some(name) = hook_name(name) {
+        return hooks.any(|hook| {
+            hook.metadata.name.as_deref() == Some(name)
+                && hook.spec.action_name().is_some()
+                && crate::hooks::fault(hook).is_none()
+        });
+    }
+    let selects_pods = |rule: &EvictionInterceptor| {
+        rule.spec.pod_selector.iter().any(|selector| {
+            selector.match_labels.iter().any(|all| !all.is_empty())
+                || selector.match_expressions.iter().any(|all| !all.is_empty())
+        })
+    };
+    is_application_interceptor(name)
+        && (is_named || rules.any(|rule| rule.spec.interceptor_name == name && selects_pods(rule)))
+}
+
 /// The interceptors of a pod that has no request yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeclaredInterceptors {
@@ -49,6 +80,8 @@ pub struct DeclaredInterceptors {
     pub excess: Option<TooManyInterceptors>,
     /// Why the request would be blocked with the reason `InterceptorRule`.
     pub unknown_rule: Option<String>,
+    /// Whether one of the interceptors [lifts the pod's protection](lifts_protection).
+    pub lifts_protection: bool,
 }
 
 /// The interceptors that the pod's request will have, in order. `built_in` lists the built-in interceptors that apply although
@@ -107,7 +140,14 @@ pub fn of_pod(
     let mut allowed = allowed.clone();
     allowed.extend(declarations.rules.iter().map(|rule| rule.name.to_owned()));
     let resolved = resolve_with_hooks(&declarations, &acting, &allowed);
+    let lifts = |one: &Interceptor| {
+        let hooks = hooks
+            .iter()
+            .filter(|hook| hook.metadata.namespace.as_deref() == its_namespace);
+        lifts_protection(&one.name, declarations.names(&one.name), rules.iter(), hooks)
+    };
     DeclaredInterceptors {
+        lifts_protection: resolved.excess.is_none() && resolved.interceptors.iter().any(lifts),
         interceptors: resolved.interceptors,
         warnings: resolved.warnings,
         unreadable: resolved.unreadable,

@@ -6,18 +6,19 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use drydock_client::evictionhook;
 use drydock_client::evictionrequest::{
     DAEMON_SET_INTERCEPTOR, DEPLOYMENT_INTERCEPTOR, HPA_INTERCEPTOR, IMPERATIVE_EVICTION,
     REPLICA_SET_INTERCEPTOR, STATEFUL_SET_INTERCEPTOR,
 };
 use drydock_client::nodemaintenance::{DRAIN_TAINT, DRAIN_TAINT_EFFECT, PodType};
+use drydock_client::{evictionhook, noderollout};
 use drydock_machinery::placement::matches_taint;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod, Taint, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 use crate::busy::{DoNotEvict, can_finish};
+use crate::local_data::{VolumeContent, empty_dir_content};
 use crate::owner::ReplicaSetOwner;
 use crate::scheduling_gate::has_opted_in;
 use crate::work::ContainerActivity;
@@ -30,6 +31,8 @@ pub const REVISION_LABELS: [&str; 3] = [
 ];
 /// The annotation of a mirror pod, which represents a static pod in the API.
 pub const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
+/// The key of the label and the annotation of a pod that a surge has detached from its ReplicaSet.
+pub const DETACHED_KEY: &str = "evictionrequest.coordination.k8s.io/surged";
 /// The taint of nodes with `spec.unschedulable`.
 pub const UNSCHEDULABLE_TAINT: &str = "node.kubernetes.io/unschedulable";
 /// How long after the end of its grace period a pod counts as stuck terminating.
@@ -62,12 +65,12 @@ pub struct PodProfile<'a> {
     pub is_tolerant_daemon_set_pod: bool,
     /// Whether the pod has opted in to Drydock's scheduling gate for DaemonSet pods; see [`has_opted_in`].
     pub has_opted_in: bool,
-    /// Whether a controller owns the pod.
+    /// Whether a controller owns the pod, or did until a surge detached it.
     pub has_controller: bool,
-    /// Whether the pod has an emptyDir volume.
-    pub has_empty_dir: bool,
-    /// Whether the pod has an interceptor that [comes with its application](is_application_interceptor).
-    pub has_application_interceptor: bool,
+    /// The most valuable content of the pod's emptyDir volumes; `None` if it has none.
+    pub empty_dir: Option<VolumeContent>,
+    /// Whether the pod has an interceptor that [lifts its protection](crate::interceptors::lifts_protection).
+    pub is_protection_lifted: bool,
     /// Whether a Job controls the pod.
     pub is_of_job: bool,
     /// The pod's do-not-evict annotation or label, if the pod runs to completion, is not terminating, and its containers are [not
@@ -79,14 +82,13 @@ pub struct PodProfile<'a> {
 }
 
 impl<'a> PodProfile<'a> {
-    /// The profile of a pod. The caller sets `has_application_interceptor`, which depends on other objects.
+    /// The profile of a pod. The caller sets `is_protection_lifted`, which depends on other objects.
     #[must_use]
     pub fn of(pod: &'a Pod) -> Self {
         let (metadata, spec) = (&pod.metadata, pod.spec.as_ref());
         let tolerations = spec
             .and_then(|spec| spec.tolerations.as_deref())
             .unwrap_or_default();
-        let volumes = spec.and_then(|spec| spec.volumes.as_deref()).unwrap_or_default();
         Self {
             pod_type: pod_type(metadata).rank().unwrap_or_default(),
             priority: spec.and_then(|spec| spec.priority).unwrap_or_default(),
@@ -95,9 +97,13 @@ impl<'a> PodProfile<'a> {
             is_terminal: is_terminal(pod.status.as_ref().and_then(|status| status.phase.as_deref())),
             is_tolerant_daemon_set_pod: is_tolerant_daemon_set_pod(metadata, tolerations),
             has_opted_in: has_opted_in(metadata),
-            has_controller: controller(metadata).is_some(),
-            has_empty_dir: volumes.iter().any(|volume| volume.empty_dir.is_some()),
-            has_application_interceptor: false,
+            has_controller: controller(metadata).is_some()
+                || metadata
+                    .annotations
+                    .iter()
+                    .any(|all| all.contains_key(DETACHED_KEY)),
+            empty_dir: empty_dir_content(pod),
+            is_protection_lifted: false,
             is_of_job: controller(metadata).is_some_and(|owner| owner.kind == "Job"),
             busy: busy(pod),
         }
@@ -107,6 +113,12 @@ impl<'a> PodProfile<'a> {
     #[must_use]
     pub fn is_hook_job(&self) -> bool {
         self.is_of_job && self.labels.contains_key(evictionhook::NAME_LABEL)
+    }
+
+    /// Whether the pod's labels say that it belongs to the Job of a hook or of a NodeRollout.
+    #[must_use]
+    pub fn is_job_of_drydock(&self) -> bool {
+        self.is_hook_job() || (self.is_of_job && self.labels.contains_key(noderollout::UID_LABEL))
     }
 
     /// Whether the pod has not ended, and the do-not-evict annotation or label in `busy` is set and has not expired.

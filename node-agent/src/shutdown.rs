@@ -170,7 +170,7 @@ fn maintenance(node: &Node, boot_id: &str, delay: Duration) -> NodeMaintenance {
                 ignore_terminating_after_seconds: part(10),
             }),
             ttl_seconds_after_complete: Some(TTL_SECONDS),
-            ..NodeMaintenanceSpec::default()
+            ..NodeMaintenanceSpec::default().evicting_every_pod()
         },
         status: None,
     }

@@ -18,8 +18,8 @@ spec:
         args: [sh, -c, "trap exit TERM; echo ok >/www/index.html; busybox httpd -f -p 8080 -h /www & wait"]
         readinessProbe: {httpGet: {port: 8080}, periodSeconds: 1, timeoutSeconds: 5}
         lifecycle: {preStop: {sleep: {seconds: 4}}}
-        volumeMounts: [{name: www, mountPath: /www}]
-      volumes: [{name: www, emptyDir: {}}]
+        volumeMounts: [{name: cache, mountPath: /www}]
+      volumes: [{name: cache, emptyDir: {}}]
 ---
 apiVersion: v1
 kind: Service

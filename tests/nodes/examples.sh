@@ -5,9 +5,6 @@ patroni=${1:?pass the directory that examples/postgresql/image.sh prints}
 
 node_of() { kubectl get pods -l "$1" -o 'jsonpath={.items[*].spec.nodeName}'; }
 
-# Unlike `drain`, this passes no --timeout, with which the plugin does not wait for busy pods.
-drain_with_defaults() { show timeout 5m kubectl drydock drain --wait "$@"; }
-
 # start_build [JQ-FILTER]: starts the CI job, changed by the filter.
 start_build() {
   kubectl create -f examples/ci-job/job.yaml --dry-run=client -o json | jq "${1:-.}" | kubectl create -f -

@@ -60,7 +60,8 @@ install_as_in_readme() {
 upgrade_drydock() { show helm upgrade drydock deploy/chart -n drydock-system --reset-then-reuse-values --wait "$@"; }
 opt_in() { show kubectl annotate deployment "$1" evictionrequest.coordination.k8s.io/surge=true; }
 uninstall_drydock() { show helm uninstall drydock -n drydock-system --wait "$@"; }
-drain() { show kubectl drydock drain --wait --timeout 4m "$@"; }
+# The pods of start_pod have no controller.
+drain() { show kubectl drydock drain --unmanaged-pods=evict --timeout 4m "$@"; }
 complete_drain() { show kubectl drydock complete --wait --timeout 3m "$@"; }
 
 # load_release DIRECTORY: the images of an earlier release get the tag `released`, since today's may still have its version.
@@ -143,7 +144,7 @@ start_pod() {
 start_blocked_drain() {
   start_pod database "$1"
   kubectl create pdb database --selector run=database --min-available 1
-  show kubectl drydock drain "$1"
+  show kubectl drydock drain "$1" --unmanaged-pods=evict --wait=false
   eventually 120 mentions Budget kubectl get nm "drain-$1" -o 'jsonpath={.status.blockers}'
 }
 

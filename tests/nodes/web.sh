@@ -34,8 +34,8 @@ spec:
         args: [sh, -c, "trap exit TERM; busybox sleep 8; echo ok >/www/index.html; busybox httpd -f -p 8080 -h /www & wait"]
         readinessProbe: {httpGet: {port: 8080}, periodSeconds: 1, timeoutSeconds: 5}
         lifecycle: {$lifecycle}
-        volumeMounts: [{name: www, mountPath: /www}]
-      volumes: [{name: www, emptyDir: {}}]
+        volumeMounts: [{name: cache, mountPath: /www}]
+      volumes: [{name: cache, emptyDir: {}}]
 YAML
   [ "${OPT_IN:-}" = no ] || opt_in "$1"
   [ -z "${MAX_SURGE:-}" ] || kubectl annotate deployment "$1" "evictionrequest.coordination.k8s.io/max-surge=$MAX_SURGE"

@@ -9,7 +9,7 @@
 //! These writes do not need that permission:
 //!
 //! - changing the status, labels or finalizers;
-//! - changing annotations, except the two named below;
+//! - changing annotations, except those named below;
 //! - completing a maintenance that is being deleted: the deletion was already authorized, and the controller that completes it
 //!   may lack `maintain`;
 //! - completing a maintenance that has `completeOnUncordon`. This needs only `patch` on nodes, because a user with that
@@ -25,17 +25,20 @@
 //! `MEMBER_UID_ANNOTATION`, in which the rollout records the Node's UID, also counts as part of the spec, but does not lower the
 //! permission needed to complete the maintenance.
 //!
+//! `SHUTDOWN_ANNOTATION` counts as part of the spec too, since it lets the drain evict protected pods. So does
+//! `TEMPLATE_ANNOTATION`, whose change makes a rollout overwrite options of the spec.
+//!
 //! `spec.gracePeriodSeconds` and `spec.escalation` override the pods' own protections. So a create or spec change that leaves
 //! either field set also requires `delete` on pods in all namespaces. Completing or deleting the maintenance is exempt.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use drydock_client::nodeagent::NODE_UID_ANNOTATION;
+use drydock_client::nodeagent::{NODE_UID_ANNOTATION, SHUTDOWN_ANNOTATION};
 use drydock_client::nodemaintenance::{
     Escalation, NodeMaintenanceSpec, NodeSelector, NodeSelectorTerm, Stage,
 };
-use drydock_client::noderollout::{MEMBER_UID_ANNOTATION, UID_LABEL};
+use drydock_client::noderollout::{MEMBER_UID_ANNOTATION, TEMPLATE_ANNOTATION, UID_LABEL};
 use drydock_connect::OWN_NODE_WARNING;
 use drydock_machinery::field_error::quoted;
 use drydock_machinery::selector::NodeMatcher;
@@ -116,7 +119,7 @@ fn nodes_listed_by_name(selector: &NodeSelector) -> Option<BTreeSet<&str>> {
     )
 }
 
-/// Whether the write needs permission on nodes: a create, a delete, or a change of the spec or of the binding to a Node. The
+/// Whether the write needs permission on nodes: a create, a delete, or a change of the spec or of an annotation that counts as such. The
 /// module's documentation lists the exceptions.
 fn needs_node_permission(write: &WriteAttributes<'_>) -> bool {
     let (Some(new), Some(old)) = (write.object, write.old) else {
@@ -124,7 +127,7 @@ fn needs_node_permission(write: &WriteAttributes<'_>) -> bool {
         return !deleted
             .is_some_and(|spec| spec.stage == Stage::Complete && spec.ttl_seconds_after_complete.is_some());
     };
-    if changes_node_binding(new, old) {
+    if changes_spec_annotation(new, old) {
         return true;
     }
     if new.get("spec") == old.get("spec") {
@@ -133,10 +136,17 @@ fn needs_node_permission(write: &WriteAttributes<'_>) -> bool {
     !(is_terminating(old) && only_sets_complete(new, old))
 }
 
-/// Whether the write changes an annotation that ties the maintenance to a Node's UID.
-fn changes_node_binding(new: &Value, old: &Value) -> bool {
+/// Whether the write changes an annotation that counts as part of the spec.
+fn changes_spec_annotation(new: &Value, old: &Value) -> bool {
     let is_changed = |key| metadata_entry(new, "annotations", key) != metadata_entry(old, "annotations", key);
-    is_changed(NODE_UID_ANNOTATION) || is_changed(MEMBER_UID_ANNOTATION)
+    [
+        NODE_UID_ANNOTATION,
+        MEMBER_UID_ANNOTATION,
+        SHUTDOWN_ANNOTATION,
+        TEMPLATE_ANNOTATION,
+    ]
+    .into_iter()
+    .any(is_changed)
 }
 
 /// Whether the new stage is `Complete` and the rest of the spec is unchanged.
@@ -186,7 +196,7 @@ impl NodeAccess {
 
     async fn check_permissions(&self, write: &WriteAttributes<'_>) -> Result<(), ApiError> {
         let (ends, rebinds) = match (write.object, write.old) {
-            (Some(new), Some(old)) => (only_sets_complete(new, old), changes_node_binding(new, old)),
+            (Some(new), Some(old)) => (only_sets_complete(new, old), changes_spec_annotation(new, old)),
             _ => (false, false),
         };
         if ends && !rebinds && self.may_complete_by_uncordon(write).await? {

@@ -18,7 +18,6 @@ use crate::plan::read_plan;
 use crate::selectors;
 
 const VOLUME_DETACH_TIMEOUT_SECONDS: i32 = 300;
-const BUSY_POD_TIMEOUT_SECONDS: i32 = 45 * 60;
 /// The default `--entry-timeout` of a compatible drain: how long PDBs may block a step of the drain plan before the next step
 /// starts.
 ///
@@ -44,15 +43,18 @@ pub struct DrainOptions {
     /// Whether DaemonSet pods are evicted after the other pods (drain, the default) or stay on the node (ignore). A
     /// kubectl-compatible drain defaults to kubectl's behavior.
     #[arg(long, value_name = "POLICY", ignore_case = true, conflicts_with = "ignore_daemonsets",
-        value_parser = either(("drain", DaemonSetPods::Drain), ("ignore", DaemonSetPods::Ignore)))]
+        value_parser = one_of([("drain", DaemonSetPods::Drain), ("ignore", DaemonSetPods::Ignore)]))]
     pub daemonset_pods: Option<DaemonSetPods>,
-    /// Whether pods without a controller are evicted (the default) or block the drain. A kubectl-compatible drain defaults to
-    /// kubectl's behavior.
-    #[arg(long, value_name = "POLICY", ignore_case = true, value_parser = pod_policy(), conflicts_with = "force")]
+    /// Whether pods without a controller are evicted, and so lost, or block the drain of their node. Without this flag, the
+    /// command changes nothing if it finds such a pod, and one that appears later blocks.
+    #[arg(long, value_name = "POLICY", ignore_case = true, conflicts_with = "force",
+        value_parser = one_of([("evict", PodPolicy::Evict), ("block", PodPolicy::Block)]))]
     unmanaged_pods: Option<PodPolicy>,
-    /// Whether pods with an emptyDir volume are evicted (the default) or block the drain. A kubectl-compatible drain defaults to
-    /// kubectl's behavior.
-    #[arg(long, value_name = "POLICY", ignore_case = true, value_parser = pod_policy(), conflicts_with = "delete_emptydir_data")]
+    /// Whether pods with an emptyDir volume are evicted, and so lose its data, or block the drain of their node. With
+    /// evict-disposable, only pods whose emptyDir volumes look like caches are evicted. Without this flag, the same applies, but
+    /// the command changes nothing if it finds a pod that would block. A kubectl-compatible drain defaults to kubectl's behavior.
+    #[arg(long, value_name = "POLICY", ignore_case = true, conflicts_with = "delete_emptydir_data",
+        value_parser = one_of([("evict", PodPolicy::Evict), ("evict-disposable", PodPolicy::EvictDisposable), ("block", PodPolicy::Block)]))]
     emptydir_pods: Option<PodPolicy>,
     /// Let kubectl uncordon end the drain; otherwise Drydock cordons the node again. Only for a drain of one node that
     /// you name.
@@ -67,12 +69,9 @@ pub struct DrainOptions {
     volume_detach_timeout: Option<i32>,
     /// The longest wait for a busy pod to finish before it is evicted; 0 does not wait. A busy pod is one that can
     /// finish, such as a Job's, and has a do-not-evict mark, such as karpenter.sh/do-not-disrupt [default: 45m; 0 with
-    /// --timeout or --kubectl-compatible].
+    /// --kubectl-compatible].
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     busy_pod_timeout: Option<i32>,
-    /// Whether `drain` has a `--timeout` other than 0. It stays false for other commands.
-    #[arg(skip)]
-    pub(super) has_timeout: bool,
     /// Take each node out of external load balancers once its pods are gone, until it returns to service.
     #[arg(long, optional_switch())]
     exclude_from_load_balancers: Option<bool>,
@@ -234,27 +233,17 @@ impl DrainOptions {
         Ok(Some(options))
     }
 
-    /// The default of `--busy-pod-timeout`, which is how long a drain waits for a Job's pod or a similar pod that asks to finish
-    /// first. `None` if that flag is given.
-    ///
-    /// A compatible drain has no default, and neither has a `drain` with a `--timeout` other than 0. A script that limits its
-    /// time must not fail because of this wait.
-    pub(crate) fn default_busy_pod_timeout(&self) -> Option<i32> {
-        let uses_default = self.busy_pod_timeout.is_none() && !self.has_timeout && !self.is_compatible();
-        uses_default.then_some(BUSY_POD_TIMEOUT_SECONDS)
-    }
-
     /// Adds the plugin's defaults.
     pub(crate) fn with_defaults(&self, mut spec: NodeMaintenanceSpec) -> NodeMaintenanceSpec {
         spec.volume_detach_timeout_seconds
             .get_or_insert(VOLUME_DETACH_TIMEOUT_SECONDS);
-        spec.busy_pod_timeout_seconds = spec.busy_pod_timeout_seconds.or(self.default_busy_pod_timeout());
         spec.load_balancers.take_if(|options| !options.exclude);
         if self.is_compatible() {
             spec.complete_on_uncordon = Some(true);
             spec.daemon_set_pods.get_or_insert(DaemonSetPods::Ignore);
             spec.unmanaged_pods.get_or_insert(PodPolicy::Block);
             spec.empty_dir_pods.get_or_insert(PodPolicy::Block);
+            spec.busy_pod_timeout_seconds.get_or_insert(0);
             spec.entry_timeout_seconds
                 .get_or_insert(COMPATIBLE_ENTRY_TIMEOUT_SECONDS);
             spec.ttl_seconds_after_complete
@@ -264,22 +253,12 @@ impl DrainOptions {
     }
 }
 
-fn pod_policy() -> impl TypedValueParser<Value = PodPolicy> {
-    either(("evict", PodPolicy::Evict), ("block", PodPolicy::Block))
-}
-
-fn either<T: Clone + Send + Sync + 'static>(
-    first: (&'static str, T),
-    second: (&'static str, T),
+fn one_of<T: Clone + Send + Sync + 'static, const N: usize>(
+    choices: [(&'static str, T); N],
 ) -> impl TypedValueParser<Value = T> {
-    PossibleValuesParser::new([first.0, second.0]).map(move |word| {
-        if word.eq_ignore_ascii_case(first.0) {
-            &first
-        } else {
-            &second
-        }
-        .1
-        .clone()
+    PossibleValuesParser::new(choices.each_ref().map(|(word, _)| *word)).try_map(move |given| {
+        let choice = choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(&given));
+        choice.map(|(_, value)| value.clone()).ok_or("unknown value")
     })
 }
 
@@ -303,10 +282,11 @@ mod tests {
 
     #[test]
     fn each_flag_sets_its_field_and_no_other() {
-        let plain = json!({"nodeSelector": null, "stage": "Drain", "volumeDetachTimeoutSeconds": 300, "busyPodTimeoutSeconds": 2700});
+        let plain = json!({"nodeSelector": null, "stage": "Drain", "volumeDetachTimeoutSeconds": 300});
         let compatible = json!({
             "nodeSelector": null, "stage": "Drain", "volumeDetachTimeoutSeconds": 300, "entryTimeoutSeconds": 30, "completeOnUncordon": true,
             "daemonSetPods": "Ignore", "unmanagedPods": "Block", "emptyDirPods": "Block", "ttlSecondsAfterComplete": 600,
+            "busyPodTimeoutSeconds": 0,
         });
         let check = |defaults: &Value, cases: Value| {
             for (flags, fields) in cases.as_object().unwrap() {
@@ -324,6 +304,7 @@ mod tests {
                 "--daemonset-pods Ignore": {"daemonSetPods": "Ignore"},
                 "--unmanaged-pods block": {"unmanagedPods": "Block"},
                 "--emptydir-pods Evict": {"emptyDirPods": "Evict"},
+                "--emptydir-pods evict-disposable": {"emptyDirPods": "EvictDisposable"},
                 "--complete-on-uncordon": {"completeOnUncordon": true},
                 "--entry-timeout 1m": {"entryTimeoutSeconds": 60},
                 "--volume-detach-timeout 0": {"volumeDetachTimeoutSeconds": 0},
@@ -368,6 +349,7 @@ mod tests {
             "--force --kubectl-compatible=false",
             "--force=maybe",
             "--unmanaged-pods blok",
+            "--unmanaged-pods evict-disposable",
             "--ignore-pdbs-after 999999h",
         ] {
             assert_eq!(spec(flags), None, "{flags}");

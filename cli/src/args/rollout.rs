@@ -133,8 +133,7 @@ pub struct StartFlags {
     /// Wait until the rollout is complete or has failed.
     #[arg(long, switch())]
     wait: bool,
-    /// How long to wait, such as 90s or 1h; 0 waits forever. The rollout continues when the time is up. If this flag is not 0, a
-    /// new rollout does not wait for jobs that are marked do-not-disrupt, unless you add --busy-pod-timeout.
+    /// How long to wait, such as 90s or 1h; 0 waits forever. The rollout continues when the time is up.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "0", requires = "waits")]
     pub timeout: Duration,
     /// `--dry-run`.
@@ -231,13 +230,6 @@ impl StartFlags {
     /// Whether the command waits for the rollout to end.
     pub(crate) fn waits(&self) -> bool {
         self.wait || self.exec.is_some()
-    }
-
-    /// The default of `--busy-pod-timeout` for a new rollout. `None` if that flag is given, or if `--timeout` is not 0.
-    pub(crate) fn default_busy_pod_timeout(&self) -> Option<i32> {
-        self.options
-            .default_busy_pod_timeout()
-            .filter(|_| self.timeout.is_zero())
     }
 
     /// The circuit breaker (`spec.breaker`) for a rollout that gets its first trigger (`--when`). A `condition=` or `taint=`

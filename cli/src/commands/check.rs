@@ -25,7 +25,7 @@ use super::preflight::{namespaces_of, read_drydock, read_workloads};
 use super::read::list_nodes;
 use super::tolerant_reader::TolerantReader;
 use crate::api::Session;
-use crate::args::{CheckFlags, DrainOptions, FailOn, Format, StartFlags, node_name};
+use crate::args::{CheckFlags, DrainOptions, FailOn, Format, node_name};
 use crate::check::{Detail, Forecast, InstallationState};
 use crate::connection::ConnectionFlags;
 use crate::dump::Dump;
@@ -218,7 +218,6 @@ pub(super) async fn before_rollout(
     session: &Session,
     nodes: &[Node],
     rollout: &NodeRolloutSpec,
-    flags: &StartFlags,
     clock: &dyn Clock,
 ) -> Option<ClusterFacts> {
     let mut names: Vec<String> = nodes.iter().map(ResourceExt::name_any).collect();
@@ -226,8 +225,7 @@ pub(super) async fn before_rollout(
     if names.is_empty() {
         return None;
     }
-    let mut spec = child_spec(&rollout.template, "");
-    spec.busy_pod_timeout_seconds = spec.busy_pod_timeout_seconds.or(flags.default_busy_pod_timeout());
+    let spec = child_spec(&rollout.template, "");
     let limit = max_unavailable(rollout.max_unavailable.as_ref(), nodes.len()).unwrap_or(1);
     let mut scope = rollout_scope(names, spec);
     scope.scenario.nodes_at_once = Some(limit.min(scope.nodes.len())).filter(|nodes| *nodes > 1);

@@ -154,7 +154,7 @@ impl CompatibleDrain<'_> {
         ))
         .await;
         let busy: Vec<String> = busy.into_iter().map(pod_fields::full_name).collect();
-        if !busy.is_empty() && self.spec.busy_pod_timeout_seconds.is_none() {
+        if !busy.is_empty() && self.spec.busy_pod_timeout_seconds == Some(0) {
             note(&format!("Warning: {NOT_WAITING} ({})", busy.join(", ")));
         }
         if !self.deletes() || self.session.dry_run == DryRun::Client {

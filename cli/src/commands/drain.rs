@@ -3,7 +3,6 @@
 use drydock_client::nodemaintenance::{
     DEFAULT_PLAN_PRIORITIES, DrainPlanEntry, HELD_LABEL, NodeMaintenance, NodeMaintenanceSpec, Stage,
 };
-use drydock_drain::preflight::Check;
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
@@ -11,8 +10,8 @@ use kube::api::ListParams;
 use serde_json::{Value, json};
 
 use super::follow::{DrainGoal, follow};
-use super::maintenance::{self, has_ended, hashed_name, is_active, name_for, with_busy_pod_default};
-use super::{installation, losses, preflight, read};
+use super::maintenance::{self, has_ended, hashed_name, is_active, name_for};
+use super::{installation, preflight, protected, read};
 use crate::api::{DryRun, Session, merged, optional, typed};
 use crate::args::{DrainFlags, NodesFlags};
 use crate::error::Error;
@@ -40,7 +39,7 @@ pub(super) async fn run(session: &Session, flags: &DrainFlags, clock: &dyn Clock
     }
     let started: NodeMaintenance = typed(object)?;
     let mut result = Ok(());
-    if flags.wait == Some(true) {
+    if flags.waits() {
         let timeout = flags.timeout.unwrap_or_default();
         result = follow(
             session,
@@ -79,14 +78,12 @@ async fn start(
         Err(error) if flags.nodes.selector.is_none() => return Err(error),
         nodes => nodes,
     };
-    let node_names: Vec<String> = nodes.iter().flatten().map(Node::name_any).collect();
     let name = match of_same_selector(session, flags, given).await {
         Some(name) => name,
         None => name(flags),
     };
     let object: Option<Value> = optional(session.get_as::<NodeMaintenance, _>(None, &name).await)?;
     let found: Option<NodeMaintenance> = typed(&object)?;
-    let warned_by_pause = losses::warned_checks(session, given);
     let is_outdated = match (&found, &nodes) {
         (Some(found), Ok(nodes)) => maintenance::is_for_predecessors(found, nodes)?,
         _ => false,
@@ -101,8 +98,7 @@ async fn start(
                 session.for_same_cluster(&rollout)
             ));
         }
-        summarize(session, nodes, &name, &spec, &warned_by_pause, clock).await;
-        losses::pause(session, &node_names, &spec, given).await?;
+        summarize(session, nodes, &name, &spec, true, clock).await?;
         let mut done = "created";
         if let Some(old) = &found {
             maintenance::remove(session, old).await?;
@@ -112,18 +108,10 @@ async fn start(
                 "created, replacing the maintenance of a deleted node"
             };
         }
-        let object = with_busy_pod_default(flags.options.default_busy_pod_timeout(), |seconds| {
-            let spec = NodeMaintenanceSpec {
-                busy_pod_timeout_seconds: given.busy_pod_timeout_seconds.or(seconds),
-                ..spec.clone()
-            };
-            let name = name.as_str();
-            async move { maintenance::create(session, name, &spec, None).await }
-        })
-        .await?;
+        let object = maintenance::create(session, &name, &spec, None).await?;
         return Ok((name, object, done));
     };
-    let changes = changes(&found.spec, given, flags.name.is_some()).map_err(|why| {
+    let mut changes = changes(&found.spec, given, flags.name.is_some()).map_err(|why| {
         Error::Refused(format!(
             "the maintenance {name} exists and {why}: choose another name with --name"
         ))
@@ -133,22 +121,15 @@ async fn start(
         return Ok((name, object.unwrap_or_default(), "is draining already"));
     }
     let done = if found.spec.stage == Stage::Drain {
-        summarize(session, nodes, &name, &spec, &[], clock).await;
+        summarize(session, nodes, &name, &spec, false, clock).await?;
         "is draining already, and was updated"
     } else {
         let spec = flags.options.with_defaults(spec);
-        summarize(session, nodes, &name, &spec, &warned_by_pause, clock).await;
-        losses::pause(session, &node_names, &spec, given).await?;
-        // Patch each of these fields separately and ignore a rejection, since an older server does not know them.
-        for (field, seconds) in [
-            ("volumeDetachTimeoutSeconds", spec.volume_detach_timeout_seconds),
-            ("busyPodTimeoutSeconds", spec.busy_pod_timeout_seconds),
-        ] {
-            match maintenance::change(session, found, json!({field: seconds})).await {
-                Ok(_) | Err(Error::Refused(_) | Error::UnknownField(_)) => {}
-                Err(error) => return Err(error),
-            }
-        }
+        summarize(session, nodes, &name, &spec, true, clock).await?;
+        changes = merged(
+            &changes,
+            &json!({"volumeDetachTimeoutSeconds": spec.volume_detach_timeout_seconds}),
+        )?;
         "starts to drain"
     };
     Ok((name, maintenance::change(session, found, changes).await?, done))
@@ -191,15 +172,16 @@ pub(super) fn custom_entries(spec: &NodeMaintenanceSpec) -> Vec<&DrainPlanEntry>
 }
 
 /// Prints warnings: which data and workloads the drain will harm, what will block the drain, and which nodes other maintenances
-/// keep cordoned. Omits the findings of the preflight checks in `left_out`. A failed read does not stop the drain.
+/// keep cordoned. If the drain `is_new`, fails instead for pods that [`protected::refuse`] names. A failed read does not stop the
+/// drain, since the controller protects those pods too.
 async fn summarize(
     session: &Session,
     nodes: Result<Vec<Node>, Error>,
     name: &str,
     spec: &NodeMaintenanceSpec,
-    left_out: &[Check],
+    is_new: bool,
     clock: &dyn Clock,
-) {
+) -> Result<(), Error> {
     let losses = async {
         let names: Vec<String> = nodes?.iter().map(Node::name_any).collect();
         if names.is_empty() {
@@ -208,13 +190,19 @@ async fn summarize(
                  until you cancel it."
             )]);
         }
-        preflight::losses(session, &names, spec, left_out, clock).await
+        let (facts, warnings) = preflight::losses(session, &names, spec, clock).await?;
+        if is_new {
+            protected::refuse(&facts)?;
+        }
+        Ok(warnings)
     };
-    let mut lines = Box::pin(losses).await.unwrap_or_else(|error| {
-        vec![format!(
+    let mut lines = match Box::pin(losses).await {
+        Ok(lines) => lines,
+        Err(error @ Error::Protected(_)) => return Err(error),
+        Err(error) => vec![format!(
             "Warning: the effects of the drain were not checked: {error}"
-        )]
-    });
+        )],
+    };
     let under_maintenance = read::list_nodes(session, &ListParams::default().labels(HELD_LABEL)).await;
     let by_others = |node: &Node| {
         let mut others = node_state::recorded_maintenances(node);
@@ -236,9 +224,10 @@ async fn summarize(
     for line in lines.iter().flat_map(|line| wrap_untrusted(line, columns)) {
         note(&line);
     }
+    Ok(())
 }
 
-/// The hints that `drain` prints without `--wait`, including the command to watch the drain.
+/// The hints that `drain` prints with `--wait=false`, including the command to watch the drain.
 async fn next_steps(session: &Session, maintenance: &NodeMaintenance, clock: &dyn Clock) -> String {
     let controller = installation::controller(session, clock).await;
     let mut snapshot = DrainSnapshot::from_status(maintenance).with_controller(

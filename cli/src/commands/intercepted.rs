@@ -44,7 +44,7 @@ pub(super) async fn intercepted(session: &Session, maintenance: &NodeMaintenance
                 .iter()
                 .any(|one| one.request == pod_fields::uid(pod))
     });
-    let rules = DrainRules::of(&maintenance.spec);
+    let rules = DrainRules::of_maintenance(maintenance);
     pods.sort_by_cached_key(|pod| match rules.treat(&PodProfile::of(pod)) {
         PodTreatment::Evict(entry) | PodTreatment::Block(entry, _) => entry,
         PodTreatment::Stay(_) => usize::MAX,

@@ -92,40 +92,10 @@ pub(super) async fn create(
         spec: spec.clone(),
         status: None,
     });
-    // An older server drops the spec's unknown fields with only a warning, and the drain could then evict pods that those fields
-    // protect. So ask for strict validation if the spec sets any field that `without_options` does not copy.
-    let without_options = NodeMaintenanceSpec {
-        node_selector: spec.node_selector.clone(),
-        stage: spec.stage.clone(),
-        drain_plan: spec.drain_plan.clone(),
-        reason: spec.reason.clone(),
-        volume_detach_timeout_seconds: spec.volume_detach_timeout_seconds,
-        ..NodeMaintenanceSpec::default()
-    };
-    let created = if *spec == without_options {
-        session.create::<NodeMaintenance>(&object).await
-    } else {
-        session.create_strictly::<NodeMaintenance>(&object).await
-    };
-    match created {
+    // Validate strictly: a server that dropped an unknown field could evict pods that the field protects.
+    match session.create_strictly::<NodeMaintenance>(&object).await {
         // Ignore the conflict in a dry run: the maintenance that is being replaced was not really deleted.
         Err(Error::Conflict(_)) if session.dry_run != DryRun::None => Ok(object),
-        created => created,
-    }
-}
-
-/// Calls `create` with the plugin's default for `busyPodTimeoutSeconds`, and again without it if the server does not know that
-/// field. A default must not fail a command that would work with an older server.
-pub(super) async fn with_busy_pod_default<F: Future<Output = Result<Value, Error>>>(
-    default: Option<i32>,
-    create: impl Fn(Option<i32>) -> F,
-) -> Result<Value, Error> {
-    match Box::pin(create(default)).await {
-        Err(Error::UnknownField(_)) if default.is_some() => {
-            let created = Box::pin(create(None)).await?;
-            note("Warning: this cluster's Drydock is too old to wait for busy pods.");
-            Ok(created)
-        }
         created => created,
     }
 }

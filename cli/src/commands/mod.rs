@@ -14,12 +14,12 @@ mod installation;
 mod intercepted;
 mod interceptors;
 mod interrupt;
-mod losses;
 mod maintenance;
 mod opt_ins;
 mod past;
 mod poll_pause;
 mod preflight;
+mod protected;
 mod read;
 mod rehearsal;
 mod related_objects;
@@ -126,7 +126,7 @@ async fn dispatch(session: &Session, program: &ParsedArgs) -> Result<(), Error> 
 /// then fail, because exit code 0 would wrongly say that the goal is reached.
 fn waits_for_goal(command: &Command) -> bool {
     match command {
-        Command::Drain(flags) => flags.wait == Some(true),
+        Command::Drain(flags) => flags.waits(),
         Command::Status(flags) => flags.watch && flags.name.is_some(),
         Command::Complete(flags) | Command::Cancel(flags) => flags.wait.wait,
         Command::Evict(flags) => flags.wait.wait,
@@ -230,13 +230,13 @@ mod tests {
     #[test]
     fn a_closed_output_fails_every_wait_that_has_a_goal() {
         for (line, has_goal) in [
-            ("d drain a --wait", true),
+            ("d drain a", true),
             ("d status m --watch", true),
             ("d complete m --wait", true),
             ("d cancel m --wait", true),
             ("d preflight a --watch", true),
             ("d rollout cancel r --wait", true),
-            ("d drain a", false),
+            ("d drain a --wait=false", false),
             ("d status m", false),
             ("d status --watch", false),
             ("d complete m", false),
@@ -256,7 +256,7 @@ mod tests {
         for (line, most) in [
             ("d check", 7),
             ("d preflight a", 25),
-            ("d drain a", 25),
+            ("d drain a --unmanaged-pods=evict --wait=false", 25),
             ("d explain node/a", 25),
         ] {
             let session = crate::mock::distant_session(std::time::Duration::from_secs(1), |uri, body| {

@@ -79,24 +79,22 @@ pub(super) async fn run(session: &Session, flags: &PreflightFlags, clock: &dyn C
     result
 }
 
-/// Printable warnings about the data and workloads that a drain will harm, and about what will block the drain.
+/// The facts of a drain, and printable warnings about the data and workloads that it will harm, and about what will block it.
 pub(super) async fn losses(
     session: &Session,
     nodes: &[String],
     spec: &NodeMaintenanceSpec,
-    left_out: &[Check],
     clock: &dyn Clock,
-) -> Result<Vec<String>, Error> {
-    let (_, mut checked) = Box::pin(check(session, nodes, spec, SMALL_CLUSTER, clock)).await?;
-    let findings = &mut checked.prediction.findings;
-    findings.retain(|finding| !left_out.contains(&finding.check));
+) -> Result<(ClusterFacts, Vec<String>), Error> {
+    let (facts, checked) = Box::pin(check(session, nodes, spec, SMALL_CLUSTER, clock)).await?;
+    let findings = &checked.prediction.findings;
     if findings
         .iter()
         .any(|one| matches!(one.check, Check::OwnServer | Check::OwnPod))
     {
         session.omit_own_node_warning();
     }
-    Ok(checked.warnings())
+    Ok((facts, checked.warnings()))
 }
 
 /// Adjusts the findings for a `--kubectl-compatible` drain. Like kubectl, such a drain refuses a node with certain pods, such as

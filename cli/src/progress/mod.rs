@@ -213,7 +213,8 @@ impl DrainSnapshot {
         // drained maintenance's list is full, the count below ignores all pods on nodes that run Drydock's own pods. If that list
         // has a blocker with the reason `BudgetNotComputable`, the count also ignores all DaemonSet pods.
         let may_omit_blockers = reported.is_drained && status.blockers.len() >= MAX_BLOCKERS;
-        let rules = DrainRules::of(&maintenance.spec).with_gate(nodes.iter().any(node_record::uses_gate));
+        let rules =
+            DrainRules::of_maintenance(maintenance).with_gate(nodes.iter().any(node_record::uses_gate));
         // For terminating pods, use the time of the `Drained` condition's last transition instead of the current time. The
         // controller decided by its own clock when to stop waiting for such pods.
         let condition = status.conditions.iter().find(|one| one.type_ == DRAINED);

@@ -83,9 +83,9 @@ async function aDrainAppearsLive() {
   );
   await screenshot("check");
   await page.reload();
-  await sh("kubectl drydock drain worker-a11 worker-a12 --name rack-7 --reason 'Replace a switch' --wait");
+  await sh("kubectl drydock drain worker-a11 worker-a12 --name rack-7 --reason 'Replace a switch'");
   await sh(
-    "kubectl drydock drain -l pool=old --name kernel-upgrade --reason 'Upgrade the old pool to Linux 6.12'",
+    "kubectl drydock drain -l pool=old --name kernel-upgrade --reason 'Upgrade the old pool to Linux 6.12' --unmanaged-pods=evict --wait=false",
   );
   await shows(region("Evictions"), "rebalance.example.com");
   await report("Moving partition leaders: 41 of 64.");
@@ -177,7 +177,7 @@ async function aRolloutShowsItsPhasesAndWhyItWaits() {
     --window '${day} 22:00-04:00'`);
   await shows(rollouts, new RegExp(`firmware\\s*Blocked\\(Window\\).*Next window: ${day}`));
   await shows(region("Blockers"), "Blocked or paused: 1 rollout");
-  await sh(`kubectl drydock rollout start -l pool=old --name kernel --reason 'Upgrade the old pool to Linux 6.12' \\
+  await sh(`kubectl drydock rollout start -l pool=old --name kernel --unmanaged-pods=evict --reason 'Upgrade the old pool to Linux 6.12' \\
     --topology-key topology.kubernetes.io/zone --exec 'test $NODE != worker-b01' --skip-node worker-a02; test $? = 9`);
   await shows(rollouts, /kernel\s*Failed.*worker-b01\s*Failed.*exit status: 1/);
   await link("kernel").first().click();
@@ -246,7 +246,7 @@ async function theBarOfOneNodeCountsItsPods() {
       kubectl run -n shop $app --image=app -l app=$app --overrides='{"spec":{"nodeName":"worker-b09"}}'
       kubectl wait -n shop pod/$app --for=condition=Ready
     done
-    kubectl drydock drain worker-b09 --name half`);
+    kubectl drydock drain worker-b09 --name half --unmanaged-pods=evict --wait=false`);
   const row = region("Maintenances").getByRole("listitem").filter({ hasText: "half" });
   await row.locator('progress[value="0.5"]').waitFor();
 }

@@ -2,6 +2,7 @@
 
 pub mod affinity;
 pub mod availability;
+mod containers;
 pub mod context;
 pub mod decoding;
 mod healthy_pods;
@@ -17,7 +18,6 @@ mod placement;
 pub mod pod;
 pub mod pod_condition;
 pub mod pod_groups;
-mod probe;
 pub(crate) mod related;
 pub mod request;
 pub(crate) mod returned_pods;

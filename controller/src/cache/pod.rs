@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use drydock_connect::objects::Api;
 use drydock_drain::busy::{self, DoNotEvict};
+use drydock_drain::local_data::VolumeContent;
 use drydock_drain::pods::{self, CordonBypass, MIRROR_ANNOTATION};
 use drydock_drain::rollout::PodProgress;
 use drydock_drain::scheduling_gate::DRAIN_ANNOTATION;
@@ -20,8 +21,8 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
 use crate::cache::affinity::{Affinity, PackedJson, packed_labels};
+use crate::cache::containers::{self, Containers};
 use crate::cache::pod_condition::{Disruptor, PodCondition};
-use crate::cache::probe::is_probed;
 use crate::cache::scheduling::{Gates, SentFields};
 
 /// The annotation that tells the descheduler that evicting this pod takes time, so that an eviction call only starts the
@@ -110,7 +111,18 @@ impl From<SentPod> for Pod {
             has_limited || pods::tolerates_drain_taint(toleration) || pods::tolerates_cordon(toleration)
         });
         spec.tolerations.shrink_to_fit();
-        spec.volumes.retain(|volume| *volume != Volume::Other);
+        let (main, init) = (
+            std::mem::take(&mut spec.containers),
+            std::mem::take(&mut spec.init_containers),
+        );
+        spec.is_probed = main.is_probed();
+        let empty_dirs = spec.volumes.iter().filter_map(|volume| match volume {
+            Volume::EmptyDir { name, medium } => Some((&**name, medium.as_deref())),
+            _ => None,
+        });
+        spec.empty_dir = containers::empty_dir_content(empty_dirs, main, init);
+        spec.volumes
+            .retain(|volume| matches!(volume, Volume::Claim(_) | Volume::Ephemeral(_)));
         spec.volumes.shrink_to_fit();
         if spec.node_name.is_some() {
             (
@@ -211,7 +223,7 @@ pub struct PodSpec {
     /// count for that.
     #[serde(default)]
     pub tolerations: Vec<Toleration>,
-    /// The pod's emptyDir, PVC and generic ephemeral volumes. Other volumes are dropped.
+    /// The pod's PVC and generic ephemeral volumes. Other volumes are dropped.
     #[serde(default)]
     pub volumes: Vec<Volume>,
     /// Whether its `restartPolicy` lets it run to completion.
@@ -219,8 +231,16 @@ pub struct PodSpec {
     pub can_finish: bool,
     /// Whether the pod's first container has a readiness probe, which suggests a server rather than a batch task. Later
     /// containers are ignored, because a batch task may have a sidecar with a probe.
-    #[serde(rename = "containers", default, deserialize_with = "is_probed")]
+    #[serde(skip)]
     pub is_probed: bool,
+    /// The most valuable content of the pod's emptyDir volumes; `None` if it has none.
+    #[serde(skip)]
+    pub empty_dir: Option<VolumeContent>,
+    /// Empty in the cache: it keeps only `is_probed` and `empty_dir`.
+    #[serde(default)]
+    containers: Containers,
+    #[serde(default)]
+    init_containers: Containers,
     /// The termination grace period.
     #[serde(default)]
     pub termination_grace_period_seconds: Option<i64>,
@@ -270,8 +290,13 @@ impl PodSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(from = "SentVolume")]
 pub enum Volume {
-    /// An emptyDir.
-    EmptyDir,
+    /// An emptyDir; it is not kept.
+    EmptyDir {
+        /// The volume's name.
+        name: Box<str>,
+        /// Its medium, such as `Memory`.
+        medium: Option<Box<str>>,
+    },
     /// The `PersistentVolumeClaim` of this name.
     Claim(String),
     /// The generic ephemeral volume of this name.
@@ -284,7 +309,7 @@ pub enum Volume {
 #[serde(default, rename_all = "camelCase")]
 struct SentVolume {
     name: String,
-    empty_dir: Option<IgnoredAny>,
+    empty_dir: Option<v1::EmptyDirVolumeSource>,
     ephemeral: Option<IgnoredAny>,
     persistent_volume_claim: Option<PersistentVolumeClaimVolumeSource>,
 }
@@ -294,7 +319,10 @@ impl From<SentVolume> for Volume {
         match (sent.persistent_volume_claim, sent.ephemeral, sent.empty_dir) {
             (Some(source), ..) => Self::Claim(truncate_reference(source.claim_name)),
             (_, Some(_), _) => Self::Ephemeral(sent.name),
-            (.., Some(_)) => Self::EmptyDir,
+            (.., Some(source)) => Self::EmptyDir {
+                name: sent.name.into(),
+                medium: source.medium.map(Into::into),
+            },
             _ => Self::Other,
         }
     }
@@ -589,7 +617,7 @@ impl Pod {
         self.spec.volumes.iter().filter_map(|volume| match volume {
             Volume::Claim(name) => Some(name.clone()),
             Volume::Ephemeral(name) => Some(format!("{}-{name}", self.name())),
-            Volume::EmptyDir | Volume::Other => None,
+            Volume::EmptyDir { .. } | Volume::Other => None,
         })
     }
 

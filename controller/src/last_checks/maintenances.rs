@@ -18,7 +18,7 @@ use kube::ResourceExt;
 use super::called_off::ends_with_its_requester;
 use super::last_replica::ReplicaScope;
 use crate::cache::node_state;
-use crate::cache::pod::{Pod, Volume};
+use crate::cache::pod::Pod;
 use crate::cache::stores::Stores;
 
 /// The length of the random suffix that kube-apiserver appends to a `generateName`.
@@ -101,7 +101,7 @@ impl NodeDrainPlans {
     pub(super) fn of(stores: &Stores, pod: &Pod, now: Timestamp) -> Option<Self> {
         let drains = drains(stores, pod, now).into_iter();
         let plans: Vec<_> = drains
-            .map(|(one, start)| (DrainRules::of_stored(one.spec.clone()), start))
+            .map(|(one, start)| (DrainRules::of_maintenance(&one), start))
             .collect();
         (!plans.is_empty()).then_some(Self(plans))
     }
@@ -137,8 +137,8 @@ fn profile(pod: &Pod) -> PodProfile<'_> {
         is_tolerant_daemon_set_pod: pod.is_tolerant_daemon_set_pod(),
         has_opted_in: false,
         has_controller: pod.controller_owner().is_some(),
-        has_empty_dir: pod.spec.volumes.contains(&Volume::EmptyDir),
-        has_application_interceptor: false,
+        empty_dir: pod.spec.empty_dir,
+        is_protection_lifted: false,
         is_of_job: pod.controller_owner().is_some_and(|(kind, _)| kind == "Job"),
         busy: pod.busy(),
     }

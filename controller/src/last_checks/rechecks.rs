@@ -264,7 +264,7 @@ fn new_do_not_evict(
             .find(|stage| stage.name == Stage::Drain)?
             .start_timestamp
             .as_ref()?;
-        plan::busy_until(&maintenance.spec, do_not_evict, start.0)
+        plan::DrainRules::of_maintenance(&maintenance).busy_until(do_not_evict, start.0)
     });
     // The maintenance with the shortest wait decides. A maintenance that does not wait for busy pods gives `None`, which sorts
     // first.

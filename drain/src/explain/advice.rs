@@ -10,6 +10,7 @@
 use drydock_client::evictionhook::NAME_LABEL;
 use drydock_client::evictionrequest::RESTORED_ANNOTATION;
 use drydock_client::nodemaintenance::NodeMaintenance;
+use drydock_client::noderollout;
 use drydock_client::reason::Reason;
 use serde_json::{Value, json};
 
@@ -396,8 +397,11 @@ impl PodAdviser<'_> {
     fn without_blocker(&self) -> Vec<Advice> {
         match self.explanation.state {
             PodEvictionState::NotRequested | PodEvictionState::Canceled if self.awaits_drain() => {
+                let why = order::protected_neighbour(self.facts)
+                    .map(|pod| format!(": no eviction starts on this node while {pod} blocks the drain"))
+                    .unwrap_or_default();
                 let first = with_command(
-                    "The drain has not requested this pod's eviction yet. See what the drain is waiting for:",
+                    format!("The drain has not requested this pod's eviction yet{why}. See what the drain is waiting for:"),
                     format!("kubectl drydock explain nm/{}", self.maintenance()),
                 );
                 std::iter::once(first)
@@ -479,13 +483,21 @@ impl PodAdviser<'_> {
     }
 
     fn for_protected_pod(&self) -> impl Iterator<Item = Advice> {
-        order::protections(self.facts).flat_map(|(maintenance, protection)| {
+        order::protections(self.facts).into_iter().flat_map(|(maintenance, protection)| {
+            let field = protection.field();
             let text = format!(
-                "The drain does not evict this pod, because the maintenance's {} is Block. To evict all such pods and \
-                 lose their data for good:",
-                protection.field()
+                "The drain does not evict this pod, because the maintenance's {field} is not Evict. To evict all such pods and \
+                 lose their data for good:"
             );
-            set_option(maintenance, &text, &json!({protection.field(): "Evict"}))
+            let mut advice = set_option(maintenance, &text, &json!({field: "Evict"}));
+            let labels = maintenance.metadata.labels.as_ref();
+            advice.extend(labels.and_then(|all| all.get(noderollout::NAME_LABEL)).map(|rollout| {
+                text_only(format!(
+                    "To do that on every node of the rollout {rollout}, set its spec.template.{field} to Evict."
+                ))
+                .risky()
+            }));
+            advice
         })
     }
 

@@ -46,6 +46,10 @@ pub(crate) fn why_it_stays(
         ),
         Exemption::Ignored if has_agent => (Check::StaticPod, "The drain ignores static pods."),
         Exemption::Ignored => (Check::DaemonSetPod, "The drain ignores pods of DaemonSets."),
+        Exemption::EmptyDir => (
+            Check::DaemonSetPod,
+            "The drain leaves DaemonSet pods running whose emptyDir data would be lost.",
+        ),
         Exemption::Tolerant => (
             Check::DaemonSetPod,
             "The drain does not evict DaemonSet pods that tolerate the drain taint.",
@@ -60,28 +64,45 @@ pub(super) fn stays(facts: &Facts<'_>) -> Option<(&'static str, &'static str)> {
     let has_agent = agent::stops(pod, facts.node, &facts.related.on_nodes)
         && !facts.request.is_some_and(agent::has_missed_request);
     let has_gate = facts.node.is_some_and(crate::node_record::uses_gate);
-    let under = |spec: &NodeMaintenanceSpec| {
-        let rules = DrainRules::of(spec).with_gate(has_gate);
+    let under = |rules: DrainRules| {
+        let rules = rules.with_gate(has_gate);
         let (check, message) = why_it_stays(pod, rules.treat(&PodProfile::of(pod)), has_agent)?;
         Some((check.as_str(), message))
     };
-    let each = facts.draining().map(|one| under(&one.spec));
+    let each = facts.draining().map(|one| under(DrainRules::of_maintenance(one)));
     each.reduce(Option::and)
-        .unwrap_or_else(|| under(&NodeMaintenanceSpec::default()))
+        .unwrap_or_else(|| under(DrainRules::of(&NodeMaintenanceSpec::default())))
 }
 
-/// The NodeMaintenances that refuse to evict the pod because data would be lost, each with the option that protects the pod. The
-/// controller ignores these options for a pod that has a hook or another interceptor that is not built in, but this function does
-/// not check for that.
-pub(super) fn protections<'a>(
-    facts: &'a Facts<'_>,
-) -> impl Iterator<Item = (&'a NodeMaintenance, Protection)> {
-    facts.draining().filter_map(
-        |one| match DrainRules::of(&one.spec).treat(&PodProfile::of(facts.pod?)) {
-            PodTreatment::Block(_, protection) => Some((one, protection)),
-            PodTreatment::Evict(_) | PodTreatment::Stay(_) => None,
-        },
-    )
+/// The NodeMaintenances that refuse to evict the pod because it or its data would be lost, once for each option that protects
+/// the pod. The pod's owner can lift that protection with a hook or an interceptor, but this function does not check for that.
+pub(super) fn protections<'a>(facts: &'a Facts<'_>) -> Vec<(&'a NodeMaintenance, Protection)> {
+    let Some(profile) = facts.pod.map(PodProfile::of) else {
+        return Vec::new();
+    };
+    let drains: Vec<_> = facts
+        .draining()
+        .map(|one| (DrainRules::of_maintenance(one), one))
+        .collect();
+    let mut all = Vec::new();
+    for ((rules, one), _) in plan::protectors(&profile, drains.iter().map(|drain| (&drain.0, drain))) {
+        all.extend(rules.protections(&profile).map(|protection| (*one, protection)));
+    }
+    all
+}
+
+/// Another pod on the same node, as `NAMESPACE/NAME`, that a NodeMaintenance refuses to evict. No eviction starts there meanwhile.
+pub(super) fn protected_neighbour(facts: &Facts<'_>) -> Option<String> {
+    let node = pod_fields::node(facts.pod?);
+    let statuses = facts.draining().filter_map(|one| one.status.as_ref());
+    let blocker = statuses.flat_map(|status| &status.blockers).find(|one| {
+        one.node == node
+            && matches!(
+                Reason::parse(&one.reason),
+                Some(Reason::UnmanagedPod | Reason::EmptyDirPod)
+            )
+    })?;
+    Some(format!("{}/{}", blocker.namespace, blocker.pod))
 }
 
 /// Why and until when the drains of the pod's node wait for the pod to finish its work. `None` if they do not, or that wait has
@@ -93,7 +114,7 @@ pub(super) fn wait(facts: &Facts<'_>) -> Option<CompletionWait> {
             .find(|stage| stage.name == Stage::Drain)?
             .start_timestamp
             .as_ref()?;
-        Some((DrainRules::of(&one.spec), start.0))
+        Some((DrainRules::of_maintenance(one), start.0))
     };
     let drains: Vec<_> = facts.draining().filter_map(started).collect();
     let wait = plan::wait(
@@ -119,7 +140,7 @@ pub(super) fn pod_in_possible_deadlock<'a>(
     {
         return None;
     }
-    let rules = DrainRules::of(&maintenance.spec);
+    let rules = DrainRules::of_maintenance(maintenance);
     let entry = |pod: &Pod| match rules.treat(&PodProfile::of(pod)) {
         PodTreatment::Evict(entry) if pods::pod_type(&pod.metadata) == PodType::Default => Some(entry),
         _ => None,

@@ -6,13 +6,16 @@
 
 mod entry;
 
+use drydock_client::nodeagent::SHUTDOWN_ANNOTATION;
 use drydock_client::nodemaintenance::{
-    DEFAULT_PLAN_PRIORITIES, DaemonSetPods, DrainPlanEntry, NodeMaintenanceSpec, PodPolicy, PodType,
+    BUSY_POD_TIMEOUT_SECONDS, DEFAULT_PLAN_PRIORITIES, DaemonSetPods, DrainPlanEntry, NodeMaintenance,
+    NodeMaintenanceSpec, PodPolicy, PodType,
 };
 use drydock_client::reason::Reason;
 use drydock_machinery::selector::Selector;
 use jiff::{SignedDuration, Timestamp};
 
+use crate::local_data::VolumeContent;
 use crate::pods::PodProfile;
 
 pub use crate::busy::DRAIN_LABEL;
@@ -29,13 +32,13 @@ pub const WAITING_PREFIX: &str = "Waiting";
 pub enum PodTreatment {
     /// The pod is due for eviction once the drain reaches this entry.
     Evict(usize),
-    /// The pod is not evicted, and blocks the drain at this entry.
+    /// The pod is not evicted, and blocks the drain at this entry. No other eviction starts on its node.
     Block(usize, Protection),
     /// The pod is not evicted, and does not keep the node from being `Drained`.
     Stay(Exemption),
 }
 
-/// Why a pod blocks the drain, if the maintenance's spec forbids evicting such pods. By default they are evicted.
+/// What a pod's eviction would destroy. A drain does not evict such a pod, unless the maintenance's spec allows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protection {
     /// No controller would recreate the pod.
@@ -60,6 +63,28 @@ impl Protection {
         match self {
             Self::Unmanaged => "unmanagedPods",
             Self::EmptyDir => "emptyDirPods",
+        }
+    }
+
+    /// The value of that field, if it is set.
+    #[must_use]
+    pub const fn policy(self, spec: &NodeMaintenanceSpec) -> Option<&PodPolicy> {
+        match self {
+            Self::Unmanaged => spec.unmanaged_pods.as_ref(),
+            Self::EmptyDir => spec.empty_dir_pods.as_ref(),
+        }
+    }
+
+    /// Whether that field forbids the eviction of a pod like this one, before any exception.
+    #[must_use]
+    pub fn covers(self, spec: &NodeMaintenanceSpec, pod: &PodProfile<'_>) -> bool {
+        match (self, self.policy(spec)) {
+            (_, Some(PodPolicy::Evict)) => false,
+            (Self::Unmanaged, _) => !pod.has_controller,
+            (Self::EmptyDir, None | Some(PodPolicy::EvictDisposable)) => {
+                pod.empty_dir > Some(VolumeContent::Disposable)
+            }
+            (Self::EmptyDir, Some(PodPolicy::Block | PodPolicy::Other(_))) => pod.empty_dir.is_some(),
         }
     }
 }
@@ -133,6 +158,8 @@ pub enum Exemption {
     Ignored,
     /// The pod is a DaemonSet pod that tolerates the drain taint, and Drydock's scheduling gate does not apply to it.
     Tolerant,
+    /// The pod is a DaemonSet pod with an emptyDir volume that `spec.emptyDirPods` protects. `kubectl drain` leaves it running too.
+    EmptyDir,
     /// The plan leaves the pod out because of Cluster API's [`DRAIN_LABEL`].
     Skipped,
     /// No plan entry matches the pod. That can happen only if the plan lacks the default entries.
@@ -149,6 +176,8 @@ pub struct DrainRules {
     pub spec: NodeMaintenanceSpec,
     /// Whether the controller keeps evicted DaemonSet pods off the node with a [scheduling gate](crate::scheduling_gate).
     pub has_gate: bool,
+    /// Whether the maintenance [is a shutdown's](is_shutdown).
+    pub is_shutdown: bool,
     /// `None` when the selector is invalid. It then matches no pod.
     selector: Option<Selector>,
 }
@@ -179,12 +208,22 @@ impl DrainRules {
         Self::of_stored(spec)
     }
 
+    /// The rules of a maintenance. Unlike its spec alone, they know whether it is a shutdown's.
+    #[must_use]
+    pub fn of_maintenance(maintenance: &NodeMaintenance) -> Self {
+        Self {
+            is_shutdown: is_shutdown(maintenance),
+            ..Self::of(&maintenance.spec)
+        }
+    }
+
     /// The rules of a stored spec, to whose plan drydock-apiserver has already added the default entries.
     #[must_use]
     pub fn of_stored(spec: NodeMaintenanceSpec) -> Self {
         let mut rules = Self {
             entries: entries(&spec.drain_plan),
             has_gate: false,
+            is_shutdown: false,
             selector: match &spec.pod_selector {
                 None => Some(Selector::everything()),
                 Some(selector) => Selector::try_from(selector).ok(),
@@ -225,7 +264,7 @@ impl DrainRules {
         }
         match (
             self.entries.iter().position(|entry| is_match(entry, pod)),
-            self.protection(pod),
+            self.protections(pod).next(),
         ) {
             (Some(entry), None) => PodTreatment::Evict(entry),
             (Some(entry), Some(protection)) => PodTreatment::Block(entry, protection),
@@ -278,8 +317,33 @@ impl DrainRules {
         let busy = pod.busy?;
         Some(CompletionWait::Busy {
             key: busy.key,
-            until: busy_until(&self.spec, busy, start)?,
+            until: self.busy_until(busy, start)?,
         })
+    }
+
+    /// Whether the drain lets busy pods finish.
+    #[must_use]
+    pub fn waits_for_busy_pods(&self) -> bool {
+        self.busy_pod_timeout() > 0
+    }
+
+    fn busy_pod_timeout(&self) -> i32 {
+        let default = if self.is_shutdown {
+            0
+        } else {
+            BUSY_POD_TIMEOUT_SECONDS
+        };
+        self.spec.busy_pod_timeout_seconds.unwrap_or(default)
+    }
+
+    /// Until when a drain that began at `start` waits for this busy pod; `None` if the drain does not wait for busy pods.
+    #[must_use]
+    pub fn busy_until(&self, do_not_evict: crate::busy::DoNotEvict, start: Timestamp) -> Option<Timestamp> {
+        let seconds = self.waits_for_busy_pods().then(|| self.busy_pod_timeout());
+        let others = escalation(&self.spec, start)
+            .into_iter()
+            .chain(do_not_evict.until);
+        Some(others.fold(after(start, seconds)?, Timestamp::min))
     }
 
     /// Why the pod is exempt from the drain regardless of the plan's entries.
@@ -295,9 +359,11 @@ impl DrainRules {
             Some(Exemption::NotSelected)
         } else if !self.drains_daemon_sets() && !pod.is(&PodType::Default) {
             Some(Exemption::Ignored)
+        } else if pod.is_tolerant_daemon_set_pod && !(self.has_gate && pod.has_opted_in) {
+            Some(Exemption::Tolerant)
         } else {
-            let is_gated = self.has_gate && pod.has_opted_in;
-            (pod.is_tolerant_daemon_set_pod && !is_gated).then_some(Exemption::Tolerant)
+            (pod.is(&PodType::DaemonSet) && self.protections(pod).next().is_some())
+                .then_some(Exemption::EmptyDir)
         }
     }
 
@@ -307,16 +373,45 @@ impl DrainRules {
             .any(|entry| entry.skips(pod.pod_type, pod.priority, pod.labels))
     }
 
-    fn protection(&self, pod: &PodProfile<'_>) -> Option<Protection> {
-        let blocks = |policy: &Option<PodPolicy>| !matches!(policy, None | Some(PodPolicy::Evict));
-        if pod.has_application_interceptor || pod.deleted.is_some() || pod.is(&PodType::Static) {
-            None
-        } else if !pod.has_controller && blocks(&self.spec.unmanaged_pods) {
-            Some(Protection::Unmanaged)
-        } else {
-            (pod.has_empty_dir && blocks(&self.spec.empty_dir_pods)).then_some(Protection::EmptyDir)
-        }
+    /// Each option that forbids the pod's eviction, if the drain selects the pod.
+    pub fn protections(&self, pod: &PodProfile<'_>) -> impl Iterator<Item = Protection> {
+        let is_unprotected = self.is_shutdown
+            || pod.is_protection_lifted
+            || pod.deleted.is_some()
+            || pod.is(&PodType::Static)
+            || pod.is_job_of_drydock();
+        let covers = |one: Protection| (!is_unprotected && one.covers(&self.spec, pod)).then_some(one);
+        [Protection::Unmanaged, Protection::EmptyDir]
+            .map(covers)
+            .into_iter()
+            .flatten()
     }
+}
+
+/// Whether a node agent has created the maintenance because its machine is shutting down. The machine goes down with or without
+/// its pods, so no option protects a pod on that node. An older agent sets only the annotation, and no option.
+#[must_use]
+pub fn is_shutdown(maintenance: &NodeMaintenance) -> bool {
+    let mut annotations = maintenance.metadata.annotations.iter();
+    annotations.any(|all| all.contains_key(SHUTDOWN_ANNOTATION))
+}
+
+/// The drains of a node that forbid the pod's eviction, each with its first reason. `drains` has each drain's rules, and a value
+/// by which the caller knows it.
+///
+/// One such drain is enough to keep the pod, unless the node is shutting down.
+pub fn protectors<'a, T>(
+    pod: &PodProfile<'_>,
+    drains: impl Iterator<Item = (&'a DrainRules, T)> + Clone,
+) -> impl Iterator<Item = (T, Protection)> {
+    let is_shutdown = drains.clone().any(|(rules, _)| rules.is_shutdown);
+    drains
+        .filter(move |_| !is_shutdown)
+        .filter_map(move |(rules, drain)| match rules.treat(pod) {
+            PodTreatment::Block(_, protection) => Some((drain, protection)),
+            PodTreatment::Stay(Exemption::EmptyDir) => Some((drain, Protection::EmptyDir)),
+            PodTreatment::Evict(_) | PodTreatment::Stay(_) => None,
+        })
 }
 
 /// How the drains of a node wait for a busy pod or a hook's Job to finish. `drains` has each drain's rules and start time. The
@@ -338,18 +433,6 @@ pub fn wait<'a>(
     waits
         .into_iter()
         .min_by_key(|wait| (wait.until().is_none(), wait.until()))
-}
-
-/// Until when a drain that began at `start` waits for this busy pod; `None` if the drain does not wait for busy pods.
-#[must_use]
-pub fn busy_until(
-    spec: &NodeMaintenanceSpec,
-    do_not_evict: crate::busy::DoNotEvict,
-    start: Timestamp,
-) -> Option<Timestamp> {
-    let seconds = spec.busy_pod_timeout_seconds.filter(|seconds| *seconds > 0);
-    let others = escalation(spec, start).into_iter().chain(do_not_evict.until);
-    Some(others.fold(after(start, seconds)?, Timestamp::min))
 }
 
 /// When the escalation skips interceptors or ignores PDBs, whichever comes first.

@@ -18,25 +18,79 @@ fn pod(kind: &str, mut pod: Value) -> Pod {
     serde_json::from_value(pod).unwrap()
 }
 
+fn with_data() -> Value {
+    let mounts = json!([{"name": "v", "mountPath": "/var/lib/postgresql/data"}]);
+    json!({"spec": {"volumes": [{"name": "v", "emptyDir": {}}], "containers": [{"volumeMounts": mounts}]}})
+}
+
+#[test]
+fn a_shutdown_protects_no_pod_and_overrules_the_other_drains_of_its_node() {
+    let shutdown = json!({"metadata": {"annotations": {SHUTDOWN_ANNOTATION: "boot"}}});
+    let shutdown = DrainRules::of_maintenance(&serde_json::from_value(shutdown).unwrap());
+    let (plain, bare) = (rules(json!({})), pod("", with_data()));
+    let profile = PodProfile::of(&bare);
+    assert_eq!(Vec::from_iter(plain.protections(&profile)), [Unmanaged, EmptyDir]);
+    assert_eq!(shutdown.treat(&profile), Evict(0));
+    let count =
+        |drains: &[&DrainRules]| protectors(&profile, drains.iter().map(|rules| (*rules, ()))).count();
+    assert_eq!([count(&[&plain]), count(&[&plain, &shutdown])], [1, 0]);
+    let mark = crate::busy::DoNotEvict {
+        key: "k",
+        until: None,
+    };
+    let until = |rules: &DrainRules| {
+        rules
+            .busy_until(mark, Timestamp::UNIX_EPOCH)
+            .map(Timestamp::as_second)
+    };
+    assert_eq!([until(&plain), until(&shutdown)], [Some(2700), None]);
+}
+
 #[test]
 fn each_option_changes_the_treatment_of_its_pods_only() {
     let options = [
-        json!({}),
+        json!({"unmanagedPods": "Evict", "emptyDirPods": "Evict"}),
         json!({"daemonSetPods": "Ignore"}),
         json!({"unmanagedPods": "Block", "emptyDirPods": "FromALaterVersion"}),
     ]
     .map(rules);
     let scratch = json!({"spec": {"volumes": [{"name": "v", "emptyDir": {}}]}});
+    let data = with_data();
+    let job_of = |label: &str| json!({"metadata": {"labels": {label: "x"}}, "spec": data["spec"]});
     let tolerant = json!({"spec": {"tolerations": [{"operator": "Exists"}]}});
     let mirror = json!({"metadata": {"annotations": {MIRROR_ANNOTATION: ""}}});
     let terminating = json!({"metadata": {"deletionTimestamp": "1970-01-01T00:00:00Z"}});
     for (kind, more, expected) in [
         ("Job", json!({"spec": {"priority": 2_000_000_000}}), [Evict(1); 3]),
         ("Node", json!({}), [Evict(0); 3]),
-        ("", json!({}), [Evict(0), Evict(0), Block(0, Unmanaged)]),
+        (
+            "",
+            json!({}),
+            [Evict(0), Block(0, Unmanaged), Block(0, Unmanaged)],
+        ),
         ("", terminating, [Evict(0); 3]),
         ("", json!({"status": {"phase": "Failed"}}), [Stay(Finished); 3]),
         ("Job", scratch, [Evict(0), Evict(0), Block(0, EmptyDir)]),
+        (
+            "Job",
+            data.clone(),
+            [Evict(0), Block(0, EmptyDir), Block(0, EmptyDir)],
+        ),
+        (
+            "Job",
+            job_of(drydock_client::evictionhook::NAME_LABEL),
+            [Evict(0); 3],
+        ),
+        (
+            "Job",
+            job_of(drydock_client::noderollout::UID_LABEL),
+            [Evict(0); 3],
+        ),
+        (
+            "DaemonSet",
+            data.clone(),
+            [Evict(4), Stay(Ignored), Stay(Exemption::EmptyDir)],
+        ),
         ("DaemonSet", json!({}), [Evict(4), Stay(Ignored), Evict(4)]),
         (
             "DaemonSet",
@@ -52,7 +106,7 @@ fn each_option_changes_the_treatment_of_its_pods_only() {
             expected,
             "{pod:?}"
         );
-        profile.has_application_interceptor = true;
+        profile.is_protection_lifted = true;
         assert_eq!(options[2].treat(&profile), expected[0], "{pod:?}");
     }
 }

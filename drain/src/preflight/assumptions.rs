@@ -36,6 +36,9 @@ pub enum Assumption {
     /// Some pods have a do-not-evict annotation. Drydock's own drains can wait for such pods, but our eviction webhook normally
     /// does not make other programs wait for them.
     DoNotEvictNeedsOwnDrain,
+    /// Some pods have no controller, or have emptyDir data. Other programs evict them through our eviction webhook, whereas
+    /// Drydock's own drains stop at them.
+    OtherDrainerDeletes,
     /// Some pods have EvictionHooks, which are assumed to finish within this time limit of the upgrade.
     Deadline(SignedDuration),
     /// An admission webhook of this name intercepts evictions, with unknown effect.
@@ -53,6 +56,8 @@ impl Assumption {
             (Check::Surged, true, Self::ReadyBesideOldPod),
             (Check::OtherScheduler, true, Self::OtherScheduler),
             (Check::BusyPod, has_bridge, Self::DoNotEvictNeedsOwnDrain),
+            (Check::Unmanaged, has_bridge, Self::OtherDrainerDeletes),
+            (Check::EmptyDir, has_bridge, Self::OtherDrainerDeletes),
         ];
         let made = all
             .into_iter()
@@ -84,6 +89,8 @@ impl fmt::Display for Assumption {
                 f.write_str("check assumes that Drydock itself drains the nodes. Through the eviction bridge, other drainers wait for \
                     an EvictionHook, but not for a pod with a do-not-evict annotation.")
             }
+            Self::OtherDrainerDeletes => f.write_str("check assumes that your drainer evicts pods without a controller and pods with emptyDir data. \
+                    Drydock's own drains stop at them."),
             Self::Deadline(limit) => {
                 let [wait, limit] = [time_limit::longest_wait(*limit, SignedDuration::ZERO), *limit]
                     .map(|time| times::seconds(time.as_secs().unsigned_abs()));

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use drydock_client::nodemaintenance::{DaemonSetPods, NodeMaintenanceSpec};
+use drydock_client::nodemaintenance::{DaemonSetPods, NodeMaintenanceSpec, PodPolicy};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
@@ -53,10 +53,15 @@ fn by_node(facts: &ClusterFacts) -> BTreeMap<&str, Vec<&PackedPod>> {
 pub fn predict(facts: &ClusterFacts, scenario: &UpgradeScenario, now: Timestamp) -> UpgradePrediction {
     let cluster = IndexedCluster::new(facts, now);
     let predictor = OutcomePredictor::new(&cluster, scenario.nodes_at_once, &scenario.topology_key);
-    let ours = DrainRules::of(&facts.spec).with_gate(facts.has_gate);
+    let mut ours = facts.spec.clone();
+    if scenario.bridge.is_some() {
+        // Another program drains, and the bridge does not keep it from evicting these pods.
+        (ours.unmanaged_pods, ours.empty_dir_pods) = (Some(PodPolicy::Evict), Some(PodPolicy::Evict));
+    }
+    let ours = DrainRules::of(&ours).with_gate(facts.has_gate);
     let plain = DrainRules::of(&NodeMaintenanceSpec {
         daemon_set_pods: Some(DaemonSetPods::Ignore),
-        ..NodeMaintenanceSpec::default()
+        ..NodeMaintenanceSpec::default().evicting_every_pod()
     });
     let (by_node, mut node_bound) = (by_node(facts), NodeBoundPods::default());
     let (mut effects, mut report) = (

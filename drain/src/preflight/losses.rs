@@ -178,7 +178,7 @@ pub(super) fn check(
     if awaited == HookWaitLimit::No
         && profile.is_busy(now)
         && profile.is(&PodType::Default)
-        && rules.spec.busy_pod_timeout_seconds.is_none()
+        && !rules.waits_for_busy_pods()
     {
         findings.push(Warns.finding(Check::BusyPod, NOT_WAITING));
     }

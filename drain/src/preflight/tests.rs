@@ -437,8 +437,8 @@ fn the_state_of_the_node_decides_whether_pods_terminate() {
 
 #[test]
 fn options_decide_which_pods_stay_or_block() {
-    let bare = scene("a").with("pods.0.metadata.ownerReferences", json!([]));
-    let kept = bare.finds("?Unmanaged").with("spec.unmanagedPods", "Block");
+    let kept = scene("a").with("pods.0.metadata.ownerReferences", json!([]));
+    kept.with("spec.unmanagedPods", "Evict").finds("?Unmanaged");
     kept.finds("!UnmanagedPod")
         .with("spec.podSelector.matchLabels.app", "db")
         .finds("NotSelected");
@@ -464,10 +464,13 @@ fn options_decide_which_pods_stay_or_block() {
             "pods.0.spec.containers.0.volumeMounts",
             json!([{"name": "a", "mountPath": "/work"}]),
         )
+        .finds("DaemonSetPod")
+        .with("spec.emptyDirPods", "Evict")
         .finds("EmptyDir")
         .with("pods.0.spec.containers.0.volumeMounts.0.mountPath", "/data")
         .finds("?EmptyDir")
-        .with("spec.emptyDirPods", "Block")
+        .with("spec.emptyDirPods", Value::Null)
+        .owned_by("Job")
         .finds("!EmptyDirPod");
     agent.with("spec.daemonSetPods", "Ignore").finds("DaemonSetPod");
     agent

@@ -58,20 +58,31 @@ pub(super) fn walk<'a>(cluster: &'a IndexedCluster<'a>, drain: &'a SimulatedDrai
     // The index of the last plan entry that the drain reaches. A blocked pod keeps later entries from starting. With an entry
     // timeout, a pod that only a PDB blocks still lets the drain reach `last_default`, the last entry for ordinary pods.
     let mut reached = usize::MAX;
-    for target in targets(cluster, drain, &mut report) {
+    let targets = targets(cluster, drain, &mut report);
+    let protected_pods = targets.iter().filter(|one| one.protection.is_some());
+    let held_nodes: BTreeSet<&str> = protected_pods
+        .map(|one| pod_fields::node(&one.found.pod))
+        .collect();
+    for target in &targets {
         let pod = &target.found.pod;
         let (end, mut findings) = match target.protection {
             Some(protection) => (EvictionResult::Blocked, vec![protected(protection)]),
             None => simulation.evict(target.found, &target.declared),
         };
         if end == EvictionResult::Gone && !drain.is_plain {
-            steps.extend(step(cluster, &target, &simulation));
+            steps.extend(step(cluster, target, &simulation));
         }
         match end {
             EvictionResult::BlockedByBudget if rules.spec.entry_timeout_seconds.is_some() => {
                 reached = reached.min(target.entry.max(last_default));
             }
             EvictionResult::BlockedByBudget | EvictionResult::Blocked => reached = reached.min(target.entry),
+            EvictionResult::Gone if held_nodes.contains(pod_fields::node(pod)) => {
+                findings.push(Notes.finding(
+                    Check::NotReached,
+                    "The drain evicts these pods only after the blocked pods.",
+                ))
+            }
             EvictionResult::Gone if target.entry > reached && !drain.is_plain && !facts.is_own(pod) => {
                 let remedy = if target.entry <= last_default {
                     " If the PDB of the blocked pods waits for these pods, use --entry-timeout."
@@ -125,16 +136,20 @@ fn step<'a>(
 
 fn protected(protection: Protection) -> Finding {
     match protection {
-        Protection::Unmanaged => Blocks.finding(
-            Check::UnmanagedPod,
-            "The pod has no controller, so the drain does not evict it. With --unmanaged-pods=evict the drain does, \
+        Protection::Unmanaged => Blocks
+            .finding(
+                Check::UnmanagedPod,
+                "The pod has no controller, so the drain does not evict it. With --unmanaged-pods=evict the drain does, \
                 and nothing recreates the pod.",
-        ),
-        Protection::EmptyDir => Blocks.finding(
-            Check::EmptyDirPod,
-            "The pod has an emptyDir volume, so the drain does not evict it. With --emptydir-pods=evict the drain \
+            )
+            .because("the pod has no controller, and --unmanaged-pods is not evict"),
+        Protection::EmptyDir => Blocks
+            .finding(
+                Check::EmptyDirPod,
+                "The pod has an emptyDir volume, so the drain does not evict it. With --emptydir-pods=evict the drain \
                 does, and the data is lost.",
-        ),
+            )
+            .because("the pod has an emptyDir volume, and --emptydir-pods is not evict"),
     }
 }
 
@@ -166,12 +181,8 @@ fn targets<'a>(
         } else {
             facts.interceptors(found)
         };
-        let has_application_interceptor = declared
-            .interceptors
-            .iter()
-            .any(|one| pods::is_application_interceptor(&one.name));
         let treatment = rules.treat(&PodProfile {
-            has_application_interceptor,
+            is_protection_lifted: declared.lifts_protection,
             ..PodProfile::of(pod)
         });
         let mut stays = false;

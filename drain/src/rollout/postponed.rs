@@ -39,7 +39,7 @@ pub fn is_stateful(pod: &ObjectMeta, has_claim: bool) -> bool {
 /// Whether the rollout's drains wait for busy pods. If they do not, busy pods do not change the order of the nodes.
 #[must_use]
 pub fn waits_for_busy_pods(rollout: &NodeRollout) -> bool {
-    rollout.spec.template.busy_pod_timeout_seconds > Some(0)
+    rollout.spec.template.busy_pod_timeout_seconds != Some(0)
 }
 
 /// The compiled selectors of the hooks that have `group.last`, by namespace.

@@ -18,12 +18,8 @@ use serde_json::{Value, json};
 use super::annotation;
 use crate::karpenter;
 use crate::owner::ReplicaSetOwner;
+pub use crate::pods::DETACHED_KEY;
 use crate::pods::controller;
-
-/// The key of a detached pod's label, and of the annotation with its [`Detachment`].
-///
-/// The annotation includes the pod's UID, so that a copy that somebody has put into a pod template can be recognized and ignored.
-pub const DETACHED_KEY: &str = "evictionrequest.coordination.k8s.io/surged";
 
 /// The value of the label. It is constant, since Cilium allocates an identity for each distinct set of labels.
 const LABEL_VALUE: &str = "true";

@@ -14,7 +14,7 @@ pub use gates::{ClosedGate, Gates};
 pub use guards::set_guards;
 pub use limit::{MaxUnavailableError, max_unavailable};
 pub use template::maintenance_spec;
-pub use template::{child_spec, selector_of};
+pub use template::{child_spec, immutable_options, mutable_options, selector_of};
 pub use trigger::CompiledTrigger;
 pub use warnings::expression_warnings;
 pub use windows::Windows;

@@ -3,8 +3,9 @@
 use drydock_client::nodemaintenance::{
     DaemonSetPods, NodeMaintenanceSpec, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Stage,
 };
-use drydock_client::noderollout::{MaintenanceTemplate, NodeRolloutSpec};
+use drydock_client::noderollout::{MUTABLE_TEMPLATE_FIELDS, MaintenanceTemplate, NodeRolloutSpec};
 use drydock_proto::kinds::noderollout::v1alpha3::{ENTRY_TIMEOUT_SECONDS, VOLUME_DETACH_TIMEOUT_SECONDS};
+use serde_json::{Map, Value, json};
 
 /// The selector that names one node.
 #[must_use]
@@ -67,9 +68,30 @@ pub fn maintenance_spec(spec: &NodeRolloutSpec, node: &str) -> NodeMaintenanceSp
     }
 }
 
+/// The fields of the template that may change and are set.
+#[must_use]
+pub fn mutable_options(template: &MaintenanceTemplate) -> Map<String, Value> {
+    let all = json!(template);
+    let fields = MUTABLE_TEMPLATE_FIELDS.into_iter();
+    fields
+        .filter_map(|field| Some((field.to_owned(), all.get(field)?.clone())))
+        .collect()
+}
+
+/// The template without the fields that may change.
+#[must_use]
+pub fn immutable_options(template: &MaintenanceTemplate) -> MaintenanceTemplate {
+    MaintenanceTemplate {
+        unmanaged_pods: None,
+        empty_dir_pods: None,
+        busy_pod_timeout_seconds: None,
+        ..template.clone()
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, from_value, json};
+    use serde_json::from_value;
 
     use super::*;
 

@@ -298,7 +298,7 @@ impl Bench<'_> {
             "apiVersion": GROUP_VERSION,
             "kind": "NodeMaintenance",
             "metadata": { "name": name },
-            "spec": { "stage": "Drain", "nodeSelector": { "nodeSelectorTerms": [term] } },
+            "spec": { "stage": "Drain", "unmanagedPods": "Evict", "nodeSelector": { "nodeSelectorTerms": [term] } },
         });
         let call = Call::post(format!("{ROOT}/nodemaintenances"), maintenance.to_string().into());
         send(&self.ours, call).await.map(drop)

@@ -41,7 +41,14 @@ impl Bench<'_> {
         for (command, run) in [
             ("check", Run(&plugin, &["check"], CHECKED)),
             ("doctor", Run(&plugin, &["doctor"], DIAGNOSED)),
-            ("drain", Run(&plugin, &["drain", &node], &[0])),
+            (
+                "drain",
+                Run(
+                    &plugin,
+                    &["drain", &node, "--wait=false", "--unmanaged-pods=evict"],
+                    &[0],
+                ),
+            ),
         ] {
             let (seconds, traffic) = link.count(run.seconds(&admin)).await?;
             report.row(

@@ -15,7 +15,7 @@ install_drydock --set nodeSelector.pool=system
 
 step "With the plugin's defaults, the CI job finishes"
 only_on n1 start_build
-drain_with_defaults n1 &
+drain n1 &
 eventually 25 mentions BusyPod kubectl get nm drain-n1 -o 'jsonpath={.status.blockers}'
 wait $!
 prints 1 starts_of_build

@@ -82,7 +82,7 @@ measure_build "CI job: kubectl drain" kubectl_drain
 # The hook waits until the container ends. Without that policy, Kubernetes starts a second pod as soon as the first terminates.
 measure_build "CI job: preStop" kubectl_drain '.spec.podReplacementPolicy = "Failed" | .spec.template.spec |=
   (.terminationGracePeriodSeconds = 3600 | .containers[0].lifecycle.preStop.exec.command = ["busybox", "sleep", "3600"])'
-measure_build "CI job: Drydock, the plugin's defaults" drain_with_defaults
+measure_build "CI job: Drydock, the plugin's defaults" drain
 if is_selected "CI job: Drydock's hook"; then
   kubectl apply -f examples/ci-job/hook.yaml
   measure_build "CI job: Drydock's hook" drain

@@ -54,7 +54,7 @@ for line in "paused writes" "asked for a failover"; do
   leader=$(master) node=$(master_node)
   use_script "/echo \"$line\"/a echo 'stopped: $line'; exec sleep 600"
   start_writer
-  show kubectl drydock drain "$node"
+  show kubectl drydock drain "$node" --wait=false
   eventually 120 mentions "stopped: $line" kubectl logs -l app=redis-handover
   # The next Jobs fail at once, so that none of them ends the pause.
   use_script '1a exit 1'

@@ -78,7 +78,7 @@ no_rollout_is_left
 step "A cancellation withdraws a reboot that an inhibitor blocks"
 start_pod database n1
 kubectl create pdb database --selector run=database --min-available 1
-rollout start n1 --reboot --name kernel
+rollout start n1 --reboot --name kernel --unmanaged-pods=evict
 eventually 60 is_cordoned n1
 inhibit n1 APT block
 kubectl delete pdb database

@@ -47,6 +47,9 @@ prints "$second" cordoned_node
 prints "$pod" surged_pod
 is_running "$pod"
 
+step "The stored rollout goes on evicting pods without a controller once its template says so"
+show kubectl patch noderollout kernel --type merge -p '{"spec": {"template": {"unmanagedPods": "Evict", "emptyDirPods": "Evict"}}}'
+
 step "The surge and the rollout end, and each node was rebooted once"
 open_gates single
 eventually 480 prints 3 rollout_status kernel .counts.done

@@ -22,15 +22,22 @@ pub(super) fn validate(spec: &NodeMaintenanceSpec) -> ErrorList {
             DaemonSetPods::KNOWN,
         ));
     }
-    for (name, policy) in [
-        ("unmanagedPods", &spec.unmanaged_pods),
-        ("emptyDirPods", &spec.empty_dir_pods),
+    for (name, policy, supported) in [
+        (
+            "unmanagedPods",
+            &spec.unmanaged_pods,
+            PodPolicy::FOR_UNMANAGED_PODS,
+        ),
+        ("emptyDirPods", &spec.empty_dir_pods, PodPolicy::KNOWN),
     ] {
-        if let Some(PodPolicy::Other(other)) = policy {
+        if let Some(policy) = policy
+            .as_ref()
+            .filter(|policy| !supported.contains(&policy.as_str()))
+        {
             errors.push(FieldError::not_supported(
                 &path.child(name),
-                other.as_str(),
-                PodPolicy::KNOWN,
+                policy.as_str(),
+                supported,
             ));
         }
     }

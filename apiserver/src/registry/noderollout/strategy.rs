@@ -71,11 +71,12 @@ impl Strategy for NodeRolloutStrategy {
         restored::annotate_if_updated_by_velero(KIND.kind, new, old, context.now);
     }
 
-    fn validate_update(&self, new: &Value, old: &Value, _: &WriteContext) -> ErrorList {
+    fn validate_update(&self, new: &Value, old: &Value, context: &WriteContext) -> ErrorList {
         let errors = || {
             Ok(validation::validate_change(
                 &part(new, "spec")?,
                 &part(old, "spec")?,
+                context,
             ))
         };
         errors().unwrap_or_else(|errors: ErrorList| errors)

@@ -135,6 +135,14 @@ fn selector_template_action_and_continuous_are_immutable() {
         ),
         (json!({"template": {"reason": "a"}}), "spec.template"),
         (
+            json!({"template": {"unmanagedPods": "Evict", "emptyDirPods": "EvictDisposable", "busyPodTimeoutSeconds": 0}}),
+            "",
+        ),
+        (
+            json!({"template": {"unmanagedPods": "EvictDisposable", "busyPodTimeoutSeconds": -1}}),
+            "spec.template.unmanagedPods spec.template.busyPodTimeoutSeconds",
+        ),
+        (
             json!({"action": {"reboot": {}}, "continuous": true}),
             "spec.action spec.continuous",
         ),

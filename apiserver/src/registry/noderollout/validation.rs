@@ -9,7 +9,7 @@ use drydock_client::noderollout::{
 };
 use drydock_machinery::field_error::{ErrorList, FieldError, FieldPath};
 use drydock_machinery::names::{dns_label_errors, dns_subdomain_errors, label_key_errors};
-use drydock_machinery::rollout::{Gates, Windows, child_spec, max_unavailable};
+use drydock_machinery::rollout::{Gates, Windows, child_spec, immutable_options, max_unavailable};
 use serde_json::json;
 
 use super::trigger;
@@ -36,11 +36,15 @@ pub(super) fn validate(name: &str, spec: &NodeRolloutSpec, context: &WriteContex
 }
 
 /// Validates an update of the spec.
-pub(super) fn validate_change(new: &NodeRolloutSpec, old: &NodeRolloutSpec) -> ErrorList {
+pub(super) fn validate_change(
+    new: &NodeRolloutSpec,
+    old: &NodeRolloutSpec,
+    context: &WriteContext,
+) -> ErrorList {
     let immutable = |spec: &NodeRolloutSpec| {
         [
             ("nodeSelector", json!(spec.node_selector)),
-            ("template", json!(spec.template)),
+            ("template", json!(immutable_options(&spec.template))),
             ("action", json!(spec.action)),
             ("continuous", json!(spec.continuous.unwrap_or_default())),
         ]
@@ -50,6 +54,9 @@ pub(super) fn validate_change(new: &NodeRolloutSpec, old: &NodeRolloutSpec) -> E
         .filter(|(new, old)| new != old)
         .map(|((name, value), _)| FieldError::invalid(&field(name), value, "field is immutable"))
         .collect();
+    if errors.is_empty() && new.template != old.template {
+        errors.extend(maintenance_errors(new, context));
+    }
     errors.extend(mutable_errors(new, old));
     errors
 }

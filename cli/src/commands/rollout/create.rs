@@ -1,6 +1,5 @@
 //! Creates a NodeRollout with the plugin's defaults.
 
-use drydock_client::nodemaintenance::LoadBalancers;
 use drydock_client::noderollout::{Action, NodeRollout, NodeRolloutSpec, Until};
 use drydock_machinery::rollout::set_guards;
 use k8s_openapi::api::core::v1::Service;
@@ -8,7 +7,6 @@ use kube::api::{ListParams, ObjectMeta};
 use serde_json::{Value, json};
 
 use crate::api::{DryRun, Session};
-use crate::commands::maintenance::with_busy_pod_default;
 use crate::error::Error;
 use crate::terminal::note;
 
@@ -16,52 +14,19 @@ const FLAG: &str = "--exclude-from-load-balancers";
 
 /// Creates the rollout with strict field validation. An older server would otherwise drop the fields that it does not know, such
 /// as `spec.trigger`, and store a rollout that does not do what the user asked for.
-pub(super) async fn create(
-    session: &Session,
-    name: &str,
-    mut spec: NodeRolloutSpec,
-    default_busy_pod_timeout: Option<i32>,
-) -> Result<Value, Error> {
+pub(super) async fn create(session: &Session, name: &str, mut spec: NodeRolloutSpec) -> Result<Value, Error> {
     set_guards(&mut spec);
-    with_busy_pod_default(default_busy_pod_timeout, |seconds| {
-        let mut spec = spec.clone();
-        spec.template.busy_pod_timeout_seconds = spec.template.busy_pod_timeout_seconds.or(seconds);
-        with_load_balancers(session, name, spec)
-    })
-    .await
-}
-
-async fn with_load_balancers(
-    session: &Session,
-    name: &str,
-    mut spec: NodeRolloutSpec,
-) -> Result<Value, Error> {
     let is_default = spec.load_balancers.is_none() && reboots(&spec.action);
     spec.load_balancers.take_if(|options| !options.exclude);
     if !is_default || !has_load_balancers(session).await {
         return post(session, name, spec).await;
     }
-    let mut options = LoadBalancers::default();
-    options.exclude = true;
-    let excluding = NodeRolloutSpec {
-        load_balancers: Some(options),
-        ..spec.clone()
-    };
-    match post(session, name, excluding).await {
-        // The server is too old for `loadBalancers`. The user did not ask for that field, so create the rollout without it.
-        Err(Error::UnknownField(_)) => {
-            let created = post(session, name, spec).await?;
-            note(
-                "Warning: this cluster's Drydock is too old to take nodes out of load balancers before they reboot.",
-            );
-            Ok(created)
-        }
-        created => created.inspect(|_| {
-            note(&format!(
-                "Each node leaves external load balancers before it reboots. {FLAG}=false turns that off."
-            ));
-        }),
-    }
+    spec.load_balancers.get_or_insert_default().exclude = true;
+    let created = post(session, name, spec).await?;
+    note(&format!(
+        "Each node leaves external load balancers before it reboots. {FLAG}=false turns that off."
+    ));
+    Ok(created)
 }
 
 async fn post(session: &Session, name: &str, spec: NodeRolloutSpec) -> Result<Value, Error> {
@@ -94,8 +59,6 @@ async fn has_load_balancers(session: &Session) -> bool {
         match session.list::<Service>(None, &query).await {
             Ok(found) if found.is_empty() => {}
             Ok(_) => return true,
-            // Assume no load balancers: standalone mode (Drydock's server without a cluster) served no Services before 0.3.
-            Err(error) if error.is_not_found() => break,
             Err(error) => {
                 note(&format!(
                     "Warning: Services cannot be listed. If one has the type LoadBalancer or NodePort, repeat this command with {FLAG}: {error}"
@@ -156,7 +119,7 @@ mod tests {
             ),
             ("ClusterIP", json!({}), false),
         ] {
-            let created = create(&server(service_type, &[]), "r", spec(&changes), None)
+            let created = create(&server(service_type, &[]), "r", spec(&changes))
                 .await
                 .unwrap();
             assert_eq!(
@@ -168,18 +131,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_older_server_gets_no_rollout_without_a_field_that_was_asked_for() {
+    async fn no_rollout_is_created_without_a_field_that_the_server_does_not_know() {
         let old = server(
             "LoadBalancer",
             &["loadBalancers", "trigger", "busyPodTimeoutSeconds"],
         );
-        create(&old, "r", spec(&json!({})), Some(60)).await.unwrap();
         for changes in [
+            json!({}),
             json!({"trigger": {"expression": "node.x"}}),
             json!({"loadBalancers": {"exclude": true}}),
             json!({"template": {"busyPodTimeoutSeconds": 5}}),
         ] {
-            let error = create(&old, "r", spec(&changes), Some(60)).await.unwrap_err();
+            let error = create(&old, "r", spec(&changes)).await.unwrap_err();
             assert!(matches!(error, Error::UnknownField(_)), "{changes}: {error}");
         }
     }

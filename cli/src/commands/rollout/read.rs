@@ -9,7 +9,7 @@ use drydock_client::noderollout::NodeRollout;
 use drydock_drain::budgets::{PdbVerdict, verdict};
 use drydock_drain::pods::PodProfile;
 use drydock_drain::rollout::{LastPods, OwnNodes, PostponedNodes, is_stateful, waits_for_busy_pods};
-use drydock_drain::{pod_fields, preflight, trim};
+use drydock_drain::{pod_fields, preflight};
 use drydock_machinery::clock::Clock;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt as _;
@@ -66,15 +66,6 @@ pub(super) async fn own_nodes(session: &Session) -> OwnNodes {
 fn has_claim(pod: &Pod) -> bool {
     let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.any(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some())
-}
-
-/// Whether these nodes have a busy pod that no hook waits for. A drain without a busy pod timeout would interrupt such a pod.
-pub(super) async fn interrupts_busy_pods(session: &Session, nodes: &[Node], clock: &dyn Clock) -> bool {
-    let names: Vec<String> = nodes.iter().map(Node::name_any).collect();
-    let now = session.cluster_time(clock);
-    let busy = |pod: Pod| PodProfile::of(&pod).is_busy(now).then(|| trim::pod(&pod));
-    let pods = read::pods_on_as(session, &names, busy).await.unwrap_or_default();
-    !read::busy_pods_without_hook(session, &pods, now).await.is_empty()
 }
 
 /// The nodes with a pod whose PDB allows no disruption, unless a surge would unblock the pod. Reads pods only if such a PDB exists.

@@ -8,9 +8,9 @@
 use std::collections::BTreeSet;
 
 use drydock_client::noderollout::{Action, Gate, NodeRollout, NodeRolloutSpec, Timeouts};
-use drydock_drain::busy::NOT_WAITING;
+use drydock_drain::preflight::ClusterFacts;
 use drydock_machinery::clock::Clock;
-use drydock_machinery::rollout::{Gates, child_spec};
+use drydock_machinery::rollout::{Gates, child_spec, immutable_options, mutable_options};
 use k8s_openapi::api::core::v1::Node;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
@@ -19,14 +19,14 @@ use super::change::update;
 use super::create::create;
 use super::exec::ExecRunner;
 use super::follow::{RolloutGoal, follow};
-use super::read::{interrupts_busy_pods, own_nodes, postponed};
+use super::read::{own_nodes, postponed};
 use super::{gates, job, waits};
 use crate::api::{DryRun, Session, merged, optional, typed};
 use crate::args::{Format, StartFlags};
 use crate::commands::drain::custom_entries;
 use crate::commands::interrupt::interruptible;
 use crate::commands::maintenance::{hashed_name, until};
-use crate::commands::{check, losses, read};
+use crate::commands::{check, protected, read};
 use crate::error::Error;
 use crate::output::{print, print_as};
 use crate::rollout::preview::Preview;
@@ -38,8 +38,8 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
     let (name, given, output) = (name(flags)?, flags.given()?, flags.nodes.output);
     Gates::compile(&given.gates).map_err(|errors| Error::Usage(errors.to_string()))?;
     let nodes = read::nodes(session, &flags.nodes).await?;
-    let facts = Box::pin(check::before_rollout(session, &nodes, &given, flags, clock)).await;
-    let (object, done) = start(session, flags, &name, &given, &nodes).await?;
+    let facts = Box::pin(check::before_rollout(session, &nodes, &given, clock)).await;
+    let (object, done) = start(session, flags, &name, &given, &nodes, facts.as_ref()).await?;
     let rollout: NodeRollout = typed(&object)?;
     let is_text = !print_as(output, &object)?;
     if is_text {
@@ -59,12 +59,6 @@ pub(super) async fn run(session: &Session, flags: &StartFlags, clock: &dyn Clock
         for warning in Box::pin(job::warnings(session, job, &members)).await {
             note(&printable(&warning));
         }
-    }
-    if !flags.timeout.is_zero()
-        && rollout.spec.template.busy_pod_timeout_seconds.is_none()
-        && Box::pin(interrupts_busy_pods(session, &nodes, clock)).await
-    {
-        note(&format!("Warning: {NOT_WAITING}"));
     }
     let progress = RolloutProgress::of(&rollout);
     if matches!(progress.state, RolloutState::Stopped | RolloutState::Paused) {
@@ -122,6 +116,7 @@ async fn start(
     name: &str,
     given: &NodeRolloutSpec,
     nodes: &[Node],
+    facts: Option<&ClusterFacts>,
 ) -> Result<(Value, &'static str), Error> {
     let found: Option<NodeRollout> = session.find(None, name).await?;
     // The default breaker is added only when the rollout first gets a trigger, so a repeated command does not restore a removed
@@ -162,19 +157,13 @@ async fn start(
         }
         old => {
             check_min_ready(&spec)?;
-            let mut names: Vec<String> = nodes.iter().map(Node::name_any).collect();
-            names.retain(|name| !spec.skipped_nodes.contains(name));
-            let drain = child_spec(&spec.template, "");
-            losses::pause(session, &names, &drain, &typed(&spec.template)?).await?;
+            facts.map_or(Ok(()), protected::refuse)?;
             let mut done = "created";
             if let Some(old) = &old {
                 remove(session, old).await?;
                 done = "created, replacing a completed rollout";
             }
-            (
-                Box::pin(create(session, name, spec, flags.default_busy_pod_timeout())).await?,
-                done,
-            )
+            (Box::pin(create(session, name, spec)).await?, done)
         }
     })
 }
@@ -252,6 +241,10 @@ fn changes(
         fields.retain(|field, _| {
             !["nodeSelector", "template", "action", "continuous"].contains(&field.as_str())
         });
+        let options = mutable_options(&given.template);
+        if !options.is_empty() {
+            fields.insert("template".to_owned(), options.into());
+        }
         if removes_breaker {
             fields.insert("breaker".to_owned(), Value::Null);
         }
@@ -264,7 +257,10 @@ fn changes(
 fn difference(found: &NodeRolloutSpec, given: &NodeRolloutSpec) -> Result<Option<String>, Error> {
     let reboots = |action: &Action| action.job.iter().any(|job| job.expect_reboot == Some(true));
     let template = typed(merged(&json!(found.template), &json!(given.template))?)?;
-    let (mut old, mut new) = (child_spec(&found.template, ""), child_spec(&template, ""));
+    let (mut old, mut new) = (
+        child_spec(&immutable_options(&found.template), ""),
+        child_spec(&immutable_options(&template), ""),
+    );
     let is_same_plan = custom_entries(&old) == custom_entries(&new);
     old.drain_plan.clear();
     new.drain_plan.clear();
@@ -328,12 +324,17 @@ mod tests {
                 json!({"timeouts": {}, "maxFailed": 1, "gates": [gate("c", "Before"), gate("b", "After")], "skippedNodes": ["x", "y"]})
             )
         );
+        let options = json!({"unmanagedPods": "Evict", "emptyDirPods": "Block", "busyPodTimeoutSeconds": 0});
+        assert_eq!(
+            check(json!({"template": options})),
+            Ok(json!({"timeouts": {}, "template": options}))
+        );
         for (given, cause) in [
             (json!({"nodeSelector": {}}), "a different node selector"),
             (json!({"action": {"reboot": null}}), "a different action (reboot)"),
             (json!({"continuous": true}), "--continuous"),
             (json!({"minReadySeconds": 1800}), "raise --return-timeout"),
-            (json!({"template": {"emptyDirPods": "Block"}}), "drain options"),
+            (json!({"template": {"daemonSetPods": "Drain"}}), "drain options"),
             (
                 json!({"template": {"drainPlan": [{"podType": "Default", "podPriority": 5}]}}),
                 "drain options",

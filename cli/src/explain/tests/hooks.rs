@@ -69,8 +69,9 @@ fn a_busy_pod_shows_the_end_of_the_wait_also_without_its_blocker() {
     let mut scene = Scene::new(Some(busy), None);
     let stages = json!([{"name": "Drain", "startTimestamp": "2026-01-01T00:00:00Z"}]);
     scene.maintenances[0].status = typed(json!({"stageStatuses": stages}));
+    scene.maintenances[0].spec.busy_pod_timeout_seconds = Some(0);
     scene.says("does not block this eviction", "BusyPod");
-    scene.maintenances[0].spec.busy_pod_timeout_seconds = Some(2700);
+    scene.maintenances[0].spec.busy_pod_timeout_seconds = None;
     scene.says("waits until 2026-01-01T00:45:00Z", "does not block this eviction");
     scene.says("requested in 35m", "Nothing");
     let waits =

@@ -412,7 +412,7 @@ type LoadBalancers struct {
 }
 
 type MaintenanceTemplate struct {
-	// The longest wait, in seconds, for a job that is marked do-not-disrupt, as in a NodeMaintenance. This wait does not count against timeouts.drainSeconds.
+	// The longest wait, in seconds, for a job that is marked do-not-disrupt, as in a NodeMaintenance. This wait does not count against timeouts.drainSeconds. Defaults to 2700, which is 45 minutes.
 	BusyPodTimeoutSeconds *int32 `json:"busyPodTimeoutSeconds,omitempty"`
 	// If true, uncordoning a node completes its maintenance. Allowed only if action.external.until is Completed.
 	CompleteOnUncordon *bool `json:"completeOnUncordon,omitempty"`
@@ -421,7 +421,7 @@ type MaintenanceTemplate struct {
 	// The order in which pods are evicted, as in a NodeMaintenance.
 	// +listType=atomic
 	DrainPlan []DrainPlanEntry `json:"drainPlan,omitempty"`
-	// Whether pods with an emptyDir volume are evicted (Evict, the default) or block the drain (Block), as in a NodeMaintenance.
+	// What happens to pods with an emptyDir volume, as in a NodeMaintenance: EvictDisposable (the default), Block or Evict.
 	EmptyDirPods string `json:"emptyDirPods,omitempty"`
 	// If nothing but PodDisruptionBudgets has blocked an entry of the drain plan for this many seconds, the next entry starts early, as in a NodeMaintenance. Defaults to 30.
 	EntryTimeoutSeconds *int32 `json:"entryTimeoutSeconds,omitempty"`
@@ -433,7 +433,7 @@ type MaintenanceTemplate struct {
 	PodSelector *metav1.LabelSelector `json:"podSelector,omitempty"`
 	// A human readable reason. Shown in events and messages.
 	Reason string `json:"reason,omitempty"`
-	// Whether pods without a controller are evicted (Evict, the default) or block the drain (Block), as in a NodeMaintenance.
+	// Whether pods without a controller block the drain (Block, the default) or are evicted (Evict), as in a NodeMaintenance.
 	UnmanagedPods string `json:"unmanagedPods,omitempty"`
 	// The longest wait, in seconds, for the volumes of evicted pods to detach. Defaults to 300.
 	VolumeDetachTimeoutSeconds *int32 `json:"volumeDetachTimeoutSeconds,omitempty"`
@@ -466,7 +466,7 @@ type NodeMaintenanceList struct {
 }
 
 type NodeMaintenanceSpec struct {
-	// The longest wait, in seconds, for a busy pod to finish before it is evicted. A busy pod is one that can finish, such as a Job's, and has a do-not-evict mark, such as karpenter.sh/do-not-disrupt. If unset, the drain does not wait for busy pods.
+	// The longest wait, in seconds, for a busy pod to finish before it is evicted. A busy pod is one that can finish, such as a Job's, and has a do-not-evict mark, such as karpenter.sh/do-not-disrupt. Defaults to 2700, which is 45 minutes. With 0, the drain does not wait for busy pods.
 	BusyPodTimeoutSeconds *int32 `json:"busyPodTimeoutSeconds,omitempty"`
 	// If true, uncordoning the node completes the maintenance. Otherwise Drydock cordons the node again. Only for a maintenance of one node.
 	CompleteOnUncordon *bool `json:"completeOnUncordon,omitempty"`
@@ -475,7 +475,7 @@ type NodeMaintenanceSpec struct {
 	// The steps of the drain, which set the order in which pods are evicted. When the maintenance is created, the server adds default entries and sorts the plan. Immutable.
 	// +listType=atomic
 	DrainPlan []DrainPlanEntry `json:"drainPlan,omitempty"`
-	// What happens to running pods that have an emptyDir volume: Evict (the default) or Block. With Block, such a pod stays on the node and blocks the drain, unless the pod has an interceptor of its own.
+	// What happens to running pods that have an emptyDir volume: EvictDisposable (the default), Block or Evict. With EvictDisposable, a pod is evicted only if its emptyDir volumes are in memory, are mounted read-only, or have the name or path of a cache. A pod that is not evicted blocks its node's drain, as with unmanagedPods. A DaemonSet pod keeps running instead.
 	EmptyDirPods string `json:"emptyDirPods,omitempty"`
 	// If nothing but PodDisruptionBudgets has blocked an entry of the drain plan for this many seconds, the next entry starts early. Applies only to entries with the podType Default.
 	EntryTimeoutSeconds *int32 `json:"entryTimeoutSeconds,omitempty"`
@@ -495,7 +495,7 @@ type NodeMaintenanceSpec struct {
 	Stage string `json:"stage,omitempty"`
 	// Deletes the maintenance this many seconds after it is completed. If unset, the maintenance is kept.
 	TTLSecondsAfterComplete *int32 `json:"ttlSecondsAfterComplete,omitempty"`
-	// What happens to running pods that have no controller: Evict (the default) or Block. With Block, such a pod stays on the node and blocks the drain, unless the pod has an interceptor of its own.
+	// What happens to running pods that have no controller: Block (the default) or Evict. With Block, no eviction starts on a node while it has such a pod. The pod's owner lifts the block with an EvictionHook that has an action, or with an interceptor that the pod names or whose EvictionInterceptor has a podSelector.
 	UnmanagedPods string `json:"unmanagedPods,omitempty"`
 	// The longest wait, in seconds, for the volumes of evicted pods to detach before the condition Drained becomes True. If unset, the drain does not wait for volumes.
 	VolumeDetachTimeoutSeconds *int32 `json:"volumeDetachTimeoutSeconds,omitempty"`
@@ -581,7 +581,7 @@ type NodeRolloutSpec struct {
 	// The names of pending or failed nodes that the rollout is to leave as they are. A skipped node counts neither as failed nor as unavailable.
 	// +listType=set
 	SkippedNodes []string `json:"skippedNodes,omitempty"`
-	// The options of each node's NodeMaintenance. Immutable.
+	// The options of each node's NodeMaintenance. Only unmanagedPods, emptyDirPods and busyPodTimeoutSeconds may change. A change also applies to the nodes that are being drained.
 	Template *MaintenanceTemplate `json:"template,omitempty"`
 	// How long each phase may take before the rollout marks the node as failed.
 	Timeouts *Timeouts `json:"timeouts,omitempty"`

@@ -2,14 +2,15 @@
 //!
 //! Matching an EvictionInterceptor ("rule") or an EvictionHook ("hook") may need the full pod from kube-apiserver, and the
 //! planner is pure. So the lookups run between observing and planning in each *round* (one reconciliation), and their answers are
-//! cached for a while. An *application's interceptor* is a hook, or an interceptor that is not built into drydock-controller.
+//! cached for a while.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drydock_drain::plan::{PodTreatment, after};
-use drydock_drain::pods::is_application_interceptor;
+use drydock_client::evictionhook::hook_name;
+use drydock_drain::interceptors::lifts_protection;
+use drydock_drain::plan::{after, protectors};
 use drydock_drain::wait_hooks;
 use drydock_machinery::names::AllowedNames;
 use futures_util::{StreamExt, stream};
@@ -22,7 +23,9 @@ use crate::cache::hooks::intercepts;
 use crate::cache::pod::Pod;
 use crate::cache::pod::complete_pods;
 use crate::controllers::evictioninterceptor::rules::InterceptorRuleCache;
-use crate::controllers::evictionrequest::interceptors::{InterceptorOrder, InterceptorOrderer, OrderError};
+use crate::controllers::evictionrequest::interceptors::{
+    InterceptorOrder, InterceptorOrderer, OrderError, is_named,
+};
 use crate::registry::Registry;
 use crate::runtime::api::call;
 use crate::runtime::sync::lock;
@@ -40,9 +43,9 @@ const TIME_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Question {
-    /// Whether the pod has an application's interceptor. Such an interceptor lifts a maintenance's `unmanagedPods: Block` and
-    /// `emptyDirPods: Block`, so this is asked only if one of those options would forbid the eviction.
-    ApplicationInterceptor,
+    /// Whether one of the pod's interceptors [lifts its protection](lifts_protection). Asked only if a maintenance's
+    /// `unmanagedPods` or `emptyDirPods` would forbid the eviction.
+    LiftsProtection,
     /// Whether the pod has more interceptors than an EvictionRequest can list. Asked only if the pod's request was canceled, and
     /// is itself a replacement of an earlier request.
     TooManyInterceptors,
@@ -125,7 +128,7 @@ impl InterceptorLookups {
                 && let Some(pod) = state.pods.get_mut(query.index)
             {
                 match query.question {
-                    Question::ApplicationInterceptor => pod.has_application_interceptor = true,
+                    Question::LiftsProtection => pod.is_protection_lifted = true,
                     Question::TooManyInterceptors => pod.has_too_many_interceptors = true,
                     Question::WaitHook => pod.busy = None,
                 }
@@ -148,7 +151,7 @@ impl InterceptorLookups {
             // For a member of a `PodGroup`, consider every drain: the drain of another member's node may evict it.
             let drains = of_node.chain(pod.group.iter().flat_map(|_| draining()));
             for question in [
-                Question::ApplicationInterceptor,
+                Question::LiftsProtection,
                 Question::TooManyInterceptors,
                 Question::WaitHook,
             ] {
@@ -179,13 +182,7 @@ impl InterceptorLookups {
     async fn ask(&self, query: Query, now: Timestamp) {
         let pod = &query.pod;
         let found = match query.question {
-            Question::ApplicationInterceptor => match self.order(pod).await {
-                Some(Ok(order)) => Some(order.names.iter().any(|name| is_application_interceptor(name))),
-                // Built-in interceptors alone never exceed the limit, so the pod has an application's interceptor.
-                Some(Err(OrderError::TooMany(_))) => Some(true),
-                Some(Err(OrderError::Unknown(_) | OrderError::Unreadable(_) | OrderError::UnlistedOwner))
-                | None => None,
-            },
+            Question::LiftsProtection => self.is_protection_lifted(pod).await,
             Question::TooManyInterceptors => {
                 let order = self.order(pod).await;
                 order.map(|order| matches!(order, Err(OrderError::TooMany(_))))
@@ -201,6 +198,30 @@ impl InterceptorLookups {
             is_yes,
         };
         answers.insert(query.key(), answer);
+    }
+
+    /// `None` if the pod's interceptors are unknown.
+    async fn is_protection_lifted(&self, pod: &Pod) -> Option<bool> {
+        let names = match self.order(pod).await? {
+            Ok(order) => order.names,
+            // The pod's request would be canceled, or would skip the interceptors.
+            Err(OrderError::TooMany(_)) => return Some(false),
+            Err(OrderError::Unknown(_) | OrderError::Unreadable(_) | OrderError::UnlistedOwner) => {
+                return None;
+            }
+        };
+        let stores = &self.context.stores;
+        if !stores.hooks.is_synced() && names.iter().any(|name| hook_name(name).is_some()) {
+            return None;
+        }
+        let (rules, hooks) = (
+            stores.interceptors.all(),
+            stores.hooks.in_namespace(pod.namespace()),
+        );
+        Some(names.iter().any(|name| {
+            let (rules, hooks) = (rules.iter().map(|rule| &**rule), hooks.iter().map(|hook| &**hook));
+            lifts_protection(name, is_named(pod, name), rules, hooks)
+        }))
     }
 
     /// The order of the pod's interceptors; `None` if a read has failed.
@@ -246,14 +267,15 @@ impl Question {
     /// Whether the answer can change what this drain does with the pod.
     fn matters(self, state: &ClusterState, drain: &Maintenance, pod: &PodFacts) -> bool {
         match self {
-            Self::ApplicationInterceptor => {
-                matches!(drain.rules.treat(&pod.profile()), PodTreatment::Block(..))
+            Self::LiftsProtection => {
+                let profile = pod.profile();
+                protectors(&profile, [(&*drain.rules, ())].into_iter()).count() > 0
             }
             Self::TooManyInterceptors => {
                 let request = state.requests.get(&pod.uid);
                 request.is_some_and(|request| request.state == RequestState::Canceled && request.replaced > 0)
             }
-            Self::WaitHook => pod.busy.is_some() && drain.rules.spec.busy_pod_timeout_seconds > Some(0),
+            Self::WaitHook => pod.busy.is_some() && drain.rules.waits_for_busy_pods(),
         }
     }
 }

@@ -291,7 +291,9 @@ pub fn drain_reason_on(stores: &Stores, node: &Node, pod: &Pod) -> Option<String
         })
         .collect();
     let properties = observe::pod_properties(pod);
-    let profile = properties.profile();
+    let mut profile = properties.profile();
+    // Whether the pod is protected was decided before its eviction was requested. A new pod has no data yet.
+    profile.is_protection_lifted = true;
     targeted_from(
         &profile,
         &entries(&record.targets),

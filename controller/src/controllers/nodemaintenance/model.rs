@@ -16,6 +16,7 @@ use drydock_client::nodemaintenance::{DRAINED, NodeMaintenance, NodeMaintenanceS
 use drydock_client::noderollout::UID_LABEL;
 use drydock_drain::agent::Agent;
 use drydock_drain::busy::DoNotEvict;
+use drydock_drain::local_data::VolumeContent;
 use drydock_drain::maintenance_nodes::bound_uid;
 use drydock_drain::plan::DrainRules;
 use drydock_drain::pods::{CordonBypass, PodProfile};
@@ -314,13 +315,13 @@ pub struct PodProperties {
     pub deployment: Option<String>,
     /// Its `deletionTimestamp`.
     pub deleted: Option<Timestamp>,
-    /// Whether it has an emptyDir volume.
-    pub has_empty_dir: bool,
+    /// The most valuable content of its emptyDir volumes; `None` if it has none.
+    pub empty_dir: Option<VolumeContent>,
     /// Whether it uses a PVC, including that of an ephemeral volume.
     pub has_pvcs: bool,
-    /// Whether it has a hook, or an interceptor that is not built into drydock-controller. Looked up only if a maintenance's
+    /// Whether it has a hook or an interceptor that lifts its protection. Looked up only if a maintenance's
     /// `unmanagedPods` or `emptyDirPods` would otherwise forbid the pod's eviction.
-    pub has_application_interceptor: bool,
+    pub is_protection_lifted: bool,
     /// Whether it has more interceptors than a request can list. Looked up only if the pod's request was canceled, and is itself
     /// a replacement of an earlier request.
     pub has_too_many_interceptors: bool,
@@ -358,8 +359,8 @@ impl PodProperties {
             is_tolerant_daemon_set_pod: self.is_tolerant_daemon_set_pod,
             has_opted_in: self.has_opted_in,
             has_controller: self.controller.is_some(),
-            has_empty_dir: self.has_empty_dir,
-            has_application_interceptor: self.has_application_interceptor,
+            empty_dir: self.empty_dir,
+            is_protection_lifted: self.is_protection_lifted,
             is_of_job: self.controller.as_ref().is_some_and(|one| one.kind == "Job"),
             busy: self.busy,
         }

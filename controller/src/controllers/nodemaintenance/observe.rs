@@ -13,7 +13,7 @@ use std::time::Duration;
 use drydock_client::evictionrequest::EvictionRequest;
 use drydock_client::nodemaintenance::{COMPLETION_FINALIZER, NodeMaintenance, RESTORED_ANNOTATION, Stage};
 use drydock_drain::maintenance_nodes::{MaintenanceNodes, start_time};
-use drydock_drain::plan::DrainRules;
+use drydock_drain::plan::{DrainRules, is_shutdown};
 use drydock_drain::{pods, surge};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -36,7 +36,7 @@ use super::skipped_nodes::skip_nodes;
 use super::successor::RecordedEviction;
 use super::volumes::VolumeCache;
 use crate::cache::node_state::OutdatedMetadata;
-use crate::cache::pod::{Pod, Volume};
+use crate::cache::pod::Pod;
 use crate::cache::pod_groups::PodGroups;
 use crate::cache::stores::Stores;
 use crate::runtime::sync::lock;
@@ -434,7 +434,9 @@ impl Cache {
             let uid = object.metadata.uid.clone().unwrap_or_default();
             let known = before
                 .remove(&uid)
-                .filter(|known| known.generation == object.metadata.generation);
+                .filter(|known| known.generation == object.metadata.generation)
+                // An annotation changes without the generation.
+                .filter(|known| known.spec.rules.is_shutdown == is_shutdown(object));
             let changed = relabeled.filter(|_| known.is_some());
             let mut cached = known.unwrap_or_else(|| CachedMaintenance {
                 generation: object.metadata.generation,
@@ -483,7 +485,7 @@ impl CompiledSpec {
     fn of(object: &NodeMaintenance, has_gate: bool) -> Self {
         Self {
             selection: MaintenanceNodes::of(object),
-            rules: Arc::new(DrainRules::of_stored(object.spec.clone()).with_gate(has_gate)),
+            rules: Arc::new(DrainRules::of_maintenance(object).with_gate(has_gate)),
         }
     }
 }
@@ -564,9 +566,9 @@ pub fn pod_properties(pod: &Pod) -> PodProperties {
         deployment: pods::workload(&pod.metadata)
             .and_then(|(kind, name)| (kind == "Deployment").then(|| name.to_owned())),
         deleted: pod.metadata.deletion_timestamp.as_ref().map(|time| time.0),
-        has_empty_dir: pod.spec.volumes.contains(&Volume::EmptyDir),
+        empty_dir: pod.spec.empty_dir,
         has_pvcs: pod.claims().next().is_some(),
-        has_application_interceptor: false,
+        is_protection_lifted: false,
         has_too_many_interceptors: false,
         group: group_of(pod),
         busy: pod.busy(),

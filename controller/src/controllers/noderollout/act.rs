@@ -162,7 +162,9 @@ async fn write(context: &Context, rollout: &NodeRollout, write: &Write) -> Resul
             };
             api::delete(&maintenances, name, same).await
         }
-        Write::Reboot { name, patch } => merge_patch(&maintenances, name, patch).await.map(drop),
+        Write::Reboot { name, patch } | Write::ChangeOptions { name, patch } => {
+            merge_patch(&maintenances, name, patch).await.map(drop)
+        }
         Write::CreateJob(job) => {
             let namespace = job.metadata.namespace.as_deref().unwrap_or_default();
             let jobs: Api<Job> = Api::namespaced(clients.host.clone(), namespace);

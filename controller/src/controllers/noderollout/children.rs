@@ -18,6 +18,7 @@ use k8s_openapi::api::core::v1::Toleration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::{Resource, ResourceExt};
 
+use super::template;
 use crate::controllers::jobs;
 
 /// The UID of an object.
@@ -88,7 +89,12 @@ pub fn maintenance(rollout: &NodeRollout, entry: &RolloutNode) -> NodeMaintenanc
         metadata: ObjectMeta {
             name: Some(entry.maintenance.clone()),
             labels: Some(labels(rollout)),
-            annotations: Some(job.into_iter().chain(member).collect()),
+            annotations: Some(
+                job.into_iter()
+                    .chain(member)
+                    .chain(template::annotation(rollout))
+                    .collect(),
+            ),
             ..ObjectMeta::default()
         },
         spec,

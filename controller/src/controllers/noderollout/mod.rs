@@ -19,6 +19,7 @@ pub mod plan;
 mod read;
 pub mod register;
 pub mod surges;
+mod template;
 pub mod workloads;
 
 use std::collections::HashMap;

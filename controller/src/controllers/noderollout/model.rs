@@ -327,6 +327,13 @@ pub enum Write {
         /// The merge patch.
         patch: Value,
     },
+    /// Copies changes of the rollout's template to a maintenance.
+    ChangeOptions {
+        /// The name of the maintenance.
+        name: String,
+        /// The merge patch.
+        patch: Value,
+    },
     /// Creates a Job.
     CreateJob(Box<Job>),
     /// Deletes a Job with its pods.

@@ -91,6 +91,9 @@ fn each_node_is_drained_alone_and_a_surge_saves_a_single_replica() {
         .ends("Blocks Blocks");
     single
         .with("pods.0.metadata.ownerReferences", json!([]))
+        .ends("Down Blocks")
+        .ends_as(&super::upgraders::chart_defaults(), "Down Down")
+        .with("spec.unmanagedPods", "Evict")
         .ends("Down Down");
     assert!(single.owned_by("Job").ends("Down Down").mentions("unsaved work"));
     single.owned_by("DaemonSet").ends("");

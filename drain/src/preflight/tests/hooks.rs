@@ -21,9 +21,10 @@ fn a_busy_pod_is_waited_for_or_the_flag_is_named() {
         .with("pods.0.spec.restartPolicy", "Never")
         .with("pods.0.status.startTime", PAST)
         .with("pods.0.metadata.annotations", json!({DO_NOT_DISRUPT: "true"}));
-    busy.finds("?BusyPod ?Job Annotated").says("--busy-pod-timeout");
-    busy.with("spec.busyPodTimeoutSeconds", 0).finds("?Job Annotated");
-    let waiting = busy.with("spec.busyPodTimeoutSeconds", 2700);
+    busy.with("spec.busyPodTimeoutSeconds", 0)
+        .finds("?BusyPod ?Job Annotated")
+        .says("--busy-pod-timeout");
+    let waiting = busy.clone();
     waiting
         .finds("?BusyPod")
         .says("up to 45m for it to finish, until 2026-01-01T01:45:00Z");
@@ -522,6 +523,7 @@ fn finishing(kind: &str) -> Scene {
         .owned_by(kind)
         .with("pods.0.spec.restartPolicy", "Never")
         .with("spec.busyPodTimeoutSeconds", 600)
+        .with("spec.unmanagedPods", "Evict")
 }
 
 #[test]

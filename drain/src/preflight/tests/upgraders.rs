@@ -27,7 +27,7 @@ fn bridged(left_out: &[&str], deadline: DeadlineSetting) -> UpgradeScenario {
     }
 }
 
-fn chart_defaults() -> UpgradeScenario {
+pub(super) fn chart_defaults() -> UpgradeScenario {
     bridged(&[], DeadlineSetting::Auto)
 }
 
@@ -192,7 +192,7 @@ fn karpenter_never_replaces_the_node_of_a_server_that_asks_not_to_be_disrupted()
 fn work_that_is_killed_counts_and_work_that_is_waited_for_does_not() {
     let task = upgraded("a")
         .with("pods.0.spec.restartPolicy", "Never")
-        .with("spec.busyPodTimeoutSeconds", 2700);
+        .with("spec.unmanagedPods", "Evict");
     let workflow =
         json!([{"apiVersion": "argoproj.io/v1alpha1", "kind": "Workflow", "name": "w", "controller": true}]);
     let hook = json!([{"metadata": {"name": "h", "namespace": "shop"}, "spec": {"podSelector": {}, "wait": {}, "timeoutSeconds": 60}}]);

@@ -57,7 +57,18 @@ pub(super) async fn measure(
         Ok((out, err))
     };
 
-    let (_, summary) = run(&["drain", NODE, "--name=large"], 0).await?;
+    let (_, summary) = run(
+        &[
+            "drain",
+            NODE,
+            "--name=large",
+            "--wait=false",
+            "--unmanaged-pods=evict",
+            "--emptydir-pods=evict",
+        ],
+        0,
+    )
+    .await?;
     let warnings: Vec<_> = summary
         .lines()
         .filter(|line| line.starts_with("Warning") && !line.contains("free resources"))

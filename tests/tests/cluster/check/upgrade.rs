@@ -21,8 +21,8 @@ use crate::fixture::{
 };
 use crate::plugin::Plugin;
 
-/// No pod of a scene ever finishes, so the length of this wait changes no outcome.
-const BUSY_WAIT: &str = "--busy-pod-timeout 1s";
+/// `check` assumes a drainer that evicts every pod. No pod of a scene ever finishes, so the length of the wait changes no outcome.
+const OPTIONS: &str = "--unmanaged-pods=evict --emptydir-pods=evict --busy-pod-timeout 1s";
 
 /// The worst is the greatest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,7 +82,7 @@ impl Upgrade<'_> {
                 Drainer::Kubectl => {
                     format!("drain {node} --ignore-daemonsets --delete-emptydir-data --force")
                 }
-                Drainer::Drydock => format!("drydock drain {node} {BUSY_WAIT}"),
+                Drainer::Drydock => format!("drydock drain {node} {OPTIONS}"),
             };
             let mut command = plugin.kubectl_command(&line);
             let mut drain = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
@@ -118,7 +118,7 @@ impl Upgrade<'_> {
         let rollout = scope.path("NodeRollout", &scope.name);
         plugin
             .ok(&format!(
-                "rollout start -l {POOL}={0} --name {0} {BUSY_WAIT}",
+                "rollout start -l {POOL}={0} --name {0} {OPTIONS}",
                 scope.name
             ))
             .await?;

@@ -7,7 +7,9 @@ use drydock_tests::{manual, skip};
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::fixture::{Cluster, built, is_cordoned, is_true, node, path_of, pod, succeeds};
+use crate::fixture::{
+    Build as _, Cluster, built, is_cordoned, is_true, node, object, path_of, pod, succeeds,
+};
 
 const PAGE: &str = "docs/integrations/tools.md";
 const PROVIDER: &str = r#"
@@ -58,7 +60,8 @@ async fn the_recipes_converge_and_a_maintenance_is_changed_in_place() -> Result<
     let scope = cluster.scope("terraform").await?;
     let own = scope.name.as_str();
     let node = path_of(&scope.add_node(node(own)).await?);
-    scope.run(pod("web")).await?;
+    let owner = scope.create(object("ConfigMap", "web")).await?;
+    scope.run(pod("web").owned_by(&owner)).await?;
     let plugins = format!("-plugin-dir={}", programs.with_file_name("plugins").display());
     let tofu = Tofu {
         programs,

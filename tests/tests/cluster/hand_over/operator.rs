@@ -108,7 +108,7 @@ impl<'a> Operator<'a> {
     async fn disrupt(&self) -> Result<()> {
         let (trial, scope, targets) = (self.trial, &self.trial.scope, self.trial.targets());
         let targets: Vec<&str> = targets.iter().map(String::as_str).collect();
-        let options = json!({"busyPodTimeoutSeconds": BUSY_SECONDS});
+        let options = json!({"busyPodTimeoutSeconds": BUSY_SECONDS, "unmanagedPods": "Evict"});
         match trial.scene.disruption {
             Disruption::Drain => {
                 trial

@@ -36,7 +36,7 @@ async fn the_plugin_shows_a_hook_its_slot_and_the_log_of_its_failed_job() -> Res
     app.becomes(&hook, "Accepted").await?;
     plugin.prints("preflight shown-a", 0, "HookWithoutBudget").await?;
 
-    plugin.ok("drain shown-a").await?;
+    plugin.ok("drain shown-a --wait=false").await?;
     let mut runner = app.runner().await?;
     let slot = app.get(&hook).await?["status"]["slots"][0].take();
     let holder = text(&slot["pod"])?;

@@ -108,7 +108,9 @@ async fn check(cluster: &Cluster, plugin: &Plugin, (case, words, cure): (&str, &
     let scope = start(cluster, name, &objects(case, name)).await?;
     let drain = scope.path("NodeMaintenance", name);
     plugin
-        .ok(&format!("drain {name} --name {name} --unmanaged-pods=block"))
+        .ok(&format!(
+            "drain {name} --name {name} --unmanaged-pods=block --wait=false"
+        ))
         .await?;
     let text = advice(plugin, name, words, cure).await?;
     if case == "surge" {

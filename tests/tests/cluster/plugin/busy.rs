@@ -25,7 +25,7 @@ async fn finish(scope: &Scope, pod: &str) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_drain_waits_for_busy_pods_unless_it_has_a_timeout() -> Result<()> {
+async fn a_drain_waits_for_busy_pods_whatever_its_timeout() -> Result<()> {
     let cluster = Cluster::shared().await?;
     let (plugin, scope) = (Plugin::new(&cluster).await?, cluster.scope("busy").await?);
     scope.add_node(node("busy")).await?;
@@ -33,15 +33,19 @@ async fn a_drain_waits_for_busy_pods_unless_it_has_a_timeout() -> Result<()> {
     let unmarked = run_busy(&scope, "unmarked", "busy").await?;
     let endless = path_of(&scope.run(pod("endless").annotation(MARK, "true")).await?);
     plugin
-        .prints("preflight busy -o wide", 0, "waits up to 45m")
+        .prints(
+            "preflight busy -o wide --unmanaged-pods=evict",
+            0,
+            "waits up to 45m",
+        )
         .await?;
-    for flags in ["--wait --timeout 1h", "--force"] {
-        plugin
-            .prints(&format!("drain busy --dry-run {flags}"), 0, "--busy-pod-timeout")
-            .await?;
-    }
+    plugin
+        .prints("drain busy --dry-run --force", 0, "--busy-pod-timeout")
+        .await?;
 
-    plugin.ok("drain busy").await?;
+    plugin
+        .ends("drain busy --unmanaged-pods=evict --timeout 1s", 6)
+        .await?;
     scope.gone(&endless).await?;
     let maintenance = scope.path("NodeMaintenance", "drain-busy");
     let waits_for = |it: &Value| texts(&it["status"]["blockers"], "/pod") == ["ci", "unmarked"];
@@ -76,7 +80,8 @@ async fn a_rollout_takes_a_busy_node_last_and_waits_beyond_its_drain_timeout() -
         scope.add_node(node(name)).await?;
     }
     let busy = run_busy(&scope, "ci", "later-0").await?;
-    let start = "rollout start --name later -l pool=later --until drained --drain-timeout 8s";
+    let start =
+        "rollout start --name later -l pool=later --until drained --drain-timeout 8s --unmanaged-pods=evict";
     let order = plugin.ok(&format!("{start} --dry-run")).await?;
     let last = order
         .lines()

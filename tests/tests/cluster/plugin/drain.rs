@@ -66,9 +66,17 @@ async fn options_protect_pods_until_they_are_changed(cluster: &Cluster, plugin: 
         plugin,
         &pool,
         &[
-            ("drain @-0 --dry-run", 0, "@/bare"),
-            ("drain @-0 --dry-run=server", 0, "@/scratch"),
-            ("drain @-0 --ignore-pdbs-after 0", 4, "drydock-node-admin"),
+            ("drain @-0 --dry-run", 8, "@/bare"),
+            (
+                "drain @-0 --dry-run=server --unmanaged-pods evict",
+                0,
+                "@/scratch",
+            ),
+            (
+                "drain @-0 --unmanaged-pods evict --ignore-pdbs-after 0",
+                4,
+                "drydock-node-admin",
+            ),
             (&format!("drain @-0 --as={REQUESTER}"), 4, "drydock-node-operator"),
             (&format!("evict bare -n @ --as={VIEWER}"), 4, "drydock-requester"),
             (&format!("explain bare -n @ --as={VIEWER}"), 0, "@/bare"),
@@ -117,7 +125,7 @@ async fn drains_are_repeated_and_ended_by_node_or_selector(cluster: &Cluster, pl
         plugin,
         &pool,
         &[
-            ("drain -l pool=@-typo", 0, "matches no node"),
+            ("drain -l pool=@-typo --wait=false", 0, "matches no node"),
             ("cancel -l pool=@-typo --wait", 0, "canceled"),
             (&planned, 0, "created"),
             (&planned, 0, "is draining already\n"),
@@ -209,7 +217,12 @@ async fn a_forbidden_cancellation_is_named(cluster: &Cluster, plugin: &Plugin) -
         name: "pool.example.com",
         path,
     };
-    script(plugin, &pool, &[("drain @-0", 0, "Pods may still be running")]).await?;
+    script(
+        plugin,
+        &pool,
+        &[("drain @-0 --wait=false", 0, "Pods may still be running")],
+    )
+    .await?;
     actor
         .begin("copying", &json!({"evictionRequestCancellationPolicy": "Forbid"}))
         .await?;
@@ -221,7 +234,7 @@ async fn a_forbidden_cancellation_is_named(cluster: &Cluster, plugin: &Plugin) -
     }
     let cause = "(pool.example.com). An interceptor forbids cancellation";
     script(plugin, &pool, &[("cancel @-0", 0, cause)]).await?;
-    let again = running(plugin, &pool.expand("drain @-0"), cause).await?;
+    let again = running(plugin, &pool.expand("drain @-0 --wait=false"), cause).await?;
     actor.complete().await?;
     let output = timeout(COMMAND_DEADLINE, again.wait_with_output()).await??;
     ensure!(output.status.success(), "{output:?}");

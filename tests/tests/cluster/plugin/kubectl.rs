@@ -20,7 +20,7 @@ const CASES: &[Case] = &[
                 "drain -l pool=@ --timeout=1s --pod-selector=app=guarded --dry-run=server",
                 1,
             ),
-            ("drain @-0 --timeout=1s", 1),
+            ("drain @-0 --timeout=1s --ignore-daemonsets", 1),
             ("drain @-0 --disable-eviction --pod-selector=app!=guarded", 0),
             ("drain -l pool=@ --disable-eviction", 0),
         ],

@@ -6,10 +6,10 @@ mod busy;
 mod deleted_nodes;
 mod drain;
 mod kubectl;
-mod losses;
 mod other_drains;
 mod page;
 mod prediction;
+mod protected;
 mod recovery;
 mod rehearsal;
 mod restarts;
@@ -462,7 +462,7 @@ async fn a_drain_in_a_pipe_is_told_in_lines() -> Result<()> {
     let file = plugin.kubectl.home.join("plugin-plan.yaml");
     std::fs::write(&file, plan).context("write a plan")?;
     let line = format!(
-        "drain -l pool={name} --name {name} --plan {} -o json",
+        "drain -l pool={name} --name {name} --plan {} -o json --wait=false",
         file.display()
     );
     let object: Value = serde_json::from_str(&plugin.ok(&line).await?).context("JSON")?;

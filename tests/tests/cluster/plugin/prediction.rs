@@ -60,7 +60,10 @@ fn generate(seed: u64) -> (Vec<Value>, String) {
             objects.push(budget(app, "maxUnavailable", (budgets < 7).into()));
         }
     }
-    let options: Vec<_> = OPTIONS.into_iter().filter(|_| random.u8(..4) == 0).collect();
+    let mut options: Vec<_> = OPTIONS.into_iter().filter(|_| random.u8(..4) == 0).collect();
+    if !options.contains(&"--unmanaged-pods=block") {
+        options.push("--unmanaged-pods=evict");
+    }
     (objects, options.join(" "))
 }
 
@@ -102,7 +105,9 @@ async fn check(cluster: &Cluster, plugin: &Plugin, seed: u64) -> Result<bool> {
     };
     let finishes = output.status.success();
     plugin
-        .ok(&format!("drain {name} --name {name} {options} --as {NODE_ADMIN}"))
+        .ok(&format!(
+            "drain {name} --name {name} {options} --wait=false --as {NODE_ADMIN}"
+        ))
         .await?;
     eventually(
         &format!("the prediction for {name} {options}"),

@@ -243,7 +243,7 @@ async fn a_dead_controller_shows_everywhere_and_its_last_status_is_not_trusted()
     })
     .await?;
     for (line, code) in [
-        ("drain plugin-dead", 0),
+        ("drain plugin-dead --wait=false", 0),
         ("preflight plugin-dead", 8),
         ("status", 0),
         ("status drain-plugin-dead", 0),

@@ -23,7 +23,10 @@ async fn a_node_whose_pdb_no_surge_opens_goes_last() -> Result<()> {
     add_node(pool, "order-3", &[]).await?;
     let expected = ["order-2", "order-3", "order-1"];
 
-    let line = format!("rollout start -l {POOL}={} --dry-run", pool.name);
+    let line = format!(
+        "rollout start -l {POOL}={} --dry-run --unmanaged-pods=evict",
+        pool.name
+    );
     let preview = Plugin::new(&cluster).await?.ok(&line).await?;
     let listed = preview
         .split_whitespace()

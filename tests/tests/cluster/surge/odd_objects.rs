@@ -118,7 +118,7 @@ async fn drain_with_the_node_agent(cluster: &Installation<'_>, plugin: &Plugin) 
     add_odd_taint(cluster, &name).await?;
     date(cluster, &path("Pod", &name, &pod)).await?;
     let _agent = node_agent::start(plane, &name, &pod, directory.path()).await?;
-    plugin.ok(&format!("drain {name}")).await?;
+    plugin.ok(&format!("drain {name} --wait=false")).await?;
     let is_moved = async || Ok((!directory.path().join("web").exists()).then_some(()));
     eventually("the manifest is moved", TIMEOUT, is_moved).await
 }
@@ -143,7 +143,7 @@ async fn surge_and_drain_a_neighbor(cluster: &Installation<'_>, plugin: &Plugin)
         "check -n odd-tenant",
         "preflight odd-neighbor",
         "explain pod/odd -n odd-tenant",
-        "drain odd-neighbor",
+        "drain odd-neighbor --wait=false",
     ] {
         plugin.ok(line).await?;
     }

@@ -7,7 +7,9 @@
 use std::ops::Deref;
 
 use drydock_client::nodemaintenance::Stage;
-use drydock_drain::plan::{DrainRules, PlanEntry, PlanPosition, TargetedFrom, entries, targeted_from};
+use drydock_drain::plan::{
+    DrainRules, PlanEntry, PlanPosition, Protection, TargetedFrom, entries, protectors, targeted_from,
+};
 use jiff::Timestamp;
 
 use super::ids::{ByMaintenance, ByNode, ByPod, MaintenanceId, NodeId, PodId, Table};
@@ -181,6 +183,12 @@ impl<'a> Node<'a> {
     pub(super) fn drains_covering(&self, pod: Pod<'a>) -> impl Iterator<Item = &'a model::Maintenance> {
         let drains = self.drains.iter().map(|drain| drain.facts);
         drains.filter(move |one| one.rules.must_remove(&pod.profile()))
+    }
+
+    /// The oldest of the node's maintenances that forbids the pod's eviction, and why.
+    pub(super) fn protector(&self, pod: Pod<'_>) -> Option<(&'a model::Maintenance, Protection)> {
+        let drains = self.drains.iter().map(|drain| (&*drain.facts.rules, drain.facts));
+        protectors(&pod.profile(), drains).next()
     }
 
     /// The entry that the node must reach for the pod to be targeted; `None` if the node's drains leave the pod alone.

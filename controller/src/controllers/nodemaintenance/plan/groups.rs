@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::PodType;
-use drydock_drain::plan::{PodTreatment, after};
+use drydock_drain::plan::after;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::cluster::{Cluster, Node, Pod};
@@ -166,15 +166,13 @@ fn evicted_with_group(
 }
 
 /// Whether this member may be evicted with its group: the maintenances of `node` would evict it if it ran on `node`, and it is
-/// not protected on its own node. Always false for a DaemonSet pod, a static pod, or one of Drydock's own pods.
+/// neither protected nor held on its own node. Always false for a DaemonSet pod, a static pod, or one of Drydock's own pods.
 fn may_leave(cluster: &Cluster<'_>, targets: &Targets<'_>, node: &Node<'_>, pod: Pod<'_>) -> bool {
     let profile = pod.profile();
-    let mut treatments = node.rules().map(|rules| rules.treat(&profile));
     profile.is(&PodType::Default)
         && !targets.protected.contains_key(&pod.id)
+        && (pod.is_requested() || !targets.held_nodes.contains(&pod.node))
         && !cluster.state.own_pods.scope.contains(&pod.namespace, &pod.labels)
-        && treatments
-            .clone()
-            .any(|one| matches!(one, PodTreatment::Evict(_)))
-        && !treatments.any(|one| matches!(one, PodTreatment::Block(..)))
+        && node.rules().any(|rules| rules.must_remove(&profile))
+        && node.protector(pod).is_none()
 }

@@ -189,9 +189,10 @@ impl<'a> Remaining<'a> {
     /// Adds a pod that no entry of the node's drain plans targets.
     fn add_unplanned(&mut self, state: &ClusterState, node: &Node<'a>, pod: Pod<'a>) {
         let exemption = node.rules().find_map(|rules| match rules.treat(&pod.profile()) {
-            PodTreatment::Stay(why @ (Exemption::NotSelected | Exemption::Ignored | Exemption::Skipped)) => {
-                Some(why)
-            }
+            PodTreatment::Stay(
+                why
+                @ (Exemption::NotSelected | Exemption::Ignored | Exemption::Skipped | Exemption::EmptyDir),
+            ) => Some(why),
             _ => None,
         });
         let Some(exemption) = exemption else {

@@ -255,6 +255,10 @@ fn describe_excluded(nodes: &[NodeProgress<'_>]) -> Vec<String> {
             Exemption::Ignored,
             "DaemonSet or static pods (daemonSetPods: Ignore)",
         ),
+        (
+            Exemption::EmptyDir,
+            "DaemonSet pods with emptyDir data (emptyDirPods)",
+        ),
     ] {
         let count: usize = nodes
             .iter()

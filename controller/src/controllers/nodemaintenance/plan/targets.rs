@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drydock_client::nodemaintenance::PodType;
 use drydock_client::reason::Reason;
-use drydock_drain::plan::{CompletionWait, PodTreatment, Protection};
+use drydock_drain::plan::{CompletionWait, Protection};
 
 use super::cluster::{Cluster, Node, Pod};
 use super::entries::EntryProgress;
@@ -36,6 +36,9 @@ pub(super) struct Targets<'a> {
     /// targeted by rules of their own.
     pub(super) is_targeted: ByPod<bool>,
     pub(super) protected: BTreeMap<PodId, ProtectionReason<'a>>,
+    /// The nodes with a pod that an option protects. No eviction starts there: the node cannot be drained, and a workload that
+    /// can run only on that node would stay down for as long as the drain is blocked.
+    pub(super) held_nodes: BTreeSet<NodeId>,
 }
 
 impl<'a> Targets<'a> {
@@ -60,24 +63,25 @@ impl<'a> Targets<'a> {
         for pod in due_own_pods(cluster, remaining, &is_targeted) {
             is_targeted[pod] = true;
         }
+        let by_option = protected
+            .iter()
+            .filter(|(_, why)| matches!(why, ProtectionReason::ByOption(..)));
+        let held_nodes: BTreeSet<NodeId> = by_option.map(|(pod, _)| cluster.pods[*pod].node).collect();
+        for pod in held_nodes.iter().flat_map(|node| &cluster.nodes[*node].pods) {
+            is_targeted[pod.id] &= pod.is_requested();
+        }
         Self {
             is_targeted,
             protected,
+            held_nodes,
         }
     }
 }
 
-/// Why the pod must not be evicted now. If several maintenances drain the node, it is enough that the options of one of them
-/// forbid the eviction.
+/// Why the pod must not be evicted now.
 fn protection<'a>(node: &Node<'a>, pod: Pod<'_>, timer: &Timer) -> Option<ProtectionReason<'a>> {
-    node.drains
-        .iter()
-        .find_map(|drain| match drain.facts.rules.treat(&pod.profile()) {
-            PodTreatment::Block(_, protection) => {
-                Some(ProtectionReason::ByOption(protection, &drain.facts.name))
-            }
-            _ => None,
-        })
+    node.protector(pod)
+        .map(|(maintenance, protection)| ProtectionReason::ByOption(protection, &maintenance.name))
         .or_else(|| waits::of(node, pod, timer).map(ProtectionReason::Finishing))
 }
 

@@ -1,6 +1,6 @@
 //! The pods that a drain lets finish before it requests their eviction.
 //!
-//! A drain waits for the pods of the Jobs that EvictionHooks run. With `spec.busyPodTimeoutSeconds`, it also waits for pods that
+//! A drain waits for the pods of the Jobs that EvictionHooks run. For `spec.busyPodTimeoutSeconds`, it also waits for pods that
 //! run to completion and have a do-not-evict annotation or label.
 
 use drydock_drain::plan::{CompletionWait, wait};

@@ -25,7 +25,7 @@ fn list_wait_hook(world: &mut World) {
 
 fn list_rule(world: &mut World) {
     let conditions = json!([{"name": "ci", "expression": CONDITION}]);
-    let rule = json!({"interceptorName": "own.example.com", "matchConditions": conditions});
+    let rule = json!({"interceptorName": "own.example.com", "podSelector": {"matchExpressions": [{"key": "a", "operator": "DoesNotExist"}]}, "matchConditions": conditions});
     list(&mut world.registry.informers.interceptors, &[rule]);
 }
 
@@ -58,7 +58,10 @@ async fn a_failed_lookup_starts_no_eviction_and_after_a_restart_cancels_none() {
             json!({"busyPodTimeoutSeconds": 600}),
             list_wait_hook as fn(&mut World),
         ),
-        (json!({"unmanagedPods": "Block"}), list_rule),
+        (
+            json!({"unmanagedPods": null, "busyPodTimeoutSeconds": 0}),
+            list_rule,
+        ),
     ] {
         let mut world = busy_node(&options);
         list_sources(&mut world);
@@ -90,4 +93,34 @@ async fn a_request_stays_until_the_hooks_are_listed_and_its_wait_hook_is_known_t
     list(&mut world.registry.informers.hooks, &[]);
     world.settle().await;
     assert!(has_withdrawn(&world));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_hook_with_an_action_or_an_interceptor_for_that_pod_lifts_its_protection() {
+    let some = json!({"matchExpressions": [{"key": "a", "operator": "DoesNotExist"}]});
+    let rule =
+        |selector: &Value| vec![json!({"interceptorName": "own.example.com", "podSelector": selector})];
+    let hook = |field: &str| vec![json!({"podSelector": {}, field: {}})];
+    for (rules, hooks, named, is_lifted) in [
+        (vec![], hook("group"), "", false),
+        (vec![], hook("wait"), "", true),
+        (rule(&Value::Null), vec![], "", false),
+        (rule(&json!({})), vec![], "", false),
+        (rule(&some), vec![], "", true),
+        (rule(&Value::Null), vec![], "own.example.com", true),
+        (vec![], vec![], "own.example.com", true),
+        (vec![], vec![], "deployment.apps.k8s.io", false),
+    ] {
+        let mut world = busy_node(&json!({"unmanagedPods": null, "busyPodTimeoutSeconds": 0}));
+        let annotations = json!({drydock_machinery::interceptors::LIST_ANNOTATION: named});
+        world.write(PODS, "ci", &json!({"metadata": {"annotations": annotations}}));
+        list(&mut world.registry.informers.interceptors, &rules);
+        list(&mut world.registry.informers.hooks, &hooks);
+        world.settle().await;
+        assert_eq!(
+            !world.requested().is_empty(),
+            is_lifted,
+            "{rules:?} {hooks:?} {named}"
+        );
+    }
 }

@@ -201,7 +201,7 @@ impl World {
     fn drain(&self, name: &str, options: &Value) {
         let pool = json!({"matchExpressions": [{"key": "pool", "operator": "In", "values": ["a"]}]});
         let mut spec = json!({
-            "stage": "Drain", "nodeSelector": {"nodeSelectorTerms": [pool]},
+            "stage": "Drain", "nodeSelector": {"nodeSelectorTerms": [pool]}, "unmanagedPods": "Evict",
             "drainPlan": DrainRules::of(&NodeMaintenanceSpec::default()).spec.drain_plan,
         });
         merge(&mut spec, options);

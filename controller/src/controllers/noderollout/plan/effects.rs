@@ -17,6 +17,7 @@ use super::job;
 use super::pass::{NeedsRead, PlannerPass};
 use crate::controllers::noderollout::children::{self, has_finalizer, is_ended, name_of, uid_of};
 use crate::controllers::noderollout::model::Write;
+use crate::controllers::noderollout::template;
 
 /// How often the quorums of the control plane and of Drydock's store are checked again until a requested reboot begins, in
 /// seconds.
@@ -57,6 +58,8 @@ pub(super) fn for_entry(pass: &PlannerPass<'_>, pool: &RolloutPool<'_>, entry: &
         }
     }
     if !is_restored(rollout) {
+        let active = attempt.child.filter(|child| is_wanted && !is_ended(child));
+        writes.extend(active.and_then(|child| template::update(rollout, child)));
         let write = match entry.phase {
             Phase::Acting => action(&attempt),
             // Withdraw the reboot request, so that the node agent stops trying to reboot the failed node.

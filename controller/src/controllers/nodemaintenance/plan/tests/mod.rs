@@ -86,7 +86,7 @@ impl Cluster {
             has_finalizer: true,
             rules: DrainRules::of_stored(NodeMaintenanceSpec {
                 drain_plan: plan.to_vec(),
-                ..NodeMaintenanceSpec::default()
+                ..NodeMaintenanceSpec::default().evicting_every_pod()
             })
             .into(),
             nodes: nodes.to_vec(),

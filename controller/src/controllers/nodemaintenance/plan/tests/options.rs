@@ -1,3 +1,4 @@
+use drydock_drain::local_data::VolumeContent;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
@@ -170,12 +171,72 @@ fn ignored_daemon_sets_stay_without_a_taint_unless_another_drain_takes_them() {
 }
 
 #[test]
+fn by_default_no_eviction_starts_on_a_node_with_a_pod_or_data_that_would_be_lost() {
+    let mut cluster = Cluster::with_options(json!({}));
+    cluster.app("bare", &PodType::Default).controller = None;
+    let db = cluster.app("db", &PodType::Default);
+    (db.empty_dir, db.priority) = (Some(VolumeContent::Unknown), CRITICAL);
+    cluster.app("cache", &PodType::Default).empty_dir = Some(VolumeContent::Disposable);
+    cluster.app("logs", &PodType::DaemonSet).empty_dir = Some(VolumeContent::Data);
+    assert_eq!(cluster.settled(), "UnmanagedPod:bare EmptyDirPod:db");
+    cluster.remove("bare");
+    assert_eq!(cluster.settled(), "EmptyDirPod:db");
+    cluster.state.pods[0].is_protection_lifted = true;
+    assert_eq!(cluster.settled(), "cache");
+    cluster.app("debug", &PodType::Default).controller = None;
+    assert_eq!(
+        cluster.settled(),
+        "cache UnmanagedPod:debug",
+        "what has begun goes on"
+    );
+    cluster.remove("debug");
+    cluster.remove("cache");
+    assert_eq!(cluster.settled(), "db");
+    cluster.remove("db");
+    assert_eq!(
+        cluster.settled(),
+        "tainted drained",
+        "the DaemonSet pod keeps running"
+    );
+}
+
+#[test]
+fn a_shutdown_evicts_what_another_drain_of_its_node_protects() {
+    let mut cluster = Cluster::with_options(json!({"unmanagedPods": "Block"}));
+    cluster.app("bare", &PodType::Default).controller = None;
+    cluster.app("web", &PodType::Default);
+    assert_eq!(cluster.settled(), "UnmanagedPod:bare");
+    cluster.join(json!({}));
+    let shutdown =
+        json!({"metadata": {"annotations": {drydock_client::nodeagent::SHUTDOWN_ANNOTATION: "boot"}}});
+    cluster.state.maintenances[1].rules = DrainRules::of_maintenance(&typed(shutdown)).into();
+    assert_eq!(cluster.settled(), "bare web");
+}
+
+#[test]
+fn a_group_stays_while_a_member_is_on_a_node_where_no_eviction_starts() {
+    let mut cluster = Cluster::with_options(json!({}));
+    cluster.state.atomic_groups.insert("shop/g".to_owned(), None);
+    cluster.app("a", &PodType::Default).group = Some("shop/g".to_owned());
+    let other = cluster.app("b", &PodType::Default);
+    (other.node, other.group) = (1, Some("shop/g".to_owned()));
+    let bare = cluster.app("bare", &PodType::Default);
+    (bare.node, bare.controller) = (1, None);
+    let second = cluster.maintenance("second", &[1], &[]);
+    cluster.set_options(second, json!({}));
+    assert_eq!(cluster.settled(), "PodGroup:a");
+    cluster.remove("bare");
+    assert_eq!(cluster.settled(), "a b");
+}
+
+#[test]
 fn block_wins_on_a_shared_node_and_can_change_both_ways() {
     let block = json!({"unmanagedPods": "Block", "emptyDirPods": "Block"});
-    let mut cluster = Cluster::with_options(json!({}));
+    let evict = json!({"unmanagedPods": "Evict", "emptyDirPods": "Evict"});
+    let mut cluster = Cluster::with_options(evict.clone());
     cluster.join(block.clone());
     cluster.app("bare", &PodType::Default).controller = None;
-    cluster.app("render", &PodType::Default).has_empty_dir = true;
+    cluster.app("render", &PodType::Default).empty_dir = Some(VolumeContent::Disposable);
     cluster.app("csi", &PodType::DaemonSet);
     let blocked = "UnmanagedPod:bare EmptyDirPod:render";
     assert_eq!(cluster.settled(), blocked);
@@ -184,7 +245,7 @@ fn block_wins_on_a_shared_node_and_can_change_both_ways() {
             .message
             .contains("unmanagedPods of maintenance m1")
     );
-    cluster.set_options(1, json!({}));
+    cluster.set_options(1, evict);
     assert_eq!(cluster.settled(), "bare render");
     cluster.set_options(1, block);
     assert_eq!(cluster.settled(), blocked);
@@ -521,27 +582,30 @@ proptest! {
         for (number, [is_web, is_agent, has_data, is_critical]) in pods.into_iter().enumerate() {
             let pod = cluster.app(&number.to_string(), &if is_agent { PodType::DaemonSet } else { PodType::Default });
             pod.labels.insert("app".to_owned(), if is_web { "web" } else { "db" }.to_owned());
-            (pod.has_empty_dir, pod.priority) = (has_data, if is_critical { CRITICAL } else { 0 });
+            (pod.empty_dir, pod.priority) = (has_data.then_some(VolumeContent::Data), if is_critical { CRITICAL } else { 0 });
         }
         for (number, ([selects, ignores, blocks, times_out], rounds)) in drains.iter().copied().enumerate() {
             let mut options = if selects { only(&["web"]) } else { json!({}) };
             options["daemonSetPods"] = json!(ignores.then_some("Ignore"));
-            options["emptyDirPods"] = json!(blocks.then_some("Block"));
+            options["emptyDirPods"] = json!((!blocks).then_some("Evict"));
             options["entryTimeoutSeconds"] = json!(times_out.then_some(0));
             cluster.join(options);
             // Whether a drain that selects the pod forbids its eviction; `None` if no drain selects the pod.
             let verdict = |pod: &PodFacts| drains[..=number].iter()
                 .filter(|([selects, ignores, ..], _)| (!selects || pod.labels["app"] == "web") && (!ignores || pod.pod_type == 0))
-                .map(|([_, _, blocks, _], _)| *blocks && pod.has_empty_dir)
-                .max();
+                .map(|([_, _, blocks, _], _)| *blocks && pod.empty_dir.is_some())
+                // A DaemonSet pod with data stays without blocking, unless another drain wants it gone.
+                .fold(None, |all: Option<(bool, bool)>, blocks| Some(all.map_or((blocks, blocks), |(any, each)| (any || blocks, each && blocks))))
+                .and_then(|(any, each)| (pod.pod_type == 0 || !each).then_some(any));
             for _ in 0..if number + 1 == drains.len() { 5 } else { rounds } {
                 let is_drained = cluster.settled().ends_with("drained");
                 let state = cluster.state.clone();
                 let taken = state.pods.iter().filter(|pod| verdict(pod).is_some());
                 let first = taken.map(|pod| (pod.pod_type, pod.priority)).min();
                 prop_assert_eq!(is_drained, first.is_none());
+                let is_held = state.pods.iter().any(|pod| verdict(pod) == Some(true));
                 for pod in &state.pods {
-                    let is_due = verdict(pod) == Some(false) && first == Some((pod.pod_type, pod.priority));
+                    let is_due = !is_held && verdict(pod) == Some(false) && first == Some((pod.pod_type, pod.priority));
                     prop_assert_eq!(state.requests.contains_key(&pod.uid), is_due, "{:?}", pod);
                     if is_due {
                         prop_assert!(pod.pod_type == 0 || state.nodes[0].is_tainted);

@@ -39,6 +39,14 @@ fn a_busy_pod_finishes_on_a_cordoned_node_that_keeps_its_daemon_set_pods() {
 }
 
 #[test]
+fn an_unset_timeout_waits_for_45_minutes() {
+    let mut cluster = with_busy_pod(json!({}), None);
+    assert_eq!(cluster.settled(), "web BusyPod:ci");
+    cluster.wake_after(2700);
+    assert_eq!(cluster.settled(), "ci web");
+}
+
+#[test]
 fn the_wait_ends_at_the_first_of_timeout_mark_and_escalation() {
     for (escalation, lasts, seconds) in [
         (json!({}), None, 600),
@@ -58,11 +66,10 @@ fn the_wait_ends_at_the_first_of_timeout_mark_and_escalation() {
 
 #[test]
 fn the_wait_ends_with_the_mark_the_option_or_a_drain_that_does_not_wait() {
-    let changes: [fn(&mut Cluster); 4] = [
+    let changes: [fn(&mut Cluster); 3] = [
         |cluster| cluster.state.pods[0].busy = None,
         |cluster| cluster.set_options(0, json!({"busyPodTimeoutSeconds": 0})),
-        |cluster| cluster.set_options(0, json!({})),
-        |cluster| cluster.join(json!({})),
+        |cluster| cluster.join(json!({"busyPodTimeoutSeconds": 0})),
     ];
     for change in changes {
         let mut cluster = with_busy_pod(json!({"busyPodTimeoutSeconds": 600}), None);

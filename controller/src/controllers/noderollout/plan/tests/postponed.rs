@@ -18,8 +18,9 @@ fn with_busy_pod(spec: &Value) -> World {
 
 #[test]
 fn a_node_with_a_busy_pod_is_postponed_only_while_the_rollout_would_wait_for_it() {
-    assert_eq!(with_busy_pod(&json!({})).settle().state(), "n1=Acting");
-    let mut world = with_busy_pod(&json!({"template": {"busyPodTimeoutSeconds": 60}}));
+    let at_once = json!({"template": {"busyPodTimeoutSeconds": 0}});
+    assert_eq!(with_busy_pod(&at_once).settle().state(), "n1=Acting");
+    let mut world = with_busy_pod(&json!({}));
     assert_eq!(world.settle().state(), "n2=Acting");
     world.delete_pod("ci");
     assert_eq!(world.complete("n2").state(), "n1=Acting");

@@ -445,7 +445,9 @@ impl World {
             Call::Write(_, Write::DeleteMaintenance { name, .. }) => {
                 self.patch_maintenance(&name, &json!({"metadata": {"deletionTimestamp": self.time()}}));
             }
-            Call::Write(_, Write::Reboot { name, patch }) => self.patch_maintenance(&name, &patch),
+            Call::Write(_, Write::Reboot { name, patch } | Write::ChangeOptions { name, patch }) => {
+                self.patch_maintenance(&name, &patch)
+            }
             Call::Write(_, Write::CreateJob(mut job)) => {
                 let name = name_of(&*job).to_owned();
                 job.metadata.uid = Some(self.next());
