@@ -124,7 +124,12 @@ pub(super) fn decide<'a>(
                 round.skip(member, &skip)
             }
             (
-                Err(skip @ (NoSurgeReason::SecondWriter(..) | NoSurgeReason::Coordinator(_))),
+                Err(
+                    skip @ (NoSurgeReason::NotAnnotated(_)
+                    | NoSurgeReason::OptedOut(_)
+                    | NoSurgeReason::SecondWriter(..)
+                    | NoSurgeReason::Coordinator(_)),
+                ),
                 Some(detachment),
             ) => round.stop_second_instance(member, since, detachment, &skip),
             (Err(skip), Some(detachment)) if skip.may_be_temporary() && member.blocking_pdb.is_some() => {
@@ -259,11 +264,11 @@ impl<'v, 'a> SurgeRound<'v, 'a> {
         kept.unwrap_or_else(|| self.release(member, WorkloadVerdict::not_surged(skip)))
     }
 
-    /// Ends a surge in which the pod and its replacement could both write to one volume, or both coordinate workers. Reattaches
-    /// the pod if its replacement is not ready, and releases the pod unless it has to wait for its PDB.
+    /// Ends a surge whose second instance nobody has allowed. Reattaches the pod if its replacement is not ready, and releases the
+    /// pod unless it has to wait for its PDB. Left detached, a pod that leaves last would run beside its replacement meanwhile.
     ///
-    /// Such a surge can exist if the pod was detached before its workload's opt-in annotation was removed, before the workload
-    /// had workers, or by an older version of Drydock that lacked this rule.
+    /// Such a surge can exist if the pod was detached before its workload's opt-in or `--surge=all` was removed, before the
+    /// workload had workers, or by an older version of Drydock that lacked this rule.
     fn stop_second_instance(
         &mut self,
         member: &'a WorkloadPod,

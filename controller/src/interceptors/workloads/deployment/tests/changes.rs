@@ -2,7 +2,7 @@
 
 use drydock_client::reason::Reason;
 use drydock_drain::hooks::EvictionRank;
-use drydock_drain::surge::{NoSurgeReason, SurgeMethod};
+use drydock_drain::surge::{NoSurgeReason, ReplicaSetOwner, SurgeMethod};
 use serde_json::json;
 
 use super::super::decide::decide;
@@ -47,12 +47,16 @@ fn second_writer() -> NoSurgeReason {
 }
 
 #[test]
-fn a_surge_without_consent_to_a_second_writer_is_undone_unless_its_replacement_is_ready() {
-    for (ready_since, has_pdb, reattached, expected) in [
-        (None, false, 1, "Complete(Volume"),
-        (None, true, 1, "Wait(Some(Budget)"),
-        (Some(at(19)), false, 0, "Complete(Volume"),
-        (Some(at(5)), false, 0, "Complete(Surged"),
+fn a_surge_without_consent_to_a_second_instance_is_undone_unless_its_replacement_is_ready() {
+    let not_annotated = NoSurgeReason::NotAnnotated(ReplicaSetOwner::Deployment);
+    for (reason, ready_since, has_pdb, reattached, expected) in [
+        (second_writer(), None, false, 1, "Complete(Volume"),
+        (second_writer(), None, true, 1, "Wait(Some(Budget)"),
+        (second_writer(), Some(at(19)), false, 0, "Complete(Volume"),
+        (second_writer(), Some(at(5)), false, 0, "Complete(Surged"),
+        (NoSurgeReason::OptedOut("Namespace"), None, false, 1, "Complete("),
+        (not_annotated.clone(), None, false, 1, "Complete("),
+        (not_annotated, Some(at(5)), false, 0, "Complete(Surged"),
     ] {
         let mut world = World::new(1, 1);
         world.request(0);
@@ -67,7 +71,7 @@ fn a_surge_without_consent_to_a_second_writer_is_undone_unless_its_replacement_i
             world.now,
         ) = (ready_since, 10, 20);
         let decision = decide(&world.view(&world.deployment, &current, &world.pods), |_| {
-            Err(second_writer())
+            Err(reason.clone())
         });
         let verdict = format!("{:?}", decision.verdicts["web-1"]);
         assert!(verdict.starts_with(expected), "{verdict}");
