@@ -160,7 +160,7 @@ pub(super) async fn bridge(session: &Session) -> BridgeStatus {
             match_expressions: Some(vec![LabelSelectorRequirement {
                 key: NAMESPACE_LABEL.to_owned(),
                 operator: "NotIn".to_owned(),
-                values: Some(vec!["kube-system".to_owned(), installed_in]),
+                values: Some(vec![installed_in]),
             }]),
             match_labels: None,
         },
