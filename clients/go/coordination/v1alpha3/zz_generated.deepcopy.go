@@ -1198,6 +1198,11 @@ func (in *NodeMaintenanceStatus) DeepCopyInto(out *NodeMaintenanceStatus) {
 		*out = new(int32)
 		**out = **in
 	}
+	if in.LeftOutNodes != nil {
+		in, out := &in.LeftOutNodes, &out.LeftOutNodes
+		*out = make([]string, len(*in))
+		copy(*out, *in)
+	}
 	if in.NodeStatuses != nil {
 		in, out := &in.NodeStatuses, &out.NodeStatuses
 		*out = make([]NodeStatus, len(*in))
@@ -1216,6 +1221,10 @@ func (in *NodeMaintenanceStatus) DeepCopyInto(out *NodeMaintenanceStatus) {
 		for i := range *in {
 			(*in)[i].DeepCopyInto(&(*out)[i])
 		}
+	}
+	if in.StartTime != nil {
+		in, out := &in.StartTime, &out.StartTime
+		*out = (*in).DeepCopy()
 	}
 	return
 }

@@ -516,6 +516,9 @@ type NodeMaintenanceStatus struct {
 	DrainStatus *DrainStatus `json:"drainStatus,omitempty"`
 	// The number of selected nodes that are drained.
 	DrainedNodes *int32 `json:"drainedNodes,omitempty"`
+	// The nodes that the selector lists by name or hostname, but that were created after startTime. The maintenance does not select them. At most 100.
+	// +listType=atomic
+	LeftOutNodes []string `json:"leftOutNodes,omitempty"`
 	// The progress of the drain on each node. Nodes that are not yet drained come first. If there are very many nodes, drained nodes are left out.
 	// +listType=atomic
 	NodeStatuses []NodeStatus `json:"nodeStatuses,omitempty"`
@@ -525,6 +528,8 @@ type NodeMaintenanceStatus struct {
 	// +listType=map
 	// +listMapKey=name
 	StageStatuses []StageStatus `json:"stageStatuses,omitempty"`
+	// When the maintenance left the stage Idle.
+	StartTime *metav1.Time `json:"startTime,omitempty"`
 }
 
 type NodeReference struct {

@@ -49,6 +49,7 @@ async fn outcome(add: fn(&mut Registry), status: Option<Value>) -> Outcome {
         {"type": "Ready", "status": "True"},
         {"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI"},
     ]});
+    world.deliver(Event::Apply, "db", &evicted);
     world.deliver(Event::Delete, "db", &evicted);
     let successor =
         json!({"metadata": owned["metadata"], "spec": {"nodeName": null}, "status": {"conditions": []}});
